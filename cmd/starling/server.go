@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/internal/heap"
+	"github.com/starling-db/starling/internal/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
@@ -64,6 +65,9 @@ func (a *app) serve(ctx context.Context, c config.Config) error {
 		heapCtx, cancel := context.WithCancel(context.Background())
 		defer cancel()
 		background.Go(func() { heap.Keep(heapCtx, uint64(c.HeapTarget())) })
+	}
+	if err := threads.Relax(); err != nil {
+		log.Debug("the timer slack stays as it is, which costs some processor time", "error", err)
 	}
 	by := a.supervisor(log)
 	defer by.close()

@@ -43,6 +43,7 @@ var layers = []layer{
 	{"internal/spawn", 0, nil},
 	{"internal/workers", 0, nil},
 	{"internal/heap", 0, nil},
+	{"internal/threads", 0, nil},
 	{"internal/rows", 0, nil},
 	{"internal/identity", 0, nil},
 	{"internal/secret", 0, nil},
@@ -54,7 +55,7 @@ var layers = []layer{
 	{"archive/spool", 2, []string{"archive", "causal"}},
 	{"archive/history", 2, []string{"archive", "archive/store", "causal"}},
 	{"archive/upkeep", 3, []string{"archive", "archive/store", "archive/history", "causal"}},
-	{"storage", 1, []string{"causal", "antientropy/merkle", "coordinator/linear"}},
+	{"storage", 1, []string{"internal/threads", "causal", "antientropy/merkle", "coordinator/linear"}},
 	{"internal/budget", 1, []string{"internal/workers"}},
 	{"internal/bench", 1, []string{"internal/workers"}},
 	{"internal/transport", 2, []string{"proto", "internal/frames", "internal/workers", "internal/secure"}},
@@ -72,7 +73,7 @@ var layers = []layer{
 	{"internal/words", 4, []string{"client"}},
 	{"node/console", 5, []string{"client", "ring", "internal/words"}}, // a room with a door of its own: the node is handed it by the binary
 	{"cmd/starling", 6, []string{
-		"archive", "archive/store", "archive/history", "archive/upkeep", "node", "node/console", "client", "lease", "internal/bench", "internal/heap", "internal/rows", "internal/spawn",
+		"archive", "archive/store", "archive/history", "archive/upkeep", "node", "node/console", "client", "lease", "internal/bench", "internal/heap", "internal/threads", "internal/rows", "internal/spawn",
 		"internal/workers", "internal/identity", "internal/secret", "internal/words",
 	}},
 	{"lease", 4, []string{"client"}},
