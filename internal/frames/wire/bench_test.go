@@ -31,7 +31,13 @@ func samples() map[string]proto.Message {
 			&pb.SessionReply{Id: 1000 + i, Body: &pb.SessionReply_Get{Get: &pb.GetResponse{Versions: []*pb.Version{{Dot: dot, Value: value, RequestId: id}}, Context: id, Answered: 2}}},
 			&pb.SessionReply{Id: 2000 + i, Body: &pb.SessionReply_Put{Put: &pb.PutResponse{Dot: dot, Context: id, Acknowledged: 2, Versions: 1}}})
 	}
-	return map[string]proto.Message{"requests": frame, "replies": answers, "calls": calls, "call replies": replies}
+	votes, ballot := &pb.Frame{Hlc: 1 << 61}, &pb.Ballot{Number: 1 << 61, Actor: 1 << 62}
+	for i := range uint64(4) {
+		accept := &pb.VoteItem{Item: item, N: 3, Kind: pb.VoteKind_VOTE_KIND_ACCEPT, Ballot: ballot, State: value}
+		votes.Requests = append(votes.Requests, &pb.PeerRequest{Id: 3000 + i, TimeoutUs: 9_000_000, Epoch: 3, Body: &pb.PeerRequest_Vote{Vote: accept}})
+		votes.Replies = append(votes.Replies, &pb.PeerReply{Id: 3000 + i, Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{Done: true, Promised: ballot}}})
+	}
+	return map[string]proto.Message{"votes": votes, "requests": frame, "replies": answers, "calls": calls, "call replies": replies}
 }
 
 // BenchmarkCodec has frames of eight messages, four of them with values of 1 KiB, encoded and decoded by hand and by the generated code. With -count both

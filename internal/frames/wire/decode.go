@@ -87,6 +87,8 @@ func request(b []byte) (m *pb.PeerRequest) {
 		number(&in, 5, &read.MostBytes)
 		r.end(&in)
 		m, all.m.Body, all.body.Read = &all.m, &all.body, read
+	case r.nextVote():
+		m = vote(&r)
 	}
 	if m == nil || !r.whole() {
 		return nil
@@ -133,6 +135,8 @@ func reply(b []byte) (m *pb.PeerReply) {
 		in.bytes(2, &all.read.Digest)
 		r.end(&in)
 		m, all.m.Body, all.body.Read = &all.m, &all.body, &all.read
+	case r.nextVote():
+		m = voteReply(&r)
 	}
 	if m == nil || !r.whole() {
 		return nil

@@ -120,14 +120,17 @@ func (w *writer) frame(m *pb.Frame) {
 }
 
 func (w *writer) request(m *pb.PeerRequest) {
-	write, read := m.GetWrite(), m.GetRead()
-	if write == nil && read == nil {
+	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
+	if write == nil && read == nil && vote == nil {
 		w.generated(m)
 		return
 	}
 	w.raw(m.Unknown())
 	end := w.at
-	if write != nil {
+	switch {
+	case vote != nil:
+		w.vote(vote)
+	case write != nil:
 		w.raw(write.Unknown())
 		w.number(8, uint64(write.Relays))
 		w.fixed(7, write.Fresh)
@@ -138,7 +141,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 		w.bytes(2, write.State)
 		w.item(write.Item)
 		w.message(10, end)
-	} else {
+	default:
 		w.raw(read.Unknown())
 		w.number(5, read.MostBytes)
 		w.flag(4, read.Rebuilding)
@@ -165,17 +168,20 @@ func (w *writer) item(m *pb.ItemAddress) {
 }
 
 func (w *writer) reply(m *pb.PeerReply) {
-	write, read := m.GetWrite(), m.GetRead()
-	if m.GetError() != nil || write == nil && read == nil {
+	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
+	if m.GetError() != nil || write == nil && read == nil && vote == nil {
 		w.generated(m)
 		return
 	}
 	w.raw(m.Unknown())
 	end := w.at
-	if write != nil {
+	switch {
+	case vote != nil:
+		w.voteReply(vote)
+	case write != nil:
 		w.raw(write.Unknown())
 		w.message(10, end)
-	} else {
+	default:
 		w.raw(read.Unknown())
 		w.bytes(2, read.Digest)
 		if read.State != nil {

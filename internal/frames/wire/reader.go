@@ -9,7 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The lowest three bits of a tag say what follows it; those above are the number of the field, which is below 16 in all messages here.
+// The lowest three bits of a tag say what follows it; those above are the number of the field, which is below 16 in all but voteTag.
 const (
 	varint = byte(protowire.VarintType)
 	fixed  = byte(protowire.Fixed64Type)

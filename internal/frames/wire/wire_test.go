@@ -188,8 +188,8 @@ func TestOwnership(t *testing.T) {
 // Messages that can be made, and that no decoder returns.
 func TestNil(t *testing.T) {
 	for _, m := range []proto.Message{
-		&pb.Frame{Requests: []*pb.PeerRequest{nil, {Body: &pb.PeerRequest_Read{}}, {Body: &pb.PeerRequest_Write{}}, {Id: 1}}},
-		&pb.Frame{Replies: []*pb.PeerReply{nil, {Body: &pb.PeerReply_Read{}}, {Body: &pb.PeerReply_Write{}}, {Id: 1}}},
+		&pb.Frame{Requests: []*pb.PeerRequest{nil, {Body: &pb.PeerRequest_Read{}}, {Body: &pb.PeerRequest_Write{}}, {Body: &pb.PeerRequest_Vote{}}, {Id: 1}}},
+		&pb.Frame{Replies: []*pb.PeerReply{nil, {Body: &pb.PeerReply_Read{}}, {Body: &pb.PeerReply_Write{}}, {Body: &pb.PeerReply_Vote{}}, {Id: 1}}},
 		&pb.SessionReplies{Replies: []*pb.SessionReply{
 			nil, {Body: &pb.SessionReply_Get{}}, {Body: &pb.SessionReply_Put{}}, {Id: 1},
 			{Body: &pb.SessionReply_Get{Get: &pb.GetResponse{Versions: []*pb.Version{nil, {}}}}},

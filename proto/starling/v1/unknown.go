@@ -21,3 +21,6 @@ func (x *GetRequest) Unknown() []byte      { return x.unknownFields }
 func (x *PutRequest) Unknown() []byte      { return x.unknownFields }
 func (x *OwnRequest) Unknown() []byte      { return x.unknownFields }
 func (x *ItemKey) Unknown() []byte         { return x.unknownFields }
+func (x *VoteItem) Unknown() []byte        { return x.unknownFields }
+func (x *VoteItemReply) Unknown() []byte   { return x.unknownFields }
+func (x *Ballot) Unknown() []byte          { return x.unknownFields }

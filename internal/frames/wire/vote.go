@@ -1,0 +1,98 @@
+package wire
+
+import (
+	"bytes"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// voteTag begins field 100 of a request or a reply between nodes. It is the only tag here that takes two bytes.
+var voteTag = []byte{100<<3&0x7f | block | 0x80, 100 >> 4}
+
+// nextVote is next for voteTag.
+func (r *reader) nextVote() (found bool) {
+	r.b, found = bytes.CutPrefix(r.b, voteTag)
+	return found
+}
+
+func vote(r *reader) *pb.PeerRequest {
+	var all struct {
+		m      pb.PeerRequest
+		body   pb.PeerRequest_Vote
+		vote   pb.VoteItem
+		item   pb.ItemAddress
+		ballot pb.Ballot
+	}
+	in, v := r.own(), &all.vote
+	v.Item = item(&in, &all.item)
+	number(&in, 2, &v.N)
+	number(&in, 3, &v.Kind)
+	v.Ballot = ballot(&in, 4, &all.ballot)
+	in.bytes(5, &v.State)
+	r.end(&in)
+	all.m.Body, all.body.Vote = &all.body, v
+	return &all.m
+}
+
+func voteReply(r *reader) *pb.PeerReply {
+	var all struct {
+		m        pb.PeerReply
+		body     pb.PeerReply_Vote
+		vote     pb.VoteItemReply
+		promised pb.Ballot
+	}
+	in, v := reader{b: r.block()}, &all.vote
+	in.flag(1, &v.Done)
+	v.Promised = ballot(&in, 2, &all.promised)
+	in.flag(3, &v.Late)
+	in.bytes(4, &v.State)
+	v.State = bytes.Clone(v.State) // most replies have none
+	r.end(&in)
+	all.m.Body, all.body.Vote = &all.body, v
+	return &all.m
+}
+
+func ballot(r *reader, num byte, m *pb.Ballot) *pb.Ballot {
+	if !r.next(num, block) {
+		return nil
+	}
+	in := reader{b: r.block()}
+	in.fixed(1, &m.Number)
+	in.fixed(2, &m.Actor)
+	r.end(&in)
+	return m
+}
+
+func (w *writer) vote(m *pb.VoteItem) {
+	end := w.at
+	w.raw(m.Unknown())
+	w.bytes(5, m.State)
+	w.ballot(4, m.Ballot)
+	w.number(3, uint64(m.Kind))
+	w.number(2, uint64(m.N))
+	w.item(m.Item)
+	w.varint(uint64(end - w.at))
+	w.raw(voteTag)
+}
+
+func (w *writer) voteReply(m *pb.VoteItemReply) {
+	end := w.at
+	w.raw(m.Unknown())
+	w.bytes(4, m.State)
+	w.flag(3, m.Late)
+	w.ballot(2, m.Promised)
+	w.flag(1, m.Done)
+	w.varint(uint64(end - w.at))
+	w.raw(voteTag)
+}
+
+func (w *writer) ballot(num byte, m *pb.Ballot) {
+	if m == nil {
+		return
+	}
+	end := w.at
+	w.raw(m.Unknown())
+	w.fixed(2, m.Actor)
+	w.fixed(1, m.Number)
+	w.message(num, end)
+}
