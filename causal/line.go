@@ -105,6 +105,9 @@ func (s State) Retried(id RequestID) State {
 
 // At returns s, an item of a linear bucket, with the ballot that it is proposed with.
 func (s State) At(b Ballot) State {
+	if s.Ballot() == b {
+		return s
+	}
 	return s.reorder(func(o *Order) { o.Ballot = b })
 }
 

@@ -183,7 +183,7 @@ func (s State) Digest() Digest {
 	if len(s.Versions) == 0 {
 		return d
 	}
-	b := make([]byte, 0, len(s.Versions)*dotSize)
+	b := make([]byte, 0, (len(s.Versions)+1)*dotSize) // a ballot has the size of a dot
 	for i := range s.Versions {
 		b = appendDot(b, s.Versions[i].Dot)
 		if o := s.Versions[i].Order; o != nil {

@@ -35,7 +35,7 @@ func BenchmarkRequests(b *testing.B) {
 			},
 			Write: func(_ context.Context, _ ring.NodeID, _ WriteRequest, done func(error)) { done(nil) },
 			Read:  func(_ context.Context, _ ring.NodeID, _ ReadRequest, done func(ReadReply, error)) { done(answer, nil) },
-			Vote: func(_ context.Context, _ ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+			Vote: func(_ context.Context, _ ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 				done(linear.Answer[causal.State]{Done: true, Register: linear.Register[causal.State]{Promised: req.Ballot}}, nil)
 			},
 		},

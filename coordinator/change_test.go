@@ -85,6 +85,33 @@ func TestRoundTripsOfAChange(t *testing.T) {
 	})
 }
 
+// TestAttestedLeadIsNotUsed: owners would refuse a proposal upon it, which would cost a third round trip.
+func TestAttestedLeadIsNotUsed(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, places := c.item("k", 3)
+		var attested, lead causal.HLC
+		coord := New(Options{Cluster: places[0].cluster(), Replicas: places[0].replicas(), Attested: func() causal.HLC { return attested }})
+		defer coord.Close()
+		for i, step := range []struct {
+			belowLead causal.HLC
+			prepares  int
+		}{{0, 1}, {1, 1}, {0, 2}, {1, 2}} {
+			attested = lead - step.belowLead
+			res, err := coord.Change(t.Context(), request(item, i, Change{Adds: true, Add: 1}))
+			if err != nil {
+				t.Fatal(err)
+			}
+			wantValue(t, res, NotRefused, fmt.Sprint(i+1))
+			lead = causal.HLC(res.State.Ballot().Next().Number)
+			synctest.Wait()
+			if got := places[1].counts(linear.Prepare); got != step.prepares {
+				t.Errorf("after change %d an owner was asked for %d promises, want %d", i, got, step.prepares)
+			}
+		}
+	})
+}
+
 // TestChangeWithOneOwnerAway: one of three owners makes nothing fail, and nothing slow.
 func TestChangeWithOneOwnerAway(t *testing.T) {
 	for _, away := range []struct {
@@ -122,7 +149,7 @@ func TestRefusingOwnerIsReminded(t *testing.T) {
 		item, places := c.item("k", 3)
 		change(t, places[0], request(item, 0, putting("a", Condition{})))
 		rival := linear.Ballot{Number: uint64(wallClock()) + 1<<30, Actor: 1}
-		places[2].answer(VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: rival}})
+		places[2].answer(&VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: rival}})
 		wantValue(t, change(t, places[0], request(item, 1, putting("b", Condition{}))), 0, "b")
 		synctest.Wait()
 		if owed := places[0].hinted(item); len(owed) != 1 || owed[0] != places[2].id {
@@ -425,16 +452,16 @@ func TestToldIsDecided(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
 		rival := func(n *fakeNode, value string) { // has one owner accept a value
-			a, _ := n.answer(VoteRequest{Item: item})
+			a, _ := n.answer(&VoteRequest{Item: item})
 			b := a.Promised.Next()
 			state := causal.Follow(causal.State{}, causal.Dot{Actor: 7, HLC: wallClock()}, causal.Write{Value: []byte(value)}, 0).At(b)
-			n.answer(VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Accept, Ballot: b, Value: state}})
+			n.answer(&VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Accept, Ballot: b, Value: state}})
 		}
 		var mu sync.Mutex
 		proposals := map[linear.Ballot]bool{}
 		replicas := places[0].replicas()
 		vote := replicas.Vote
-		replicas.Vote = func(ctx context.Context, to ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+		replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 			mu.Lock()
 			defer mu.Unlock()
 			isNew := req.Kind == linear.Accept && !proposals[req.Ballot]
@@ -485,7 +512,7 @@ func TestChangeThatCanNotBeJudgedAgain(t *testing.T) {
 		item, places := c.item("k", 3)
 		replicas, broken, readings := places[0].replicas(), errors.New("the clock is broken"), 0
 		vote := replicas.Vote
-		replicas.Vote = func(ctx context.Context, to ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+		replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 			if readings == 1 && req.Kind == linear.Accept && to != places[0].id {
 				done(linear.Answer[causal.State]{}, errDown)
 				return
@@ -538,7 +565,7 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 		item, places := c.item("k", 3)
 		replicas := places[0].replicas()
 		vote := replicas.Vote
-		replicas.Vote = func(ctx context.Context, to ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+		replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 			if ahead := time.Until(causal.HLC(req.Ballot.Number).Time()); ahead > 500*time.Millisecond {
 				done(linear.Answer[causal.State]{}, errors.New("the clock is too far ahead"))
 				return
@@ -548,11 +575,11 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 		coord := New(Options{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
 		mended := linear.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1}
-		places[2].answer(VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: mended}})
+		places[2].answer(&VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: mended}})
 		other, _ := c.item("other", 3)
 		for i, it := range []causal.ItemKey{item, other, item} {
 			if i == 2 { // a rival
-				places[1].answer(VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: linear.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
+				places[1].answer(&VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Prepare, Ballot: linear.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
 			}
 			begun := time.Now()
 			if _, err := coord.Change(t.Context(), request(it, i, putting("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {

@@ -98,7 +98,7 @@ func TestGetLatestHasItAcceptedAnew(t *testing.T) {
 				c := newFakeCluster(t, 5)
 				item, places := c.item("k", 3)
 				for i, r := range registers {
-					places[i].answer(VoteRequest{Item: item, Column: 3})
+					places[i].answer(&VoteRequest{Item: item, Column: 3})
 					*places[i].owner.registers[lineKey(item)] = r
 				}
 				places[2].set(0, true, false)
@@ -149,7 +149,7 @@ func TestExpiredStaysGone(t *testing.T) {
 						latestOf(t, places[4], item)
 					case "page":
 						for _, n := range places[:3] { // scans of fakes don't see registers
-							now, _ := n.answer(VoteRequest{Item: item})
+							now, _ := n.answer(&VoteRequest{Item: item})
 							n.mu.Lock()
 							n.items[encodeItem(item)] = now.Value
 							n.mu.Unlock()

@@ -29,8 +29,9 @@ type waiter struct {
 	dot causal.Dot // drawn for it
 	err error      // it could not be judged
 	// sent counts the proposals that had it: owners may have accepted any of them. The last one is what was proposed.
-	sent     int
-	proposed judgement
+	sent       int
+	proposed   judgement
+	proposedAt causal.Ballot
 }
 
 // lines are the items of which changes are under way on this node. One goroutine serves each.

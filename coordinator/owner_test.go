@@ -18,7 +18,7 @@ type owner struct {
 }
 
 // vote is Replicas.Vote of a node.
-func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 	n.messages.running.Go(func() {
 		ctx, cancel := deadline(ctx)
 		defer cancel()
@@ -41,7 +41,7 @@ func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req VoteRequest, do
 }
 
 // answer does what a message asks for.
-func (n *fakeNode) answer(req VoteRequest) (a linear.Answer[causal.State], back time.Duration) {
+func (n *fakeNode) answer(req *VoteRequest) (a linear.Answer[causal.State], back time.Duration) {
 	n.mu.Lock()
 	on := n.owner.on
 	n.mu.Unlock()

@@ -48,7 +48,7 @@ type round struct {
 
 func newRound(c *Coordinator, key string, l *line, members []*waiter) *round {
 	r := &round{
-		c: c, key: key, line: l, members: members, timer: time.NewTimer(0),
+		c: c, key: key, line: l, members: members, timer: time.NewTimer(lookEvery),
 		poll: newPoll(), heard: make(map[ring.NodeID]uint64), pause: growing{firstPause, longestPause}, patient: growing{firstBudget, longestTry},
 	}
 	r.change = linear.NewChange(r.judge, false)
@@ -59,6 +59,9 @@ func newRound(c *Coordinator, key string, l *line, members []*waiter) *round {
 func (r *round) run() {
 	defer r.timer.Stop()
 	lead := r.c.leads.take(r.key)
+	if lead != nil && causal.HLC(lead.Ballot.Number) <= r.c.Attested() {
+		lead = nil // owners attest together: the others would refuse it, too
+	}
 	for len(r.members) > 0 {
 		learnt := r.try(lead)
 		if lead = nil; !learnt && len(r.members) > 0 {
@@ -162,10 +165,11 @@ func (r *round) forget() {
 
 func (r *round) send(m linear.Message[causal.State]) {
 	if m.Kind == linear.Accept {
+		m.Value = m.Value.At(m.Ballot)
 		for _, w := range r.members {
 			if w.ruling == linear.Apply || w.ruling == linear.Note {
 				w.sent, w.proposed = w.sent+1, w.judgement
-				w.proposed.state = w.state.At(m.Ballot)
+				w.proposedAt = m.Ballot
 			}
 		}
 	}

@@ -57,7 +57,7 @@ func (r *round) end(step linear.Step[causal.State]) {
 	}
 	if l := step.Lead; l != nil {
 		if accepted {
-			l.Value = l.Value.At(r.sent.Ballot)
+			l.Value = r.sent.Value
 		}
 		r.c.ballots.hear(l.Ballot.Number)
 		r.c.leads.keep(r.key, l)
@@ -92,6 +92,7 @@ func (w *waiter) recall() {
 	case w.sent == 0 || w.req.Again:
 	case w.sent == 1 && (w.ruling == linear.Refused && w.proposed.ruling == linear.Note || w.ruling == linear.Applied && w.proposed.ruling == linear.Apply):
 		w.judgement = w.proposed
+		w.state = w.state.At(w.proposedAt)
 	case w.ruling == linear.Applied && vs[0].RequestID == w.req.Write.RequestID:
 		w.ruling = linear.Apply
 	}
@@ -183,6 +184,9 @@ func (r *round) note(v vote) {
 	}
 	if r.heard[id] = max(r.heard[id], v.answer.Promised.Number, v.answer.Accepted.Number); v.err != nil {
 		r.heard[id] = silent
+	}
+	if v.err == nil && len(r.causes) == 0 {
+		return
 	}
 	node := id.String()
 	r.causes = slices.DeleteFunc(r.causes, func(c Cause) bool { return c.Node == node })

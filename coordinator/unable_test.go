@@ -39,7 +39,7 @@ func TestChangeWithUnableOwners(t *testing.T) {
 				failing := map[ring.NodeID]error{}
 				replicas := places[0].replicas()
 				vote := replicas.Vote
-				replicas.Vote = func(ctx context.Context, to ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+				replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 					if err := failing[to]; err != nil && req.Kind != linear.Look {
 						done(linear.Answer[causal.State]{}, err)
 						return

@@ -43,7 +43,7 @@ func (pl *placement) most() (need int) {
 // Those that have not done it are told to missed, if that is not nil, also when nobody waits for votes any more. What is to be accepted comes to this node
 // first: the archive gets it from here, and must not lack what others have accepted.
 func (c *Coordinator) ask(ctx context.Context, item causal.ItemKey, pl *placement, m linear.Message[causal.State], votes chan<- vote, missed *missed) {
-	req := VoteRequest{Item: item, Column: pl.column, Message: m, Epoch: pl.epoch.Number}
+	req := &VoteRequest{Item: item, Column: pl.column, Message: m, Epoch: pl.epoch.Number}
 	if m.Kind == linear.Accept {
 		req.Value = m.Value.At(m.Ballot)
 		req.Encoded = causal.AppendState(nil, req.Value)
@@ -54,7 +54,7 @@ func (c *Coordinator) ask(ctx context.Context, item causal.ItemKey, pl *placemen
 			if err != nil {
 				a = linear.Answer[causal.State]{}
 			}
-			if !a.Done && a.Accepted.Compare(m.Ballot) < 0 { // also one that has refused: the rival to whom it has promised a ballot may never propose anything
+			if !a.Done && a.Accepted.Compare(req.Ballot) < 0 { // also one that has refused: the rival to whom it has promised a ballot may never propose anything
 				missed.by(pl.places[place], err)
 			}
 			votes <- vote{place: place, answer: a, err: err}

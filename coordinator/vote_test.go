@@ -20,11 +20,11 @@ func TestProposalsComeToTheirNodeFirst(t *testing.T) {
 			left := causal.Follow(causal.State{}, causal.Dot{Actor: 9, HLC: wallClock()}, causal.Write{Value: []byte("a")}, 0).At(b)
 			n := places[at]
 			places[2].set(0, true, false) // so that the others are asked
-			places[1].answer(VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Accept, Ballot: b, Value: left}})
+			places[1].answer(&VoteRequest{Item: item, Message: linear.Message[causal.State]{Kind: linear.Accept, Ballot: b, Value: left}})
 			var asked []ring.NodeID
 			replicas := n.replicas()
 			vote := replicas.Vote
-			replicas.Vote = func(ctx context.Context, to ring.NodeID, req VoteRequest, done func(linear.Answer[causal.State], error)) {
+			replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
 				if req.Kind == linear.Accept {
 					asked = append(asked, to)
 				}

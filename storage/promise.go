@@ -23,6 +23,7 @@ const (
 // promise is what is stored beside an item's record.
 type promise struct {
 	loaded bool
+	key    []byte // once it is loaded
 	// stored is the one on disk, if there: zero if it can't be read.
 	there  bool
 	stored causal.Ballot
@@ -75,7 +76,7 @@ func (s *Store) loadPromise(it *item) error {
 			it.promise.ballot = higher(it.promise.ballot, it.promise.stored)
 		}
 	}
-	it.promise.loaded = true
+	it.promise.loaded, it.promise.key = true, key
 	return nil
 }
 
@@ -105,7 +106,7 @@ func (s *Store) stagePromise(b *batch, it *item) error {
 	if p.ballot.Number <= s.claims.promised.durable.Load() || p.ballot.Compare(it.new.promises()) <= 0 {
 		p.ballot = causal.Ballot{}
 	}
-	key, was := promiseKey(it.dbKey), p.there
+	key, was := p.key, p.there
 	switch {
 	case !p.there && p.ballot.IsZero() || p.there && p.ballot == p.stored && !p.stored.IsZero():
 		return nil

@@ -44,7 +44,7 @@ func TestChangeIsHandedOverAsRepeated(t *testing.T) {
 			Latency: func(ring.NodeID) time.Duration { return 0 },
 		},
 		Replicas: coordinator.Replicas{
-			Vote: func(_ context.Context, to ring.NodeID, req coordinator.VoteRequest, done func(linear.Answer[causal.State], error)) {
+			Vote: func(_ context.Context, to ring.NodeID, req *coordinator.VoteRequest, done func(linear.Answer[causal.State], error)) {
 				if req.Kind == linear.Accept {
 					epoch.Store(without)
 				}

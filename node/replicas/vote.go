@@ -26,9 +26,9 @@ func (r *replica) Fits(before, after causal.State) error {
 }
 
 // Vote asks an owner for its register of an item in a linear bucket, as coordinator.Replicas has it.
-func (p *Replicas) Vote(ctx context.Context, id ring.NodeID, req coordinator.VoteRequest, then func(voted, error)) {
-	done := func(a voted, err error) { then(a, fault.OfVote(err)) }
+func (p *Replicas) Vote(ctx context.Context, id ring.NodeID, req *coordinator.VoteRequest, then func(voted, error)) {
 	if id == p.Self {
+		done := func(a voted, err error) { then(a, fault.OfVote(err)) }
 		if req.Kind == linear.Accept {
 			p.vote(ctx, 0, req, done)
 		} else {
@@ -48,11 +48,11 @@ func (p *Replicas) Vote(ctx context.Context, id ring.NodeID, req coordinator.Vot
 		if err == nil {
 			answer, err = p.votedBy(id, req, reply.GetVote())
 		}
-		done(answer, err)
+		then(answer, fault.OfVote(err))
 	})
 }
 
-func (p *Replicas) votedBy(id ring.NodeID, req coordinator.VoteRequest, m *pb.VoteItemReply) (voted, error) {
+func (p *Replicas) votedBy(id ring.NodeID, req *coordinator.VoteRequest, m *pb.VoteItemReply) (voted, error) {
 	answer := voted{Done: m.GetDone()}
 	answer.Promised = ballotOf(m.GetPromised())
 	if answer.Done && req.Kind == linear.Accept { // what it has is what it was sent
@@ -73,7 +73,7 @@ func ballotOf(b *pb.Ballot) causal.Ballot {
 
 // vote has this node's copy answer, once what it says is durable and if the plan still holds then. What this node proposes is in its slice for the archive when
 // vote returns, whatever its copy says: others may accept it, and leave that to this node.
-func (r *replica) vote(ctx context.Context, from uint64, req coordinator.VoteRequest, done func(voted, error)) {
+func (r *replica) vote(ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(voted, error)) {
 	epoch, key := r.Epoch(), StorageKey(req.Item)
 	answer, commit, err := r.startVote(ctx, epoch, storage.Vote{Key: key, Column: req.Column, Message: req.Message, From: from}, req.Epoch)
 	if from == 0 && req.Kind == linear.Accept && !answer.Done {
@@ -85,12 +85,13 @@ func (r *replica) vote(ctx context.Context, from uint64, req coordinator.VoteReq
 	}
 	commit.Then(func(err error) {
 		if err = errors.Join(err, r.overtaken(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Column)); err != nil {
-			answer = voted{}
+			done(voted{}, err)
+			return
 		}
 		if answer.Done && req.Kind == linear.Accept {
 			r.Accepted(req.Item)
 		}
-		done(answer, err)
+		done(answer, nil)
 	})
 }
 
@@ -110,8 +111,9 @@ func (r *replica) startVote(ctx context.Context, epoch *ring.Epoch, v storage.Vo
 }
 
 // vote answers another node.
-func (s *Service) vote(from uint64, req *transport.Request, m *pb.VoteItem) {
-	vote := coordinator.VoteRequest{Column: int(m.GetN()), Epoch: req.Message.GetEpoch()}
+func (s *Service) vote(ctx context.Context, from uint64, req *transport.Request) {
+	m := req.Message.GetVote()
+	vote := &coordinator.VoteRequest{Column: int(m.GetN()), Epoch: req.Message.GetEpoch()}
 	vote.Ballot = ballotOf(m.GetBallot())
 	err := s.Edge.Answering()
 	if err == nil {
@@ -135,7 +137,7 @@ func (s *Service) vote(from uint64, req *transport.Request, m *pb.VoteItem) {
 		req.Fail(fault.ToPeer(err))
 		return
 	}
-	s.replica.vote(req.Context(), from, vote, func(answer voted, err error) {
+	s.replica.vote(ctx, from, vote, func(answer voted, err error) {
 		if err != nil {
 			req.Fail(fault.ToPeer(err))
 			return
