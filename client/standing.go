@@ -12,6 +12,9 @@ const (
 	leastSlow  = 50 * time.Millisecond
 	// slowInRow is how many slow answers one behind the other have a node set aside.
 	slowInRow = 2
+	// A pause of a node delays all calls that are under way. Up to shortPause these count as one slow answer: to go round the node would cost more than the
+	// pause did, most of all in linear buckets, where each item takes further round trips on another node.
+	shortPause = 250 * time.Millisecond
 	// A node that is set aside is tried out after leastAside; each time it is found slow again the pause doubles, up to
 	// mostAside. It starts anew when the node has been well for relapse.
 	leastAside = time.Second
@@ -21,9 +24,10 @@ const (
 
 // standing is what a Client makes of how quickly a node answers. It is the arithmetic alone; endpoint locks it.
 type standing struct {
-	usual time.Duration // smoothed time of an answer about one item; 0: none yet
-	row   int           // slow answers since the last one that was not
-	aside bool
+	usual   time.Duration // smoothed time of an answer about one item; 0: none yet
+	row     int           // slow answers since the last one that was not
+	counted time.Time     // when the last of those came
+	aside   bool
 	// Of a node that is aside: when it is due to be tried out, and the pause before that.
 	due   time.Time
 	pause time.Duration
@@ -44,6 +48,10 @@ func (s *standing) noteLatency(d, typical time.Duration, now time.Time) {
 		s.row = 0
 		return
 	}
+	if s.row > 0 && d <= shortPause && now.Add(-d).Before(s.counted) {
+		return
+	}
+	s.counted = now
 	if s.row++; s.row >= slowInRow {
 		s.setAside(now)
 	}

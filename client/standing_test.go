@@ -17,6 +17,7 @@ func TestSlowNodeIsSetAside(t *testing.T) {
 	if s.aside {
 		t.Fatal("set aside for slow answers that were not in a row")
 	}
+	now = now.Add(slowAt(usual) + 1) // the next call has begun after that answer
 	s.noteLatency(slowAt(usual)+1, usual, now)
 	if !s.aside || s.due != now.Add(leastAside) {
 		t.Fatalf("%+v", s)
@@ -45,6 +46,29 @@ func TestSlowNodeIsSetAside(t *testing.T) {
 	slowly(&s, now)
 	if s.due != now.Add(leastAside) {
 		t.Errorf("aside for %v long after the last time", s.due.Sub(now))
+	}
+}
+
+func TestShortPauseCountsOnce(t *testing.T) {
+	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, shortPause: false, shortPause + 1: true} {
+		now := time.Unix(1000, 0)
+		var s standing
+		for range 64 {
+			now = now.Add(10 * time.Microsecond)
+			s.noteLatency(pause, usual, now)
+		}
+		if s.aside != aside {
+			t.Errorf("64 calls have waited for one pause of %v: set aside is %v", pause, s.aside)
+		}
+	}
+}
+
+func TestBusyNodeThatStaysSlowIsSetAside(t *testing.T) {
+	var s standing
+	for ms := range int64(61) { // an answer comes each millisecond, and each has taken 60
+		if s.noteLatency(60*time.Millisecond, usual, time.UnixMilli(ms)); s.aside != (ms == 60) {
+			t.Fatalf("after %d ms set aside is %v", ms, s.aside)
+		}
 	}
 }
 
