@@ -11,9 +11,16 @@ import (
 )
 
 // Both sides hear what the other remembers of them before anything else passes, and with each frame how far the other's log has come.
-func TestLogsAreTold(t *testing.T) { synctest.Test(t, testLogsAreTold) } // however slow the machine is
+func TestLogsAreTold(t *testing.T) {
+	vote := func(kind pb.VoteKind) *pb.PeerRequest {
+		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
+	}
+	for _, logged := range []*pb.PeerRequest{write(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
+		synctest.Test(t, func(t *testing.T) { testLogsAreTold(t, logged) }) // however slow the machine is
+	}
+}
 
-func testLogsAreTold(t *testing.T) {
+func testLogsAreTold(t *testing.T, logged *pb.PeerRequest) {
 	heard := make(chan string, 8)
 	side := func(o *Options, process uint64, position *atomic.Uint64) {
 		o.Process, o.Acknowledged = process, position.Load
@@ -38,9 +45,12 @@ func testLogsAreTold(t *testing.T) {
 	}
 	answer := Handler(func(ctx context.Context, from Peer, batch []*Request) {
 		for _, r := range batch {
-			if r.Message.GetWrite() != nil {
+			if r.Message.GetPing() == nil {
 				two.Store(201) // made durable before it is answered
 				one.Store(101) // as the caller's copy is meanwhile
+			}
+			if r.Message.GetVote() != nil { // the first reply counts
+				r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{}}})
 			}
 		}
 		echo(ctx, from, batch)
@@ -55,7 +65,7 @@ func testLogsAreTold(t *testing.T) {
 	call(ping())
 	expect("1 greets as 11 and remembers 2, 110, 5", "2 greets as 22 and remembers 1, 220, 5", "1 as 11 is at 100", "2 as 22 is at 200")
 	call(ping()) // nothing new
-	call(write(1))
+	call(logged)
 	expect("2 as 22 is at 201", "1 as 11 is at 101") // though nothing else is asked
 	if len(heard) > 0 {
 		t.Errorf("heard %q, too", <-heard)

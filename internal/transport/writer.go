@@ -40,9 +40,9 @@ func (s *stream) write(st clientStream) error {
 // tellAfter is how long after a write, at most, the peer is told that this node has made it durable, too. Mostly the next frame says so.
 const tellAfter = 50 * time.Millisecond
 
+// isWrite reports whether this node writes to its log what it asks the peer to write. A vote of no kind only reads.
 func isWrite(r *pb.PeerRequest) bool {
-	_, write := r.Body.(*pb.PeerRequest_Write)
-	return write
+	return r.GetWrite() != nil || r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
 }
 
 // tell has the peer hear of the position of this node's log, if that has changed since the last frame: by a ping, for a frame must hold a
