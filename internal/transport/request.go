@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -18,22 +19,21 @@ type Request struct {
 	size     int
 
 	mu      sync.Mutex
-	ctx     context.Context // made when it is first asked for
-	cancel  context.CancelFunc
+	ctx     *workers.Timed // made when it is first asked for
 	replied bool
 
 	reply pb.PeerReply
 }
 
 // Context ends at the deadline, with the reply, when the caller's stream breaks, and when the server is closed.
-// It is made at the first call: who does not ask does not pay for it.
+// It is made at the first call, and its timer when a goroutine first waits for it.
 func (r *Request) Context() context.Context {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ctx == nil {
-		r.ctx, r.cancel = context.WithDeadline(r.answerer.ctx, r.deadline)
+		r.ctx = workers.NewTimed(r.answerer.ctx, r.deadline)
 		if r.replied {
-			r.cancel()
+			r.ctx.End()
 		}
 	}
 	return r.ctx
@@ -50,8 +50,8 @@ func (r *Request) Reply(reply *pb.PeerReply) {
 		return
 	}
 	r.replied = true
-	if r.cancel != nil {
-		r.cancel()
+	if r.ctx != nil {
+		r.ctx.End()
 	}
 	r.mu.Unlock()
 	r.reply.Id = r.Message.Id

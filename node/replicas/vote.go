@@ -111,7 +111,7 @@ func (r *replica) startVote(ctx context.Context, epoch *ring.Epoch, v storage.Vo
 }
 
 // vote answers another node.
-func (s *Service) vote(ctx context.Context, from uint64, req *transport.Request) {
+func (s *Service) vote(from uint64, req *transport.Request) {
 	m := req.Message.GetVote()
 	vote := &coordinator.VoteRequest{Column: int(m.GetN()), Epoch: req.Message.GetEpoch()}
 	vote.Ballot = ballotOf(m.GetBallot())
@@ -137,7 +137,7 @@ func (s *Service) vote(ctx context.Context, from uint64, req *transport.Request)
 		req.Fail(fault.ToPeer(err))
 		return
 	}
-	s.replica.vote(ctx, from, vote, func(answer voted, err error) {
+	s.replica.vote(req.Context(), from, vote, func(answer voted, err error) {
 		if err != nil {
 			req.Fail(fault.ToPeer(err))
 			return

@@ -16,7 +16,7 @@ var lineEdits = []edit{
 	{
 		"node/replicas/vote.go",
 		"	epoch, key := r.Epoch(), StorageKey(req.Item)\n",
-		"	epoch, key := r.Epoch(), StorageKey(req.Item)\n	if planted.Is(`accept-with-stale-plan`) {\n		req.Epoch = epoch.Number\n	}\n",
+		"	epoch, key := r.Epoch(), StorageKey(req.Item)\n	if planted.Is(`accept-with-stale-plan`) {\n		req = new(*req)\n		req.Epoch = epoch.Number\n	}\n",
 	},
 	{
 		"storage/vote.go",
