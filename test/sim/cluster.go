@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -46,6 +47,7 @@ type member struct {
 	node *node.Node // nil: down
 	// starting: it is about to run.
 	starting bool
+	crashes  atomic.Int64
 	// idle: it is not to run, as a spare node, one that has left, or one that is gone for good.
 	idle bool
 	// left: it has stopped because it has left the cluster, and its disk is as it was then.
@@ -144,10 +146,8 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 	}
 	n, err := node.Start(context.Background(), node.Options{
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand,
-		Listen: func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return c.network.DialTCP(ctx, m.at.host(), addr)
-		},
+		Listen:          func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
+		Dial:            c.dialer(m),
 		OpenArchive:     func(string, store.Options) (*store.Store, error) { return c.archive.Store(), nil },
 		GossipTransport: transport, Logger: slog.New(slog.NewTextHandler(c.trace.writer(m.at), &slog.HandlerOptions{
 			Level: slog.LevelInfo, ReplaceAttr: dropTime,
@@ -157,6 +157,18 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		return nil, errors.Join(err, transport.Shutdown())
 	}
 	return n, nil
+}
+
+// dialer makes the connections of one run of a node. A run that has crashed gets none: it could tell other nodes of writes that its disk has lost.
+func (c *cluster) dialer(m *member) func(context.Context, string) (net.Conn, error) {
+	run := m.crashes.Load()
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		conn, err := c.network.DialTCP(ctx, m.at.host(), addr)
+		if err == nil && m.crashes.Load() != run { // a later crash breaks the connection
+			return nil, errors.Join(net.ErrClosed, conn.Close())
+		}
+		return conn, err
+	}
 }
 
 // dropTime leaves out the wall clock: the trace has its own time.
@@ -178,6 +190,7 @@ func (c *cluster) crash(i, keep int) bool {
 		return false
 	}
 	m.node = nil
+	m.crashes.Add(1)
 	c.network.Kill(m.cfg.GossipAddr)
 	m.disk.crash(keep)
 	// What still runs goes on in another world, until it notices that it should not.
