@@ -1,4 +1,4 @@
-// Package wire encodes and decodes the few messages that make up nearly all traffic by hand: frames between nodes with reads, writes and their
+// Package wire encodes and decodes the few messages that make up nearly all traffic by hand: frames between nodes with reads, writes, votes and their
 // replies, and frames of sessions with gets, puts and theirs. Of a session's frames the client encodes the requests one by one. The format is protobuf's, byte for byte, and the types are the generated ones. The
 // generated code walks through tables, and allocates every message and every field of bytes; here a request or a reply takes two allocations.
 //
