@@ -255,12 +255,12 @@ func rest(ctx context.Context, cl *client.Client, run *history.Run) (*client.Rin
 	return cl.Ring(ctx)
 }
 
-// readFinals reads all items, in the linear bucket as a majority of their owners has them.
+// readFinals reads all items, those of the linear bucket at a quorum. It leaves out what may have been purged: the disks tell that exactly.
 func readFinals(ctx context.Context, cl *client.Client, ops []history.Op) ([]history.Final, error) {
-	line, others := lines.Split(ops)
-	finals, err := workload.ReadFinals(ctx, cl, others)
-	more, failed := workload.ReadFinals(ctx, cl, line, client.R(client.Quorum))
-	return append(finals, more...), errors.Join(err, failed)
+	var line, others history.Run
+	line.Ops, others.Ops = lines.Split(ops)
+	err := errors.Join(workload.ReadFinals(ctx, cl, &others), workload.ReadFinals(ctx, cl, &line, client.R(client.Quorum)))
+	return append(others.Finals, line.Finals...), err
 }
 
 // shown bounds how many violations are printed.

@@ -43,7 +43,7 @@ func TestLoad(t *testing.T) {
 		t.Error(v)
 	}
 	run := &history.Run{Buckets: map[string]history.Bucket{lines.Bucket: {Policy: history.Linear, N: 3}}, Ops: recorder.Ops(), Crashes: 1}
-	if run.Finals, err = workload.ReadFinals(t.Context(), c.Client(), run.Ops, client.R(client.Quorum)); err != nil {
+	if err := workload.ReadFinals(t.Context(), c.Client(), run, client.R(client.Quorum)); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range linear.Check(run) {

@@ -103,8 +103,7 @@ func TestChangeOfCA(t *testing.T) {
 		}
 	}
 	cl := c.Client(withTLS(t, users))
-	run.Finals, err = workload.ReadFinals(t.Context(), cl, run.Ops)
-	must(t, err)
+	must(t, workload.ReadFinals(t.Context(), cl, run))
 	checkHistory(t, run)
 	t.Log(history.Summarize(run))
 

@@ -27,9 +27,8 @@ func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.
 		run.Ops = append(run.Ops, op)
 	}
 	slices.SortStableFunc(run.Ops, func(a, b history.Op) int { return cmp.Compare(a.End, b.End) })
-	var err error
 	start := time.Now()
-	if run.Finals, err = workload.ReadFinals(t.Context(), cl, run.Ops, opts...); err != nil {
+	if err := workload.ReadFinals(t.Context(), cl, run, opts...); err != nil {
 		t.Error(err)
 	}
 	t.Logf("read %d items in %v", len(run.Finals), time.Since(start))

@@ -83,8 +83,7 @@ func TestMoveToTLS(t *testing.T) {
 	run := &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}
 	_, err := workload.Drained(t.Context(), cl, Patience)
 	must(t, err)
-	run.Finals, err = workload.ReadFinals(t.Context(), cl, run.Ops)
-	must(t, err)
+	must(t, workload.ReadFinals(t.Context(), cl, run))
 	checkHistory(t, run)
 	t.Log(history.Summarize(run))
 	if n := failed.Load(); n > 0 {

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/history"
 )
@@ -20,8 +21,26 @@ const (
 	finalReaders = 16
 )
 
-// ReadFinals reads all items of a history from all their owners, or as the options say.
-func ReadFinals(ctx context.Context, cl *client.Client, ops []history.Op, opts ...client.CallOption) ([]history.Final, error) {
+// ReadFinals reads all items of a run from all their owners, or as the options say, and sets its Finals. It sets PurgedBefore as well: checkers that
+// don't know of a purged tombstone report all that it deleted as lost.
+func ReadFinals(ctx context.Context, cl *client.Client, run *history.Run, opts ...client.CallOption) (err error) {
+	run.Finals, err = readItems(ctx, cl, run.Ops, opts)
+	run.PurgedBefore = mayBePurged(run.Ops, time.Now())
+	return err
+}
+
+// mayBePurged is the highest dot that nodes on this machine may have purged by now, or zero if all writes are too young. Clients can't see purge
+// levels, but none is ahead of the clock. A long repair interval does not rule purging out, as each restart of a node begins a round.
+func mayBePurged(ops []history.Op, now time.Time) causal.HLC {
+	before := causal.PurgeBefore(causal.NewHLC(now.UnixMilli(), 0), 0)
+	if !slices.ContainsFunc(ops, func(op history.Op) bool { return op.Dot.HLC != 0 && op.Dot.HLC <= before }) {
+		return 0
+	}
+	return before
+}
+
+// readItems reads each item that the operations name.
+func readItems(ctx context.Context, cl *client.Client, ops []history.Op, opts []client.CallOption) ([]history.Final, error) {
 	var keys []history.Key
 	there := make(map[history.Key]bool)
 	for _, op := range ops {
@@ -63,7 +82,7 @@ func ReadFinals(ctx context.Context, cl *client.Client, ops []history.Op, opts .
 	return read, errors.Join(errs...)
 }
 
-// ReadFinal reads an item likewise, and tries again until ctx ends.
+// ReadFinal reads one item as ReadFinals does, and retries until ctx ends.
 func ReadFinal(ctx context.Context, cl *client.Client, key history.Key, opts ...client.CallOption) ([]history.Version, error) {
 	if len(opts) == 0 {
 		opts = []client.CallOption{client.R(client.All), client.Strict()}

@@ -38,7 +38,7 @@ func TestLoad(t *testing.T) {
 	if _, err := workload.Drained(t.Context(), cl, testcluster.Patience); err != nil {
 		t.Fatal(err)
 	}
-	if run.Finals, err = workload.ReadFinals(t.Context(), cl, run.Ops); err != nil {
+	if err := workload.ReadFinals(t.Context(), cl, run); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range check.All(run) {

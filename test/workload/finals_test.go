@@ -1,0 +1,89 @@
+package workload_test
+
+import (
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/check"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/memcluster"
+	"github.com/starling-db/starling/test/workload"
+)
+
+// TestFinalsAfterPurging judges one history before and after the nodes purge its tombstones. Where a value stood beside a tombstone, nothing
+// is left then that covers the deleted writes. That is not a loss, but a value that is missing still is.
+func TestFinalsAfterPurging(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := memcluster.StartWith(t, func(cfg *config.Config) { cfg.RepairInterval = 10 * time.Second }, "a", "b", "c")
+		cl, err := client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = cl.Close() }() // it always succeeds
+		run := valueBesideTombstone(t, cl)
+		judge := func(when string, want ...string) {
+			t.Helper()
+			if err := workload.ReadFinals(t.Context(), cl, run); err != nil {
+				t.Fatal(err)
+			}
+			var got []string
+			for _, v := range run.Finals[0].Read {
+				got = append(got, v.Value)
+			}
+			if !slices.Equal(got, want) {
+				t.Fatalf("%s the item has the values %q, want %q", when, got, want)
+			}
+			for _, v := range check.All(run) {
+				t.Errorf("%s: %v", when, v)
+			}
+		}
+
+		time.Sleep(55 * time.Second)
+		judge("before purging", "", "new")
+		if run.PurgedBefore != 0 {
+			t.Errorf("writes up to %v are excused, though all are too young to be purged", run.PurgedBefore)
+		}
+		time.Sleep(time.Minute)
+		judge("after purging", "new")
+
+		run.Finals[0].Read = nil
+		if broken := check.All(run); len(broken) != 1 || broken[0].Checker != "durable" || broken[0].Op != 2 {
+			t.Errorf("the last value is lost, and checkers say %v", broken)
+		}
+	})
+}
+
+// valueBesideTombstone writes an item, deletes it, and writes it again without a context.
+func valueBesideTombstone(t *testing.T, cl *client.Client) *history.Run {
+	t.Helper()
+	key := history.Key{Bucket: "default", Partition: "k"}
+	run := &history.Run{Buckets: map[string]history.Bucket{key.Bucket: {Policy: history.Siblings, N: 3}}, Ops: []history.Op{
+		{Kind: history.Put, Value: "old", Blind: true}, {Kind: history.Delete, CoversAll: true}, {Kind: history.Put, Value: "new", Blind: true},
+	}}
+	began := time.Now()
+	for i := range run.Ops {
+		time.Sleep(time.Second)
+		op := &run.Ops[i]
+		op.Index, op.Key, op.Start, op.Tries, op.Quorum, op.Strict = i, key, time.Since(began), 1, 3, true
+		id, err := cl.NewRequestID()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var w *client.Written
+		options := []client.CallOption{client.WithRequestID(id), client.W(client.All), client.Strict()}
+		if op.Kind == history.Put {
+			w, err = cl.Put(t.Context(), key.Bucket, client.NewKey(key.Partition, ""), []byte(op.Value), options...)
+		} else {
+			w, err = cl.Delete(t.Context(), key.Bucket, client.NewKey(key.Partition, ""), options...)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		op.Write, op.Dot, op.Acks, op.Outcome, op.End = history.IDOf(id), w.Dot, w.Acknowledged, history.Done, time.Since(began)
+	}
+	return run
+}
