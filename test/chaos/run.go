@@ -137,7 +137,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	faults := in.run(ctx, events)
 	sleep(ctx, o.Duration-time.Since(l.Began))
 	stopMoving()
-	run := &history.Run{Buckets: workload.Buckets(), Ops: finish()}
+	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Moves: o.moves()}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
@@ -167,10 +167,12 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	return run, broken, writeReport(o.Out, run.Ops, faults)
 }
 
-// startMoving has an operator change the ring, but where disks are spoiled: then one copy may be bad at a time, and moves would have
-// others rely on it. stop waits for its end.
+// moves says that an operator changes the ring. None does where disks are spoiled: one copy may be bad at a time, and moves would make others rely on it.
+func (o Options) moves() bool { return !o.Spoil }
+
+// startMoving starts the operator, if the run has one. stop waits for its end.
 func startMoving(ctx context.Context, c Cluster, o Options, say func(string, ...any)) (stop func(), err error) {
-	if o.Spoil {
+	if !o.moves() {
 		return func() {}, nil
 	}
 	cl, err := client.Open(ctx, c.ClientAddrs())

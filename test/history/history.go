@@ -179,6 +179,8 @@ type Run struct {
 	DisksLost int `json:"disksLost,omitempty"`
 	// Crashes is how many crashes lost what was not synced; with none, Memory makes no difference.
 	Crashes int `json:"crashes,omitempty"`
+	// Moves says that the ring may have moved. A move keeps only what the default levels of a bucket promise, which are majorities in all runs.
+	Moves bool `json:"moves,omitempty"`
 	// Gone are the nodes that never came back. Hints for them stay.
 	Gone []string `json:"gone,omitempty"`
 

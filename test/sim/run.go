@@ -508,6 +508,7 @@ func (r *run) finish() {
 		return
 	}
 	h.Ops, h.Crashes, h.DisksLost = joinTries(r.log.Ops()), r.in.crashes, r.in.disksLost
+	h.Moves = len(r.plan.Moves) > 0
 	for _, v := range check.All(h) {
 		r.trace.add(clients, "VIOLATION %v", v)
 		r.result.Violations = append(r.result.Violations, v)

@@ -277,7 +277,20 @@ func (it *Item) ShownIsKept(p int) bool {
 // Acknowledged says that a strict read of so many replicas, once the write is over, certainly meets it or a successor.
 func (it *Item) Acknowledged(p, replicas int) bool {
 	op := it.Writes[p].Op
-	return op.Outcome == history.Done && op.Strict && it.Kept(p) && it.Run.DisksLost == 0 && op.Quorum+replicas > it.Bucket.N
+	return op.Outcome == history.Done && op.Strict && it.Kept(p) && it.Run.DisksLost == 0 && it.meet(op.Quorum, replicas)
+}
+
+// Stable says that a strict read of so many replicas certainly meets what an earlier read has shown. That is on R owners if their answers
+// agreed, and on N-R+1 if it had to join them.
+func (it *Item) Stable(read *history.Op, replicas int) bool {
+	return read.Strict && it.meet(min(read.Quorum, it.Bucket.N-read.Quorum+1), replicas)
+}
+
+// meet says that the owners that hold something and those that are read certainly have one in common. Where the ring moves, both must be majorities:
+// a move can end while a new owner lacks its data, and without an old owner that is the only holder.
+func (it *Item) meet(holders, read int) bool {
+	n := it.Bucket.N
+	return holders+read > n && (!it.Run.Moves || min(holders, read) > n/2)
 }
 
 // twinAfter is how long a try may take before a second coordinator may have been given the write: by the client, which asks

@@ -95,7 +95,7 @@ type stretch struct {
 func stretches(it *item.Item) (out []*stretch) {
 	rs := map[int]bool{}
 	for _, op := range it.Reads {
-		if n := it.Bucket.N; op.Strict && min(op.Quorum, n-op.Quorum+1)+op.Quorum > n {
+		if it.Stable(op, op.Quorum) {
 			rs[op.Quorum] = true
 		}
 	}

@@ -6,7 +6,8 @@
 //     of both at least. A later read at R' meets it if that and R' are more than N. For reads at one level: if 2R>N.
 //
 // Within one session that is reading one's own writes and monotonic reads; it holds across sessions as well. Nothing is
-// promised once disks have lost what they had synced, nor of writes into memory after a crash.
+// promised once disks have lost what they had synced, nor of writes into memory after a crash. Where the ring moves, only majorities are sure
+// to meet.
 package session
 
 import (
@@ -117,9 +118,8 @@ func (s *sweep) events() (out []event) {
 			out = append(out, event{p, w.Op, history.Version{Write: w.Op.Write, Dot: w.Op.Dot, Tombstone: w.Op.Kind == history.Delete}})
 		}
 	}
-	n := s.it.Bucket.N
 	for _, op := range s.it.Reads {
-		if !op.Strict || min(op.Quorum, n-op.Quorum+1)+s.r <= n {
+		if !s.it.Stable(op, s.r) {
 			continue
 		}
 		for _, v := range op.Versions {

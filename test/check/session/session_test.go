@@ -8,6 +8,21 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+func moved(run *history.Run) { run.Moves = true }
+
+// toAllFromOne has a read at one miss a write at all, and toOneFromAll a read at all miss a write at one.
+func toAllFromOne(s *story.Story) {
+	a := s.Put("a")
+	a.Quorum, a.Acks = 3, 3
+	s.Read().Quorum = 1
+}
+
+func toOneFromAll(s *story.Story) {
+	a := s.Put("a")
+	a.Quorum, a.Acks = 1, 1
+	s.Read().Quorum = 3
+}
+
 func TestCheck(t *testing.T) {
 	story.Expect(t, session.Check, []story.Case{
 		{Name: "fresh", Tell: func(s *story.Story) { s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
@@ -36,6 +51,8 @@ func TestCheck(t *testing.T) {
 			s.Delete("d")
 		}},
 		{Name: "disks lost", Tell: func(s *story.Story) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
+		{Name: "a new owner that lacks its data is read alone", Tell: toAllFromOne, Edit: moved},
+		{Name: "the only holder is no longer an owner", Tell: toOneFromAll, Edit: moved},
 		{Name: "a crash took memory", Tell: func(s *story.Story) { s.Put("a").Memory = true; s.Read("a"); s.Read() },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Tell: func(s *story.Story) {
@@ -56,11 +73,14 @@ func TestCheck(t *testing.T) {
 			s.Put("c", "b")
 			s.Read("c")
 		}, Want: "misses put x"},
-		{Name: "another W", Tell: func(s *story.Story) {
-			a := s.Put("a")
-			a.Quorum, a.Acks = 3, 3
-			s.Read().Quorum = 1
-		}, Want: "misses put a"},
+		{Name: "another W", Tell: toAllFromOne, Want: "misses put a"},
+		{Name: "another R", Tell: toOneFromAll, Want: "misses put a"},
+		{Name: "stale at a quorum after a move", Tell: func(s *story.Story) { s.Put("a"); s.Read() }, Edit: moved, Want: "misses put a"},
+		{Name: "back in time at a quorum after a move", Tell: func(s *story.Story) {
+			s.Put("a").Outcome = history.Unknown
+			s.Read("a")
+			s.Read()
+		}, Edit: moved, Want: "back in time"},
 		{Name: "one's own", Tell: func(s *story.Story) { s.Put("a"); s.Read().Session = 0 }, Want: "does not read its own write"},
 		{Name: "one's own at once", Tell: func(s *story.Story) {
 			s.Put("a").End += story.Step
