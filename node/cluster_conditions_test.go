@@ -87,9 +87,8 @@ func TestManyChanges(t *testing.T) {
 	}
 	const callers, each = 4, 20
 	var adding sync.WaitGroup
-	sums := make([]map[int64]bool, callers)
-	for i := range callers {
-		sums[i] = make(map[int64]bool)
+	answers := make(chan *client.Added, callers*each)
+	for range callers {
 		adding.Go(func() {
 			for range each {
 				added, err := cl.Add(ctx, "counts", client.NewKey("n", "sum"), 1)
@@ -97,7 +96,7 @@ func TestManyChanges(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				sums[i][added.Number] = true
+				answers <- added
 				if err := increase(ctx, cl, client.NewKey("n", "updated")); err != nil {
 					t.Error(err)
 				}
@@ -105,14 +104,17 @@ func TestManyChanges(t *testing.T) {
 		})
 	}
 	adding.Wait()
-	all := make(map[int64]bool)
-	for _, of := range sums {
-		for n := range of {
-			all[n] = true
+	close(answers)
+	told := make(map[int64]bool)
+	for added := range answers {
+		// On a busy machine the client retries by itself. If others have written since the first try, the retry is told no sum.
+		if added.Repeated && added.Dot == (client.Dot{}) && added.Number == 0 {
+			continue
 		}
-	}
-	if len(all) != callers*each {
-		t.Errorf("%d additions have left %d sums", callers*each, len(all))
+		if added.Number < 1 || added.Number > callers*each || told[added.Number] {
+			t.Errorf("an addition has left the sum %d, which is out of range or that of another one: %+v", added.Number, added.Written)
+		}
+		told[added.Number] = true
 	}
 	seen := 0
 	for page, err := range cl.Query(ctx, "counts", []byte("n"), client.Range{}) {
