@@ -40,7 +40,8 @@ type Updated struct {
 // concurrent updates is lost.
 //
 // In a bucket with ConflictLinear there are no siblings: if other clients write the item in the meantime, Update reads it again, and calls change again,
-// until the time is over. So two clients can increment a plain number. With WithRequestID it fails with ErrPrecondition instead.
+// until the time is over. So two clients can increment a plain number. With WithRequestID it fails with ErrPrecondition instead. ErrStaleToken
+// (WithFence) ends it at once.
 //
 // An error means that the value from change was not written, or may have been written in case of ErrOutcomeUnknown. If the write was
 // successful, siblings that it leaves are not an error. If you call Update again, it changes the item again. If you call it with the
@@ -59,7 +60,7 @@ func (c *Client) Update(ctx context.Context, bucket string, key Key,
 		opts: append(append([]CallOption(nil), opts...), Timeout(0)),
 	}
 	done, err := u.change(ctx, change)
-	for pace := newBackoff(); errors.Is(err, ErrPrecondition) && o.requestID.IsZero() && wait(ctx, pace.NextBackOff()); {
+	for pace := newBackoff(); overtaken(err) && o.requestID.IsZero() && wait(ctx, pace.NextBackOff()); {
 		done, err = u.change(ctx, change)
 	}
 	if err != nil {
@@ -69,6 +70,11 @@ func (c *Client) Update(ctx context.Context, bucket string, key Key,
 		u.settle(ctx, done)
 	}
 	return done, nil
+}
+
+// overtaken reports whether a write failed only because others wrote the item first. A stale token stays stale, so it is not worth a retry.
+func overtaken(err error) bool {
+	return errors.Is(err, ErrPrecondition) && !errors.Is(err, ErrStaleToken)
 }
 
 // update is an Update under way.

@@ -79,15 +79,18 @@ type judgement struct {
 
 // judge says what becomes of a change of base. The dot is new, and its HLC is the time. With again, an earlier try may yet take effect.
 func (ch *Change) judge(base causal.State, dot causal.Dot, again bool) judgement {
+	last, present := there(base, dot.HLC)
 	switch base.Recall(ch.Write.RequestID, dot.HLC, again) {
 	case causal.Applied:
 		return judgement{ruling: linear.Applied, state: base}
 	case causal.Refused:
+		if ch.refusal(last, present) == StaleToken { // a holder must hear that its lease is lost, whichever try is answered
+			return judgement{ruling: linear.Refused, why: StaleToken, state: base}
+		}
 		return judgement{ruling: linear.Refused, why: RefusedBefore, state: base}
 	case causal.Forgotten:
 		return judgement{ruling: linear.Refuse, tooOld: true, state: base}
 	}
-	last, present := there(base, dot.HLC)
 	write, why := ch.Write, ch.refusal(last, present)
 	if why == NotRefused && ch.Adds {
 		write.Value, why = ch.sum(last, present)

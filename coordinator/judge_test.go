@@ -100,7 +100,11 @@ func TestJudge(t *testing.T) {
 			if noted.ruling != linear.Note || noted.why != c.why {
 				t.Fatalf("again: %+v", noted)
 			}
-			if once := c.change.judge(noted.state, dotAt(noon+6), true); once.ruling != linear.Refused || once.why != RefusedBefore {
+			why := RefusedBefore
+			if c.why == StaleToken { // a token stays stale
+				why = StaleToken
+			}
+			if once := c.change.judge(noted.state, dotAt(noon+6), true); once.ruling != linear.Refused || once.why != why {
 				t.Errorf("once more: %+v", once)
 			}
 		})

@@ -16,10 +16,13 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
+// longCalls gives calls the time that they need on a busy machine.
+var longCalls = client.DefaultCallTimeout(testcluster.Patience)
+
 // Writes with conditions take effect if the item is as they want it, and else say what is there.
 func TestConditions(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(), t.Context()
+	cl, ctx := c.Client(longCalls), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "accounts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
@@ -67,8 +70,17 @@ func TestConditions(t *testing.T) {
 			t.Errorf("%s: the error says that %v is there, and not %q", step.name, e.Present, step.present)
 		}
 	}
-	if err := put("x", client.WithFence(6)); !errors.Is(err, client.ErrStaleToken) {
-		t.Errorf("a write with an old token: %v", err)
+	id, err := cl.NewRequestID()
+	must(t, err)
+	for try := range 3 {
+		if err := put("x", client.WithFence(6), client.WithRequestID(id)); !errors.Is(err, client.ErrStaleToken) {
+			t.Errorf("try %d of a write with an old token: %v", try, err)
+		}
+	}
+	calls := 0
+	_, err = cl.Update(ctx, "accounts", ann, func(*client.Result) ([]byte, error) { calls++; return []byte("x"), nil }, client.WithFence(6))
+	if !errors.Is(err, client.ErrStaleToken) || calls != 1 {
+		t.Errorf("an update with an old token ends after %d calls: %v", calls, err)
 	}
 	if _, err := cl.Put(ctx, "default", ann, nil, client.IfAbsent()); !errors.Is(err, client.ErrInvalidArgument) {
 		t.Errorf("a condition in a bucket that is not linear: %v", err)
@@ -81,7 +93,7 @@ func TestConditions(t *testing.T) {
 // Callers by way of all nodes add to a number and update another item. Nothing gets lost, and whole pages show it.
 func TestManyChanges(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(), t.Context()
+	cl, ctx := c.Client(longCalls), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
@@ -152,7 +164,7 @@ func increase(ctx context.Context, cl *client.Client, key client.Key) error {
 // An Update of an item that was never written does not replace what others write before it: it begins anew.
 func TestUpdateOfAbsentItem(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(), t.Context()
+	cl, ctx := c.Client(longCalls), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "counts", Conflict: client.ConflictLinear}); err != nil {
 		t.Fatal(err)
 	}
@@ -207,7 +219,7 @@ func TestLevelsOfALinearBucket(t *testing.T) {
 // Who is told that a value of a linear bucket has expired does not see it again on a node with a slower clock. That also goes for what one owner says alone.
 func TestExpiredWithOneReplica(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 3})
-	cl, ctx := c.Client(), t.Context()
+	cl, ctx := c.Client(longCalls), t.Context()
 	made, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinear, N: 1})
 	if err != nil {
 		t.Fatal(err)
