@@ -128,6 +128,9 @@ func TestManyChanges(t *testing.T) {
 		}
 		told[added.Number] = true
 	}
+	if !told[callers*each] { // nobody writes after the last addition
+		t.Errorf("no caller was told the last sum, %d", callers*each)
+	}
 	seen := 0
 	for page, err := range cl.Query(ctx, "counts", []byte("n"), client.Range{}) {
 		if err != nil {
