@@ -257,7 +257,7 @@ func rest(ctx context.Context, cl *client.Client, run *history.Run) (*client.Rin
 	return cl.Ring(ctx)
 }
 
-// readFinals reads all items, those of the linear bucket at a quorum. It leaves out what may have been purged: the disks tell that exactly.
+// readFinals reads all items, those of the linear bucket at a quorum. PurgedBefore is not taken from here: the disks tell it exactly.
 func readFinals(ctx context.Context, cl *client.Client, ops []history.Op) ([]history.Final, error) {
 	var line, others history.Run
 	line.Ops, others.Ops = lines.Split(ops)
