@@ -1,16 +1,29 @@
 package workers
 
-import "golang.org/x/sync/errgroup"
+import (
+	"sync"
+	"sync/atomic"
+)
 
 // eachAtOnce is how many calls Each makes at a time.
 const eachAtOnce = 64
 
 // Each calls f for 0 to n-1, a bounded number at a time, and waits for all.
-func Each(n int, f func(int)) {
-	var g errgroup.Group
-	g.SetLimit(eachAtOnce)
-	for i := range n {
-		g.Go(func() error { f(i); return nil })
+func Each(n int, f func(int)) { New(0, 0).Each(n, f) }
+
+// Each is the function of that name on the workers of the pool, whose stacks have grown already.
+func (p *Pool) Each(n int, f func(int)) {
+	var next atomic.Int64
+	var running sync.WaitGroup
+	work := func() {
+		defer running.Done()
+		for i := int(next.Add(1) - 1); i < n; i = int(next.Add(1) - 1) {
+			f(i)
+		}
 	}
-	_ = g.Wait() // f returns no error
+	for range min(n, eachAtOnce) {
+		running.Add(1)
+		p.Go(work)
+	}
+	running.Wait()
 }

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/edge"
 	"github.com/starling-db/starling/node/fault"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -30,7 +29,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	}
 	resp := &pb.BatchGetResponse{Results: make([]*pb.BatchGetResult, len(req.GetKeys()))}
 	room := newBatchRoom(maxBatchReadBytes)
-	workers.Each(len(req.GetKeys()), func(i int) {
+	s.Workers.Each(len(req.GetKeys()), func(i int) {
 		ok, err := room.read(func() (*pb.GetResponse, error) {
 			return s.Get(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()})
 		})

@@ -1,0 +1,34 @@
+package workers
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Each makes every call once, as many at a time as it may, and leaves its goroutines to the pool.
+func TestEach(t *testing.T) {
+	for _, n := range []int{0, 1, eachAtOnce, 3*eachAtOnce + 1} {
+		synctest.Test(t, func(t *testing.T) {
+			p := New(1000, time.Hour)
+			defer p.Close()
+			calls := make([]atomic.Int32, n)
+			began := time.Now()
+			p.Each(n, func(i int) {
+				time.Sleep(time.Second)
+				calls[i].Add(1)
+			})
+			for i := range calls {
+				if got := calls[i].Load(); got != 1 {
+					t.Errorf("call %d of %d was made %d times", i, n, got)
+				}
+			}
+			if took, want := time.Since(began), time.Duration((n+eachAtOnce-1)/eachAtOnce)*time.Second; took != want {
+				t.Errorf("%d calls of a second took %v, want %v", n, took, want)
+			}
+			synctest.Wait()
+			wantSizes(t, p, min(n, eachAtOnce), min(n, eachAtOnce))
+		})
+	}
+}
