@@ -374,6 +374,33 @@ func TestCacheCollision(t *testing.T) {
 	}
 }
 
+// A small item that is new stays out of a crowded shard until it is read or written again. A larger one comes in at once.
+func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
+	const room = 4
+	s := open(t, vfs.NewMem(), cacheOf(stripeCount*room*crowdedBelow))
+	want := func(k Key, cached bool) {
+		t.Helper()
+		if _, _, _, is := s.Cached(k, false); is != cached {
+			t.Errorf("item %s is cached: %t, want %t", k.Sort, is, cached)
+		}
+	}
+	for i := range room + 1 { // items of one partition key meet in one shard
+		k := key("p", fmt.Sprint(i))
+		s.put(t, k, s.write("sixteen bytes..."))
+		want(k, i < room)
+	}
+	put, merged, large := key("p", fmt.Sprint(room)), key("p", "merged"), key("p", "large")
+	s.merge(t, Merge{Key: merged, State: s.foreign(t, "sixteen bytes..."), Sync: true})
+	want(merged, false)
+	s.put(t, large, causal.Write{Value: make([]byte, 200)})
+	want(large, true)
+	s.get(t, put)
+	want(put, true)
+	s.merge(t, Merge{Key: merged, State: s.foreign(t, "again"), Sync: true})
+	want(merged, true)
+	s.checkCache(t)
+}
+
 // What was moved here takes nobody's place in the cache before it is asked for. What is there already stays, and is as new as what is stored.
 func TestUnaskedIsNotCached(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(8<<20))

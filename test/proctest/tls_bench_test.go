@@ -4,7 +4,6 @@ package proctest
 
 import (
 	"encoding/json"
-	"slices"
 	"strings"
 	"testing"
 
@@ -52,7 +51,6 @@ func BenchmarkTLS(b *testing.B) {
 		}
 	}
 	b.Logf("µs of CPU an operation: without %.0f, with %.0f", costs[plain], costs[guarded])
-	median := func(all []float64) float64 { return slices.Sorted(slices.Values(all))[len(all)/2] }
 	b.ReportMetric(median(costs[plain]), "µs/plain-op")
 	b.ReportMetric(median(costs[guarded]), "µs/TLS-op")
 	b.ReportMetric(median(costs[guarded])/median(costs[plain]), "ratio")
