@@ -84,6 +84,9 @@ func (r *rangeRun) take(a rangeAnswer) {
 	}
 	r.record.answered(a.handle, 0)
 	r.got = append(r.got, a)
+	if a.reply.Incomplete {
+		r.tally.Incomplete(a.place)
+	}
 	r.ask(r.tally.Replied(a.place, true, causal.Digest{}), false)
 }
 

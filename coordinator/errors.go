@@ -20,8 +20,8 @@ var (
 	ErrUnstable = errors.New("read not stable: too few replicas accepted the newest state")
 	// ErrTooFew: a read that too few replicas answered.
 	ErrTooFew = errors.New("too few replicas answered")
-	// ErrNoOwner: fallbacks alone answered a read, and hold nothing of the item. Whether it exists is not known.
-	ErrNoOwner = errors.New("no owner answered, and the fallbacks that answered can't tell whether there is any data")
+	// ErrNoOwner: only fallbacks or incomplete owners answered a read, and they hold nothing of the item. Whether it exists is not known.
+	ErrNoOwner = errors.New("no owner with all its data answered, and the nodes that answered can't tell whether there is any data")
 	// ErrNotCoordinator: this node may not coordinate the item's writes; Route says who may.
 	ErrNotCoordinator = errors.New("this node is not a guardian of the item")
 )

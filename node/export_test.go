@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/coordinator/linear"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/replicas"
 	"github.com/starling-db/starling/node/state"
@@ -63,6 +64,19 @@ func (n *Node) AskPage(ctx context.Context, source ring.NodeID, epoch uint64, p 
 	first, last := n.epoch().PartitionRange(p)
 	_, err := n.upkeep.PullPage(ctx, source, epoch, &pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
 	return err
+}
+
+// ToldIncomplete reads an item at N=3 from another node, and then its whole bucket. It reports which of the answers say that the node is incomplete.
+func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.ItemKey) (read, scan bool, err error) {
+	epoch := n.epoch().Number
+	one, err := workers.Await(func(done func(coordinator.ReadReply, error)) {
+		n.replicas.Read(ctx, by, coordinator.ReadRequest{Item: item, Column: 3, Epoch: epoch}, done)
+	})
+	if err != nil {
+		return false, false, err
+	}
+	all, err := n.replicas.Scan(ctx, by, coordinator.RangeRequest{Bucket: item.Bucket, Column: 3, Epoch: epoch})
+	return one.Incomplete, all.Incomplete, err
 }
 
 // Pulling is how far the node's pull has come.

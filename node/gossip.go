@@ -58,7 +58,7 @@ func (n *Node) openCluster(ctx context.Context, l *listeners, undo *cleanup) err
 	})
 	n.replicas = replicas.New(replicas.Options{
 		Self: n.id, RequestTimeout: n.cfg.RequestTimeout, Store: n.store, Clock: n.clock, Edge: n.edge, Peers: n.peers, Workers: n.workers,
-		Metrics: n.metrics, Log: n.log, Epoch: n.epoch, Name: n.name, Raise: n.bound.raise, Other: n.answerPeer,
+		Metrics: n.metrics, Log: n.log, Epoch: n.epoch, Name: n.name, Raise: n.bound.raise, Other: n.answerPeer, Incomplete: n.upkeep.Incomplete,
 		Dropped:     func(bucket uint64) bool { return n.state.Snapshot().Dropped(bucket) },
 		RingChanged: func() { n.hints.RingChanged() }, Forwarded: n.clients.CoordinateFor, Accepted: n.clients.Accepted,
 	})

@@ -170,6 +170,5 @@ func (a *app) noteStragglers(ctx context.Context, c *client.Client) {
 	}
 	if len(names) > 0 {
 		a.note("Some copies are not complete yet, on %s. To see what is left to do, run starling cluster status.", strings.Join(names, ", "))
-		a.note("Until they are complete, reads below a quorum (-r one) may not find items that exist.")
 	}
 }

@@ -92,6 +92,8 @@ type getPlace struct {
 	out      bool          // it failed and has no vote
 	holds    bool          // it is known to hold the result
 	write    copyStatus
+
+	incomplete bool // it is an owner that still fetches its data
 }
 
 // votes tells whether the place's answer counts.
@@ -156,7 +158,7 @@ func (g *Get) next(wanted some, out Places) int {
 // Only the newest answer of a place counts. When R have answered and states are needed that nobody
 // has sent yet, it asks for them: one place for each digest. An answer to a full read without the
 // state is a failure; one that comes unasked, from a place not asked yet, counts like any other.
-// When R say that there is nothing, and no owner of some side is among them, it asks on. After the
+// When R say that there is nothing, and their word is not enough (attested), it asks on. After the
 // verdict an answer tells only who holds the result.
 func (g *Get) Replied(place int, full bool, digest causal.Digest) []Action {
 	p := g.at(place)

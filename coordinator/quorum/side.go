@@ -106,16 +106,6 @@ func (s sides) short(have, need tally) (set some) {
 // enough tells whether each side has as many as it needs.
 func (s sides) enough(have tally) bool { return s.short(have, s.needs()) == 0 }
 
-// each tells whether each side has one at least.
-func (s sides) each(have tally) bool {
-	for i := range s {
-		if have[i] == 0 {
-			return false
-		}
-	}
-	return true
-}
-
 // helps is the number of the sides in the set that a place is of.
 func (s sides) helps(set some, place int) int { return bits.OnesCount16(uint16(set & s.at(place))) }
 

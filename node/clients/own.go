@@ -112,6 +112,9 @@ func (s *Service) planned(ctx context.Context, req *pb.OwnRequest) (b *state.Buc
 	if epoch.Moves(partition, column) || !epoch.IsOwner(partition, column, s.Self) {
 		return nil, read, otherwise("the owners of the item in bucket", b.Name)
 	}
+	if int(req.GetOwners()) <= owners/2 && s.Incomplete(epoch, partition, column) { // a get asks further owners
+		return nil, read, fault.NotReady("this node still fetches its data, and its answer counts only in a majority")
+	}
 	return b, coordinator.ReadRequest{Item: item, Column: column, Digest: req.GetDigestOnly(), Epoch: req.GetEpoch(), MostBytes: edge.MinLarge}, nil
 }
 

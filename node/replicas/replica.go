@@ -37,6 +37,8 @@ type Options struct {
 	Metrics        *telemetry.Metrics
 	Log            *slog.Logger
 	Epoch          func() *ring.Epoch
+	// Incomplete reports whether this node is an owner that may lack any item of a partition. Ask it before the copy is read.
+	Incomplete func(e *ring.Epoch, partition, column int) bool
 	// Name is what a node is called.
 	Name func(ring.NodeID) string
 	// Dropped reports whether a bucket is gone for good.
@@ -239,6 +241,7 @@ func (r *replica) look(epoch *ring.Epoch, key storage.Key, req coordinator.ReadR
 	if before.Rebuilding && !how.evenRebuilding {
 		return reply, commit, rebuilding()
 	}
+	reply.Incomplete = r.Incomplete(epoch, partition, req.Column)
 	late := false
 	switch {
 	case how.cached:
@@ -277,7 +280,9 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	if err := r.fenceRange(epoch, req, first, last); err != nil {
 		return coordinator.RangeReply{}, err
 	}
+	incomplete := false
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
+		incomplete = incomplete || r.Incomplete(epoch, p, req.Column)
 		if start, _ := epoch.PartitionRange(p); r.Store.ClaimOf(req.Column, uint64(start)).Rebuilding {
 			return coordinator.RangeReply{}, rebuilding()
 		}
@@ -292,7 +297,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	if err != nil {
 		return coordinator.RangeReply{}, err
 	}
-	out := coordinator.RangeReply{Exhausted: exhausted, Items: make([]coordinator.RangeItem, len(items))}
+	out := coordinator.RangeReply{Exhausted: exhausted, Incomplete: incomplete, Items: make([]coordinator.RangeItem, len(items))}
 	for i, item := range items {
 		out.Items[i] = coordinator.RangeItem(item)
 	}

@@ -128,10 +128,8 @@ func (p *Replicas) ReadHeld(ctx context.Context, id ring.NodeID, req coordinator
 }
 
 func (p *Replicas) readReply(id ring.NodeID, req coordinator.ReadRequest, reply *pb.PeerReply) (coordinator.ReadReply, error) {
-	var (
-		out coordinator.ReadReply
-		err error
-	)
+	out := coordinator.ReadReply{Incomplete: reply.GetRead().GetIncomplete()}
+	var err error
 	if copy(out.Digest[:], reply.GetRead().GetDigest()) != len(out.Digest) {
 		return out, fault.Malformed(p.Name(id), "a digest of the wrong size")
 	}
@@ -182,7 +180,7 @@ func (p *Replicas) scanCopy(ctx context.Context, id ring.NodeID, req coordinator
 	if err != nil {
 		return coordinator.RangeReply{}, err
 	}
-	out := coordinator.RangeReply{Exhausted: reply.GetRange().GetExhausted()}
+	out := coordinator.RangeReply{Exhausted: reply.GetRange().GetExhausted(), Incomplete: reply.GetRange().GetIncomplete()}
 	for _, item := range reply.GetRange().GetItems() {
 		if !follows(req, out.Items, item.GetKey()) {
 			return out, fault.Malformed(p.Name(id), "an item that is out of order, or outside of the requested range")

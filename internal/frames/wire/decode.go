@@ -133,6 +133,7 @@ func reply(b []byte) (m *pb.PeerReply) {
 			all.read.State = in.block() // may be there and empty
 		}
 		in.bytes(2, &all.read.Digest)
+		in.flag(3, &all.read.Incomplete)
 		r.end(&in)
 		m, all.m.Body, all.body.Read = &all.m, &all.body, &all.read
 	case r.nextVote():

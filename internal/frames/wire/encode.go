@@ -183,6 +183,7 @@ func (w *writer) reply(m *pb.PeerReply) {
 		w.message(10, end)
 	default:
 		w.raw(read.Unknown())
+		w.flag(3, read.Incomplete)
 		w.bytes(2, read.Digest)
 		if read.State != nil {
 			w.present(1, read.State)

@@ -1,0 +1,83 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// A move ends while a new owner still lacks its data. Reads at one find every item all the same, whichever way they take.
+func TestReadsOfOnePassAnIncompleteOwner(t *testing.T) {
+	const late, items = 2, 300
+	c := besideOthers(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
+		steady(i, cfg)
+		fewPartitions(i, cfg)
+		if cfg.RepairInterval = 0; i == late {
+			cfg.TransferRate = 1
+		}
+	}})
+	value, bucket := strings.Repeat("v", 1000), c.bucket(0, "default").GetId()
+	for i := range items {
+		c.put(0, &pb.PutRequest{Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
+	}
+	genesis := c.Node(0).Ring()
+	joint, err := genesis.Begin(c.heavier(genesis.Base, c.ID(late)))
+	c.teach(0, joint, err)
+	e, err := joint.Commit()
+	c.teach(0, e, err)
+
+	var k *pb.ItemKey // of an item that the late node owns and does not have
+	for i := 0; k == nil; i++ {
+		if i == items {
+			t.Fatal("the new owner lacks nothing: this test shows nothing")
+		}
+		partition := fmt.Append(nil, i)
+		token := ring.TokenOf(bucket, partition)
+		held := c.holders(storage.Key{Bucket: bucket, Token: uint64(token), Partition: partition})
+		if e.IsOwner(e.PartitionOf(token), 3, c.ID(late)) && !slices.Contains(held, c.ID(late)) {
+			k = &pb.ItemKey{PartitionKey: partition}
+		}
+	}
+	ofOne := &pb.ReadOptions{R: one}
+	if keys, _ := c.queried(late, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: ofOne}); len(keys) != 1 {
+		t.Errorf("a query through the new owner finds %d items, want 1", len(keys))
+	}
+	own := c.ownRequest(late, "default", k)
+	if _, ok := c.own(late, own); !ok {
+		t.Error("the new owner does not answer a client that compares a majority")
+	}
+	c.refusesOwn(late, own, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = one, 1 })
+	if got := c.get(late, &pb.GetRequest{Key: k, Options: ofOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
+		t.Errorf("a get through the new owner finds %d versions, want 1", len(got.GetVersions()))
+	}
+
+	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
+	if read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
+		t.Errorf("the new owner tells another node that it is incomplete: in a read %t, in a range %t; %v", read, scan, err)
+	}
+	cl := c.Client()
+	for i := range items + 20 {
+		got, err := cl.Get(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), client.R(client.One))
+		if err != nil || got.Found() != (i < items) {
+			t.Fatalf("item %d of %d: %v, %v", i, items, got, err)
+		}
+	}
+
+	c.Stop(late)
+	c.Configure(late, func(cfg *config.Config) { cfg.TransferRate = 0 })
+	c.bring(late)
+	c.Within(time.Minute, "the new owner says that it is complete", func() bool {
+		read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item)
+		return err == nil && !read && !scan
+	})
+}
