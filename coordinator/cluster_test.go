@@ -48,6 +48,8 @@ type fakeNode struct {
 	silent  bool          // never answers
 	writes  int
 	syncErr error
+
+	incomplete bool // its pages say so
 }
 
 var errDown = errors.New("connection refused")
@@ -308,7 +310,7 @@ func (n *fakeNode) scan(req RangeRequest) RangeReply {
 	if req.Reverse {
 		slices.Reverse(keys)
 	}
-	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems}
+	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems, Incomplete: n.incomplete}
 	for _, key := range keys[:min(len(keys), req.LimitItems)] {
 		reply.Items = append(reply.Items, RangeItem{Key: []byte(key), State: n.items[key]})
 	}

@@ -33,7 +33,11 @@ func (r *rangeRun) collect(ctx context.Context) ([]rangeAnswer, error) {
 		}
 		select {
 		case a := <-r.answers:
-			r.take(a)
+			actions := r.take(a)
+			if len(actions) > 0 && len(r.waiting) == 0 { // the timer has run out, or runs for a place that has answered
+				hedge.Reset(r.patience(actions[0].Place))
+			}
+			r.ask(actions, false)
 		case <-hedge.C:
 			if len(r.waiting) > 0 && r.c.Waits(ctx) {
 				hedge.Reset(r.patience(r.waiting[0]))
@@ -67,7 +71,8 @@ func (r *rangeRun) ask(actions []quorum.Action, hedged bool) {
 	}
 }
 
-func (r *rangeRun) take(a rangeAnswer) {
+// take tells the tally of an answer, and returns whom to ask next.
+func (r *rangeRun) take(a rangeAnswer) []quorum.Action {
 	if a.err == nil && !a.reply.Exhausted && len(a.reply.Items) == 0 {
 		a.err = errNothing
 	}
@@ -77,17 +82,16 @@ func (r *rangeRun) take(a rangeAnswer) {
 		r.record.answered(a.handle, len(r.causes))
 		if abort, ok := errors.AsType[*AbortError](a.err); ok {
 			r.abort = abort.Err
-			return
+			return nil
 		}
-		r.ask(r.tally.Fail(a.place), false)
-		return
+		return r.tally.Fail(a.place)
 	}
 	r.record.answered(a.handle, 0)
 	r.got = append(r.got, a)
 	if a.reply.Incomplete {
 		r.tally.Incomplete(a.place)
 	}
-	r.ask(r.tally.Replied(a.place, true, causal.Digest{}), false)
+	return r.tally.Replied(a.place, true, causal.Digest{})
 }
 
 // late has somebody asked beside the first place that is not known to be late yet and can be helped so. It returns the

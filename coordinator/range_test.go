@@ -157,6 +157,27 @@ func TestRangeWantsAnOwner(t *testing.T) {
 	})
 }
 
+// A page of an incomplete owner is not enough. The next owner has its own time to answer, and then a third one is asked.
+func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, places := c.item("p", 3)
+		item.Sort = []byte("a")
+		places[2].merge(item, mintOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
+		patience := places[0].coord.Hedge(places[1].id)
+		places[0].incomplete, places[0].delay, places[1].silent = true, patience/2, true
+		prefix := []byte(encodeItem(causal.ItemKey{Bucket: 1, Partition: item.Partition}))
+		began := time.Now()
+		page, err := places[0].coord.Range(t.Context(), ReadRange{
+			Bucket: item.Bucket, Column: 3, R: 1, Token: ring.TokenOf(item.Bucket, item.Partition),
+			Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
+		})
+		if took, want := time.Since(began), patience/2+patience; err != nil || len(page.Items) != 1 || took != want {
+			t.Errorf("%d items after %v, %v; want 1 after %v", len(page.Items), took, err, want)
+		}
+	})
+}
+
 // TestRangeWritesBackWhatALateOwnerBrings: two fallbacks that agree are no agreement when an owner was waited for, who does
 // not.
 func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {

@@ -33,6 +33,7 @@ func TestReadsOfOnePassAnIncompleteOwner(t *testing.T) {
 	genesis := c.Node(0).Ring()
 	joint, err := genesis.Begin(c.heavier(genesis.Base, c.ID(late)))
 	c.teach(0, joint, err)
+	c.Eventually("nothing stands in the way of the commit", func() bool { return len(c.Node(0).Blocked(t.Context())) == 0 })
 	e, err := joint.Commit()
 	c.teach(0, e, err)
 
@@ -64,6 +65,12 @@ func TestReadsOfOnePassAnIncompleteOwner(t *testing.T) {
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
 	if read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
 		t.Errorf("the new owner tells another node that it is incomplete: in a read %t, in a range %t; %v", read, scan, err)
+	}
+	for _, owner := range e.Owners(e.PartitionOf(ring.TokenOf(bucket, item.Partition)), 3) {
+		c.Eventually("no other owner says that it is incomplete", func() bool {
+			read, _, err := c.Node(0).ToldIncomplete(t.Context(), owner, item)
+			return err == nil && read == (owner == c.ID(late))
+		})
 	}
 	cl := c.Client()
 	for i := range items + 20 {

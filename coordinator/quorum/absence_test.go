@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/starling-db/starling/causal"
 )
 
 func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
@@ -35,67 +37,103 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	wantGet(t, g, Agreed, Count{Required: 2, Received: 2, Live: 3})
 }
 
-// TestIncompleteOwnersExhaustive walks through all orders of answers, failures and lateness. Some owners are incomplete and hold nothing, and the
-// others hold the item. The get finds it unless the incomplete owners that answer are a majority, or all others fail. It always comes to a verdict,
-// and is lost only if too few owners answer.
+// TestIncompleteOwnersExhaustive walks through all orders of answers, failures and lateness: with one owner set, with fallbacks, in a move, and with
+// owners of another datacenter. Incomplete owners and fallbacks hold nothing. The other owners hold the item, or it does not exist.
 func TestIncompleteOwnersExhaustive(t *testing.T) {
-	for n := 1; n <= 5; n++ {
+	plans := []GetPlan{
+		{N: 3, R: 1, Candidates: 4, Owners: 2},
+		{N: 3, R: 2, Candidates: 4, Owners: 2},
+		{Candidates: 4, Owners: 4, Sides: []Side{{N: 3, Need: 1, Places: 0b0111}, {N: 3, Need: 1, Places: 0b1110}}},
+		{Candidates: 4, Owners: 4, Sides: []Side{{N: 3, Need: 2, Places: 0b0111}, {N: 3, Need: 2, Places: 0b1110}}},
+		{Candidates: 4, Owners: 4, Sides: []Side{{N: 2, Need: 1, Places: 0b1001}}},
+	}
+	for n := 1; n <= 4; n++ {
 		for r := 1; r <= n; r++ {
-			for incomplete := range Places(1) << n {
-				g := NewGet(GetPlan{N: n, R: r, Candidates: n, Owners: n})
+			plans = append(plans, GetPlan{N: n, R: r, Candidates: n, Owners: n})
+		}
+	}
+	for _, plan := range plans {
+		for incomplete := range Places(1) << plan.Owners {
+			for _, held := range []causal.Digest{old, nothing} {
+				g := NewGet(plan)
 				g.Start()
-				walkIncomplete(t, g, incomplete, fmt.Sprintf("N=%d, R=%d, incomplete %b:", n, r, incomplete), map[[5]getPlace]bool{})
+				w := incompleteWalk{t, incomplete, held, map[[4]getPlace]bool{}}
+				w.visit(g, fmt.Sprintf("%+v, incomplete %b, held %v:", plan, incomplete, held))
 			}
 		}
 	}
 }
 
-func walkIncomplete(t *testing.T, g *Get, incomplete Places, story string, seen map[[5]getPlace]bool) {
-	var key [5]getPlace
-	if copy(key[:], g.places); seen[key] {
+type incompleteWalk struct {
+	t          *testing.T
+	incomplete Places
+	held       causal.Digest // by complete owners
+	seen       map[[4]getPlace]bool
+}
+
+func (w incompleteWalk) visit(g *Get, story string) {
+	var key [4]getPlace
+	if copy(key[:], g.places); w.seen[key] {
 		return
 	}
-	seen[key] = true
-	empty, failed, holders := 0, 0, 0
-	for place, p := range g.places {
-		switch {
-		case p.out:
-			failed++
-		case !incomplete.Has(place):
-			holders++
-		case p.answered:
-			empty++
-		}
-	}
-	switch verdict, n := g.Verdict(), g.plan.N; {
-	case verdict == Agreed && g.result == nothing && empty <= n/2 && holders > 0:
-		t.Fatalf("%s no item is found, though %d owners that hold it have not failed", story, holders)
-	case verdict == ReadLost && n-failed >= g.plan.R:
-		t.Fatalf("%s the read is lost, though only %d owners have failed", story, failed)
-	case verdict != ReadPending:
-		return
-	case !g.any(func(p *getPlace) bool { return p.reading }):
-		t.Fatalf("%s the read waits for nothing", story)
+	w.seen[key] = true
+	if wrong := w.judge(g); wrong != "" {
+		w.t.Fatal(story, " ", wrong)
 	}
 	for place, p := range g.places {
-		if !p.reading {
+		if !p.reading || g.Verdict() != ReadPending {
 			continue
 		}
 		then := func(what string, report func(*Get)) {
 			next := *g
 			next.places = slices.Clone(g.places)
 			report(&next)
-			walkIncomplete(t, &next, incomplete, fmt.Sprint(story, " ", place, " ", what), seen)
+			w.visit(&next, fmt.Sprint(story, " ", place, " ", what))
 		}
 		then("fails", func(g *Get) { g.Fail(place) })
 		then("is late", func(g *Get) { g.Slow(place) })
 		then("answers", func(g *Get) {
-			held := old
-			if incomplete.Has(place) {
-				held = nothing
+			held := w.held
+			if w.incomplete.Has(place) {
 				g.Incomplete(place)
+			}
+			if w.incomplete.Has(place) || place >= g.plan.Owners {
+				held = nothing
 			}
 			g.Replied(place, p.kind == ReadFull, held)
 		})
 	}
+}
+
+// judge says what is wrong. A get misses the item only if, on each side, a majority of the owners lack it or all holders have failed. It is lost only if
+// some side has too few places left, or no owner.
+func (w incompleteWalk) judge(g *Get) string {
+	mayMiss, mayLose := true, false
+	for _, side := range g.sides {
+		var left, owners, holders, lacking int
+		for place, p := range g.places {
+			if !side.Places.Has(place) || p.out {
+				continue
+			}
+			if left++; place >= g.plan.Owners {
+				continue
+			}
+			if owners++; !w.incomplete.Has(place) {
+				holders++
+			} else if p.answered {
+				lacking++
+			}
+		}
+		mayMiss = mayMiss && (lacking > side.N/2 || holders == 0)
+		mayLose = mayLose || left < side.Need || owners == 0
+	}
+	switch verdict := g.Verdict(); {
+	case verdict == Agreed && g.result != w.held && !mayMiss:
+		return "the item is missed"
+	case verdict == ReadLost && !mayLose:
+		return "the read is lost"
+	case verdict == ReadPending && !g.any(func(p *getPlace) bool { return p.reading }):
+		return "the read waits for nothing"
+	}
+	return ""
 }

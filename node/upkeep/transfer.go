@@ -41,16 +41,9 @@ type transferring struct {
 	wake   chan struct{} // room for one: epoch or buckets may have changed
 	// planned is the epoch for which it was last found out what is to be pulled, pulling the one for which the puller pulls, or did last.
 	planned, pulling atomic.Uint64
-	// pulled is the last epoch for which nothing was left to pull.
-	pulled atomic.Uint64
+	lacking          atomic.Pointer[lacking]
 	// asked is when somebody last pulled from this node, in Unix nanoseconds.
 	asked atomic.Int64
-}
-
-// Incomplete reports whether this node may lack any item of a partition that it owns in the layout in force. Each read asks it, so it is a quick guess
-// on the safe side: it is true of all partitions whose owners have ever changed, until nothing is left to pull.
-func (k *Keeper) Incomplete(e *ring.Epoch, partition, column int) bool {
-	return k.moves.pulled.Load() != e.Number && e.Origin(partition, column) != 0 && slices.Contains(e.Owners(partition, column), k.Self)
 }
 
 // isPulled reports whether somebody pulls from this node, or did a moment ago.
@@ -179,8 +172,8 @@ func (k *Keeper) pullAt(ctx context.Context, e *ring.Epoch, quorums []ring.Quoru
 			k.Log.Error("can't fetch ranges", "error", err)
 			return
 		}
+		k.moves.lacking.Store(lackingOf(e, works))
 		if len(works) == 0 {
-			k.moves.pulled.Store(e.Number)
 			k.moves.planned.Store(e.Number)
 			return
 		}

@@ -1,0 +1,58 @@
+package upkeep
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/transfer"
+)
+
+// A node is incomplete for just those partitions that it owns in the layout in force, and has not pulled.
+func TestIncomplete(t *testing.T) {
+	_, joint, committed, members := jointEpoch(t)
+	again, err := committed.Begin(nextAfter(t, committed, members))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range members {
+		k := &Keeper{Options: Options{Self: m.ID}}
+		plan := func(e *ring.Epoch, marks []storage.Complete) []transfer.Work {
+			works := transfer.Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks, func(ring.NodeID) bool { return false }, 0)
+			k.moves.lacking.Store(lackingOf(e, works))
+			return works
+		}
+		want := func(when string, e *ring.Epoch, unpulled bool) {
+			t.Helper()
+			for p := range e.Partitions() {
+				want := unpulled && joint.Moves(p, 3) && slices.Contains(committed.Owners(p, 3), m.ID)
+				if got := k.Incomplete(e, p, 3); got != want {
+					t.Errorf("%s, node %v is incomplete for partition %d: %t, want %t", when, m.ID, p, got, want)
+				}
+			}
+		}
+		plan(joint, nil)
+		want("in the first move", joint, false)
+		want("after the commit, before a plan", committed, true)
+		var marks []storage.Complete
+		for _, w := range plan(committed, nil) {
+			marks = append(marks, storage.Complete{Move: w.Move, Sources: w.Need})
+		}
+		want("after the commit", committed, true)
+		plan(again, nil)
+		want("in the next move, with nothing pulled", again, true)
+		plan(again, marks)
+		want("in the next move, with the first one pulled", again, false)
+	}
+}
+
+// nextAfter plans a layout of the first five members.
+func nextAfter(t *testing.T, e *ring.Epoch, members []ring.Member) *ring.Layout {
+	t.Helper()
+	l, err := ring.Plan(ring.PlanInput{Members: members[:5], Partitions: 16, Replicas: 3, Version: 3, Previous: e.Base})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return l
+}
