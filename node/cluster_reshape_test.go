@@ -333,7 +333,7 @@ func TestUnstagedWhileApplying(t *testing.T) {
 		_, err := c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 		applied <- err
 	}()
-	c.Eventually("it is being applied", func() bool { return inCall("beginStaged(") })
+	c.Eventually("it is being applied", func() bool { return inCall("admin.(*Service).beginStaged") })
 	if _, err := c.Admin(0).StageChanges(ctx, &pb.StageChangesRequest{WithdrawAll: true}); err != nil {
 		t.Fatal(err)
 	}

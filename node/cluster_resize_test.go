@@ -234,10 +234,10 @@ func TestResizeKeepsClaims(t *testing.T) {
 	})
 }
 
-// inCall reports whether a goroutine is in a method of a node.
+// inCall reports whether a goroutine is in a method, which is named as in a stack trace.
 func inCall(method string) bool {
 	stacks := make([]byte, 8<<20)
-	return strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), "node.(*Node)."+method)
+	return strings.Contains(string(stacks[:runtime.Stack(stacks, true)]), method+"(")
 }
 
 // A node finds that its disk is an old one just when a bucket gets another N: its copy of that must have no vote either.
@@ -258,9 +258,9 @@ func TestResizeWhileRebuilding(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	c.Eventually("the epoch is about to be entered", func() bool { return inCall("enterEpoch(") })
+	c.Eventually("the epoch is about to be entered", func() bool { return inCall("upkeep.(*Keeper).EnterEpoch") })
 	both.Go(n.RebuildAll)
-	c.Eventually("claims are about to be taken back", func() bool { return inCall("unvouch(") })
+	c.Eventually("claims are about to be taken back", func() bool { return inCall("upkeep.(*Keeper).unvouch") })
 	release()
 	both.Wait()
 	defer c.Heal()
