@@ -104,13 +104,28 @@ func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse 
 	}
 }
 
+// itemHeldBy makes an item with the sort key "a" that only one of its first n places holds.
+func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
+	item, places := c.item("p", n)
+	item.Sort = []byte("a")
+	places[holder].merge(item, mintOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
+	return item, places
+}
+
+// pageAround asks r replicas for the first items with the partition key of an item.
+func pageAround(item causal.ItemKey, r int) ReadRange {
+	prefix := []byte(encodeItem(causal.ItemKey{Bucket: item.Bucket, Partition: item.Partition}))
+	return ReadRange{
+		Bucket: item.Bucket, Column: 3, R: r, Token: ring.TokenOf(item.Bucket, item.Partition),
+		Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
+	}
+}
+
 // TestRangeWritesBackWhatDiffers: what a page showed must be on N-R+1 owners.
 func TestRangeWritesBackWhatDiffers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("p", 3)
-		item.Sort = []byte("a")
-		places[0].merge(item, mintOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
+		item, places := c.itemHeldBy(0, 3)
 		if got := readAll(t, places[0], causal.ItemKey{Bucket: 1, Partition: item.Partition}, 5, false); !slices.Equal(got, []string{"a"}) {
 			t.Fatalf("read %v", got)
 		}
@@ -129,17 +144,11 @@ func TestRangeWritesBackWhatDiffers(t *testing.T) {
 func TestRangeWantsAnOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("p", 5)
-		item.Sort = []byte("a")
-		places[0].merge(item, mintOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
+		item, places := c.itemHeldBy(0, 5)
 		places[0].delay = 300 * time.Millisecond
 		c.see(places[1].id, Down)
 		c.see(places[2].id, Down)
-		prefix := []byte(encodeItem(causal.ItemKey{Bucket: 1, Partition: item.Partition}))
-		req := ReadRange{
-			Bucket: item.Bucket, Column: 3, R: 2, Token: ring.TokenOf(item.Bucket, item.Partition),
-			Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
-		}
+		req := pageAround(item, 2)
 		page, err := places[3].coord.Range(t.Context(), req)
 		if err != nil || len(page.Items) != 1 || page.Fallbacks != 2 {
 			t.Errorf("a late owner: %d items, %d fallbacks, %v", len(page.Items), page.Fallbacks, err)
@@ -161,17 +170,11 @@ func TestRangeWantsAnOwner(t *testing.T) {
 func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("p", 3)
-		item.Sort = []byte("a")
-		places[2].merge(item, mintOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
+		item, places := c.itemHeldBy(2, 3)
 		patience := places[0].coord.Hedge(places[1].id)
 		places[0].incomplete, places[0].delay, places[1].silent = true, patience/2, true
-		prefix := []byte(encodeItem(causal.ItemKey{Bucket: 1, Partition: item.Partition}))
 		began := time.Now()
-		page, err := places[0].coord.Range(t.Context(), ReadRange{
-			Bucket: item.Bucket, Column: 3, R: 1, Token: ring.TokenOf(item.Bucket, item.Partition),
-			Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
-		})
+		page, err := places[0].coord.Range(t.Context(), pageAround(item, 1))
 		if took, want := time.Since(began), patience/2+patience; err != nil || len(page.Items) != 1 || took != want {
 			t.Errorf("%d items after %v, %v; want 1 after %v", len(page.Items), took, err, want)
 		}
@@ -192,11 +195,7 @@ func TestRangeWritesBackWhatALateOwnerBrings(t *testing.T) {
 			c.see(places[1+i].id, Down)
 			places[3+i].merge(item, both, places[1+i].id)
 		}
-		prefix := []byte(encodeItem(causal.ItemKey{Bucket: 1, Partition: item.Partition}))
-		page, err := places[3].coord.Range(t.Context(), ReadRange{
-			Bucket: item.Bucket, Column: 3, R: 2, Token: ring.TokenOf(item.Bucket, item.Partition),
-			Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
-		})
+		page, err := places[3].coord.Range(t.Context(), pageAround(item, 2))
 		if err != nil || len(page.Items) != 1 || len(page.Items[0].State.Versions) != 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
