@@ -127,7 +127,9 @@ func (s *Service) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingResponse
 	if !snap.Founded() {
 		return nil, fault.NotReady("%s", s.NotReadyReason())
 	}
-	resp := &pb.RingResponse{Number: snap.Epoch.Number, ServerTimeMs: s.Clock.Physical().UnixMilli()}
+	resp := &pb.RingResponse{
+		Number: snap.Epoch.Number, ServerTimeMs: s.Clock.Physical().UnixMilli(), ClusterId: snap.ClusterID[:],
+	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
 		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch)
 	}

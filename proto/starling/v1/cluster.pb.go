@@ -2636,10 +2636,13 @@ type RingResponse struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Number uint64                 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	// The epoch in the binary form of the package ring (ring.DecodeEpoch). Empty when it is the known one.
-	Epoch         []byte         `protobuf:"bytes,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Nodes         []*NodeAddress `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Buckets       []*Bucket      `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
-	ServerTimeMs  int64          `protobuf:"varint,5,opt,name=server_time_ms,json=serverTimeMs,proto3" json:"server_time_ms,omitempty"`
+	Epoch        []byte         `protobuf:"bytes,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Nodes        []*NodeAddress `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Buckets      []*Bucket      `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	ServerTimeMs int64          `protobuf:"varint,5,opt,name=server_time_ms,json=serverTimeMs,proto3" json:"server_time_ms,omitempty"`
+	// The id of the cluster, 16 bytes; empty from nodes of earlier releases. A client sends it in hex as the metadata
+	// "starling-cluster-id" of later calls, and nodes of other clusters reject those calls with WRONG_CLUSTER.
+	ClusterId     []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2707,6 +2710,13 @@ func (x *RingResponse) GetServerTimeMs() int64 {
 		return x.ServerTimeMs
 	}
 	return 0
+}
+
+func (x *RingResponse) GetClusterId() []byte {
+	if x != nil {
+		return x.ClusterId
+	}
+	return nil
 }
 
 type NodeAddress struct {
@@ -4018,13 +4028,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vRingRequest\x12$\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04H\x00R\n" +
 	"knownEpoch\x88\x01\x01B\x0e\n" +
-	"\f_known_epoch\"\xc1\x01\n" +
+	"\f_known_epoch\"\xe0\x01\n" +
 	"\fRingResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\fR\x05epoch\x12.\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x18.starling.v1.NodeAddressR\x05nodes\x12-\n" +
 	"\abuckets\x18\x04 \x03(\v2\x13.starling.v1.BucketR\abuckets\x12$\n" +
-	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\"\x99\x01\n" +
+	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\x12\x1d\n" +
+	"\n" +
+	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\x99\x01\n" +
 	"\vNodeAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
