@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"os"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +12,7 @@ import (
 	"github.com/starling-db/starling/archive"
 	"github.com/starling-db/starling/archive/store"
 	"github.com/starling-db/starling/archive/upkeep"
+	"github.com/starling-db/starling/internal/timespan"
 	"github.com/starling-db/starling/node/state"
 )
 
@@ -124,15 +123,7 @@ func (d *days) Type() string { return "duration" }
 
 // Set parses the flag.
 func (d *days) Set(s string) error {
-	if digits, whole := strings.CutSuffix(s, "d"); whole {
-		n, err := strconv.ParseUint(digits, 10, 16)
-		if err != nil {
-			return fmt.Errorf("must be a number of days such as 7d, or a time such as 36h")
-		}
-		*d = days(time.Duration(n) * 24 * time.Hour)
-		return nil
-	}
-	t, err := time.ParseDuration(s)
+	t, err := timespan.Parse(s)
 	if err != nil || t < 0 {
 		return fmt.Errorf("must be a number of days such as 7d, or a time such as 36h")
 	}

@@ -3,6 +3,8 @@ package main
 import (
 	"fmt"
 	"time"
+
+	"github.com/starling-db/starling/internal/timespan"
 )
 
 // lifetime is the value of --ttl: a duration, or none.
@@ -36,7 +38,7 @@ func (l *lifetime) Set(s string) error {
 		*l = lifetime{none: true}
 		return nil
 	}
-	d, err := time.ParseDuration(s)
+	d, err := timespan.Parse(s)
 	if err != nil || d <= 0 {
 		return fmt.Errorf("must be a time above zero, such as 90s or 24h, or %s", noLifetime)
 	}

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"github.com/starling-db/starling/internal/timespan"
 )
 
 // zones are the ways to write an offset from UTC behind a time. Z stands for none, and a time without any of them is a local one.
@@ -12,7 +14,7 @@ var zones = []string{"", "Z07:00", "Z0700", " Z07:00", " Z0700"}
 // parseMoment reads a time as people and programs write it: RFC 3339, also with a space instead of the T or without an offset, or how long ago
 // it is. now says what that is counted from, and which time is local.
 func parseMoment(text string, now time.Time) (time.Time, error) {
-	if ago, err := time.ParseDuration(text); err == nil && ago >= 0 {
+	if ago, err := timespan.Parse(text); err == nil && ago >= 0 {
 		return now.Add(-ago).Truncate(time.Second), nil
 	}
 	plain := strings.ToUpper(text)

@@ -157,6 +157,7 @@ func (a *app) rootCommand() *cobra.Command {
 	)
 	a.addCompletion(root)
 	a.helpTemplate(root)
+	acceptDays(root)
 	for _, cmd := range root.Commands() {
 		wrapArgs(cmd)
 	}

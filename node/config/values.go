@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/starling-db/starling/internal/timespan"
 )
 
 // Bytes is a size. Its text form is a number with an optional unit: "512", "64KiB", "1.5GiB", "10MB".
@@ -81,7 +83,7 @@ func ParseHedge(text string) (Hedge, error) {
 	case "off":
 		return Hedge{}, nil
 	}
-	d, err := time.ParseDuration(text)
+	d, err := timespan.Parse(text)
 	if err != nil || d <= 0 {
 		return Hedge{}, fmt.Errorf("%q: must be auto, off or a positive duration such as 20ms", clip(text))
 	}
@@ -111,7 +113,7 @@ func parseCount(text string) (int, error) {
 }
 
 func parseDuration(text string) (time.Duration, error) {
-	d, err := time.ParseDuration(text)
+	d, err := timespan.Parse(text)
 	if err != nil {
 		return 0, fmt.Errorf("%q is not a duration: use a number with a unit, such as 500ms or 10s", clip(text))
 	}

@@ -47,6 +47,7 @@ var layers = []layer{
 	{"internal/rows", 0, nil},
 	{"internal/identity", 0, nil},
 	{"internal/secret", 0, nil},
+	{"internal/timespan", 0, nil},
 	{"internal/frames", 1, []string{"proto"}},
 	{"internal/keyring", 1, []string{"proto"}},
 	{"internal/secure", 1, []string{"internal/identity"}},
@@ -68,13 +69,14 @@ var layers = []layer{
 		"proto", "causal", "ring", "coordinator/quorum", "coordinator/linear", "antientropy/merkle", "storage", "internal/transport",
 		"internal/pace", "internal/paxos", "internal/task", "internal/workers", "internal/frames", "coordinator", "hinted", "antientropy",
 		"transfer", "internal/budget", "archive", "archive/store", "archive/spool", "archive/history", "internal/identity", "internal/keyring", "internal/secret", "internal/secure",
+		"internal/timespan",
 	}},
 	{"client", 3, []string{"proto", "ring", "causal", "internal/pace", "internal/frames", "internal/identity", "internal/secret"}},
 	{"internal/words", 4, []string{"client"}},
 	{"node/console", 5, []string{"client", "ring", "internal/words"}}, // a room with a door of its own: the node is handed it by the binary
 	{"cmd/starling", 6, []string{
 		"archive", "archive/store", "archive/history", "archive/upkeep", "node", "node/console", "client", "lease", "internal/bench", "internal/heap", "internal/threads", "internal/rows", "internal/spawn",
-		"internal/workers", "internal/identity", "internal/secret", "internal/words",
+		"internal/workers", "internal/identity", "internal/secret", "internal/timespan", "internal/words",
 	}},
 	{"lease", 4, []string{"client"}},
 	{"client/otelstarling", 4, []string{"client"}},

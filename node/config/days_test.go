@@ -1,0 +1,19 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+)
+
+func TestDaysInEnvironmentAndFile(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "starling.yaml")
+	if err := os.WriteFile(file, []byte("name: a\ndir: d\nscrub-interval: 14d\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c, err := Load(nil, []string{"STARLING_BASE_INTERVAL=1d12h"}, file)
+	if err != nil || c.ScrubInterval != 14*24*time.Hour || c.BaseInterval != 36*time.Hour {
+		t.Errorf("scrub-interval %v, base-interval %v, error %v", c.ScrubInterval, c.BaseInterval, err)
+	}
+}
