@@ -53,8 +53,8 @@ func (a attempt) undone() bool {
 }
 
 // free reports whether the next try needs no budget, as this one never left the client. When a node goes, all calls that were about to begin
-// with it go on with another one at once: to the cluster that is the first it hears of them.
-func (a attempt) free() bool { return !a.sent && a.err.Reason == "" }
+// with it go on with another one at once: to the cluster that is the first it hears of them. The same holds for a try that reached another cluster.
+func (a attempt) free() bool { return !a.sent && a.err.Reason == "" || a.err.foreignNode() }
 
 // judge decides what follows a failed try.
 func (a attempt) judge(k kind) verdict {
@@ -68,6 +68,10 @@ func (a attempt) judge(k kind) verdict {
 		}
 	case reasonNotReady:
 		return elsewhere
+	case reasonWrongCluster:
+		if a.err.foreignNode() {
+			return elsewhere
+		}
 	case reasonQuorumUnavailable, reasonDiskFull:
 		return secondOpinion
 	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch:

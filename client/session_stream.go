@@ -72,7 +72,7 @@ func failure(end *status.Status, sent bool) error {
 	if end.Code() == codes.Unimplemented { // gRPC says so before anything is read
 		return errUnary
 	}
-	if sent && newError("", "", end).Reason != reasonNotReady {
+	if why := newError("", "", end); sent && why.Reason != reasonNotReady && !why.foreignNode() {
 		end = status.New(end.Code(), end.Message()) // what the end of the session is for is no reason for the call
 	}
 	return &sessionError{status: end, sent: sent}

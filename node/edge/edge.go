@@ -61,6 +61,8 @@ type Options struct {
 	Permit func(ctx context.Context, user, method string, req any) error
 	// Later says why a user may not make a call once clients must use TLS. Nil: that is not to be known.
 	Later func(user, method string, req any) error
+	// ClusterID returns the id of the node's cluster. known is false until the node has joined one.
+	ClusterID func() (id [16]byte, known bool)
 	// Guarded is whether only users may come from public addresses.
 	Guarded func() bool
 	// NotReady and silent say why the node takes no requests of clients, or of other nodes; they are empty if it does.

@@ -11,6 +11,9 @@ import (
 
 // Unary has each call of the client port pass Enter. Those of a session do so by themselves.
 func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+	if err := g.checkCluster(ctx); err != nil {
+		return nil, err
+	}
 	ctx, done, err := g.Enter(ctx, info.FullMethod, req)
 	if err != nil {
 		return nil, err
@@ -22,6 +25,9 @@ func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 // Stream has each call with a stream of replies pass Enter, and ends it when the node begins to stop, since nobody else might. Such a call may take
 // long: what it does has deadlines of its own. A session is let through: its calls are answered before it ends.
 func (g *Gate) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+	if err := g.checkCluster(stream.Context()); err != nil {
+		return err
+	}
 	if _, err := g.identify(stream.Context(), info.FullMethod); err != nil {
 		return err
 	}

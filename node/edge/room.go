@@ -173,6 +173,9 @@ func (g *Gate) KeyValues() *grpc.ServiceDesc {
 	for i := range desc.Methods {
 		handle, method := desc.Methods[i].Handler, "/"+desc.ServiceName+"/"+desc.Methods[i].MethodName
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, receive func(any) error, in grpc.UnaryServerInterceptor) (any, error) {
+			if err := g.checkCluster(ctx); err != nil {
+				return nil, err
+			}
 			if _, err := g.identify(ctx, method); err != nil { // before there is room for what strangers send
 				return nil, err
 			}

@@ -59,7 +59,7 @@ func StartWith(t testing.TB, configure func(*config.Config), zones ...string) *C
 	for i, zone := range zones {
 		cfg := config.Default()
 		name := fmt.Sprintf("n%d", i+1)
-		cfg.Name, cfg.Zone, cfg.Cluster, cfg.Dir = name, zone, "test", "/data"
+		cfg.Name, cfg.Zone, cfg.Cluster, cfg.Dir = name, zone, defaultName, "/data"
 		cfg.ClientAddr, cfg.PeerAddr, cfg.HTTPAddr = name+":7400", name+":7401", name+":7403"
 		cfg.GossipAddr = fmt.Sprintf("10.0.0.%d:7402", i+1)
 		cfg.Join, cfg.BootstrapExpect, cfg.Partitions = []string{"10.0.0.1:7402"}, len(zones), 64
@@ -85,9 +85,13 @@ func (c *Cluster) start(cfg config.Config, gossip *memnet.Network) error {
 		return err
 	}
 	n := &Node{Name: cfg.Name, Addr: cfg.ClientAddr, cluster: c, calls: map[string]int{}}
+	seed := [32]byte{byte(len(c.Nodes))}
+	if cfg.Cluster != defaultName { // clusters with different names must not share ids
+		copy(seed[1:], cfg.Cluster)
+	}
 	n.real, err = node.Start(context.Background(), node.Options{
 		Config: cfg, FS: vfs.NewMem(), GossipTransport: transport, Dial: c.Dial,
-		Rand: &seeded{rng: rand.NewChaCha8([32]byte{byte(len(c.Nodes))})},
+		Rand: &seeded{rng: rand.NewChaCha8(seed)},
 		Now:  func() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) },
 		Listen: func(_, addr string) (net.Listener, error) {
 			if addr == cfg.ClientAddr {
@@ -110,6 +114,9 @@ func (c *Cluster) start(cfg config.Config, gossip *memnet.Network) error {
 	c.Nodes = append(c.Nodes, n)
 	return nil
 }
+
+// defaultName is the name of a cluster unless the test configures another.
+const defaultName = "test"
 
 // maxMessage is how large a message may be that goes through a door.
 const maxMessage = 64 << 20
@@ -159,6 +166,12 @@ func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 	}
 	return p.DialContext(ctx)
+}
+
+// DialDirect is like Dial but bypasses the proxy in front of the node, which drops gRPC metadata.
+// Intercept, After and Calls do not see such connections.
+func (c *Cluster) DialDirect(ctx context.Context, addr string) (net.Conn, error) {
+	return c.Dial(ctx, behind+addr)
 }
 
 // lastProbe is how long a probe of memberlist may take at most, which does not wait for it.

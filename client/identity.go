@@ -1,0 +1,194 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"net"
+	"slices"
+	"sync/atomic"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/frames"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// A Client stays with the first cluster whose ring it receives, even if a node of another cluster
+// takes over one of its addresses. Two checks enforce that. Every call carries the cluster id, and
+// a node rejects calls for another cluster. Nodes of earlier releases ignore the id, so the Client
+// also fetches the ring over each new connection before it sends anything else.
+
+const reasonWrongCluster = "WRONG_CLUSTER"
+
+// clusterIdentity identifies a Client's cluster. It is immutable, and nil until the first ring.
+type clusterIdentity struct {
+	// id is empty as long as only nodes of earlier releases have answered.
+	id []byte
+	// members has the node ids in the newest ring seen, which is that of epoch. Node ids are
+	// random, so two clusters never share one.
+	members map[string]bool
+	epoch   uint64
+	// header is the gRPC metadata of every call.
+	header map[string]string
+}
+
+// matches reports whether a ring belongs to this cluster.
+func (ci *clusterIdentity) matches(r *pb.RingResponse) bool {
+	switch {
+	case ci == nil:
+		return true
+	case len(ci.id) > 0 && len(r.GetClusterId()) > 0:
+		return bytes.Equal(ci.id, r.GetClusterId())
+	}
+	return len(ci.members) == 0 ||
+		slices.ContainsFunc(r.GetNodes(), func(n *pb.NodeAddress) bool { return ci.members[string(n.GetId())] })
+}
+
+// updated returns the identity after a ring that matches it.
+func (ci *clusterIdentity) updated(r *pb.RingResponse) *clusterIdentity {
+	var next clusterIdentity
+	if ci != nil {
+		next = *ci
+	}
+	if len(next.id) == 0 && len(r.GetClusterId()) > 0 {
+		next.id = r.GetClusterId()
+		next.header = map[string]string{frames.ClusterHeader: hex.EncodeToString(next.id)}
+	}
+	if ci == nil || r.GetNumber() > next.epoch {
+		next.epoch, next.members = r.GetNumber(), make(map[string]bool, len(r.GetNodes()))
+		for _, n := range r.GetNodes() {
+			next.members[string(n.GetId())] = true
+		}
+	}
+	return &next
+}
+
+// acceptRing returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise it
+// updates the Client's identity.
+func (c *Client) acceptRing(r *pb.RingResponse) error {
+	for {
+		known := c.identity.Load()
+		if !known.matches(r) {
+			return statusOf(&Error{
+				Code: codes.PermissionDenied, Reason: reasonWrongCluster,
+				Message:  "the node is not a member of the cluster that the client first connected to",
+				Metadata: map[string]string{frames.ExpectedClusterKey: hex.EncodeToString(known.id)},
+			})
+		}
+		if c.identity.CompareAndSwap(known, known.updated(r)) {
+			return nil
+		}
+	}
+}
+
+// foreignNode reports whether the node that the Client called belongs to another cluster. A node
+// can also relay WRONG_CLUSTER from one of its peers; that error lacks the metadata.
+func (e *Error) foreignNode() bool {
+	_, expected := e.Metadata[frames.ExpectedClusterKey]
+	return expected && e.Reason == reasonWrongCluster
+}
+
+// clusterCheck verifies the connections to one address. It implements credentials.PerRPCCredentials
+// because gRPC calls that hook after it has picked a connection and before it sends a byte. An
+// interceptor runs earlier, and would miss the reconnect that the call itself triggers.
+type clusterCheck struct {
+	client  *Client
+	cluster pb.ClusterClient
+	// dialed numbers the connections, and verified is the last one that led to the right cluster.
+	dialed, verified atomic.Uint64
+	// probing is a semaphore with one slot: concurrent calls share one verification.
+	probing chan struct{}
+}
+
+// probeKey marks the context of a verifying Ring call. Its value receives the connection's number.
+type probeKey struct{}
+
+// counting wraps a dial function so that every new connection starts unverified.
+func (k *clusterCheck) counting(dial func(context.Context, string) (net.Conn, error),
+) func(context.Context, string) (net.Conn, error) {
+	return func(ctx context.Context, addr string) (net.Conn, error) {
+		k.dialed.Add(1)
+		return dial(ctx, addr)
+	}
+}
+
+// RequireTransportSecurity implements credentials.PerRPCCredentials.
+func (*clusterCheck) RequireTransportSecurity() bool { return false }
+
+// GetRequestMetadata implements credentials.PerRPCCredentials. If it fails, the call is not sent.
+func (k *clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+	if conn, probe := ctx.Value(probeKey{}).(*uint64); probe {
+		*conn = k.dialed.Load()
+	} else if k.verified.Load() != k.dialed.Load() {
+		if err := k.verify(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if known := k.client.identity.Load(); known != nil {
+		return known.header, nil
+	}
+	return nil, nil
+}
+
+// verify probes the current connection on behalf of a call, and returns an error if the call must
+// not be sent.
+func (k *clusterCheck) verify(ctx context.Context) error {
+	call, _ := credentials.RequestInfoFromContext(ctx)
+	if call.Method == pb.Cluster_Login_FullMethodName {
+		return nil // the probe would wait for the token that this call fetches
+	}
+	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, nil), refreshTimeout)
+	defer cancel()
+	select {
+	case k.probing <- struct{}{}:
+		defer func() { <-k.probing }()
+	case <-ctx.Done():
+		return status.FromContextError(ctx.Err()).Err()
+	}
+	if k.verified.Load() == k.dialed.Load() {
+		return nil
+	}
+	_, err := k.ring(ctx, k.client.topology.Load().known())
+	if err == nil {
+		return nil
+	}
+	failure := newError("", "", status.Convert(err))
+	switch {
+	case failure.foreignNode():
+		return err
+	case errors.Is(failure, ErrPermission):
+		return nil // any user may fetch the ring, so the node rejects the call, too, and says why
+	case failure.Reason == "" && failure.Code == codes.Unavailable:
+		return nil // the connection that gRPC picked is gone; another one is verified in turn
+	case failure.Reason == reasonNotReady:
+		// A Client without a cluster may inspect a node without one. A session must wait: it
+		// would stay open, unverified, after the node has joined some cluster.
+		if k.client.identity.Load() == nil && call.Method != pb.KV_Session_FullMethodName {
+			return nil
+		}
+		return err
+	case failure.Code == codes.DeadlineExceeded, failure.Code == codes.Canceled:
+		return status.Error(failure.Code, failure.Message)
+	}
+	return status.Error(codes.Unavailable, failure.Message)
+}
+
+// ring fetches the node's ring, and thereby verifies the connection. It never returns the ring of
+// another cluster. Its error is a gRPC status.
+func (k *clusterCheck) ring(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
+	var conn uint64
+	reply, err := k.cluster.Ring(context.WithValue(ctx, probeKey{}, &conn), &pb.RingRequest{KnownEpoch: knownEpoch})
+	if err != nil {
+		return nil, err
+	}
+	if err := k.client.acceptRing(reply); err != nil {
+		return nil, err
+	}
+	k.verified.Store(conn)
+	return reply, nil
+}

@@ -1,0 +1,248 @@
+package client_test
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/config"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+type dialFunc = func(context.Context, string) (net.Conn, error)
+
+// startNamed starts a cluster and returns a dial function for it. With old, the nodes behave like
+// those of earlier releases: they ignore the cluster id of a call and leave it out of the ring.
+func startNamed(t *testing.T, name string, n int, old bool) (*memcluster.Cluster, dialFunc) {
+	t.Helper()
+	cluster := memcluster.StartWith(t, func(c *config.Config) { c.Cluster = name }, strings.Split("a b c", " ")[:n]...)
+	if !old {
+		return cluster, cluster.DialDirect
+	}
+	cluster.After(func(_ context.Context, _ string, reply any) error {
+		if r, ok := reply.(*pb.RingResponse); ok {
+			r.ClusterId = nil
+		}
+		return nil
+	})
+	return cluster, cluster.Dial
+}
+
+// switchboard is a network in which addresses change hands.
+type switchboard struct {
+	mu       sync.Mutex
+	fallback dialFunc
+	routes   map[string]dialFunc
+	conns    map[string][]net.Conn
+}
+
+func newSwitchboard(fallback dialFunc) *switchboard {
+	return &switchboard{fallback: fallback, routes: map[string]dialFunc{}, conns: map[string][]net.Conn{}}
+}
+
+func (s *switchboard) dial(ctx context.Context, addr string) (net.Conn, error) {
+	s.mu.Lock()
+	dial := s.routes[addr]
+	s.mu.Unlock()
+	if dial == nil {
+		dial = s.fallback
+	}
+	conn, err := dial(ctx, addr)
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.conns[addr] = append(s.conns[addr], conn)
+	}
+	return conn, err
+}
+
+// reassign breaks the connections to addr, and sends new ones to the first node behind dial.
+func (s *switchboard) reassign(addr string, dial dialFunc) {
+	s.mu.Lock()
+	s.routes[addr] = func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx, "n1:7400") }
+	conns := s.conns[addr]
+	s.mu.Unlock()
+	for _, conn := range conns {
+		_ = conn.Close() // it may be closed already
+	}
+	synctest.Wait()
+}
+
+func openThrough(t *testing.T, dial dialFunc, addrs ...string) *client.Client {
+	t.Helper()
+	c, err := client.Open(t.Context(), addrs, client.DialWith(dial))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() }) // never fails
+	return c
+}
+
+func countItems(ctx context.Context, c *client.Client) (n int, err error) {
+	for page, err := range c.Scan(ctx, bucket, client.ScanOptions{}) {
+		if err != nil {
+			return n, err
+		}
+		n += len(page.Items)
+	}
+	return n, nil
+}
+
+// useCluster writes 3 items per round through a session, a unary call and a batch, and reads them.
+func useCluster(t *testing.T, c *client.Client, name string, from, to int) {
+	t.Helper()
+	for i := from; i < to; i++ {
+		key := client.NewKey(fmt.Sprint("k", i), "")
+		put(t, c, key, "small")
+		put(t, c, client.NewKey(fmt.Sprint("large", i), ""), strings.Repeat("x", 300<<10))
+		batch := []client.PutItem{{Key: client.NewKey(fmt.Sprint("batch", i), ""), Value: []byte("v")}}
+		if err := c.BatchPut(t.Context(), bucket, batch)[0].Err; err != nil {
+			t.Fatalf("batch: %v", err)
+		}
+		if value, err := get(t, c, key).Value(); string(value) != "small" {
+			t.Fatalf("read %q, %v", value, err)
+		}
+		if n, err := countItems(t.Context(), c); n != 3*(i+1) || err != nil {
+			t.Fatalf("scanned %d items, %v; want %d", n, err, 3*(i+1))
+		}
+		if s, err := c.Status(t.Context()); err != nil || s.Cluster != name {
+			t.Fatalf("status: %+v, %v", s, err)
+		}
+		time.Sleep(client.DefaultRefresh / 2)
+	}
+}
+
+func forEachRelease(t *testing.T, test func(t *testing.T, ownOld, otherOld bool)) {
+	for _, own := range []bool{false, true} {
+		for _, other := range []bool{false, true} {
+			t.Run(fmt.Sprintf("own old=%v, other old=%v", own, other), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) { test(t, own, other) })
+			})
+		}
+	}
+}
+
+func TestClientStaysInItsCluster(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, ownOld, otherOld bool) {
+		shop, dialShop := startNamed(t, "shop", 3, ownOld)
+		staging, dialStaging := startNamed(t, "staging", 1, otherOld)
+		network := newSwitchboard(dialShop)
+		network.reassign("stray:7400", dialStaging) // a seed that never was in the cluster
+		c := openThrough(t, network.dial, shop.Addrs()[0], "stray:7400")
+		useCluster(t, c, "shop", 0, 2)
+		network.reassign(shop.Addrs()[0], dialStaging)
+		useCluster(t, c, "shop", 2, 8)
+		if n, err := countItems(t.Context(), open(t, staging)); n != 0 || err != nil {
+			t.Errorf("the other cluster has %d items, %v", n, err)
+		}
+	})
+}
+
+func TestClientWithOnlyForeignNodes(t *testing.T) {
+	forEachRelease(t, func(t *testing.T, ownOld, otherOld bool) {
+		shop, dialShop := startNamed(t, "shop", 1, ownOld)
+		_, dialStaging := startNamed(t, "staging", 1, otherOld)
+		network, addr := newSwitchboard(dialShop), shop.Addrs()[0]
+		c, key := openThrough(t, network.dial, addr), client.NewKey("k", "")
+		put(t, c, key, "before")
+		network.reassign(addr, dialStaging)
+		_, putErr := c.Put(t.Context(), bucket, key, nil)
+		_, getErr := c.Get(t.Context(), bucket, key)
+		_, scanErr := countItems(t.Context(), c)
+		errs := map[string]error{"put": putErr, "get": getErr, "scan": scanErr, "drop": c.DropBucket(t.Context(), "b")}
+		for _, errs["watch"] = range c.Watch(within(t), bucket, client.WatchOptions{}) {
+			break
+		}
+		for op, err := range errs {
+			if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != "WRONG_CLUSTER" || !e.Is(client.ErrPermission) {
+				t.Errorf("%s: %v, want WRONG_CLUSTER", op, err)
+			}
+		}
+		network.reassign(addr, dialShop)
+		if value, err := get(t, c, key).Value(); string(value) != "before" {
+			t.Errorf("after the node's return: %q, %v", value, err)
+		}
+	})
+}
+
+// Programs treat ErrPermission as permanent, so a stray address must not mask a transient outage.
+func TestForeignNodeDoesNotMaskAnOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		shop, dialShop := startNamed(t, "shop", 1, false)
+		_, dialStaging := startNamed(t, "staging", 1, false)
+		network := newSwitchboard(dialShop)
+		network.reassign("stray:7400", dialStaging)
+		c := openThrough(t, network.dial, shop.Addrs()[0], "stray:7400")
+		network.reassign(shop.Addrs()[0], func(context.Context, string) (net.Conn, error) { return nil, syscall.ECONNREFUSED })
+		for range 4 {
+			if _, err := c.Put(t.Context(), bucket, client.NewKey("k", ""), nil); !errors.Is(err, client.ErrConnect) {
+				t.Errorf("got %v, want ErrConnect", err)
+			}
+		}
+	})
+}
+
+func TestNodeRejectsCallsForAnotherCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 1)
+		conn, err := grpc.NewClient("passthrough:///"+cluster.Addrs()[0],
+			grpc.WithContextDialer(cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		kv, admin := pb.NewKVClient(conn), pb.NewClusterClient(conn)
+		ring, err := admin.Ring(t.Context(), &pb.RingRequest{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		key := &pb.ItemKey{PartitionKey: []byte("k")}
+		for id, want := range map[string]codes.Code{
+			"":                                      codes.OK, // clients of earlier releases
+			hex.EncodeToString(ring.GetClusterId()): codes.OK,
+			strings.Repeat("ab", 16):                codes.PermissionDenied,
+			"abab":                                  codes.InvalidArgument,
+			"shop":                                  codes.InvalidArgument,
+		} {
+			ctx := within(t)
+			if id != "" {
+				ctx = metadata.AppendToOutgoingContext(ctx, "starling-cluster-id", id)
+			}
+			errs := map[string]error{}
+			_, errs["put"] = kv.Put(ctx, &pb.PutRequest{Key: key})
+			_, errs["status"] = admin.Status(ctx, &pb.StatusRequest{})
+			scan, scanErr := kv.Scan(ctx, &pb.ScanRequest{})
+			session, sessionErr := kv.Session(ctx)
+			if err := errors.Join(scanErr, sessionErr); err != nil {
+				t.Fatal(err)
+			}
+			// If Send fails, Recv returns the reason.
+			_ = session.Send(&pb.SessionRequests{Requests: []*pb.SessionRequest{
+				{Id: 1, Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Key: key}}},
+			}})
+			_, errs["scan"] = scan.Recv()
+			_, errs["session"] = session.Recv()
+			for op, err := range errs {
+				if status.Code(err) != want {
+					t.Errorf("%s for cluster %q: %v, want %v", op, id, err, want)
+				}
+			}
+		}
+	})
+}
