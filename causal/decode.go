@@ -246,6 +246,12 @@ func (d *decoder) version(v *Version) {
 	if flags&flagExpires != 0 {
 		v.ExpiresAt = HLC(d.uint64())
 	}
+	if flags&flagTouched != 0 {
+		v.Touched = HLC(d.uint64())
+		if d.err == nil && (v.Touched <= v.Dot.HLC || flags&(flagTombstone|flagOrder) != 0) {
+			d.fail("a touch that is not after the write, or of a version that cannot be touched")
+		}
+	}
 	if flags&flagPast != 0 {
 		v.Past = d.past()
 	}

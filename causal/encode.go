@@ -10,7 +10,7 @@ import (
 // in their shortest form:
 //
 //	state   = format(1) floor(varint) [purge level below floor(varint)] count(varint) version*
-//	version = flags(1) dot(16) [request id(16)] [expiry(8)] [past] [order] [length(varint) value]
+//	version = flags(1) dot(16) [request id(16)] [expiry(8)] [touched(8)] [past] [order] [length(varint) value]
 //	past    = count(varint) dot(16)* count(varint) request id(16)*
 //	order   = ballot(16) fence(8) forgotten(8) retried(8) count(varint) request id(16)*
 //	ballot  = number(8) actor(8)
@@ -41,6 +41,7 @@ const (
 	flagExpires
 	flagPast
 	flagOrder
+	flagTouched
 	flagsKnown = 1<<iota - 1
 )
 
@@ -54,6 +55,9 @@ func (v *Version) flags() byte {
 	}
 	if v.ExpiresAt != 0 {
 		f |= flagExpires
+	}
+	if v.Touched != 0 {
+		f |= flagTouched
 	}
 	if !v.Past.IsZero() {
 		f |= flagPast
@@ -88,6 +92,9 @@ func (v *Version) size() int {
 		n += requestIDSize
 	}
 	if v.ExpiresAt != 0 {
+		n += hlcSize
+	}
+	if v.Touched != 0 {
 		n += hlcSize
 	}
 	if !v.Past.IsZero() {
@@ -143,6 +150,9 @@ func appendVersion(dst []byte, v *Version) []byte {
 	}
 	if v.ExpiresAt != 0 {
 		dst = binary.BigEndian.AppendUint64(dst, uint64(v.ExpiresAt))
+	}
+	if v.Touched != 0 {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(v.Touched))
 	}
 	if !v.Past.IsZero() {
 		dst = AppendPast(dst, v.Past)

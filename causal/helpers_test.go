@@ -82,7 +82,7 @@ func sameState(a, b State) bool {
 
 func sameVersion(a, b Version) bool {
 	return a.Dot == b.Dot && a.Past.Equal(b.Past) && a.RequestID == b.RequestID &&
-		a.Tombstone == b.Tombstone && a.ExpiresAt == b.ExpiresAt && string(a.Value) == string(b.Value)
+		a.Tombstone == b.Tombstone && a.ExpiresAt == b.ExpiresAt && a.Touched == b.Touched && string(a.Value) == string(b.Value)
 }
 
 // checkCanonical fails unless versions ascend, none replaces another, and none itself.

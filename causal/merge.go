@@ -30,7 +30,7 @@ func (p Policy) String() string {
 // something that may be purged, so it is dropped, and what was dropped replaces nothing; unless the floor of the side
 // that has it reaches that purge level too. Then that side knows of all that was ever purged on the other, and
 // still has the version: it is the other that has lost it. Two copies of one dot become one that has seen what
-// both have; its value and the rest are taken from a.
+// both have, and has the later touch; its value and the rest are taken from a.
 //
 // The claims must be true, but for what was lost: see docs/design/watermark.md for what they then prove.
 //
@@ -79,6 +79,9 @@ func mergeSiblings(a, b State) []Version {
 			if pa, pb := both.v.Past, both.twin.Past; !pa.Equal(pb) {
 				isA, isB = isA && pa.includes(pb), isB && pb.includes(pa)
 			}
+			if c := compareTouches(both.v, both.twin); c != 0 {
+				isA, isB = isA && c > 0, isB && c < 0
+			}
 			kept = append(kept, both)
 			i, j = i+1, j+1
 		}
@@ -95,6 +98,7 @@ func mergeSiblings(a, b State) []Version {
 	for i, k := range kept {
 		if out[i] = *k.v; k.twin != nil {
 			out[i].Past = k.v.Past.Join(k.twin.Past)
+			out[i].adoptTouch(k.twin)
 		}
 	}
 	return out
@@ -155,13 +159,14 @@ func mergeLast(a, b State, compare func(a, b *Version) int) []Version {
 		return only(va, a.Versions)
 	case c < 0:
 		return only(vb, b.Versions)
-	case va.Past.includes(vb.Past):
+	case va.Past.includes(vb.Past) && compareTouches(va, vb) >= 0:
 		return only(va, a.Versions)
-	case vb.Past.includes(va.Past):
+	case vb.Past.includes(va.Past) && compareTouches(vb, va) >= 0:
 		return only(vb, b.Versions)
 	}
 	v := *va
 	v.Past = va.Past.Join(vb.Past)
+	v.adoptTouch(vb)
 	return []Version{v}
 }
 

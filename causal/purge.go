@@ -27,7 +27,7 @@ func Purge(s State, level, before HLC) (State, bool) {
 	kept := make([]Version, 0, len(s.Versions))
 	for _, v := range s.Versions {
 		if v.purgeable(level, before) {
-			if v.gone(level) {
+			if v.gone(level, before) {
 				continue
 			}
 			v.Past, v.Order = Past{}, v.Order.bare()
@@ -42,11 +42,14 @@ func Purge(s State, level, before HLC) (State, bool) {
 }
 
 func (v *Version) purgeable(level, before HLC) bool {
-	return v.latest() <= before && (v.gone(level) || !v.Past.IsZero() || v.Order.remembers())
+	return v.latest() <= before && (v.gone(level, before) || !v.Past.IsZero() || v.Order.remembers())
 }
 
-// gone reports whether nothing of the version need be left at a purge level.
-func (v *Version) gone(level HLC) bool { return v.Tombstone || v.Expired(level) }
+// gone reports whether nothing of the version need be left at a purge level. A touch that shortened
+// its life must be as old as a tombstone must: by then it is in the archive.
+func (v *Version) gone(level, before HLC) bool {
+	return v.Tombstone || v.Expired(level) && v.Touched <= before
+}
 
 // PurgeableAt returns an HLC such that Purge finds something in s once PurgeBefore has reached it: zero if it never will.
 func (s State) PurgeableAt() HLC {

@@ -17,6 +17,8 @@ type Version struct {
 	Tombstone bool
 	// ExpiresAt is the HLC from which readers take the version for absent. Zero: never. See Expired.
 	ExpiresAt HLC
+	// Touched is when Touch last changed ExpiresAt; zero if it never did. It is above the dot.
+	Touched HLC
 	// Value is shared between all copies of the version and never modified.
 	Value []byte
 	// Order is nil but for versions of linear buckets.
@@ -151,12 +153,12 @@ func (s State) Live() bool {
 	return false
 }
 
-// MaxHLC returns the highest HLC of the floor, the dots and the vectors: a write minted on s must get
-// a higher one.
+// MaxHLC returns the highest HLC of the floor, the dots, the touches and the vectors: a write minted
+// on s must get a higher one.
 func (s State) MaxHLC() HLC {
 	h := s.Floor
 	for i := range s.Versions {
-		h = max(h, s.Versions[i].Dot.HLC, s.Versions[i].Past.MaxHLC())
+		h = max(h, s.Versions[i].Dot.HLC, s.Versions[i].Touched, s.Versions[i].Past.MaxHLC())
 	}
 	return h
 }
@@ -175,9 +177,10 @@ func (d Digest) Apart(by [16]byte) Digest {
 	return d
 }
 
-// Digest returns the murmur3-128 of the dots in order, each with its ballot if it has one, and zero for a state without versions. Pasts
-// and floor take no part: replicas purge the one and raise the other at different times, and to
-// compare unequal for that would repair healthy items for ever.
+// Digest returns the murmur3-128 of the dots in order, each with its ballot and its touch if it has
+// them, and zero for a state without versions. Pasts and floor take no part: replicas purge the one
+// and raise the other at different times, and to compare unequal for that would repair healthy
+// items for ever.
 func (s State) Digest() Digest {
 	var d Digest
 	if len(s.Versions) == 0 {
@@ -188,6 +191,10 @@ func (s State) Digest() Digest {
 		b = appendDot(b, s.Versions[i].Dot)
 		if o := s.Versions[i].Order; o != nil {
 			b = appendBallot(b, o.Ballot) // one write at two ballots is not the same
+		}
+		if v := &s.Versions[i]; v.Touched != 0 {
+			b = binary.BigEndian.AppendUint64(b, uint64(v.Touched))
+			b = binary.BigEndian.AppendUint64(b, uint64(v.ExpiresAt))
 		}
 	}
 	h1, h2 := murmur3.Sum128(b)

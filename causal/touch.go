@@ -1,0 +1,92 @@
+package causal
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// A touch changes when a version expires without creating a version. (Touched, ExpiresAt) is a
+// last-write-wins register inside the version: whatever replaces the version also replaces its
+// touches, so a touch cannot undo a delete, hide a put or create a sibling.
+//
+// Merge ignores Touched when it decides whether a version was purged. Otherwise touching a stale
+// copy would lift a deleted value above the purge level. See docs/design/expiry.md.
+
+// Touch returns s with the versions that are live at h set to expire ttl after h, or never if ttl
+// is 0. If only is not empty, it touches only the versions with these dots. It also returns the last
+// version that it touched, or nil and s itself if there is none.
+//
+// h must be above s.MaxHLC(), and s must not be an item of a linear bucket.
+func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
+	versions := slices.Clone(s.Versions)
+	var last *Version
+	for i := range versions {
+		v := &versions[i]
+		if v.Tombstone || v.Expired(h) || len(only) > 0 && !slices.Contains(only, v.Dot) {
+			continue
+		}
+		v.Touched, v.ExpiresAt, last = h, expiry(h, ttl), v
+	}
+	if last != nil {
+		s.Versions = versions
+	}
+	return s, last
+}
+
+// compareTouches orders two copies of one version. Two nodes can touch at the same HLC, so the
+// expiration time breaks ties.
+func compareTouches(a, b *Version) int {
+	if a.Touched == 0 && b.Touched == 0 {
+		return 0
+	}
+	return cmp.Or(cmp.Compare(a.Touched, b.Touched), cmp.Compare(a.ExpiresAt, b.ExpiresAt))
+}
+
+// adoptTouch takes the touch of another copy of v if that is the later one.
+func (v *Version) adoptTouch(other *Version) {
+	if compareTouches(v, other) < 0 {
+		v.Touched, v.ExpiresAt = other.Touched, other.ExpiresAt
+	}
+}
+
+// WithTouches returns s with the later touches that copies has of its versions. Unlike Merge it
+// never adds or removes a version.
+func (s State) WithTouches(copies []Version) State {
+	if len(copies) > 0 {
+		s.Versions = slices.Clone(s.Versions)
+	}
+	for i := range copies {
+		if at := indexOf(s.Versions, copies[i].Dot); at >= 0 {
+			s.Versions[at].adoptTouch(&copies[i])
+		}
+	}
+	return s
+}
+
+// LastTouched returns the time of the latest touch of any version, or zero.
+func (s State) LastTouched() (h HLC) {
+	for i := range s.Versions {
+		h = max(h, s.Versions[i].Touched)
+	}
+	return h
+}
+
+// KeptTTL returns the TTL with which a write at h expires together with the longest-lived value of
+// s: 0 if that never expires. It returns initial if s has no value at h.
+func (s State) KeptTTL(h HLC, initial time.Duration) time.Duration {
+	var until HLC
+	for i := range s.Versions {
+		switch v := &s.Versions[i]; {
+		case v.Tombstone || v.Expired(h):
+		case v.ExpiresAt == 0:
+			return 0
+		default:
+			until = max(until, v.ExpiresAt)
+		}
+	}
+	if until == 0 {
+		return initial
+	}
+	return time.Duration(min(max(until.Millis()-h.Millis(), 1), MaxTTL.Milliseconds())) * time.Millisecond
+}

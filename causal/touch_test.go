@@ -1,0 +1,183 @@
+package causal
+
+import (
+	"errors"
+	"slices"
+	"testing"
+	"time"
+)
+
+func second(n int64) HLC { return NewHLC(n*1000, 0) }
+
+// written returns s after a write of request n at a second, by a writer that has read s.
+func written(p Policy, s State, n int, at int64, w Write) State {
+	w.Context, w.RequestID = s.Context(), rid(n)
+	s, _ = Mint(p, s, Actor(n), second(at), w)
+	return s
+}
+
+func touched(t *testing.T, s State, at int64, ttl time.Duration) State {
+	t.Helper()
+	s, v := Touch(s, nil, second(at), ttl)
+	if v == nil {
+		t.Fatalf("nothing to touch at second %d in %s", at, show(s))
+	}
+	return s
+}
+
+func TestTouchMerges(t *testing.T) {
+	for _, p := range []Policy{Siblings, LastWriteWins} {
+		base := written(p, State{}, 1, 10, Write{Value: []byte("v"), TTL: time.Minute})
+		long, short := touched(t, base, 30, time.Hour), touched(t, base, 31, time.Second)
+		deleted := written(p, base, 2, 20, Write{Tombstone: true})
+		replaced := written(p, base, 2, 20, Write{Value: []byte("w")})
+		purged := State{Floor: second(25), PurgeLevel: second(25)}
+		for name, c := range map[string]struct{ other, want State }{
+			"untouched copy":         {base, long},
+			"later, shorter touch":   {short, short},
+			"earlier delete":         {deleted, deleted},
+			"earlier put":            {replaced, replaced},
+			"delete that was purged": {purged, purged},
+		} {
+			for _, got := range []State{Merge(p, long, c.other), Merge(p, c.other, long)} {
+				if !sameState(got, c.want) {
+					t.Errorf("%v, %s: got %s, want %s", p, name, show(got), show(c.want))
+				}
+			}
+		}
+		// A copy without claims, such as a hint, still extends a version that the owner holds.
+		if got := Merge(p, base.Claims(purged), long); !sameState(got.Bare(), long) {
+			t.Errorf("%v: the touch of an old version was dropped: %s", p, show(got))
+		}
+		tie := touched(t, base, 30, time.Minute)
+		checkJoin(t, p, long, tie, base)
+		if long.Digest() == base.Digest() || long.Digest() == tie.Digest() {
+			t.Errorf("%v: the digest does not cover the touch", p)
+		}
+	}
+}
+
+func TestTouchSelectsVersions(t *testing.T) {
+	live, other, expired, tombstone := ver(1, 1, 1, Past{}), ver(2, 2, 2, Past{}), ver(3, 3, 3, Past{}), ver(4, 4, 4, Past{})
+	expired.ExpiresAt, tombstone.Tombstone = second(5), true
+	s := state(live, other, expired, tombstone)
+	for _, c := range []struct {
+		only []Dot
+		want []int
+	}{
+		{nil, []int{1, 2}},
+		{[]Dot{other.Dot, expired.Dot}, []int{2}},
+		{[]Dot{expired.Dot, tombstone.Dot, {9, 9}}, nil},
+	} {
+		after, last := Touch(s, c.only, second(5), time.Second)
+		var got []int
+		for _, v := range after.Versions {
+			if v.Touched == second(5) && v.ExpiresAt == second(6) {
+				got = append(got, ridNumber(v.RequestID))
+			}
+		}
+		if !slices.Equal(got, c.want) || (last == nil) != (c.want == nil) || s.LastTouched() != 0 {
+			t.Errorf("only %v: touched %v, want %v; the argument is now %s", c.only, got, c.want, show(s))
+		}
+	}
+}
+
+func TestPurgeWaitsForTouch(t *testing.T) {
+	base := written(Siblings, State{}, 1, 10, Write{TTL: time.Minute})
+	if _, some := Purge(touched(t, base, 30, time.Hour), second(500), second(400)); some {
+		t.Error("an extended value was purged by its first expiration time")
+	}
+	short := touched(t, base, 30, time.Second)
+	if _, some := Purge(short, second(90), second(29)); some {
+		t.Error("a value was purged before its touch was old enough")
+	}
+	if left, _ := Purge(short, second(92), short.PurgeableAt()); len(left.Versions) != 0 {
+		t.Errorf("an expired value was kept: %s", show(left))
+	}
+}
+
+func TestTouchEncoding(t *testing.T) {
+	base := written(Siblings, State{}, 1, 10, Write{Value: []byte("v")})
+	for _, ttl := range []time.Duration{0, time.Hour} {
+		s := touched(t, base, 30, ttl)
+		b := AppendState(nil, s)
+		if got, err := DecodeState(b); err != nil || !sameState(got, s) || len(b) != s.Size() {
+			t.Errorf("%s came back as %s from %d bytes: %v", show(s), show(got), len(b), err)
+		}
+	}
+	for name, v := range map[string]Version{
+		"before the write": {Dot: Dot{1, 5}, Touched: 5},
+		"tombstone":        {Dot: Dot{1, 5}, Touched: 6, Tombstone: true},
+		"linear":           {Dot: Dot{1, 5}, Touched: 6, Order: &Order{Ballot: Ballot{1, 1}}},
+	} {
+		if _, err := DecodeState(AppendState(nil, state(v))); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+func TestKeptTTL(t *testing.T) {
+	until := func(s int64) Version { return Version{ExpiresAt: second(s)} }
+	for name, c := range map[string]struct {
+		s    State
+		want time.Duration
+	}{
+		"never written":      {State{}, time.Hour},
+		"deleted":            {state(Version{Tombstone: true}), time.Hour},
+		"expired":            {state(until(10)), time.Hour},
+		"live":               {state(until(15)), 5 * time.Second},
+		"siblings":           {state(until(17), until(15), Version{Tombstone: true}), 7 * time.Second},
+		"one never expiring": {state(until(15), Version{}), 0},
+	} {
+		if got := c.s.KeptTTL(second(10), time.Hour); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// Random touches must not change which versions replicas hold (the oracle knows nothing of touches),
+// must leave Merge a join, and must converge on the latest touch that reached any replica.
+func TestTouchesInSimulation(t *testing.T) {
+	for _, p := range []Policy{Siblings, LastWriteWins} {
+		survivors := 0
+		for seed := range simRuns() / 2 {
+			w := newSim(seed, rules{policy: p})
+			for range 80 {
+				w.step()
+				if i := w.rng.IntN(3 * len(w.replicas)); i < len(w.replicas) {
+					r := w.replicas[i]
+					h, err := r.clock.NowAfter(r.state.MaxHLC())
+					if err != nil {
+						t.Fatal(err)
+					}
+					r.state, _ = Touch(r.state, nil, h, time.Duration(w.rng.IntN(4))*time.Hour)
+					w.check(i)
+					w.send(i)
+				}
+			}
+			latest := map[Dot]HLC{}
+			for _, r := range w.replicas {
+				for _, v := range r.state.Versions {
+					latest[v.Dot] = max(latest[v.Dot], v.Touched)
+				}
+			}
+			if w.heal(); w.problem != "" {
+				t.Fatalf("%v, seed %d: %s", p, seed, w.problem)
+			}
+			for _, v := range w.replicas[0].state.Versions {
+				if v.Touched < latest[v.Dot] {
+					t.Fatalf("%v, seed %d: version %v lost its touch at %v", p, seed, v.Dot, latest[v.Dot])
+				}
+				if v.Touched != 0 {
+					survivors++
+				}
+			}
+			for range 50 {
+				checkJoin(t, p, pick(w.rng, w.states), pick(w.rng, w.states), pick(w.rng, w.states))
+			}
+		}
+		if survivors == 0 {
+			t.Errorf("%v: no touched version survived in any run", p)
+		}
+	}
+}
