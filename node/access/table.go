@@ -152,6 +152,11 @@ var table = map[string]row{
 		// The reply may tell what is there, also without a condition: if the request id was refused before.
 		a.items(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
+	pb.KV_Touch_FullMethodName: of(func(r *pb.TouchRequest, a *asking) {
+		a.items(pb.Right_RIGHT_WRITE, r.GetBucket(), r.GetKey().GetPartitionKey())
+		// The reply reveals whether the item has a value.
+		a.items(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
+	}),
 	pb.KV_WaitChange_FullMethodName: of(func(r *pb.WaitChangeRequest, a *asking) {
 		a.items(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),

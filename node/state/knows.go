@@ -24,8 +24,11 @@ const (
 	// KnowsLinear: buckets may be linear.
 	KnowsLinear uint32 = 3
 
+	// KnowsTouch: versions may carry a touch, and nodes may forward KV.Touch.
+	KnowsTouch uint32 = 4
+
 	// Knows is what this version knows.
-	Knows = KnowsLinear
+	Knows = KnowsTouch
 )
 
 // TooOldError names nodes whose version is too old for what was asked.
@@ -70,6 +73,15 @@ func (m *Manager) need(ctx context.Context, what uint32) error {
 		return own.with(func(w *pb.ClusterDocument) { w.Needs = what })
 	})
 	return err
+}
+
+// NeedTouch returns a *TooOldError unless all members can store touched versions. After it has
+// succeeded once, older nodes can no longer join.
+func (m *Manager) NeedTouch(ctx context.Context) error {
+	if m.Snapshot().needs >= KnowsTouch {
+		return nil
+	}
+	return m.need(ctx, KnowsTouch)
 }
 
 // Admits returns a *TooOldError if a node doesn't know what the cluster uses.

@@ -25,6 +25,7 @@ const (
 	KV_Get_FullMethodName        = "/starling.v1.KV/Get"
 	KV_Delete_FullMethodName     = "/starling.v1.KV/Delete"
 	KV_Change_FullMethodName     = "/starling.v1.KV/Change"
+	KV_Touch_FullMethodName      = "/starling.v1.KV/Touch"
 	KV_WaitChange_FullMethodName = "/starling.v1.KV/WaitChange"
 	KV_BatchPut_FullMethodName   = "/starling.v1.KV/BatchPut"
 	KV_BatchGet_FullMethodName   = "/starling.v1.KV/BatchGet"
@@ -62,7 +63,11 @@ type KVClient interface {
 	// Change writes one item of a bucket whose policy is CONFLICT_POLICY_LINEAR, if what is there is as the request wants it. All changes of an
 	// item take effect one after the other, and each sees the one before it. Retrying with the same request id is safe for 60 s.
 	Change(ctx context.Context, in *ChangeRequest, opts ...grpc.CallOption) (*ChangeResponse, error)
-	// WaitChange returns when an item of such a bucket is not as the caller knows it, also because its value has expired. It returns unchanged when its
+	// Touch gives the value of an item a new time to live, counted from now, in a bucket of any policy. It never undoes a concurrent
+	// delete or put, and never creates a sibling. It fails with PRECONDITION_FAILED if the item has no value, or none of the versions
+	// that the request names. It fails with the code UNIMPLEMENTED until all nodes run a version that supports it.
+	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*PutResponse, error)
+	// WaitChange returns when an item of a linear bucket is not as the caller knows it, also because its value has expired. It returns unchanged when its
 	// time is over, which is the deadline, and 60 s at most: call it again then. At most 10,000 calls wait on a node.
 	WaitChange(ctx context.Context, in *WaitChangeRequest, opts ...grpc.CallOption) (*WaitChangeResponse, error)
 	// BatchPut writes up to 1,000 items, each on its own: there is no atomicity across items, and
@@ -134,6 +139,16 @@ func (c *kVClient) Change(ctx context.Context, in *ChangeRequest, opts ...grpc.C
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ChangeResponse)
 	err := c.cc.Invoke(ctx, KV_Change_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kVClient) Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*PutResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PutResponse)
+	err := c.cc.Invoke(ctx, KV_Touch_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -259,7 +274,11 @@ type KVServer interface {
 	// Change writes one item of a bucket whose policy is CONFLICT_POLICY_LINEAR, if what is there is as the request wants it. All changes of an
 	// item take effect one after the other, and each sees the one before it. Retrying with the same request id is safe for 60 s.
 	Change(context.Context, *ChangeRequest) (*ChangeResponse, error)
-	// WaitChange returns when an item of such a bucket is not as the caller knows it, also because its value has expired. It returns unchanged when its
+	// Touch gives the value of an item a new time to live, counted from now, in a bucket of any policy. It never undoes a concurrent
+	// delete or put, and never creates a sibling. It fails with PRECONDITION_FAILED if the item has no value, or none of the versions
+	// that the request names. It fails with the code UNIMPLEMENTED until all nodes run a version that supports it.
+	Touch(context.Context, *TouchRequest) (*PutResponse, error)
+	// WaitChange returns when an item of a linear bucket is not as the caller knows it, also because its value has expired. It returns unchanged when its
 	// time is over, which is the deadline, and 60 s at most: call it again then. At most 10,000 calls wait on a node.
 	WaitChange(context.Context, *WaitChangeRequest) (*WaitChangeResponse, error)
 	// BatchPut writes up to 1,000 items, each on its own: there is no atomicity across items, and
@@ -308,6 +327,9 @@ func (UnimplementedKVServer) Delete(context.Context, *DeleteRequest) (*DeleteRes
 }
 func (UnimplementedKVServer) Change(context.Context, *ChangeRequest) (*ChangeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Change not implemented")
+}
+func (UnimplementedKVServer) Touch(context.Context, *TouchRequest) (*PutResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Touch not implemented")
 }
 func (UnimplementedKVServer) WaitChange(context.Context, *WaitChangeRequest) (*WaitChangeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WaitChange not implemented")
@@ -419,6 +441,24 @@ func _KV_Change_Handler(srv interface{}, ctx context.Context, dec func(interface
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(KVServer).Change(ctx, req.(*ChangeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _KV_Touch_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(TouchRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KVServer).Touch(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KV_Touch_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KVServer).Touch(ctx, req.(*TouchRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -546,6 +586,10 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Change",
 			Handler:    _KV_Change_Handler,
+		},
+		{
+			MethodName: "Touch",
+			Handler:    _KV_Touch_Handler,
 		},
 		{
 			MethodName: "WaitChange",
