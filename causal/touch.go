@@ -13,6 +13,20 @@ import (
 // Merge ignores Touched when it decides whether a version was purged. Otherwise touching a stale
 // copy would lift a deleted value above the purge level. See docs/design/expiry.md.
 
+// Retime describes a write that depends on the item's current values: a touch, or a put that keeps
+// their expiration time.
+type Retime struct {
+	// Read is what the coordinator read from the replicas. Its own copy may lack recent writes.
+	Read State
+	// Touch selects a touch with the write's TTL, and Only restricts it as in the function Touch.
+	// Otherwise the write is a put whose TTL is KeptTTL.
+	Touch bool
+	Only  []Dot
+}
+
+// Touches reports whether r, which may be nil, describes a touch.
+func (r *Retime) Touches() bool { return r != nil && r.Touch }
+
 // Touch returns s with the versions that are live at h set to expire ttl after h, or never if ttl
 // is 0. If only is not empty, it touches only the versions with these dots. It also returns the last
 // version that it touched, or nil and s itself if there is none.

@@ -17,6 +17,10 @@ type Change struct {
 	// Adds: Add is added to the number that is there, 0 if the item is absent, and Write.Value is ignored. Numbers are decimal text.
 	Adds bool
 	Add  int64
+	// Touches: the current value is written again, and Write.Value is ignored. The item must be present.
+	Touches bool
+	// KeepsTTL: a value that is present passes on its expiration time. Write.TTL applies otherwise.
+	KeepsTTL bool
 	// Fence is the token of the lease under which the change is made; 0: none. An item refuses tokens below the highest one that it was written with.
 	Fence causal.HLC
 }
@@ -95,6 +99,12 @@ func (ch *Change) judge(base causal.State, dot causal.Dot, again bool) judgement
 	if why == NotRefused && ch.Adds {
 		write.Value, why = ch.sum(last, present)
 	}
+	if why == NotRefused && ch.Touches {
+		write.Value = last.Value
+	}
+	if ch.KeepsTTL {
+		write.TTL = base.KeptTTL(dot.HLC, write.TTL)
+	}
 	switch {
 	case why == NotRefused:
 		return judgement{ruling: linear.Apply, state: causal.Follow(base, dot, write, ch.Fence)}
@@ -140,7 +150,7 @@ func (ch *Change) refusal(last *causal.Version, present bool) Refusal {
 	default: // never
 		holds = false
 	}
-	if !holds {
+	if !holds || ch.Touches && !present {
 		return ConditionFalse
 	}
 	return NotRefused

@@ -232,7 +232,8 @@ func refuses(limit, fresh causal.HLC, incoming, have causal.State) bool {
 		return false
 	}
 	for i := range incoming.Versions {
-		if d := incoming.Versions[i].Dot; d.HLC == fresh && !have.Has(d) {
+		v := &incoming.Versions[i]
+		if v.Dot.HLC == fresh && !have.Has(v.Dot) || v.Touched == fresh && !hasTouch(have, v) {
 			return true
 		}
 	}

@@ -11,13 +11,15 @@ import (
 
 // Format is the newest version that this package knows of everything that it writes to disk. A directory of a higher one is
 // refused.
-const Format = linearFormat
+const Format = touchFormat
 
 const (
 	// plainFormat is that of a directory that has never had a linear bucket.
 	plainFormat = 1
 	// linearFormat allows what linear buckets need: records of lateFormat, promises, and versions with an order.
 	linearFormat = 2
+	// touchFormat also allows versions that were touched.
+	touchFormat = 3
 )
 
 // Identity is who the node is: it lives with its data.

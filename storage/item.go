@@ -75,6 +75,9 @@ func (s *Store) stage(b *batch, it *item, enforce []NodeID, remove bool) error {
 	if remove {
 		it.new = record{}
 	}
+	if err := s.allowTouches(it.new.state); err != nil {
+		return err
+	}
 	entries := it.entries(enforce)
 	if err := s.ledger.post(entries); err != nil {
 		return err

@@ -93,6 +93,13 @@ func (s *Service) checkChange(ctx context.Context, req *pb.ChangeRequest) (ch *c
 		ch.Change.Write.Value = action.Put
 	case *pb.ChangeRequest_Add:
 		ch.Adds, ch.Add = true, action.Add
+	case *pb.ChangeRequest_Touch:
+		if !action.Touch {
+			return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "touch must be true")
+		}
+		ch.Touches = true
+		ch.Change.Write.TTL, err = timeToLive(ch.bucket, req.GetTtl())
+		return ch, err
 	case *pb.ChangeRequest_Delete:
 		if !action.Delete || req.GetTtl() != nil {
 			return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "a delete must be true, and has no time to live")
@@ -100,9 +107,9 @@ func (s *Service) checkChange(ctx context.Context, req *pb.ChangeRequest) (ch *c
 		ch.Change.Write.Tombstone = true
 		return ch, nil
 	default:
-		return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the change says nothing to do: put, delete or add")
+		return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the change says nothing to do: put, delete, add or touch")
 	}
-	ch.Change.Write.TTL, err = timeToLive(ch.bucket, req.GetTtl())
+	ch.Change.Write.TTL, ch.KeepsTTL, err = writeTTL(ch.bucket, req.GetTtl())
 	return ch, err
 }
 
@@ -202,12 +209,17 @@ func (s *Service) startLine(ctx context.Context, m *pb.ChangeRequest, context []
 				Code: codes.FailedPrecondition, Reason: resp.GetRefused(), Message: "others have written the item since the context was read: read it again",
 			})
 		default:
-			done(&pb.PutResponse{
-				Dot: resp.GetDot(), Context: resp.GetContext(), Acknowledged: resp.GetAcknowledged(), Versions: 1, Repeated: resp.GetRepeated(),
-				ExpiresAtMs: resp.GetExpiresAtMs(), Explain: resp.GetExplain(),
-			}, nil)
+			done(changeAsPut(resp), nil)
 		}
 	})
+}
+
+// changeAsPut converts the response to a change that took effect.
+func changeAsPut(resp *pb.ChangeResponse) *pb.PutResponse {
+	return &pb.PutResponse{
+		Dot: resp.GetDot(), Context: resp.GetContext(), Acknowledged: resp.GetAcknowledged(), Versions: 1,
+		Repeated: resp.GetRepeated(), ExpiresAtMs: resp.GetExpiresAtMs(), Explain: resp.GetExplain(),
+	}
 }
 
 // linear reports whether a request is about a linear bucket. Whatever is wrong with its name is said later.

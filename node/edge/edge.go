@@ -172,6 +172,8 @@ func dataRequest(req any) (verb string, level *pb.Consistency, size int) {
 		return "put", r.GetOptions().GetW(), len(r.GetValue())
 	case *pb.DeleteRequest:
 		return "delete", r.GetOptions().GetW(), 0
+	case *pb.TouchRequest:
+		return "touch", r.GetOptions().GetW(), 0
 	case *pb.ChangeRequest:
 		return "change", r.GetOptions().GetW(), len(r.GetPut())
 	case *pb.BatchGetRequest:
@@ -253,7 +255,8 @@ const MaxShort = 64 << 10
 
 // isShort says that a request is like most others, so that how long they take tells how busy the node is.
 func isShort(verb string, size int) bool {
-	return size <= MaxShort && (verb == "get" || verb == "digest" || verb == "put" || verb == "delete" || verb == "change")
+	return size <= MaxShort &&
+		(verb == "get" || verb == "digest" || verb == "put" || verb == "delete" || verb == "change" || verb == "touch")
 }
 
 // maxReplyMargin is how long before the caller's deadline a request is given up, so that the answer, which says how far

@@ -173,6 +173,9 @@ func Resolve(c *pb.Consistency, n int) (level int, ok bool) {
 // ResolveTTL turns what a request says of a time to live into one, 0 for none; def is what it gets that says nothing. ok
 // is false when there is no such time.
 func ResolveTTL(t *pb.TimeToLive, def time.Duration) (ttl time.Duration, ok bool) {
+	if t.GetKeep() != nil { // it depends on an item
+		return 0, false
+	}
 	switch k := t.GetKind().(type) {
 	case *pb.TimeToLive_Ms:
 		if !causal.CheckTTL(k.Ms) {
