@@ -71,7 +71,8 @@ func (h *History) whole(from, at causal.HLC) error {
 func secondOf(boundary causal.HLC) string { return boundary.Next().Time().Format(time.RFC3339) }
 
 // Items shows all of it, from several goroutines: range keys with some versions of an item, which are to be joined with the others under that
-// key. Only those count that were written up to that time.
+// key. Only those count that were written up to that time. Use a Joiner: a state with a Floor has versions that
+// are older than the base, and only their touches count.
 func (c *Cut) Items(ctx context.Context, show func(key []byte, s causal.State) error) error {
 	h, b, at, bases := c.h, c.bucket, c.at, c.bases
 	reading, ctx := errgroup.WithContext(ctx)
@@ -103,10 +104,20 @@ func (h *History) changes(ctx context.Context, n archive.Name, b Bucket, at caus
 	}
 	for _, p := range parts(log.Slices, at) {
 		err := each(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
-			var versions []causal.Version
+			var versions, touched []causal.Version
 			for _, v := range s.Versions {
-				if v.Dot.HLC > floors[leaf] && v.Dot.HLC <= at {
+				switch {
+				case v.Dot.HLC > at:
+				case v.Dot.HLC > floors[leaf]:
 					versions = append(versions, v)
+				case v.Touched > floors[leaf]:
+					v.Value = nil // the base has it
+					touched = append(touched, v)
+				}
+			}
+			if len(touched) > 0 {
+				if err := show(key, causal.State{Versions: touched, Floor: floors[leaf]}); err != nil {
+					return err
 				}
 			}
 			if len(versions) == 0 {

@@ -266,7 +266,7 @@ type restorer struct {
 	b    *state.Bucket
 	// writing is what is on its way to the disk, while the next items are read.
 	writing *errgroup.Group
-	item    causal.State // what the archive has of the present one, joined so far
+	item    history.Joiner // what the archive has of the present one, joined so far
 	merges  []storage.Merge
 	bytes   int
 }
@@ -274,14 +274,14 @@ type restorer struct {
 func (w *restorer) join(b []byte) error {
 	part, err := causal.DecodeState(bytes.Clone(b))
 	if err == nil {
-		w.item = causal.Merge(w.b.Policy, w.item, part)
+		w.item.Add(w.b.Policy, part)
 	}
 	return err
 }
 
 func (w *restorer) add(key []byte) error {
-	s := anew(w.item, key, causal.HLC(w.b.Restore.GetAtHlc()), w.b)
-	if w.item = (causal.State{}); len(s.Versions) == 0 {
+	s := anew(w.item.Take(), key, causal.HLC(w.b.Restore.GetAtHlc()), w.b)
+	if len(s.Versions) == 0 {
 		return nil
 	}
 	k, err := storage.DecodeRangeKey(w.b.ID, bytes.Clone(key))

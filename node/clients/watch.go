@@ -157,6 +157,7 @@ func changeOf(bucket uint64, item *pb.RangeItem, now causal.HLC) (*pb.Change, er
 		return nil, err
 	}
 	c := &pb.Change{Key: &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort}}
+	c.TouchedHlc = uint64(state.LastTouched())
 	for i := range state.Versions {
 		v := &state.Versions[i]
 		shown := &pb.Version{Dot: dotProto(v.Dot), Value: v.Value, Tombstone: v.Tombstone, RequestId: v.RequestID[:], ExpiresAtMs: v.ExpiresAt.Millis()}
