@@ -103,6 +103,13 @@ func (s State) Retried(id RequestID) State {
 	return s.reorder(func(o *Order) { o.Retried = max(o.Retried, id.Millis()) })
 }
 
+// MaybeRetried reports whether a retry, rather than the first attempt, may have decided a request
+// id that s remembers. An item records only the time of the newest such id, so the result is also
+// true for the ids before it.
+func (s State) MaybeRetried(id RequestID) bool {
+	return len(s.Versions) > 0 && s.Versions[0].Order != nil && s.Versions[0].Order.Retried >= id.Millis()
+}
+
 // At returns s, an item of a linear bucket, with the ballot that it is proposed with.
 func (s State) At(b Ballot) State {
 	if s.Ballot() == b {

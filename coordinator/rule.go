@@ -85,24 +85,33 @@ func (r *round) end(step linear.Step[causal.State]) {
 }
 
 // recall takes for the answer what this round has proposed, if it was that which took effect, though the round had to find out. Which one did is not known when
-// there were several, and the others may have been judged on what was never decided; nor is it when the call was sent before.
+// there were several, and the others may have been judged on what was never decided; nor is it when the call was sent before,
+// or when a later attempt of the same call may have overtaken this one with a proposal of its own.
 func (w *waiter) recall() {
-	vs := w.state.Versions
+	asProposed := w.ruling == linear.Refused && w.proposed.ruling == linear.Note ||
+		w.ruling == linear.Applied && w.proposed.ruling == linear.Apply
 	switch {
 	case w.sent == 0 || w.req.Again:
-	case w.sent == 1 && (w.ruling == linear.Refused && w.proposed.ruling == linear.Note || w.ruling == linear.Applied && w.proposed.ruling == linear.Apply):
+	case w.sent == 1 && asProposed && !w.state.MaybeRetried(w.req.Write.RequestID):
 		w.judgement = w.proposed
 		w.state = w.state.At(w.proposedAt)
-	case w.ruling == linear.Applied && vs[0].RequestID == w.req.Write.RequestID:
+	case w.ruling == linear.Applied && w.wroteLast():
 		w.ruling = linear.Apply
 	}
+}
+
+// wroteLast reports whether the item is still as w's request wrote it. The tombstone that replaces
+// an expired value keeps the request id, but not the value.
+func (w *waiter) wroteLast() bool {
+	vs := w.state.Versions
+	return len(vs) > 0 && vs[0].RequestID == w.req.Write.RequestID && vs[0].Tombstone == w.req.Write.Tombstone
 }
 
 func (w *waiter) result() ChangeResult {
 	w.recall()
 	out := ChangeResult{Refused: w.why, Repeated: w.ruling == linear.Applied || w.ruling == linear.Refused, State: w.state, AsOf: w.dot.HLC}
-	if vs := w.state.Versions; w.why == NotRefused && len(vs) > 0 && vs[0].RequestID == w.req.Write.RequestID {
-		out.Dot = vs[0].Dot
+	if w.why == NotRefused && w.wroteLast() {
+		out.Dot = w.state.Versions[0].Dot
 	}
 	return out
 }

@@ -1,0 +1,94 @@
+package coordinator
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/linear"
+	"github.com/starling-db/starling/ring"
+)
+
+// overtaken sends req to the first owner and holds its proposal back until meanwhile has run on the
+// second owner. It returns the answer to that first attempt.
+func overtaken(t *testing.T, places []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode)) ChangeResult {
+	t.Helper()
+	replicas := places[0].replicas()
+	vote := replicas.Vote
+	var once sync.Once
+	replicas.Vote = func(
+		ctx context.Context, to ring.NodeID, v *VoteRequest, done func(linear.Answer[causal.State], error),
+	) {
+		if v.Kind == linear.Accept {
+			once.Do(func() {
+				time.Sleep(time.Millisecond) // the rival's ballot is higher
+				meanwhile(places[1])
+			})
+		}
+		vote(ctx, to, v, done)
+	}
+	first := New(Options{Cluster: places[0].cluster(), Replicas: replicas})
+	defer first.Close()
+	res, err := first.Change(t.Context(), req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()
+	return res
+}
+
+// A retry can take effect while the first attempt is in flight. The first attempt then reports the
+// retry's result or none, but never the result of its own proposal.
+func TestRetryOvertakesFirstAttempt(t *testing.T) {
+	for name, writtenSince := range map[string]bool{"retry is the last write": false, "written since": true} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T) {
+				c := newFakeCluster(t, 3)
+				item, places := c.item("k", 3)
+				req := request(item, 1, Change{Adds: true, Add: 1})
+				var retried ChangeResult
+				got := overtaken(t, places, req, func(n *fakeNode) {
+					change(t, n, request(item, 2, Change{Adds: true, Add: 10}))
+					retry := req
+					retry.Again = true
+					retried = change(t, n, retry)
+					if writtenSince {
+						change(t, n, request(item, 3, Change{Adds: true, Add: 100}))
+					}
+				})
+				wantValue(t, retried, NotRefused, "11")
+				if writtenSince {
+					if got.Refused != NotRefused || !got.Repeated || got.Dot != (causal.Dot{}) {
+						t.Errorf("first attempt: sum %s, %+v; want a repeated write without a dot", valueOf(got.State), got)
+					}
+					return
+				}
+				wantValue(t, got, NotRefused, "11")
+				if got.Dot != retried.Dot {
+					t.Errorf("first attempt has dot %v, want %v", got.Dot, retried.Dot)
+				}
+			})
+		})
+	}
+}
+
+// Once a read has replaced an expired number with a tombstone, a retry has no sum to report.
+func TestRetryOfExpiredAddHasNoSum(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, places := c.item("k", 3)
+		req := request(item, 1, Change{Adds: true, Add: 5, Write: causal.Write{TTL: time.Second}})
+		wantValue(t, change(t, places[0], req), NotRefused, "5")
+		time.Sleep(2 * time.Second)
+		if got := latestOf(t, places[0], item); got != "" {
+			t.Fatalf("read %q after the TTL", got)
+		}
+		req.Again = true
+		if got := change(t, places[1], req); got.Refused != NotRefused || !got.Repeated || got.Dot != (causal.Dot{}) {
+			t.Errorf("retry: %+v; want a repeated write without a dot", got)
+		}
+	})
+}
