@@ -84,6 +84,9 @@ func (s *Store) vote(v *Vote, stripe int) (a linear.Answer[causal.State], c *com
 	if a.Register, err = s.register(it); err != nil {
 		return a, nil, err
 	}
+	// Merges and purges take the item's latch, so these watermarks are true of the register.
+	told := s.ClaimOf(v.Column, v.Key.Token).told()
+	a.Floor, a.PurgeLevel = told.Floor, told.PurgeLevel
 	attested := uint64(s.lateUpTo(v.Column, v.Key.Token, v.From))
 	switch v.Kind {
 	case linear.Prepare:

@@ -1,5 +1,7 @@
 package linear
 
+import "github.com/starling-db/starling/causal"
+
 // Ruling is what becomes of a change.
 type Ruling uint8
 
@@ -46,6 +48,9 @@ const (
 type Answer[V any] struct {
 	Done bool
 	Register[V]
+	// Floor and PurgeLevel are the owner's low watermark and tombstone GC threshold for the item's
+	// partition, as in a causal.State. Zero asserts nothing.
+	Floor, PurgeLevel causal.HLC
 }
 
 // Lead is a ballot that a quorum has promised to a coordinator, and what they had then. It allows the next change to do without Prepare. It serves one
@@ -157,14 +162,16 @@ func (c *Change[V]) rule(ruling Ruling, value, base V, nothing, agreed bool) Ste
 }
 
 // newest is the answer with the highest ballot among those that count, and whether a quorum has voted for just that ballot.
+// An obsolete value counts as no value.
 func newest[V any](answers map[int]Answer[V], counts func(int) bool, quorum Quorum) (best Answer[V], agreed bool) {
 	for place, a := range answers {
-		if counts(place) && a.Accepted.Compare(best.Accepted) > 0 {
+		if a = current(a, answers); counts(place) && a.Accepted.Compare(best.Accepted) > 0 {
 			best = a
 		}
 	}
 	return best, quorum(func(place int) bool {
 		a, answered := answers[place]
+		a = current(a, answers)
 		return answered && counts(place) && !a.Late && a.Accepted == best.Accepted
 	})
 }

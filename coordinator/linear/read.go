@@ -15,6 +15,9 @@ func (r *Read[V]) Begin(quorum Quorum) Step[V] {
 
 // Take takes an owner's answer to any message of this try. It is over when a quorum has voted for one ballot.
 func (r *Read[V]) Take(place int, a Answer[V]) Step[V] {
+	// An owner that accepts a value does not repeat its watermarks.
+	earlier := r.answers[place]
+	a.Floor, a.PurgeLevel = max(a.Floor, earlier.Floor), max(a.PurgeLevel, earlier.PurgeLevel)
 	r.answers[place] = a
 	best, agreed := r.newest()
 	if !agreed {

@@ -179,7 +179,8 @@ func (w *world) work(i int) {
 			}
 		}
 		o.held = append(o.held, reply{
-			Answer: Answer[*link]{done, o.mem.Register}, attested: o.mem.attested, place: i, epoch: r.epoch, round: r.round, to: r.from,
+			Answer: Answer[*link]{Done: done, Register: o.mem.Register}, attested: o.mem.attested,
+			place: i, epoch: r.epoch, round: r.round, to: r.from,
 		})
 	}
 	o.queue = nil

@@ -63,7 +63,8 @@ func (p *Replicas) votedBy(id ring.NodeID, req *coordinator.VoteRequest, m *pb.V
 	if err != nil {
 		return voted{}, err
 	}
-	answer.Late, answer.Value, answer.Accepted = m.GetLate(), state, state.Ballot()
+	answer.Late, answer.Value, answer.Accepted = m.GetLate(), state.Bare(), state.Ballot()
+	answer.Floor, answer.PurgeLevel = state.Floor, state.PurgeLevel
 	return answer, nil
 }
 
@@ -146,7 +147,8 @@ func (s *Service) vote(from uint64, req *transport.Request) {
 			Done: answer.Done, Late: answer.Late, Promised: &pb.Ballot{Number: answer.Promised.Number, Actor: answer.Promised.Actor},
 		}
 		if vote.Kind != linear.Accept || !answer.Done {
-			reply.State = causal.AppendState(nil, answer.Value)
+			watermarks := causal.State{Floor: answer.Floor, PurgeLevel: answer.PurgeLevel}
+			reply.State = causal.AppendState(nil, answer.Value.Claims(watermarks))
 		}
 		req.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: reply}})
 	})
