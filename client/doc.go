@@ -19,8 +19,8 @@
 // A bucket has N replicas. A write waits for W acknowledgements, and a read for R answers. [W], [R] and [Consistency]
 // set them for one call; otherwise the defaults of the bucket apply. With [Sloppy], the default, other nodes stand in
 // for owners that can't be reached. With [Strict] only owners count. If reads and writes are strict and R+W > N, a read
-// that starts after a write was acknowledged returns that write, or what replaced it. [WithDurability] says whether an
-// acknowledgement means an fsync.
+// that starts after a write was acknowledged returns that write, or what replaced it. While an item changes owners, this
+// holds only at the bucket's default levels or higher. [WithDurability] says whether an acknowledgement means an fsync.
 //
 // A call does what you asked for, or it fails: neither the client nor the nodes ever lower a level.
 // docs/consistency.md says exactly what each choice promises. [WithExplain] shows which nodes were asked for one call,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"time"
 
@@ -52,6 +53,23 @@ func (o *operator) run(ctx context.Context) {
 			if _, err := o.cl.AbortMove(ctx, client.Timeout(operatorPatience)); err == nil {
 				o.aborted++
 			}
+		}
+		if o.begun%2 == 0 {
+			o.awaitStreamed(ctx)
+		}
+	}
+}
+
+// awaitStreamed waits until the move has ended and all owners have their data. If each move began
+// while the previous one still streamed, reads below the default R would never be checked again.
+func (o *operator) awaitStreamed(ctx context.Context) {
+	streaming := func(m client.RingMember) bool {
+		return m.Progress == nil || m.Progress.RangesDone < m.Progress.Ranges
+	}
+	for sleep(ctx, observeRingEvery) {
+		r, err := o.cl.DescribeRing(ctx, client.Timeout(operatorPatience))
+		if err == nil && !r.Moving && !slices.ContainsFunc(r.Members, streaming) {
+			return
 		}
 	}
 }

@@ -129,16 +129,16 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 			return nil, nil, err
 		}
 	}
-	stopMoving, err := startMoving(ctx, c, o, say)
+	stopMoving, err := startMoving(ctx, c, o, l.Began, say)
 	if err != nil {
 		_ = finish()
 		return nil, nil, err
 	}
 	faults := in.run(ctx, events)
 	sleep(ctx, o.Duration-time.Since(l.Began))
-	stopMoving()
-	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Moves: o.moves()}
+	run := &history.Run{Buckets: workload.Buckets(), Ops: finish()}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
+	stopMoving(run)
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
@@ -170,24 +170,36 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 // moves says that an operator changes the ring. None does where disks are spoiled: one copy may be bad at a time, and moves would make others rely on it.
 func (o Options) moves() bool { return !o.Spoil }
 
-// startMoving starts the operator, if the run has one. stop waits for its end.
-func startMoving(ctx context.Context, c Cluster, o Options, say func(string, ...any)) (stop func(), err error) {
+// startMoving starts the operator, if the run has one. stop waits for its end, and records in a run
+// when items changed owners. began is time 0 of that run.
+func startMoving(
+	ctx context.Context, c Cluster, o Options, began time.Time, say func(string, ...any),
+) (stop func(*history.Run), err error) {
 	if !o.moves() {
-		return func() {}, nil
+		return func(*history.Run) {}, nil
 	}
 	cl, err := client.Open(ctx, c.ClientAddrs())
 	if err != nil {
 		return nil, err
 	}
+	watcher, err := newRingWatcher(c.ClientAddrs()[0], began)
+	if err != nil {
+		return nil, errors.Join(err, cl.Close())
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	by := &operator{cl: cl, nodes: c.Size(), rng: rand.New(rand.NewPCG(o.Seed, 2))}
 	var working sync.WaitGroup
 	working.Go(func() { by.run(ctx) })
-	return func() {
+	working.Go(func() { watcher.run(ctx) })
+	return func(run *history.Run) {
 		cancel()
 		working.Wait()
 		_ = cl.Close() // it always succeeds
+		_ = watcher.conn.Close()
+		run.OwnerChanges = watcher.ownerChanges(run)
 		say("the ring was changed %d times meanwhile, and %d times that was taken back", by.begun, by.aborted)
+		exempt, all := exemptReads(run)
+		say("%d of %d strict reads were below the default R while their item changed owners", exempt, all)
 	}, nil
 }
 

@@ -148,6 +148,9 @@ func (p Policy) Single() bool { return p == LWW || p == Linear }
 type Bucket struct {
 	Policy Policy `json:"policy"`
 	N      int    `json:"n"`
+	// R and W are the default levels, as numbers of replicas. Zero is a majority.
+	R int `json:"r,omitempty"`
+	W int `json:"w,omitempty"`
 }
 
 // Copy is what one node holds of an item when all is over, read from its disk.
@@ -179,7 +182,10 @@ type Run struct {
 	DisksLost int `json:"disksLost,omitempty"`
 	// Crashes is how many crashes lost what was not synced; with none, Memory makes no difference.
 	Crashes int `json:"crashes,omitempty"`
-	// Moves says that the ring may have moved. A move keeps only what the default levels of a bucket promise, which are majorities in all runs.
+	// OwnerChanges are the periods in which items changed owners.
+	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
+	// Moves reports that the topology changed at times that were not recorded, as in the files of
+	// earlier releases. Checkers then treat the whole run as an OwnerChange of every item.
 	Moves bool `json:"moves,omitempty"`
 	// Gone are the nodes that never came back. Hints for them stay.
 	Gone []string `json:"gone,omitempty"`

@@ -114,8 +114,8 @@ func (r *run) restoreAll() {
 	boundary := archive.BoundaryBefore(time.UnixMilli(at))
 	h := &history.Run{
 		Buckets: r.result.History.Buckets, Ops: upTo(joinTries(r.log.Ops()), r.log.start, boundary), Crashes: r.in.crashes, DisksLost: r.in.disksLost,
-		Moves: len(r.plan.Moves) > 0,
 	}
+	h.OwnerChanges = r.ownerChanges(h)
 	for _, b := range r.plan.Buckets {
 		if b.Policy == history.Linear {
 			continue // the tests of package node restore these

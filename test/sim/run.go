@@ -61,6 +61,7 @@ type run struct {
 	in    *injector
 	// operator changes the ring, where the plan has moves.
 	operator *operator
+	ring     *ringWatcher // nil if the plan has no moves
 	log      *log
 	result   *Result
 
@@ -215,6 +216,10 @@ func (r *run) work() error {
 	working.Go(func() { r.in.run(ctx) })
 	working.Go(func() { r.watch(ctx) })
 	working.Go(func() { r.operator.run(ctx) })
+	if len(r.plan.Moves) > 0 {
+		r.ring = newRingWatcher(r.c, start)
+		working.Go(func() { r.ring.run(ctx) })
+	}
 	numbers := new(lines.Numbers)
 	for i, s := range r.plan.Sessions {
 		at := slices.IndexFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })
@@ -233,6 +238,9 @@ func (r *run) work() error {
 		sessions = append(sessions, one)
 	}
 	working.Wait()
+	if r.ring != nil {
+		r.ring.observe() // the last operations outlast the watcher
+	}
 	for _, one := range sessions {
 		r.result.Stats.Compared += one.compared
 	}
@@ -508,7 +516,7 @@ func (r *run) finish() {
 		return
 	}
 	h.Ops, h.Crashes, h.DisksLost = joinTries(r.log.Ops()), r.in.crashes, r.in.disksLost
-	h.Moves = len(r.plan.Moves) > 0
+	h.OwnerChanges = r.ownerChanges(h)
 	for _, v := range check.All(h) {
 		r.trace.add(clients, "VIOLATION %v", v)
 		r.result.Violations = append(r.result.Violations, v)

@@ -88,20 +88,11 @@ func (c *checker) finals(deletes []int, judge func() verdict) {
 }
 
 func (c *checker) reads(deletes []int, judge func() verdict) {
-	rs := map[int]bool{}
-	for _, r := range c.it.Reads {
-		if r.Strict {
-			rs[r.Quorum] = true
-		}
-	}
-	for r := range rs {
+	for _, g := range c.it.ReadGroups() {
 		d, next := judge(), 0
-		for _, read := range c.it.Reads {
-			if !read.Strict || read.Quorum != r {
-				continue
-			}
+		for _, read := range g.Reads {
 			for ; next < len(deletes) && c.it.Writes[deletes[next]].Op.End < read.Start; next++ {
-				if c.it.Acknowledged(deletes[next], r) {
+				if g.Sees(deletes[next]) {
 					d.add(deletes[next])
 				}
 			}

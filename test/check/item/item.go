@@ -52,6 +52,8 @@ type Item struct {
 	places map[history.WriteID]int
 	memory bool // some write of the bucket may be lost in a crash
 
+	changes []history.OwnerChange // of this item
+
 	quorum   []int           // writes that a strict quorum read certainly finds once they are over, by End
 	coversTo []time.Duration // for each place the latest start that deletes without a context up to there may cover
 	stamp    int             // of the walk under way
@@ -93,7 +95,9 @@ func All(run *history.Run) []*Item {
 		of(run.Finals[i].Key).Final = &run.Finals[i]
 	}
 	out := make([]*Item, 0, len(items))
+	changes := ownerChanges(run)
 	for _, it := range items {
+		it.changes = changes(it.Key)
 		it.memory = memory[it.Key.Bucket]
 		it.index()
 		out = append(out, it)
@@ -158,7 +162,7 @@ func (it *Item) indexDeletes() {
 			latest = max(latest, it.limit(p))
 		}
 		it.coversTo[p] = latest
-		if it.Acknowledged(p, it.Bucket.N/2+1) {
+		if it.seenByQuorum(p) {
 			it.quorum = append(it.quorum, p)
 		}
 	}
@@ -272,25 +276,6 @@ func (it *Item) Kept(p int) bool {
 // ShownIsKept says that a read shows of a write only what is on disk already.
 func (it *Item) ShownIsKept(p int) bool {
 	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.memory || it.Writes[p].Op.Memory))
-}
-
-// Acknowledged says that a strict read of so many replicas, once the write is over, certainly meets it or a successor.
-func (it *Item) Acknowledged(p, replicas int) bool {
-	op := it.Writes[p].Op
-	return op.Outcome == history.Done && op.Strict && it.Kept(p) && it.Run.DisksLost == 0 && it.meet(op.Quorum, replicas)
-}
-
-// Stable says that a strict read of so many replicas certainly meets what an earlier read has shown. That is on R owners if their answers
-// agreed, and on N-R+1 if it had to join them.
-func (it *Item) Stable(read *history.Op, replicas int) bool {
-	return read.Strict && it.meet(min(read.Quorum, it.Bucket.N-read.Quorum+1), replicas)
-}
-
-// meet says that the owners that hold something and those that are read certainly have one in common. Where the ring moves, both must be majorities:
-// a move can end while a new owner lacks its data, and without an old owner that is the only holder.
-func (it *Item) meet(holders, read int) bool {
-	n := it.Bucket.N
-	return holders+read > n && (!it.Run.Moves || min(holders, read) > n/2)
 }
 
 // twinAfter is how long a try may take before a second coordinator may have been given the write: by the client, which asks

@@ -138,7 +138,7 @@ func (it *Item) leads(from, target int, came []pair) ([]pair, bool) {
 
 // readBy says that the server certainly read write q, or a successor, before it made p, a delete without a context.
 func (it *Item) readBy(p, q int) bool {
-	return it.reads(p) && it.Acknowledged(q, it.Bucket.N/2+1) && Before(it.Writes[q].Op, it.Writes[p].Op)
+	return it.reads(p) && it.seenByQuorum(q) && Before(it.Writes[q].Op, it.Writes[p].Op)
 }
 
 // reads says that the server read at a strict quorum before it made a write.

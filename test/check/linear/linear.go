@@ -91,19 +91,17 @@ type stretch struct {
 	steps     []step
 }
 
-// stretches finds what can be checked, for each level of reads.
+// stretches finds what can be checked, for each group of reads.
 func stretches(it *item.Item) (out []*stretch) {
-	rs := map[int]bool{}
-	for _, op := range it.Reads {
-		if it.Stable(op, op.Quorum) {
-			rs[op.Quorum] = true
-		}
-	}
-	for r := range rs {
-		if it.Bucket.Policy == history.LWW {
-			out = append(out, byDot(it, r))
-		} else {
-			out = append(out, byContext(it, r)...)
+	for _, g := range it.ReadGroups() {
+		// A register has only reads that all later ones must follow.
+		g.Reads = slices.DeleteFunc(g.Reads, func(read *history.Op) bool { return !g.Follows(read) })
+		switch {
+		case len(g.Reads) == 0:
+		case it.Bucket.Policy == history.LWW:
+			out = append(out, byDot(it, g))
+		default:
+			out = append(out, byContext(it, g)...)
 		}
 	}
 	return out

@@ -10,7 +10,7 @@ import (
 )
 
 // byContext cuts an item with siblings into stretches. Ranks are places.
-func byContext(it *item.Item, r int) (out []*stretch) {
+func byContext(it *item.Item, g *item.ReadGroup) (out []*stretch) {
 	seen := map[int]bool{}
 	for p := range it.Writes {
 		for _, q := range it.Writes[p].Saw {
@@ -18,13 +18,13 @@ func byContext(it *item.Item, r int) (out []*stretch) {
 		}
 	}
 	tombstone := func(p int) bool { return it.Writes[p].Op.Kind == history.Delete }
-	current := &stretch{r: r, initial: empty, tombstone: tombstone}
+	current := &stretch{r: g.R, initial: empty, tombstone: tombstone}
 	from := time.Duration(-1)
 	finish := func(to time.Duration) {
 		if current == nil {
 			return
 		}
-		current.reads(it, from, to)
+		current.reads(it, g, from, to)
 		current.tighten()
 		out, current = append(out, current), nil
 	}
@@ -44,9 +44,9 @@ func byContext(it *item.Item, r int) (out []*stretch) {
 		case !ordered:
 			finish(w.Op.Start)
 		case current != nil:
-			current.write(it, p, p, w.Op.Start, it.Acknowledged(p, r))
-		case it.Acknowledged(p, r):
-			current, from = &stretch{r: r, initial: p, tombstone: tombstone}, w.Op.End
+			current.write(it, p, p, w.Op.Start, g.Sees(p))
+		case g.Sees(p):
+			current, from = &stretch{r: g.R, initial: p, tombstone: tombstone}, w.Op.End
 		}
 	}
 	finish(never)
@@ -62,9 +62,9 @@ func (s *stretch) write(it *item.Item, p, rank int, start time.Duration, acknowl
 }
 
 // reads adds the reads between two times.
-func (s *stretch) reads(it *item.Item, from, to time.Duration) {
-	for _, op := range it.Reads {
-		if !op.Strict || op.Quorum != s.r || op.Start <= from || op.End >= to {
+func (s *stretch) reads(it *item.Item, g *item.ReadGroup, from, to time.Duration) {
+	for _, op := range g.Reads {
+		if op.Start <= from || op.End >= to {
 			continue
 		}
 		places := it.Places(op.Versions)
@@ -80,7 +80,7 @@ func (s *stretch) reads(it *item.Item, from, to time.Duration) {
 }
 
 // byDot takes an item where the last write wins whole. Ranks are those of all dots that anybody was told.
-func byDot(it *item.Item, r int) *stretch {
+func byDot(it *item.Item, g *item.ReadGroup) *stretch {
 	var dots []causal.Dot
 	for p := range it.Writes {
 		dots = append(dots, it.Writes[p].Dots...)
@@ -89,7 +89,7 @@ func byDot(it *item.Item, r int) *stretch {
 	dots = slices.Compact(dots)
 	rank := func(d causal.Dot) (int, bool) { return slices.BinarySearchFunc(dots, d, causal.Dot.Compare) }
 	tombstones := make([]bool, len(dots))
-	s := &stretch{r: r, initial: empty, tombstone: func(rank int) bool { return tombstones[rank] }}
+	s := &stretch{r: g.R, initial: empty, tombstone: func(rank int) bool { return tombstones[rank] }}
 	// From then on a tombstone may be there of which nobody knows the dot: reads that show nothing say nothing.
 	hidden := never
 	for p := range it.Writes {
@@ -97,14 +97,14 @@ func byDot(it *item.Item, r int) *stretch {
 		for _, d := range w.Dots {
 			at, _ := rank(d)
 			tombstones[at] = w.Op.Kind == history.Delete
-			s.write(it, p, at, w.Op.Start, d == w.Op.Dot && it.Acknowledged(p, r))
+			s.write(it, p, at, w.Op.Start, d == w.Op.Dot && g.Sees(p))
 		}
 		if w.Op.Kind == history.Delete && (len(w.Dots) == 0 || it.MayHaveTwin(p)) {
 			hidden = min(hidden, w.Op.Start)
 		}
 	}
-	for _, op := range it.Reads {
-		if !op.Strict || op.Quorum != r || len(op.Versions) == 0 && op.End >= hidden {
+	for _, op := range g.Reads {
+		if len(op.Versions) == 0 && op.End >= hidden {
 			continue
 		}
 		st := step{rank: empty, mixed: len(op.Versions) > 1, start: op.Start, end: op.End, op: op}

@@ -6,14 +6,13 @@
 //     of both at least. A later read at R' meets it if that and R' are more than N. For reads at one level: if 2R>N.
 //
 // Within one session that is reading one's own writes and monotonic reads; it holds across sessions as well. Nothing is
-// promised once disks have lost what they had synced, nor of writes into memory after a crash. Where the ring moves, only majorities are sure
-// to meet.
+// promised once disks have lost what they had synced, nor of writes into memory after a crash.
+// item.ReadGroup has the exceptions that apply while an item changes owners.
 package session
 
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/starling-db/starling/test/check/item"
@@ -28,14 +27,8 @@ func Check(run *history.Run) (out []history.Violation) {
 		return nil
 	}
 	for _, it := range item.All(run) {
-		rs := map[int]bool{}
-		for _, op := range it.Reads {
-			if op.Strict {
-				rs[op.Quorum] = true
-			}
-		}
-		for _, r := range slices.Sorted(maps.Keys(rs)) {
-			s := &sweep{it: it, r: r}
+		for _, g := range it.ReadGroups() {
+			s := &sweep{it: it, group: g}
 			if it.Bucket.Policy.Single() {
 				s.run(newNewest(it))
 			} else {
@@ -62,21 +55,18 @@ type demands interface {
 	unmet(read *history.Op, own []event) (event, bool)
 }
 
-// sweep checks all strict reads at one level, in the order in which they began.
+// sweep checks the reads of one group, in the order in which they began.
 type sweep struct {
-	it  *item.Item
-	r   int
-	out []history.Violation
+	it    *item.Item
+	group *item.ReadGroup
+	out   []history.Violation
 }
 
 func (s *sweep) run(d demands) {
 	events := s.events()
 	next := 0
 	var tied []event // over at the very moment at which reads begin: they bind their own session only
-	for _, read := range s.it.Reads {
-		if !read.Strict || read.Quorum != s.r {
-			continue
-		}
+	for _, read := range s.group.Reads {
 		for ; next < len(events) && events[next].op.End < read.Start; next++ {
 			d.add(events[next])
 		}
@@ -108,18 +98,18 @@ func (s *sweep) message(e event, read *history.Op) string {
 	}
 	w := s.it.Writes[e.place].Op
 	return fmt.Sprintf("%s: at %d of %d, begun at %v, it misses %s %s (%q, operation %d), %s, and shows no successor",
-		kind, s.r, s.it.Bucket.N, read.Start, w.Kind, w.Write, w.Value, w.Index, what)
+		kind, s.group.R, s.it.Bucket.N, read.Start, w.Kind, w.Write, w.Value, w.Index, what)
 }
 
-// events are what a strict read at level r must find once it is over, in that order.
+// events are what a read of the group must find once it is over, in that order.
 func (s *sweep) events() (out []event) {
 	for p := range s.it.Writes {
-		if w := &s.it.Writes[p]; s.it.Acknowledged(p, s.r) {
+		if w := &s.it.Writes[p]; s.group.Sees(p) {
 			out = append(out, event{p, w.Op, history.Version{Write: w.Op.Write, Dot: w.Op.Dot, Tombstone: w.Op.Kind == history.Delete}})
 		}
 	}
 	for _, op := range s.it.Reads {
-		if !s.it.Stable(op, s.r) {
+		if !s.group.Follows(op) {
 			continue
 		}
 		for _, v := range op.Versions {

@@ -60,18 +60,12 @@ func (c *checker) reads() {
 	}
 }
 
-// covered checks strict reads against what was covered when they began. For each R other writes count.
+// covered checks strict reads against what was covered when they began. Each group must see other writes.
 func (c *checker) covered() {
-	byR := map[int][]*history.Op{}
-	for _, r := range c.it.Reads {
-		if r.Strict && len(r.Versions) > 0 {
-			byR[r.Quorum] = append(byR[r.Quorum], r)
-		}
-	}
-	for r, reads := range byR {
+	for _, g := range c.it.ReadGroups() {
 		var writes []int
 		for p := range c.it.Writes {
-			if c.it.Acknowledged(p, r) {
+			if g.Sees(p) {
 				writes = append(writes, p)
 			}
 		}
@@ -80,10 +74,10 @@ func (c *checker) covered() {
 		for _, w := range writes {
 			m.Add(w)
 		}
-		for _, read := range reads {
+		for _, read := range g.Reads {
 			for _, p := range c.it.Places(read.Versions) {
 				if by, covered := m.By(p); covered && item.Before(c.it.Writes[by].Op, read) {
-					c.violated(read.Index, "a strict read at %d shows %s, which was covered when it began by %s", r, c.text(p), c.text(by))
+					c.violated(read.Index, "a strict read at %d shows %s, which was covered when it began by %s", g.R, c.text(p), c.text(by))
 				}
 			}
 		}

@@ -1,0 +1,100 @@
+package chaos
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/check/item"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/ringlog"
+)
+
+const (
+	observeRingEvery   = 500 * time.Millisecond
+	observeRingTimeout = time.Second
+)
+
+// ringWatcher records when items change owners. It calls the Cluster service directly, because the
+// client library omits the epoch that each member reports. An observation needs an answer from every
+// member, so one node is enough to ask.
+type ringWatcher struct {
+	conn      *grpc.ClientConn
+	start     time.Time // time 0 of the history
+	bucketIDs map[string]uint64
+	log       ringlog.Log
+}
+
+// newRingWatcher returns a watcher that asks the node at addr. The caller must close its conn.
+func newRingWatcher(addr string, start time.Time) (*ringWatcher, error) {
+	params := grpc.ConnectParams{MinConnectTimeout: observeRingTimeout}
+	params.Backoff.BaseDelay, params.Backoff.MaxDelay = observeRingEvery, observeRingEvery
+	conn, err := grpc.NewClient("passthrough:///"+addr,
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(params))
+	return &ringWatcher{conn: conn, start: start, bucketIDs: map[string]uint64{}}, err
+}
+
+func (w *ringWatcher) run(ctx context.Context) {
+	for w.observe(ctx); sleep(ctx, observeRingEvery); {
+		w.observe(ctx)
+	}
+}
+
+// observe adds an observation to the log, unless a member does not answer or the epoch changes.
+func (w *ringWatcher) observe(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, observeRingTimeout)
+	defer cancel()
+	o := ringlog.Observation{Start: time.Since(w.start)}
+	cluster := pb.NewClusterClient(w.conn)
+	described, err := cluster.DescribeRing(ctx, &pb.DescribeRingRequest{})
+	if err != nil {
+		return
+	}
+	current, err := cluster.Ring(ctx, &pb.RingRequest{})
+	if err != nil {
+		return
+	}
+	if o.Epoch, err = ring.DecodeEpoch(current.GetEpoch()); err != nil {
+		return
+	}
+	streaming := map[ring.NodeID]bool{}
+	for _, m := range described.GetMembers() {
+		p := m.GetProgress()
+		if p == nil || p.GetEpoch() != o.Epoch.Number {
+			return
+		}
+		streaming[ring.NodeID(m.GetId())] = p.GetRangesDone() < p.GetRanges()
+		o.Hints = o.Hints || p.GetHints() > 0
+	}
+	for _, b := range current.GetBuckets() {
+		w.bucketIDs[b.GetName()] = b.GetId()
+	}
+	o.End, o.Oldest = time.Since(w.start), o.Epoch.Number
+	o.Streaming = func(owner ring.NodeID, _, _ int) bool { return streaming[owner] }
+	w.log = append(w.log, o)
+}
+
+// ownerChanges returns the owner changes for the operations of a run. The watcher must have stopped.
+func (w *ringWatcher) ownerChanges(run *history.Run) []history.OwnerChange {
+	return w.log.OwnerChanges(run, w.bucketIDs)
+}
+
+// exemptReads counts the answered strict reads that have no freshness guarantee, and all of them.
+func exemptReads(run *history.Run) (exempt, all int) {
+	checked := 0
+	for _, it := range item.All(run) {
+		for _, read := range it.Reads {
+			if read.Strict {
+				all++
+			}
+		}
+		for _, g := range it.ReadGroups() {
+			checked += len(g.Reads)
+		}
+	}
+	return all - checked, all
+}

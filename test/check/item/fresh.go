@@ -1,0 +1,131 @@
+package item
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/test/history"
+)
+
+// ReadGroup is a set of strict reads of an item that have the same freshness guarantees.
+//
+// Quorums that overlap guarantee fresh reads, with two exceptions while the item changes owners
+// (history.OwnerChange). docs/consistency.md lists them under "Levels during a topology change":
+//
+//   - A read below the default R can miss anything between Start and Streamed. It is in no group.
+//   - Any read between Start and Drained can miss a version that is on fewer owners than the default
+//     levels ensure, if it was written or returned by an operation that began before Streamed.
+type ReadGroup struct {
+	// R is the number of replicas that each read waited for.
+	R int
+	// Reads are ordered by their start.
+	Reads []*history.Op
+
+	it *Item
+	// cutoff is the latest start of an operation to which the second exception applies, or noCutoff.
+	cutoff time.Duration
+}
+
+const noCutoff = time.Duration(-1)
+
+// ReadGroups returns the strict reads that have a freshness guarantee, in groups ordered by R.
+func (it *Item) ReadGroups() []*ReadGroup {
+	var groups []*ReadGroup
+	for _, read := range it.Reads {
+		if !read.Strict || it.mayMissAnything(read) {
+			continue
+		}
+		cutoff := it.cutoff(read)
+		i := slices.IndexFunc(groups, func(g *ReadGroup) bool { return g.R == read.Quorum && g.cutoff == cutoff })
+		if i < 0 {
+			i, groups = len(groups), append(groups, &ReadGroup{R: read.Quorum, it: it, cutoff: cutoff})
+		}
+		groups[i].Reads = append(groups[i].Reads, read)
+	}
+	slices.SortStableFunc(groups, func(a, b *ReadGroup) int { return cmp.Compare(a.R, b.R) })
+	return groups
+}
+
+// Sees reports whether the group's reads that start after write p has ended must return p or a
+// successor.
+func (g *ReadGroup) Sees(p int) bool {
+	op := g.it.Writes[p].Op
+	return g.it.overlaps(p, g.R) && (op.Start > g.cutoff || !g.it.belowDefaultW(op))
+}
+
+// Follows reports whether the group's reads that start after an earlier read has ended must return
+// what that read returned, or successors.
+func (g *ReadGroup) Follows(earlier *history.Op) bool {
+	if !earlier.Strict || g.it.holders(earlier.Quorum)+g.R <= g.it.Bucket.N {
+		return false
+	}
+	r, w := g.it.Bucket.Defaults()
+	survives := earlier.Quorum >= r && g.it.holders(earlier.Quorum) >= min(w, g.it.holders(r))
+	return survives || earlier.Start > g.cutoff
+}
+
+// overlaps reports whether write p was acknowledged by owners that every strict read of r replicas
+// intersects, provided that the owners do not change.
+func (it *Item) overlaps(p, r int) bool {
+	op := it.Writes[p].Op
+	return op.Outcome == history.Done && op.Strict && it.Kept(p) && it.Run.DisksLost == 0 && op.Quorum+r > it.Bucket.N
+}
+
+// holders returns the minimum number of owners that hold the result of a strict read of r replicas:
+// r if their answers agreed, and N-r+1 if the coordinator had to merge them.
+func (it *Item) holders(r int) int { return min(r, it.Bucket.N-r+1) }
+
+func (it *Item) belowDefaultW(write *history.Op) bool {
+	_, w := it.Bucket.Defaults()
+	return write.Quorum < w
+}
+
+// belowDefaultR also reports true if a read of r replicas need not intersect a default write quorum,
+// because a commit waits for no more new owners than that.
+func (it *Item) belowDefaultR(r int) bool {
+	defaultR, defaultW := it.Bucket.Defaults()
+	return r < defaultR || r+defaultW <= it.Bucket.N
+}
+
+func (it *Item) mayMissAnything(read *history.Op) bool {
+	return it.belowDefaultR(read.Quorum) && slices.ContainsFunc(it.changes, func(c history.OwnerChange) bool {
+		return read.End >= c.Start && read.Start <= c.Streamed
+	})
+}
+
+// cutoff returns the ReadGroup.cutoff of a read.
+func (it *Item) cutoff(read *history.Op) time.Duration {
+	cutoff := noCutoff
+	if _, w := it.Bucket.Defaults(); read.Quorum+w-1 <= it.Bucket.N {
+		return cutoff // nothing below the default W overlaps this read, so its group need not be split
+	}
+	for _, c := range it.changes {
+		if read.End >= c.Start && read.Start <= c.Drained {
+			cutoff = max(cutoff, c.Streamed)
+		}
+	}
+	return cutoff
+}
+
+// seenByQuorum reports whether every strict quorum read that starts after write p has ended returns
+// p or a successor, at any time of the run.
+func (it *Item) seenByQuorum(p int) bool {
+	r := it.Bucket.N/2 + 1
+	return it.overlaps(p, r) && (len(it.changes) == 0 || !it.belowDefaultR(r) && !it.belowDefaultW(it.Writes[p].Op))
+}
+
+// ownerChanges returns a function that looks up the owner changes of an item.
+func ownerChanges(run *history.Run) func(history.Key) []history.OwnerChange {
+	changes := map[history.Key][]history.OwnerChange{}
+	for _, c := range run.OwnerChanges {
+		key := history.Key{Bucket: c.Bucket, Partition: c.Partition}
+		changes[key] = append(changes[key], c)
+	}
+	return func(key history.Key) []history.OwnerChange {
+		if run.Moves {
+			return []history.OwnerChange{{Streamed: history.Never, Drained: history.Never}}
+		}
+		return changes[history.Key{Bucket: key.Bucket, Partition: key.Partition}]
+	}
+}

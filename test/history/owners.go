@@ -1,0 +1,31 @@
+package history
+
+import (
+	"cmp"
+	"math"
+	"time"
+)
+
+// Never is the time of an event that did not happen during the run.
+const Never = time.Duration(math.MaxInt64)
+
+// OwnerChange is a period in which the items of one partition key changed owners, once or several
+// times. Requests below the bucket's default levels can be stale in that period; see "Levels during
+// a topology change" in docs/consistency.md. The times are bounds: the period may have been shorter.
+type OwnerChange struct {
+	Bucket    string `json:"bucket"`
+	Partition string `json:"partition"`
+	// Start is a time before the topology change was committed.
+	Start time.Duration `json:"start"`
+	// Streamed is a time by which all new owners had streamed the items, and every former owner had
+	// learned of the commit or stopped for good.
+	Streamed time.Duration `json:"streamed"`
+	// Drained is a time by which the hints for all writes that began before Streamed were delivered.
+	Drained time.Duration `json:"drained"`
+}
+
+// Defaults returns the bucket's default R and W as numbers of replicas.
+func (b Bucket) Defaults() (r, w int) {
+	majority := b.N/2 + 1
+	return cmp.Or(b.R, majority), cmp.Or(b.W, majority)
+}

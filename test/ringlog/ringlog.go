@@ -1,0 +1,120 @@
+// Package ringlog derives the periods in which items changed owners (history.OwnerChange) from
+// periodic observations of a cluster. The simulation and chaos runs supply the observations. A
+// missing observation only lengthens a period, so checkers stay sound while nodes are unreachable.
+package ringlog
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/history"
+)
+
+// Observation is the state of all nodes that can serve a request, now or after a restart. An
+// observer that cannot inspect one of those nodes must discard the observation.
+type Observation struct {
+	// Start and End bound the time at which the nodes were inspected, on the clock of the history.
+	Start, End time.Duration
+	// Epoch is the newest epoch that any node knows. Oldest is the number of the oldest.
+	Epoch  *ring.Epoch
+	Oldest uint64
+	// Streaming reports whether an owner may still lack data of a partition of Epoch.
+	Streaming func(owner ring.NodeID, partition, column int) bool
+	// Hints reports whether any node holds a hint.
+	Hints bool
+}
+
+// Log is a sequence of observations in time order. The cluster is at epoch 0 at time 0.
+type Log []Observation
+
+const (
+	// confirmations is the number of consecutive observations that end a period. One is not enough,
+	// because an observation is not atomic and a node reports its progress asynchronously.
+	confirmations = 2
+	// hintDelay bounds the time between the reply to a write and its last hint. It exceeds the time
+	// for which a coordinator waits for late acknowledgements (coordinator.Options.Linger).
+	hintDelay = 5 * time.Second
+)
+
+// OwnerChanges returns the owner changes that overlap the operations on each partition key of a run.
+// bucketIDs maps the names of the run's buckets to their ids.
+func (l Log) OwnerChanges(run *history.Run, bucketIDs map[string]uint64) []history.OwnerChange {
+	type span struct{ start, end time.Duration }
+	spans := map[history.Key]span{}
+	for i := range run.Ops {
+		op := &run.Ops[i]
+		key := history.Key{Bucket: op.Key.Bucket, Partition: op.Key.Partition}
+		s, ok := spans[key]
+		if !ok {
+			s.start = op.Start
+		}
+		spans[key] = span{min(s.start, op.Start), max(s.end, op.End)}
+	}
+	var out []history.OwnerChange
+	for _, key := range slices.SortedFunc(maps.Keys(spans), func(a, b history.Key) int {
+		return cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Partition, b.Partition))
+	}) {
+		id := bucketIDs[key.Bucket]
+		for _, c := range l.changesOf(id, run.Buckets[key.Bucket].N, ring.TokenOf(id, []byte(key.Partition))) {
+			if s := spans[key]; c.Start <= s.end && c.Streamed >= s.start {
+				c.Bucket, c.Partition = key.Bucket, key.Partition
+				out = append(out, c)
+			}
+		}
+	}
+	return out
+}
+
+// changesOf returns the owner changes of a token, in a bucket that was created with n replicas.
+func (l Log) changesOf(bucket uint64, n int, token ring.Token) []history.OwnerChange {
+	var (
+		out       []history.OwnerChange
+		origin    uint64        // ring.Epoch.Origin, which changes only when a commit brings new owners
+		previous  time.Duration // start of the previous observation
+		open      bool          // the last element of out has not ended
+		committed uint64        // an epoch that includes the last commit
+		confirmed int
+	)
+	begin := func() {
+		if !open {
+			out = append(out, history.OwnerChange{Start: previous, Streamed: history.Never, Drained: history.Never})
+		}
+		open = true
+	}
+	for i, o := range l {
+		p, column := o.Epoch.PartitionOf(token), o.Epoch.Column(bucket, n)
+		if now := o.Epoch.Origin(p, column); now != origin {
+			begin()
+			origin, committed, confirmed = now, o.Epoch.Number, 0
+		}
+		previous = o.Start
+		if !open {
+			continue
+		}
+		streaming := func(owner ring.NodeID) bool { return o.Streaming(owner, p, column) }
+		if o.Oldest < committed || slices.ContainsFunc(o.Epoch.Owners(p, column), streaming) {
+			confirmed = 0
+		} else if confirmed++; confirmed == confirmations {
+			c := &out[len(out)-1]
+			c.Streamed, c.Drained, open = o.End, l[i:].drained(o.End+hintDelay), false
+		}
+	}
+	begin() // the owners may have changed after the last observation
+	return out
+}
+
+// drained returns a time by which all hints that were stored before from had been delivered.
+func (l Log) drained(from time.Duration) time.Duration {
+	confirmed := 0
+	for _, o := range l {
+		if o.Start < from || o.Hints {
+			confirmed = 0
+		} else if confirmed++; confirmed == confirmations {
+			return o.End
+		}
+	}
+	return history.Never
+}

@@ -1,0 +1,93 @@
+package ringlog_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/ringlog"
+)
+
+const bucketID = 7
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// TestOwnerChanges observes a join of a fifth node once a second.
+func TestOwnerChanges(t *testing.T) {
+	var members []ring.Member
+	for i := range 5 {
+		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Weight: 1})
+	}
+	joiner := members[4].ID
+	before := ring.Genesis(must(ring.Plan(ring.PlanInput{Members: members[:4], Partitions: 16, Replicas: 4, Version: 1})))
+	joint := must(before.Begin(must(ring.PlanChanges(before.Base, []ring.Change{{Kind: ring.AddNode, Node: joiner, Weight: 1}}, 2))))
+	committed, aborted := must(joint.Commit()), must(joint.Abort())
+
+	// One letter is one observation. A dot is an observation that failed.
+	states := map[rune]struct {
+		epoch            *ring.Epoch
+		lag              uint64
+		streaming, hints bool
+	}{
+		'b': {epoch: before}, 'j': {epoch: joint, streaming: true}, 'a': {epoch: aborted}, 'c': {epoch: committed},
+		's': {epoch: committed, streaming: true}, 'l': {epoch: committed, lag: 1}, 'h': {epoch: committed, hints: true},
+	}
+	const never = -1
+	for _, c := range []struct {
+		name, observed string
+		moves          bool
+		want           [][3]int // Start, Streamed and Drained
+	}{
+		{"commit", "bjjccccccccc", true, [][3]int{{2, 4, 10}}},
+		{"item that stays", "bjjccccccccc", false, nil},
+		{"abort", "bjjaaaaaaaaa", true, nil},
+		{"new owner streams", "bjsscscccccccc", true, [][3]int{{1, 7, 13}}},
+		{"former owner lags", "bjlllcchhhhhhhhcc", true, [][3]int{{1, 6, 16}}},
+		{"node unreachable", "bj...cchhhhh", true, [][3]int{{1, 6, never}}},
+		{"never streamed", "bjssssssssss", true, [][3]int{{1, never, never}}},
+		{"no later observation", "bjj.........", false, [][3]int{{2, never, never}}},
+		{"no observation", "............", false, [][3]int{{0, never, never}}},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			var log ringlog.Log
+			for i, letter := range c.observed {
+				if s, ok := states[letter]; ok {
+					at := time.Duration(i) * time.Second
+					log = append(log, ringlog.Observation{
+						Start: at, End: at, Epoch: s.epoch, Oldest: s.epoch.Number - s.lag, Hints: s.hints,
+						Streaming: func(owner ring.NodeID, _, _ int) bool { return s.streaming && owner == joiner },
+					})
+				}
+			}
+			key := history.Key{Bucket: "b"}
+			for i := 0; ; i++ {
+				key.Partition = fmt.Sprint(i)
+				if joint.Moves(joint.PartitionOf(ring.TokenOf(bucketID, []byte(key.Partition))), 3) == c.moves {
+					break
+				}
+			}
+			run := &history.Run{Buckets: map[string]history.Bucket{"b": {N: 3}}, Ops: []history.Op{{Key: key, End: 10 * time.Second}}}
+			seconds := func(d time.Duration) int {
+				if d == history.Never {
+					return never
+				}
+				return int(d / time.Second)
+			}
+			var got [][3]int
+			for _, change := range log.OwnerChanges(run, map[string]uint64{"b": bucketID}) {
+				got = append(got, [3]int{seconds(change.Start), seconds(change.Streamed), seconds(change.Drained)})
+			}
+			if !slices.Equal(got, c.want) {
+				t.Errorf("owner changes %v, want %v", got, c.want)
+			}
+		})
+	}
+}

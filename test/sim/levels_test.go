@@ -1,0 +1,33 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestLevelsBelowDefaults has strict clients at R=1, W=N and at R=N, W=1 while the topology changes.
+// Random plans seldom draw these pairs. The plans lose no disk, which would waive freshness.
+func TestLevelsBelowDefaults(t *testing.T) {
+	long.Test(t)
+	fits := func(p *Plan) bool {
+		return len(p.Moves) > 0 &&
+			!slices.ContainsFunc(p.Moves, func(m Move) bool { return slices.Contains(lossy, m.Kind) }) &&
+			!slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == DiskReverted })
+	}
+	runSeeds(t, min(*seeds, 3), fits, func(p *Plan) {
+		for i := range p.Sessions {
+			s := &p.Sessions[i]
+			b := p.Buckets[slices.IndexFunc(p.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })]
+			if s.Register || b.Policy == history.Linear {
+				continue
+			}
+			s.Strict, s.R, s.W = true, 1, b.N
+			if i%2 == 0 {
+				s.R, s.W = b.N, 1
+			}
+		}
+	})
+}
