@@ -21,8 +21,8 @@ const (
 	batchBytes = 8 << 20
 	// batchParallel bounds the batch requests of one call that are under way at once.
 	batchParallel = 8
-	// deletesParallel bounds the deletes of one call that are under way at once.
-	deletesParallel = 64
+	// writesParallel bounds the single writes in flight for a batch that has no batch request.
+	writesParallel = 64
 )
 
 // PutItem is one item of a BatchPut.
@@ -59,9 +59,13 @@ type GetOutcome struct {
 
 // BatchPut writes any number of items. Each item is written separately, so there is no atomicity across items. The results
 // are in the order of items. The client groups the items by the nodes that own them. If a key occurs twice, it gets siblings,
-// unless the contexts prevent that. Options: as for Put, except WithContext, WithRequestID and WithExplain.
+// unless the contexts prevent that. Options: as for Put, except WithContext and WithRequestID, which
+// are fields of PutItem. A condition or WithFence applies to each item, at the cost of one request per item.
 func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
-	o := newCallOptions(opts)
+	o := batchPutOptions.parse(opts)
+	if o.changes() && o.refused == nil {
+		return c.putEach(ctx, bucket, items, &o)
+	}
 	op := call{op: "batch put", kind: kindWrite, to: target{bucket: bucket}, timeout: o.timeout, items: len(items), refused: o.refusedWrite()}
 	ctx, w := c.watch(ctx, &op)
 	outcomes := make([]PutOutcome, len(items))
@@ -109,26 +113,15 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 	return outcomes
 }
 
-// BatchDelete deletes many items, each on its own, with its own outcome in the order of keys. Options as for Delete, but for WithContext,
-// WithRequestID and WithExplain; Timeout bounds each item.
+// BatchDelete deletes many items, each on its own, with its own outcome in the order of keys. Options: as for Delete. They
+// apply to each item, Timeout included.
 func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
-	outcomes := make([]PutOutcome, len(keys))
-	slots := make(chan struct{}, deletesParallel)
-	var wait sync.WaitGroup
-	for i, key := range keys {
-		slots <- struct{}{}
-		wait.Go(func() {
-			outcomes[i].Written, outcomes[i].Err = c.Delete(ctx, bucket, key, opts...)
-			<-slots
-		})
-	}
-	wait.Wait()
-	return outcomes
+	return writeEach(len(keys), func(i int) (*Written, error) { return c.Delete(ctx, bucket, keys[i], opts...) })
 }
 
 // BatchGet reads any number of items. The results are in the order of keys. A node answers with at most about 32 MiB, and the
 // client then asks again for the rest. All of this must fit into the timeout of the call, so choose one that suits the size of
-// the values. Options: as for Get, except WithExplain. A Resolver may run for several keys at the same time.
+// the values. Options: as for Get. A Resolver may run for several keys at the same time.
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
 	o := newCallOptions(opts)
 	op := call{op: "batch get", to: target{bucket: bucket}, timeout: o.timeout, items: len(keys), refused: o.refusedRead()}

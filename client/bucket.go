@@ -113,7 +113,7 @@ func changedWish(wish time.Duration, none bool) *int64 {
 // ListBuckets lists all buckets. Options: Timeout, WithUsage.
 func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket, error) {
 	req := &pb.ListBucketsRequest{Usage: newCallOptions(opts).usage}
-	reply, err := ask(ctx, c, bucketCall("list buckets", kindRead, opts), pb.ClusterClient.ListBuckets, req)
+	reply, err := ask(ctx, c, bucketCall("list buckets", kindRead, opts, optUsage), pb.ClusterClient.ListBuckets, req)
 	if err != nil {
 		return nil, err
 	}
@@ -129,9 +129,9 @@ func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption
 	return err
 }
 
-// bucketCall is about buckets, of which any node knows.
-func bucketCall(op string, kind kind, opts []CallOption) call {
-	o := newCallOptions(opts)
+// bucketCall is about buckets, of which any node knows. It supports Timeout and the options in also.
+func bucketCall(op string, kind kind, opts []CallOption, also ...optionSet) call {
+	o := adminOptions(also).parse(opts)
 	return call{op: op, kind: kind, timeout: o.timeout, refused: o.refused}
 }
 

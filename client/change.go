@@ -61,7 +61,7 @@ type Added struct {
 // Add adds n, which may be negative, to the number that an item in a linear bucket has. The value is decimal text of a whole number with 64 bits; an absent
 // item counts as 0. However many clients add at the same time, each addition counts once. Options: as for Put, with IfAtLeast and the other conditions.
 func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts ...CallOption) (*Added, error) {
-	o := newCallOptions(opts)
+	o := putOptions.parse(opts)
 	reply, written, err := c.change(ctx, "add", bucket, key, &o, &pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: n}, Ttl: o.ttl})
 	if err != nil {
 		return nil, err

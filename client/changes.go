@@ -64,7 +64,11 @@ type Changes struct {
 // reached for the time of a call, it ends: continue later from the last Until. ErrWatchTooOld says that the changes are not kept any more.
 // Options: Timeout (of the start), and with Beginning those of Scan but WithResolver. R is then a quorum unless you set it.
 func (c *Client) Watch(ctx context.Context, bucket string, w WatchOptions, opts ...CallOption) iter.Seq2[Changes, error] {
-	o := newCallOptions(opts)
+	supported := optTimeout
+	if w.Beginning {
+		supported = readOptions
+	}
+	o := supported.parse(opts)
 	return func(yield func(Changes, error) bool) {
 		s := changeStream{client: c, bucket: bucket, options: w, call: &o, opts: opts, pace: newBackoff()}
 		defer s.close()

@@ -172,7 +172,7 @@ type HintStatus struct {
 func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error) {
 	o := newCallOptions(opts)
 	req := &pb.StatusRequest{Local: o.local, Partitions: o.lags}
-	reply, err := ask(ctx, c, viewCall("status", kindRead, opts), pb.ClusterClient.Status, req)
+	reply, err := ask(ctx, c, viewCall("status", kindRead, opts, optLocal, optLags), pb.ClusterClient.Status, req)
 	if err != nil {
 		return nil, err
 	}
@@ -244,7 +244,7 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 // Hints lists the hints of all live nodes. Options: Timeout, LocalOnly.
 func (c *Client) Hints(ctx context.Context, opts ...CallOption) (*Hints, error) {
 	req := &pb.HintsRequest{Local: newCallOptions(opts).local}
-	reply, err := ask(ctx, c, viewCall("hints", kindRead, opts), pb.ClusterClient.Hints, req)
+	reply, err := ask(ctx, c, viewCall("hints", kindRead, opts, optLocal), pb.ClusterClient.Hints, req)
 	if err != nil {
 		return nil, err
 	}
@@ -321,8 +321,9 @@ func partitionsProto(partitions []int) []uint32 {
 }
 
 // viewCall asks for a node's view of the cluster, or has that node change the cluster.
-func viewCall(op string, kind kind, opts []CallOption) call {
-	o := newCallOptions(opts)
+// It supports Timeout and the options in also.
+func viewCall(op string, kind kind, opts []CallOption, also ...optionSet) call {
+	o := adminOptions(also).parse(opts)
 	return call{op: op, kind: kind, timeout: o.timeout, refused: o.refused, to: target{seedsFirst: true}}
 }
 

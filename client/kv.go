@@ -12,10 +12,10 @@ import (
 // Set writes one value, and replaces all versions of the item: the node that takes the call reads the item at a quorum, and replaces
 // what it finds. So a single writer never creates siblings. If several clients write the item at the same moment, their values become
 // siblings. A value that another client wrote before that is replaced, although nobody has read it: use Update to make a new value from
-// the current one. Options: as for Put; with WithContext, Set does the same as Put. If the version of the nodes does not support Set,
+// the current one. Options: as for Put, and R; with WithContext, Set does the same as Put. If the version of the nodes does not support Set,
 // the error matches ErrUnsupported.
 func (c *Client) Set(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
-	o := newCallOptions(opts)
+	o := setOptions.parse(opts)
 	if o.context.IsZero() {
 		o.context = allThere
 	}
@@ -29,7 +29,7 @@ var allThere = Context{token: "*"}
 // Options: W or Consistency, Sloppy, Strict, WithDurability, TTL, NoTTL, Timeout, WithContext, WithRequestID,
 // WithExplain; in linear buckets also a condition (IfAbsent, IfVersion, ...) and WithFence.
 func (c *Client) Put(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
-	o := newCallOptions(opts)
+	o := putOptions.parse(opts)
 	return c.put(ctx, "put", bucket, key, value, &o)
 }
 
@@ -62,9 +62,9 @@ func (c *Client) put(ctx context.Context, name, bucket string, key Key, value []
 }
 
 // Delete deletes an item. Without WithContext it deletes the versions that a quorum read returns now. It is not an error if the item
-// does not exist. Options: as for Put, except TTL and NoTTL.
+// does not exist. Options: as for Set, except TTL and NoTTL.
 func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Written, error) {
-	o := newCallOptions(opts)
+	o := deleteOptions.parse(opts)
 	if o.changes() {
 		_, written, err := c.change(ctx, "delete", bucket, key, &o, &pb.ChangeRequest{Action: &pb.ChangeRequest_Delete{Delete: true}})
 		return written, err
@@ -93,7 +93,7 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // Get reads one item, with all its siblings. It is not an error if the item does not exist: see Result.Found.
 // Options: R or Consistency, Sloppy, Strict, Timeout, WithResolver, WithExplain.
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
-	o := newCallOptions(opts)
+	o := getOptions.parse(opts)
 	to := target{bucket: bucket, partition: key.Partition, spread: true}
 	op := call{op: "get", to: to, timeout: o.timeout, patience: patience(0), hedge: true, refused: o.refusedRead()}
 	ctx, w := c.watch(ctx, &op)

@@ -97,8 +97,9 @@ func RandomFrom(r io.Reader) Option {
 	return func(o *options) { o.rand = r }
 }
 
-// CallOption is an option for one call. A call ignores options that it does not support. If no node accepts an option that the call uses,
-// the call fails with ErrInvalidArgument before anything is sent.
+// CallOption is an option for one call. A call either honors an option, or fails with
+// ErrInvalidArgument before it sends anything. Each call lists the options that it supports. R and W
+// given together are accepted wherever Consistency is.
 type CallOption func(*callOptions)
 
 type callOptions struct {
@@ -118,20 +119,27 @@ type callOptions struct {
 	// resolver counts if it is set, nil too.
 	resolver    Resolver
 	resolverSet bool
+	// validated is set if an enclosing call has checked that it supports the options.
+	validated bool
 	// refused is the error of any call with these options.
 	refused *Error
 }
 
+// newCallOptions applies options without checking them. Calls use optionSet.parse.
 func newCallOptions(opts []CallOption) callOptions {
 	var o callOptions
+	o.apply(opts)
+	return o
+}
+
+func (o *callOptions) apply(opts []CallOption) {
 	for i, opt := range opts {
 		if opt == nil {
 			o.refused = refuse(reasonInvalidArgument, "option %d of %d of the call is nil: leave it out", i+1, len(opts))
 			continue
 		}
-		opt(&o)
+		opt(o)
 	}
-	return o
 }
 
 // R is the level of a read.
@@ -168,7 +176,7 @@ func NoTTL() CallOption {
 }
 
 // Timeout is the time limit of the call, for all its tries together. The deadline of its context applies, too. For a query or a
-// scan it is the time limit of each page.
+// scan it is the time limit of each page. A duration that is not positive selects the default.
 func Timeout(d time.Duration) CallOption { return func(o *callOptions) { o.timeout = d } }
 
 // WithContext makes a put or a delete replace the versions that were there for the read that returned c.

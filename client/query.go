@@ -46,7 +46,7 @@ const maxPage = 10_000
 // Query returns the items of one partition key, page by page, in the bytewise order of their sort keys. It ends with the first error,
 // which comes with an empty Page. Options: R or Consistency, Sloppy, Strict, Timeout (of each page), WithResolver, WithExplain.
 func (c *Client) Query(ctx context.Context, bucket string, partition []byte, r Range, opts ...CallOption) iter.Seq2[Page, error] {
-	o := newCallOptions(opts)
+	o := getOptions.parse(opts)
 	return func(yield func(Page, error) bool) {
 		limited, left := r.Limit > 0, max(r.Limit, 0)
 		r.narrow()

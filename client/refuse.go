@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// An option is refused here only if every node refuses it in every call that uses it. A call that ignores an option also ignores what is
-// wrong with it, so each kind of call looks at its own options only.
+// This file validates the arguments of options: a value is rejected only if every node would reject
+// it. support.go decides which options a call supports.
 
 // refuse makes the error of a call that has such an option. reason is the one that nodes give.
 func refuse(reason, format string, args ...any) *Error {

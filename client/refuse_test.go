@@ -128,25 +128,25 @@ func firstError[T any](pages func(func(T, error) bool)) error {
 func TestOddOptionsWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := start(t, 1)
-		key, none := client.NewKey("k", ""), client.Replicas(0)
+		key := client.NewKey("k", "")
 		for _, opts := range [][]client.Option{
 			{client.MaxTries(0)}, {client.MaxTries(-1)}, {client.HedgeShare(-1)}, {client.HedgeShare(2)}, {client.InDatacenter("nowhere")},
 			{client.BucketResolver(bucket, nil)}, {client.BucketResolver("", client.SameValue)}, {client.Trace(client.Tracer{})},
 		} {
 			c := open(t, cluster, opts...)
-			w, err := c.Set(t.Context(), bucket, key, []byte("v"), client.R(none), client.Timeout(0), client.WithResolver(nil))
+			w, err := c.Set(t.Context(), bucket, key, []byte("v"), client.Timeout(0), client.WithResolver(nil))
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, err = c.Get(t.Context(), bucket, key, client.W(none), client.TTL(0), client.Timeout(-1), client.Sloppy(), client.Strict())
+			_, err = c.Get(t.Context(), bucket, key, client.W(0), client.Timeout(-1), client.Sloppy(), client.Strict())
 			if err != nil {
 				t.Error(err)
 			}
-			_, err = c.Delete(t.Context(), bucket, key, client.R(none), client.TTL(0), client.NoTTL(), client.WithContext(w.Context), client.WithDurability(9))
+			_, err = c.Delete(t.Context(), bucket, key, client.WithContext(w.Context), client.WithDurability(9))
 			if err != nil {
 				t.Error(err)
 			}
-			if _, err = c.Status(t.Context(), client.Consistency(none), client.TTL(-1), client.WithRequestID(client.RequestID{1})); err != nil {
+			if _, err = c.Status(t.Context(), client.Consistency(0), client.WithRequestID(client.RequestID{})); err != nil {
 				t.Error(err)
 			}
 		}

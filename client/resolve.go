@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -70,15 +71,19 @@ func SameValue(_ Key, siblings []Version) ([]byte, error) {
 	return siblings[0].Value, nil
 }
 
+// defaultBucket is the bucket that an empty name refers to.
+const defaultBucket = "default"
+
 // BucketResolver sets the Resolver for all reads and updates of a bucket. WithResolver overrides it for one call. Reads write
 // nothing: the siblings stay stored until a client writes with the context of such a read, as Update does.
+// The names "" and "default" refer to the same bucket.
 func BucketResolver(bucket string, r Resolver) Option {
 	return func(o *options) {
 		o.resolvers = maps.Clone(o.resolvers)
 		if o.resolvers == nil {
 			o.resolvers = make(map[string]Resolver)
 		}
-		o.resolvers[bucket] = r
+		o.resolvers[cmp.Or(bucket, defaultBucket)] = r
 	}
 }
 
@@ -93,7 +98,7 @@ func (c *Client) resolverOf(bucket string, o *callOptions) Resolver {
 	if o.resolverSet {
 		return o.resolver
 	}
-	return c.resolvers[bucket]
+	return c.resolvers[cmp.Or(bucket, defaultBucket)]
 }
 
 // resolve makes one version of several, none if that is a deletion. resolved are the versions that it was made of,

@@ -24,9 +24,10 @@ type ScanOptions struct {
 // Scan returns all items of a bucket, page by page. Their order is the same on every node, but has no other meaning. A scan is not
 // a snapshot: it returns all items that exist during the whole scan, and may return items that exist only for a part of it. When a
 // node fails, the scan continues on another node. It ends with the first error, which comes with an empty Page.
-// Options: R or Consistency, Sloppy, Strict, Timeout (of each page), WithResolver.
+// Options: R or Consistency, Sloppy, Strict, Timeout (of each page), WithResolver. With KeysOnly there are no
+// values to resolve.
 func (c *Client) Scan(ctx context.Context, bucket string, s ScanOptions, opts ...CallOption) iter.Seq2[Page, error] {
-	o := newCallOptions(opts)
+	o := scanOptions.parse(opts)
 	if o.timeout == 0 {
 		o.timeout = c.timeout
 	}

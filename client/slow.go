@@ -45,7 +45,7 @@ type SlowRequests struct {
 // SlowRequests returns the requests that took long on any node. Options: Timeout, LocalOnly.
 func (c *Client) SlowRequests(ctx context.Context, opts ...CallOption) (*SlowRequests, error) {
 	req := &pb.ListSlowRequestsRequest{Local: newCallOptions(opts).local}
-	reply, err := ask(ctx, c, viewCall("slow requests", kindRead, opts), pb.ClusterClient.ListSlowRequests, req)
+	reply, err := ask(ctx, c, viewCall("slow requests", kindRead, opts, optLocal), pb.ClusterClient.ListSlowRequests, req)
 	if err != nil {
 		return nil, err
 	}

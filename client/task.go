@@ -124,7 +124,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 // Tasks returns the tasks of all live nodes. Options: Timeout, LocalOnly.
 func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) {
 	req := &pb.ListTasksRequest{Local: newCallOptions(opts).local}
-	reply, err := ask(ctx, c, viewCall("tasks", kindRead, opts), pb.ClusterClient.ListTasks, req)
+	reply, err := ask(ctx, c, viewCall("tasks", kindRead, opts, optLocal), pb.ClusterClient.ListTasks, req)
 	if err != nil {
 		return nil, err
 	}

@@ -48,16 +48,19 @@ type Updated struct {
 // request id of an earlier Update (WithRequestID), within a minute after that one, it changes nothing as long as the item still has
 // the version from the earlier Update. If other clients have replaced that version, the item may be changed a second time.
 //
-// Options: as for Get and Put, except WithContext. Timeout is the time limit of the whole Update.
+// Options: as for Get and Put, except WithContext and conditions. Timeout is the time limit of the whole Update.
 func (c *Client) Update(ctx context.Context, bucket string, key Key,
 	change func(current *Result) ([]byte, error), opts ...CallOption,
 ) (*Updated, error) {
-	o := newCallOptions(opts)
+	o := updateOptions.parse(opts)
+	if o.refused != nil {
+		return nil, o.refused.refusal("update")
+	}
 	ctx, cancel := c.callContext(ctx, o.timeout)
 	defer cancel()
 	u := update{
 		client: c, bucket: bucket, key: key, requestID: o.requestID, tries: updateTries,
-		opts: append(append([]CallOption(nil), opts...), Timeout(0)),
+		opts: append(append([]CallOption(nil), opts...), Timeout(0), validated),
 	}
 	done, err := u.change(ctx, change)
 	for pace := newBackoff(); overtaken(err) && o.requestID.IsZero() && wait(ctx, pace.NextBackOff()); {
@@ -214,8 +217,11 @@ func wait(ctx context.Context, d time.Duration) bool {
 }
 
 // Touch gives the value that an item has a new time to live, counted from now. It fails with ErrNotFound if there is none, and with
-// ErrSiblings if there are several and no Resolver. Options as for Update.
+// ErrSiblings if there are several and no Resolver. Options: as for Update, except TTL and NoTTL.
 func (c *Client) Touch(ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption) (*Updated, error) {
+	if o := touchOptions.parse(opts); o.refused != nil {
+		return nil, o.refused.refusal("touch")
+	}
 	keep := func(current *Result) ([]byte, error) { return current.Value() }
 	done, err := c.Update(ctx, bucket, key, keep, append(append([]CallOption(nil), opts...), TTL(ttl))...)
 	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {

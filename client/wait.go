@@ -20,9 +20,15 @@ const replyMargin = 100 * time.Millisecond
 // Dot says that the item was absent. A value of more than 64 KiB is left out: Version.Value is nil.
 //
 // The call returns as soon as the item changes; of several changes in a short time it may see only the last one. It costs the nodes almost nothing while it
-// waits, and it waits until ctx ends. Each call that waits takes one of the 1,000 streams of the connection to its node. Options: none.
+// waits, and it waits until ctx ends. Each call that waits takes one of the 1,000 streams of the connection to its node.
+// Options: Timeout, which limits the whole wait. Sloppy and Strict are accepted, since only owners answer.
 func (c *Client) WaitChange(ctx context.Context, bucket string, key Key, known Dot, opts ...CallOption) (*Version, error) {
-	o := newCallOptions(opts)
+	o := (optTimeout | optMode).parse(opts)
+	if o.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, o.timeout)
+		defer cancel()
+	}
 	request := &pb.WaitChangeRequest{Bucket: bucket, Key: key.proto()}
 	if known != (Dot{}) {
 		request.Known = &pb.Dot{Actor: uint64(known.Actor), Hlc: uint64(known.HLC)}

@@ -19,7 +19,7 @@ type Election struct {
 	held *Held // nil: this program has not led yet
 }
 
-// NewElection returns an election. All programs that take part use the same name and the same bucket. Options: TTL, Label, Bucket.
+// NewElection returns an election. All programs that take part use the same name and the same bucket. Options: as for Acquire.
 func NewElection(c *client.Client, name string, opts ...Option) *Election {
 	return &Election{client: c, name: name, opts: opts}
 }
@@ -51,7 +51,11 @@ func (e *Election) Resign() error {
 
 // Leader returns who leads, or nil if nobody does.
 func (e *Election) Leader(ctx context.Context) (*Info, error) {
-	return Get(ctx, e.client, e.name, e.opts...)
+	s, err := newSpace(e.client, e.name, e.opts)
+	if err != nil {
+		return nil, err
+	}
+	return s.get(ctx)
 }
 
 // Observe returns who leads, and then each change of that: nil means that nobody does. Of leaders that follow each other quickly it may miss some. It goes on while

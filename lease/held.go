@@ -82,7 +82,7 @@ func (h *Held) extend(info Info) {
 	h.info, h.failure = info, nil
 	if h.ctx.Err() == nil {
 		h.expiry.Reset(time.Until(info.Until))
-		h.space.extended(info.Until)
+		h.space.notify(info.Until)
 	}
 }
 

@@ -10,6 +10,9 @@ import (
 // Get returns the holder of a lease, or nil if nobody has it. Options: Bucket.
 func Get(ctx context.Context, c *client.Client, name string, opts ...Option) (*Info, error) {
 	s, err := newSpace(c, name, opts)
+	if err == nil {
+		err = s.rejectHolderOptions("Get")
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -32,6 +35,9 @@ func (s *space) get(ctx context.Context) (*Info, error) {
 // List returns all leases that somebody has, in no order. Options: Bucket.
 func List(ctx context.Context, c *client.Client, opts ...Option) (list []Info, err error) {
 	s, err := newSpace(c, "", opts)
+	if err == nil {
+		err = s.rejectHolderOptions("List")
+	}
 	if err != nil {
 		return nil, err
 	}

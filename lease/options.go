@@ -18,13 +18,15 @@ const (
 	maxLabel = 1024
 )
 
-// Option is an option for the functions of this package. A function ignores options that it does not need.
+// Option is an option for the functions of this package. A function either honors an option, or
+// fails with client.ErrInvalidArgument. Only Acquire and Take can wait, so all functions accept NoWait.
 type Option func(*options)
 
 type options struct {
 	ttl      time.Duration
 	ttlSet   bool
 	label    string
+	labelSet bool
 	bucket   string
 	noWait   bool
 	extended func(until time.Time)
@@ -34,7 +36,7 @@ type options struct {
 func TTL(d time.Duration) Option { return func(o *options) { o.ttl, o.ttlSet = d, true } }
 
 // Label tells people who holds the lease, in at most 1,024 bytes.
-func Label(text string) Option { return func(o *options) { o.label = text } }
+func Label(text string) Option { return func(o *options) { o.label, o.labelSet = text, true } }
 
 // Bucket sets the bucket that has the lease. It must be linear. It is created when it is first used, if it does not exist.
 func Bucket(name string) Option { return func(o *options) { o.bucket = name } }
@@ -47,8 +49,11 @@ func NoWait() Option { return func(o *options) { o.noWait = true } }
 func OnExtended(f func(until time.Time)) Option { return func(o *options) { o.extended = f } }
 
 func newOptions(opts []Option) (options, error) {
-	o := options{ttl: DefaultTTL, bucket: DefaultBucket, extended: func(time.Time) {}}
+	o := options{ttl: DefaultTTL, bucket: DefaultBucket}
 	for _, opt := range opts {
+		if opt == nil {
+			return o, &invalidError{"an option is nil: leave it out"}
+		}
 		opt(&o)
 	}
 	switch {
@@ -58,4 +63,28 @@ func newOptions(opts []Option) (options, error) {
 		return o, &invalidError{fmt.Sprintf("the label has %d bytes: at most %d are allowed", len(o.label), maxLabel)}
 	}
 	return o, nil
+}
+
+// notify reports a new end of the lease to the function of OnExtended, if there is one.
+func (o *options) notify(until time.Time) {
+	if o.extended != nil {
+		o.extended(until)
+	}
+}
+
+// rejectHolderOptions returns an error if a function that neither acquires nor renews a lease was
+// given an option for those that do.
+func (o *options) rejectHolderOptions(function string) error {
+	var name string
+	switch {
+	case o.ttlSet:
+		name = "TTL"
+	case o.labelSet:
+		name = "Label"
+	case o.extended != nil:
+		name = "OnExtended"
+	default:
+		return nil
+	}
+	return &invalidError{fmt.Sprintf("unsupported option (%s): %s supports Bucket and NoWait", name, function)}
 }

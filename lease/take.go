@@ -9,13 +9,17 @@ import (
 
 // Take acquires a lease that nothing renews: the caller calls Renew before Info.Until, and Release at the end. Acquire does both. Take waits until the lease is
 // free or ctx ends. Those that wait have no order among them. If ctx ends while the lease is being acquired, it may stay taken for its time to live.
-// Options: TTL, Label, Bucket, NoWait.
+// Options: TTL, Label, Bucket, NoWait, OnExtended.
 func Take(ctx context.Context, c *client.Client, name string, opts ...Option) (Info, error) {
 	s, err := newSpace(c, name, opts)
 	if err != nil {
 		return Info{}, err
 	}
-	return s.take(ctx)
+	got, err := s.take(ctx)
+	if err == nil {
+		s.notify(got.Until)
+	}
+	return got, err
 }
 
 func (s *space) take(ctx context.Context) (Info, error) {
@@ -68,8 +72,8 @@ func (s *space) free(ctx context.Context, known client.Dot) error {
 	}
 }
 
-// Renew extends the lease of the holder that has this token. If another holder has the lease, or nobody, the error matches ErrLost. Options: TTL, which replaces
-// that of the lease, and Bucket.
+// Renew extends the lease of the holder that has this token. If another holder has the lease, or nobody, the error matches ErrLost.
+// Options: TTL and Label, which replace those of the lease, Bucket, OnExtended.
 func Renew(ctx context.Context, c *client.Client, name string, token uint64, opts ...Option) (Info, error) {
 	s, err := newSpace(c, name, opts)
 	if err != nil {
@@ -82,7 +86,14 @@ func Renew(ctx context.Context, c *client.Client, name string, token uint64, opt
 	if s.ttlSet || i.TTL == 0 {
 		i.TTL = s.ttl
 	}
-	return s.renew(ctx, *i)
+	if s.labelSet {
+		i.Label = s.label
+	}
+	renewed, err := s.renew(ctx, *i)
+	if err == nil {
+		s.notify(renewed.Until)
+	}
+	return renewed, err
 }
 
 func (s *space) renew(ctx context.Context, i Info) (Info, error) {
@@ -102,6 +113,9 @@ func (s *space) renew(ctx context.Context, i Info) (Info, error) {
 // Release ends the lease of the holder that has this token. If another holder has the lease, or nobody, the error matches ErrLost. Options: Bucket.
 func Release(ctx context.Context, c *client.Client, name string, token uint64, opts ...Option) error {
 	s, err := newSpace(c, name, opts)
+	if err == nil {
+		err = s.rejectHolderOptions("Release")
+	}
 	if err != nil {
 		return err
 	}

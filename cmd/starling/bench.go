@@ -140,7 +140,9 @@ type benchRun struct {
 	// distribution is the one that is used.
 	distribution bench.Distribution
 	conflict     client.Conflict
-	opts         []client.CallOption
+	readOpts     []client.CallOption
+	writeOpts    []client.CallOption
+	updateOpts   []client.CallOption
 	items        *bench.Items
 	values       *bench.Values
 
@@ -166,7 +168,13 @@ func (a *app) newBenchRun(f *benchFlags) (*benchRun, error) {
 	); err != nil {
 		return nil, err
 	}
-	if b.opts, err = f.call.options(); err != nil {
+	if b.readOpts, err = f.call.readOptions(); err != nil {
+		return nil, err
+	}
+	if b.writeOpts, err = f.call.writeOptions(); err != nil {
+		return nil, err
+	}
+	if b.updateOpts, err = f.call.options(); err != nil {
 		return nil, err
 	}
 	// Inserts of another run, with another mark, are of other items; the seed must not decide that.

@@ -107,7 +107,7 @@ func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 
 // put stores a batch once, and returns what failed and an error of it.
 func (b *benchRun) put(ctx context.Context, batch []client.PutItem) (left []client.PutItem, err error) {
-	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, b.opts...) {
+	for k, o := range b.clients[0].BatchPut(ctx, b.bucket.Name, batch, b.writeOpts...) {
 		if o.Err != nil {
 			left, err = append(left, batch[k]), o.Err
 		}
@@ -125,7 +125,7 @@ func (b *benchRun) see(ctx context.Context, batch []client.PutItem) error {
 	for k := range batch {
 		keys[k] = batch[k].Key
 	}
-	for k, o := range b.clients[0].BatchGet(ctx, b.bucket.Name, keys, b.opts...) {
+	for k, o := range b.clients[0].BatchGet(ctx, b.bucket.Name, keys, b.readOpts...) {
 		if o.Err != nil {
 			return o.Err
 		}

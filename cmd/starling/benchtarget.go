@@ -23,15 +23,15 @@ func (b *benchRun) do(ctx context.Context, caller int, op bench.Op) error {
 	case bench.Scan:
 		return b.scan(ctx, c, key, op.Limit)
 	case bench.Insert:
-		_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.opts...)
+		_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.writeOpts...)
 		return err
 	case bench.Update:
 		switch b.bucket.Conflict {
 		case client.ConflictLWW:
-			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.opts...)
+			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.writeOpts...)
 			return err
 		case client.ConflictLinear: // what these buckets are for
-			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, append(slices.Clip(b.opts), client.IfPresent())...)
+			_, err := c.Put(ctx, b.bucket.Name, key, op.Value, append(slices.Clip(b.writeOpts), client.IfPresent())...)
 			return err
 		}
 	}
@@ -39,7 +39,7 @@ func (b *benchRun) do(ctx context.Context, caller int, op bench.Op) error {
 }
 
 func (b *benchRun) read(ctx context.Context, c *client.Client, key client.Key) (*client.Result, error) {
-	found, err := c.Get(ctx, b.bucket.Name, key, b.opts...)
+	found, err := c.Get(ctx, b.bucket.Name, key, b.readOpts...)
 	if err == nil && !found.Found() {
 		err = errNoItem
 	}
@@ -49,21 +49,21 @@ func (b *benchRun) read(ctx context.Context, c *client.Client, key client.Key) (
 // modify reads an item and replaces what it read.
 func (b *benchRun) modify(ctx context.Context, c *client.Client, key client.Key, value []byte) error {
 	if b.bucket.Conflict == client.ConflictLinear {
-		_, err := c.Update(ctx, b.bucket.Name, key, func(*client.Result) ([]byte, error) { return value, nil }, b.opts...)
+		_, err := c.Update(ctx, b.bucket.Name, key, func(*client.Result) ([]byte, error) { return value, nil }, b.updateOpts...)
 		return err
 	}
 	found, err := b.read(ctx, c, key)
 	if err != nil {
 		return err
 	}
-	opts := append(slices.Clip(b.opts), client.WithContext(found.Context))
+	opts := append(slices.Clip(b.writeOpts), client.WithContext(found.Context))
 	_, err = c.Put(ctx, b.bucket.Name, key, value, opts...)
 	return err
 }
 
 func (b *benchRun) scan(ctx context.Context, c *client.Client, from client.Key, limit int) error {
 	items := 0
-	for page, err := range c.Query(ctx, b.bucket.Name, from.Partition, client.Range{From: from.Sort, Limit: limit}, b.opts...) {
+	for page, err := range c.Query(ctx, b.bucket.Name, from.Partition, client.Range{From: from.Sort, Limit: limit}, b.readOpts...) {
 		if err != nil {
 			return err
 		}

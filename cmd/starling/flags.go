@@ -120,6 +120,19 @@ func (f *callFlags) options() ([]client.CallOption, error) {
 	return opts, nil
 }
 
+// readOptions returns the options for the reads of a command that also writes.
+func (f *callFlags) readOptions() ([]client.CallOption, error) {
+	reads := callFlags{r: cmp.Or(f.r, f.consistency), sloppy: f.sloppy, strict: f.strict}
+	return reads.options()
+}
+
+// writeOptions returns the options for the writes of a command that also reads.
+func (f *callFlags) writeOptions() ([]client.CallOption, error) {
+	writes := *f
+	writes.r = ""
+	return writes.options()
+}
+
 // withClient runs a call with the options of the flags.
 func (f *callFlags) withClient(cmd *cobra.Command, call func(context.Context, *client.Client, ...client.CallOption) error) error {
 	opts, err := f.options()

@@ -1,0 +1,34 @@
+package client
+
+import (
+	"context"
+	"sync"
+)
+
+// putEach implements a BatchPut with a condition or a fencing token. The batch request can carry
+// neither, so each item is a conditional write of its own. The timeout applies to the whole call.
+func (c *Client) putEach(ctx context.Context, bucket string, items []PutItem, o *callOptions) []PutOutcome {
+	ctx, cancel := c.callContext(ctx, o.timeout)
+	defer cancel()
+	return writeEach(len(items), func(i int) (*Written, error) {
+		item, single := &items[i], *o
+		single.context, single.requestID, single.ttl = item.Context, item.RequestID, item.timeToLive(o)
+		return c.put(ctx, "put", bucket, item.Key, item.Value, &single)
+	})
+}
+
+// writeEach runs n independent writes, at most writesParallel at a time.
+func writeEach(n int, write func(i int) (*Written, error)) []PutOutcome {
+	outcomes := make([]PutOutcome, n)
+	slots := make(chan struct{}, writesParallel)
+	var wait sync.WaitGroup
+	for i := range outcomes {
+		slots <- struct{}{}
+		wait.Go(func() {
+			outcomes[i].Written, outcomes[i].Err = write(i)
+			<-slots
+		})
+	}
+	wait.Wait()
+	return outcomes
+}

@@ -1,0 +1,113 @@
+package client
+
+import "strings"
+
+// Every call declares the options that it supports, and rejects all others before it sends
+// anything. To add an option, add a constant and a row of optionKinds, and list the constant in the
+// sets of the calls that honor it. TestCallOptionMatrix checks every pair.
+
+// optionSet is a set of kinds of CallOption.
+type optionSet uint32
+
+const (
+	optR optionSet = 1 << iota
+	optW
+	optLevels
+	optMode
+	optDurability
+	optTTL
+	optTimeout
+	optContext
+	optRequestID
+	optCondition
+	optFence
+	optExplain
+	optResolver
+	optLocal
+	optUsage
+	optLags
+)
+
+// The options that each call supports. Administrative calls use adminOptions.
+const (
+	readOptions  = optR | optLevels | optMode | optTimeout
+	writeOptions = optW | optLevels | optMode | optDurability | optTimeout | optFence | optExplain
+
+	getOptions      = readOptions | optResolver | optExplain
+	scanOptions     = readOptions | optResolver
+	putOptions      = writeOptions | optTTL | optCondition | optContext | optRequestID
+	setOptions      = putOptions | optR
+	deleteOptions   = setOptions &^ optTTL
+	batchPutOptions = putOptions &^ (optContext | optRequestID)
+	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
+	touchOptions    = updateOptions &^ optTTL
+)
+
+// adminOptions returns the set of an administrative call: Timeout, and the options in also.
+func adminOptions(also []optionSet) optionSet {
+	s := optTimeout
+	for _, more := range also {
+		s |= more
+	}
+	return s
+}
+
+// optionKinds detects the options of a call. An option with a zero argument, such as R(0) or
+// WithResolver(nil), asks for nothing, and every call accepts it.
+var optionKinds = []struct {
+	kind  optionSet
+	names string
+	given func(*callOptions) bool
+}{
+	// R and W together describe a quorum configuration, as Consistency does: a call uses the level
+	// that applies to it. W alone on a read, or R alone on a write, is a mistake.
+	{optR, "R", func(o *callOptions) bool { return o.r != 0 && o.w == 0 }},
+	{optW, "W", func(o *callOptions) bool { return o.w != 0 && o.r == 0 }},
+	{optLevels, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
+	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.mode != 0 }},
+	{optDurability, "WithDurability", func(o *callOptions) bool { return o.durability != 0 }},
+	{optTTL, "TTL, NoTTL", func(o *callOptions) bool { return o.ttl != nil }},
+	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
+	{optContext, "WithContext", func(o *callOptions) bool { return !o.context.IsZero() }},
+	{optRequestID, "WithRequestID", func(o *callOptions) bool { return !o.requestID.IsZero() }},
+	{optCondition, "IfAbsent, IfPresent, IfVersion, IfValue, IfAtLeast",
+		func(o *callOptions) bool { return o.condition != nil }},
+	{optFence, "WithFence", func(o *callOptions) bool { return o.fence != 0 }},
+	{optExplain, "WithExplain", func(o *callOptions) bool { return o.explain }},
+	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
+	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.local }},
+	{optUsage, "WithUsage", func(o *callOptions) bool { return o.usage }},
+	{optLags, "PartitionLags", func(o *callOptions) bool { return o.lags }},
+}
+
+// parse applies the options of a call that supports the set s. If any other option is present, the
+// field refused of the result holds the call's error.
+func (s optionSet) parse(opts []CallOption) callOptions {
+	var o callOptions
+	o.apply(opts)
+	if len(opts) == 0 || o.validated || o.refused != nil {
+		return o
+	}
+	for _, k := range optionKinds {
+		if s&k.kind == 0 && k.given(&o) {
+			o.refused = refuse(reasonInvalidArgument, "unsupported option (%s): this call supports %v", k.names, s)
+			break
+		}
+	}
+	return o
+}
+
+// String lists the names of the options in the set.
+func (s optionSet) String() string {
+	var names []string
+	for _, k := range optionKinds {
+		if s&k.kind != 0 {
+			names = append(names, k.names)
+		}
+	}
+	return strings.Join(names, ", ")
+}
+
+// validated is the CallOption that a composite call, such as Update, adds when it forwards options
+// that it has validated. Each of its steps then uses those that apply.
+func validated(o *callOptions) { o.validated = true }
