@@ -13,7 +13,8 @@
 //   - a state travels and is stored whole. Whoever holds the dot (actor, 20) must also hold, or have
 //     replaced, (actor, 10): version vectors lie without that;
 //   - an [Actor] never mints on a record from which something it minted may be missing. It is drawn
-//     anew, at random, whenever the process starts or the record was dropped.
+//     again, at random, when the record was dropped, and when the process starts unless all its
+//     versions were durable before they were replicated.
 //
 // Everything here is pure but for [Clock], which is safe for concurrent use. Pasts, versions and
 // states are immutable by convention: functions share what they are given, values above all, and never

@@ -16,18 +16,23 @@ type Write struct {
 	// TTL is how long after its dot the version expires: 0 is never, else it is from a millisecond to MaxTTL, as
 	// CheckTTL has it. Ignored for a tombstone.
 	TTL time.Duration
+	// Unbounded keeps all of Context in the version's causal history. Set it while any coordinator of
+	// the item ignores Past.Horizon, and so would apply a retry with an evicted request id again.
+	Unbounded bool
 }
 
-// Mint makes w a version with the dot (a, h) and returns s merged with it, and the version. The claims
-// of s stay, and take no part: a fresh write is above them.
+// Mint makes w a version with the dot (a, h) and returns s merged with it, and the version. The watermarks
+// of s stay. They take no part in the merge, since a fresh write is above them, but they allow old entries
+// of the version vector to be pruned (see compact).
 //
 // What the caller owes, under the latch of the item:
 //
 //   - h comes from Clock.NowAfter(max(s.MaxHLC(), w.Context.MaxHLC())), so no other write has the dot and
 //     it is above the floor. Under LastWriteWins a lower h loses against what the writer has seen or
 //     what is here, and the write would be acknowledged and gone;
-//   - a was drawn by this process for this record and has minted on no other;
+//   - s holds or replaces every version that a has minted, and a is not Reserved;
 //   - s.Known(w.RequestID) is false: a known id is answered with the state as it is, nothing is minted;
+//   - the request id is newer than the Horizon of s and of the context, or is otherwise known to be new;
 //   - h lies within RetryWindow of the time in the request id.
 //
 // The past covers what has expired by h, too, whether the writer has seen it or not: no node takes the version before its own
@@ -48,6 +53,9 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 		v.Past = recent(s, w.Context, h, v.RequestID)
 	} else {
 		v.Past = w.Context.Join(s.expired(h)).before(v.Dot, v.RequestID)
+		if !w.Unbounded {
+			v.Past = v.Past.compact(s, h)
+		}
 	}
 	if !w.Tombstone {
 		v.Value, v.ExpiresAt = w.Value, expiry(h, w.TTL)

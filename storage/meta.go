@@ -26,6 +26,7 @@ var (
 	boundMark    = []byte{markPrefix, 'h', 'l', 'c'}                // the HLC bound
 	attestedMark = []byte{markPrefix, 'a', 't', 't', 'e', 's', 't'} // up to where fresh writes are refused
 	aheadMark    = []byte{markPrefix, 'l', 'o', 'g'}                // what is added to Pebble's numbers (position.go)
+	actorsMark   = []byte{markPrefix, 'a', 'c', 't', 'o', 'r', 's'} // the generation of durable actors (actor.go)
 	sliceMark    = []byte{markPrefix, 's', 'l', 'i', 'c', 'e'}      // the time up to which leaves may have changed that don't say when
 	treeMark     = []byte{markPrefix, 't', 'r', 'e', 'e'}           // there while the store is closed in order: its trees are right
 )

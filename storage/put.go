@@ -39,17 +39,32 @@ type PutResult struct {
 	Version causal.Version
 	// Repeated: the request id was known, nothing was minted.
 	Repeated bool
+
+	// writeAhead is set if State must be durable before it leaves this node.
+	writeAhead bool
 }
 
 // Put mints a version and merges it into the item. It returns before the write is on disk, so that the
 // coordinator can send it to others meanwhile: the write may be acknowledged, or counted, only when
-// Commit.Wait returns nil.
+// Commit.Wait returns nil. For a record with a durable actor it returns after the fsync, even without Sync.
 //
 // A request id that the item has seen mints nothing. Otherwise Put fails, with nothing done, with
-// *TooOldError or *causal.OffsetError when the time in the request id is out of bounds, *causal.BoundError
+// ErrTooOld or *causal.OffsetError when the time in the request id is out of bounds, *causal.BoundError
 // when the clock has used up its durable bound, *LimitError when the item would grow too large,
 // *HintBudgetError and *DiskFullError.
 func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
+	result, c, err := s.put(ctx, p)
+	if err == nil && result.writeAhead {
+		// The write is applied, so the caller must not be told that it was rejected for its deadline.
+		err = c.Wait(context.WithoutCancel(ctx))
+	}
+	if err != nil {
+		return PutResult{}, Commit{}, err
+	}
+	return result, c, nil
+}
+
+func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err := p.Key.Check(); err != nil {
 		return PutResult{}, Commit{}, err
 	}
@@ -73,6 +88,9 @@ func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
+	if err := s.chooseActor(ctx, it); err != nil {
+		return PutResult{}, Commit{}, err
+	}
 	s.cuts.mu.RLock() // until what gets its time here is applied
 	defer s.cuts.mu.RUnlock()
 	it.timed = true
@@ -80,9 +98,14 @@ func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
+	result.writeAhead = it.new.boot != s.boot
+	p.Sync = p.Sync || result.writeAhead
 	c, err := s.applyPut(it, p, !result.Repeated, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err
+	}
+	if !result.Repeated && p.Policy == causal.Siblings {
+		s.requests.add(it.old.state, &result.Version)
 	}
 	result.State = result.State.Claims(s.ClaimOf(p.Column, p.Key.Token).told())
 	return result, Commit{s: s, c: c}, nil
@@ -91,26 +114,27 @@ func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
 // mint makes the version and the item's new state, or finds that it was made before.
 func (s *Store) mint(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 	state := it.old.state
-	if v, known := state.Known(p.Write.RequestID); known && (v == nil || v.Dot.HLC > p.Above) {
-		result := PutResult{State: state, Repeated: true}
-		if v != nil {
-			result.Version = *v
+	switch v, known := state.Known(p.Write.RequestID); {
+	case known && v == nil:
+		return PutResult{State: state, Repeated: true}, nil
+	case known && v.Dot.HLC > p.Above:
+		return PutResult{State: state, Version: *v, Repeated: true}, nil
+	case !known:
+		switch s.requests.recall(state, it.new.actor, &p.Write) {
+		case causal.Applied:
+			return PutResult{State: state, Repeated: true}, nil
+		case causal.Forgotten:
+			return PutResult{}, errEvicted
 		}
-		return result, nil
 	}
-	h, err := s.stamp(clock, max(state.MaxHLC(), p.Write.Context.MaxHLC(), s.Attested(), p.Above), p.Write.RequestID)
+	// The latch keeps merges out, so the state has every write that these watermarks cover.
+	watermarks := s.ClaimOf(p.Column, p.Key.Token).told()
+	h, err := s.stamp(clock, max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.Attested(), p.Above), p.Write.RequestID)
 	if err != nil {
 		return PutResult{}, err
 	}
-	if it.new.boot != s.boot {
-		// Another run drew the actor, or none: that run may have minted what this one doesn't know of.
-		actor, err := s.draw()
-		if err != nil {
-			return PutResult{}, err
-		}
-		it.new.boot, it.new.actor = s.boot, causal.Actor(actor)
-	}
-	next, v := causal.Mint(p.Policy, state, it.new.actor, h, p.Write)
+	next, v := causal.Mint(p.Policy, state.Claims(watermarks), it.new.actor, h, p.Write)
+	next = next.Claims(state)
 	if err := s.checkLimits(state, next); err != nil {
 		return PutResult{}, err
 	}

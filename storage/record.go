@@ -37,7 +37,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // Targets ascend by node id. The format is recordFormat; lateFormat for a version that is late; or damagedFormat for a record that is damaged, where boot and
 // actor are 0.
 type record struct {
-	// boot and actor: which process drew the actor. Of another process it is never used again.
+	// boot and actor: boot is the process that drew the actor, or Store.durableBoot. See chooseActor.
 	boot    uint64
 	actor   causal.Actor
 	targets []target

@@ -29,6 +29,8 @@ type write struct {
 	strict  bool
 	sync    bool
 	explain bool
+	// redraws is how often the write may get another request id. Only an id that this node drew is replaced.
+	redraws int
 	causal.Write
 }
 
@@ -55,6 +57,7 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 }
 
 func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write, err error) {
+	drawn := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.requestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
@@ -63,7 +66,10 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 		req.Context = nil
 	}
 	if w, err = s.checkPut(ctx, req); err == nil && all {
-		req.Context, err = s.coverAll(ctx, w)
+		req.Context, err = s.coverAll(ctx, w, req.GetOptions())
+	}
+	if err == nil && drawn {
+		w.redraws = maxRedraws
 	}
 	return w, err
 }
@@ -71,19 +77,20 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 // allThere is the context of a write that is to replace whatever is there. It is no token: earlier releases refuse it.
 var allThere = []byte("*")
 
-// coverAll has a write replace what a quorum read returns now, and returns the token of that. It is read here, once, so that every
+// coverAll has a write replace what readBeforeWrite returns now, and returns the token of that. It is read here, once, so that every
 // hand-over of the write carries the same context. If the read shows that the client has asked before, and the write was done, it
 // covers what it did then: what was written since must stay, even if the coordinator of this try has missed the write and mints it a
 // second time.
-func (s *Service) coverAll(ctx context.Context, w *write) (token []byte, err error) {
-	got, err := s.Coordinator.Get(ctx, coordinator.GetRequest{
-		Item: w.item, Column: w.bucket.Column, R: w.seenAt(), Policy: w.bucket.Policy, Strict: w.strict, Sync: w.sync,
-	})
-	s.told(ctx, got.Trace, false)
+func (s *Service) coverAll(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
+	got, err := s.readBeforeWrite(ctx, w, o)
 	if err != nil {
 		return nil, err
 	}
-	w.Context = got.State.OverwriteContext(w.RequestID)
+	if _, retry := got.State.Known(w.RequestID); retry || w.Unbounded {
+		w.Context = got.State.OverwriteContext(w.RequestID)
+	} else {
+		w.Context = got.State.BoundedContext()
+	}
 	if len(got.State.Versions) == 0 {
 		return nil, nil
 	}
@@ -111,6 +118,7 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 }
 
 func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *write, err error) {
+	drawn := len(req.GetRequestId()) == 0
 	if req.RequestId, err = s.requestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
@@ -118,7 +126,10 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 		req.Context = nil
 	}
 	if w, err = s.checkDelete(ctx, req); err == nil && len(req.GetContext()) == 0 {
-		req.Context, err = s.coverAll(ctx, w)
+		req.Context, err = s.coverAll(ctx, w, req.GetOptions())
+	}
+	if err == nil && drawn {
+		w.redraws = maxRedraws
 	}
 	return w, err
 }
@@ -207,6 +218,7 @@ func (s *Service) checkWrite(ctx context.Context, bucket string, key *pb.ItemKey
 		return nil, err
 	}
 	w := &write{bucket: b, strict: strict(o.GetMode()), sync: b.Sync, explain: o.GetExplain()}
+	w.Unbounded = b.Policy == causal.Siblings && !s.boundsHistory()
 	if w.item, err = ItemKey(b, key); err != nil {
 		return nil, err
 	}
@@ -237,6 +249,9 @@ func (s *Service) checkWrite(ctx context.Context, bucket string, key *pb.ItemKey
 
 // dispatch has the write coordinated, here or on another node.
 func (s *Service) dispatch(ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error)) {
+	if w.redraws > 0 {
+		done = s.redrawIfTooOld(ctx, w, forward, done)
+	}
 	coordinator.Dispatch[*pb.PutResponse]{
 		Request: w.request(), Required: ring.NeedOf(w.w, w.bucket.N), Judge: fault.OfCoordinator,
 		Here: func(ctx context.Context, req coordinator.PutRequest, done func(*pb.PutResponse, error)) {

@@ -27,6 +27,9 @@ const (
 	// KnowsTouch: versions may carry a touch, and nodes may forward KV.Touch.
 	KnowsTouch uint32 = 4
 
+	// KnowsBoundedHistory: coordinators reject retries whose request id a hot item has evicted.
+	KnowsBoundedHistory = KnowsTouch
+
 	// Knows is what this version knows.
 	Knows = KnowsTouch
 )
@@ -60,6 +63,10 @@ func (s *Snapshot) AllKnow(what uint32) error {
 	slices.Sort(old)
 	return &TooOldError{Nodes: old}
 }
+
+// MembersKnow reports whether all members know what has this number. It is cheap enough to call for
+// every request.
+func (s *Snapshot) MembersKnow(what uint32) bool { return s.membersKnow >= what }
 
 // need has only nodes join from now on that know what has this number, if all that are there do.
 func (m *Manager) need(ctx context.Context, what uint32) error {

@@ -79,6 +79,8 @@ type Snapshot struct {
 	drops   []causal.HLC // when the buckets were dropped whose names are remembered
 	voters  []ring.NodeID
 	needs   uint32
+	// membersKnow is the lowest NodeAttributes.Knows of the members.
+	membersKnow uint32
 }
 
 // newSnapshot resolves a document. What it has of the one before is taken over. The leftovers are ids of forgotten buckets.
@@ -106,6 +108,10 @@ func newSnapshot(d *Document, before *Snapshot, leftovers []uint64) *Snapshot {
 	for _, n := range d.wire.GetNodes() {
 		a := NodeAttributesOf(n)
 		s.Nodes[a.ID] = a
+	}
+	s.membersKnow = Knows
+	for _, m := range s.Members() {
+		s.membersKnow = min(s.membersKnow, s.Nodes[m.ID].Knows)
 	}
 	for _, named := range d.buckets {
 		e := named.entry

@@ -101,6 +101,9 @@ func (k *Keeper) StartLogs() {
 			}
 		}
 	}
+	if len(members) == 0 {
+		k.Store.TrustActors() // no other node can hold a write that this disk has lost
+	}
 	k.vouching.logs.start(k.Store.OpenedAt(), members)
 }
 

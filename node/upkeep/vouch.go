@@ -93,6 +93,9 @@ func (k *Keeper) Greeted(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	v.logs.note(id, process, 0, k.isMember)
 	lost := v.logs.lost(id, r, k.Store.Process(), k.Store.OpenedAt())
 	if lost == 0 {
+		if max(r.GetEarlier(), r.GetAcknowledged()) > 0 {
+			k.Store.TrustActors()
+		}
 		k.saveHeard()
 		return
 	}
@@ -121,7 +124,7 @@ func (k *Keeper) JudgeDisk() {
 	if settled == (extent{}) {
 		k.Log.Error("the data directory is older than what other nodes remember of this node: its copies are rebuilt from other nodes",
 			"clock_on_disk", v.opened, "clock_remembered", remembered.clock, "log_on_disk", k.Store.OpenedAt(), "log_remembered", remembered.log)
-		err = k.unvouch()
+		err = errors.Join(k.Store.RetireActors(), k.unvouch())
 	}
 	if err == nil {
 		err = errors.Join(k.Store.SetHLCBound(remembered.clock), k.Store.Advance(remembered.log))

@@ -1,0 +1,84 @@
+package storage
+
+import (
+	"context"
+	"encoding/binary"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// An actor must never create a version on a record that lacks one of its earlier versions.
+// Coordinators replicate a version before it is durable, so a process normally draws a new actor for
+// each record, and each restart adds an entry to the item's version vector.
+//
+// While a node is down such entries cannot be pruned. A record whose vector has become long therefore
+// gets a durable actor: its versions leave this node only after the fsync, so the actor is safe to use
+// after a crash. See docs/design/hot-keys.md.
+const (
+	// durableActorFrom is the length of the vector from which a new actor is a durable one.
+	durableActorFrom = 48
+	// durableActorUntil is the length below which a record gives its durable actor up.
+	durableActorUntil = 24
+)
+
+// durableActors decides whether the durable actors in this directory may be used.
+type durableActors struct {
+	// generation counts the disk rollbacks that were detected. Each one retires all durable actors.
+	generation highest
+	trusted    atomic.Bool
+}
+
+// TrustActors allows this process to use the durable actors of earlier ones. Call it once another
+// node has confirmed that the directory was not rolled back, or if there is no other node.
+func (s *Store) TrustActors() { s.actors.trusted.Store(true) }
+
+// RetireActors durably retires all durable actors. Call it when the directory is found to have been
+// rolled back: its records may lack versions that their actors created.
+func (s *Store) RetireActors() error {
+	return s.raise(context.Background(), &s.actors.generation, s.actors.generation.durable.Load()+1)
+}
+
+// durableBoot is what a record with a durable actor has in place of the id of a process.
+func (s *Store) durableBoot() uint64 {
+	id := s.dir.identity.Load().NodeID
+	return max(binary.BigEndian.Uint64(id[8:])+s.actors.generation.durable.Load(), 1)
+}
+
+// chooseActor gives it.new an actor that may create the next version. The caller holds the latch.
+func (s *Store) chooseActor(ctx context.Context, it *item) error {
+	if it.new.boot == s.boot {
+		return nil
+	}
+	durable, trusted, actors := s.durableBoot(), s.actors.trusted.Load(), 0
+	for i := range it.old.state.Versions {
+		actors = max(actors, len(it.old.state.Versions[i].Past.Vector()))
+	}
+	if it.new.boot == durable {
+		if trusted && actors >= durableActorUntil {
+			return nil
+		}
+		// The next actor replicates before its fsync, and must not take along a version of this one
+		// that a crash could still lose.
+		if err := s.pendingOn(it.key).Wait(ctx); err != nil {
+			return err
+		}
+	}
+	actor, err := s.drawActor()
+	if err != nil {
+		return err
+	}
+	it.new.boot, it.new.actor = s.boot, actor
+	if trusted && actors >= durableActorFrom {
+		it.new.boot = durable
+	}
+	return nil
+}
+
+func (s *Store) drawActor() (causal.Actor, error) {
+	for {
+		if n, err := s.draw(); err != nil || !causal.Actor(n).Reserved() {
+			return causal.Actor(n), err
+		}
+	}
+}

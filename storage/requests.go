@@ -1,0 +1,100 @@
+package storage
+
+import (
+	"sync"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// maxLoggedRequests bounds the request log. It holds a full retry window of 4,000 writes a second.
+const maxLoggedRequests = 1 << 18
+
+// requestLog remembers, in memory, the request ids that this process applied to hot items. A hot item
+// evicts request ids from its causal history within milliseconds. Without the log, a first attempt
+// that was overtaken by newer writes could not be told from a retry, and would have to be rejected.
+//
+// An item is identified by its actor. The zero value is ready, and safe for concurrent use.
+type requestLog struct {
+	mu    sync.Mutex
+	items map[causal.Actor]*loggedItem
+	queue []loggedRequest // in the order of insertion, which is the order of eviction
+}
+
+type loggedItem struct {
+	actor causal.Actor
+	ids   map[causal.RequestID]struct{}
+	// horizon is the time, in milliseconds since 1970, after which ids has every request id that the
+	// actor applied.
+	horizon int64
+}
+
+type loggedRequest struct {
+	item *loggedItem
+	id   causal.RequestID
+}
+
+// add records that v was created on the state before. An item enters the log when it starts to evict
+// request ids.
+func (l *requestLog) add(before causal.State, v *causal.Version) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	item := l.items[v.Dot.Actor]
+	if item == nil && v.Past.Horizon() != 0 {
+		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{}, horizon: before.Horizon()}
+		if l.items == nil {
+			l.items = map[causal.Actor]*loggedItem{}
+		}
+		l.items[item.actor] = item
+		for _, id := range before.Context().Replaced() {
+			l.push(item, id)
+		}
+	}
+	if item != nil {
+		l.push(item, v.RequestID)
+	}
+	l.trim(v.Dot.HLC.Millis() - causal.RetryWindow.Milliseconds())
+}
+
+func (l *requestLog) push(item *loggedItem, id causal.RequestID) {
+	if _, logged := item.ids[id]; !logged {
+		item.ids[id] = struct{}{}
+		l.queue = append(l.queue, loggedRequest{item, id})
+	}
+}
+
+// trim evicts request ids while the log is over its bound or the next one is older than expired.
+func (l *requestLog) trim(expired int64) {
+	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < expired {
+		r := l.queue[0]
+		l.queue[0], l.queue = loggedRequest{}, l.queue[1:]
+		delete(r.item.ids, r.id)
+		r.item.horizon = max(r.item.horizon, r.id.Millis())
+		if len(r.item.ids) == 0 {
+			delete(l.items, r.item.actor)
+		}
+	}
+}
+
+// recall reports what became of w, whose request id the state does not name: causal.Applied,
+// causal.Unheard, or causal.Forgotten if that cannot be known. actor is the record's.
+func (l *requestLog) recall(state causal.State, actor causal.Actor, w *causal.Write) causal.Memory {
+	ms := w.RequestID.Millis()
+	if w.RequestID.IsZero() || ms > max(state.Horizon(), w.Context.Horizon()) {
+		return causal.Unheard
+	}
+	// A version is never older than its request id, so an actor that last wrote earlier did not apply it.
+	others := state.Context().Join(w.Context).LatestExcept(actor).Millis()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	item := l.items[actor]
+	if item == nil {
+		return causal.Forgotten
+	}
+	if _, applied := item.ids[w.RequestID]; applied {
+		return causal.Applied
+	}
+	if ms <= max(item.horizon, others) {
+		return causal.Forgotten
+	}
+	return causal.Unheard
+}
