@@ -59,9 +59,9 @@ func (a *app) exportCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "export BUCKET",
 		Short: "Write all that is in a bucket to a file",
-		Long: `Write all that is in a bucket to a file. With -o json that is everything, keys, times to live and siblings included,
-and starling import makes the same items of it. Without -o it is the values alone, byte for byte, one a line; if one of
-the first holds a newline, items are written as with -o json.
+		Long: `Write all that is in a bucket to a file. With -o json each line is an item with its key, siblings, expiry and the
+bucket's conflict policy, and starling import recreates the items. Without -o each line is a value, byte for byte; if
+one of the first values contains a newline, items are written as with -o json.
 
 Where values alone are written, items with siblings are left out, listed on stderr, and make the exit code 1, unless
 --siblings says what to write. With --file an export that was interrupted goes on when it is given again with --resume.`,
@@ -126,6 +126,9 @@ func (a *app) runExport(ctx context.Context, c *client.Client, f *exportFlags) e
 		return err
 	}
 	e := &exporter{app: a, flags: f, out: out, began: time.Now(), saved: time.Now(), full: a.output == outputJSON || out.state.Full}
+	if bucket.Conflict != client.ConflictSiblings {
+		e.conflict = bucket.Conflict.String()
+	}
 	e.bar = a.newProgress("exporting", progressSteps, false)
 	err = e.run(c.Scan(ctx, f.call.bucket, client.ScanOptions{Resume: out.state.Resume}, opts...))
 	e.bar.finish()
@@ -203,6 +206,10 @@ func (a *app) openExport(f *exportFlags, cluster string) (*exportOutput, error) 
 	}
 	if err != nil {
 		return nil, fmt.Errorf("export: %w", err)
+	}
+	// The state of an earlier export describes content that is gone, and --resume must not trust it.
+	if err := o.store.remove(); err != nil {
+		return nil, errors.Join(fmt.Errorf("export: %w", err), file.Close())
 	}
 	o.file, o.Writer = file, bufio.NewWriterSize(file, 1<<20)
 	return o, nil

@@ -15,9 +15,17 @@ var exportFields = keyFields{Partition: "partition_key", Sort: "sort_key"}
 
 var errNotExported = errors.New("not an item as starling export -o json writes it, unlike the rows before")
 
+// exportedItem is one line of an export in JSON.
+type exportedItem struct {
+	jsonItem
+	// Conflict is the conflict policy of the bucket, omitted for siblings. Every line has it, so that
+	// any part of an export can be imported and each line remains an item.
+	Conflict string `json:"conflict,omitempty"`
+}
+
 // exported reads an item that export -o json has written.
-func exported(line []byte) (*jsonItem, error) {
-	var item jsonItem
+func exported(line []byte) (*exportedItem, error) {
+	var item exportedItem
 	if err := json.Unmarshal(line, &item); err != nil || item.Bucket == "" || len(item.Versions) == 0 ||
 		(item.Partition == nil) == (item.Partition64 == nil) {
 		return nil, errNotExported

@@ -23,6 +23,8 @@ type exporter struct {
 	saved time.Time
 	// full: items are written whole, as JSON, and not their values alone.
 	full bool
+	// conflict is the value of exportedItem.Conflict.
+	conflict string
 }
 
 // firstItems is how many items are looked at before the first is written, and firstBytes how much of their values. The pages of a scan may have few
@@ -122,7 +124,8 @@ func (e *exporter) item(item *client.Item) error {
 	}
 	if e.full {
 		e.out.state.Records++
-		return encodeJSON(e.out, newJSONItem(e.flags.call.bucket, item.Key, versions, item.Context, true))
+		line := newJSONItem(e.flags.call.bucket, item.Key, versions, item.Context, true)
+		return encodeJSON(e.out, exportedItem{jsonItem: line, Conflict: e.conflict})
 	}
 	for _, v := range versions {
 		if !v.Tombstone && bytes.IndexByte(v.Value, '\n') >= 0 {

@@ -29,6 +29,8 @@ type importFlags struct {
 	cluster      string // id, in hex
 	fields       keyFields
 	format       rows.Format
+	quotes       rows.Quotes
+	skipRows     int
 	state        string
 	noCreate     bool
 	keepSiblings bool
@@ -39,16 +41,18 @@ type importFlags struct {
 
 func (a *app) importCommand() *cobra.Command {
 	f := importFlags{call: callFlags{app: a}}
-	var format string
+	var format, quotes string
 	cmd := &cobra.Command{
 		Use:   "import BUCKET FILE [--partition-key FIELD] [--sort-key FIELD]",
 		Short: "Store the rows of a file: JSON, CSV, or what export -o json wrote",
 		Long: `Store the rows of a file. What starling export -o json wrote makes the same items again. Of other files each row
 becomes the value of an item, as a JSON object; its key is taken from the fields that --partition-key and --sort-key
-name (user.id is the id in the object user). A FILE of - is stdin. The bucket is made if it is not there.
+name (user.id is the id in the object user). A FILE of - is stdin. A missing bucket is created, with the
+conflict policy of the exported bucket if the file is an export.
 
-JSON objects, a line each or in an array, CSV and TSV with a header are told apart by themselves, packed by gzip or
-zstd or not. Lines of JSON are kept byte for byte; fields of CSV become strings.
+The format (JSON Lines, JSON array, CSV or TSV with a header) and gzip or zstd compression are detected automatically.
+JSON Lines are stored byte for byte; CSV and TSV fields become strings. Whether a TSV file uses spreadsheet quoting is
+detected too; if that is ambiguous, import says so and --quotes decides. --skip-rows skips a title above the header.
 
 A row replaces what its item held, so that a file can be imported twice; of rows with the same key the last one
 stays. Versions that others write at the same time may be replaced, too; --keep-siblings leaves them all, and is faster.
@@ -61,15 +65,12 @@ reported, and the exit code is 1. An import that the cluster takes nothing of fo
   starling export carts -o json | starling import copy -`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if f.fields.Sort != "" && f.fields.Partition == "" {
-				return misused("import: --sort-key needs --partition-key")
-			}
-			var err error
-			if f.format, err = rows.ParseFormat(format); err != nil {
-				return misused("--format: %w", err)
-			}
-			if f.workers < 1 || f.workers > 256 || f.batch < 1 || f.batch > 1000 {
-				return misused("import: use --workers from 1 to 256 and --batch from 1 to 1000")
+			if err := cmp.Or(
+				parseFlag(&f.format, "--format", format, rows.ParseFormat),
+				parseFlag(&f.quotes, "--quotes", quotes, rows.ParseQuotes),
+				f.validate(args[1]),
+			); err != nil {
+				return err
 			}
 			f.call.bucket = args[0]
 			return a.withClient(cmd.Context(), func(c *client.Client) error {
@@ -81,6 +82,9 @@ reported, and the exit code is 1. An import that the cluster takes nothing of fo
 	flags.StringVar(&f.fields.Partition, "partition-key", "", "field that is the partition key")
 	flags.StringVar(&f.fields.Sort, "sort-key", "", "field that is the sort key")
 	flags.StringVar(&format, "format", "", "jsonl, json, csv or tsv, where the guess is wrong")
+	flags.StringVar(&quotes, "quotes", "", "csv if fields are quoted as by a spreadsheet, none if quotation marks are text "+
+		"(default csv for CSV, detected for TSV)")
+	flags.IntVar(&f.skipRows, "skip-rows", 0, "number of lines to skip at the start of the file, such as a title")
 	flags.StringVar(&f.state, "state", "", "file that keeps how far the import came (default FILE"+importStateSuffix+")")
 	flags.BoolVar(&f.noCreate, "no-create", false, "refuse a bucket that is not there")
 	flags.BoolVar(&f.keepSiblings, "keep-siblings", false, "leave the versions that are there as siblings")
@@ -91,13 +95,39 @@ reported, and the exit code is 1. An import that the cluster takes nothing of fo
 	return cmd
 }
 
+func (f *importFlags) validate(path string) error {
+	switch {
+	case f.fields.Sort != "" && f.fields.Partition == "":
+		return misused("import: --sort-key needs --partition-key")
+	case f.workers < 1 || f.workers > 256 || f.batch < 1 || f.batch > 1000:
+		return misused("import: use --workers from 1 to 256 and --batch from 1 to 1000")
+	case f.skipRows < 0:
+		return misused("import: --skip-rows must not be negative")
+	case f.state != "" && path == "-":
+		return misused("import: --state needs a file: an import from stdin cannot be resumed")
+	}
+	return nil
+}
+
+// importOptions are the call options of an import's writes, and of the reads that check them.
+type importOptions struct{ write, read []client.CallOption }
+
+func (f *importFlags) callOptions() (importOptions, error) {
+	writes, reads := f.call, f.call
+	writes.w, writes.consistency = cmp.Or(f.call.w, f.call.consistency), ""
+	reads.r, reads.w, reads.consistency, reads.durability = f.call.consistency, "", "", ""
+	write, writeErr := writes.options()
+	read, readErr := reads.options()
+	if f.call.app.timeout == 0 {
+		write, read = append(write, client.Timeout(importTimeout)), append(read, client.Timeout(importTimeout))
+	}
+	return importOptions{write: write, read: read}, cmp.Or(writeErr, readErr)
+}
+
 func (a *app) runImport(ctx context.Context, c *client.Client, f *importFlags, path string) error {
-	opts, err := f.call.options()
+	opts, err := f.callOptions()
 	if err != nil {
 		return err
-	}
-	if a.timeout == 0 {
-		opts = append(opts, client.Timeout(importTimeout))
 	}
 	if f.cluster, err = clusterID(ctx, c); err != nil {
 		return err
@@ -126,27 +156,13 @@ func clusterID(ctx context.Context, c *client.Client) (string, error) {
 	return enchex.EncodeToString(status.ClusterID), nil
 }
 
-func (a *app) ensureBucket(ctx context.Context, c *client.Client, f *importFlags) (*client.Bucket, error) {
-	found, err := findBucket(ctx, c, f.call.bucket)
-	if found != nil || err != nil {
-		return found, err
-	}
-	if f.noCreate {
-		return nil, fmt.Errorf("import: bucket %s: %w", f.call.bucket, client.ErrUnknownBucket)
-	}
-	made, _, err := c.CreateBucket(ctx, client.Bucket{Name: f.call.bucket})
-	if err != nil {
-		return nil, err
-	}
-	a.note("Made bucket %s (N=%d, %s).", made.Name, made.N, made.Conflict)
-	return &made, nil
-}
-
 // importReport is what an import did, in JSON.
 type importReport struct {
 	Rows      int     `json:"rows"`
 	Replaced  int     `json:"replaced"`
 	Failed    int     `json:"failed"`
+	Expired   int     `json:"expired,omitempty"`
+	Collapsed int     `json:"collapsed,omitempty"`
 	Complete  bool    `json:"complete"`
 	Seconds   float64 `json:"seconds"`
 	RowsPerS  float64 `json:"rows_per_second"`
@@ -157,6 +173,7 @@ type importReport struct {
 func (a *app) reportImport(i *importer, in *input, took time.Duration, runErr error) error {
 	r := importReport{
 		Rows: i.rows, Replaced: i.replaced, Failed: i.failed, Complete: runErr == nil && i.tracker.held == 0,
+		Expired: i.expired, Collapsed: i.collapsed,
 		Seconds: took.Seconds(), RowsPerS: float64(i.rows) / max(took.Seconds(), 1e-9),
 	}
 	var stateErr error
@@ -177,6 +194,13 @@ func (a *app) reportImport(i *importer, in *input, took time.Duration, runErr er
 	}
 	a.note("Imported %s in %.1f s (%.0f rows/s), %d of them replacing what was there; %d failed.",
 		counted(r.Rows, "row", "rows"), r.Seconds, r.RowsPerS, r.Replaced, r.Failed)
+	if r.Expired > 0 {
+		a.note("Skipped %s that expired after the export.", counted(r.Expired, "item", "items"))
+	}
+	if r.Collapsed > 0 {
+		a.note("Bucket %s does not keep siblings: only the latest value of %s with siblings was stored.",
+			i.flags.call.bucket, counted(r.Collapsed, "item", "items"))
+	}
 	if stateErr != nil {
 		a.note("The state file could not be kept: %v", stateErr)
 	}
@@ -223,14 +247,14 @@ func (a *app) openInput(path string, f *importFlags) (*input, error) {
 		in.rows = rows.GoOn(from, in.line, in.offset)
 		return in, nil
 	}
-	var columns []string
+	opts := rows.Options{Format: f.format, Quotes: f.quotes, Skip: f.skipRows}
 	for _, field := range []string{f.fields.Partition, f.fields.Sort} {
 		if field != "" {
-			columns = append(columns, field)
+			opts.Keys = append(opts.Keys, field)
 		}
 	}
 	var err error
-	if in.rows, err = rows.Open(from, f.format, columns...); err != nil {
+	if in.rows, err = rows.Open(from, opts); err != nil {
 		in.close()
 		return nil, fmt.Errorf("import %s: %w", path, err)
 	}
@@ -239,7 +263,7 @@ func (a *app) openInput(path string, f *importFlags) (*input, error) {
 
 // unit is what the rows are counted as.
 func (in *input) unit() string {
-	if in.rows.Format == rows.Lines {
+	if in.rows.Format == rows.Lines && in.saved.SkipRows == 0 {
 		return "line"
 	}
 	return "row"

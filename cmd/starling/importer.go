@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/rows"
 )
 
 const (
@@ -32,6 +33,8 @@ type row struct {
 	item  client.PutItem
 	// siblings are further values of the item, which an export had.
 	siblings []client.PutItem
+	// collapsed is set if the siblings were dropped because the bucket does not keep them.
+	collapsed bool
 }
 
 // importer stores rows. The reader deals them to workers by their keys, so that rows with the same
@@ -40,26 +43,31 @@ type importer struct {
 	app    *app
 	client *client.Client
 	flags  *importFlags
-	opts   []client.CallOption
+	opts   importOptions
 	in     *input
 	bar    *progress
 	seed   maphash.Seed
 	// replaces: siblings of what is imported are looked for, and replaced.
 	replaces bool
-	// inLine: each write of an item takes effect by itself, so only the latest of its values is written.
-	inLine bool
+	// latestOnly is set if the bucket does not keep siblings, so only an item's latest value is written.
+	latestOnly bool
 	// known: the first row has shown whether the file is an export.
 	known, exports bool
+	// conflict is the policy of the exported bucket, if the file is an export that records one.
+	conflict client.Conflict
 
 	mu       sync.Mutex
 	tracker  *tracker
 	rows     int
 	replaced int
 	failed   int
-	saved    time.Time
+	// expired counts exported items whose values have all expired, and collapsed those that were
+	// stored without their siblings.
+	expired, collapsed int
+	saved              time.Time
 }
 
-func newImporter(a *app, c *client.Client, f *importFlags, opts []client.CallOption, in *input) *importer {
+func newImporter(a *app, c *client.Client, f *importFlags, opts importOptions, in *input) *importer {
 	size := int64(-1) // nobody knows how much is still to come
 	if in.rows.Seekable {
 		size = in.saved.Size
@@ -80,14 +88,12 @@ func (i *importer) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	bucket, err := i.app.ensureBucket(ctx, i.client, i.flags)
-	if err != nil {
+	if err := i.prepareBucket(ctx); err != nil {
 		return err
 	}
-	i.replaces = !i.flags.keepSiblings && bucket.Conflict == client.ConflictSiblings
-	i.inLine = bucket.Conflict == client.ConflictLinear
 	if i.exports {
-		i.opts = append(i.opts, client.NoTTL()) // what an export doesn't say must not come from the bucket
+		// A value that was exported without an expiry must not get the bucket's default TTL.
+		i.opts.write = append(i.opts.write, client.NoTTL())
 	}
 	group, ctx := errgroup.WithContext(ctx)
 	queues := make([]chan []row, i.flags.workers)
@@ -149,6 +155,9 @@ func (i *importer) next() (row, error) {
 		if err != nil {
 			return row{}, fmt.Errorf("import: %w", err)
 		}
+		if read.Warning != "" {
+			i.warn(read.Warning)
+		}
 		if read.Number <= i.in.line {
 			continue // an earlier run has settled it
 		}
@@ -170,11 +179,18 @@ func (i *importer) next() (row, error) {
 		case err != nil:
 			i.settle(r, err, false)
 		case len(r.item.Key.Partition) == 0:
-			i.settle(r, nil, false) // an item that has expired meanwhile
+			i.expired++
+			i.settle(r, nil, false)
 		default:
 			return r, nil
 		}
 	}
+}
+
+func (i *importer) warn(message string) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	i.bar.note("%s", message)
 }
 
 // parse makes an item of a row. The first that is a JSON object tells whether the file is an export.
@@ -183,7 +199,7 @@ func (i *importer) parse(r *row, value []byte) error {
 	if !i.known {
 		var object map[string]json.RawMessage
 		if err := json.Unmarshal(value, &object); err != nil {
-			return fmt.Errorf("not a JSON object: %w", err) // the next row tells
+			return fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err)) // the next row tells
 		}
 		i.known = true
 		_, err := exported(value)
@@ -201,6 +217,11 @@ func (i *importer) parse(r *row, value []byte) error {
 	item, err := exported(value)
 	if err != nil {
 		return err
+	}
+	if item.Conflict != "" && i.conflict == client.ConflictDefault {
+		if i.conflict, err = client.ParseConflict(item.Conflict); err != nil {
+			return err
+		}
 	}
 	puts, err := item.puts(time.Now())
 	if err == nil && len(puts) > 0 {
@@ -274,11 +295,12 @@ func (i *importer) settle(r row, err error, again bool) {
 }
 
 // count takes the figures of a batch, moves the bar and now and then saves the position.
-func (i *importer) count(stored, replaced int) {
+func (i *importer) count(stored, replaced, collapsed int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.rows += stored
 	i.replaced += replaced
+	i.collapsed += collapsed
 	i.bar.set(i.tracker.offset, i.rows)
 	if time.Since(i.saved) < saveEvery {
 		return

@@ -18,6 +18,9 @@ type importState struct {
 	Bucket  string    `json:"bucket"`
 	Fields  keyFields `json:"fields"`
 	Format  string    `json:"format,omitempty"` // as --format says
+	// Quotes and SkipRows are the flags of those names. They affect how rows are numbered.
+	Quotes   string `json:"quotes,omitempty"`
+	SkipRows int    `json:"skip_rows,omitempty"`
 	// Size, Modified and Head tell one input from another.
 	Size     int64  `json:"input_bytes"`
 	Modified string `json:"input_modified"`
@@ -35,6 +38,9 @@ func (in *input) resume(a *app, f *importFlags) error {
 		return err
 	}
 	if !info.Mode().IsRegular() {
+		if f.state != "" {
+			return misused("--state needs a regular file: an import from a pipe cannot be resumed")
+		}
 		in.state.path = "" // a pipe can't be positioned
 		return nil
 	}
@@ -45,6 +51,7 @@ func (in *input) resume(a *app, f *importFlags) error {
 	sum := sha256.Sum256(head)
 	in.saved = importState{
 		Cluster: f.cluster, Bucket: f.call.bucket, Fields: f.fields, Format: string(f.format), Size: info.Size(),
+		Quotes: string(f.quotes), SkipRows: f.skipRows,
 		Modified: info.ModTime().UTC().Format(time.RFC3339Nano), Head: enchex.EncodeToString(sum[:]),
 	}
 	var old importState

@@ -21,8 +21,8 @@ const (
 func (i *importer) store(ctx context.Context, batch []row) error {
 	items := make([]client.PutItem, len(batch))
 	for n := range batch {
-		if r := &batch[n]; i.inLine && len(r.siblings) > 0 {
-			r.item, r.siblings = r.siblings[len(r.siblings)-1], nil
+		if r := &batch[n]; i.latestOnly && len(r.siblings) > 0 {
+			r.item, r.siblings, r.collapsed = r.siblings[len(r.siblings)-1], nil, true
 		}
 		items[n] = batch[n].item
 	}
@@ -33,11 +33,14 @@ func (i *importer) store(ctx context.Context, batch []row) error {
 	}
 	i.storeSiblings(ctx, batch, outcomes)
 	var trouble error
-	stored := 0
+	stored, collapsed := 0, 0
 	for n, o := range outcomes {
 		switch {
 		case o.Err == nil:
 			stored++
+			if batch[n].collapsed {
+				collapsed++
+			}
 			i.settle(batch[n], nil, false)
 		case isFinal(o.Err):
 			i.settle(batch[n], o.Err, false)
@@ -48,7 +51,7 @@ func (i *importer) store(ctx context.Context, batch []row) error {
 			i.settle(batch[n], o.Err, true)
 		}
 	}
-	i.count(stored, replaced)
+	i.count(stored, replaced, collapsed)
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
@@ -95,7 +98,7 @@ func (i *importer) insist(ctx context.Context, items []client.PutItem) []client.
 		for k, n := range at {
 			round[k] = items[n]
 		}
-		for k, o := range i.client.BatchPut(ctx, i.flags.call.bucket, round, i.opts...) {
+		for k, o := range i.client.BatchPut(ctx, i.flags.call.bucket, round, i.opts.write...) {
 			outcomes[at[k]] = o
 			if errors.Is(o.Err, client.ErrTooOld) {
 				_ = i.identify(&items[at[k]]) // the old id only fails again
@@ -113,7 +116,7 @@ func (i *importer) insistOnReading(ctx context.Context, keys []client.Key) []cli
 		for k, n := range at {
 			round[k] = keys[n]
 		}
-		for k, o := range i.client.BatchGet(ctx, i.flags.call.bucket, round, i.opts...) {
+		for k, o := range i.client.BatchGet(ctx, i.flags.call.bucket, round, i.opts.read...) {
 			outcomes[at[k]] = o
 		}
 	}, func(n int) error { return outcomes[n].Err })

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/rows"
 )
 
 // keyFields name the fields of a JSON object that make the key of an item.
@@ -26,7 +27,7 @@ type keyFields struct {
 func (f keyFields) key(line []byte) (client.Key, error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(line, &object); err != nil {
-		return client.Key{}, fmt.Errorf("not a JSON object: %w", err)
+		return client.Key{}, fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err))
 	}
 	partition, err := keyField(object, f.Partition)
 	if err != nil {

@@ -24,6 +24,8 @@ type lines struct {
 	number int
 	offset int64
 	limit  int
+	// skipped is the number of lines before the first row.
+	skipped int
 }
 
 // newLines starts behind so many lines and bytes, to which r is positioned.
@@ -72,7 +74,7 @@ func (l *lines) row() (Row, error) {
 	if err == nil && !utf8.Valid(line) {
 		err = errNotUTF8
 	}
-	return Row{Number: l.number, Line: l.number, End: l.offset, Value: trimLine(line), Err: err}, nil
+	return Row{Number: l.number, Line: l.skipped + l.number, End: l.offset, Value: trimLine(line), Err: err}, nil
 }
 
 // trimLine is nothing for a line that has but white space.

@@ -10,6 +10,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/transform"
 )
 
 // Format is how a file has its rows.
@@ -21,7 +25,7 @@ const (
 	Lines Format = "jsonl" // a JSON object on each line
 	JSON  Format = "json"  // an array of objects, or objects one after the other, over any number of lines
 	CSV   Format = "csv"   // with a header; between the fields are commas, semicolons, tabs or bars, whichever the header has
-	TSV   Format = "tsv"   // the same with tabs
+	TSV   Format = "tsv"   // with a header and tabs between the fields
 )
 
 var formats = []Format{Lines, JSON, CSV, TSV}
@@ -46,6 +50,8 @@ type Row struct {
 	Value []byte
 	// Err is why this row can't be read, though others can.
 	Err error
+	// Warning reports a guess that was made at this row, and names the flag that overrides it.
+	Warning string
 }
 
 // Reader reads the rows of one file.
@@ -66,36 +72,44 @@ func (r *Reader) Next() (Row, error) {
 	return row, err
 }
 
-// Open finds out what a file is, unless the format says so. columns are fields that its rows are said to have: they tell a delimiter
-// from a character of a name.
-func Open(file io.Reader, format Format, columns ...string) (*Reader, error) {
-	in := bufio.NewReaderSize(file, headBytes)
-	text, changed, err := decoded(in)
+// Options describe a file. The zero value detects everything.
+type Options struct {
+	Format Format
+	// Quotes applies to CSV and TSV. Open rejects it for JSON.
+	Quotes Quotes
+	// Skip is the number of lines to ignore at the start of the file.
+	Skip int
+	// Keys are fields that every row should have. They identify the header and its delimiter.
+	Keys []string
+}
+
+// Open detects the compression, encoding and format of a file, and reads its header.
+func Open(file io.Reader, o Options) (*Reader, error) {
+	text, changed, err := decoded(bufio.NewReaderSize(file, headBytes))
 	if err != nil {
 		return nil, err
 	}
-	head := arrived(text)
+	bareCR := endsLinesWithCR(arrived(text))
+	if err := skipLines(text, o.Skip, bareCR); err != nil {
+		return nil, err
+	}
+	format := o.Format
 	if format == Auto {
-		if first := firstLine(head); bytes.HasPrefix(first, []byte("{")) && !json.Valid(first) {
-			head, _ = text.Peek(headBytes) // an object that may go on; what is wrong with the file shows when it is read
-		}
-		if format, err = guess(head, columns); err != nil {
-			return nil, err
-		}
+		format = detectJSON(text)
 	}
-	r := &Reader{Format: format}
-	switch format {
-	case Lines:
-		r.Seekable = !changed
-		r.next = newLines(text, 0, 0).row
-	case JSON:
-		r.next = newValues(text).row
-	case TSV:
-		r.next, err = newTable(text, '\t')
-	default:
-		r.next, err = newTable(text, delimiter(head, columns))
+	switch {
+	case format != Lines && format != JSON:
+		return openTable(&window{r: text, bareCR: bareCR, consumed: o.Skip}, o)
+	case o.Quotes != QuotesAuto && len(arrived(text)) > 0:
+		return nil, errors.New("--quotes applies to CSV and TSV, and the file is JSON")
+	case format == JSON:
+		return &Reader{Format: JSON, next: newValues(text).row}, nil
+	case bareCR:
+		text = bufio.NewReaderSize(transform.NewReader(text, carriageReturns{}), headBytes)
 	}
-	return r, err
+	l := newLines(text, 0, 0)
+	l.skipped = o.Skip
+	return &Reader{Format: Lines, Seekable: !changed && !bareCR && o.Skip == 0, next: l.row}, nil
 }
 
 // GoOn reads lines of a file from behind so many lines and bytes, to which it is positioned: where a Reader that is Seekable came to.
@@ -121,30 +135,41 @@ func arrived(text *bufio.Reader) []byte {
 	}
 }
 
-// guess tells the format from the beginning of a file.
-func guess(head []byte, columns []string) (Format, error) {
-	text := bytes.TrimSpace(head)
-	if len(text) == 0 {
-		return Lines, nil
+// detectJSON returns Lines or JSON if the text starts like one of them, and Auto otherwise.
+func detectJSON(text *bufio.Reader) Format {
+	head := bytes.TrimSpace(arrived(text))
+	first := head
+	if end := bytes.IndexAny(head, "\r\n"); end >= 0 {
+		first = head[:end]
 	}
-	first, _, _ := bytes.Cut(text, []byte("\n"))
-	switch text[0] {
-	case '[':
-		return JSON, nil
-	case '{':
-		// An object may go on behind its first line. Then reading on makes it whole, unlike a first line that is merely wrong.
-		var whole json.RawMessage
-		if !json.Valid(first) && json.NewDecoder(bytes.NewReader(text)).Decode(&whole) == nil {
-			return JSON, nil
+	switch {
+	case len(head) == 0:
+		return Lines
+	case head[0] == '[':
+		return JSON
+	case head[0] != '{':
+		return Auto
+	case json.Valid(first):
+		return Lines
+	}
+	// The first line is either malformed or the start of an object that spans lines.
+	head, _ = text.Peek(headBytes) // a read error recurs when the rows are read
+	if json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == nil {
+		return JSON
+	}
+	return Lines
+}
+
+// ExplainJSON adds the cause to an error of encoding/json if that is a trailing comma.
+func ExplainJSON(err error) error {
+	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
+		switch strings.TrimPrefix(syntax.Error(), "invalid character ") {
+		case "',' after top-level value", "']' looking for beginning of value",
+			"',' looking for beginning of value", "'}' looking for beginning of object key string":
+			return fmt.Errorf("%w: JSON does not allow a trailing comma", err)
 		}
-		return Lines, nil
 	}
-	if by := delimiter(head, columns); by == '\t' {
-		return TSV, nil
-	} else if by != 0 {
-		return CSV, nil
-	}
-	return Auto, fmt.Errorf("can't tell what the file is: it begins with %.40q, which is neither JSON nor a header of several columns; say --format", first)
+	return err
 }
 
 // values reads JSON values that follow one another, or are those of an array.
@@ -178,12 +203,18 @@ func (v *values) row() (Row, error) {
 	}
 	var raw json.RawMessage
 	if err := v.decoder.Decode(&raw); err != nil {
+		if errors.Is(err, io.EOF) && v.array {
+			return Row{}, fmt.Errorf("the array has no end: the file stops after value %d", v.number)
+		}
 		if errors.Is(err, io.EOF) {
 			return Row{}, io.EOF
 		}
-		return Row{}, fmt.Errorf("value %d: %w", v.number+1, err)
+		return Row{}, fmt.Errorf("value %d: %w", v.number+1, ExplainJSON(err))
 	}
 	v.number++
+	if !utf8.Valid(raw) {
+		return Row{Number: v.number, Err: errNotUTF8}, nil
+	}
 	var line bytes.Buffer
 	if err := json.Compact(&line, raw); err != nil { // so that it can be exported as a line
 		return Row{}, fmt.Errorf("value %d: %w", v.number, err)

@@ -17,7 +17,7 @@ import (
 // all reads a file; a row that can't be read is its error.
 func all(t testing.TB, file string, format Format, columns ...string) (rows []string, found Format, err error) {
 	t.Helper()
-	r, err := Open(iotest.OneByteReader(strings.NewReader(file)), format, columns...)
+	r, err := Open(iotest.OneByteReader(strings.NewReader(file)), Options{Format: format, Keys: columns})
 	if err != nil {
 		return nil, Auto, err
 	}
@@ -132,7 +132,7 @@ func TestFormats(t *testing.T) {
 // Lines of the file itself can be gone on with from where a row ended; of other files no end is told.
 func TestGoOn(t *testing.T) {
 	const file = "{\"a\": 1}\n{\"a\": 2}\n{\"a\": 3}\n"
-	r, err := Open(strings.NewReader(file), Auto)
+	r, err := Open(strings.NewReader(file), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -146,7 +146,7 @@ func TestGoOn(t *testing.T) {
 			t.Errorf("%+v, %v", row, err)
 		}
 	}
-	marked, err := Open(strings.NewReader("\xef\xbb\xbf"+file), Auto)
+	marked, err := Open(strings.NewReader("\xef\xbb\xbf"+file), Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +161,7 @@ func FuzzOpen(f *testing.F) {
 		f.Add([]byte(file))
 	}
 	f.Fuzz(func(t *testing.T, file []byte) {
-		r, err := Open(bytes.NewReader(file), Auto)
+		r, err := Open(bytes.NewReader(file), Options{})
 		if err != nil {
 			return
 		}
@@ -182,7 +182,7 @@ func TestRowsFromAnOpenPipe(t *testing.T) {
 	for _, first := range []string{"{\"a\": 1}\n", "a,b\n1,2\n"} {
 		in, out := io.Pipe()
 		go func() { _, _ = io.WriteString(out, first) }() // and no end
-		r, err := Open(in, Auto)
+		r, err := Open(in, Options{})
 		if err != nil {
 			t.Fatal(err)
 		}

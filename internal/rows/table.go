@@ -1,9 +1,7 @@
 package rows
 
 import (
-	"bufio"
 	"bytes"
-	"encoding/csv"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,141 +11,123 @@ import (
 	"unicode/utf8"
 )
 
-// delimiters are what may stand between fields, those first that are likelier.
-var delimiters = []rune{',', ';', '\t', '|'}
+var errMalformed = errors.New("a quoted field must end with its closing quote, and quotes inside it must be doubled; " +
+	"use --quotes none if quotation marks are part of the text")
 
-// delimiter finds what stands between the fields of a header: where it has the columns that it is said to have, else what it has most
-// of. 0: it has but one field.
-func delimiter(head []byte, columns []string) rune {
-	line := string(firstLine(head))
-	if by, ok := strings.CutPrefix(line, "sep="); ok && utf8.RuneCountInString(by) == 1 {
-		by, _ := utf8.DecodeRuneInString(by)
-		return by
-	}
-	best, most := rune(0), 0
-	for _, by := range delimiters {
-		fields, err := header(line, by)
-		if err != nil {
-			continue
-		}
-		if len(columns) > 0 && !slices.ContainsFunc(columns, func(c string) bool { return !slices.Contains(fields, c) }) {
-			return by
-		}
-		if len(fields)-1 > most {
-			best, most = by, len(fields)-1
-		}
-	}
-	return best
-}
-
-// firstLine is the first line with something on it.
-func firstLine(head []byte) []byte {
-	line, _, _ := bytes.Cut(bytes.TrimLeft(head, " \r\n"), []byte("\n"))
-	return bytes.TrimSuffix(line, []byte("\r"))
-}
-
-// header reads a header.
-func header(line string, by rune) ([]string, error) {
-	r := csv.NewReader(strings.NewReader(line))
-	r.Comma = by
-	fields, err := r.Read()
-	for i := range fields {
-		fields[i] = strings.TrimSpace(fields[i])
-	}
-	return fields, err
-}
-
-// table reads CSV.
+// table reads the rows of a CSV or TSV file.
 type table struct {
-	meter   *meter
-	csv     *csv.Reader
-	columns [][]byte // their names as JSON has them
-	unnamed []bool   // by column: left out where a row has nothing there
+	window  *window
+	dialect dialect
+	columns []column
 	number  int
+	// detect is set if the quoting is detected from the content. It stays undecided until the first
+	// quotation mark, and is then fixed for the whole file. guessed is set if that was ambiguous.
+	detect, undecided, guessed bool
+	// warned limits the warnings to one per file.
+	warned bool
 }
 
-// spaced reports whether a header has a space behind each delimiter: then it belongs to the delimiter, in the rows, too.
-func spaced(line []byte, by rune) bool {
-	parts := strings.Split(string(line), string(by))
-	for _, part := range parts[1:] {
-		if !strings.HasPrefix(part, " ") {
-			return false
+// openTable reads the header of a CSV or TSV file.
+func openTable(w *window, o Options) (*Reader, error) {
+	reader := &Reader{Format: o.Format, next: func() (Row, error) { return Row{}, io.EOF }}
+	delimiter, err := findHeader(w, o)
+	if o.Format == Auto {
+		if reader.Format = CSV; delimiter == "\t" {
+			reader.Format = TSV
 		}
 	}
-	return len(parts) > 1
-}
-
-// newTable reads the header. by is what stands between fields; 0: there is but one.
-func newTable(text *bufio.Reader, by rune) (next func() (Row, error), err error) {
-	if by == 0 {
-		by = delimiters[0]
-	}
-	if begin, err := text.Peek(len("sep=;")); err == nil && bytes.HasPrefix(begin, []byte("sep=")) { // a hint for spreadsheets
-		if _, err := text.ReadSlice('\n'); err != nil {
-			return nil, fmt.Errorf("read the header: %w", err)
-		}
-	}
-	t := &table{meter: &meter{r: text}}
-	t.csv = csv.NewReader(t.meter)
-	t.csv.Comma, t.csv.FieldsPerRecord, t.csv.ReuseRecord = by, -1, true
-	t.csv.TrimLeadingSpace = spaced(firstLine(arrived(text)), by)
-	names, err := t.csv.Read()
 	if errors.Is(err, io.EOF) {
-		return func() (Row, error) { return Row{}, io.EOF }, nil
+		return reader, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read the header: %w", err)
+		return nil, err
 	}
-	seen := map[string]bool{}
-	for i, name := range names {
-		name = strings.TrimSpace(name)
-		if seen[name] && name != "" {
-			return nil, fmt.Errorf("the header has %q twice: the columns need different names", name)
-		}
-		seen[name] = true
-		t.unnamed = append(t.unnamed, name == "")
-		if name == "" {
-			name = fmt.Sprintf("column %d", i+1)
-		}
-		quoted, err := quote(name)
-		if err != nil {
-			return nil, fmt.Errorf("the header: %w", err)
-		}
-		t.columns = append(t.columns, quoted)
+	detect := reader.Format == TSV && o.Quotes == QuotesAuto
+	t := &table{
+		window: w, dialect: dialect{delimiter: delimiter, quoted: o.Quotes != QuotesNone},
+		detect: detect, undecided: detect,
 	}
-	return t.row, nil
+	if err := t.readHeader(); err != nil {
+		return nil, err
+	}
+	reader.next = t.row
+	return reader, nil
 }
 
 func (t *table) row() (Row, error) {
-	t.meter.used = 0
-	fields, err := t.csv.Read()
-	if errors.Is(err, io.EOF) || errors.Is(err, errTooLong) {
-		return Row{}, err
-	}
-	t.number++
-	row := Row{Number: t.number}
-	if parse, ok := errors.AsType[*csv.ParseError](err); ok {
-		if parse.Line > parse.StartLine { // nobody knows how many rows it has swallowed
-			return Row{}, fmt.Errorf("line %d: a quote is opened, and not closed as it should be up to line %d; quotes within a field are written twice",
-				parse.StartLine, parse.Line)
-		}
-		row.Line, row.Err = parse.StartLine, parse.Err
-		return row, nil
+	text, next, err := t.window.line(0)
+	for err == nil && len(text) == 0 {
+		t.window.consume(next, 1)
+		text, next, err = t.window.line(0)
 	}
 	if err != nil {
 		return Row{}, err
 	}
-	row.Line, _ = t.csv.FieldPos(0)
-	if !slices.ContainsFunc(fields, func(f string) bool { return strings.TrimSpace(f) != "" }) {
-		return row, nil
+	t.number++
+	row := Row{Number: t.number, Line: t.window.consumed + 1}
+	if t.undecided && bytes.IndexByte(text, '"') >= 0 {
+		if row.Warning, err = t.decideQuotes(); err != nil {
+			return Row{}, err
+		}
 	}
-	if len(fields) != len(t.columns) {
-		row.Err = fmt.Errorf("%d fields, and the header has %d", len(fields), len(t.columns))
-		return row, nil
+	r, err := t.window.record(0, t.dialect, maxRow)
+	if err != nil {
+		return Row{}, err
+	}
+	if r.lines > 1 {
+		if err := t.checkMultiline(r, &row); err != nil {
+			return Row{}, err
+		}
+	}
+	t.window.consume(r.end, r.lines)
+	row.Value, row.Err = t.object(r)
+	return row, nil
+}
+
+func (t *table) decideQuotes() (warning string, err error) {
+	evidence, err := gatherEvidence(t.window, t.dialect, len(t.columns))
+	if err != nil {
+		return "", err
+	}
+	d, err := evidence.decide()
+	t.undecided, t.dialect.quoted, t.guessed = false, d.quoted, d.warning != ""
+	return d.warning, err
+}
+
+// checkMultiline returns an error if a record that spans lines may have swallowed other rows. If
+// the file is known to use quoting, it only sets a warning.
+func (t *table) checkMultiline(r record, row *Row) error {
+	last := row.Line + r.lines - 1
+	if r.malformed {
+		return fmt.Errorf("line %d: a quote is opened and not properly closed up to line %d: %w", row.Line, last, errMalformed)
+	}
+	if !t.detect || t.warned || completeLines(t.window, 0, r.end, len(t.columns)) < 2 {
+		return nil
+	}
+	if t.guessed {
+		return fmt.Errorf("lines %d to %d are ambiguous: they are one quoted row or several rows; %s",
+			row.Line, last, chooseQuotes)
+	}
+	t.warned = true
+	row.Warning = fmt.Sprintf("lines %d to %d are ambiguous and are read as one quoted row; %s", row.Line, last, chooseQuotes)
+	return nil
+}
+
+// object converts a record to a JSON object. It returns nil for a blank record.
+func (t *table) object(r record) ([]byte, error) {
+	switch {
+	case r.malformed:
+		return nil, errMalformed
+	case allBlank(r.fields):
+		return nil, nil
+	}
+	if err := t.checkFields(r); err != nil {
+		return nil, err
 	}
 	value := []byte{'{'}
-	for i, field := range fields {
-		if t.unnamed[i] && field == "" {
+	for i, field := range r.fields {
+		c := t.columns[i]
+		if c.title == "" && field == "" {
 			continue
 		}
 		if len(value) > 1 {
@@ -155,13 +135,45 @@ func (t *table) row() (Row, error) {
 		}
 		quoted, err := quote(field)
 		if err != nil {
-			row.Err = fmt.Errorf("column %s: %w", t.columns[i], err)
-			return row, nil
+			return nil, fmt.Errorf("column %s: %w", c.name, err)
 		}
-		value = append(append(append(value, t.columns[i]...), ':'), quoted...)
+		value = append(append(append(value, c.name...), ':'), quoted...)
 	}
-	row.Value = append(value, '}')
-	return row, nil
+	return append(value, '}'), nil
+}
+
+// checkFields returns an error if a record is not a data row of this table.
+func (t *table) checkFields(r record) error {
+	got, want := len(r.fields), len(t.columns)
+	isTitle := func(field string, c column) bool { return strings.Trim(field, " \ufeff") == c.title }
+	if want > 1 && slices.EqualFunc(r.fields, t.columns, isTitle) {
+		return errors.New("the row repeats the header")
+	}
+	// A row may omit the untitled columns that trailing delimiters add to the header.
+	if got <= want && !slices.ContainsFunc(t.columns[got:], func(c column) bool { return c.title != "" }) {
+		return nil
+	}
+	err := fmt.Errorf("%d fields, and the header has %d", got, want)
+	switch {
+	case got > want && allBlank(r.fields[want:]):
+		// The extra fields are not dropped: an unquoted delimiter inside a value looks the same.
+		name := delimiterName(t.dialect.delimiter)
+		return fmt.Errorf("%w: the row has a trailing %s; remove it, or add one to the header", err, name)
+	case r.bare && !t.dialect.quoted:
+		return fmt.Errorf("%w: use --quotes csv if a spreadsheet quoted the fields", err)
+	}
+	return err
+}
+
+func allBlank(fields []string) bool {
+	return !slices.ContainsFunc(fields, func(f string) bool { return strings.TrimSpace(f) != "" })
+}
+
+func delimiterName(delimiter string) string {
+	if name, ok := map[string]string{",": "comma", ";": "semicolon", "\t": "tab"}[delimiter]; ok {
+		return name
+	}
+	return fmt.Sprintf("%q", delimiter)
 }
 
 // quote is text as JSON has it.

@@ -4,12 +4,14 @@ import (
 	"bufio"
 	"bytes"
 	"compress/gzip"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"github.com/klauspost/compress/zstd"
-	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 )
 
@@ -23,6 +25,9 @@ var packed = []struct{ magic, name string }{
 	{"BZh", "packed by bzip2: unpack it first"},
 	{"7z\xbc\xaf\x27\x1c", "packed by 7z: unpack it first"},
 	{"PAR1", "a Parquet file: save it as CSV or JSON first"},
+	{"\xd0\xcf\x11\xe0", "an Excel workbook: save it as CSV"},
+	{"\xff\xfe\x00\x00", "in UTF-32: convert it to UTF-8 with iconv"},
+	{"\x00\x00\xfe\xff", "in UTF-32: convert it to UTF-8 with iconv"},
 }
 
 // decoded returns the text of a file in UTF-8, without a byte order mark, and whether that differs from the file's bytes.
@@ -52,26 +57,58 @@ func decoded(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) {
 		if _, err := in.Discard(3); err != nil {
 			return nil, false, err
 		}
-		text, _, err := oldLines(in)
-		return text, true, err
+		return in, true, nil
 	default:
-		order, wide := utf16(head)
+		order, wide := detectUTF16(head)
 		if !wide {
-			return oldLines(in)
+			return in, false, nil
 		}
-		return bufio.NewReaderSize(unicode.UTF16(order, unicode.UseBOM).NewDecoder().Reader(in), headBytes), true, nil
+		if order.Uint16(head) == '\ufeff' {
+			if _, err := in.Discard(2); err != nil {
+				return nil, false, err
+			}
+		}
+		return bufio.NewReaderSize(transform.NewReader(in, strictUTF16{order: order}), headBytes), true, nil
 	}
 	text, _, err = decoded(bufio.NewReaderSize(unpacked, headBytes))
 	return text, true, err
 }
 
-// oldLines has lines end with a newline that end with a carriage return alone, as old spreadsheets save them.
-func oldLines(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) {
-	head := arrived(in)
-	if bytes.IndexByte(head, '\n') >= 0 || bytes.IndexByte(head, '\r') < 0 {
-		return in, false, nil
+// endsLinesWithCR reports whether the first line ends with a carriage return alone, as in files
+// that spreadsheets save for the classic Mac OS. Quoted fields may contain either terminator.
+func endsLinesWithCR(head []byte) bool {
+	head = bytes.TrimLeft(head, "\r\n")
+	end, quoted := bytes.IndexAny(head, "\r\n"), false
+	for i, c := range head {
+		if c == '"' {
+			quoted = !quoted
+		} else if !quoted && (c == '\r' || c == '\n') {
+			end = i
+			break
+		}
 	}
-	return bufio.NewReaderSize(transform.NewReader(in, carriageReturns{}), headBytes), true, nil
+	return end >= 0 && !bytes.HasPrefix(bytes.TrimLeft(head[end:], "\r"), []byte("\n"))
+}
+
+// skipLines discards the first n lines.
+func skipLines(text *bufio.Reader, n int, bareCR bool) error {
+	for skipped := 0; skipped < n; {
+		c, err := text.ReadByte()
+		if errors.Is(err, io.EOF) {
+			return fmt.Errorf("--skip-rows %d skips the whole file", n)
+		}
+		if err != nil {
+			return fmt.Errorf("read the file: %w", err)
+		}
+		if c == '\r' && bareCR {
+			if next, _ := text.Peek(1); string(next) != "\n" {
+				skipped++
+			}
+		} else if c == '\n' {
+			skipped++
+		}
+	}
+	return nil
 }
 
 // carriageReturns makes newlines of them.
@@ -91,14 +128,50 @@ func (carriageReturns) Transform(dst, src []byte, _ bool) (nDst, nSrc int, err e
 	return n, n, err
 }
 
-// utf16 tells text in UTF-16 by its byte order mark or, since files begin with ASCII, by its zeros.
-func utf16(head []byte) (order unicode.Endianness, wide bool) {
+// detectUTF16 tells text in UTF-16 by its byte order mark or, since files begin with ASCII, by its zeros.
+func detectUTF16(head []byte) (order binary.ByteOrder, wide bool) {
 	switch {
 	case len(head) < 2:
 	case bytes.HasPrefix(head, []byte("\xff\xfe")), head[0] != 0 && head[1] == 0:
-		return unicode.LittleEndian, true
+		return binary.LittleEndian, true
 	case bytes.HasPrefix(head, []byte("\xfe\xff")), head[0] == 0 && head[1] != 0:
-		return unicode.BigEndian, true
+		return binary.BigEndian, true
 	}
-	return unicode.LittleEndian, false
+	return binary.LittleEndian, false
+}
+
+var errNotUTF16 = errors.New("the file starts as UTF-16 but is truncated or has an unpaired surrogate")
+
+// strictUTF16 converts UTF-16 to UTF-8. It rejects invalid input, which the decoder of x/text would
+// replace with U+FFFD.
+type strictUTF16 struct {
+	transform.NopResetter
+	order binary.ByteOrder
+}
+
+// Transform implements transform.Transformer.
+func (d strictUTF16) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	for nSrc < len(src) {
+		rest, size := src[nSrc:], 2
+		if len(rest) >= 2 && utf16.IsSurrogate(rune(d.order.Uint16(rest))) {
+			size = 4
+		}
+		if len(rest) < size && atEOF {
+			return nDst, nSrc, errNotUTF16
+		}
+		if len(rest) < size {
+			return nDst, nSrc, transform.ErrShortSrc
+		}
+		r := rune(d.order.Uint16(rest))
+		if size == 4 {
+			if r = utf16.DecodeRune(r, rune(d.order.Uint16(rest[2:]))); r == utf8.RuneError {
+				return nDst, nSrc, errNotUTF16
+			}
+		}
+		if len(dst)-nDst < utf8.RuneLen(r) {
+			return nDst, nSrc, transform.ErrShortDst
+		}
+		nDst, nSrc = nDst+utf8.EncodeRune(dst[nDst:], r), nSrc+size
+	}
+	return nDst, nSrc, nil
 }

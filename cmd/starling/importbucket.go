@@ -1,0 +1,43 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/starling-db/starling/client"
+)
+
+// prepareBucket finds or creates the target bucket, and adapts the import to its conflict policy.
+// It must be called after the first row was read, which supplies the policy of an export.
+func (i *importer) prepareBucket(ctx context.Context) error {
+	name := i.flags.call.bucket
+	bucket, err := findBucket(ctx, i.client, name)
+	if err != nil {
+		return err
+	}
+	if bucket == nil && i.flags.noCreate {
+		return fmt.Errorf("import: bucket %s: %w", name, client.ErrUnknownBucket)
+	}
+	policy := cmp.Or(i.conflict, client.ConflictSiblings)
+	if bucket != nil {
+		policy = bucket.Conflict
+	}
+	if i.flags.keepSiblings && policy != client.ConflictSiblings {
+		return misused("import: --keep-siblings needs a bucket that keeps siblings, and the policy of %s is %s", name, policy)
+	}
+	if bucket == nil {
+		created, _, err := i.client.CreateBucket(ctx, client.Bucket{Name: name, Conflict: policy})
+		if err != nil {
+			return err
+		}
+		i.app.note("Made bucket %s (N=%d, %s).", created.Name, created.N, created.Conflict)
+	}
+	if i.conflict != client.ConflictDefault && i.conflict != policy {
+		i.app.note("The exported bucket has the conflict policy %s, but bucket %s exists and keeps its policy %s.",
+			i.conflict, name, policy)
+	}
+	i.latestOnly = policy != client.ConflictSiblings
+	i.replaces = !i.latestOnly && !i.flags.keepSiblings
+	return nil
+}

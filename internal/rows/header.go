@@ -1,0 +1,161 @@
+package rows
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// delimiters are the field separators that are detected, most likely first.
+var delimiters = []string{",", ";", "\t", "|"}
+
+// maxTitleLines is how many lines are searched for a header that is not on the first line.
+const maxTitleLines = 50
+
+// findHeader consumes the blank rows and the "sep=" line that may precede the header, and returns
+// the delimiter of the header. It returns io.EOF if the file has no header.
+func findHeader(w *window, o Options) (delimiter string, err error) {
+	candidates, declared := delimiters, o.Format != Auto
+	if o.Format == TSV {
+		candidates = []string{"\t"}
+	}
+	var first []byte
+	for {
+		var next int
+		if first, next, err = w.line(0); err != nil {
+			return "", err
+		}
+		if sep, ok := bytes.CutPrefix(first, []byte("sep=")); ok && utf8.RuneCount(sep) == 1 {
+			if declared = true; o.Format != TSV {
+				candidates = []string{string(sep)}
+			}
+		} else if len(bytes.Trim(first, ` "`+strings.Join(delimiters, ""))) > 0 {
+			break
+		}
+		w.consume(next, 1)
+	}
+	if bytes.IndexByte(first, 0) >= 0 {
+		return "", errors.New("the file is not text: its first line contains a NUL byte; unpack it if it is an archive")
+	}
+	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o.Keys)
+	if hasKeys {
+		return delimiter, nil
+	}
+	if line := laterHeader(w, candidates, o.Keys); line > 0 {
+		return "", fmt.Errorf("line %d (%.40q) looks like a title, and the header with column %q is on line %d: "+
+			"use --skip-rows %d", w.consumed+1, first, o.Keys[0], line, line-1)
+	}
+	if columns < 2 && !declared {
+		return "", fmt.Errorf("cannot detect the format: %.40q is neither JSON nor a header with several columns; "+
+			"use --skip-rows if it is a title, or else --format", first)
+	}
+	return delimiter, nil
+}
+
+// bestDelimiter returns the candidate that splits the line at off into columns that include all
+// keys or, failing that, into the most columns.
+func bestDelimiter(w *window, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
+	best = candidates[0]
+	for _, delimiter := range candidates {
+		r, err := w.record(off, dialect{delimiter: delimiter, quoted: true, padded: true}, headBytes)
+		if err == nil && r.malformed {
+			r, err = w.record(off, dialect{delimiter: delimiter}, headBytes)
+		}
+		if err != nil {
+			break // reported when the header is read
+		}
+		missing := func(key string) bool {
+			return !slices.ContainsFunc(r.fields, func(f string) bool { return strings.EqualFold(strings.TrimSpace(f), key) })
+		}
+		if len(keys) > 0 && !slices.ContainsFunc(keys, missing) {
+			return delimiter, len(r.fields), true
+		}
+		if len(r.fields) > columns {
+			best, columns = delimiter, len(r.fields)
+		}
+	}
+	return best, columns, false
+}
+
+// laterHeader returns the number of a line after the first that has all keys as columns, or 0.
+func laterHeader(w *window, candidates, keys []string) int {
+	if len(keys) == 0 {
+		return 0
+	}
+	for n, off := 1, 0; n <= maxTitleLines; n++ {
+		var err error
+		if _, off, err = w.line(off); err != nil {
+			break
+		}
+		if _, _, hasKeys := bestDelimiter(w, off, candidates, keys); hasKeys {
+			return w.consumed + n + 1
+		}
+	}
+	return 0
+}
+
+// isPadded reports whether a space follows every delimiter of a header. If so, the spaces are part
+// of the delimiter in all rows.
+func isPadded(header []byte, delimiter string) bool {
+	n := bytes.Count(header, []byte(delimiter))
+	return n > 0 && n == bytes.Count(header, []byte(delimiter+" "))
+}
+
+// column is a column of a table.
+type column struct {
+	// title is the text in the header. A column without one is omitted from rows where it is empty.
+	title string
+	// name is the field name as a JSON string.
+	name []byte
+}
+
+func newColumns(titles []string) ([]column, error) {
+	columns := make([]column, len(titles))
+	seen := map[string]bool{}
+	for i, title := range titles {
+		title = strings.TrimSpace(title)
+		name := title
+		if name == "" {
+			name = fmt.Sprintf("column %d", i+1)
+		}
+		if seen[name] {
+			return nil, fmt.Errorf("the header has %q twice: the columns need different names", name)
+		}
+		seen[name] = true
+		quoted, err := quote(name)
+		if err != nil {
+			return nil, fmt.Errorf("the header: %w", err)
+		}
+		columns[i] = column{title: title, name: quoted}
+	}
+	return columns, nil
+}
+
+// readHeader consumes the header. A TSV header that contains quotes determines the quoting.
+func (t *table) readHeader() error {
+	text, _, err := t.window.line(0)
+	if err != nil {
+		return err
+	}
+	t.dialect.padded = isPadded(text, t.dialect.delimiter)
+	r, err := t.window.record(0, t.dialect, maxRow)
+	if err == nil && t.detect && bytes.IndexByte(text, '"') >= 0 {
+		t.undecided = false
+		if r.malformed || r.bare || completeLines(t.window, 0, r.end, len(r.fields)) > 1 {
+			t.dialect.quoted = false
+			r, err = t.window.record(0, t.dialect, maxRow)
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("read the header: %w", err)
+	}
+	if r.malformed {
+		return fmt.Errorf("read the header: %w", errMalformed)
+	}
+	t.window.consume(r.end, r.lines)
+	t.columns, err = newColumns(r.fields)
+	return err
+}

@@ -1,0 +1,125 @@
+package rows
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+)
+
+// Quotes says what quotation marks mean in a CSV or TSV file.
+type Quotes string
+
+const (
+	// QuotesAuto is QuotesCSV for CSV, and is detected from the content for TSV.
+	QuotesAuto Quotes = ""
+	// QuotesCSV is the quoting of RFC 4180, which spreadsheets also use for TSV.
+	QuotesCSV Quotes = "csv"
+	// QuotesNone treats quotation marks as ordinary text.
+	QuotesNone Quotes = "none"
+)
+
+// ParseQuotes parses the value of --quotes.
+func ParseQuotes(s string) (Quotes, error) {
+	if q := Quotes(s); q == QuotesAuto || q == QuotesCSV || q == QuotesNone {
+		return q, nil
+	}
+	return QuotesAuto, fmt.Errorf("%q: use csv or none", s)
+}
+
+const chooseQuotes = "use --quotes csv if a spreadsheet quoted the fields, " +
+	"or --quotes none if quotation marks are part of the text"
+
+// quoteEvidence records, for each observation about a TSV file, the first line on which it was
+// made, or 0.
+type quoteEvidence struct {
+	// enclosed: a field is in well-formed quotes.
+	enclosed int
+	// escaped: such a field contains a doubled quote.
+	escaped int
+	// needed: a row has the right number of fields only if quotes are interpreted.
+	needed int
+	// broken: a row is malformed, or has the wrong number of fields, only if they are.
+	broken int
+	// bare: an unquoted field contains a quote, which a spreadsheet would have escaped.
+	bare int
+	// merged: a quoted field spans several lines that are complete rows on their own.
+	merged int
+}
+
+// gatherEvidence examines the next headBytes of a TSV file without consuming them.
+func gatherEvidence(w *window, d dialect, columns int) (quoteEvidence, error) {
+	var e quoteEvidence
+	d.quoted = true
+	for off, line := 0, w.consumed+1; off < headBytes; {
+		r, err := w.record(off, d, maxRow)
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return e, err
+		}
+		observe := func(first *int, seen bool) {
+			if seen && *first == 0 {
+				*first = line
+			}
+		}
+		complete := completeLines(w, off, r.end, columns)
+		fits, fitsAsText := len(r.fields) == columns, complete == r.lines
+		observe(&e.broken, r.malformed || !fits && fitsAsText)
+		if !r.malformed {
+			observe(&e.enclosed, r.enclosed)
+			observe(&e.bare, r.bare)
+			observe(&e.merged, complete > 1)
+			observe(&e.escaped, r.escaped && complete <= 1)
+			observe(&e.needed, fits && !fitsAsText && complete <= 1)
+		}
+		off, line = r.end, line+r.lines
+	}
+	return e, nil
+}
+
+// completeLines counts the buffered lines from off to end that have one tab-separated field per
+// column if quotes are ignored.
+func completeLines(w *window, off, end, columns int) (n int) {
+	for off < end {
+		text, next, err := w.line(off)
+		if err != nil {
+			break
+		}
+		if len(text) > 0 && bytes.Count(text, []byte("\t")) == columns-1 {
+			n++
+		}
+		off = next
+	}
+	return n
+}
+
+// quoteDecision is how the rest of a TSV file is read.
+type quoteDecision struct {
+	quoted bool
+	// warning is set if the other reading is plausible too.
+	warning string
+}
+
+// decide chooses between plain TSV and TSV with spreadsheet quoting. It returns an error if each
+// reading would damage some row.
+func (e quoteEvidence) decide() (quoteDecision, error) {
+	ambiguous := func(line int, reading string) string {
+		return fmt.Sprintf("line %d: the quotation marks are ambiguous and are %s; %s", line, reading, chooseQuotes)
+	}
+	plain := cmp.Or(e.broken, e.bare) > 0
+	switch {
+	case e.needed > 0 && e.broken > 0:
+		return quoteDecision{}, fmt.Errorf("the quotation marks are ambiguous: line %d is valid only with quoting, "+
+			"and line %d only without; %s", e.needed, e.broken, chooseQuotes)
+	case e.needed > 0, e.escaped > 0 && !plain:
+		return quoteDecision{quoted: true}, nil
+	case e.enclosed == 0:
+		return quoteDecision{}, nil
+	case plain, e.merged > 0:
+		return quoteDecision{warning: ambiguous(cmp.Or(e.merged, e.enclosed), "kept as text")}, nil
+	}
+	return quoteDecision{quoted: true, warning: ambiguous(e.enclosed, "removed as quoting")}, nil
+}

@@ -1,0 +1,149 @@
+package rows
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"slices"
+)
+
+// window is a lookahead buffer over the unconsumed lines of a table. Offsets are relative to the
+// first unconsumed byte. It reads only as far as its callers look, so it works on an open pipe.
+type window struct {
+	r   io.Reader
+	buf []byte
+	err error // sticky error of r
+	// bareCR makes a carriage return end a line even if no line feed follows.
+	bareCR bool
+	// consumed is the number of lines before buf.
+	consumed int
+}
+
+// line returns the line at off without its terminator, and the offset of the next line. It returns
+// io.EOF if off is the end of the file. The text is valid until the next call of consume.
+func (w *window) line(off int) (text []byte, next int, err error) {
+	terminators := "\n"
+	if w.bareCR {
+		terminators = "\r\n"
+	}
+	for scanned := off; ; {
+		if i := bytes.IndexAny(w.buf[scanned:], terminators); i >= 0 {
+			next = scanned + i + 1
+			if w.buf[next-1] == '\r' && (next < len(w.buf) || w.fill()) && w.buf[next] == '\n' {
+				next++
+			}
+			break
+		}
+		if scanned = len(w.buf); scanned-off > maxRow {
+			return nil, 0, errTooLong
+		}
+		if !w.fill() {
+			if !errors.Is(w.err, io.EOF) || scanned == off {
+				return nil, 0, w.err
+			}
+			next = scanned
+			break
+		}
+	}
+	// CR CR LF is a terminator too: it results from writing CR LF in text mode on Windows.
+	return bytes.TrimRight(w.buf[off:next], "\r\n"), next, nil
+}
+
+// fill appends at least one byte to the buffer, or reports false.
+func (w *window) fill() bool {
+	if w.err != nil {
+		return false
+	}
+	if len(w.buf) == cap(w.buf) {
+		w.buf = slices.Grow(w.buf, 64<<10)
+	}
+	var n int
+	n, w.err = io.ReadAtLeast(w.r, w.buf[len(w.buf):cap(w.buf)], 1)
+	w.buf = w.buf[:len(w.buf)+n]
+	return n > 0
+}
+
+// consume discards the given number of lines, which end at offset end.
+func (w *window) consume(end, lines int) {
+	w.buf, w.consumed = w.buf[end:], w.consumed+lines
+}
+
+// dialect describes how a table separates and quotes its fields.
+type dialect struct {
+	delimiter string
+	// quoted enables the quoting of RFC 4180. Otherwise a quotation mark is ordinary text.
+	quoted bool
+	// padded makes the spaces before a field part of the delimiter.
+	padded bool
+}
+
+// record is one row of a table, split into fields.
+type record struct {
+	fields []string
+	// end is the offset after the record, and lines the number of lines that it spans.
+	end, lines int
+	// malformed is set if a quoted field is not closed, or if text follows its closing quote. The
+	// record then ends with the line on which that became apparent.
+	malformed bool
+	// enclosed is set if a field is quoted, escaped if a quoted field contains a doubled quote,
+	// and bare if an unquoted field contains a quote.
+	enclosed, escaped, bare bool
+}
+
+// record parses the record at off without consuming it. It stops looking for a closing quote after
+// limit bytes. Unlike encoding/csv, it preserves CR LF in a quoted field.
+func (w *window) record(off int, d dialect, limit int) (record, error) {
+	rest, end, err := w.line(off)
+	if err != nil {
+		return record{}, err
+	}
+	r := record{end: end, lines: 1}
+	for delimiter, more := []byte(d.delimiter), true; more; {
+		if d.padded {
+			rest = bytes.TrimLeft(rest, " ")
+		}
+		var field []byte
+		if d.quoted && bytes.HasPrefix(rest, []byte(`"`)) {
+			if field, rest, err = w.quotedField(&r, rest[1:], off, limit); err != nil || r.malformed {
+				return r, err
+			}
+			if rest, more = bytes.CutPrefix(rest, delimiter); !more && len(rest) > 0 {
+				r.malformed = true
+				return r, nil
+			}
+			r.enclosed = true
+		} else {
+			field, rest, more = bytes.Cut(rest, delimiter)
+			r.bare = r.bare || bytes.IndexByte(field, '"') >= 0
+		}
+		r.fields = append(r.fields, string(field))
+	}
+	return r, nil
+}
+
+// quotedField reads a field of r, the record at off. text is the rest of the current line after the
+// opening quote, and rest is the rest of the last line after the closing quote.
+func (w *window) quotedField(r *record, text []byte, off, limit int) (field, rest []byte, err error) {
+	for lineStart := off; ; {
+		part, after, found := bytes.Cut(text, []byte(`"`))
+		field = append(field, part...)
+		switch {
+		case found && bytes.HasPrefix(after, []byte(`"`)):
+			field, text, r.escaped = append(field, '"'), after[1:], true
+			continue
+		case found:
+			return field, after, nil
+		}
+		// The line terminator is part of the field.
+		line := w.buf[lineStart:r.end]
+		field = append(field, line[len(bytes.TrimRight(line, "\r\n")):]...)
+		var next int
+		if text, next, err = w.line(r.end); errors.Is(err, io.EOF) || next-off > limit {
+			r.malformed = true
+			return nil, nil, nil
+		} else if err != nil {
+			return nil, nil, err
+		}
+		lineStart, r.end, r.lines = r.end, next, r.lines+1
+	}
+}
