@@ -40,7 +40,7 @@ type PutItem struct {
 // timeToLive is that of the item, else that of the call.
 func (i *PutItem) timeToLive(o *callOptions) *pb.TimeToLive {
 	if i.TTL != 0 {
-		return timeToLive(i.TTL)
+		return o.withTTL(timeToLive(i.TTL))
 	}
 	return o.ttl
 }

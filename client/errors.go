@@ -243,6 +243,7 @@ func newError(op, addr string, st *status.Status) *Error {
 	if e.Reason == "" && (st.Code() == codes.PermissionDenied || st.Code() == codes.Unauthenticated) {
 		e.matches = []error{ErrPermission}
 	}
+	explainKeepTTL(e)
 	return e
 }
 

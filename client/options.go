@@ -165,14 +165,14 @@ func WithDurability(d Durability) CallOption { return func(o *callOptions) { o.d
 // It must be at least a millisecond, is rounded up to whole milliseconds, and can be at most 36,500 days. Other values, zero
 // included, are rejected with ErrInvalidArgument.
 //
-// A new value does not inherit the TTL of the value that it replaces: its own put, or the bucket, sets it.
+// A new value does not inherit the TTL of the value that it replaces, unless the write has KeepTTL.
 func TTL(d time.Duration) CallOption {
-	return func(o *callOptions) { o.ttl = timeToLive(d) }
+	return func(o *callOptions) { o.ttl = o.withTTL(timeToLive(d)) }
 }
 
 // NoTTL makes a put whose value never expires, even if the bucket has a default TTL.
 func NoTTL() CallOption {
-	return func(o *callOptions) { o.ttl = noTimeToLive() }
+	return func(o *callOptions) { o.ttl = o.withTTL(noTimeToLive()) }
 }
 
 // Timeout is the time limit of the call, for all its tries together. The deadline of its context applies, too. For a query or a

@@ -67,6 +67,9 @@ func refuseLevel(name string, l Level) *Error {
 
 // refuseTTL refuses times that no value may live.
 func refuseTTL(t *pb.TimeToLive) *Error {
+	if initial, ok := t.GetKeep().GetInitial().(*pb.KeepTimeToLive_Ms); ok {
+		t = &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: initial.Ms}}
+	}
 	ms, ok := t.GetKind().(*pb.TimeToLive_Ms)
 	if !ok || causal.CheckTTL(ms.Ms) {
 		return nil

@@ -66,7 +66,7 @@ var optionKinds = []struct {
 	{optLevels, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
 	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.mode != 0 }},
 	{optDurability, "WithDurability", func(o *callOptions) bool { return o.durability != 0 }},
-	{optTTL, "TTL, NoTTL", func(o *callOptions) bool { return o.ttl != nil }},
+	{optTTL, "TTL, NoTTL, KeepTTL", func(o *callOptions) bool { return o.ttl != nil }},
 	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
 	{optContext, "WithContext", func(o *callOptions) bool { return !o.context.IsZero() }},
 	{optRequestID, "WithRequestID", func(o *callOptions) bool { return !o.requestID.IsZero() }},

@@ -215,18 +215,3 @@ func wait(ctx context.Context, d time.Duration) bool {
 		return true
 	}
 }
-
-// Touch gives the value that an item has a new time to live, counted from now. It fails with ErrNotFound if there is none, and with
-// ErrSiblings if there are several and no Resolver. Options: as for Update, except TTL and NoTTL.
-func (c *Client) Touch(ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption) (*Updated, error) {
-	if o := touchOptions.parse(opts); o.refused != nil {
-		return nil, o.refused.refusal("touch")
-	}
-	keep := func(current *Result) ([]byte, error) { return current.Value() }
-	done, err := c.Update(ctx, bucket, key, keep, append(append([]CallOption(nil), opts...), TTL(ttl))...)
-	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {
-		touch := *e
-		touch.Op, err = "touch", &touch
-	}
-	return done, err
-}

@@ -1,0 +1,53 @@
+package client
+
+import (
+	"strings"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// KeepTTL makes a write keep the time at which the item's value expires: the latest one if the item
+// has siblings, and never if the value has no time to live. If the item has no value, TTL, NoTTL or
+// the bucket's default applies. So KeepTTL together with TTL sets the time to live only when the
+// write creates the item, as a rate limiter needs:
+//
+//	c.Add(ctx, "limits", key, 1, client.TTL(time.Minute), client.KeepTTL())
+//
+// If the node does not support KeepTTL, nothing is written and the error matches ErrUnsupported.
+func KeepTTL() CallOption {
+	return func(o *callOptions) {
+		if o.ttl.GetKeep() == nil {
+			o.ttl = keeping(o.ttl)
+		}
+	}
+}
+
+// withTTL returns the call's time to live with t in place of its duration. KeepTTL stays in effect.
+func (o *callOptions) withTTL(t *pb.TimeToLive) *pb.TimeToLive {
+	if o.ttl.GetKeep() != nil {
+		return keeping(t)
+	}
+	return t
+}
+
+// keeping returns a time to live that keeps the item's, and is initial for a new item.
+func keeping(initial *pb.TimeToLive) *pb.TimeToLive {
+	keep := &pb.KeepTimeToLive{}
+	switch k := initial.GetKind().(type) {
+	case *pb.TimeToLive_Ms:
+		keep.Initial = &pb.KeepTimeToLive_Ms{Ms: k.Ms}
+	case *pb.TimeToLive_None:
+		keep.Initial = &pb.KeepTimeToLive_None{None: k.None}
+	}
+	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep} // older nodes reject this kind
+}
+
+// explainKeepTTL rewrites the error with which older nodes reject KeepTTL. This package sends
+// none = false for no other reason.
+func explainKeepTTL(e *Error) {
+	if e.Reason == reasonInvalidArgument &&
+		(strings.Contains(e.Message, "must be a time or none") || strings.Contains(e.Message, "neither a time nor none")) {
+		e.Message = "the node's version cannot keep a time to live: upgrade all nodes"
+		e.matches = []error{ErrUnsupported}
+	}
+}

@@ -1,0 +1,122 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Touch gives the value of an item a new time to live, counted from now, and returns the value. It
+// never undoes a concurrent Delete, hides a concurrent write or creates siblings. Of two concurrent
+// Touches the later one wins.
+//
+// Touch fails with ErrNotFound if the item has no value, and with ErrSiblings if it has several and
+// there is no Resolver. With a Resolver it touches all siblings and returns the resolved value.
+//
+// While the cluster has a node that does not support touches, Touch rewrites the value as Update
+// does. Outside linear buckets it is then not safe against concurrent writes.
+//
+// Options: as for Update, except TTL, NoTTL and KeepTTL.
+func (c *Client) Touch(ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption) (*Updated, error) {
+	return c.touch(ctx, "touch", bucket, key, TTL(ttl), opts)
+}
+
+// Persist removes the time to live of an item's value, so that it never expires. In all other
+// respects it is like Touch.
+func (c *Client) Persist(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Updated, error) {
+	return c.touch(ctx, "persist", bucket, key, NoTTL(), opts)
+}
+
+func (c *Client) touch(ctx context.Context, name, bucket string, key Key, ttl CallOption, opts []CallOption) (*Updated, error) {
+	o := touchOptions.parse(opts)
+	ttl(&o)
+	if refused := cmp.Or(o.refused, refuseTTL(o.ttl)); refused != nil {
+		return nil, refused.refusal(name)
+	}
+	ctx, cancel := c.callContext(ctx, o.timeout)
+	defer cancel()
+	opts, o.timeout = append(slices.Clone(opts), ttl, Timeout(0), validated), 0
+
+	// The request names the versions that were read, so that an attempt that a slow node runs late
+	// cannot touch a newer value. The last try names none: a hot key must not starve the call.
+	pace := newBackoff()
+	for try := 1; ; try++ {
+		current, err := c.Get(ctx, bucket, key, opts...)
+		if err != nil {
+			return nil, err
+		}
+		value, err := current.Value()
+		if err != nil {
+			return nil, &Error{Op: name, Code: codes.Aborted, Message: err.Error(), cause: err}
+		}
+		var versions []*pb.Dot
+		if try < touchTries {
+			versions = liveDots(current)
+		}
+		w, err := c.sendTouch(ctx, name, bucket, key, versions, &o)
+		e, _ := errors.AsType[*Error](err)
+		switch {
+		case err == nil:
+			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
+		case e != nil && e.Code == codes.Unimplemented:
+			return c.touchByUpdate(ctx, name, bucket, key, opts)
+		case !overtaken(err) || try == touchTries || !wait(ctx, pace.NextBackOff()):
+			return nil, err
+		}
+	}
+}
+
+// touchTries bounds how often a Touch starts over because another write replaced the value.
+const touchTries = 4
+
+// liveDots returns the dots of the stored values behind a result.
+func liveDots(r *Result) (dots []*pb.Dot) {
+	stored := r.Versions
+	if r.Resolved != nil {
+		stored = r.Resolved
+	}
+	for _, v := range stored {
+		if !v.Tombstone {
+			dots = append(dots, &pb.Dot{Actor: uint64(v.Dot.Actor), Hlc: uint64(v.Dot.HLC)})
+		}
+	}
+	return dots
+}
+
+func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions) (*Written, error) {
+	op := writeCall(name, bucket, key, 0, o)
+	id, err := c.requestID(o)
+	if err != nil {
+		return nil, err
+	}
+	op.requestID = id
+	request := &pb.TouchRequest{
+		Bucket: bucket, Key: key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fence,
+		RequestId: id[:], Again: op.repeated, Options: o.write(c.datacenter),
+	}
+	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
+		defer func() { request.Again = true }()
+		return e.kv.Touch(ctx, request, opts...)
+	})
+	if err != nil {
+		return nil, err
+	}
+	c.clock.wrote(reply.GetDot())
+	return writtenFromPut(id, reply), nil
+}
+
+// touchByUpdate is the fallback for clusters with older nodes. opts include the new TTL.
+func (c *Client) touchByUpdate(ctx context.Context, name, bucket string, key Key, opts []CallOption) (*Updated, error) {
+	done, err := c.Update(ctx, bucket, key, (*Result).Value, opts...)
+	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {
+		err = e.refusal(name)
+	}
+	return done, err
+}
