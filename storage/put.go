@@ -14,6 +14,9 @@ type Put struct {
 	Policy causal.Policy
 	// Write's value is kept in the result and must not change afterwards.
 	Write causal.Write
+	// Retime makes the write a touch, which can fail with ErrNothingToTouch, or makes it keep the
+	// item's expiration time. Nil otherwise.
+	Retime *causal.Retime
 	// Sync: the Commit ends when the write is on disk. Otherwise it is lost when the process dies.
 	Sync bool
 	// HintFor are the owners that this copy stands in for, when the coordinator is a fallback: the budget
@@ -104,7 +107,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	if !result.Repeated && p.Policy == causal.Siblings {
+	if !result.Repeated && p.Policy == causal.Siblings && !p.Retime.Touches() {
 		s.requests.add(it.old.state, &result.Version)
 	}
 	result.State = result.State.Claims(s.ClaimOf(p.Column, p.Key.Token).told())
@@ -113,6 +116,9 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 
 // mint makes the version and the item's new state, or finds that it was made before.
 func (s *Store) mint(clock *causal.Clock, it *item, p Put) (PutResult, error) {
+	if p.Retime.Touches() {
+		return s.touch(clock, it, p)
+	}
 	state := it.old.state
 	switch v, known := state.Known(p.Write.RequestID); {
 	case known && v == nil:
@@ -133,6 +139,7 @@ func (s *Store) mint(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 	if err != nil {
 		return PutResult{}, err
 	}
+	p.Write.TTL = s.ttlAt(h, it, p)
 	next, v := causal.Mint(p.Policy, state.Claims(watermarks), it.new.actor, h, p.Write)
 	next = next.Claims(state)
 	if err := s.checkLimits(state, next); err != nil {

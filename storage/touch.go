@@ -1,10 +1,47 @@
 package storage
 
 import (
+	"errors"
 	"slices"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 )
+
+// ErrNothingToTouch means that a touch found no live version, or none of those that it names.
+var ErrNothingToTouch = errors.New("storage: no value to touch")
+
+// touch is mint for a touch. It merges what the coordinator has read into the item, and changes when
+// the live versions expire. The caller holds the latch and cuts.mu.
+func (s *Store) touch(clock *causal.Clock, it *item, p Put) (PutResult, error) {
+	state := s.withRead(it, p)
+	if n := len(state.Versions); n > causal.MaxVersions {
+		return PutResult{}, &LimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
+	}
+	h, err := s.stamp(clock, max(state.MaxHLC(), s.Attested(), p.Above), p.Write.RequestID)
+	if err != nil {
+		return PutResult{}, err
+	}
+	next, v := causal.Touch(state, p.Retime.Only, h, p.Write.TTL)
+	if v == nil {
+		return PutResult{}, ErrNothingToTouch
+	}
+	it.new.state, it.by = next, s.boot
+	return PutResult{State: next, Version: *v}, nil
+}
+
+// ttlAt returns the TTL of a put that is minted at h.
+func (s *Store) ttlAt(h causal.HLC, it *item, p Put) time.Duration {
+	if p.Retime == nil {
+		return p.Write.TTL
+	}
+	return s.withRead(it, p).KeptTTL(h, p.Write.TTL)
+}
+
+// withRead returns the item merged with what the coordinator has read from the replicas.
+func (s *Store) withRead(it *item, p Put) causal.State {
+	return s.join(it, &Merge{Key: p.Key, Policy: p.Policy, State: p.Retime.Read, Column: p.Column})
+}
 
 // hasTouch reports whether s has the touch of v, or a later one.
 func hasTouch(s causal.State, v *causal.Version) bool {

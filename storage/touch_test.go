@@ -1,0 +1,89 @@
+package storage
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// retime runs a touch, or a put that keeps the TTL, durably.
+func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.Retime) (PutResult, error) {
+	w := s.write("kept")
+	w.TTL = ttl
+	res, c, err := s.Put(t.Context(), Put{Key: k, Write: w, Retime: &r, Sync: true, Column: 3})
+	if err == nil {
+		err = c.Wait(t.Context())
+	}
+	return res, err
+}
+
+// A coordinator that missed the write touches the version that it read from other replicas. The
+// touch survives a crash, and older releases refuse the directory from then on.
+func TestTouchIsDurable(t *testing.T) {
+	fs := vfs.NewCrashableMem()
+	s, k := open(t, fs), key("a", "")
+	if _, err := s.retime(t, k, time.Hour, causal.Retime{Touch: true}); !errors.Is(err, ErrNothingToTouch) {
+		t.Fatalf("touch of an absent item: %v", err)
+	}
+	if got := s.dir.identity.Load().Format; got != plainFormat {
+		t.Fatalf("format %d before the first touch", got)
+	}
+	res, err := s.retime(t, k, time.Hour, causal.Retime{Touch: true, Read: s.foreign(t, "v")})
+	must(t, err)
+	s = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	got := s.get(t, k)
+	wantValues(t, got, "v")
+	if v := got.Versions[0]; v.Touched != res.Version.Touched || v.ExpiresAt.Time().Sub(v.Touched.Time()) != time.Hour {
+		t.Errorf("after the crash: %+v", v)
+	}
+	if got := s.dir.identity.Load().Format; got != touchFormat {
+		t.Errorf("format %d after a touch", got)
+	}
+	s.checkTrees(t)
+}
+
+// A touch below the closed timestamp is rejected: the replica may be about to purge the version.
+func TestLateTouchIsRejected(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("a", "")
+	held := s.foreign(t, "v")
+	s.merge(t, Merge{Key: k, State: held})
+	touchAt := func(h causal.HLC) error {
+		state, _ := causal.Touch(held, nil, h, time.Hour)
+		return s.Merge(t.Context(), []Merge{{Key: k, State: state, Column: 3, Fresh: h}})[0]
+	}
+	early, late, closed := s.later(t, time.Second), s.later(t, time.Second), s.later(t, time.Second)
+	must(t, touchAt(early))
+	must(t, s.Attest(t.Context(), closed))
+	must(t, touchAt(early)) // it is here already
+	if err := touchAt(late); !errors.Is(err, ErrBelowFloor) {
+		t.Errorf("a late touch: %v", err)
+	}
+	must(t, touchAt(s.later(t, time.Second)))
+}
+
+// A stale copy does not bring back a value whose tombstone the other replicas have purged.
+func TestTouchOfAPurgedValue(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("a", "")
+	s.put(t, k, s.write("deleted elsewhere"))
+	level := s.later(t, time.Hour)
+	read := causal.State{Floor: level, PurgeLevel: level}
+	if _, err := s.retime(t, k, time.Hour, causal.Retime{Touch: true, Read: read}); !errors.Is(err, ErrNothingToTouch) {
+		t.Errorf("got %v", err)
+	}
+}
+
+func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	read := s.foreign(t, "v")
+	want := causal.NewHLC(s.time.ms.Load()+5000, 0)
+	read.Versions[0].ExpiresAt = want
+	s.time.advance(time.Second)
+	res, err := s.retime(t, key("a", ""), time.Hour, causal.Retime{Read: read})
+	if err != nil || res.Version.ExpiresAt != want {
+		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
+	}
+}
