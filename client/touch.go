@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -61,11 +62,10 @@ func (c *Client) touch(ctx context.Context, name, bucket string, key Key, ttl Ca
 			versions = liveDots(current)
 		}
 		w, err := c.sendTouch(ctx, name, bucket, key, versions, &o)
-		e, _ := errors.AsType[*Error](err)
 		switch {
 		case err == nil:
 			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
-		case e != nil && e.Code == codes.Unimplemented:
+		case errors.Is(err, ErrUnsupported):
 			return c.touchByUpdate(ctx, name, bucket, key, opts)
 		case !overtaken(err) || try == touchTries || !wait(ctx, pace.NextBackOff()):
 			return nil, err
@@ -90,6 +90,8 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 	return dots
 }
 
+// sendTouch returns ErrUnsupported if the cluster has an older node. No attempt has taken effect
+// then, whatever the other attempts reported.
 func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions) (*Written, error) {
 	op := writeCall(name, bucket, key, 0, o)
 	id, err := c.requestID(o)
@@ -101,10 +103,15 @@ func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, ve
 		Bucket: bucket, Key: key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fence,
 		RequestId: id[:], Again: op.repeated, Options: o.write(c.datacenter),
 	}
+	unsupported := false
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
-		defer func() { request.Again = true }()
-		return e.kv.Touch(ctx, request, opts...)
+		reply, err := e.kv.Touch(ctx, request, opts...)
+		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
+		return reply, err
 	})
+	if unsupported {
+		return nil, ErrUnsupported
+	}
 	if err != nil {
 		return nil, err
 	}
