@@ -283,9 +283,10 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	incomplete := false
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
 		incomplete = incomplete || r.Incomplete(epoch, p, req.Column)
-		if start, _ := epoch.PartitionRange(p); r.Store.ClaimOf(req.Column, uint64(start)).Rebuilding {
-			return coordinator.RangeReply{}, rebuilding()
-		}
+	}
+	before := r.claimAcross(epoch, req.Column, first, last)
+	if before.Rebuilding {
+		return coordinator.RangeReply{}, rebuilding()
 	}
 	items, exhausted, err := r.Store.Range(ctx, storage.RangeRequest{
 		Bucket: req.Bucket, Start: req.Start, End: req.End, Reverse: req.Reverse,
@@ -298,10 +299,24 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 		return coordinator.RangeReply{}, err
 	}
 	out := coordinator.RangeReply{Exhausted: exhausted, Incomplete: incomplete, Items: make([]coordinator.RangeItem, len(items))}
+	out.Watermarks = storage.Claimed(before, r.claimAcross(epoch, req.Column, first, last), causal.State{})
 	for i, item := range items {
 		out.Items[i] = coordinator.RangeItem(item)
 	}
 	return out, nil
+}
+
+// claimAcross combines the watermarks of the partitions from token first to token last: the lowest
+// low watermark and the highest GC threshold.
+func (r *replica) claimAcross(epoch *ring.Epoch, column int, first, last ring.Token) storage.Claim {
+	all := storage.Claim{Floor: causal.MaxHLC}
+	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
+		start, _ := epoch.PartitionRange(p)
+		c := r.Store.ClaimOf(column, uint64(start))
+		all.Floor, all.PurgeLevel = min(all.Floor, c.Floor), max(all.PurgeLevel, c.PurgeLevel)
+		all.Rebuilding = all.Rebuilding || c.Rebuilding
+	}
+	return all
 }
 
 func (r *replica) fenceRange(epoch *ring.Epoch, req coordinator.RangeRequest, first, last ring.Token) error {

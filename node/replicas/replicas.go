@@ -181,6 +181,11 @@ func (p *Replicas) scanCopy(ctx context.Context, id ring.NodeID, req coordinator
 		return coordinator.RangeReply{}, err
 	}
 	out := coordinator.RangeReply{Exhausted: reply.GetRange().GetExhausted(), Incomplete: reply.GetRange().GetIncomplete()}
+	floor, level := causal.HLC(reply.GetRange().GetFloor()), causal.HLC(reply.GetRange().GetPurgeLevel())
+	out.Watermarks = causal.State{Floor: floor, PurgeLevel: min(level, floor)}
+	if err := p.Clock.Observe(floor); err != nil {
+		return out, err
+	}
 	for _, item := range reply.GetRange().GetItems() {
 		if !follows(req, out.Items, item.GetKey()) {
 			return out, fault.Malformed(p.Name(id), "an item that is out of order, or outside of the requested range")
