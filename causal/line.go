@@ -56,6 +56,18 @@ func (s State) Recall(id RequestID, now HLC, again bool) Memory {
 	return Unheard
 }
 
+// noValue marks the context of a linearizable item that had no value when it was read. It is older
+// than every write.
+var noValue = Dot{HLC: 1}
+
+// Unwritten returns the context of a linearizable item without a version. It covers no write. Unlike
+// an empty context, it lets a client require that the item still has no version.
+func Unwritten() Past { return NewPast([]Dot{noValue}, nil) }
+
+// SawValue reports whether p, the context of a linearizable item, came with a value. If the item
+// then turns out to have no version, it was deleted or expired after that read and has been purged.
+func (p Past) SawValue() bool { return !p.IsZero() && !p.Covers(noValue) }
+
 // startOfWindow is the time of the oldest request id that may still be tried, in milliseconds since 1970.
 func startOfWindow(now HLC) int64 { return now.Millis() - RetryWindow.Milliseconds() }
 

@@ -75,6 +75,9 @@ func (s State) Claims(of State) State {
 func (s State) Context() Past {
 	if len(s.Versions) == 1 && s.Versions[0].Order != nil { // the last write in a line stands for all before it
 		v := &s.Versions[0]
+		if v.Tombstone {
+			return NewPast([]Dot{noValue, v.Dot}, []RequestID{v.RequestID})
+		}
 		return NewPast([]Dot{v.Dot}, []RequestID{v.RequestID})
 	}
 	return joinPasts(s.Versions, true)

@@ -45,7 +45,8 @@ const (
 	IfVersion
 	// IfValue holds when just that value is present.
 	IfValue
-	// IfSeen holds when the write's context covers the last write, a deletion too; or when nothing is known of the item.
+	// IfSeen holds when the write's context covers the last write, a deletion too. If the item has no
+	// version, it holds when the context showed no value either.
 	IfSeen
 	// IfAtLeast holds when a number is present that is not lower, before anything is added. Absent is 0.
 	IfAtLeast
@@ -140,7 +141,11 @@ func (ch *Change) refusal(last *causal.Version, present bool) Refusal {
 	case IfValue:
 		holds = present && bytes.Equal(last.Value, ch.If.Value)
 	case IfSeen:
-		holds = last == nil || ch.Write.Context.Covers(last.Dot) || ch.Write.Context.Names(last.RequestID)
+		if seen := ch.Write.Context; last == nil {
+			holds = !seen.SawValue()
+		} else {
+			holds = seen.Covers(last.Dot) || seen.Names(last.RequestID)
+		}
 	case IfAtLeast:
 		n, ok := number(last, present)
 		if !ok {

@@ -38,6 +38,7 @@ func TestJudge(t *testing.T) {
 	old := causal.NewPast([]causal.Dot{dotAt(noon - 1)}, nil)
 	put := causal.Write{Value: []byte("new")}
 	with := func(context causal.Past) causal.Write { return causal.Write{Value: []byte("new"), Context: context} }
+	ifSeen := func(context causal.Past) Change { return Change{Write: with(context), If: Condition{Kind: IfSeen}} }
 	add := func(n int64) Change { return Change{Adds: true, Add: n} }
 	for _, c := range []struct {
 		name   string
@@ -67,7 +68,11 @@ func TestJudge(t *testing.T) {
 		{"seen by its request id", seven, Change{Write: with(causal.NewPast(nil, []causal.RequestID{askedAt(noon, 1)})), If: Condition{Kind: IfSeen}}, linear.Apply, 0, "new"},
 		{"seen something older", seven, Change{Write: with(old), If: Condition{Kind: IfSeen}}, linear.Refuse, ConditionFalse, "7"},
 		{"seen before it was deleted", gone, Change{Write: with(old), If: Condition{Kind: IfSeen}}, linear.Refuse, ConditionFalse, ""},
-		{"seen, nothing there", none, Change{Write: with(old), If: Condition{Kind: IfSeen}}, linear.Apply, 0, "new"},
+		{"seen a value, purged", none, ifSeen(seven.Context()), linear.Refuse, ConditionFalse, ""},
+		{"seen the tombstone", gone, ifSeen(gone.Context()), linear.Apply, 0, "new"},
+		{"seen the tombstone, purged", none, ifSeen(gone.Context()), linear.Apply, 0, "new"},
+		{"seen nothing, nothing there", none, ifSeen(causal.Unwritten()), linear.Apply, 0, "new"},
+		{"an empty context, nothing there", none, ifSeen(causal.Past{}), linear.Apply, 0, "new"},
 		{"add", seven, add(-9), linear.Apply, 0, "-2"},
 		{"add to nothing", none, add(3), linear.Apply, 0, "3"},
 		{"add to what has expired", expired, add(3), linear.Apply, 0, "3"},
