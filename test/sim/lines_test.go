@@ -24,7 +24,9 @@ type oneLine struct {
 
 // TestOwnersKeepToOneLine tells what some rules of the votes on changes are there for, which random faults seldom meet.
 func TestOwnersKeepToOneLine(t *testing.T) {
-	for name, story := range map[string]func(*oneLine){"RepairIsNoVote": repairIsNoVote, "OldDiskHasNoVote": oldDiskHasNoVote} {
+	for name, story := range map[string]func(*oneLine){
+		"RepairIsNoVote": repairIsNoVote, "OldDiskHasNoVote": oldDiskHasNoVote, "RetryOvertakes": retryOvertakes,
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := new(watcher)
@@ -154,5 +156,37 @@ func oldDiskHasNoVote(l *oneLine) {
 			return
 		}
 		time.Sleep(time.Second)
+	}
+}
+
+// retryOvertakes: the proposal of an add is lost. Another add and a retry of the first take effect
+// through another node, and then the first attempt finds its request id applied.
+func retryOvertakes(l *oneLine) {
+	l.must(l.change(l.a, "", "0"))
+	id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(l.plan.rng("ids")))
+	l.must(err)
+	add := func(by int, n int64, id []byte, again bool) (*pb.ChangeResponse, error) {
+		return l.rounds.c.kv(by).Change(context.Background(), &pb.ChangeRequest{
+			Bucket: lineBucket, Key: itemKey(l.k), Action: &pb.ChangeRequest_Add{Add: n}, RequestId: id, Again: again,
+		})
+	}
+	// The other owners decide without a, which would show them its proposal.
+	l.lose(asked(l.a, -1, "Vote"), asked(-1, l.a, "Vote"))
+	var first *pb.ChangeResponse
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		first, err = add(l.a, 1, id[:], false)
+		done <- err
+	}()
+	time.Sleep(20 * time.Millisecond)
+	_, err = add(l.b, 10, nil, false)
+	l.must(err)
+	retry, err := add(l.b, 1, id[:], true)
+	l.must(err)
+	l.lose()
+	l.must(<-done)
+	if first.GetNumber() != 11 || retry.GetNumber() != 11 {
+		l.Errorf("the attempts of one add report %d and %d, want 11", first.GetNumber(), retry.GetNumber())
 	}
 }

@@ -26,6 +26,7 @@ const (
 	changed = "TestChangedHintIsSentAgain"
 	whole   = "TestWritesAreWholeStates"
 	lines   = "TestOwnersKeepToOneLine"
+	returns = "TestFormerOwnerReturns"
 )
 
 // Bugs are all there are.
@@ -69,6 +70,10 @@ var Bugs = []Bug{
 	{Name: "accept-with-stale-plan", What: "a proposal goes on with accept though it was planned before the owners changed", Test: moves},
 	{Name: "repair-votes", What: "what repair and hints bring of a linear bucket counts as a vote", Test: lines},
 	{Name: "rebuilt-copy-votes", What: "a copy that is being rebuilt votes on changes", Test: lines},
+	{Name: "votes-ignore-purge", What: "a former owner's deleted value outranks the owners that purged it", Test: returns},
+	{Name: "scans-ignore-purge", What: "a page shows a former owner's deleted item that others purged", Test: returns},
+	{Name: "context-outlives-purge", What: "a context from before a delete is valid again after the purge", Test: returns},
+	{Name: "sum-of-lost-proposal", What: "an add reports its own sum although its retry took effect", Test: lines},
 	{Name: "hint-to-old-owner", What: "a hint is handed to the owner that it was for, though the owners have changed", Test: moves},
 }
 

@@ -19,6 +19,27 @@ var lineEdits = []edit{
 		"	epoch, key := r.Epoch(), StorageKey(req.Item)\n	if planted.Is(`accept-with-stale-plan`) {\n		req = new(*req)\n		req.Epoch = epoch.Number\n	}\n",
 	},
 	{
+		"coordinator/linear/purged.go",
+		"		if lacks && ",
+		"		if lacks && !planted.Is(`votes-ignore-purge`) && ",
+	},
+	{
+		"coordinator/range.go",
+		"		var state causal.State\n",
+		"		var state causal.State\n" +
+			"		if planted.Is(`scans-ignore-purge`) {\n			a.reply.Watermarks = state\n		}\n",
+	},
+	{
+		"coordinator/judge.go",
+		"holds = !seen.SawValue()",
+		"holds = !seen.SawValue() || planted.Is(`context-outlives-purge`)",
+	},
+	{
+		"coordinator/rule.go",
+		"!w.state.MaybeRetried(w.req.Write.RequestID):",
+		"(!w.state.MaybeRetried(w.req.Write.RequestID) || planted.Is(`sum-of-lost-proposal`)):",
+	},
+	{
 		"storage/vote.go",
 		"	return r.Late, nil\n",
 		"	return r.Late && !planted.Is(`repair-votes`), nil\n",

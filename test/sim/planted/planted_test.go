@@ -78,7 +78,7 @@ func TestNothingPlanted(t *testing.T) {
 	if c := hunt(t, build(t), "", 1, 3); c.seed > 0 {
 		t.Errorf("a violation without any bug: %v", c)
 	}
-	for _, test := range []string{deletes, floors, moves, syncs, ties, changed, whole, lines} {
+	for _, test := range []string{deletes, floors, moves, syncs, ties, changed, whole, lines, returns} {
 		if found := huntBy(t, build(t), test, ""); found != "" {
 			t.Errorf("a complaint without any bug: %s", found)
 		}

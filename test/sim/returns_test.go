@@ -1,0 +1,183 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// returned is a cluster in which node old owns a partition again. It still has items that were
+// deleted, and whose tombstones were purged, while it was not an owner.
+type returned struct {
+	*promises
+	ids   map[string]uint64 // of the buckets
+	items []storage.Key
+}
+
+// TestFormerOwnerReturns checks that no request sees a deleted item on a former owner. Each request
+// has its own item, and each quorum consists of the former owner and one other owner.
+func TestFormerOwnerReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(watcher)
+		p := &promises{rounds: newRounds(t, 0, w.pass, func(*cluster) {}), watcher: w, next: -1}
+		p.o = newOperator(newInjector(p.rounds.c, p.plan, p.rounds.c.trace, p.holds))
+		r := &returned{promises: p, ids: map[string]uint64{"default": p.bucket}}
+		r.ids[lineBucket] = makeLineBucket(p, p.rounds.c)
+		heavy := p.findDetour()
+
+		read, created, added, updated := r.add(lineBucket), r.add(lineBucket), r.add(lineBucket), r.add(lineBucket)
+		listed, fenced := r.add(lineBucket), r.add(lineBucket)
+		siblingRead, siblingListed := r.add("default"), r.add("default")
+		beforeDelete := r.get(updated).GetContext()
+		r.change(fenced, &pb.ChangeRequest{Fence: 9, Action: &pb.ChangeRequest_Put{}})
+
+		r.block(asked(p.old, -1, "ReadMoves"))
+		p.weigh(heavy, 3)
+		for _, k := range r.items {
+			_, err := p.rounds.c.kv(p.b).Delete(context.Background(), &pb.DeleteRequest{Bucket: r.bucketOf(k), Key: itemKey(k)})
+			p.must(err)
+		}
+		afterDelete := r.get(updated).GetContext()
+		p.passTime(pastAll)
+		p.await("the tombstones are purged", 2*twoRounds, r.purged)
+
+		unrepaired := []func(message) bool{
+			asked(p.old, -1, "ReadMoves", "PullRange", "CompareItems"), asked(-1, p.old, "CompareItems"),
+		}
+		r.block(unrepaired...)
+		p.weigh(heavy, 1)
+		for _, k := range r.items {
+			if !p.state(p.old, k).Live() {
+				t.Fatalf("the former owner has not kept %s", k.Partition)
+			}
+		}
+		r.block(append(unrepaired, asked(-1, p.c, "Vote", "Read", "Range"))...)
+
+		for _, k := range []storage.Key{read, siblingRead} {
+			if got := r.get(k).GetVersions(); len(got) > 0 {
+				t.Errorf("a get in bucket %s returns the deleted %v", r.bucketOf(k), got)
+			}
+		}
+		for _, k := range []storage.Key{listed, siblingListed} {
+			if got := r.query(k); len(got) > 0 {
+				t.Errorf("a query in bucket %s returns the deleted %v", r.bucketOf(k), got)
+			}
+		}
+		if got := r.putIf(created, &pb.Condition{Is: &pb.Condition_Absent{Absent: true}}); got.GetRefused() != 0 {
+			t.Errorf("a put if absent finds the deleted %v", got.GetPresent())
+		}
+		if got := r.change(added, &pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: 1}}); got.GetNumber() != 1 {
+			t.Errorf("adding 1 to a deleted number gives %d", got.GetNumber())
+		}
+		if got := r.putIf(updated, ifSeen(beforeDelete)); got.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
+			t.Errorf("a put with a context from before the delete is not rejected: %v", got)
+		}
+		if got := r.putIf(updated, ifSeen(afterDelete)); got.GetRefused() != 0 {
+			t.Errorf("a put with a context from after the delete is rejected: %v", got)
+		}
+		// docs/locks.md states this limit: the fencing token is purged with the tombstone.
+		if got := r.change(fenced, &pb.ChangeRequest{Fence: 8, Action: &pb.ChangeRequest_Put{}}); got.GetRefused() != 0 {
+			t.Errorf("a purged item still has its fencing token: %v", got)
+		}
+
+		r.block()
+		r.items = []storage.Key{read, listed, siblingRead, siblingListed}
+		p.await("no copy of the deleted items is left", twoRounds, func() error {
+			return errors.Join(r.purged(), r.absentOn(p.old))
+		})
+	})
+}
+
+func itemKey(k storage.Key) *pb.ItemKey { return &pb.ItemKey{PartitionKey: k.Partition} }
+
+func ifSeen(context []byte) *pb.Condition {
+	return &pb.Condition{Is: &pb.Condition_Context{Context: context}}
+}
+
+func (r *returned) bucketOf(k storage.Key) string {
+	if k.Bucket == r.ids[lineBucket] {
+		return lineBucket
+	}
+	return "default"
+}
+
+// block loses the matching requests from now on, and no others.
+func (r *returned) block(lost ...func(message) bool) {
+	r.set(func(m message) fate {
+		for _, is := range lost {
+			if is(m) {
+				return garbled
+			}
+		}
+		return goesOn
+	})
+}
+
+// add writes the number 41 to a new item in the partition that moves.
+func (r *returned) add(bucket string) storage.Key {
+	k, layout := storage.Key{Bucket: r.ids[bucket]}, r.holds.layout
+	for i := 0; ; i++ {
+		k.Partition = fmt.Appendf(nil, "item-%d-%d", len(r.items), i)
+		token := ring.TokenOf(k.Bucket, k.Partition)
+		if layout.PartitionOf(token) == layout.PartitionOf(ring.Token(r.k.Token)) {
+			k.Token = uint64(token)
+			break
+		}
+	}
+	_, err := r.rounds.c.kv(r.old).Put(context.Background(), &pb.PutRequest{Bucket: bucket, Key: itemKey(k), Value: []byte("41")})
+	r.must(err)
+	r.items = append(r.items, k)
+	return k
+}
+
+func (r *returned) purged() error { return errors.Join(r.absentOn(r.b), r.absentOn(r.c)) }
+
+func (r *returned) absentOn(node int) error {
+	for _, k := range r.items {
+		if state := r.state(node, k); len(state.Versions) > 0 {
+			return fmt.Errorf("%s has %s: %v", nodeName(node), k.Partition, state.Versions)
+		}
+	}
+	return nil
+}
+
+// through sends a request to the former owner until it succeeds.
+func through[Resp any](r *returned, send func(context.Context, pb.KVClient) (Resp, error)) (resp Resp) {
+	r.Helper()
+	r.await("a request succeeds", time.Minute, func() (err error) {
+		resp, err = send(context.Background(), r.rounds.c.kv(r.old))
+		return err
+	})
+	return resp
+}
+
+func (r *returned) get(k storage.Key) *pb.GetResponse {
+	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.GetResponse, error) {
+		return kv.Get(ctx, &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: mode(true)}})
+	})
+}
+
+func (r *returned) query(k storage.Key) []*pb.Item {
+	m := &pb.QueryRequest{Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: mode(true)}}
+	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.QueryResponse, error) {
+		return kv.Query(ctx, m)
+	}).GetItems()
+}
+
+func (r *returned) change(k storage.Key, m *pb.ChangeRequest) *pb.ChangeResponse {
+	m.Bucket, m.Key = lineBucket, itemKey(k)
+	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.ChangeResponse, error) {
+		return kv.Change(ctx, m)
+	})
+}
+
+func (r *returned) putIf(k storage.Key, c *pb.Condition) *pb.ChangeResponse {
+	return r.change(k, &pb.ChangeRequest{Condition: c, Action: &pb.ChangeRequest_Put{Put: []byte("new")}})
+}
