@@ -102,14 +102,20 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
 		return batchReplies(reply.GetResults(), (*pb.BatchPutResult).GetOk, (*pb.BatchPutResult).GetError), err
 	}
-	runBatch(ctx, c, op, work, send, func(i int, reply *pb.PutResponse, err error) {
+	done := func(i int, reply *pb.PutResponse, err error) {
 		if err != nil {
 			outcomes[i].Err = withRequestID(err, ids[i])
 			return
 		}
 		c.clock.wrote(reply.GetDot())
-		outcomes[i].Written = writtenFromPut(ids[i], reply)
-	})
+		outcomes[i] = PutOutcome{Written: writtenFromPut(ids[i], reply)}
+	}
+	batchCtx, cancel := c.callContext(ctx, op.timeout)
+	defer cancel()
+	for draws := 0; len(work) > 0 && draws < c.tries; draws++ {
+		runBatch(batchCtx, c, op, work, send, done)
+		work = c.redrawBatch(work, ids, outcomes)
+	}
 	return outcomes
 }
 

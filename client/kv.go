@@ -9,8 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Set writes one value, and replaces all versions of the item: the node that takes the call reads the item at a quorum, and replaces
-// what it finds. So a single writer never creates siblings. If several clients write the item at the same moment, their values become
+// Set writes one value, and replaces all versions of the item: the node that takes the call reads the item at a quorum, or at R
+// if no quorum answers, and replaces what it finds. So a single writer never creates siblings. If several clients write the item at the same moment, their values become
 // siblings. A value that another client wrote before that is replaced, although nobody has read it: use Update to make a new value from
 // the current one. Options: as for Put, and R; with WithContext, Set does the same as Put. If the version of the nodes does not support Set,
 // the error matches ErrUnsupported.
@@ -41,19 +41,15 @@ func (c *Client) put(ctx context.Context, name, bucket string, key Key, value []
 	op := writeCall(name, bucket, key, len(value), o)
 	op.coversAll = o.context == allThere
 	op.refused = cmp.Or(op.refused, refuseTTL(o.ttl))
-	id, err := c.requestID(o)
-	if err != nil {
-		return nil, err
-	}
-	op.requestID = id
-	request := &pb.PutRequest{
-		Bucket: bucket, Key: key.proto(), Value: value,
-		Context: o.context.Bytes(), RequestId: id[:], Options: o.write(c.datacenter), Ttl: o.ttl,
-	}
-	reply, err := invoke(ctx, c, op,
-		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
+	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) sender[*pb.PutResponse] {
+		request := &pb.PutRequest{
+			Bucket: bucket, Key: key.proto(), Value: value,
+			Context: o.context.Bytes(), RequestId: id[:], Options: o.write(c.datacenter), Ttl: o.ttl,
+		}
+		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 			return e.sendPut(ctx, request, opts...)
-		})
+		}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +57,7 @@ func (c *Client) put(ctx context.Context, name, bucket string, key Key, value []
 	return writtenFromPut(id, reply), nil
 }
 
-// Delete deletes an item. Without WithContext it deletes the versions that a quorum read returns now. It is not an error if the item
+// Delete deletes an item. Without WithContext it deletes the versions that it reads, as Set does. It is not an error if the item
 // does not exist. Options: as for Set, except TTL and NoTTL.
 func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Written, error) {
 	o := deleteOptions.parse(opts)
@@ -70,19 +66,15 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 		return written, err
 	}
 	op := writeCall("delete", bucket, key, 0, &o)
-	id, err := c.requestID(&o)
-	if err != nil {
-		return nil, err
-	}
-	op.requestID = id
-	request := &pb.DeleteRequest{
-		Bucket: bucket, Key: key.proto(),
-		Context: o.context.Bytes(), RequestId: id[:], Options: o.write(c.datacenter),
-	}
-	reply, err := invoke(ctx, c, op,
-		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
+	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) sender[*pb.DeleteResponse] {
+		request := &pb.DeleteRequest{
+			Bucket: bucket, Key: key.proto(),
+			Context: o.context.Bytes(), RequestId: id[:], Options: o.write(c.datacenter),
+		}
+		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
 			return e.sendDelete(ctx, request, opts...)
-		})
+		}
+	})
 	if err != nil {
 		return nil, err
 	}

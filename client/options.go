@@ -202,6 +202,7 @@ func PartitionLags() CallOption { return func(o *callOptions) { o.lags = true } 
 func (o *callOptions) write(from string) *pb.WriteOptions {
 	return &pb.WriteOptions{
 		W: o.w.proto(), Mode: o.mode.proto(), Durability: o.durability.proto(), Explain: o.explain, Datacenter: from,
+		R: o.r.proto(),
 	}
 }
 

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 
 	"google.golang.org/grpc/codes"
@@ -53,7 +54,7 @@ func (o *callOptions) refusedWrite() *Error {
 	if o.refused != nil {
 		return o.refused
 	}
-	return refuseLevel("W", o.w)
+	return cmp.Or(refuseLevel("W", o.w), refuseLevel("R", o.r))
 }
 
 // refuseLevel refuses numbers of replicas that no bucket has. name is the option that sets the level for one kind of call.

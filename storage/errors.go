@@ -15,7 +15,7 @@ var (
 	ErrFailed = errors.New("storage: the store has failed")
 	// ErrLocked matches every *LockedError.
 	ErrLocked = errors.New("storage: the data directory is in use by another process")
-	// ErrTooOld matches every *TooOldError, and the rejection of a request id that a hot item has evicted.
+	// ErrTooOld matches every *TooOldError, and ErrEvicted.
 	ErrTooOld = errors.New("storage: the request id is too old")
 	// ErrBelowFloor matches every *BelowFloorError.
 	ErrBelowFloor = errors.New("storage: the write comes too late")
@@ -144,8 +144,11 @@ func (e *LimitError) Error() string {
 	return fmt.Sprintf("storage: the item would have %d %s, and at most %d are allowed; read it, and write one version with the returned context", e.Value, e.What, e.Limit)
 }
 
-// errEvicted rejects a request id that a hot item may have evicted from its causal history.
-var errEvicted = fmt.Errorf("%w: the item was overwritten too often since; it is unknown whether an earlier attempt took effect", ErrTooOld)
+// ErrEvicted rejects a request id that a hot item may have evicted from its causal history.
+var ErrEvicted = fmt.Errorf(
+	"%w: the item was overwritten too often since; it is unknown whether an earlier attempt took effect", ErrTooOld)
+
+var errEvicted = ErrEvicted
 
 // TooOldError says that a request id is older than the retry window, so that whether an earlier try of it
 // took place can't be known any more.

@@ -20,7 +20,7 @@ func (s *Service) redrawIfTooOld(
 	ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {
 	return func(resp *pb.PutResponse, err error) {
-		if err == nil || fault.Of(err).Reason != pb.Reason_REASON_REQUEST_TOO_OLD {
+		if err == nil || !fault.Of(err).Evicted() {
 			done(resp, err)
 			return
 		}

@@ -34,6 +34,8 @@ const (
 	belowFloor = "below-floor"
 	// recordBytes is the key under which the metadata says how large a record is that another node didn't want so large.
 	recordBytes = "bytes"
+	// evicted is the metadata key that marks a REQUEST_TOO_OLD from a hot item, within the retry window.
+	evicted = "evicted"
 )
 
 // ErrClockJumped says that the wall clock moved otherwise than time passed, and that no other node bears it out.
@@ -45,6 +47,11 @@ type Fault struct {
 	Reason   pb.Reason
 	Message  string
 	Metadata map[string]string
+}
+
+// Evicted reports whether a hot item rejected a request id that it may have evicted.
+func (f *Fault) Evicted() bool {
+	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[evicted] != ""
 }
 
 // Error is the sentence.
@@ -103,6 +110,9 @@ func Of(err error) *Fault {
 	case errors.Is(err, causal.ErrContext):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = WithoutPackage(err) + ": use what a reply returned for this very item"
+	case errors.Is(err, storage.ErrEvicted):
+		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
+		f.Metadata = map[string]string{evicted: "true"}
 	case errors.Is(err, storage.ErrTooOld):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrForgotten):

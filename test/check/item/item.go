@@ -100,6 +100,7 @@ func All(run *history.Run) []*Item {
 		it.changes = changes(it.Key)
 		it.memory = memory[it.Key.Bucket]
 		it.index()
+		it.dropDuplicates()
 		out = append(out, it)
 	}
 	slices.SortFunc(out, func(a, b *Item) int { return compareKeys(a.Key, b.Key) })

@@ -1,12 +1,30 @@
 package siblings_test
 
 import (
+	"strconv"
 	"testing"
 
 	"github.com/starling-db/starling/test/check/siblings"
 	"github.com/starling-db/starling/test/check/story"
 	"github.com/starling-db/starling/test/history"
 )
+
+// resurface overwrites a write so many times, and then shows it beside its successor. With duplicate
+// it is shown under a dot of another coordinator.
+func resurface(overwrites int, duplicate bool) func(*story.Story) {
+	return func(s *story.Story) {
+		last := "a"
+		s.Put(last)
+		for i := range overwrites {
+			s.Put(strconv.Itoa(i), last)
+			last = strconv.Itoa(i)
+		}
+		read := s.Read("a", last)
+		if duplicate {
+			read.Versions[0].Dot.Actor++
+		}
+	}
+}
 
 func TestCheck(t *testing.T) {
 	story.Expect(t, siblings.Check, []story.Case{
@@ -51,6 +69,10 @@ func TestCheck(t *testing.T) {
 			s.Put("b", "a").Memory = true
 			s.End("a")
 		}, Edit: func(run *history.Run) { run.Crashes = 1 }},
+
+		{Name: "a duplicate on a hot item", Tell: resurface(64, true)},
+		{Name: "a duplicate that the item remembers", Tell: resurface(63, true), Want: "beside one that covers it"},
+		{Name: "a replaced version on a hot item", Tell: resurface(64, false), Want: "beside one that covers it"},
 
 		{Name: "covered at the end", Tell: func(s *story.Story) { s.Put("a"); s.Put("b", "a"); s.End("a") }, Want: "still has put a"},
 		{Name: "covered over a chain", Tell: func(s *story.Story) {

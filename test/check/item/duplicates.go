@@ -1,0 +1,55 @@
+package item
+
+import (
+	"slices"
+
+	"github.com/starling-db/starling/test/history"
+)
+
+// rememberedWrites is the number of later writes for which an item keeps the request id of a
+// replaced write, at least.
+const rememberedWrites = 64
+
+// dropDuplicates removes from reads and final copies the only replaced versions that may reappear,
+// according to "Hot keys" in docs/consistency.md: the write was created by two coordinators, and more
+// than rememberedWrites writes of the item followed it. A version is removed only where a write that
+// certainly covers it is shown beside it, so the removal cannot hide a lost write.
+func (it *Item) dropDuplicates() {
+	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= rememberedWrites {
+		return
+	}
+	for i, read := range it.Reads {
+		if kept := it.withoutDuplicates(read.Versions, read); len(kept) < len(read.Versions) {
+			it.Reads[i] = new(*read)
+			it.Reads[i].Versions = kept
+		}
+	}
+	if it.Final == nil {
+		return
+	}
+	it.Final = new(*it.Final)
+	it.Final.Read, it.Final.Copies = it.withoutDuplicates(it.Final.Read, nil), slices.Clone(it.Final.Copies)
+	for i := range it.Final.Copies {
+		it.Final.Copies[i].Versions = it.withoutDuplicates(it.Final.Copies[i].Versions, nil)
+	}
+}
+
+// withoutDuplicates filters the versions of one read, which is nil for the final state.
+func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) []history.Version {
+	if len(versions) < 2 {
+		return versions
+	}
+	shown := it.Places(versions)
+	return slices.DeleteFunc(slices.Clone(versions), func(v history.Version) bool {
+		p, known := it.Find(v.Write)
+		evictor := p + rememberedWrites
+		if !known || len(it.Writes[p].Dots) < 2 || evictor >= len(it.Writes) ||
+			read != nil && Before(read, it.Writes[evictor].Op) {
+			return false
+		}
+		return slices.ContainsFunc(shown, func(q int) bool {
+			_, covers := it.Overlap([]int{p, q})
+			return q > p && covers
+		})
+	})
+}
