@@ -25,6 +25,8 @@ type Bucket struct {
 	ID uint64
 	// Created is when it was made: there is nothing older in it.
 	Created causal.HLC
+	// Linear is set for a linearizable bucket, whose cuts omit proposals that were rejected later.
+	Linear bool
 }
 
 // Cut is what a bucket held at a boundary.
@@ -74,6 +76,21 @@ func secondOf(boundary causal.HLC) string { return boundary.Next().Time().Format
 // key. Only those count that were written up to that time. Use a Joiner: a state with a Floor has versions that
 // are older than the base, and only their touches count.
 func (c *Cut) Items(ctx context.Context, show func(key []byte, s causal.State) error) error {
+	if !c.bucket.Linear {
+		return c.read(ctx, show, show)
+	}
+	r, err := c.findRejections(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.read(ctx, r.filter(true, show), r.filter(false, show)); err != nil {
+		return err
+	}
+	return r.replace(show)
+}
+
+// read passes the states of the full backups to fromBase, and those of the log to fromLog.
+func (c *Cut) read(ctx context.Context, fromBase, fromLog func(key []byte, s causal.State) error) error {
 	h, b, at, bases := c.h, c.bucket, c.at, c.bases
 	reading, ctx := errgroup.WithContext(ctx)
 	reading.SetLimit(readers)
@@ -83,7 +100,7 @@ func (c *Cut) Items(ctx context.Context, show func(key []byte, s causal.State) e
 				if bases.of[leaf] != i+1 {
 					return nil // a later base has it
 				}
-				return show(key, s)
+				return fromBase(key, s)
 			})
 		})
 	}
@@ -91,7 +108,7 @@ func (c *Cut) Items(ctx context.Context, show func(key []byte, s causal.State) e
 		if n.From >= at || n.End <= c.lowest {
 			continue
 		}
-		reading.Go(func() error { return h.changes(ctx, n, b, at, bases.floors, show) })
+		reading.Go(func() error { return h.changes(ctx, n, b, at, bases.floors, fromLog) })
 	}
 	return reading.Wait()
 }
@@ -108,7 +125,8 @@ func (h *History) changes(ctx context.Context, n archive.Name, b Bucket, at caus
 			for _, v := range s.Versions {
 				switch {
 				case v.Dot.HLC > at:
-				case v.Dot.HLC > floors[leaf]:
+				case v.Dot.HLC > floors[leaf], causal.HLC(s.Ballot().Number) > floors[leaf]:
+					// A rejection keeps the dot of a linearizable item and gives it a new ballot.
 					versions = append(versions, v)
 				case v.Touched > floors[leaf]:
 					v.Value = nil // the base has it
