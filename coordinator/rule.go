@@ -53,6 +53,7 @@ func (r *round) end(step linear.Step[causal.State]) {
 	accepted := r.sent.Kind == linear.Accept
 	if accepted {
 		r.missed.settle()
+		r.c.Replicas.ResolveProposal(r.missed.item, r.sent.Ballot, true)
 		r.c.Events.Round(r.asked == 1)
 	}
 	if l := step.Lead; l != nil {
@@ -141,6 +142,9 @@ func (r *round) hopeless(err error, until time.Time) bool {
 		if r.note(v); !r.unable.Has(v.place) {
 			break
 		}
+	}
+	if r.sent.Kind == linear.Accept && none() {
+		r.c.Replicas.ResolveProposal(r.missed.item, r.sent.Ballot, false)
 	}
 	for _, w := range r.members {
 		if w.sent == 1 && r.sent.Kind == linear.Accept && none() {

@@ -72,6 +72,8 @@ type noteShard struct {
 	mu    sync.Mutex
 	notes []note
 	seen  [64]uint64 // a bit for some of each key's hash
+	// chosen maps a key to the ballot of this process's last chosen proposal: see ResolveProposal.
+	chosen map[string]causal.Ballot
 }
 
 // note says that an item was changed.
@@ -292,7 +294,7 @@ func (s *Store) Tell(k Key, state causal.State) {
 		return
 	}
 	key := AppendKey(nil, k)
-	sh := &c.open.shards[maphash.Bytes(c.seed, key)%noteShards]
+	sh := c.open.shardOf(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	sh.notes = append(sh.notes, note{key: key, token: k.Token, process: s.boot, gone: &state})
@@ -341,7 +343,7 @@ func (l *Slice) close() error {
 	l.release()
 	for i := range l.shards {
 		l.store.cuts.notes.Add(-int64(len(l.shards[i].notes)))
-		l.shards[i].notes = nil
+		l.shards[i].notes, l.shards[i].chosen = nil, nil
 	}
 	if l.snapshot == nil { // it was still open
 		return nil
@@ -402,7 +404,7 @@ func (l *Slice) items(ctx context.Context, by func(process uint64) bool, show fu
 			n++
 		}
 		if slices.ContainsFunc(notes[:n], func(n *note) bool { return by(n.process) }) {
-			if err := errors.Join(ctx.Err(), l.show(notes[:n], show)); err != nil {
+			if err := errors.Join(ctx.Err(), l.showChosen(notes[:n], show)); err != nil {
 				return err
 			}
 		}

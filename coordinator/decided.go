@@ -1,0 +1,24 @@
+package coordinator
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// GetDecided is GetLatest for a caller that has seen a proposal at the given ballot and does not
+// know its outcome. If the result is older than the proposal, a majority has promised a higher
+// ballot, so the proposal can take effect only by being proposed again.
+func (c *Coordinator) GetDecided(ctx context.Context, req GetRequest, proposed causal.Ballot) (GetResult, error) {
+	result, err := c.GetLatest(ctx, req)
+	if err != nil || result.State.Ballot().Compare(proposed) >= 0 {
+		return result, err
+	}
+	if _, err := c.After(causal.HLC(proposed.Number)); err != nil { // ballots are drawn from the clock
+		return GetResult{}, err
+	}
+	change, err := c.Change(ctx, ChangeRequest{
+		Item: req.Item, Column: req.Column, Change: Change{If: Condition{Kind: never}}, anywhere: true,
+	})
+	return GetResult{State: change.State, AsOf: change.AsOf}, err
+}

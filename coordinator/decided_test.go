@@ -1,0 +1,79 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/linear"
+	"github.com/starling-db/starling/ring"
+)
+
+// The archive is told of a proposal that a majority accepted, and of one that no owner stored.
+func TestProposalsAreResolved(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, places := c.item("k", 3)
+		replicas := places[0].replicas()
+		vote, full := replicas.Vote, false
+		var outcomes []bool
+		replicas.ResolveProposal = func(_ causal.ItemKey, _ causal.Ballot, chosen bool) { outcomes = append(outcomes, chosen) }
+		replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
+			if full {
+				done(linear.Answer[causal.State]{}, &UnableError{Err: errFull})
+				return
+			}
+			vote(ctx, to, req, done)
+		}
+		coord := New(Options{Cluster: places[0].cluster(), Replicas: replicas})
+		defer coord.Close()
+		for i, want := range []error{nil, errFull} {
+			if _, err := coord.Change(t.Context(), request(item, i, putting("v", Condition{}))); !errors.Is(err, want) {
+				t.Fatalf("change %d: %v, want %v", i, err, want)
+			}
+			synctest.Wait()
+			full = true
+		}
+		if want := []bool{true, false}; !slices.Equal(outcomes, want) {
+			t.Errorf("outcomes %v, want %v", outcomes, want)
+		}
+	})
+}
+
+// Once GetDecided has returned an older state, a delayed proposal cannot reach a majority.
+func TestGetDecidedFencesAProposalInFlight(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		c := newFakeCluster(t, 3)
+		item, places := c.item("k", 3)
+		replicas := places[0].replicas()
+		coord := New(Options{Cluster: places[0].cluster(), Replicas: replicas})
+		defer coord.Close()
+		first, err := coord.Change(t.Context(), request(item, 0, putting("first", Condition{})))
+		if err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		delayed := first.State.Ballot().Next()
+		got, err := coord.GetDecided(t.Context(), GetRequest{Item: item, Column: 3}, delayed)
+		if err != nil || got.State.Ballot() != first.State.Ballot() {
+			t.Fatalf("read %v, %v; want the first write", got.State, err)
+		}
+		req := &VoteRequest{Item: item, Column: 3, Epoch: coord.Cluster.Epoch().Number}
+		req.Message = linear.Message[causal.State]{Kind: linear.Accept, Ballot: delayed, Value: first.State.At(delayed)}
+		req.Encoded = causal.AppendState(nil, req.Value)
+		accepted := 0
+		for _, owner := range places[:3] {
+			answer := make(chan bool, 1)
+			replicas.Vote(t.Context(), owner.id, req, func(a linear.Answer[causal.State], _ error) { answer <- a.Done })
+			if <-answer {
+				accepted++
+			}
+		}
+		if accepted > 1 {
+			t.Errorf("%d of 3 owners accept the delayed proposal", accepted)
+		}
+	})
+}

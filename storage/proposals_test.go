@@ -1,0 +1,54 @@
+package storage
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// A slice marks the last chosen proposal of an item, keeps it beside a later undecided one, and
+// omits a proposal that no owner stored.
+func TestSliceRecordsOutcomesOfProposals(t *testing.T) {
+	s := openLinear(t, vfs.NewMem())
+	must(t, s.BeginSlices(t.Context(), s.clock.Latest()))
+	s.slice(t)
+	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Current()) + 2*n, Actor: 1} }
+	first, second := ballot(1), ballot(2)
+	for _, name := range []string{"undecided", "chosen", "overwritten", "both chosen", "discarded"} {
+		s.accept(t, key(name, ""), first, "x")
+		if name != "undecided" {
+			s.ResolveProposal(key(name, ""), first, true)
+		}
+	}
+	s.accept(t, key("overwritten", ""), second, "y")
+	s.accept(t, key("both chosen", ""), second, "y")
+	s.ResolveProposal(key("both chosen", ""), second, true)
+	for name, chosen := range map[string]bool{"discarded": false, "stored elsewhere": true} {
+		s.Tell(key(name, ""), proposed(second, "y"))
+		s.ResolveProposal(key(name, ""), second, chosen)
+	}
+	shown := s.shown(t, s.slice(t), s.Process())
+	for name, want := range map[string][]string{
+		"undecided": {"x"}, "chosen": {"x", "commit"}, "overwritten": {"x", "commit", "y"},
+		"both chosen": {"y", "commit"}, "discarded": {"x", "commit"}, "stored elsewhere": {"y", "commit"},
+	} {
+		var got []string
+		for i, state := range shown[name] {
+			if i > 0 && IsCommitRecord(state, shown[name][i-1]) {
+				got = append(got, "commit")
+			} else {
+				got = append(got, values(state))
+			}
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: the slice has %q, want %q", name, got, want)
+		}
+	}
+	must(t, s.EndSlices(t.Context()))
+	if notes := s.cuts.notes.Load(); notes != 0 {
+		t.Errorf("%d notes are left", notes)
+	}
+}
