@@ -2,6 +2,7 @@ package backup
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -29,26 +30,43 @@ type Watch struct {
 	showing chan struct{} // held while show runs
 	since   causal.HLC
 	sources map[ring.NodeID]*source
+	// departed maps each departed node that addDeparted has handled to the epoch of its departure.
+	departed map[ring.NodeID]uint64
 }
 
 // Watch begins to read what changes behind a boundary. show gets the items, one call at a time. They are not used again.
 func (a *Archiver) Watch(bucket uint64, prefix []byte, since causal.HLC, show func([]*pb.RangeItem) error) *Watch {
-	w := &Watch{a: a, wanted: wanted{bucket, prefix}, show: show, showing: make(chan struct{}, 1), since: since, sources: make(map[ring.NodeID]*source)}
-	snap := a.State.Snapshot()
+	return &Watch{
+		a: a, wanted: wanted{bucket, prefix}, show: show, showing: make(chan struct{}, 1), since: since,
+		sources: make(map[ring.NodeID]*source), departed: make(map[ring.NodeID]uint64),
+	}
+}
+
+// addDeparted adds a source for each departed node that may have archived changes after w.since.
+// It runs in every round, because a node can join and leave while the client is not reading.
+func (w *Watch) addDeparted(snap *state.Snapshot) {
 	for _, left := range []map[ring.NodeID]state.Departure{snap.Departed, snap.Candidates} {
 		for id, d := range left {
-			if d.Gone && wroteBehind(snap.History, d.Epoch, since) {
-				w.sources[id] = &source{since: since}
+			if !d.Gone || w.departed[id] == d.Epoch {
+				continue
+			}
+			w.departed[id] = d.Epoch
+			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.since) {
+				w.sources[id] = &source{since: w.since}
 			}
 		}
 	}
-	return w
 }
 
-// wroteBehind reports whether a node may have written something behind a time that left the ring with an epoch.
-func wroteBehind(history []state.EpochChange, epoch uint64, since causal.HLC) bool {
-	return slices.ContainsFunc(history, func(c state.EpochChange) bool {
-		return c.Number == epoch && causal.HLC(c.At).Time().Add(time.Minute).After(since.Time())
+// mayHaveWrittenAfter reports whether a departed node may have coordinated writes after since.
+// The ring history is bounded and has gaps, so the answer is true unless the history records an
+// epoch that excludes the node and is well before since.
+func mayHaveWrittenAfter(history []state.EpochChange, d state.Departure, since causal.HLC) bool {
+	return !slices.ContainsFunc(history, func(c state.EpochChange) bool {
+		// A node that an operator gave up was still a member in the epoch of its departure. That
+		// epoch either began a rebalance or preceded a recovery, which marks the node as lost.
+		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.Lost)
+		return excluded && !causal.HLC(c.At).Time().Add(time.Minute).After(since.Time())
 	})
 }
 
@@ -64,6 +82,10 @@ func (w *Watch) Round(ctx context.Context) error {
 	if w.since < snap.Archiving.From { // the archive was ended and begun again
 		return checkKept(snap.Archiving, w.since, w.a.Now())
 	}
+	if err := w.a.checkConnected(snap); err != nil {
+		return err
+	}
+	w.addDeparted(snap)
 	frontier := w.a.frontier(snap)
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.Holders() {
@@ -78,23 +100,19 @@ func (w *Watch) Round(ctx context.Context) error {
 		reading.Go(func() error {
 			whole, err := w.read(ctx, id, s, members[id])
 			if whole {
-				s.since = max(s.since, frontier)
+				s.since, s.drained = max(s.since, frontier), !members[id]
 			} else {
 				lacking.Store(true)
 			}
 			return err
 		})
 	}
-	if err := reading.Wait(); err != nil || lacking.Load() {
-		return err
+	err := reading.Wait()
+	maps.DeleteFunc(w.sources, func(_ ring.NodeID, s *source) bool { return s.drained })
+	if err == nil && !lacking.Load() {
+		w.since = max(w.since, frontier)
 	}
-	w.since = max(w.since, frontier)
-	for id := range w.sources {
-		if !members[id] {
-			delete(w.sources, id)
-		}
-	}
-	return nil
+	return err
 }
 
 // frontier is up to when the archive has everything, as far as this node knows.

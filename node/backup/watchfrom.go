@@ -25,8 +25,11 @@ func (a *Archiver) WatchFrom(ctx context.Context, from time.Time, early time.Dur
 		snap := a.State.Snapshot()
 		now := a.Clock.Current()
 		since, err := beginning(snap.Archiving, from, now, a.Clock.MaxOffset(), early)
-		if since != 0 || err != nil {
-			return since, err
+		if err != nil {
+			return 0, err
+		}
+		if since != 0 {
+			return since, a.checkConnected(snap)
 		}
 		// The archive began in this very second.
 		if !workers.Sleep(ctx, now.Boundary().Next().Time().Add(time.Second).Sub(now.Time())) {

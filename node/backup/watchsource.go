@@ -35,6 +35,8 @@ type source struct {
 	silent time.Time
 	// archived is up to where the node had said that it archived everything when its objects were read; nil: not since it last answered.
 	archived *causal.HLC
+	// drained is set when the node has departed and all of its changes have been read.
+	drained bool
 }
 
 // errShown wraps what show returns.
@@ -60,12 +62,12 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 		if s.silent, s.archived = (time.Time{}), nil; !s.missing {
 			return true, nil
 		}
-	case s.silent.IsZero():
+	case member && s.silent.IsZero():
 		s.silent = now
 		return false, nil
 	case now.Sub(s.silent) < silentFor:
 		return false, nil
-	case s.archived != nil && told <= *s.archived:
+	case member && s.archived != nil && told <= *s.archived:
 		return true, nil
 	}
 	if whole, err = w.readRest(ctx, id, s); whole {

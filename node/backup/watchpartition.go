@@ -1,0 +1,75 @@
+package backup
+
+import (
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/node/fault"
+	"github.com/starling-db/starling/node/state"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// A watch sees the writes of an unreachable member only once the other members have declared it
+// failed and archived their replicas of those writes. That does not happen if this node is in a
+// minority, or if the other members still reach it. In both cases the watch would omit new writes
+// for as long as the network partition lasts, so this node refuses to serve it.
+
+// checkConnected returns a NOT_READY error, which sends clients to another node, if a network
+// partition may hide writes from this node.
+func (a *Archiver) checkConnected(snap *state.Snapshot) error {
+	var members []ring.NodeID
+	for _, m := range snap.Epoch.Base.Members() {
+		if !snap.Departed[m.ID].Gone {
+			members = append(members, m.ID)
+		}
+	}
+	now := a.Now()
+	a.mu.Lock()
+	reachable := a.ledger.reachable(members, a.Alive, now)
+	hidden, via, partial := a.ledger.partialPartition(a.told, a.Alive, now)
+	a.mu.Unlock()
+	switch {
+	case 2*reachable <= len(members):
+		return fault.NotReady("node %s reaches only %d of %d members, so a watch on it could miss writes: "+
+			"use another node", a.Config.Name, reachable, len(members))
+	case partial:
+		return fault.NotReady("node %s cannot reach node %s, which node %s still reaches, so a watch on it "+
+			"could miss writes: use another node", a.Config.Name, a.Name(hidden), a.Name(via))
+	}
+	return nil
+}
+
+// reachable counts the members, this node included, that have answered within silentFor.
+func (l *ledger) reachable(members []ring.NodeID, alive func(ring.NodeID) bool, now time.Time) (n int) {
+	for _, id := range members {
+		if m := l.members[id]; m == nil || alive(id) || now.Sub(m.lived) < silentFor {
+			n++
+		}
+	}
+	return n
+}
+
+// partialPartition finds a member that has not answered this node for unheardFor, and a live peer
+// whose latest report does not treat that member as failed.
+func (l *ledger) partialPartition(
+	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
+) (hidden, via ring.NodeID, found bool) {
+	for process, e := range l.endings {
+		m := l.members[e.node]
+		if e.done || m == nil || m.process != process || alive(e.node) || now.Sub(m.lived) < unheardFor {
+			continue
+		}
+		same := func(p *pb.EndedProcess) bool { return p.GetProcess() == process }
+		for id, peer := range l.members {
+			r := reports[id]
+			if r == nil || !alive(id) || slices.Contains(peer.covered, process) {
+				continue
+			}
+			if !slices.ContainsFunc(r.GetEnded(), same) {
+				return e.node, id, true
+			}
+		}
+	}
+	return hidden, via, false
+}
