@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/coordinator"
@@ -311,6 +312,10 @@ func (s *scan) page(call *edge.Call, read coordinator.ReadRange) (coordinator.Pa
 	defer cancel()
 	began := time.Now()
 	page, err := s.n.Coordinator.Range(ctx, read)
+	if s.n.State.Snapshot().Dropped(s.bucket.ID) { // its remaining pages would be empty
+		err = &fault.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
+			Message: "bucket " + fault.Quote(s.bucket.Name) + " was dropped during the scan"}
+	}
 	s.n.told(ctx, page.Trace, false)
 	s.n.Edge.Ended(call, "scan", &pb.ScanRequest{Bucket: s.bucket.Name}, began, err)
 	return page, err
