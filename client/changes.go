@@ -60,8 +60,11 @@ type Changes struct {
 // acknowledged leads to an event with it, or with what replaced it. An event may come more than once, and older events may come after newer ones.
 //
 // The first Changes have no events: Until says where the stream starts. With Beginning they come after all items of the bucket.
-// The stream ends only with an error, which comes with empty Changes. When a node fails, it continues on another node. If no node can be
-// reached for the time of a call, it ends: continue later from the last Until. ErrWatchTooOld says that the changes are not kept any more.
+// The stream ends only with an error, which comes with empty Changes. When a node fails or is
+// partitioned from its peers, the stream continues on another node. It ends if no node can serve it
+// within the timeout of a call, or if a changed item of a linearizable bucket has no quorum: resume
+// later from the last Until. ErrWatchTooOld means that the changes are no longer kept, or that the
+// bucket was re-created or restored since.
 // Options: Timeout (of the start), and with Beginning those of Scan but WithResolver. R is then a quorum unless you set it.
 func (c *Client) Watch(ctx context.Context, bucket string, w WatchOptions, opts ...CallOption) iter.Seq2[Changes, error] {
 	supported := optTimeout
@@ -90,7 +93,13 @@ type changeStream struct {
 	addr    string             // of the node that the stream comes from
 	cancel  context.CancelFunc // ends the stream
 	token   uint64             // the number of the token that the stream showed
+	// noQuorum counts the streams since the last new checkpoint that ended for lack of a quorum.
+	noQuorum int
 }
+
+// maxNoQuorum is how many streams may fail to read an item of a linearizable bucket before Watch
+// returns the error. A stream cannot pass that item, so retrying forever would hide the failure.
+const maxNoQuorum = 3
 
 // run yields changes until the caller has enough, or an error ends the stream.
 func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool) error {
@@ -105,6 +114,9 @@ func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool)
 			return err
 		}
 		changes := changesFromProto(reply)
+		if changes.Until.After(s.options.From) {
+			s.noQuorum = 0
+		}
 		if !changes.Until.IsZero() {
 			s.options.From = changes.Until
 		}
@@ -161,7 +173,10 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 		}
 		failed := attempt{err: newError("watch", s.addr, status.Convert(err)), sent: true}
 		renewed := failed.err.Reason == reasonUnauthenticated && s.client.credential.another(s.token)
-		if failed.judge(kindRead) == final && !renewed {
+		if failed.err.Is(ErrQuorum) || failed.err.Reason == reasonDiskFull {
+			s.noQuorum++
+		}
+		if failed.judge(kindRead) == final && !renewed || s.noQuorum == maxNoQuorum {
 			return nil, failed.err
 		}
 		select {

@@ -42,10 +42,14 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
+	since, first, err := s.afterRecreation(ctx, b, req, since)
+	if err != nil {
+		return err
+	}
 	w := &watcher{s, ctx, b, stream.SendMsg}
 	watch := s.Backup.Watch(b.ID, req.GetPrefix(), since, w.show)
 	for told := causal.HLC(0); ; {
-		if now := watch.Since(); now != told {
+		if now := max(watch.Since(), first); now != told {
 			if err := stream.Send(&pb.WatchResponse{UntilMs: now.Next().Millis()}); err != nil {
 				return err
 			}
@@ -54,7 +58,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 		if err := watch.Round(ctx); err != nil {
 			return err
 		}
-		if err := s.sameBucket(ctx, b); err != nil {
+		if _, err := s.sameBucket(ctx, b); err != nil {
 			return err
 		}
 		now := s.Clock.Physical()
@@ -64,8 +68,8 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	}
 }
 
-// sameBucket says why a bucket can't be watched any more, if so.
-func (s *Service) sameBucket(ctx context.Context, b *state.Bucket) error {
+// sameBucket returns the current settings of b, or an error if b was dropped or restored into.
+func (s *Service) sameBucket(ctx context.Context, b *state.Bucket) (*state.Bucket, error) {
 	now, err := s.Bucket(ctx, b.Name)
 	switch {
 	case err != nil:
@@ -75,7 +79,7 @@ func (s *Service) sameBucket(ctx context.Context, b *state.Bucket) error {
 		err = &fault.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "bucket " + fault.Quote(b.Name) + " was dropped, and another one has its name: watch that from the beginning"}
 	}
-	return err
+	return now, err
 }
 
 // watchFrom is the boundary behind which the changes begin that are asked for. A watch does not show items that were restored, so a client
@@ -108,6 +112,34 @@ func (s *Service) watchFrom(ctx context.Context, b *state.Bucket, req *pb.WatchR
 	return since, err
 }
 
+// afterRecreation rejects a watch from before the creation of a bucket whose name may have been
+// used before: dropping a bucket emits no events, so the client would keep the dropped items.
+//
+// Checkpoints are whole seconds, so those of the new bucket must start at the second after its
+// creation, which afterRecreation waits for and returns as first. A stream that starts there also
+// includes the second of the creation: start is the boundary after which it reads.
+func (s *Service) afterRecreation(
+	ctx context.Context, b *state.Bucket, req *pb.WatchRequest, since causal.HLC,
+) (start, first causal.HLC, err error) {
+	first = causal.NewHLC(b.Created.Millis()+1000, 0).Boundary()
+	if b.Generation == 1 || b.RestoredAt() != 0 || since > first {
+		return since, since, nil
+	}
+	if from := req.GetFromMs(); from > 0 && from < b.Created.Millis() {
+		return 0, 0, &fault.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
+			"bucket %s was created at %s, and an earlier bucket of that name may have been dropped: "+
+				"read the whole bucket again, and then its changes (--from beginning)",
+			fault.Quote(b.Name), b.Created.Time().Format(time.RFC3339))}
+	}
+	if !workers.Sleep(ctx, first.Next().Time().Sub(s.Clock.Physical())) {
+		return 0, 0, ctx.Err()
+	}
+	if start = b.Created.Boundary(); start < s.State.Snapshot().Archiving.From {
+		start = since // the archive does not have the second of the creation
+	}
+	return start, first, nil
+}
+
 // restoredSince rejects a watch from before a restore.
 func restoredSince(b *state.Bucket) error {
 	return &fault.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
@@ -123,18 +155,29 @@ type watcher struct {
 	send   func(any) error
 }
 
-// show sends items as a spool or an archive has them. A large one waits for room, as in other requests.
-func (w *watcher) show(items []*pb.RangeItem) error {
+// show sends the entries of a spool or an archive.
+func (w *watcher) show(entries []*pb.RangeItem) error {
+	items, err := decodeItems(w.bucket.ID, entries)
+	switch {
+	case err != nil:
+		return fmt.Errorf("a change of bucket %s can't be read: %w", fault.Quote(w.bucket.Name), err)
+	case w.bucket.Policy == causal.Linear:
+		return w.showChosen(items)
+	}
+	return w.sendChanges(items)
+}
+
+// sendChanges sends one response. A large one waits for its memory quota, as in other requests.
+func (w *watcher) sendChanges(items []archivedItem) error {
 	now := w.s.Clock.Current()
 	reply := &pb.WatchResponse{Changes: make([]*pb.Change, 0, len(items))}
 	for _, item := range items {
-		c, err := changeOf(w.bucket.ID, item, now)
-		if err != nil {
-			return fmt.Errorf("a change of bucket %s can't be read: %w", fault.Quote(w.bucket.Name), err)
+		if len(item.state.Versions) > 0 {
+			reply.Changes = append(reply.Changes, changeOf(item.key, item.state, now))
 		}
-		if len(c.GetVersions()) > 0 {
-			reply.Changes = append(reply.Changes, c)
-		}
+	}
+	if len(reply.Changes) == 0 {
+		return nil
 	}
 	call := &edge.Call{Context: w.ctx}
 	if size := proto.Size(reply); size > edge.MinLarge {
@@ -147,15 +190,7 @@ func (w *watcher) show(items []*pb.RangeItem) error {
 }
 
 // changeOf is what clients see of an item.
-func changeOf(bucket uint64, item *pb.RangeItem, now causal.HLC) (*pb.Change, error) {
-	key, err := storage.ItemOf(bucket, item.GetKey())
-	if err != nil {
-		return nil, err
-	}
-	state, err := causal.DecodeState(item.GetState())
-	if err != nil {
-		return nil, err
-	}
+func changeOf(key causal.ItemKey, state causal.State, now causal.HLC) *pb.Change {
 	c := &pb.Change{Key: &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort}}
 	c.TouchedHlc = uint64(state.LastTouched())
 	for i := range state.Versions {
@@ -166,5 +201,5 @@ func changeOf(bucket uint64, item *pb.RangeItem, now causal.HLC) (*pb.Change, er
 		}
 		c.Versions = append(c.Versions, shown)
 	}
-	return c, nil
+	return c
 }

@@ -1,0 +1,45 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/client"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+// A watch that cannot pass an item without a quorum ends with an error instead of retrying forever.
+func TestWatchEndsWithoutAQuorum(t *testing.T) {
+	configure := withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.StartWith(t, configure, "default")
+		c := open(t, cluster)
+		if err := c.SetArchiving(t.Context(), true); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		from := time.Now()
+		if _, err := c.Set(t.Context(), bucket, client.NewKey("k", ""), []byte("v")); err != nil {
+			t.Fatal(err)
+		}
+		cluster.After(func(_ context.Context, _ string, m any) error {
+			if reply, ok := m.(*pb.WatchResponse); ok && len(reply.GetChanges()) > 0 {
+				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few replicas")
+			}
+			return nil
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, err := range c.Watch(ctx, bucket, client.WatchOptions{From: from}) {
+			if err != nil && !errors.Is(err, client.ErrQuorum) {
+				t.Errorf("the watch ends with %v, want ErrQuorum", err)
+			}
+		}
+	})
+}

@@ -1,0 +1,108 @@
+package node_test
+
+import (
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/coordinator/linear"
+	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+func puttingIf(bucket, k, value, present string) *pb.ChangeRequest {
+	req := putting(bucket, k, value)
+	req.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte(present)}}
+	return req
+}
+
+// wantRejected sends a conditional write and fails the test unless its condition is false.
+func (c *cluster) wantRejected(at int, req *pb.ChangeRequest) {
+	c.t.Helper()
+	resp, err := patiently(c.tryChange, at, req)
+	if err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
+		c.t.Fatalf("the conditional write of %s: %v, %v; want PRECONDITION_FAILED", req.GetKey(), resp, err)
+	}
+}
+
+// nextSecond waits for the next whole second and returns it.
+func nextSecond() time.Time {
+	at := time.Now().Truncate(time.Second).Add(time.Second)
+	time.Sleep(time.Until(at) + 10*time.Millisecond)
+	return at
+}
+
+// Neither a watch nor a restore shows a conditional write that was proposed and then rejected.
+func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
+	c.archiving(true)
+	c.archived(0)
+	c.createLinear("b")
+	from := c.Client()
+	live := c.watch(from, "b", client.WatchOptions{})
+
+	// n1 keeps a prepared ballot while n2 overwrites the item, so n1 proposes on a stale value.
+	c.changeItem(0, putting("b", "stale", "first"))
+	c.changeItem(1, putting("b", "stale", "second"))
+	c.wantRejected(0, puttingIf("b", "stale", "rejected", "first"))
+
+	// A proposal reaches only its coordinator's replica, and the client's retry is rejected in a
+	// later second. Until then the proposal has the highest ballot in the archive.
+	c.changeItem(0, putting("b", "late", "first"))
+	late := puttingIf("b", "late", "rejected", "first")
+	item := causal.ItemKey{Bucket: c.bucket(0, "b").GetId(), Partition: []byte("late")}
+	live.stop() // it would complete the proposal
+	c.Isolate(0)
+	now, err := c.Node(0).Stamp()
+	must(t, err)
+	ballot := causal.Ballot{Number: uint64(now), Actor: 9}
+	write := causal.Write{RequestID: causal.RequestID(late.GetRequestId()), Value: []byte("rejected")}
+	proposal := causal.Follow(causal.State{}, causal.Dot{Actor: 9, HLC: now}, write, 0).At(ballot)
+	c.votes(0, item, 0, linear.Message[causal.State]{Kind: linear.Accept, Ballot: ballot, Value: proposal})
+	between := nextSecond()
+	c.changeItem(1, putting("b", "late", "second"))
+	late.Again = true
+	c.wantRejected(1, late)
+	c.Heal()
+
+	replay := c.watch(from, "b", client.WatchOptions{From: live.checkpoints()[0]})
+	replay.reaches(time.Now())
+	replay.stop()
+	if replay.seen["rejected"] || live.seen["rejected"] {
+		t.Error("a watch shows a rejected write")
+	}
+	if got, want := replay.values(), map[string]string{"stale": "second", "late": "second"}; !maps.Equal(got, want) {
+		t.Errorf("the watch ends with %v, want %v", got, want)
+	}
+	c.archived(1)
+	c.restored(1, &pb.RestoreBucketRequest{Bucket: "b", AtMs: between.UnixMilli(), To: "between"})
+	c.wantContents(1, "between", map[string][]string{"stale": {"second"}, "late": {"first"}})
+}
+
+// A watch from the past shows each second's committed value of a linearizable item, not only the
+// current one.
+func TestWatchReplaysLinearHistory(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
+	c.archiving(true)
+	c.archived(0)
+	c.createLinear("b")
+	start := nextSecond()
+	// A write that is decided in a later second than it was proposed in has no commit record.
+	var value string
+	for i, sameSecond := 0, false; !sameSecond; i++ {
+		value = numbered("v", i)
+		began := time.Now()
+		c.changeItem(0, putting("b", "k", value))
+		sameSecond = time.Now().Unix() == began.Unix()
+		nextSecond()
+	}
+	c.changeItem(0, putting("b", "k", "current"))
+	w := c.watch(c.Client(), "b", client.WatchOptions{From: start})
+	w.reaches(time.Now())
+	w.stop()
+	if !w.seen[value] || w.values()["k"] != "current" {
+		t.Errorf("the watch shows %v, want %q and then the current value", w.seen, value)
+	}
+}

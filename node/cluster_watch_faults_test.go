@@ -1,0 +1,128 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// watchAt opens a raw watch stream on one node and reads its first response.
+func (c *cluster) watchAt(at int, req *pb.WatchRequest) (pb.KV_WatchClient, error) {
+	ctx, cancel := context.WithTimeout(c.t.Context(), testcluster.Patience)
+	c.t.Cleanup(cancel)
+	stream, err := c.KV(at).Watch(ctx, req)
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	return stream, err
+}
+
+// endOf reads a stream to its end and returns the error.
+func endOf(stream pb.KV_WatchClient) error {
+	for {
+		if _, err := stream.Recv(); err != nil {
+			return err
+		}
+	}
+}
+
+// A node that a network partition keeps from seeing writes ends its watches and refuses new ones,
+// so that clients use a node that sees all writes.
+func TestWatchOnAPartitionedNode(t *testing.T) {
+	for name, partition := range map[string]func(*cluster){
+		"minority":        func(c *cluster) { c.Isolate(2) },
+		"one broken link": func(c *cluster) { c.CutBoth(1, 2) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
+			c.archiving(true)
+			c.archived(2)
+			start := time.Now()
+			stream, err := c.watchAt(2, &pb.WatchRequest{})
+			must(t, err)
+			partition(c)
+			wantReason(t, "a running watch", endOf(stream), pb.Reason_REASON_NOT_READY)
+			_, err = c.watchAt(2, &pb.WatchRequest{})
+			wantReason(t, "a new watch", err, pb.Reason_REASON_NOT_READY)
+
+			c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
+			w := c.watch(c.Client(), "", client.WatchOptions{From: start})
+			c.Eventually("a client gets the write from another node", func() bool {
+				must(t, w.failed())
+				return w.values()["k"] == "v"
+			})
+
+			c.Heal()
+			c.Eventually("the node serves watches again", func() bool {
+				_, err := c.watchAt(2, &pb.WatchRequest{})
+				return err == nil
+			})
+		})
+	}
+}
+
+// A checkpoint of a dropped bucket is rejected by its successor, whose own checkpoints work.
+func TestWatchOfARecreatedBucket(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})
+	c.archiving(true)
+	beforeAll := c.archived(0).Add(time.Second)
+	c.archived(0)
+	from := c.Client()
+	c.createBucket(&pb.Bucket{Name: "b"})
+	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("old", ""), Value: []byte("v")})
+	early := c.watch(from, "b", client.WatchOptions{From: beforeAll})
+	must(t, early.failed()) // the name had no earlier bucket
+	running := c.watch(from, "b", client.WatchOptions{})
+	checkpoint := running.checkpoints()[0]
+
+	_, err := c.Admin(0).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "b"})
+	must(t, err)
+	c.createBucket(&pb.Bucket{Name: "b"})
+	created := time.Now()
+	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("new", ""), Value: []byte("v")})
+	if err := c.watch(from, "b", client.WatchOptions{From: checkpoint}).failed(); !errors.Is(err, client.ErrWatchTooOld) {
+		t.Errorf("from a checkpoint of the dropped bucket: %v, want ErrWatchTooOld", err)
+	}
+	fresh := c.watch(from, "b", client.WatchOptions{From: created})
+	must(t, fresh.failed())
+	for name, w := range map[string]*watching{
+		"from the creation":         fresh,
+		"from its first checkpoint": c.watch(from, "b", client.WatchOptions{From: fresh.checkpoints()[0]}),
+		"from the beginning":        c.watch(from, "b", client.WatchOptions{Beginning: true}),
+	} {
+		w.reaches(time.Now())
+		if got, want := w.values(), map[string]string{"new": "v"}; !maps.Equal(got, want) {
+			t.Errorf("%s: %v, want %v", name, got, want)
+		}
+	}
+	c.Eventually("the watch of the dropped bucket ends", func() bool { return running.failed() != nil })
+	if err := running.failed(); !errors.Is(err, client.ErrUnknownBucket) {
+		t.Errorf("the watch of the dropped bucket ends with %v, want ErrUnknownBucket", err)
+	}
+}
+
+// A scan of a bucket that is dropped meanwhile fails instead of ending as if it were complete.
+func TestScanOfADroppedBucket(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 1})
+	c.createBucket(&pb.Bucket{Name: "b"})
+	value := make([]byte, 1<<20)
+	for i := range 32 { // more than flow control lets the node send ahead
+		c.put(0, &pb.PutRequest{Bucket: "b", Key: key(numbered("k", i), ""), Value: value})
+	}
+	stream, err := c.KV(0).Scan(t.Context(), &pb.ScanRequest{Bucket: "b"})
+	must(t, err)
+	_, err = stream.Recv()
+	must(t, err)
+	_, err = c.Admin(0).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "b"})
+	must(t, err)
+	for err == nil {
+		_, err = stream.Recv()
+	}
+	wantReason(t, "the scan", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+}
