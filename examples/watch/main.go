@@ -16,21 +16,23 @@ func main() {
 		log.Fatal(err)
 	}
 	defer c.Close()
-	carts, written := map[string]string{}, map[string]client.Dot{}
+	carts := map[string][]string{} // a cart with siblings has several values
 	for changes, err := range c.Watch(ctx, "carts", client.WatchOptions{Beginning: true}) {
 		if err != nil {
 			log.Fatal(err)
 		}
 		for _, event := range changes.Events {
-			key := event.Key.String()
-			if event.Last().Compare(written[key]) < 0 {
-				continue // older than the copy
+			// An event can be out of date or lack a sibling, so read the item.
+			item, err := c.Get(ctx, "carts", event.Key, client.R(client.Quorum))
+			if err != nil {
+				log.Fatal(err)
 			}
-			written[key] = event.Last()
-			if value, err := event.Value(); err == nil {
-				carts[key] = string(value)
-			} else {
-				delete(carts, key) // deleted or expired
+			key := event.Key.String()
+			delete(carts, key)
+			for _, version := range item.Versions {
+				if !version.Tombstone {
+					carts[key] = append(carts[key], string(version.Value))
+				}
 			}
 		}
 		if !changes.Until.IsZero() {

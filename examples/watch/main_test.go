@@ -32,7 +32,7 @@ func TestPage(t *testing.T) {
 func TestProgram(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{Archive: true})
 	c := cluster.Client()
-	if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "carts", Conflict: client.ConflictLWW}); err != nil {
+	if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "carts"}); err != nil {
 		t.Fatal(err)
 	}
 	set := func(cart string) {
@@ -43,6 +43,10 @@ func TestProgram(t *testing.T) {
 	}
 	set("cart:1")
 	set("cart:2")
+	// A put without a context adds a sibling, which must not remove the cart from the copy.
+	if _, err := c.Put(t.Context(), "carts", client.NewKey("cart:2", ""), []byte("1 pear")); err != nil {
+		t.Fatal(err)
+	}
 
 	program := exec.Command(build(t, cluster.Addrs()[0]))
 	program.Stderr = os.Stderr
@@ -67,7 +71,9 @@ func TestProgram(t *testing.T) {
 		}
 		t.Fatalf("the program ended without %q: %v", want, lines.Err())
 	}
-	prints("2 carts")
+	if !lines.Scan() || lines.Text() != "2 carts" {
+		t.Fatalf("the program starts with %q, want 2 carts: %v", lines.Text(), lines.Err())
+	}
 	set("cart:3")
 	prints("3 carts")
 	for _, cart := range []string{"cart:1", "cart:2"} {
