@@ -103,6 +103,7 @@ func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, ve
 		Bucket: bucket, Key: key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fence,
 		RequestId: id[:], Again: op.repeated, Options: o.write(c.datacenter),
 	}
+	request.Options.R = o.r.proto() // the coordinator reads, too
 	unsupported := false
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 		reply, err := e.kv.Touch(ctx, request, opts...)

@@ -25,7 +25,7 @@ func (s *Service) forward(ctx context.Context, id ring.NodeID, req *pb.Forward, 
 	return reply.GetForward(), err
 }
 
-// forwardWrite forwards a put or a delete.
+// forwardWrite forwards a put, a delete or a touch.
 func (s *Service) forwardWrite(ctx context.Context, id ring.NodeID, req *pb.Forward, budget time.Duration) (*pb.PutResponse, error) {
 	reply, err := s.forward(ctx, id, req, budget)
 	if err != nil {
@@ -65,6 +65,8 @@ func (s *Service) CoordinateFor(ctx context.Context, m *pb.Forward) (_ *pb.Forwa
 		switch {
 		case m.GetDelete() != nil:
 			s.Edge.Ended(call, "delete", m.GetDelete(), began, err)
+		case m.GetTouch() != nil:
+			s.Edge.Ended(call, "touch", m.GetTouch(), began, err)
 		case m.GetChange() != nil:
 			s.Edge.Ended(call, "change", m.GetChange(), began, err)
 		default:
@@ -83,6 +85,8 @@ func (s *Service) CoordinateFor(ctx context.Context, m *pb.Forward) (_ *pb.Forwa
 		w, err = s.checkPut(ctx, req.Put)
 	case *pb.Forward_Delete:
 		w, err = s.checkDelete(ctx, req.Delete)
+	case *pb.Forward_Touch:
+		w, err = s.checkTouch(ctx, req.Touch)
 	default:
 		err = errors.New("the forwarded request is empty")
 	}

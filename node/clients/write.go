@@ -21,7 +21,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// write is a put or a delete that has passed all checks.
+// write is a put, a delete or a touch that has passed all checks.
 type write struct {
 	bucket  *state.Bucket
 	item    causal.ItemKey
@@ -31,6 +31,10 @@ type write struct {
 	explain bool
 	// redraws is how often the write may get another request id. Only an id that this node drew is replaced.
 	redraws int
+	// retime is set for a touch and for a put that keeps the TTL. Its Read is left to the coordinator,
+	// which reads by options.
+	retime  *causal.Retime
+	options *pb.WriteOptions
 	causal.Write
 }
 
@@ -180,7 +184,10 @@ func (s *Service) checkPut(ctx context.Context, req *pb.PutRequest) (*write, err
 		return nil, err
 	}
 	w.Value = req.GetValue()
-	w.TTL, err = timeToLive(w.bucket, req.GetTtl())
+	keep := false
+	if w.TTL, keep, err = writeTTL(w.bucket, req.GetTtl()); keep {
+		w.retime = &causal.Retime{}
+	}
 	return w, err
 }
 
@@ -217,7 +224,7 @@ func (s *Service) checkWrite(ctx context.Context, bucket string, key *pb.ItemKey
 	if err != nil {
 		return nil, err
 	}
-	w := &write{bucket: b, strict: strict(o.GetMode()), sync: b.Sync, explain: o.GetExplain()}
+	w := &write{bucket: b, strict: strict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
 	w.Unbounded = b.Policy == causal.Siblings && !s.boundsHistory()
 	if w.item, err = ItemKey(b, key); err != nil {
 		return nil, err
@@ -283,6 +290,9 @@ func explained(ctx context.Context, m *pb.Forward) *pb.Forward {
 	} else if deleted := m.GetDelete(); deleted != nil {
 		deleted.Options = cmp.Or(deleted.Options, &pb.WriteOptions{})
 		deleted.Options.Explain = true
+	} else if touch := m.GetTouch(); touch != nil {
+		touch.Options = cmp.Or(touch.Options, &pb.WriteOptions{})
+		touch.Options.Explain = true
 	}
 	return m
 }
@@ -290,13 +300,26 @@ func explained(ctx context.Context, m *pb.Forward) *pb.Forward {
 func (w *write) request() coordinator.PutRequest {
 	return coordinator.PutRequest{
 		Item: w.item, Column: w.bucket.Column, W: w.w, Policy: w.bucket.Policy, Strict: w.strict, Sync: w.sync, Write: w.Write, Explain: w.explain,
+		Retime: w.retime,
 	}
 }
 
 // coordinate runs a write on this node.
 func (s *Service) coordinate(ctx context.Context, w *write, req coordinator.PutRequest, done func(*pb.PutResponse, error)) {
+	if w.retime != nil {
+		got, err := s.readBeforeWrite(ctx, w, w.options)
+		if err != nil {
+			done(nil, err)
+			return
+		}
+		retime := *w.retime
+		retime.Read, req.Retime = got.State, &retime
+	}
 	s.Coordinator.StartPut(ctx, req, func(res coordinator.PutResult, err error) {
 		explain := s.told(ctx, res.Trace, w.explain)
+		if errors.Is(err, storage.ErrNothingToTouch) {
+			err = nothingToTouch()
+		}
 		if errors.Is(err, storage.ErrFailed) {
 			// The disk failed under the write itself: what it holds after a restart nobody can tell.
 			err = &coordinator.QuorumError{Op: req.Op(), Kind: coordinator.ErrUnknown, Count: quorum.Count{Required: ring.NeedOf(w.w, w.bucket.N)}, Err: err}

@@ -66,6 +66,7 @@ func (r *replica) Mint(ctx context.Context, req coordinator.MintRequest) (coordi
 		return coordinator.Minted{}, err
 	}
 	put := storage.Put{Key: StorageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync, Column: req.Column, Above: req.Above, Epoch: req.Epoch}
+	put.Retime = req.Retime
 	if !req.HintFor.IsZero() {
 		put.HintFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}

@@ -1,0 +1,243 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/client/typed"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+// ttlItem is an item in a bucket of one conflict policy. Its methods fail the test on any error.
+type ttlItem struct {
+	t       *testing.T
+	cluster *memcluster.Cluster
+	c       *client.Client
+	bucket  string
+	key     client.Key
+}
+
+// eachPolicy runs f on three nodes for an item of each conflict policy.
+func eachPolicy(t *testing.T, f func(ttlItem)) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 3)
+		c := open(t, cluster)
+		for _, conflict := range []client.Conflict{client.ConflictSiblings, client.ConflictLWW, client.ConflictLinear} {
+			name := fmt.Sprint(conflict)
+			if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: name, Conflict: conflict}); err != nil {
+				t.Fatal(err)
+			}
+			t.Log("policy", name)
+			f(ttlItem{t, cluster, c, name, client.NewKey("k", "")})
+		}
+	})
+}
+
+func (i ttlItem) set(value string, opts ...client.CallOption) *client.Written {
+	i.t.Helper()
+	w, err := i.c.Set(i.t.Context(), i.bucket, i.key, []byte(value), opts...)
+	if err != nil {
+		i.t.Fatal(err)
+	}
+	return w
+}
+
+func (i ttlItem) delete() {
+	i.t.Helper()
+	if _, err := i.c.Delete(i.t.Context(), i.bucket, i.key); err != nil {
+		i.t.Error(err)
+	}
+}
+
+func (i ttlItem) touch(ttl time.Duration) (*client.Updated, error) {
+	return i.c.Touch(i.t.Context(), i.bucket, i.key, ttl)
+}
+
+// want checks that the item has exactly this value, or none if it is empty.
+func (i ttlItem) want(value string, expires time.Time) {
+	i.t.Helper()
+	r, err := i.c.Get(i.t.Context(), i.bucket, i.key)
+	switch {
+	case err != nil:
+		i.t.Fatal(err)
+	case value == "" && !r.Found():
+	case len(r.Versions) != 1 || string(r.Versions[0].Value) != value || !r.Versions[0].Expires.Equal(expires):
+		i.t.Errorf("got %+v, want %q until %v", r.Versions, value, expires)
+	}
+}
+
+// beforeNextWrite runs f after a Touch has read the item, and before a node sees its write. It
+// matches a put, too, which is how Touch writes to older nodes.
+func (i ttlItem) beforeNextWrite(f func()) {
+	i.cluster.Intercept(func(_ context.Context, method string, _ any) error {
+		if strings.HasSuffix(method, "Touch") || strings.HasSuffix(method, "Put") {
+			i.cluster.Intercept(nil)
+			f()
+		}
+		return nil
+	})
+}
+
+func TestTouchRaces(t *testing.T) {
+	eachPolicy(t, func(i ttlItem) {
+		i.set("old")
+		i.beforeNextWrite(i.delete)
+		if _, err := i.touch(time.Hour); !errors.Is(err, client.ErrNotFound) {
+			i.t.Errorf("touch against a delete: %v", err)
+		}
+		i.want("", time.Time{})
+
+		i.set("old")
+		i.beforeNextWrite(func() { i.set("new") })
+		u, err := i.touch(time.Hour)
+		if err != nil || string(u.Value) != "new" {
+			i.t.Fatalf("touch against a set: %+v, %v", u, err)
+		}
+		i.want("new", u.Written.Expires)
+
+		i.beforeNextWrite(func() { _, _ = i.touch(time.Minute) })
+		if u, err = i.touch(2 * time.Hour); err != nil || time.Until(u.Written.Expires) < time.Hour {
+			i.t.Fatalf("touch against a touch: %+v, %v", u, err)
+		}
+		i.want("new", u.Written.Expires)
+	})
+}
+
+// A key that is overwritten before every attempt is still touched.
+func TestTouchOfAHotKey(t *testing.T) {
+	eachPolicy(t, func(i ttlItem) {
+		i.set("v")
+		i.cluster.Intercept(func(_ context.Context, _ string, m any) error {
+			if _, ok := m.(*pb.TouchRequest); ok {
+				i.set("v")
+			}
+			return nil
+		})
+		defer i.cluster.Intercept(nil)
+		u, err := i.touch(time.Hour)
+		if err != nil || u.Written.Expires.IsZero() || !u.Context.IsZero() {
+			i.t.Fatalf("got %+v, %v; want an expiration time, and no context for a value that was not read", u, err)
+		}
+		i.want("v", u.Written.Expires)
+	})
+}
+
+func TestTouchShortensAndPersists(t *testing.T) {
+	eachPolicy(t, func(i ttlItem) {
+		i.set("7", client.TTL(time.Second))
+		table := &typed.Table[int]{Client: i.c, Bucket: i.bucket}
+		if u, err := table.Persist(i.t.Context(), "k"); err != nil || u.Value != 7 {
+			i.t.Fatal(u, err)
+		}
+		time.Sleep(2 * time.Second)
+		i.want("7", time.Time{})
+		if u, err := table.Touch(i.t.Context(), "k", time.Second); err != nil || u.Value != 7 {
+			i.t.Fatal(u, err)
+		}
+		time.Sleep(2 * time.Second)
+		if _, err := i.touch(time.Hour); !errors.Is(err, client.ErrNotFound) {
+			i.t.Errorf("touch of an expired value: %v", err)
+		}
+	})
+}
+
+func TestTouchOfSiblings(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, key := open(t, start(t, 1)), client.NewKey("k", "")
+		put(t, c, key, "v", client.TTL(time.Second))
+		put(t, c, key, "v", client.TTL(time.Second))
+		if _, err := c.Touch(t.Context(), bucket, key, time.Hour); !errors.Is(err, client.ErrSiblings) {
+			t.Errorf("without a resolver: %v", err)
+		}
+		if _, err := c.Touch(t.Context(), bucket, key, time.Hour, client.WithResolver(client.SameValue)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Second)
+		if r := get(t, c, key); len(r.Versions) != 2 {
+			t.Errorf("got %+v, want both siblings", r.Versions)
+		}
+	})
+}
+
+func TestKeepTTL(t *testing.T) {
+	eachPolicy(t, func(i ttlItem) {
+		created := i.set("a", client.KeepTTL(), client.TTL(2*time.Second))
+		if got := created.Expires.Sub(created.Dot.HLC.Time()); got != 2*time.Second {
+			i.t.Fatalf("a new item lives for %v", got)
+		}
+		time.Sleep(time.Second)
+		i.set("b", client.TTL(time.Hour), client.KeepTTL())
+		i.want("b", created.Expires)
+		batch := []client.PutItem{{Key: i.key, Value: []byte("c"), TTL: time.Hour, Context: i.set("b", client.KeepTTL()).Context}}
+		if err := i.c.BatchPut(i.t.Context(), i.bucket, batch, client.KeepTTL())[0].Err; err != nil {
+			i.t.Fatal(err)
+		}
+		i.want("c", created.Expires)
+
+		time.Sleep(2 * time.Second)
+		i.set("d", client.KeepTTL())
+		i.want("d", time.Time{})
+		i.set("e", client.KeepTTL(), client.TTL(time.Hour))
+		i.want("e", time.Time{})
+	})
+}
+
+// The window of a rate limiter starts with its first request, however many follow.
+func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := open(t, start(t, 3))
+		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "limits", Conflict: client.ConflictLinear}); err != nil {
+			t.Fatal(err)
+		}
+		for n, want := range []int64{1, 2, 3, 1, 2} {
+			added, err := c.Add(t.Context(), "limits", client.NewKey("k", ""), 1, client.TTL(time.Second), client.KeepTTL())
+			if err != nil || added.Number != want {
+				t.Fatalf("request %d: %+v, %v, want %d", n, added, err, want)
+			}
+			time.Sleep(400 * time.Millisecond)
+		}
+	})
+}
+
+// An older node does not know KV.Touch, and does not see the field keep.
+func TestTTLOnOlderNodes(t *testing.T) {
+	eachPolicy(t, func(i ttlItem) {
+		var lost sync.Once
+		i.cluster.Intercept(func(_ context.Context, _ string, m any) (err error) {
+			switch m := m.(type) {
+			case *pb.TouchRequest:
+				err = status.Error(codes.Unimplemented, "unknown method Touch")
+				lost.Do(func() { err = status.Error(codes.Unavailable, "the node is restarting") })
+			case *pb.PutRequest:
+				if m.Ttl != nil {
+					m.Ttl = proto.CloneOf(m.Ttl)
+					m.Ttl.Keep = nil
+				}
+			}
+			return err
+		})
+		defer i.cluster.Intercept(nil)
+		i.set("v")
+		u, err := i.touch(time.Hour)
+		if err != nil || u.Written.Expires.IsZero() {
+			i.t.Fatal(u, err)
+		}
+		_, err = i.c.Set(i.t.Context(), i.bucket, i.key, []byte("w"), client.KeepTTL(), client.TTL(time.Minute))
+		if !errors.Is(err, client.ErrUnsupported) {
+			i.t.Errorf("KeepTTL: %v", err)
+		}
+		i.want("v", u.Written.Expires)
+	})
+}
