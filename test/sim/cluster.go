@@ -30,6 +30,7 @@ type cluster struct {
 	trace   *trace
 	network *memnet.Network
 	tap     tap // nil: nobody looks; set before anybody dials
+	stalls  stalls
 	archive *memarchive.Place
 	members []*member
 }
@@ -59,6 +60,9 @@ type member struct {
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
 	c := &cluster{trace: t, archive: memarchive.New()}
+	if p.Idle > 0 { // a tap decodes every message, so only detours have one
+		c.tap = c.stalls.see
+	}
 	c.network = memnet.New(memnet.Options{
 		MinLatency: 200 * time.Microsecond, MaxLatency: 800 * time.Microsecond, Loss: p.GossipLoss, Duplicate: p.GossipDuplicate,
 		Rand: p.rng("network"), Tap: c.tapInto,

@@ -183,6 +183,10 @@ func (in *injector) begin(ctx context.Context, f Fault) (heal func()) {
 		clock := in.c.members[f.Nodes[0]].clock
 		clock.jump(f.Amount)
 		return func() { clock.jump(-f.Amount) }
+	case KeptCopies:
+		return stall(&in.c.stalls.drops)
+	case StalledTransfer:
+		return stall(&in.c.stalls.transfers)
 	case TreeCorrupted, BitFlip:
 		if !in.harm(ctx, f) {
 			return nil
@@ -405,12 +409,13 @@ func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 	}
 }
 
-// faulted says whether a fault was in force at any time between two.
+// faulted says whether a fault was in force at any time between two. KeptCopies does not count: it
+// lasts for most of a run and hinders no request.
 func (in *injector) faulted(from, until time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, s := range in.spans {
-		if s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
+		if s.kind != KeptCopies && s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
 			return true
 		}
 	}

@@ -32,6 +32,9 @@ type Move struct {
 	At   time.Duration
 	// Abort: the operator gives it up so long after it has begun; 0: not.
 	Abort time.Duration
+	// Node and Weight, if set, are the member and the new weight of a Reweigh.
+	Node   string
+	Weight uint32
 	// Bucket and N, of Resize, and how many replicas each datacenter is to hold; nil: as comes.
 	Bucket  string
 	N       int
@@ -40,6 +43,9 @@ type Move struct {
 
 func (m Move) String() string {
 	text := fmt.Sprintf("%s at %v", m.Kind, m.At.Round(time.Millisecond))
+	if m.Kind == Reweigh && m.Node != "" {
+		text += fmt.Sprintf(", %s to weight %d", m.Node, m.Weight)
+	}
 	if m.Kind == Resize {
 		text += fmt.Sprintf(", %s to N=%d", m.Bucket, m.N)
 		if m.Centers != nil {

@@ -63,7 +63,9 @@ func (o *operator) do(ctx context.Context, m Move, rng *rand.Rand) error {
 		return o.rivals(ctx, view, rng)
 	}
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: m.Bucket, N: uint32(m.N), Datacenters: m.Centers}
-	if m.Kind != Resize {
+	if m.Kind == Reweigh && m.Node != "" {
+		change = &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: m.Node, Weight: m.Weight}
+	} else if m.Kind != Resize {
 		if change, err = o.prepare(m.Kind, view, rng); err != nil {
 			return err
 		}

@@ -36,6 +36,8 @@ type Plan struct {
 	Repair time.Duration
 	// Length is how long the clients work.
 	Length time.Duration
+	// Idle is how much of Length the clients pause, so that tombstones are purged.
+	Idle   time.Duration
 	Faults []Fault
 	// Moves are what an operator does to the ring meanwhile.
 	Moves []Move
@@ -146,6 +148,9 @@ func NewPlan(seed uint64) *Plan {
 		p.partedAgain(p.rng("parted again"))
 	}
 	p.linear(p.rng("linear"))
+	if seed%detourEvery == detourEvery-4 { // no such seed has another topology change
+		p.detour(p.rng("detour"))
+	}
 	p.faultsAtRest(p.rng("at rest"))
 	return p
 }
@@ -265,6 +270,9 @@ const (
 	// Those of data at rest, which only comparing and scrubbing can find and mend.
 	TreeCorrupted FaultKind = "tree-corrupted" // leaves of a node's trees say something else than its items
 	BitFlip       FaultKind = "bit-flip"       // a node's records of some items are damaged
+	// Faults that hold up a step of a topology change.
+	KeptCopies      FaultKind = "kept-copies"      // former owners do not drop their ranges
+	StalledTransfer FaultKind = "stalled-transfer" // new owners cannot stream their ranges
 )
 
 // Fault is one thing that goes wrong for a while.

@@ -233,7 +233,7 @@ func (r *run) work() error {
 				return
 			}
 			defer one.close()
-			one.run(ctx)
+			one.runWithIdle(ctx, r.plan.Idle)
 		})
 		sessions = append(sessions, one)
 	}

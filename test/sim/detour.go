@@ -1,0 +1,113 @@
+package sim
+
+import (
+	"context"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/starling-db/starling/test/history"
+)
+
+// A detour moves partitions away from some owners and back. In between, clients delete items and
+// then pause until the tombstones are purged, while the former owners keep their copies.
+const (
+	// One plan in detourEvery has a detour.
+	detourEvery = 24
+	// detourBegins is when the partitions move away, and idleFrom when the clients pause.
+	detourBegins = 6 * time.Second
+	idleFrom     = 16 * time.Second
+	// idleFor covers the retry window and the watermark rounds that a purge waits for.
+	idleFor = 110 * time.Second
+	// detourItems is the number of contended items in each bucket; each has its own partition key.
+	detourItems = 32
+)
+
+// detour adds a detour to a plan without topology changes.
+func (p *Plan) detour(rng *rand.Rand) {
+	const resume = idleFrom + idleFor
+	p.Repair, p.Turnover, p.Spread, p.Idle = 10*time.Second, time.Hour, detourItems, idleFor
+	p.Length = max(p.Length, idleFrom+10*time.Second) + idleFor
+	node := nodeName(rng.IntN(p.Nodes))
+	p.Moves = []Move{
+		{Kind: Reweigh, At: detourBegins, Node: node, Weight: 3},
+		{Kind: Reweigh, At: resume - time.Second, Node: node, Weight: 1},
+	}
+	// A lost disk or a long fault would hold up the purge.
+	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
+		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom
+	})
+	for i := range p.Faults {
+		if f := &p.Faults[i]; f.At > idleFrom {
+			f.At += idleFor
+		}
+	}
+	p.Faults = append(p.Faults,
+		Fault{Kind: KeptCopies, At: detourBegins, For: resume - detourBegins + 2*time.Second},
+		Fault{Kind: StalledTransfer, At: resume - time.Second, For: time.Duration(4+rng.IntN(6)) * time.Second},
+	)
+	for i := range p.Clocks {
+		p.Clocks[i].Drift /= 10 // the run is long, and clocks must stay within the maximum offset
+	}
+	for i := range p.Buckets {
+		p.Buckets[i].Items = detourItems
+	}
+	for i := range p.Sessions {
+		s := &p.Sessions[i]
+		if s.Bucket == lineBucket {
+			s.Think, s.Weights[read], s.Weights[chain] = 50*time.Millisecond, 4, 2
+		}
+		s.Weights[blindPut], s.Weights[deleteBlind] = 2, 4
+		s.Weights[query]++
+	}
+}
+
+// runWithIdle is run with a pause of idle, which begins at idleFrom.
+func (s *session) runWithIdle(ctx context.Context, idle time.Duration) {
+	if idle > 0 {
+		before, cancel := context.WithDeadline(ctx, s.log.start.Add(idleFrom))
+		defer cancel()
+		s.run(before)
+		_ = sleep(ctx, time.Until(s.log.start.Add(idleFrom+idle))) // run returns if ctx has ended
+		s.forgetDeletes()
+		if s.bucket.Policy != history.Linear {
+			// Continue on new items: the session checker does not allow for a tombstone that is
+			// purged between two reads. The final reads still cover the old items.
+			s.turnover = idleFrom + idle
+		}
+	}
+	s.run(ctx)
+}
+
+// forgetDeletes drops the contexts of the session's deletes. Once an item is purged, such a context
+// only asserts that the item is absent, whereas the checker takes it to name the last write.
+func (s *session) forgetDeletes() {
+	deletes := map[history.WriteID]bool{}
+	for _, op := range s.log.Ops() {
+		deletes[op.Write] = op.Kind == history.Delete
+	}
+	maps.DeleteFunc(s.last, func(_ history.Key, from seen) bool { return deletes[from.saw[0]] })
+}
+
+// stalls counts the faults in force that hold up a step of a topology change.
+type stalls struct{ drops, transfers atomic.Int32 }
+
+// see is a tap that loses the requests of the stalled steps. At a stable epoch, which has an even
+// number, a node sends ReadMoves to learn whether it may drop a range.
+func (s *stalls) see(m message) fate {
+	switch {
+	case m.answer:
+	case m.kind == "ReadMoves" && m.request.GetEpoch()%2 == 0 && s.drops.Load() > 0,
+		m.kind == "PullRange" && s.transfers.Load() > 0:
+		return garbled
+	}
+	return goesOn
+}
+
+// stall begins one such fault and returns the function that ends it.
+func stall(count *atomic.Int32) (heal func()) {
+	count.Add(1)
+	return func() { count.Add(-1) }
+}
