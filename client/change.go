@@ -49,11 +49,15 @@ func onlyIf(c *pb.Condition) CallOption {
 // WithFence makes a write take effect only if the item was not written with a higher token. The item keeps the token. Use the token of the lease under which
 // the program works: then a program that has lost the lease, and does not know it yet, can't undo what the next holder has written. The error matches
 // ErrStaleToken.
+//
+// An item that was deleted or has expired loses its token when it is purged, after about 20 minutes
+// by default. To keep rejecting earlier holders, overwrite the item instead, without a TTL.
 func WithFence(token uint64) CallOption { return func(o *callOptions) { o.fence = token } }
 
 // Added is the result of an Add.
 type Added struct {
-	// Number is the sum. It is 0 if the call was a retry (Written.Repeated), and others have written the item since: then Written.Dot is zero.
+	// Number is the sum. It is 0 if the client or the coordinator retried (Written.Repeated), and
+	// the item has since been written again or has expired: then Written.Dot is zero.
 	Number int64
 	*Written
 }

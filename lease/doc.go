@@ -14,5 +14,5 @@
 //
 // A program that is paused, or whose request is late, can act after its lease has passed on, and no lock service can prevent that. So each holder has a token,
 // and a later holder has a higher one. Send the token with what you write, and have it refused where a higher one was seen: client.WithFence does that for items
-// in linear buckets.
+// in linear buckets, until a deleted or expired item is purged.
 package lease
