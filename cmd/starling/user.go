@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -49,6 +50,9 @@ func (f *rightsFlags) grants(to string, names []string) (out []client.Grant, err
 		}
 		out = append(out, g)
 	}
+	if (f.bucket != "" || f.prefix != "") && !slices.ContainsFunc(out, func(g client.Grant) bool { return g.Role == "" }) {
+		return nil, misused("--bucket and --prefix apply to rights, not to roles: name the rights, such as read and write")
+	}
 	return out, nil
 }
 
@@ -84,7 +88,9 @@ func (a *app) userRevokeCommand() *cobra.Command {
 		Use:   "revoke NAME [RIGHT...]",
 		Short: "Take rights or roles away from a user",
 		Long: `Take rights or roles away from a user; without RIGHT all that it has, with its password and tokens. That is in force on
-the answering node at once, and on the others within seconds. It needs no majority.`,
+the answering node at once, and on the others within seconds. It needs no majority.
+
+The command fails if NAME is unknown, or keeps a part of the permission through a role or another grant.`,
 		Example: `  starling user revoke app write --bucket carts
   starling user revoke app`,
 		Args: cobra.MinimumNArgs(1),
@@ -94,15 +100,19 @@ the answering node at once, and on the others within seconds. It needs no majori
 				return err
 			}
 			if len(grants) == 0 {
-				if f.bucket != "" || f.prefix != "" {
-					return misused("name the rights to take away, such as read and write")
-				}
 				grants = []client.Grant{{To: args[0]}}
 			}
 			if err := c.RevokeRights(ctx, grants); err != nil {
 				return err
 			}
-			return a.listRights(ctx, c, args[0])
+			remaining, err := c.ListRights(ctx)
+			if err != nil {
+				return err
+			}
+			if err := a.showRights(remaining, args[0]); err != nil {
+				return err
+			}
+			return checkRevoked(args[0], grants, remaining)
 		}),
 	}
 	f.add(cmd)
@@ -129,6 +139,10 @@ func (a *app) listRights(ctx context.Context, c *client.Client, name string) err
 	if err != nil {
 		return err
 	}
+	return a.showRights(all, name)
+}
+
+func (a *app) showRights(all []client.Grant, name string) error {
 	grants := []client.Grant{}
 	for _, g := range all {
 		if name == "" || g.To == name {

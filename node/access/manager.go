@@ -234,3 +234,15 @@ func (m *Manager) List() (out []*pb.Grant) {
 	}
 	return out
 }
+
+// Knows reports whether a user or role exists as far as this node knows: it has a password, or it
+// appears in a grant that was given at some time. Certificates and tokens are not recorded.
+func (m *Manager) Knows(name string) bool {
+	d := m.current.Load().doc
+	for g, e := range d.entries {
+		if e.at != 0 && (g.to == name || g.role != "" && rolePrefix+g.role == name) {
+			return true
+		}
+	}
+	return d.passwords[name].hash.Reveal() != ""
+}

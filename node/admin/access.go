@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"google.golang.org/grpc/codes"
 
@@ -18,8 +19,15 @@ func (s *Service) ChangeRights(ctx context.Context, req *pb.ChangeRightsRequest)
 			return nil, err
 		}
 	}
+	// A revocation from an unknown name is recorded before it is reported: the name may have tokens,
+	// or grants on the other side of a network partition.
+	unknown := slices.IndexFunc(req.GetGrants(), func(g *pb.Grant) bool { return req.GetRevoke() && !s.Access.Knows(g.GetTo()) })
 	err := s.SetRights(ctx, req.GetGrants(), req.GetRevoke())
 	switch {
+	case err == nil && unknown >= 0:
+		return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"unknown user or role %s: it has no password and was never granted anything; the revocation is recorded anyway",
+			fault.Quote(req.GetGrants()[unknown].GetTo()))
 	case err == nil:
 		return &pb.ChangeRightsResponse{}, nil
 	case errors.Is(err, access.ErrGrant), errors.Is(err, access.ErrFull):
