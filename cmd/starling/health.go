@@ -49,10 +49,11 @@ func (a *app) healthCommand() *cobra.Command {
 		Long: `Ask nodes whether they take requests: exit code 0 if they do, 1 if one says that it does not, 3 if one doesn't
 answer within --timeout (3s). With --wait they have more time.
 
-With --addr it asks the client ports of all these nodes. Without, it asks the HTTP port of one node, which says why it
-takes no requests, too: that is for supervisors, above all in a container that has nothing but this
-binary. The address is that of --http-addr, then of STARLING_HTTP_ADDR, as the node itself has it; where it names no
-host, this machine is meant. A node that has its address from a configuration file needs --http-addr.
+With --addr or STARLING_ADDR it asks the client ports of all these nodes. With --http-addr it asks the HTTP port of one
+node, which also says why it takes no requests: that is for supervisors, above all in a container that has nothing but
+this binary. A flag takes precedence over a variable, and STARLING_HTTP_ADDR or --settled over STARLING_ADDR. With none
+of them it asks the default HTTP port. An HTTP address without a host means this machine. A node that has its address
+from a configuration file needs --http-addr.
 
 After a restart --settled also waits until the node has what was written while it was away, for ten minutes at most.
 Then the next node can be restarted.
@@ -67,17 +68,7 @@ A node with TLS needs --cert-dir, or STARLING_CERTS as the node itself has it.`,
 			if a.timeout < 0 || patience < 0 {
 				return misused("--timeout %v and --wait %v: neither may be negative", a.timeout, patience)
 			}
-			addrs, err := a.addrs()
-			ask, told := askServing, map[string]any{"ready": true, "addr": a.addr}
-			if !cmd.Flags().Changed("addr") || cmd.Flags().Changed("http-addr") {
-				httpAddr, err = dialled(httpAddr)
-				addrs, ask, told = []string{httpAddr}, askReady, map[string]any{"ready": true, "http_addr": httpAddr}
-				if settled {
-					ask = askSettled
-				}
-			} else if settled {
-				return misused("--settled needs the HTTP port of a node: give --http-addr in place of --addr")
-			}
+			probes, told, err := a.healthProbes(cmd, httpAddr, settled)
 			if err != nil {
 				return err
 			}
@@ -86,8 +77,8 @@ A node with TLS needs --cert-dir, or STARLING_CERTS as the node itself has it.`,
 				return err
 			}
 			said := ""
-			for _, addr := range addrs {
-				if said, err = a.insist(cmd.Context(), patience, addr, security, ask); err != nil {
+			for _, p := range probes {
+				if said, err = a.insist(cmd.Context(), patience, p.addr, security, p.ask); err != nil {
 					return err
 				}
 			}
@@ -106,6 +97,49 @@ A node with TLS needs --cert-dir, or STARLING_CERTS as the node itself has it.`,
 	cmd.Flags().BoolVar(&settled, "settled", false, "ask whether it has all that was written while it was away, too")
 	cmd.Flags().DurationVar(&patience, "wait", 0, "for how long to ask again until they take requests")
 	return cmd
+}
+
+// healthProbe is one port to ask.
+type healthProbe struct {
+	addr string
+	ask  func(context.Context, string, *tls.Config) (said string, err error)
+}
+
+// healthProbes selects the ports to ask, and returns the JSON to print if all are ready.
+func (a *app) healthProbes(cmd *cobra.Command, httpAddr string, settled bool) ([]healthProbe, map[string]any, error) {
+	addrFlag, httpFlag := changed(cmd, "addr"), changed(cmd, "http-addr")
+	if addrFlag && !httpFlag && settled {
+		return nil, nil, misused("--settled needs the HTTP port of a node: give --http-addr in place of --addr")
+	}
+	byVariable := a.getenv("STARLING_ADDR") != "" && !addrFlag &&
+		!httpFlag && !settled && a.getenv("STARLING_HTTP_ADDR") == ""
+	var probes []healthProbe
+	result := map[string]any{"ready": true}
+	if addrFlag || byVariable {
+		addrs, err := a.addrs()
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, addr := range addrs {
+			probes = append(probes, healthProbe{addr, askServing})
+		}
+		result["addr"] = a.addr
+	}
+	switch {
+	case byVariable:
+		result["http_addr"] = "" // scripts can rely on this field whenever they omit --addr
+	case httpFlag || !addrFlag:
+		addr, err := dialled(httpAddr)
+		if err != nil {
+			return nil, nil, err
+		}
+		p := healthProbe{addr, askReady}
+		if settled {
+			p.ask = askSettled
+		}
+		probes, result["http_addr"] = append(probes, p), addr
+	}
+	return probes, result, nil
 }
 
 // healthPause is between two questions under --wait.

@@ -51,6 +51,7 @@ func TestHealth(t *testing.T) {
 	if r := (cli{}).run(t, "health", "--addr", client+","+stopped, "--wait", "10ms"); r.code != exitConnect {
 		t.Errorf("another that is not there: exit %d: %s", r.code, r.errors)
 	}
+	checkHealthTargets(t, client, addr)
 	var out struct {
 		Ready bool
 		Addr  string `json:"http_addr"`
@@ -58,6 +59,30 @@ func TestHealth(t *testing.T) {
 	text := cli{}.must(t, "health", "-o", "json", "--http-addr", addr)
 	if err := json.Unmarshal([]byte(text), &out); err != nil || !out.Ready || out.Addr != addr {
 		t.Errorf("%q: %+v, %v", text, out, err)
+	}
+}
+
+// checkHealthTargets checks which ports health asks, given those of a node that is ready.
+func checkHealthTargets(t *testing.T, client, web string) {
+	dead := refusing(t)
+	for _, c := range []struct {
+		environ, args string
+		// want is the JSON on success, and empty if a dead port must be asked.
+		want string
+	}{
+		{"STARLING_ADDR=" + client, "", `{"addr":"` + client + `","http_addr":"","ready":true}`},
+		{"STARLING_ADDR=" + client + "," + dead, "", ""},
+		{"STARLING_ADDR=" + dead, "--http-addr " + web, `{"http_addr":"` + web + `","ready":true}`},
+		{"STARLING_ADDR=" + dead + " STARLING_HTTP_ADDR=" + web, "", `{"http_addr":"` + web + `","ready":true}`},
+		{"STARLING_ADDR=" + client + " STARLING_HTTP_ADDR=" + dead, "--settled", ""},
+		{"STARLING_HTTP_ADDR=" + dead, "--addr " + client, `{"addr":"` + client + `","ready":true}`},
+		{"", "--addr " + dead + " --http-addr " + web, ""},
+		{"", "--addr " + client + " --http-addr " + dead, ""},
+	} {
+		r := cli{environ: strings.Fields(c.environ)}.run(t, strings.Fields("health -o json --timeout 1m "+c.args)...)
+		if strings.TrimSpace(r.out) != c.want || c.want == "" && !strings.Contains(r.errors, "no answer from "+dead) {
+			t.Errorf("%s health %s: exit %d: %s%s", c.environ, c.args, r.code, r.out, r.errors)
+		}
 	}
 }
 
