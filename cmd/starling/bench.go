@@ -56,6 +56,9 @@ func (a *app) benchCommand() *cobra.Command {
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if f.json {
+				if a.output != "" && a.output != outputJSON {
+					return misused("--json and -o %s exclude each other", a.output)
+				}
 				a.output = outputJSON
 			}
 			b, err := a.newBenchRun(&f)

@@ -248,9 +248,14 @@ func (a *app) certShowCommand() *cobra.Command {
 		Example: `  starling cert show
   starling cert show app`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: func(_ *cobra.Command, args []string) error {
+		RunE: func(cmd *cobra.Command, args []string) error {
 			dir := defaultCertDir
-			if len(args) > 0 {
+			switch byFlag := changed(cmd, "cert-dir"); {
+			case byFlag && len(args) > 0:
+				return misused("--cert-dir and DIR exclude each other")
+			case byFlag:
+				dir = a.certDir
+			case len(args) > 0:
 				dir = args[0]
 			}
 			found, err := readCerts(dir)

@@ -42,7 +42,7 @@ func (c *condition) options(cmd *cobra.Command) (opts []client.CallOption, err e
 	if changed(cmd, "if-value") {
 		opts = append(opts, client.IfValue([]byte(c.value)))
 	}
-	if c.version != "" {
+	if changed(cmd, "if-version") {
 		hlc, actor, both := strings.Cut(c.version, "@")
 		at, wrong := parseHex(hlc)
 		by, alsoWrong := parseHex(actor)
@@ -58,7 +58,7 @@ func (c *condition) options(cmd *cobra.Command) (opts []client.CallOption, err e
 		}
 		opts = append(opts, client.IfAtLeast(least))
 	}
-	if c.fence != "" {
+	if changed(cmd, "fence") {
 		token, wrong := parseHex(c.fence)
 		if wrong || token == 0 {
 			return nil, misused("--fence %q: a token has 16 hex digits", c.fence)

@@ -29,3 +29,10 @@ func showExplain(w *bufio.Writer, x *client.Explain) {
 	}
 	t.write(w, nil)
 }
+
+// explainOnStderr prints a trace, if there is one, when the output format has no place for it.
+func (a *app) explainOnStderr(x *client.Explain) error {
+	w := bufio.NewWriter(a.err)
+	showExplain(w, x)
+	return w.Flush()
+}

@@ -132,8 +132,7 @@ func (a *app) showResult(f *getFlags, key client.Key, r *client.Result) error {
 		err = a.showVersions(f, versions)
 	}
 	switch {
-	case a.output == outputRaw:
-	case f.exact():
+	case a.output == outputRaw, f.exact():
 		showExplain(beside, r.Explain)
 	default:
 		showExplain(a.stdout, r.Explain)

@@ -52,7 +52,8 @@ func helpText(cmd *cobra.Command, terminal bool) string {
 		b.WriteString("\n" + flagsHelp(cmd, terminal))
 	}
 	if cmd.HasAvailableInheritedFlags() {
-		b.WriteString(wrapped("Flags of all commands: " + flagNames(cmd.InheritedFlags()) + " (see starling --help)"))
+		honored, _ := splitGlobals(cmd)
+		b.WriteString(wrapped("Global flags: " + flagNames(honored) + " (see starling --help)"))
 	}
 	return b.String()
 }

@@ -132,15 +132,15 @@ func TestExamples(t *testing.T) {
 
 // typable says what is wrong with a command line.
 func typable(line []string) error {
-	root := newApp(streams{out: &strings.Builder{}, err: &strings.Builder{}}).rootCommand()
-	cmd, rest, err := root.Find(line[1:])
+	a := newApp(streams{out: &strings.Builder{}, err: &strings.Builder{}})
+	cmd, rest, err := a.rootCommand().Find(line[1:])
 	if err != nil {
 		return err
 	}
 	if err := cmd.ParseFlags(rest); err != nil {
 		return err
 	}
-	return cmd.ValidateArgs(cmd.Flags().Args())
+	return errors.Join(cmd.ValidateArgs(cmd.Flags().Args()), a.checkGlobals(cmd))
 }
 
 // continued is where a command goes on in the next line.

@@ -182,7 +182,7 @@ func (a *app) showWritten(f *callFlags, key client.Key, verb string, w *client.W
 	}
 	switch a.output {
 	case outputRaw:
-		return nil
+		return a.explainOnStderr(w.Explain)
 	case outputJSON:
 		return a.writeJSON(written{f.bucket, w.Dot.HLC.Time(), w.Dot, w})
 	}

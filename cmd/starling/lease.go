@@ -35,6 +35,7 @@ holder has a token, and a later holder a higher one: starling set --fence reject
 type leaseFlags struct {
 	bucket, label, token string
 	ttl, wait            time.Duration
+	timeout              time.Duration
 }
 
 func (f *leaseFlags) inBucket(cmd *cobra.Command) {
@@ -49,6 +50,7 @@ func (f *leaseFlags) acquiring(cmd *cobra.Command) {
 	cmd.Flags().DurationVar(&f.wait, "wait", 0, "how long to wait until the lease is free (default: not at all)")
 	cmd.Flags().StringVar(&f.label, "label", "", "who you are, for people (default: the name of this machine)")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
+		f.timeout, _ = cmd.Flags().GetDuration("timeout") // a global flag, so it exists
 		f.label = cmp.Or(f.label, host)
 		if f.wait < 0 {
 			return misused("--wait %v is negative", f.wait)
@@ -81,7 +83,7 @@ func (f *leaseFlags) options(ctx context.Context) (context.Context, context.Canc
 	if f.wait == 0 {
 		opts = append(opts, lease.NoWait())
 	}
-	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.wait, settled))
+	ctx, cancel := context.WithTimeout(ctx, cmp.Or(f.wait, f.timeout, settled))
 	return ctx, cancel, opts
 }
 
@@ -127,7 +129,7 @@ func (a *app) leaseRenewCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, settled)
+			ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.timeout, settled))
 			defer cancel()
 			opts := []lease.Option{lease.Bucket(f.bucket)}
 			if f.ttl != 0 {
@@ -158,7 +160,7 @@ func (a *app) leaseReleaseCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			ctx, cancel := context.WithTimeout(ctx, settled)
+			ctx, cancel := context.WithTimeout(ctx, cmp.Or(a.timeout, settled))
 			defer cancel()
 			if err := lease.Release(ctx, c, args[0], token, lease.Bucket(f.bucket)); err != nil {
 				return err

@@ -178,6 +178,8 @@ func (l *listing) page(page client.Page) error {
 	l.flush()
 	if l.app.output == "" || l.app.output == outputTable {
 		showExplain(l.app.stdout, page.Explain)
+	} else if err := l.app.explainOnStderr(page.Explain); err != nil {
+		return err
 	}
 	// What has come is shown before the next page is waited for.
 	return l.app.stdout.Flush()

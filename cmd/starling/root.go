@@ -121,7 +121,7 @@ func (a *app) rootCommand() *cobra.Command {
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
 			a.running = true
-			return nil
+			return a.checkGlobals(cmd)
 		},
 	}
 	root.Version = version
