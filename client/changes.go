@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -33,6 +34,9 @@ type Event struct {
 	// Versions are all versions of the item, in the order in which they were written. There is at least one. A deleted or expired version is a
 	// tombstone. When a value expires later, there is no event for that: see Expires of the version.
 	Versions []Version
+	// Touched is the time of the latest Touch of these versions, or zero. Outside linear buckets a
+	// Touch keeps the dots: of two events with the same Last, the one with the higher Touched is newer.
+	Touched causal.HLC
 }
 
 // Value returns the value of the item. It returns ErrNotFound if the item was deleted or has expired, and ErrSiblings if it has several values.
@@ -142,7 +146,7 @@ func (s *changeStream) scan(ctx context.Context, yield func(Changes, error) bool
 		var changes Changes
 		for _, item := range page.Items {
 			if bytes.HasPrefix(item.Key.Partition, s.options.Prefix) {
-				changes.Events = append(changes.Events, Event{item.Key, item.Versions})
+				changes.Events = append(changes.Events, Event{Key: item.Key, Versions: item.Versions})
 			}
 		}
 		if len(changes.Events) > 0 && !yield(changes, nil) {
@@ -223,7 +227,9 @@ func (s *changeStream) close() {
 func changesFromProto(r *pb.WatchResponse) (c Changes) {
 	for _, change := range r.GetChanges() {
 		key := Key{Partition: change.GetKey().GetPartitionKey(), Sort: change.GetKey().GetSortKey()}
-		c.Events = append(c.Events, Event{key, versionsFromProto(change.GetVersions())})
+		c.Events = append(c.Events, Event{
+			Key: key, Versions: versionsFromProto(change.GetVersions()), Touched: causal.HLC(change.GetTouchedHlc()),
+		})
 	}
 	c.Until = timeFromProto(r.GetUntilMs())
 	return c
