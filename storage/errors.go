@@ -148,8 +148,6 @@ func (e *LimitError) Error() string {
 var ErrEvicted = fmt.Errorf(
 	"%w: the item was overwritten too often since; it is unknown whether an earlier attempt took effect", ErrTooOld)
 
-var errEvicted = ErrEvicted
-
 // TooOldError says that a request id is older than the retry window, so that whether an earlier try of it
 // took place can't be known any more.
 type TooOldError struct {

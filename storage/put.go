@@ -97,6 +97,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	s.cuts.mu.RLock() // until what gets its time here is applied
 	defer s.cuts.mu.RUnlock()
 	it.timed = true
+	before := it.old.state
 	result, err := s.mint(clock, it, p)
 	if err != nil {
 		return PutResult{}, Commit{}, err
@@ -108,7 +109,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 		return PutResult{}, Commit{}, err
 	}
 	if !result.Repeated && p.Policy == causal.Siblings && !p.Retime.Touches() {
-		s.requests.add(it.old.state, &result.Version)
+		s.requests.add(before, &result.Version)
 	}
 	result.State = result.State.Claims(s.ClaimOf(p.Column, p.Key.Token).told())
 	return result, Commit{s: s, c: c}, nil
@@ -130,7 +131,7 @@ func (s *Store) mint(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 		case causal.Applied:
 			return PutResult{State: state, Repeated: true}, nil
 		case causal.Forgotten:
-			return PutResult{}, errEvicted
+			return PutResult{}, ErrEvicted
 		}
 	}
 	// The latch keeps merges out, so the state has every write that these watermarks cover.

@@ -25,6 +25,7 @@ const (
 	ties    = "TestTiesGoOneWay"
 	changed = "TestChangedHintIsSentAgain"
 	whole   = "TestWritesAreWholeStates"
+	hotKeys = "TestHotKeys"
 	lines   = "TestOwnersKeepToOneLine"
 	returns = "TestFormerOwnerReturns"
 )
@@ -43,6 +44,10 @@ var Bugs = []Bug{
 	{Name: "break-prefix-closure", What: "replicas get a new version without its siblings", Test: whole},
 	{Name: "context-of-unseen", What: "a put's context covers siblings that its writer has not seen", Seed: 1},
 	{Name: "forget-replaced-ids", What: "the request ids of replaced versions are forgotten", Seed: 1},
+	{Name: "unbounded-history", What: "a causal history keeps the request id of every overwrite", Test: hotKeys},
+	{Name: "ignore-horizon", What: "a retry whose request id a hot item has evicted is applied again", Test: hotKeys},
+	{Name: "actor-for-each-restart", What: "a long version vector still gets an entry for each restart", Test: hotKeys},
+	{Name: "truncate-vector", What: "a long version vector is pruned although an owner has not seen the replacements", Test: hotKeys},
 	{Name: "skip-write-back", What: "a quorum read answers before its result is on a quorum", Seed: 38},
 	{Name: "compare-nothing", What: "a client takes the copies of an item for equal, whatever their digests are", Seed: 1},
 	{Name: "lww-by-hlc", What: "last write wins by the clock alone: on a tie each replica keeps its own", Test: ties},
@@ -82,7 +87,7 @@ type edit struct {
 	file, old, new string
 }
 
-// edits plant all bugs at once, moveEdits and lineEdits with them; planted.Is tells which one is switched on.
+// edits plant all bugs at once, those of the other lists with them; planted.Is tells which one is switched on.
 var edits = []edit{
 	{
 		"client/own_compare.go",
@@ -188,15 +193,6 @@ var edits = []edit{
 		"node/replicas/replica.go",
 		"			Column: req.Column, Fresh: req.Fresh, Sync: req.Sync, Epoch: req.Epoch, From: from,\n		})",
 		"			Column: req.Column, Fresh: req.Fresh, Sync: req.Sync, Epoch: req.Epoch, From: from, Overwrite: req.Handoff,\n		})",
-	},
-	{
-		"storage/put.go",
-		"	if it.new.boot != s.boot {",
-		"	if it.new.boot != s.boot && it.new.actor != 0 && planted.Is(`keep-actor-over-restart`) {\n		it.new.boot = s.boot\n	}\n" +
-			"	if kept := planted.Kept(s, string(AppendKey(nil, p.Key))); it.new.boot != s.boot && kept != 0 {\n" +
-			"		it.new.boot, it.new.actor = s.boot, causal.Actor(kept)\n	}\n" +
-			"	defer func() { planted.Keep(s, string(AppendKey(nil, p.Key)), uint64(it.new.actor)) }()\n" +
-			"	if it.new.boot != s.boot {",
 	},
 	{
 		"coordinator/quorum/put.go",

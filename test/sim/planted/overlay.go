@@ -18,7 +18,7 @@ const module = "github.com/starling-db/starling"
 // build -overlay wants. It fails when the source has changed under an edit: then the edit must be brought up to date.
 func Overlay(root, dir string) (string, error) {
 	texts := map[string]string{}
-	for _, e := range slices.Concat(edits, moveEdits, lineEdits) {
+	for _, e := range slices.Concat(edits, moveEdits, lineEdits, hotKeyEdits) {
 		text, ok := texts[e.file]
 		if !ok {
 			b, err := os.ReadFile(filepath.Join(root, e.file))

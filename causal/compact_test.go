@@ -1,0 +1,146 @@
+package causal
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// hotItem is an item that one writer overwrites once a millisecond.
+type hotItem struct {
+	State
+	ms int
+}
+
+func (it *hotItem) write(a Actor, w Write) Version {
+	it.ms++
+	w.RequestID = rid(it.ms)
+	var v Version
+	it.State, v = Mint(Siblings, it.State, a, NewHLC(int64(it.ms), 0), w)
+	return v
+}
+
+func (it *hotItem) overwrite(a Actor) Version { return it.write(a, Write{Context: it.BoundedContext()}) }
+
+// Every request id is either known or at or below the horizon, and the history has a constant size.
+func TestHistoryIsBounded(t *testing.T) {
+	var it hotItem
+	var size int
+	for i := 1; i <= 2000; i++ {
+		it.overwrite(Actor(1 + i/50))
+		checkCanonical(t, it.State)
+		if got := it.Versions[0].Past.Size(); i == 200 {
+			size = got
+		} else if i > 200 && got != size {
+			t.Fatalf("history has %d bytes after %d writes, and had %d after 200", got, i, size)
+		}
+		for n := 1; n <= i; n++ {
+			_, known := it.Known(rid(n))
+			if known == (int64(n) <= it.Horizon()) || !known && i-n <= minRequestIDs {
+				t.Fatalf("after %d writes: request %d known = %t, horizon %d", i, n, known, it.Horizon())
+			}
+		}
+	}
+}
+
+func TestHorizonEndsWithRetryWindow(t *testing.T) {
+	var it hotItem
+	for range 2 * maxHistory {
+		it.overwrite(1)
+	}
+	it.ms += int(RetryWindow.Milliseconds())
+	if it.overwrite(1); it.Horizon() != 0 {
+		t.Errorf("horizon is %d, want none", it.Horizon())
+	}
+}
+
+func TestLargeHistoryShrinks(t *testing.T) {
+	var it hotItem
+	for range 1000 {
+		it.write(1, Write{Context: it.Context(), Unbounded: true})
+	}
+	old := it.Context()
+	if n := len(old.Replaced()); n != 1000 {
+		t.Fatalf("the unbounded context has %d request ids, want 1000", n)
+	}
+	if size := it.BoundedContext().Size(); size > 4<<10 {
+		t.Errorf("the bounded context has %d bytes", size)
+	}
+	if it.write(2, Write{Context: old}); len(it.Versions) != 1 || it.Size() > 4<<10 {
+		t.Errorf("a write with the old context leaves %d versions in %d bytes", len(it.Versions), it.Size())
+	}
+}
+
+// An expired version is replaced by its request id alone, which must not be evicted by that write.
+func TestExpiredVersionOfHotItemIsReplaced(t *testing.T) {
+	var it hotItem
+	for range 2 * maxHistory {
+		it.overwrite(1)
+	}
+	late := Write{Context: it.Context(), RequestID: RequestID{5: 1, 6: 0x70, 15: 1}, TTL: time.Millisecond}
+	it.State, _ = Mint(Siblings, it.State, 2, NewHLC(int64(it.ms), 1), late)
+	it.ms++
+	if it.write(3, Write{}); len(it.Versions) != 1 {
+		t.Errorf("the item has %d versions, want 1", len(it.Versions))
+	}
+}
+
+func TestPruneVector(t *testing.T) {
+	const actors = 2 * checkpointActors
+	afterWindow := func(h HLC) HLC { return NewHLC(h.Millis()+RetryWindow.Milliseconds()+2, 0) }
+	// build returns an item that has just recorded a checkpoint, the version before it, and the checkpoint.
+	build := func() (it *hotItem, replaced Version, checkpoint HLC) {
+		it = new(hotItem)
+		for a := range Actor(actors) {
+			replaced = it.overwrite(a + 1)
+		}
+		it.Floor = replaced.Dot.HLC
+		checkpoint = it.overwrite(100).Dot.HLC
+		it.ms += 2 + int(RetryWindow.Milliseconds())
+		return it, replaced, checkpoint
+	}
+
+	t.Run("not before all owners have the replacement", func(t *testing.T) {
+		it, replaced, checkpoint := build()
+		it.Floor, it.PurgeLevel = checkpoint-1, checkpoint-1
+		it.overwrite(100)
+		lagging := State{Versions: []Version{replaced}, Floor: it.Floor}
+		if got := Merge(Siblings, it.State, lagging); len(got.Versions) != 1 {
+			t.Errorf("a replaced version reappears: %s", show(got))
+		}
+	})
+	t.Run("afterwards", func(t *testing.T) {
+		it, replaced, checkpoint := build()
+		it.Floor, it.PurgeLevel = afterWindow(checkpoint), afterWindow(checkpoint)
+		vector := slices.DeleteFunc(slices.Clone(it.overwrite(100).Past.Vector()), func(d Dot) bool { return d.Actor.Reserved() })
+		if len(vector) != 1 || vector[0].Actor != 100 {
+			t.Errorf("the vector is %v, want actor 100 alone", vector)
+		}
+		if got := Merge(Siblings, it.State, state(replaced)); len(got.Versions) != 1 {
+			t.Errorf("a stale copy reappears: %s", show(got))
+		}
+	})
+	t.Run("not if a crash lost the checkpoint", func(t *testing.T) {
+		it, replaced, checkpoint := build()
+		context := NewPast(it.Context().Vector(), nil)
+		it.State = State{Versions: []Version{replaced}, Floor: afterWindow(checkpoint), PurgeLevel: afterWindow(checkpoint)}
+		if it.write(101, Write{Context: context}); len(it.Versions) != 1 {
+			t.Errorf("a replaced version survives: %s", show(it.State))
+		}
+	})
+	t.Run("not past a sibling", func(t *testing.T) {
+		it := new(hotItem)
+		sibling := it.write(50, Write{})
+		var last Version
+		for a := range Actor(actors) {
+			it.Floor = NewHLC(int64(it.ms), 0)
+			last = it.write(a+1, Write{Context: saw(last)})
+		}
+		level := afterWindow(last.Dot.HLC)
+		it.ms, it.Floor, it.PurgeLevel = int(level.Millis()), level, level
+		it.overwrite(100)
+		if v := it.overwrite(100); !v.Past.Covers(sibling.Dot) {
+			t.Errorf("the vector %v lacks a sibling that was replaced above the threshold", v.Past.Vector())
+		}
+	})
+}

@@ -1,0 +1,138 @@
+package storage
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// heat overwrites an item until it has evicted all earlier request ids.
+func (s *testStore) heat(t *testing.T, k Key) {
+	for range 200 {
+		s.time.advance(time.Millisecond)
+		s.overwrite(t, k, "hot")
+	}
+}
+
+func TestEvictedRequestID(t *testing.T) {
+	fs, k := vfs.NewMem(), key("hot", "")
+	s := open(t, fs)
+	applied, overtaken, other := s.write("applied"), s.write("overtaken"), s.write("other")
+	s.put(t, k, applied)
+	s.heat(t, k)
+	if _, known := s.get(t, k).Known(applied.RequestID); known {
+		t.Fatal("the item has not evicted the first request id")
+	}
+
+	// The only coordinator tells a retry from a first attempt that was overtaken.
+	if r := s.put(t, k, applied); !r.Repeated {
+		t.Error("a retry created a second version")
+	}
+	if r := s.put(t, k, overtaken); r.Repeated {
+		t.Error("a first attempt was taken for a retry")
+	}
+	wantValues(t, s.get(t, k), "hot,overtaken")
+
+	wantEvicted := func(s *testStore, w causal.Write, when string) {
+		t.Helper()
+		before := s.get(t, k).Digest()
+		if _, _, err := s.Put(t.Context(), Put{Key: k, Write: w}); !errors.Is(err, ErrEvicted) || !errors.Is(err, ErrTooOld) {
+			t.Errorf("%s: got %v, want ErrEvicted", when, err)
+		}
+		if s.get(t, k).Digest() != before {
+			t.Errorf("%s: the item has changed", when)
+		}
+	}
+	s.merge(t, Merge{Key: k, State: s.foreign(t, "foreign")})
+	wantEvicted(s, other, "after a write of another coordinator")
+
+	now := s.time.ms.Load()
+	mustClose(t, s)
+	s = open(t, fs)
+	s.time.ms.Store(now)
+	wantEvicted(s, applied, "after a restart")
+	s.overwrite(t, k, "again")
+	wantEvicted(s, applied, "after a restart and a write")
+
+	// A replica that has missed the writes learns the horizon from the context of a quorum read.
+	applied.Context = s.get(t, k).BoundedContext()
+	stale := open(t, vfs.NewMem())
+	stale.time.ms.Store(now)
+	wantEvicted(stale, applied, "on a stale replica")
+}
+
+func TestRequestLogIsBounded(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("hot", "")
+	s.heat(t, k)
+	state := s.get(t, k)
+	v := state.Versions[0]
+	first := causal.Write{RequestID: v.Past.Replaced()[0]}
+	for i := range maxLoggedRequests {
+		v.RequestID[13], v.RequestID[14], v.RequestID[15] = byte(i>>16), byte(i>>8), byte(i)
+		s.requests.add(state, &v)
+	}
+	if n := len(s.requests.queue); n != maxLoggedRequests {
+		t.Errorf("the log has %d entries, want %d", n, maxLoggedRequests)
+	}
+	s.heat(t, k)
+	if got := s.requests.recall(s.get(t, k), v.Dot.Actor, &first); got != causal.Forgotten {
+		t.Errorf("a request that left the log is recalled as %v, want Forgotten", got)
+	}
+	s.time.advance(2 * causal.RetryWindow)
+	s.overwrite(t, key("other", ""), "v")
+	if len(s.requests.queue) > 0 || len(s.requests.items) > 0 {
+		t.Errorf("%d entries of %d items outlive the retry window", len(s.requests.queue), len(s.requests.items))
+	}
+}
+
+// Crashes add actors to an item only until it has a durable one, whose versions no crash loses.
+func TestDurableActor(t *testing.T) {
+	fs, k := vfs.NewCrashableMem(), key("hot", "")
+	s := open(t, fs)
+	crash := func(trusted bool) {
+		now, crashed := s.time.ms.Load(), fs.CrashClone(vfs.CrashCloneCfg{})
+		mustClose(t, s)
+		fs, s = crashed, open(t, crashed)
+		s.time.ms.Store(now + 1)
+		if trusted {
+			s.TrustActors()
+		}
+	}
+	actor := func() causal.Actor { return s.overwrite(t, k, "v").Version.Dot.Actor }
+	actors := map[causal.Actor]bool{}
+	for range durableActorFrom + 10 {
+		actors[actor()] = true
+		crash(true)
+	}
+	if len(actors) != durableActorFrom+2 {
+		t.Fatalf("the item has had %d actors, want %d", len(actors), durableActorFrom+2)
+	}
+
+	unsynced, _, err := s.Put(t.Context(), Put{Key: k, Write: s.write("unsynced")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	durable := unsynced.Version.Dot.Actor
+	if crash(true); !s.get(t, k).Has(unsynced.Version.Dot) {
+		t.Error("a crash lost a version of a durable actor after Put had returned it")
+	}
+	if got := actor(); got != durable {
+		t.Errorf("the actor after a crash is %v, want %v", got, durable)
+	}
+
+	if err := s.RetireActors(); err != nil {
+		t.Fatal(err)
+	}
+	crash(true)
+	next := actor()
+	if next == durable {
+		t.Error("a retired actor is used again")
+	}
+	if crash(false); actor() == next {
+		t.Error("a durable actor is used before the directory is trusted")
+	}
+}

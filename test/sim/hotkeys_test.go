@@ -1,0 +1,157 @@
+package sim
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
+)
+
+// hotKey is an item on three nodes that a test overwrites through the nodes of its choice.
+type hotKey struct {
+	*rounds
+	k storage.Key
+}
+
+// TestHotKeys has one story for each rule of docs/design/hot-keys.md.
+func TestHotKeys(t *testing.T) {
+	for name, story := range map[string]func(hotKey){
+		"LateRetry": lateRetry, "OvertakenFirstAttempt": overtakenFirstAttempt, "RestartsWhileNodeIsDown": restartsWhileNodeIsDown,
+		"SetReadsAtQuorum": setReadsAtQuorum,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				r := newRoundsOf(t, 3, 0, nil, func(*cluster) {})
+				story(hotKey{r, r.key("hot")})
+			})
+		})
+	}
+}
+
+// request returns a put that replaces whatever the item has, under a request id of this moment.
+func (h hotKey) request(value string) *pb.PutRequest {
+	id, err := causal.NewRequestID(h.c.members[0].clock.now().UnixMilli(), rand.Reader)
+	h.must(err)
+	return &pb.PutRequest{
+		Key: &pb.ItemKey{PartitionKey: h.k.Partition}, Value: []byte(value), Context: []byte("*"), RequestId: id[:], Bucket: "default",
+	}
+}
+
+func (h hotKey) send(at int, req *pb.PutRequest) *pb.PutResponse {
+	h.Helper()
+	resp, err := h.c.kv(at).Put(context.Background(), req)
+	h.must(err)
+	return resp
+}
+
+// overwrite sets the item n times, and returns the last response.
+func (h hotKey) overwrite(at, n int) (resp *pb.PutResponse) {
+	h.Helper()
+	for range n {
+		time.Sleep(time.Millisecond)
+		resp = h.send(at, h.request("hot"))
+	}
+	return resp
+}
+
+func (h hotKey) wantValues(want ...string) {
+	h.Helper()
+	resp, err := h.c.kv(0).Get(context.Background(), &pb.GetRequest{
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition}, Options: &pb.ReadOptions{R: replicas(3)},
+	})
+	h.must(err)
+	var got []string
+	for _, v := range resp.GetVersions() {
+		got = append(got, string(v.GetValue()))
+	}
+	if slices.Sort(got); !slices.Equal(got, want) {
+		h.Errorf("the item has the values %q, want %q", got, want)
+	}
+}
+
+// restart crashes node i, and starts it while the nodes in up run.
+func (h hotKey) restart(i int, up ...int) {
+	h.c.crash(i, 0)
+	h.must(h.c.start(i))
+	h.must(h.c.awaitReady(startWithin, up))
+}
+
+// lateRetry: no node applies a request again after the item has evicted its id.
+func lateRetry(h hotKey) {
+	first := h.request("first")
+	h.send(0, first)
+	h.overwrite(0, 200)
+	if !h.send(0, first).GetRepeated() {
+		h.Error("the coordinator did not recognize the retry")
+	}
+	if _, err := h.c.kv(1).Put(context.Background(), first); reasonOf(err) != "REQUEST_TOO_OLD" {
+		h.Errorf("a retry on another node: got %v, want REQUEST_TOO_OLD", err)
+	}
+	h.wantValues("hot")
+}
+
+// overtakenFirstAttempt: the item's only coordinator applies a request that many newer ones have overtaken.
+func overtakenFirstAttempt(h hotKey) {
+	late := h.request("late")
+	h.overwrite(0, 200)
+	h.send(0, late)
+	h.wantValues("late")
+}
+
+// restartsWhileNodeIsDown: the version vector stops growing although nothing can be purged, the stale
+// version of the node that returns stays replaced, and the vector shrinks afterwards.
+func restartsWhileNodeIsDown(h hotKey) {
+	stale := h.request("stale")
+	stale.Options = &pb.WriteOptions{W: replicas(3)}
+	h.send(2, stale)
+	h.c.crash(2, 0)
+	h.overwrite(0, 200)
+	actors := func() int { return len(h.state(0, h.k).Context().Vector()) }
+	var most int
+	for i := range 60 {
+		h.restart(0, 0, 1)
+		if size := len(h.overwrite(0, 2).GetContext()); size == 0 || size > 4<<10 {
+			h.Fatalf("the context has %d bytes after %d restarts", size, i+1)
+		}
+		if i == 52 {
+			most = actors()
+		}
+	}
+	if actors() > most {
+		h.Errorf("the vector has grown from %d to %d entries in the last restarts", most, actors())
+	}
+	// The node returns with the stale version, which the next merge must not show.
+	before := h.state(0, h.k)
+	h.must(h.c.start(2))
+	h.must(h.c.awaitReady(startWithin, h.all()))
+	h.wantValues("hot")
+	if merged := causal.Merge(causal.Siblings, before, h.state(2, h.k)); len(merged.Versions) != 1 {
+		h.Errorf("the item has %d versions after the node has returned, want 1", len(merged.Versions))
+	}
+	h.await("the vector is pruned", 2*pastAll, func() error {
+		h.overwrite(0, 1)
+		h.wantValues("hot")
+		if n := actors(); n > 8 {
+			return fmt.Errorf("it has %d entries", n)
+		}
+		return nil
+	})
+}
+
+// setReadsAtQuorum: at R = 1, set still replaces a version that its coordinator has missed.
+func setReadsAtQuorum(h hotKey) {
+	if !h.orphan(h.k, causal.Write{Value: []byte("missed")}, 1, 2) {
+		h.Fatal("the owners rejected the write")
+	}
+	set := h.request("set")
+	set.Options = &pb.WriteOptions{R: replicas(1), W: replicas(1)}
+	h.send(0, set)
+	h.wantValues("set")
+}
