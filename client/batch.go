@@ -129,7 +129,7 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 // client then asks again for the rest. All of this must fit into the timeout of the call, so choose one that suits the size of
 // the values. Options: as for Get. A Resolver may run for several keys at the same time.
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
-	o := newCallOptions(opts)
+	o := getOptions.parse(opts)
 	op := call{op: "batch get", to: target{bucket: bucket}, timeout: o.timeout, items: len(keys), refused: o.refusedRead()}
 	ctx, w := c.watch(ctx, &op)
 	outcomes := make([]GetOutcome, len(keys))

@@ -12,10 +12,9 @@ import (
 // TestKillAll kills all nodes at once under load. What they had acknowledged as synced is there when they are back.
 func TestKillAll(t *testing.T) {
 	c := New(t, Options{})
-	opts := []client.CallOption{
-		client.Consistency(client.Quorum), client.WithDurability(client.DurabilitySync), client.Timeout(2 * time.Second),
-	}
-	l := startLoad(c, loadOptions{put: opts, get: opts})
+	get := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
+	put := append([]client.CallOption{client.WithDurability(client.DurabilitySync)}, get...)
+	l := startLoad(c, loadOptions{put: put, get: get})
 	c.Within(Patience, "some writes are acknowledged", func() bool { return l.acked.Load() >= 500 })
 	killed := time.Now()
 	c.Kill9(c.All()...)
