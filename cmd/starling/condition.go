@@ -27,7 +27,8 @@ func (f *callFlags) conditional(cmd *cobra.Command) {
 	flags.BoolVar(&c.present, "if-present", false, "write only if the item has a value")
 	flags.StringVar(&c.version, "if-version", "", "write only if the value is that of this write: HLC@ACTOR, as -o json has them")
 	flags.StringVar(&c.value, "if-value", "", "write only if the item has this value")
-	flags.StringVar(&c.fence, "fence", "", "token of the lease under which you write: reject it if a later holder has written")
+	flags.StringVar(&c.fence, "fence", "",
+		"lease token: reject the write if a later holder has written (a purged item forgets its token)")
 	cmd.MarkFlagsMutuallyExclusive("if-absent", "if-present", "if-version", "if-value")
 }
 
