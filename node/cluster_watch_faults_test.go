@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -125,4 +126,28 @@ func TestScanOfADroppedBucket(t *testing.T) {
 		_, err = stream.Recv()
 	}
 	wantReason(t, "the scan", err, pb.Reason_REASON_UNKNOWN_BUCKET)
+}
+
+// The spool of a node whose disk was rolled back lacks its later writes, so a watch reads them from
+// the archive.
+func TestWatchAfterADiskRollback(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
+	c.archiving(true)
+	c.archived(0)
+	c.Stop(1)
+	putBack := c.Image(1)
+	c.bring(1)
+	c.archived(0) // the first slices after a restart contain the writes of all nodes
+	start := nextSecond()
+	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(3)}})
+	c.archived(0)
+	c.Stop(1)
+	putBack()
+	c.bring(1)
+	c.Eventually("n2 detects the rollback", func() bool { return strings.Contains(c.Log(1), "the data directory is older") })
+	w := c.watch(c.Client(), "", client.WatchOptions{From: start})
+	w.reaches(time.Now())
+	if got := w.values()["k"]; got != "v" {
+		t.Errorf("the watch shows %q, want the write that n2 coordinated", got)
+	}
 }

@@ -40,8 +40,15 @@ func (a *Archiver) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.Re
 	if next.GetProcess() == a.Store.Process() {
 		files, whole = s.From(next.GetFile())
 	} else {
+		if !a.Serves() { // it has yet to learn from its peers whether its disk was rolled back
+			return nil, fault.NotReady("node %s is starting", a.Config.Name)
+		}
+		rolledBack, err := a.rolledBackAfter(causal.HLC(req.GetSince()))
+		if err != nil {
+			return nil, err
+		}
 		files, whole = s.FromOrSince(next.GetFile(), causal.HLC(req.GetSince()))
-		next = nil
+		whole, next = whole && !rolledBack, nil
 	}
 	r.reply.Missing = !whole
 	if len(files) == 0 {
