@@ -241,3 +241,38 @@ func TestTTLOnOlderNodes(t *testing.T) {
 		i.want("v", u.Written.Expires)
 	})
 }
+
+// A touch is a change: watchers get it, and a restore after the first expiration time has the value.
+func TestTouchIsArchived(t *testing.T) {
+	configure := withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		c, key := archived(t, configure), client.NewKey("k", "")
+		put(t, c, key, "v", client.TTL(3*time.Minute))
+		time.Sleep(2 * time.Minute) // until the first full backup
+		changes := watch(t, c, client.WatchOptions{})
+		u, err := c.Touch(t.Context(), bucket, key, time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(61 * time.Second)
+		at := time.Now().Truncate(time.Second)
+		put(t, c, client.NewKey("later", ""), "v")
+
+		var events []client.Event
+		for len(events) == 0 {
+			events = changes.take().Events
+		}
+		if e := events[0]; e.Touched == 0 || e.Last() != u.Written.Dot || !e.Versions[0].Expires.Equal(u.Written.Expires) {
+			t.Errorf("the first event is %+v, want the touch %+v", e, u.Written)
+		}
+
+		time.Sleep(20 * time.Second)
+		if _, err := c.RestoreBucket(t.Context(), client.RestoreRequest{Bucket: bucket, At: at, To: "copy", Apply: true}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * time.Minute)
+		if r, err := c.Get(t.Context(), "copy", key); err != nil || !r.Found() {
+			t.Errorf("the restored item: %+v, %v", r, err)
+		}
+	})
+}

@@ -26,6 +26,7 @@ type callFlags struct {
 	sloppy, strict bool
 	durability     string
 	ttl            lifetime
+	keepTTL        bool
 	explain        bool
 	condition      condition
 }
@@ -67,9 +68,11 @@ func (f *callFlags) either(cmd *cobra.Command) {
 	}
 }
 
-// expiring adds --ttl.
+// expiring adds --ttl and --keep-ttl.
 func (f *callFlags) expiring(cmd *cobra.Command) {
 	cmd.Flags().Var(&f.ttl, "ttl", "time until the value expires, such as 90s or 24h, or none (default: what the bucket says)")
+	cmd.Flags().BoolVar(&f.keepTTL, "keep-ttl", false,
+		"keep the expiration time of the current value; --ttl then applies only to a new item")
 }
 
 // seen adds --context.
@@ -113,6 +116,9 @@ func (f *callFlags) options() ([]client.CallOption, error) {
 		opts = append(opts, client.NoTTL())
 	case f.ttl.set():
 		opts = append(opts, client.TTL(f.ttl.time))
+	}
+	if f.keepTTL {
+		opts = append(opts, client.KeepTTL())
 	}
 	if f.explain {
 		opts = append(opts, client.WithExplain())

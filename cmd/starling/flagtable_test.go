@@ -65,7 +65,7 @@ var (
 		"--durability memory": "DURABILITY_MEMORY",
 	})
 	explainProbes   = probes{"--explain": "coordinated by", "--explain -o raw": "coordinated by"}
-	ttlProbes       = probes{"--ttl 7h": `"ms":"25200000"`}
+	ttlProbes       = probes{"--ttl 7h": `"ms":"25200000"`, "--keep-ttl": `"keep":{}`}
 	contextProbes   = probes{"--context $CONTEXT": `"context":`}
 	conditionProbes = probes{
 		"--if-absent":              `"absent":true`,
@@ -101,6 +101,9 @@ var flagCases = map[string]flagCase{
 	"set":    {args: "k v", flags: storeProbes},
 	"put":    {args: "k v", flags: all(storeProbes, contextProbes)},
 	"delete": {args: "k", flags: all(changeProbes, contextProbes)},
+	"touch": {args: "n -b counts --ttl 1d", flags: all(itemProbes, readProbes, writeProbes, explainProbes, probes{
+		"--ttl 7h": `"ms":"25200000"`,
+	})},
 	"get": {args: "twins", flags: all(itemProbes, readProbes, explainProbes, probes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "leave out -o",
 	})},

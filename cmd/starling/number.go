@@ -31,7 +31,8 @@ func (a *app) addingCommand(name, short string, sign int64) *cobra.Command {
 		Short: short,
 		Long:  short + `, and show the sum. Exit code 7: the item is not as --if-at-least wants it, or has no number.`,
 		Example: fmt.Sprintf(`  starling number %[1]s visits 1 -b counts
-  starling number %[1]s apples 3 -b stock --if-at-least 3`, name),
+  starling number %[1]s apples 3 -b stock --if-at-least 3
+  starling number %[1]s requests:ann 1 -b limits --ttl 1m --keep-ttl`, name),
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key, err := f.key(args[0])

@@ -150,7 +150,8 @@ func (a *app) rootCommand() *cobra.Command {
 	flags.VarP(&a.output, "output", "o", "output format: table, json or raw")
 	root.AddCommand(
 		a.serverCommand(), a.devCommand(), a.tourCommand(),
-		a.setCommand(), a.getCommand(), a.putCommand(), a.deleteCommand(), a.numberCommand(), a.leaseCommand(), a.queryCommand(), a.scanCommand(), a.watchCommand(),
+		a.setCommand(), a.getCommand(), a.putCommand(), a.deleteCommand(), a.touchCommand(),
+		a.numberCommand(), a.leaseCommand(), a.queryCommand(), a.scanCommand(), a.watchCommand(),
 		a.importCommand(), a.exportCommand(), a.bucketCommand(),
 		a.statusCommand(), a.doctorCommand(), a.debugCommand(), a.clusterCommand(), a.healthCommand(), a.ringCommand(), a.hintsCommand(),
 		a.backupCommand(), a.restoreCommand(), a.drillCommand(), a.certCommand(), a.userCommand(), a.loginCommand(), a.logoutCommand(), a.repairCommand(), a.verifyCommand(), a.taskCommand(), a.benchCommand(), a.manCommand(), a.versionCommand(),

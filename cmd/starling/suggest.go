@@ -27,8 +27,9 @@ var commandsElsewhere = map[string][]string{
 	"import": {"load"},
 	"scan":   {"keys", "list", "ls"},
 	"server": {"run", "serve", "start"},
-	"set":    {"expire", "insert", "mset", "setex", "update"},
+	"set":    {"insert", "mset", "setex", "update"},
 	"status": {"info", "members", "nodes"},
+	"touch":  {"expire", "persist"},
 }
 
 // miscounted says which argument is missing, or which is one too many: cobra only counts them. What a command itself says about
