@@ -31,6 +31,8 @@ type Work struct {
 	// Leaving are so many of them, the first, that give the range up. They are waited for as long as they are up: who asked for less than
 	// its bucket does may have been acknowledged by one of them alone, and nobody else would bring that along.
 	Leaving int
+	// Optional are the Sources that are read only while they are up. See MarkOptional.
+	Optional []ring.NodeID
 	// Self: this node is a source itself.
 	Self     bool
 	Standing Standing

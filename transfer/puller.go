@@ -208,7 +208,10 @@ func (r *run) finish(ctx context.Context, got outcome) error {
 // retry looks again at what waits for something of this node's own.
 func (r *run) retry(ctx context.Context) error {
 	for _, j := range r.jobs {
-		if !j.done && !j.running && !j.after.After(r.p.o.Now()) && j.enough(j.Self) {
+		if j.done || j.running || j.after.After(r.p.o.Now()) {
+			continue
+		}
+		if j.noteAbsent(r.p.o.Up); j.enough(j.Self) {
 			if err := r.look(j); err != nil {
 				return err
 			}
@@ -219,6 +222,7 @@ func (r *run) retry(ctx context.Context) error {
 
 // look notes a job as ready if enough was read.
 func (r *run) look(j *job) error {
+	j.noteAbsent(r.p.o.Up)
 	self, err := r.selfCounts(j.Work)
 	if err != nil || !j.enough(self) {
 		return err

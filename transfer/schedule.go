@@ -20,6 +20,18 @@ type job struct {
 	avoid map[ring.NodeID]time.Time
 	// more are sources that are needed beyond Need, because those that were read do not do.
 	more int
+	// absent is the number of optional sources that were unread and down at the last noteAbsent.
+	absent int
+}
+
+// noteAbsent updates absent.
+func (j *job) noteAbsent(up func(ring.NodeID) bool) {
+	j.absent = 0
+	for _, id := range j.Optional {
+		if !j.read[id] && !up(id) {
+			j.absent++
+		}
+	}
 }
 
 // enough reports whether as many sources as are needed were read, self included if it counts.
@@ -32,12 +44,12 @@ func (j *job) enough(selfCounts bool) bool {
 	return have >= need && (have >= need+j.more || !j.left())
 }
 
-// there are the sources whose copies were not given up, self included.
+// there counts the sources that are neither given up nor absent, self included.
 func (j *job) there() int {
 	if j.Self {
-		return len(j.Sources) + 1
+		return len(j.Sources) - j.absent + 1
 	}
-	return len(j.Sources)
+	return len(j.Sources) - j.absent
 }
 
 // enoughWith reports whether so many sources more would do.
@@ -49,7 +61,7 @@ func (j *job) enoughWith(more int) bool {
 }
 
 // left is whether some source was not read yet.
-func (j *job) left() bool { return len(j.read) < len(j.Sources) }
+func (j *job) left() bool { return len(j.read) < len(j.Sources)-j.absent }
 
 // outage is since when, and how often in a row, a source failed.
 type outage struct {

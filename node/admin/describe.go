@@ -61,6 +61,7 @@ func (s *Service) preview(ctx context.Context, begun *ring.Epoch) (*pb.PlanChang
 	for _, w := range v.Warnings {
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.Name(w.Node)))
 	}
+	out.Warnings = append(out.Warnings, s.planAdvice(snap, begun)...)
 	each := s.ownershipBytes(ctx, snap.Epoch)
 	for _, by := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(by.N), Moves: uint32(len(by.Moves)), NBefore: uint32(by.Bucket.N),
@@ -177,9 +178,11 @@ func (s *Service) ringEvent(snap *state.Snapshot, c state.EpochChange) *pb.RingE
 	}
 }
 
-// waiting says what stands in the way of the end of a move.
+// waiting describes what blocks the end of a move. Lines that name a remedy come first.
 func (s *Service) waiting(ctx context.Context, snap *state.Snapshot) (out []string) {
-	blocked := s.Upkeep.Blocked(ctx, transfer.NewKnown(snap.Epoch, upkeep.QuorumsOf(snap)))
+	quorums := upkeep.QuorumsOf(snap)
+	blocked := s.Upkeep.Blocked(ctx, transfer.NewKnown(snap.Epoch, quorums))
+	out = s.advice(snap, snap.Epoch, quorums, blocked)
 	for _, b := range blocked[:min(len(blocked), maxWaiting)] {
 		names := make([]string, len(b.Missing))
 		for i, id := range b.Missing {
@@ -187,7 +190,7 @@ func (s *Service) waiting(ctx context.Context, snap *state.Snapshot) (out []stri
 		}
 		out = append(out, fmt.Sprintf("partition %d at N=%s: %d of %d %v; waiting for any %d of %v", b.Partition, s.Upkeep.ColumnName(b.N), b.Have, b.Need, b.Rule, b.Need-b.Have, names))
 	}
-	if more := len(blocked) - len(out); more > 0 {
+	if more := len(blocked) - maxWaiting; more > 0 {
 		out = append(out, fmt.Sprintf("and %d more", more))
 	}
 	return out

@@ -149,7 +149,8 @@ func (k *Keeper) transferAt(ctx context.Context, snap *state.Snapshot) {
 		}
 		now := k.State.Snapshot()
 		if now.Epoch.Number != e.Number || now.Departed[k.Self].Gone != snap.Departed[k.Self].Gone ||
-			!slices.Equal(QuorumsOf(now), quorums) || !maps.Equal(lostOf(now), lost) {
+			!slices.Equal(QuorumsOf(now), quorums) || !maps.Equal(lostOf(now), lost) ||
+			!maps.Equal(now.DeclaredDead(e), snap.DeclaredDead(e)) {
 			return
 		}
 	}
@@ -161,7 +162,10 @@ func (k *Keeper) worksAt(e *ring.Epoch, quorums []ring.Quorums, lost map[ring.No
 	if err != nil {
 		return nil, err
 	}
-	return transfer.Plan(e, k.Self, quorums, marks, func(id ring.NodeID) bool { return lost[id] }, turn), nil
+	works := transfer.Plan(e, k.Self, quorums, marks, func(id ring.NodeID) bool { return lost[id] }, turn)
+	dead := k.State.Snapshot().DeclaredDead(e)
+	transfer.MarkOptional(works, e, quorums, func(id ring.NodeID) bool { return dead[id] })
+	return works, nil
 }
 
 // pullAt pulls all that an epoch gives this node.

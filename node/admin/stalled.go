@@ -1,0 +1,153 @@
+package admin
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/node/membership"
+	"github.com/starling-db/starling/node/state"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/transfer"
+)
+
+// remedy is what an operator must do about an unreachable node that blocks a move. A higher value
+// includes the lower ones.
+type remedy uint8
+
+const (
+	noRemedy remedy = iota
+	// skip confirms that a node which the move removes is dead. No acknowledged write is lost.
+	skip
+	// acceptLoss also gives up the writes that only such nodes hold.
+	acceptLoss
+	// restart is for a node that stays a member, and therefore cannot be skipped.
+	restart
+)
+
+// outage describes the unreachable members during a move.
+type outage struct {
+	epoch   *ring.Epoch
+	quorums []ring.Quorums
+	// down are all unreachable members, dead those of state.Snapshot.DeclaredDead.
+	down, dead map[ring.NodeID]bool
+	departed   map[ring.NodeID]state.Departure
+}
+
+// remedies returns the unreachable nodes that keep the blocks from clearing by themselves.
+func (o outage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
+	out := make(map[ring.NodeID]remedy)
+	for _, b := range blocked {
+		for _, id := range o.awaited(b) {
+			out[id] = max(out[id], o.remedyFor(id, skip))
+		}
+		if b.Rule == ring.NewComplete {
+			sources, r := o.missingSources(b.Partition, b.N)
+			for _, id := range sources {
+				out[id] = max(out[id], o.remedyFor(id, r))
+			}
+		}
+	}
+	return out
+}
+
+// awaited returns the unreachable nodes without which too few owners can meet the rule of a block.
+// It omits leaving nodes if a restart of the others is enough.
+func (o outage) awaited(b ring.Block) []ring.NodeID {
+	down := o.downOf(b.Missing)
+	short := b.Need - b.Have - (len(b.Missing) - len(down))
+	if short <= 0 {
+		return nil
+	}
+	staying := slices.DeleteFunc(slices.Clone(down), func(id ring.NodeID) bool { return !o.stays(id) })
+	if len(staying) >= short {
+		return staying
+	}
+	return down
+}
+
+// missingSources returns the unreachable owners without which a partition cannot be streamed.
+func (o outage) missingSources(p, column int) ([]ring.NodeID, remedy) {
+	need := 0
+	for _, q := range o.quorums {
+		if q.N == column {
+			need = max(need, o.epoch.SourcesNeeded(p, q))
+		}
+	}
+	sources := slices.DeleteFunc(slices.Clone(o.epoch.Owners(p, column)), func(id ring.NodeID) bool { return o.departed[id].Lost })
+	down := o.downOf(sources)
+	if len(sources)-len(down) >= need {
+		return nil, noRemedy
+	}
+	leaving := func(id ring.NodeID) bool { return o.dead[id] || o.down[id] && !o.stays(id) }
+	if transfer.Dispensable(o.epoch, p, column, o.quorums, leaving) {
+		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.dead[id] }), skip
+	}
+	return down, acceptLoss
+}
+
+func (o outage) downOf(ids []ring.NodeID) []ring.NodeID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id ring.NodeID) bool { return !o.down[id] })
+}
+
+func (o outage) stays(id ring.NodeID) bool {
+	_, member := o.epoch.Next.Member(id)
+	return member
+}
+
+func (o outage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
+	if o.stays(id) {
+		return restart
+	}
+	return ifLeaving
+}
+
+// advice returns one line for each remedy that the blocks of a joint epoch call for.
+func (s *Service) advice(snap *state.Snapshot, e *ring.Epoch, quorums []ring.Quorums, blocked []ring.Block) []string {
+	o := outage{epoch: e, quorums: quorums, down: map[ring.NodeID]bool{}, dead: snap.DeclaredDead(e), departed: snap.Departed}
+	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
+		o.down[m.ID] = m.ID != s.Self && s.Detector.State(m.ID) != membership.Alive
+	}
+	names := make(map[remedy][]string)
+	for id, r := range o.remedies(blocked) {
+		names[r] = append(names[r], s.Name(id))
+	}
+	var out []string
+	for _, r := range slices.Sorted(maps.Keys(names)) {
+		slices.Sort(names[r])
+		out = append(out, r.text(names[r]))
+	}
+	return out
+}
+
+func (r remedy) text(names []string) string {
+	nodes, args := strings.Join(names, ", "), strings.Join(names, " ")
+	switch r {
+	case skip:
+		return fmt.Sprintf("the move cannot end without %s (down). If lost for good, run this during the move: "+
+			"starling cluster skip %s", nodes, args)
+	case acceptLoss:
+		return fmt.Sprintf("the move cannot end without %s (down), because some acknowledged writes may have no other copy. "+
+			"To give up these writes, run this during the move: starling cluster skip %s --accept-loss", nodes, args)
+	}
+	return fmt.Sprintf("the move cannot end without %s (down). Restart such nodes. If they are lost for good, "+
+		"use starling cluster remove or replace, after starling cluster abort if the move has begun", nodes)
+}
+
+// planAdvice is advice for a move that has not begun, so that no node has done its part yet.
+func (s *Service) planAdvice(snap *state.Snapshot, begun *ring.Epoch) []string {
+	var quorums []ring.Quorums
+	for _, b := range snap.Buckets() {
+		if q := (ring.Quorums{N: begun.Column(b.ID, b.Column), R: b.R, W: b.W}); !slices.Contains(quorums, q) {
+			quorums = append(quorums, q)
+		}
+	}
+	known := transfer.NewKnown(begun, quorums)
+	for id, d := range snap.Departed {
+		if d.Gone {
+			known.Skip(id)
+		}
+	}
+	return s.advice(snap, begun, quorums, known.Blocked())
+}

@@ -1,0 +1,79 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestRemoveLostNode removes a dead node. The move ends by itself if every acknowledged write has
+// another copy. Otherwise the plan and the status name the command that ends it.
+func TestRemoveLostNode(t *testing.T) {
+	long.Test(t)
+	const items = 40
+	linear := pb.ConflictPolicy_CONFLICT_POLICY_LINEAR
+	for name, tc := range map[string]struct {
+		buckets []*pb.Bucket
+		command string // empty if the move ends by itself
+	}{
+		"no loss": {buckets: []*pb.Bucket{
+			{Name: "pairs", N: 2}, {Name: "linear", N: 2, Conflict: linear}, {Name: "read-all", N: 3, R: all},
+		}},
+		"reads at one":  {[]*pb.Bucket{{Name: "pairs", N: 2, R: one, W: all}}, "starling cluster skip n4"},
+		"writes at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: all, W: one}}, "starling cluster skip n4 --accept-loss"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: fewPartitions})
+			for _, b := range tc.buckets {
+				c.createBucket(b)
+				var options *pb.WriteOptions
+				if b.GetW() == one { // so that the survivors have all items
+					options = &pb.WriteOptions{W: all}
+				}
+				for i := range items {
+					c.put(0, &pb.PutRequest{Bucket: b.GetName(), Key: key(fmt.Sprint(i), ""), Value: fmt.Append(nil, i), Options: options})
+				}
+			}
+			c.lostForGood(3)
+			if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
+				t.Fatal(err)
+			}
+			advised := func(lines []string) bool {
+				lines = slices.DeleteFunc(lines, func(l string) bool { return !strings.Contains(l, "cluster skip") })
+				return tc.command == "" && len(lines) == 0 || len(lines) == 1 && tc.command != "" && strings.HasSuffix(lines[0], tc.command)
+			}
+			c.Eventually("the plan has the right advice", func() bool {
+				plan, err := c.Admin(0).PlanChanges(t.Context(), &pb.PlanChangesRequest{})
+				return err == nil && advised(plan.GetWarnings())
+			})
+			c.Eventually("the move begins", func() bool {
+				_, err := c.Admin(0).ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
+				return err == nil || c.Node(0).Ring().Number > 0
+			})
+			if tc.command != "" {
+				c.Eventually("the first line of the status, which doctor shows, names the command", func() bool {
+					r, err := c.Admin(0).DescribeRing(t.Context(), &pb.DescribeRingRequest{})
+					return err == nil && len(r.GetWaiting()) > 0 && advised(r.GetWaiting()[:1])
+				})
+				req := &pb.SkipNodesRequest{Nodes: []string{"n4"}, AcceptLoss: strings.HasSuffix(tc.command, "--accept-loss")}
+				if _, err := c.Admin(0).SkipNodes(t.Context(), req); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.moved(0, 2)
+			for _, b := range tc.buckets {
+				for i := range items {
+					got := c.get(i%3, &pb.GetRequest{Bucket: b.GetName(), Key: key(fmt.Sprint(i), "")})
+					if values := valuesOf(got.GetVersions()); !slices.Equal(values, []string{fmt.Sprint(i)}) {
+						t.Errorf("item %d of bucket %s has the values %q", i, b.GetName(), values)
+					}
+				}
+			}
+		})
+	}
+}

@@ -1,0 +1,30 @@
+package transfer
+
+import (
+	"slices"
+
+	"github.com/starling-db/starling/ring"
+)
+
+// Dispensable reports whether a partition can be streamed without its dead owners and lose no write
+// that was acknowledged at the default W of a bucket in the column.
+//
+// ring.Pull.Need can exceed the number of surviving owners even then, as with N = R = W = 2, because
+// it also covers unacknowledged writes that a read has returned. If only a dead owner has such a
+// write, waiting does not bring it back.
+func Dispensable(e *ring.Epoch, p, column int, quorums []ring.Quorums, dead func(ring.NodeID) bool) bool {
+	return !slices.ContainsFunc(quorums, func(q ring.Quorums) bool {
+		return q.N == column && e.HoldsWriteQuorum(p, q, dead)
+	})
+}
+
+// MarkOptional sets Work.Optional in the result of Plan. dead reports whether an operator has
+// declared a node permanently dead, with or without accepting the loss of its data.
+func MarkOptional(works []Work, e *ring.Epoch, quorums []ring.Quorums, dead func(ring.NodeID) bool) {
+	for i := range works {
+		w := &works[i]
+		if slices.ContainsFunc(w.Sources, dead) && Dispensable(e, e.PartitionOf(ring.Token(w.First)), w.Column, quorums, dead) {
+			w.Optional = slices.DeleteFunc(slices.Clone(w.Sources), func(id ring.NodeID) bool { return !dead(id) })
+		}
+	}
+}
