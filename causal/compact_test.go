@@ -103,7 +103,9 @@ func TestPruneVector(t *testing.T) {
 	t.Run("not before all owners have the replacement", func(t *testing.T) {
 		it, replaced, checkpoint := build()
 		it.Floor, it.PurgeLevel = checkpoint-1, checkpoint-1
-		it.overwrite(100)
+		for range 2 * maxHistory { // until no request id covers the replaced version
+			it.overwrite(100)
+		}
 		lagging := State{Versions: []Version{replaced}, Floor: it.Floor}
 		if got := Merge(Siblings, it.State, lagging); len(got.Versions) != 1 {
 			t.Errorf("a replaced version reappears: %s", show(got))

@@ -72,6 +72,9 @@ type Session struct {
 	Tries   int
 	// Register makes it the only writer of an item of its own, which readers of the same bucket share.
 	Register bool
+	// Hot makes it overwrite one item in quick succession, so that the item evicts request ids, and
+	// retry earlier writes.
+	Hot bool
 	// Library: it goes through the client library rather than to nodes of its own choice.
 	Library bool
 	// ByDatacenter: its levels go by datacenter. R and W then say how many nodes they come to at least.
@@ -151,8 +154,20 @@ func NewPlan(seed uint64) *Plan {
 	if seed%detourEvery == detourEvery-4 { // no such seed has another topology change
 		p.detour(p.rng("detour"))
 	}
+	p.hotKey(p.rng("hot key"))
 	p.faultsAtRest(p.rng("at rest"))
 	return p
+}
+
+// hotKey adds, to one plan in three, a session that overwrites a hot item of the first bucket.
+func (p *Plan) hotKey(rng *rand.Rand) {
+	if rng.IntN(3) > 0 {
+		return
+	}
+	p.Sessions = append(p.Sessions, Session{
+		Bucket: p.Buckets[0].Name, Hot: true, Strict: rng.IntN(2) == 0, R: 2, W: 2, Think: 30 * time.Millisecond,
+		Timeout: 300 * time.Millisecond, Tries: 1 + rng.IntN(4), Library: rng.IntN(2) == 0,
+	})
 }
 
 // partAgain: one plan in so many parts the same two nodes from the others again and again.

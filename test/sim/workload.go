@@ -105,6 +105,10 @@ func (s *session) run(ctx context.Context) {
 			s.register()
 			continue
 		}
+		if s.Hot {
+			s.hot()
+			continue
+		}
 		at := s.rng.IntN(total)
 		for a, w := range s.Weights {
 			if at -= w; at < 0 {
@@ -143,6 +147,16 @@ func (s *session) register() {
 		}
 	}
 	s.put(key, from)
+}
+
+// hot overwrites the session's hot item. Now and then it retries an earlier write, whose request id
+// the item may have evicted.
+func (s *session) hot() {
+	if s.rng.IntN(50) == 0 {
+		s.repeat()
+		return
+	}
+	s.act(chain, history.Key{Bucket: s.Bucket, Partition: "hot"})
 }
 
 func (s *session) act(a action, key history.Key) {
