@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"google.golang.org/grpc"
@@ -21,6 +22,7 @@ const replyMargin = 100 * time.Millisecond
 //
 // The call returns as soon as the item changes; of several changes in a short time it may see only the last one. It costs the nodes almost nothing while it
 // waits, and it waits until ctx ends. Each call that waits takes one of the 1,000 streams of the connection to its node.
+// If that node stops responding, the call moves to another one after 1.2 s.
 // Options: Timeout, which limits the whole wait. Sloppy and Strict are accepted, since only owners answer.
 func (c *Client) WaitChange(ctx context.Context, bucket string, key Key, known Dot, opts ...CallOption) (*Version, error) {
 	o := (optTimeout | optMode).parse(opts)
@@ -34,10 +36,15 @@ func (c *Client) WaitChange(ctx context.Context, bucket string, key Key, known D
 		request.Known = &pb.Dot{Actor: uint64(known.Actor), Hlc: uint64(known.HLC)}
 	}
 	op := call{op: "wait for a change", to: target{bucket: bucket, partition: key.Partition, spread: true}, timeout: waitRound, refused: o.refused}
+	maxSilence := initialSilence
 	for {
-		reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.WaitChangeResponse, error) {
-			return e.kv.WaitChange(ctx, request, opts...)
-		})
+		reply, silent, err := c.pollChange(ctx, op, request, maxSilence)
+		if silent != nil { // the limit grows, in case all nodes are merely slow
+			silent.failed(time.Now())
+			op.to.last, maxSilence = silent.addr, 2*maxSilence
+			continue
+		}
+		maxSilence = initialSilence
 		switch {
 		case err != nil:
 			return nil, unsupportedChange(err)
@@ -55,4 +62,22 @@ func (c *Client) WaitChange(ctx context.Context, bucket string, key Key, known D
 			return nil, contextError(ctx, op.op)
 		}
 	}
+}
+
+// pollChange makes one long poll. If its node stops responding, pollChange returns that node and no
+// error: all waiters move at once, which must not exhaust the retry budget.
+func (c *Client) pollChange(ctx context.Context, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
+) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
+	reply, err = invoke(ctx, c, op,
+		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (reply *pb.WaitChangeResponse, err error) {
+			err = e.whileResponsive(ctx, maxSilence, func(ctx context.Context) (err error) {
+				reply, err = e.kv.WaitChange(ctx, request, opts...)
+				return err
+			})
+			if errors.Is(err, errSilent) {
+				silent, err = e, nil
+			}
+			return reply, err
+		})
+	return reply, silent, err
 }

@@ -1,0 +1,78 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
+)
+
+// A long poll cannot tell a paused node from one with nothing to report, and gRPC's keepalive takes
+// at least 10 s. So the Client pings a node while long polls wait on it. All of them share the pings.
+const (
+	heartbeatInterval = 500 * time.Millisecond
+	// initialSilence is how long a node may leave pings unanswered before a long poll abandons it.
+	initialSilence = 1200 * time.Millisecond
+)
+
+// errSilent ends a long poll whose node does not answer pings.
+var errSilent = errors.New("the node does not respond")
+
+// heartbeat holds the times of the last ping to a node and of the last reply, in Unix nanoseconds.
+type heartbeat struct{ sent, heard atomic.Int64 }
+
+// whileResponsive runs a long poll. If the node does not respond for maxSilence, it cancels the poll
+// and returns errSilent.
+func (e *endpoint) whileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error) error {
+	if e.conn == nil { // see Through
+		return poll(ctx)
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var monitor sync.WaitGroup
+	monitor.Go(func() { cancel(e.awaitSilence(ctx, maxSilence)) })
+	err := poll(ctx)
+	cancel(nil)
+	monitor.Wait()
+	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
+		return errSilent
+	}
+	return err
+}
+
+// awaitSilence returns errSilent when the node has not responded for maxSilence, or nil when ctx ends.
+func (e *endpoint) awaitSilence(ctx context.Context, maxSilence time.Duration) error {
+	begun := time.Now().UnixNano()
+	for {
+		now, sent := time.Now(), e.heartbeat.sent.Load()
+		deadline := time.Unix(0, max(begun, e.heartbeat.heard.Load())).Add(maxSilence)
+		nextPing := time.Unix(0, max(begun, sent)).Add(heartbeatInterval)
+		switch {
+		case ctx.Err() != nil:
+			return nil
+		case !now.Before(deadline):
+			return errSilent
+		case now.Before(nextPing):
+			select {
+			case <-ctx.Done():
+			case <-time.After(soonest(nextPing, deadline).Sub(now)):
+			}
+		case e.heartbeat.sent.CompareAndSwap(sent, now.UnixNano()):
+			e.ping(ctx, deadline)
+		}
+	}
+}
+
+// ping records a response, including an error: if the connection breaks, the long poll fails too.
+func (e *endpoint) ping(ctx context.Context, deadline time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	_, err := healthpb.NewHealthClient(e.conn).Check(ctx, &healthpb.HealthCheckRequest{})
+	if code := status.Code(err); code != codes.DeadlineExceeded && code != codes.Canceled {
+		e.heartbeat.heard.Store(time.Now().UnixNano())
+	}
+}

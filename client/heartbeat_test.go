@@ -1,0 +1,51 @@
+package client_test
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/client"
+)
+
+func TestWaitersShareHeartbeats(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 1)
+		c := open(t, cluster)
+		line, ctx := linear(t, c), within(t)
+		var waiters sync.WaitGroup
+		for range 50 {
+			waiters.Go(func() { _, _ = c.WaitChange(ctx, line, client.NewKey("k", ""), client.Dot{}) }) // until ctx ends
+		}
+		waiters.Wait()
+		time.Sleep(time.Minute)
+		if pings, polls := cluster.Nodes[0].Calls("Check"), cluster.Nodes[0].Calls("WaitChange"); pings == 0 || pings > 20 || polls != 50 {
+			t.Errorf("50 waits of 10 s took %d pings and %d polls", pings, polls)
+		}
+	})
+}
+
+// A node that takes longer than the initial limit for every reply must not be abandoned forever.
+func TestWaitChangeOnASlowNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 1)
+		c := open(t, cluster)
+		line, key := linear(t, c), client.NewKey("k", "")
+		w, err := c.Put(t.Context(), line, key, []byte("v"), client.IfAbsent())
+		if err != nil {
+			t.Fatal(err)
+		}
+		cluster.Intercept(func(ctx context.Context, _ string, _ any) error {
+			select {
+			case <-ctx.Done():
+			case <-time.After(2 * time.Second):
+			}
+			return nil
+		})
+		if v, err := c.WaitChange(within(t), line, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
+			t.Errorf("got %+v, %v", v, err)
+		}
+	})
+}

@@ -1,0 +1,54 @@
+package lease
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+// hang makes a node answer no client, although its connections stay open.
+func hang(ctx context.Context, _ string, _ any) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// The test runs in fake time. Whichever node stops answering, and whenever the lease becomes free
+// after that, a waiter gets it within 3 s.
+func TestWaiterLeavesAPausedNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.Start(t, 3)
+		for _, paused := range cluster.Nodes {
+			for _, delay := range []time.Duration{0, time.Second, 4 * time.Second} {
+				held := acquire(t, connect(t, cluster), "job", TTL(time.Hour))
+				waiter := connect(t, cluster)
+				var acquired time.Time
+				next := make(chan *Held)
+				go func() {
+					held, err := Acquire(t.Context(), waiter.Client, "job")
+					if acquired = time.Now(); err != nil {
+						t.Error(err)
+					}
+					next <- held
+				}()
+				time.Sleep(time.Second)
+				paused.Intercept(hang)
+				paused.After(hang)
+				time.Sleep(delay)
+				release(t, held)
+				freed := time.Now()
+				if held = <-next; held == nil {
+					return
+				}
+				if late := acquired.Sub(freed); late > 3*time.Second {
+					t.Errorf("%s paused %v before the release: the waiter was %v late", paused.Name, delay, late)
+				}
+				cluster.Intercept(nil)
+				cluster.After(nil)
+				release(t, held)
+			}
+		}
+	})
+}
