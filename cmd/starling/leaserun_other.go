@@ -4,9 +4,7 @@ package main
 
 import "github.com/spf13/cobra"
 
-const guardArgument = "lease-guard"
-
-func guard([]string) {}
+func runHelper([]string) bool { return false }
 
 // leaseRunCommand needs process groups.
 func (a *app) leaseRunCommand() *cobra.Command {

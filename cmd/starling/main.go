@@ -11,8 +11,7 @@ import (
 )
 
 func main() {
-	if len(os.Args) > 2 && os.Args[1] == guardArgument {
-		guard(os.Args[2:])
+	if runHelper(os.Args[1:]) {
 		return
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
