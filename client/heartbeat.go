@@ -28,7 +28,8 @@ type heartbeat struct{ sent, heard atomic.Int64 }
 
 // whileResponsive runs a long poll. If the node does not respond for maxSilence, it cancels the poll
 // and returns errSilent.
-func (e *endpoint) whileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error) error {
+func (e *endpoint) whileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
+) error {
 	if e.conn == nil { // see Through
 		return poll(ctx)
 	}

@@ -20,8 +20,9 @@ func TestWaitersShareHeartbeats(t *testing.T) {
 			waiters.Go(func() { _, _ = c.WaitChange(ctx, line, client.NewKey("k", ""), client.Dot{}) }) // until ctx ends
 		}
 		waiters.Wait()
-		time.Sleep(time.Minute)
-		if pings, polls := cluster.Nodes[0].Calls("Check"), cluster.Nodes[0].Calls("WaitChange"); pings == 0 || pings > 20 || polls != 50 {
+		time.Sleep(time.Minute) // pings must end with the waits
+		pings, polls := cluster.Nodes[0].Calls("Check"), cluster.Nodes[0].Calls("WaitChange")
+		if pings == 0 || pings > 20 || polls != 50 {
 			t.Errorf("50 waits of 10 s took %d pings and %d polls", pings, polls)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// steadyClock goes on while the machine sleeps.
+// steadyClock keeps counting while the machine is suspended.
 const steadyClock = unix.CLOCK_BOOTTIME
 
 // sharesProcessGroup says that the command runs in the wrapper's process group. It needs no group

@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// steadyClock is one that nobody sets.
+// steadyClock is not affected by changes to the system time.
 const steadyClock = unix.CLOCK_MONOTONIC
 
 // sharesProcessGroup is false: without a subreaper, only a group of its own keeps the command's

@@ -150,7 +150,7 @@ func TestLeaseRunOnATerminal(t *testing.T) {
 		dialog []string
 	}{
 		"session leader":  {`exec $RUN -- ` + prompt, answer},
-		"script":          {`$RUN -- ` + prompt + `; read c; echo "=then $c"`, []string{"ask", "a\nb\nc\n", "got a b", "", "then c"}},
+		"script":          {`$RUN -- ` + prompt + `; read c; echo =$c`, []string{"ask", "a\nb\nc\n", "got a b", "", "c"}},
 		"job":             {`set -m; $RUN -- ` + prompt + status, append(answer, "status 0")},
 		"under timeout":   {`set -m; $RUN -- timeout 300 ` + prompt + status, append(answer, "status 0")},
 		"pager":           {`set -m; $RUN -- yes | { read y; ` + prompt + ` <&2; }` + status, append(answer, "status 0")},
@@ -210,8 +210,8 @@ func TestLeaseRunSignals(t *testing.T) {
 			trap "echo =TERM; exit" TERM; echo =ready; while :; do sleep 0.05; done'`).onSocket()
 		s.expect("ready")
 		wrapper := s.Process.Pid
-		for name, sig := range map[string]syscall.Signal{"INT": syscall.SIGINT, "ALRM": syscall.SIGALRM, "WINCH": syscall.SIGWINCH} {
-			s.kill(wrapper, sig)
+		for _, name := range []string{"INT", "ALRM", "WINCH"} {
+			s.kill(wrapper, unix.SignalNum("SIG"+name))
 			s.expect(name)
 		}
 		// The wrapper is held back, so that a duplicate could not coalesce with the original.
