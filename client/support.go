@@ -4,7 +4,7 @@ import "strings"
 
 // Every call declares the options that it supports, and rejects all others before it sends
 // anything. To add an option, add a constant and a row of optionKinds, and list the constant in the
-// sets of the calls that honor it. TestCallOptionMatrix checks every pair.
+// sets of the calls that honor it. The test in test/options checks every pair.
 
 // optionSet is a set of kinds of CallOption.
 type optionSet uint32

@@ -1,327 +1,13 @@
 package client_test
 
 import (
-	"context"
-	"encoding/base64"
 	"errors"
-	"fmt"
-	"go/ast"
-	"go/parser"
-	"go/token"
-	"maps"
-	"path/filepath"
-	"reflect"
-	"slices"
-	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/encoding/protojson"
-	"google.golang.org/protobuf/proto"
-
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/client/typed"
-	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/test/memcluster"
 )
-
-const (
-	anyRead    = "R Consistency Sloppy Strict "
-	anyWrite   = "W Consistency Sloppy Strict WithDurability WithFence WithExplain "
-	conditions = "IfAbsent IfPresent IfVersion IfValue IfAtLeast "
-	lifetimes  = "TTL NoTTL KeepTTL "
-	oneGet     = anyRead + "WithResolver WithExplain "
-	oneWrite   = anyWrite + conditions + "WithContext WithRequestID "
-)
-
-// honored lists, for every method that takes a CallOption, the options that it honors besides
-// Timeout. It must reject all others. An option with a "~" asks for something that the call does
-// anyway. The methods of package typed share the entries of their namesakes.
-var honored = map[string]string{
-	"Get":         oneGet,
-	"BatchGet":    oneGet,
-	"Query":       oneGet,
-	"Scan":        anyRead + "WithResolver",
-	"Watch":       anyRead, // with WatchOptions.Beginning
-	"WaitChange":  "~Sloppy ~Strict",
-	"Put":         oneWrite + lifetimes,
-	"Add":         oneWrite + lifetimes,
-	"Set":         oneWrite + lifetimes + "R",
-	"Delete":      oneWrite + "R",
-	"BatchDelete": oneWrite + "R",
-	"BatchPut":    anyWrite + conditions + lifetimes,
-	"Update":      oneGet + anyWrite + lifetimes + "WithRequestID",
-	"Touch":       oneGet + anyWrite + "WithRequestID",
-	"Persist":     oneGet + anyWrite + "WithRequestID",
-
-	"Status":       "LocalOnly PartitionLags",
-	"Hints":        "LocalOnly",
-	"Tasks":        "LocalOnly",
-	"SlowRequests": "LocalOnly",
-	"ListBuckets":  "WithUsage",
-
-	"AbortMove": "", "AlterBucket": "", "ApplyChanges": "", "CancelTask": "", "ChangeKeys": "",
-	"ChangePassword": "", "Compare": "", "CreateBucket": "", "CreateToken": "", "DescribeArchive": "",
-	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
-	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "", "Recover": "",
-	"RestoreBucket": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
-	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
-}
-
-// sample is an option with the JSON that it must add to a request.
-type sample struct {
-	option client.CallOption
-	wire   string
-}
-
-const sampleTimeout = 300 * time.Millisecond
-
-// samples has an entry for every function that returns a CallOption.
-func (m *matrix) samples() map[string]sample {
-	id, err := m.client.NewRequestID()
-	if err != nil {
-		m.t.Fatal(err)
-	}
-	seen := get(m.t, m.client, client.NewKey("other", "")).Context
-	resolver := func(client.Key, []client.Version) ([]byte, error) {
-		m.resolved.Store(true)
-		return []byte(`1`), nil
-	}
-	return map[string]sample{
-		"R":              {client.R(client.All), `"r":{"level":"LEVEL_ALL"}`},
-		"W":              {client.W(client.All), `"w":{"level":"LEVEL_ALL"}`},
-		"Consistency":    {client.Consistency(client.All), `{"level":"LEVEL_ALL"}`},
-		"Sloppy":         {client.Sloppy(), `QUORUM_MODE_SLOPPY`},
-		"Strict":         {client.Strict(), `QUORUM_MODE_STRICT`},
-		"WithDurability": {client.WithDurability(client.DurabilityMemory), `DURABILITY_MEMORY`},
-		"TTL":            {client.TTL(7 * time.Hour), `"ttl":{"ms":"25200000"}`},
-		"NoTTL":          {client.NoTTL(), `"ttl":{"none":true}`},
-		"KeepTTL":        {client.KeepTTL(), `"keep":{}`},
-		"WithContext":    {client.WithContext(seen), `"context":` + jsonBytes(seen.Bytes())},
-		"WithRequestID":  {client.WithRequestID(id), `"requestId":` + jsonBytes(id[:])},
-		"WithExplain":    {client.WithExplain(), `"explain":true`},
-		"WithFence":      {client.WithFence(5), `"fence":"5"`},
-		"IfAbsent":       {client.IfAbsent(), `"condition":{"absent":true}`},
-		"IfPresent":      {client.IfPresent(), `"condition":{"present":true}`},
-		"IfVersion":      {client.IfVersion(client.Dot{Actor: 1, HLC: 2}), `"condition":{"version":`},
-		"IfValue":        {client.IfValue([]byte("v")), `"condition":{"value":"dg=="}`},
-		"IfAtLeast":      {client.IfAtLeast(3), `"condition":{"atLeast":"3"}`},
-		"LocalOnly":      {client.LocalOnly(), `"local":true`},
-		"WithUsage":      {client.WithUsage(), `"usage":true`},
-		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
-		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolved
-		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
-	}
-}
-
-func jsonBytes(b []byte) string { return `"` + base64.StdEncoding.EncodeToString(b) + `"` }
-
-// TestCallOptionMatrix passes every option to every call. A call must reject the option without
-// sending anything, or the option must have an observable effect.
-func TestCallOptionMatrix(t *testing.T) {
-	options, archive := optionNames(t), withArchive(t)
-	synctest.Test(t, func(t *testing.T) {
-		m := newMatrix(t, archive)
-		if known := slices.Sorted(maps.Keys(m.samples())); !slices.Equal(known, options) {
-			t.Fatalf("the package has the options\n%v, but samples has\n%v", options, known)
-		}
-		table := &typed.Table[int]{Client: m.client}
-		unused := maps.Clone(honored)
-		for _, receiver := range []any{m.client, table, table.At(matrixKey)} {
-			m.typed = receiver != any(m.client)
-			for method, call := range reflect.ValueOf(receiver).Methods() {
-				if f := call.Type(); !f.IsVariadic() || f.In(f.NumIn()-1) != reflect.TypeFor[[]client.CallOption]() {
-					continue
-				}
-				entry, ok := honored[method.Name]
-				if !ok {
-					t.Errorf("%T.%s has no entry in honored", receiver, method.Name)
-					continue
-				}
-				delete(unused, method.Name)
-				m.checkCall(fmt.Sprintf("%T.%s", receiver, method.Name), call, strings.Fields(entry), options)
-			}
-		}
-		if len(unused) > 0 {
-			t.Errorf("entries without a method: %v", unused)
-		}
-	})
-}
-
-// optionNames returns the sorted names of the exported functions that return a CallOption.
-func optionNames(t *testing.T) (names []string) {
-	files, err := filepath.Glob("*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, name := range slices.DeleteFunc(files, func(f string) bool { return strings.HasSuffix(f, "_test.go") }) {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, decl := range file.Decls {
-			if f, ok := decl.(*ast.FuncDecl); ok && f.Name.IsExported() && f.Type.Results.NumFields() == 1 {
-				if result, ok := f.Type.Results.List[0].Type.(*ast.Ident); ok && result.Name == "CallOption" {
-					names = append(names, f.Name.Name)
-				}
-			}
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-var matrixKey = client.NewKey("k", "")
-
-// matrix calls methods by reflection, and records the requests that reach a node.
-type matrix struct {
-	t        *testing.T
-	cluster  *memcluster.Cluster
-	client   *client.Client
-	resolved atomic.Bool
-	// typed is set while the methods of package typed are called.
-	typed bool
-
-	mu       sync.Mutex
-	requests []string
-}
-
-func newMatrix(t *testing.T, archive func(*config.Config)) *matrix {
-	cluster := memcluster.StartWith(t, archive, "default")
-	m := &matrix{t: t, cluster: cluster, client: open(t, cluster, client.RefreshEvery(1000*time.Hour))}
-	if err := m.client.SetArchiving(t.Context(), true); err != nil {
-		t.Fatal(err)
-	}
-	put(t, m.client, client.NewKey("other", ""), "1")
-	time.Sleep(2 * time.Second)
-	return m
-}
-
-func (m *matrix) checkCall(name string, call reflect.Value, honors, options []string) {
-	samples := m.samples()
-	for _, option := range options {
-		s := samples[option]
-		switch {
-		case option == "Timeout":
-			m.checkTimeout(name, call, s.option)
-		case slices.Contains(honors, option), slices.Contains(honors, "~"+option):
-			siblings := option == "WithResolver"
-			m.seed(siblings)
-			sent, err := m.record(call, s.option)
-			switch {
-			case sent == "":
-				m.t.Errorf("%s with %s sent nothing: %v", name, option, err)
-			case siblings && !m.resolved.Swap(false):
-				m.t.Errorf("%s did not call its resolver: %v", name, err)
-			case slices.Contains(honors, option) && !strings.Contains(sent, s.wire):
-				m.t.Errorf("%s ignored %s: no %s in %s", name, option, s.wire, sent)
-			}
-		default:
-			sent, err := m.record(call, s.option)
-			_, rejected, _ := strings.Cut(fmt.Sprint(err), "unsupported option (")
-			rejected, _, _ = strings.Cut(rejected, ")")
-			named := slices.Contains(strings.Split(rejected, ", "), option)
-			if sent != "" || !errors.Is(err, client.ErrInvalidArgument) || !named {
-				m.t.Errorf("%s did not reject %s: error %v, requests %s", name, option, err, sent)
-			}
-		}
-	}
-}
-
-// seed gives the item one value, or two siblings.
-func (m *matrix) seed(siblings bool) {
-	if _, err := m.client.Set(m.t.Context(), bucket, matrixKey, []byte("1")); err != nil {
-		m.t.Fatal(err)
-	}
-	if siblings {
-		put(m.t, m.client, matrixKey, "2")
-	}
-}
-
-// record makes a call, and returns its requests as compact JSON.
-func (m *matrix) record(call reflect.Value, option client.CallOption) (sent string, err error) {
-	m.cluster.Intercept(func(_ context.Context, method string, request any) error {
-		if method != "Ring" { // the client also fetches the ring in the background
-			text := protojson.Format(request.(proto.Message))
-			m.mu.Lock()
-			defer m.mu.Unlock()
-			m.requests = append(m.requests, method+strings.Join(strings.Fields(text), ""))
-		}
-		return nil
-	})
-	defer m.cluster.Intercept(nil)
-	err = m.invoke(call, option)
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	sent, m.requests = strings.Join(m.requests, " "), nil
-	return sent, err
-}
-
-// checkTimeout checks that the option ends a call to a node that stalls. The node never executes
-// these requests.
-func (m *matrix) checkTimeout(name string, call reflect.Value, option client.CallOption) {
-	m.cluster.Intercept(func(ctx context.Context, _ string, _ any) error {
-		select {
-		case <-ctx.Done():
-			return status.FromContextError(ctx.Err()).Err()
-		case <-time.After(2 * sampleTimeout):
-			return status.Error(codes.InvalidArgument, "stalled")
-		}
-	})
-	defer m.cluster.Intercept(nil)
-	begun := time.Now()
-	err := m.invoke(call, option)
-	if strings.Contains(fmt.Sprint(err), "over TLS only") {
-		return // the option was accepted, but this cluster has no TLS
-	}
-	if took := time.Since(begun); err == nil || took > sampleTimeout || took < sampleTimeout/2 {
-		m.t.Errorf("%s with Timeout(%v) took %v: %v", name, sampleTimeout, took, err)
-	}
-}
-
-// invoke calls a method with an argument for each parameter type, and returns its first error.
-func (m *matrix) invoke(call reflect.Value, option client.CallOption) error {
-	ctx, cancel := context.WithCancel(m.t.Context())
-	defer cancel()
-	arguments := []any{
-		ctx, matrixKey, []client.Key{matrixKey}, matrixKey.Partition, time.Hour, bucket,
-		[]client.PutItem{{Key: matrixKey}}, client.WatchOptions{Beginning: true},
-		func(*client.Result) ([]byte, error) { return []byte("1"), nil },
-		func(int, bool) (int, error) { return 1, nil },
-	}
-	f := call.Type()
-	var in []reflect.Value
-	for i := range f.NumIn() - 1 {
-		value := reflect.Zero(f.In(i))
-		if at := slices.IndexFunc(arguments, func(a any) bool { return reflect.TypeOf(a).AssignableTo(f.In(i)) }); at >= 0 {
-			value = reflect.ValueOf(arguments[at])
-		}
-		// A typed.Table takes the partition key where a Client takes the bucket.
-		if i == 1 && f.In(1).Kind() == reflect.String && m.typed {
-			value = reflect.ValueOf(string(matrixKey.Partition))
-		}
-		in = append(in, value)
-	}
-	out := call.Call(append(in, reflect.ValueOf(option)))
-	last := out[len(out)-1]
-	switch last.Kind() {
-	case reflect.Slice: // the outcomes of a batch
-		last = last.Index(0).FieldByName("Err")
-	case reflect.Func: // an iterator
-		for element, failure := range last.Seq2() {
-			if last = failure; element.Type() == reflect.TypeFor[client.Changes]() {
-				break // a watch never ends
-			}
-		}
-	}
-	err, _ := last.Interface().(error)
-	return err
-}
 
 // Some options are supported only together with certain arguments.
 func TestOptionsThatDependOnArguments(t *testing.T) {
@@ -331,8 +17,8 @@ func TestOptionsThatDependOnArguments(t *testing.T) {
 		checkRefused(t, err, "watch", client.ErrInvalidArgument, "unsupported option (R)")
 
 		levels := []client.CallOption{client.R(client.One), client.W(client.All)}
-		put(t, c, matrixKey, "v", levels...)
-		if _, err := c.Get(ctx, bucket, matrixKey, levels...); err != nil {
+		put(t, c, client.NewKey("k", ""), "v", levels...)
+		if _, err := c.Get(ctx, bucket, client.NewKey("k", ""), levels...); err != nil {
 			t.Errorf("R and W together: %v", err)
 		}
 	})
@@ -355,7 +41,10 @@ func TestBatchPutHonorsConditionsAndFences(t *testing.T) {
 			if _, err := c.Set(ctx, "b", taken, []byte("old"), client.WithFence(10)); err != nil {
 				t.Fatal(err)
 			}
-			items := []client.PutItem{{Key: taken, Value: []byte("new")}, {Key: free, Value: []byte("new"), TTL: time.Hour}}
+			items := []client.PutItem{
+				{Key: taken, Value: []byte("new")},
+				{Key: free, Value: []byte("new"), TTL: time.Hour},
+			}
 			out := c.BatchPut(ctx, "b", items, test.option)
 			if !errors.Is(out[0].Err, test.want) || out[1].Err != nil || out[1].Written.Expires.IsZero() {
 				t.Errorf("%s: %+v", name, out)
@@ -380,10 +69,10 @@ func TestResolverOfTheDefaultBucket(t *testing.T) {
 		cluster := start(t, 1)
 		for _, registered := range []string{"", "default"} {
 			c := open(t, cluster, client.BucketResolver(registered, client.SameValue))
-			put(t, c, matrixKey, "v")
-			put(t, c, matrixKey, "v")
+			put(t, c, client.NewKey("k", ""), "v")
+			put(t, c, client.NewKey("k", ""), "v")
 			for _, name := range []string{"", "default"} {
-				if r, err := c.Get(t.Context(), name, matrixKey); err != nil || len(r.Versions) != 1 {
+				if r, err := c.Get(t.Context(), name, client.NewKey("k", "")); err != nil || len(r.Versions) != 1 {
 					t.Errorf("BucketResolver(%q), Get(%q): %+v, %v", registered, name, r, err)
 				}
 			}

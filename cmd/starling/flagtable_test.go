@@ -119,14 +119,16 @@ var flagCases = map[string]flagCase{
 	"watch": {args: "default", flags: probes{"--from 1s": `"fromMs":`, "--prefix p": `"prefix":"cA=="`}},
 	"ring":  {args: "k", flags: bucketProbes},
 	"import": {args: "rows $DIR/rows.csv --partition-key id --state $NEW", flags: all(writeProbes, probes{
-		"--partition-key name": `"partitionKey":"YW5u"`, "--sort-key name": `"sortKey":"YW5u"`, "--format json": "invalid character",
+		"--partition-key name": `"partitionKey":"YW5u"`, "--sort-key name": `"sortKey":"YW5u"`,
+		"--format json": "invalid character",
 	}, testedIn("transfer_test.go", "--state", "--workers", "--batch", "--patience", "--keep-siblings", "--no-create"),
 		testedIn("import_test.go", "--quotes", "--skip-rows"))},
 	"export": {args: "counts", flags: all(readProbes,
 		testedIn("transfer_test.go", "--file", "--state", "--resume", "--force"),
 		testedIn("testdata/scenarios/listing.txt", "--siblings"))},
 	"bench": {args: "--items 1 --load-only", flags: all(readProbes, writeProbes, probes{
-		"--bucket other": onItem, "--replicas 7": "choose another --bucket", "--seed 2": accepted, "--json -o raw": "exclude each other",
+		"--bucket other": onItem, "--replicas 7": "choose another --bucket", "--seed 2": accepted,
+		"--json -o raw": "exclude each other",
 		"--read all --load-only=false --workload c --rate 10 --duration 1s --warmup 0s": `"r":` + allLevel,
 		"--read all": accepted, // a run with --load-only reads nothing
 	}, testedIn("bench_test.go", "--workload", "--distribution", "--items", "--value-bytes", "--clients",
@@ -214,9 +216,10 @@ var flagCases = map[string]flagCase{
 		"--at soon": "soon", "--to newer": `"newer"`, "--prefix p": `"prefix":"cA=="`,
 		"--cluster 00ff": "00ff", "--apply": `"apply":true`,
 	}},
-	"drill list":     {rejects: "raw", flags: probes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},
-	"drill restore":  {args: "missing", rejects: "raw", flags: testedIn("drill_test.go", "--rpo", "--rto")},
-	"drill failover": {args: "n9 --how pause", rejects: "raw", flags: testedIn("drillfailover_test.go", "--how", "--for")},
+	"drill list":    {rejects: "raw", flags: probes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},
+	"drill restore": {args: "missing", rejects: "raw", flags: testedIn("drill_test.go", "--rpo", "--rto")},
+	"drill failover": {args: "n9 --how pause", rejects: "raw",
+		flags: testedIn("drillfailover_test.go", "--how", "--for")},
 
 	"cert init": {args: "--dir $NEW", rejects: noCluster,
 		flags: probes{"--dir $NEW-probe": "-probe", "--cluster shop": "--cluster shop"}},

@@ -50,8 +50,9 @@ func (f *rightsFlags) grants(to string, names []string) (out []client.Grant, err
 		}
 		out = append(out, g)
 	}
-	if (f.bucket != "" || f.prefix != "") && !slices.ContainsFunc(out, func(g client.Grant) bool { return g.Role == "" }) {
-		return nil, misused("--bucket and --prefix apply to rights, not to roles: name the rights, such as read and write")
+	hasRight := slices.ContainsFunc(out, func(g client.Grant) bool { return g.Role == "" })
+	if (f.bucket != "" || f.prefix != "") && !hasRight {
+		return nil, misused("--bucket and --prefix apply to rights, not to roles: name a right, such as read")
 	}
 	return out, nil
 }

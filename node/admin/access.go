@@ -21,12 +21,14 @@ func (s *Service) ChangeRights(ctx context.Context, req *pb.ChangeRightsRequest)
 	}
 	// A revocation from an unknown name is recorded before it is reported: the name may have tokens,
 	// or grants on the other side of a network partition.
-	unknown := slices.IndexFunc(req.GetGrants(), func(g *pb.Grant) bool { return req.GetRevoke() && !s.Access.Knows(g.GetTo()) })
+	unknown := slices.IndexFunc(req.GetGrants(), func(g *pb.Grant) bool {
+		return req.GetRevoke() && !s.Access.Knows(g.GetTo())
+	})
 	err := s.SetRights(ctx, req.GetGrants(), req.GetRevoke())
 	switch {
 	case err == nil && unknown >= 0:
 		return nil, fault.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"unknown user or role %s: it has no password and was never granted anything; the revocation is recorded anyway",
+			"unknown user or role %s: it has no password and never had a grant; the revocation is recorded anyway",
 			fault.Quote(req.GetGrants()[unknown].GetTo()))
 	case err == nil:
 		return &pb.ChangeRightsResponse{}, nil
