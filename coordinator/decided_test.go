@@ -20,8 +20,12 @@ func TestProposalsAreResolved(t *testing.T) {
 		replicas := places[0].replicas()
 		vote, full := replicas.Vote, false
 		var outcomes []bool
-		replicas.ResolveProposal = func(_ causal.ItemKey, _ causal.Ballot, chosen bool) { outcomes = append(outcomes, chosen) }
-		replicas.Vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error)) {
+		replicas.ResolveProposal = func(_ causal.ItemKey, _ causal.Ballot, chosen bool) {
+			outcomes = append(outcomes, chosen)
+		}
+		replicas.Vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(linear.Answer[causal.State], error),
+		) {
 			if full {
 				done(linear.Answer[causal.State]{}, &UnableError{Err: errFull})
 				return

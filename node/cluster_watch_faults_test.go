@@ -87,7 +87,8 @@ func TestWatchOfARecreatedBucket(t *testing.T) {
 	c.createBucket(&pb.Bucket{Name: "b"})
 	created := time.Now()
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("new", ""), Value: []byte("v")})
-	if err := c.watch(from, "b", client.WatchOptions{From: checkpoint}).failed(); !errors.Is(err, client.ErrWatchTooOld) {
+	err = c.watch(from, "b", client.WatchOptions{From: checkpoint}).failed()
+	if !errors.Is(err, client.ErrWatchTooOld) {
 		t.Errorf("from a checkpoint of the dropped bucket: %v, want ErrWatchTooOld", err)
 	}
 	fresh := c.watch(from, "b", client.WatchOptions{From: created})
@@ -144,7 +145,9 @@ func TestWatchAfterADiskRollback(t *testing.T) {
 	c.Stop(1)
 	putBack()
 	c.bring(1)
-	c.Eventually("n2 detects the rollback", func() bool { return strings.Contains(c.Log(1), "the data directory is older") })
+	c.Eventually("n2 detects the rollback", func() bool {
+		return strings.Contains(c.Log(1), "the data directory is older")
+	})
 	w := c.watch(c.Client(), "", client.WatchOptions{From: start})
 	w.reaches(time.Now())
 	if got := w.values()["k"]; got != "v" {

@@ -21,7 +21,8 @@ func linearID(t *testing.T, at causal.HLC) causal.RequestID {
 func packState(t *testing.T, s causal.State) (*archive.Packer, *bytes.Buffer) {
 	p, blocks := new(archive.Packer), new(bytes.Buffer)
 	must(t, p.Begin(blocks))
-	must(t, p.Add(archive.Item{Bucket: 7, Key: []byte("\x00\x00\x00\x00\x00\x00\x00\x00key"), State: causal.AppendState(nil, s)}))
+	rangeKey := append(make([]byte, 8), "key"...)
+	must(t, p.Add(archive.Item{Bucket: 7, Key: rangeKey, State: causal.AppendState(nil, s)}))
 	must(t, p.End())
 	return p, blocks
 }
@@ -34,7 +35,9 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 	w.number++
 	l := archive.Log{Frontier: second(100), Archived: second(100)}
 	l.Slices = []archive.Slice{{From: from, End: end, Process: w.process, Blocks: p.Blocks}}
-	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: from, End: end}
+	name := archive.Name{
+		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: from, End: end,
+	}
 	w.seal(name, l.Append(nil), p.Sizes, blocks)
 }
 
@@ -42,7 +45,9 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 func (w *writer) baseState(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
 	r := archive.Range{Last: leaves - 1, Floor: second(3), End: second(5), Blocks: len(p.Sizes)}
-	name := archive.Name{Kind: archive.KindBase, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.Floor, End: r.End}
+	name := archive.Name{
+		Kind: archive.KindBase, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.Floor, End: r.End,
+	}
 	w.seal(name, archive.Base{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.Sizes, blocks)
 }
 

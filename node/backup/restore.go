@@ -223,7 +223,8 @@ func (a *Archiver) restore(ctx context.Context, snap *state.Snapshot, b *state.B
 		return err
 	}
 	r := b.Restore
-	from := history.Bucket{ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), Linear: b.Policy == causal.Linear}
+	from := history.Bucket{ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc())}
+	from.Linear = b.Policy == causal.Linear
 	cut, err := h.Cut(ctx, from, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 	if err != nil {
 		return err

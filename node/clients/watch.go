@@ -126,10 +126,10 @@ func (s *Service) afterRecreation(
 		return since, since, nil
 	}
 	if from := req.GetFromMs(); from > 0 && from < b.Created.Millis() {
-		return 0, 0, &fault.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
-			"bucket %s was created at %s, and an earlier bucket of that name may have been dropped: "+
+		return 0, 0, &fault.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD,
+			Message: fmt.Sprintf("bucket %s was created at %s, and an earlier bucket of that name may have been dropped: "+
 				"read the whole bucket again, and then its changes (--from beginning)",
-			fault.Quote(b.Name), b.Created.Time().Format(time.RFC3339))}
+				fault.Quote(b.Name), b.Created.Time().Format(time.RFC3339))}
 	}
 	if !workers.Sleep(ctx, first.Next().Time().Sub(s.Clock.Physical())) {
 		return 0, 0, ctx.Err()
