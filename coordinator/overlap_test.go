@@ -62,7 +62,7 @@ func TestRetryOvertakesFirstAttempt(t *testing.T) {
 				wantValue(t, retried, NotRefused, "11")
 				if writtenSince {
 					if got.Refused != NotRefused || !got.Repeated || got.Dot != (causal.Dot{}) {
-						t.Errorf("first attempt: sum %s, %+v; want a repeated write without a dot", valueOf(got.State), got)
+						t.Errorf("first attempt: sum %s, %+v; want a repeat without a dot", valueOf(got.State), got)
 					}
 					return
 				}

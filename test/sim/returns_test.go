@@ -41,7 +41,8 @@ func TestFormerOwnerReturns(t *testing.T) {
 		r.block(asked(p.old, -1, "ReadMoves"))
 		p.weigh(heavy, 3)
 		for _, k := range r.items {
-			_, err := p.rounds.c.kv(p.b).Delete(context.Background(), &pb.DeleteRequest{Bucket: r.bucketOf(k), Key: itemKey(k)})
+			m := &pb.DeleteRequest{Bucket: r.bucketOf(k), Key: itemKey(k)}
+			_, err := p.rounds.c.kv(p.b).Delete(context.Background(), m)
 			p.must(err)
 		}
 		afterDelete := r.get(updated).GetContext()
@@ -83,7 +84,8 @@ func TestFormerOwnerReturns(t *testing.T) {
 			t.Errorf("a put with a context from after the delete is rejected: %v", got)
 		}
 		// docs/locks.md states this limit: the fencing token is purged with the tombstone.
-		if got := r.change(fenced, &pb.ChangeRequest{Fence: 8, Action: &pb.ChangeRequest_Put{}}); got.GetRefused() != 0 {
+		older := &pb.ChangeRequest{Fence: 8, Action: &pb.ChangeRequest_Put{}}
+		if got := r.change(fenced, older); got.GetRefused() != 0 {
 			t.Errorf("a purged item still has its fencing token: %v", got)
 		}
 
@@ -131,7 +133,8 @@ func (r *returned) add(bucket string) storage.Key {
 			break
 		}
 	}
-	_, err := r.rounds.c.kv(r.old).Put(context.Background(), &pb.PutRequest{Bucket: bucket, Key: itemKey(k), Value: []byte("41")})
+	m := &pb.PutRequest{Bucket: bucket, Key: itemKey(k), Value: []byte("41")}
+	_, err := r.rounds.c.kv(r.old).Put(context.Background(), m)
 	r.must(err)
 	r.items = append(r.items, k)
 	return k
@@ -159,8 +162,9 @@ func through[Resp any](r *returned, send func(context.Context, pb.KVClient) (Res
 }
 
 func (r *returned) get(k storage.Key) *pb.GetResponse {
+	m := &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: mode(true)}}
 	return through(r, func(ctx context.Context, kv pb.KVClient) (*pb.GetResponse, error) {
-		return kv.Get(ctx, &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: mode(true)}})
+		return kv.Get(ctx, m)
 	})
 }
 
