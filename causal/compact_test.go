@@ -20,7 +20,9 @@ func (it *hotItem) write(a Actor, w Write) Version {
 	return v
 }
 
-func (it *hotItem) overwrite(a Actor) Version { return it.write(a, Write{Context: it.BoundedContext()}) }
+func (it *hotItem) overwrite(a Actor) Version {
+	return it.write(a, Write{Context: it.BoundedContext()})
+}
 
 // Every request id is either known or at or below the horizon, and the history has a constant size.
 func TestHistoryIsBounded(t *testing.T) {
@@ -71,17 +73,34 @@ func TestLargeHistoryShrinks(t *testing.T) {
 	}
 }
 
-// An expired version is replaced by its request id alone, which must not be evicted by that write.
+// A value that was replaced as expired stays replaced, although another replica extended its TTL.
+func TestExpiredVersionStaysReplaced(t *testing.T) {
+	var it hotItem
+	expiring := it.write(1, Write{TTL: 2 * time.Millisecond})
+	persisted, _ := Touch(it.State, nil, expiring.Dot.HLC+1, 0)
+	it.ms += 2
+	it.write(2, Write{})
+	for range 2 * maxHistory {
+		it.overwrite(2)
+	}
+	if got := Merge(Siblings, it.State, persisted); got.Has(expiring.Dot) {
+		t.Errorf("the replaced value reappears: %s", show(got))
+	}
+}
+
+// An expired version after a live sibling of its actor is replaced by its request id alone, which that
+// write must not evict.
 func TestExpiredVersionOfHotItemIsReplaced(t *testing.T) {
 	var it hotItem
 	for range 2 * maxHistory {
 		it.overwrite(1)
 	}
 	late := Write{Context: it.Context(), RequestID: RequestID{5: 1, 6: 0x70, 15: 1}, TTL: time.Millisecond}
+	it.write(2, Write{})
 	it.State, _ = Mint(Siblings, it.State, 2, NewHLC(int64(it.ms), 1), late)
 	it.ms++
-	if it.write(3, Write{}); len(it.Versions) != 1 {
-		t.Errorf("the item has %d versions, want 1", len(it.Versions))
+	if it.write(3, Write{}); len(it.Versions) != 2 {
+		t.Errorf("the item has %d versions, want the sibling and the new one", len(it.Versions))
 	}
 }
 

@@ -1,6 +1,9 @@
 package causal
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A version that has expired is absent for readers and for nobody else: it stays in states, digests and contexts until
 // it is replaced, which each later write does. So whether two replicas hold the same never depends on what time it is, and expiry is decided in one
@@ -34,14 +37,23 @@ func (v *Version) Expired(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone
 }
 
-// expired is the past of a write that replaces just what has expired at now. It names the request ids and not the dots: a dot in a vector
-// stands for all earlier ones of its actor, and a sibling among them may live. What has no request id stays.
+// expired returns the history of a write that replaces only what has expired at now. It covers an expired
+// version by its dot, which is never evicted, unless that would also cover an earlier sibling of the same
+// actor. The request id alone covers it then, and a version without one stays.
 func (s State) expired(now HLC) Past {
 	var gone Past
 	for i := range s.Versions {
-		if v := &s.Versions[i]; v.Expired(now) && !v.RequestID.IsZero() {
-			gone = gone.Join(v.Past).Join(NewPast(nil, []RequestID{v.RequestID}))
+		v := &s.Versions[i]
+		if !v.Expired(now) || v.RequestID.IsZero() {
+			continue
 		}
+		var dots []Dot
+		if !slices.ContainsFunc(s.Versions[:i], func(o Version) bool {
+			return o.Dot.Actor == v.Dot.Actor && !gone.Covers(o.Dot)
+		}) {
+			dots = []Dot{v.Dot}
+		}
+		gone = gone.Join(v.Past).Join(NewPast(dots, []RequestID{v.RequestID}))
 	}
 	return gone
 }

@@ -50,6 +50,9 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 		}
 	}
 	if item != nil {
+		for i := range before.Versions { // the vector may not cover these: see State.expired
+			l.push(item, before.Versions[i].RequestID)
+		}
 		l.push(item, v.RequestID)
 	}
 	l.trim(v.Dot.HLC.Millis() - causal.RetryWindow.Milliseconds())

@@ -8,7 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// ErrNothingToTouch means that a touch found no live version, or none of those that it names.
+// ErrNothingToTouch means that a touch found no live version, or that those it names were replaced
+// or touched by a later call.
 var ErrNothingToTouch = errors.New("storage: no value to touch")
 
 // touch is mint for a touch. It merges what the coordinator has read into the item, and changes when
@@ -22,12 +23,26 @@ func (s *Store) touch(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 	if err != nil {
 		return PutResult{}, err
 	}
+	if len(p.Retime.Only) > 0 && overtaken(state, p.Write.RequestID, h) {
+		return PutResult{}, ErrNothingToTouch
+	}
 	next, v := causal.Touch(state, p.Retime.Only, h, p.Write.TTL)
 	if v == nil {
 		return PutResult{}, ErrNothingToTouch
 	}
 	it.new.state, it.by = next, s.boot
 	return PutResult{State: next, Version: *v}, nil
+}
+
+// staleTouch is the age from which an attempt to touch may belong to a call that has already returned.
+// Clients wait twice as long before they try another node.
+const staleTouch = 50 * time.Millisecond
+
+// overtaken reports whether an attempt that runs at h is stale, and the item was touched since its call
+// began. A retry may have completed that call, and the attempt would override the calls that followed.
+// A client that still waits starts over with a new request id.
+func overtaken(state causal.State, id causal.RequestID, h causal.HLC) bool {
+	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTouch.Milliseconds()
 }
 
 // ttlAt returns the TTL of a put that is minted at h.

@@ -87,3 +87,20 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
 	}
 }
+
+// An attempt that a paused node runs late does not override the touches that followed its retry.
+func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("a", "")
+	touch := causal.Retime{Touch: true, Only: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
+	stale := s.write("")
+	stale.TTL = time.Second
+	s.time.advance(200 * time.Millisecond)
+	_, err := s.retime(t, k, 0, touch)
+	must(t, err)
+	if _, _, err := s.Put(t.Context(), Put{Key: k, Write: stale, Retime: &touch, Column: 3}); !errors.Is(err, ErrNothingToTouch) {
+		t.Errorf("the stale attempt: got %v, want ErrNothingToTouch", err)
+	}
+	if at := s.get(t, k).Versions[0].ExpiresAt; at != 0 {
+		t.Errorf("the value expires at %v, want never", at)
+	}
+}
