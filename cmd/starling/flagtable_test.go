@@ -98,9 +98,9 @@ var (
 // flagCases has an entry for every command. Commands that would start servers or processes have
 // arguments that make them fail early.
 var flagCases = map[string]flagCase{
-	"set":    {args: "k v", flags: storeProbes},
+	"set":    {args: "k v", flags: all(storeProbes, readProbes)},
 	"put":    {args: "k v", flags: all(storeProbes, contextProbes)},
-	"delete": {args: "k", flags: all(changeProbes, contextProbes)},
+	"delete": {args: "k", flags: all(changeProbes, contextProbes, readProbes)},
 	"touch": {args: "n -b counts --ttl 1d", flags: all(itemProbes, readProbes, writeProbes, explainProbes, probes{
 		"--ttl 7h": `"ms":"25200000"`,
 	})},

@@ -27,6 +27,7 @@ With --ttl the value expires: reads find nothing from then on. In a linear bucke
   starling set user:ann '{"plan": "free"}' -b accounts --if-absent`,
 	}
 	a.storing(cmd, &f, (*client.Client).Set)
+	f.readFirst(cmd)
 	return cmd
 }
 
@@ -114,7 +115,7 @@ func (a *app) deleteCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "delete KEY...",
 		Short: "Delete items",
-		Long: `Delete items. Without --context this deletes what a quorum read returns now; with one, just
+		Long: `Delete items. Without --context this deletes what a read returns now; with one, just
 what the read that printed it has shown. Deleting what is not there is no error. An item that has a sort key is
 deleted only with --sort; the other items of its partition key stay.`,
 		Example: `  starling delete greeting
@@ -151,6 +152,7 @@ deleted only with --sort; the other items of its partition key stay.`,
 		},
 	}
 	f.item(cmd)
+	f.readFirst(cmd)
 	f.write(cmd)
 	f.seen(cmd)
 	f.trace(cmd)
@@ -196,4 +198,9 @@ func (a *app) showWritten(f *callFlags, key client.Key, verb string, w *client.W
 	fmt.Fprintln(a.stdout)
 	showExplain(a.stdout, w.Explain)
 	return nil
+}
+
+// readFirst adds -r to a write that reads the item to find the versions that it replaces.
+func (f *callFlags) readFirst(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.r, "read", "r", "", "replicas to read first, if no quorum answers or more are wanted: "+levelHelp)
 }
