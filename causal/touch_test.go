@@ -58,7 +58,8 @@ func TestTouchMerges(t *testing.T) {
 }
 
 func TestTouchSelectsVersions(t *testing.T) {
-	live, other, expired, tombstone := ver(1, 1, 1, Past{}), ver(2, 2, 2, Past{}), ver(3, 3, 3, Past{}), ver(4, 4, 4, Past{})
+	live, other := ver(1, 1, 1, Past{}), ver(2, 2, 2, Past{})
+	expired, tombstone := ver(3, 3, 3, Past{}), ver(4, 4, 4, Past{})
 	expired.ExpiresAt, tombstone.Tombstone = second(5), true
 	s := state(live, other, expired, tombstone)
 	for _, c := range []struct {

@@ -45,8 +45,8 @@ func keeping(initial *pb.TimeToLive) *pb.TimeToLive {
 // explainKeepTTL rewrites the error with which older nodes reject KeepTTL. This package sends
 // none = false for no other reason.
 func explainKeepTTL(e *Error) {
-	if e.Reason == reasonInvalidArgument &&
-		(strings.Contains(e.Message, "must be a time or none") || strings.Contains(e.Message, "neither a time nor none")) {
+	if e.Reason == reasonInvalidArgument && (strings.Contains(e.Message, "must be a time or none") ||
+		strings.Contains(e.Message, "neither a time nor none")) {
 		e.Message = "the node's version cannot keep a time to live: upgrade all nodes"
 		e.matches = []error{ErrUnsupported}
 	}

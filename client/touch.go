@@ -25,7 +25,9 @@ import (
 // does. Outside linear buckets it is then not safe against concurrent writes.
 //
 // Options: as for Update, except TTL, NoTTL and KeepTTL.
-func (c *Client) Touch(ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption) (*Updated, error) {
+func (c *Client) Touch(
+	ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption,
+) (*Updated, error) {
 	return c.touch(ctx, "touch", bucket, key, TTL(ttl), opts)
 }
 
@@ -35,7 +37,9 @@ func (c *Client) Persist(ctx context.Context, bucket string, key Key, opts ...Ca
 	return c.touch(ctx, "persist", bucket, key, NoTTL(), opts)
 }
 
-func (c *Client) touch(ctx context.Context, name, bucket string, key Key, ttl CallOption, opts []CallOption) (*Updated, error) {
+func (c *Client) touch(
+	ctx context.Context, name, bucket string, key Key, ttl CallOption, opts []CallOption,
+) (*Updated, error) {
 	o := touchOptions.parse(opts)
 	ttl(&o)
 	if refused := cmp.Or(o.refused, refuseTTL(o.ttl)); refused != nil {
@@ -92,7 +96,9 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 
 // sendTouch returns ErrUnsupported if the cluster has an older node. No attempt has taken effect
 // then, whatever the other attempts reported.
-func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions) (*Written, error) {
+func (c *Client) sendTouch(
+	ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions,
+) (*Written, error) {
 	op := writeCall(name, bucket, key, 0, o)
 	id, err := c.requestID(o)
 	if err != nil {
@@ -105,11 +111,12 @@ func (c *Client) sendTouch(ctx context.Context, name, bucket string, key Key, ve
 	}
 	request.Options.R = o.r.proto() // the coordinator reads, too
 	unsupported := false
-	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
+	once := func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 		reply, err := e.kv.Touch(ctx, request, opts...)
 		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
 		return reply, err
-	})
+	}
+	reply, err := invoke(ctx, c, op, once)
 	if unsupported {
 		return nil, ErrUnsupported
 	}

@@ -180,7 +180,8 @@ func TestKeepTTL(t *testing.T) {
 		time.Sleep(time.Second)
 		i.set("b", client.TTL(time.Hour), client.KeepTTL())
 		i.want("b", created.Expires)
-		batch := []client.PutItem{{Key: i.key, Value: []byte("c"), TTL: time.Hour, Context: i.set("b", client.KeepTTL()).Context}}
+		seen := i.set("b", client.KeepTTL()).Context
+		batch := []client.PutItem{{Key: i.key, Value: []byte("c"), TTL: time.Hour, Context: seen}}
 		if err := i.c.BatchPut(i.t.Context(), i.bucket, batch, client.KeepTTL())[0].Err; err != nil {
 			i.t.Fatal(err)
 		}
@@ -198,11 +199,12 @@ func TestKeepTTL(t *testing.T) {
 func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := open(t, start(t, 3))
-		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "limits", Conflict: client.ConflictLinear}); err != nil {
+		limits, key := client.Bucket{Name: "limits", Conflict: client.ConflictLinear}, client.NewKey("k", "")
+		if _, _, err := c.CreateBucket(t.Context(), limits); err != nil {
 			t.Fatal(err)
 		}
 		for n, want := range []int64{1, 2, 3, 1, 2} {
-			added, err := c.Add(t.Context(), "limits", client.NewKey("k", ""), 1, client.TTL(time.Second), client.KeepTTL())
+			added, err := c.Add(t.Context(), "limits", key, 1, client.TTL(time.Second), client.KeepTTL())
 			if err != nil || added.Number != want {
 				t.Fatalf("request %d: %+v, %v, want %d", n, added, err, want)
 			}
@@ -262,12 +264,14 @@ func TestTouchIsArchived(t *testing.T) {
 		for len(events) == 0 {
 			events = changes.take().Events
 		}
-		if e := events[0]; e.Touched == 0 || e.Last() != u.Written.Dot || !e.Versions[0].Expires.Equal(u.Written.Expires) {
+		e := events[0]
+		if e.Touched == 0 || e.Last() != u.Written.Dot || !e.Versions[0].Expires.Equal(u.Written.Expires) {
 			t.Errorf("the first event is %+v, want the touch %+v", e, u.Written)
 		}
 
 		time.Sleep(20 * time.Second)
-		if _, err := c.RestoreBucket(t.Context(), client.RestoreRequest{Bucket: bucket, At: at, To: "copy", Apply: true}); err != nil {
+		restore := client.RestoreRequest{Bucket: bucket, At: at, To: "copy", Apply: true}
+		if _, err := c.RestoreBucket(t.Context(), restore); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Minute)

@@ -38,13 +38,16 @@ func TestTouchAcrossAPartition(t *testing.T) {
 	for b, policy := range buckets {
 		c.createBucket(&pb.Bucket{Name: b, Conflict: policy, R: one, W: one})
 		for _, k := range keys {
-			c.put(0, &pb.PutRequest{Bucket: b, Key: k, Value: []byte("old"), Ttl: ttlOf(time.Hour), Options: &pb.WriteOptions{W: all}})
+			c.put(0, &pb.PutRequest{
+				Bucket: b, Key: k, Value: []byte("old"), Ttl: ttlOf(time.Hour), Options: &pb.WriteOptions{W: all},
+			})
 		}
 	}
 	c.Isolate(2)
 	c.Eventually("both sides see the partition", func() bool {
 		alive := pb.Liveness_LIVENESS_ALIVE
-		return c.Liveness(0, 2) != alive && c.Liveness(1, 2) != alive && c.Liveness(2, 0) != alive && c.Liveness(2, 1) != alive
+		return c.Liveness(0, 2) != alive && c.Liveness(1, 2) != alive &&
+			c.Liveness(2, 0) != alive && c.Liveness(2, 1) != alive
 	})
 	expires := map[string]int64{}
 	for b := range buckets {
@@ -91,7 +94,9 @@ func TestTouchIsForwarded(t *testing.T) {
 		old := c.put(at, &pb.PutRequest{Bucket: b, Key: k, Value: []byte("old")})
 		touched := c.touch(at, &pb.TouchRequest{Bucket: b, Key: k, Ttl: ttlOf(time.Hour)})
 		c.put(at, &pb.PutRequest{Bucket: b, Key: k, Value: []byte("new"), Context: []byte("*"), Ttl: keep})
-		_, err = patiently(c.tryTouch, at, &pb.TouchRequest{Bucket: b, Key: k, Ttl: ttlOf(1e6), Versions: []*pb.Dot{old.GetDot()}})
+		_, err = patiently(c.tryTouch, at, &pb.TouchRequest{
+			Bucket: b, Key: k, Ttl: ttlOf(time.Second), Versions: []*pb.Dot{old.GetDot()},
+		})
 		wantReason(t, "touch of a replaced version", err, pb.Reason_REASON_PRECONDITION_FAILED)
 		got, want := c.get(at, &pb.GetRequest{Bucket: b, Key: k}).GetVersions(), touched.GetExpiresAtMs()
 		if len(got) != 1 || string(got[0].GetValue()) != "new" || want == 0 || got[0].GetExpiresAtMs() != want {

@@ -36,7 +36,9 @@ func TestTouchOfAVersionOlderThanTheBase(t *testing.T) {
 	s := slice(3, 4)
 	s.Blocks, s.Process = p.Blocks, w.process
 	log := archive.Log{Frontier: s.End, Archived: s.End, Slices: []archive.Slice{s}}
-	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: 2, From: s.From, End: s.End}
+	name := archive.Name{
+		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: 2, From: s.From, End: s.End,
+	}
 	w.seal(name, log.Append(nil), p.Sizes, &blocks)
 
 	for at, touched := range map[int]causal.HLC{3: 0, 4: in(3)} {

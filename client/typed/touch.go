@@ -9,7 +9,9 @@ import (
 
 // Touch gives the value of an item a new time to live and returns the value, like Client.Touch. As
 // with Update, a result that is not nil means success, and may come with a *DecodeError.
-func (t *Table[T]) Touch(ctx context.Context, key string, ttl time.Duration, opts ...client.CallOption) (*Updated[T], error) {
+func (t *Table[T]) Touch(
+	ctx context.Context, key string, ttl time.Duration, opts ...client.CallOption,
+) (*Updated[T], error) {
 	return t.at(key).Touch(ctx, ttl, opts...)
 }
 

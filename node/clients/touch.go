@@ -25,7 +25,9 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	if err := s.State.NeedTouch(ctx); err != nil {
 		if _, old := errors.AsType[*state.TooOldError](err); old {
 			// Clients handle a cluster with an older node as they handle that node.
-			err = &fault.Fault{Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT, Message: err.Error()}
+			err = &fault.Fault{
+				Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT, Message: err.Error(),
+			}
 		}
 		return nil, err
 	}
@@ -57,7 +59,8 @@ func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 	}
 	w.retime = &causal.Retime{Touch: true}
 	for _, d := range req.GetVersions() {
-		w.retime.Only = append(w.retime.Only, causal.Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())})
+		dot := causal.Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())}
+		w.retime.Only = append(w.retime.Only, dot)
 	}
 	w.TTL, err = timeToLive(w.bucket, req.GetTtl())
 	return w, err
@@ -79,7 +82,9 @@ func (s *Service) touchLinear(ctx context.Context, req *pb.TouchRequest) (*pb.Pu
 	case changed.GetRefused() == pb.Reason_REASON_PRECONDITION_FAILED:
 		return nil, nothingToTouch()
 	case changed.GetRefused() != 0:
-		return nil, &fault.Fault{Code: codes.FailedPrecondition, Reason: changed.GetRefused(), Message: changed.GetMessage()}
+		return nil, &fault.Fault{
+			Code: codes.FailedPrecondition, Reason: changed.GetRefused(), Message: changed.GetMessage(),
+		}
 	}
 	return changeAsPut(changed), nil
 }
