@@ -15,7 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/client/typed"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -137,13 +136,12 @@ func TestTouchOfAHotKey(t *testing.T) {
 func TestTouchShortensAndPersists(t *testing.T) {
 	eachPolicy(t, func(i ttlItem) {
 		i.set("7", client.TTL(time.Second))
-		table := &typed.Table[int]{Client: i.c, Bucket: i.bucket}
-		if u, err := table.Persist(i.t.Context(), "k"); err != nil || u.Value != 7 {
+		if u, err := i.c.Persist(i.t.Context(), i.bucket, i.key); err != nil || string(u.Value) != "7" {
 			i.t.Fatal(u, err)
 		}
 		time.Sleep(2 * time.Second)
 		i.want("7", time.Time{})
-		if u, err := table.Touch(i.t.Context(), "k", time.Second); err != nil || u.Value != 7 {
+		if u, err := i.touch(time.Second); err != nil || string(u.Value) != "7" {
 			i.t.Fatal(u, err)
 		}
 		time.Sleep(2 * time.Second)
