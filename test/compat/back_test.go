@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -17,7 +18,11 @@ import (
 // never does itself, and writes on.
 func TestBackAndForth(t *testing.T) {
 	long.Test(t)
-	earlier := earlierRelease(t)
+	release.Each(t, backAndForth)
+}
+
+func backAndForth(t *testing.T, r release.Release) {
+	earlier := earlierRelease(t, r)
 	c := proctest.New(t, proctest.Options{Name: "back", Nodes: 1})
 	node, present := c.Node(0), c.Node(0).Process.Binary
 	const items, part = 300, 50

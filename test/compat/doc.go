@@ -1,11 +1,11 @@
-// Package compat holds this tree against an earlier release of it. Two things are promised: what programs use of that release
-// works in every later one, and data directories that it has written open in every later one, so that its nodes can be upgraded
-// one by one.
+// Package compat tests this tree against its earlier releases. Programs that use a release keep working
+// with every later one, its data directories and archives open, and its nodes can be upgraded one by one.
 //
-// The release is a commit of this repository, which package release gets from the history. Here its server and its commands run
-// beside those of this tree, and package load is a program with its client library. Package data opens its data directories, and
-// package surface compares names, types and numbers; both need no build of it.
+// A release is a commit of this repository, which package release extracts from the history. The tests
+// here run its server and commands beside those of this tree, and build the commands load and linearload
+// with its client library. Package data opens its data directories and archives, and package surface
+// compares names, types and numbers; neither needs to build a release.
 //
-// Everything in testdata was written by the release. The flag -rewrite has it written again, by the release and not by this tree: that
-// is for tests that come to look at more, never for making a test pass that has found something gone.
+// Each release wrote the files in its directory of testdata. The flag -rewrite regenerates them with that
+// release, never with this tree. Use it when a test is extended, not to silence a failure.
 package compat

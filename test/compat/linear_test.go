@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -14,7 +15,7 @@ import (
 // to the earlier release; when an item of such a bucket has come to its data directory, it can't.
 func TestLinearNeedsThisVersion(t *testing.T) {
 	long.Test(t)
-	earlier := earlierRelease(t)
+	earlier := earlierRelease(t, release.First)
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)

@@ -12,12 +12,68 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/test/check"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/proctest"
+	"github.com/starling-db/starling/test/workload"
 )
 
-// load is the program of package load at work.
+// The number of operations that each load must complete in each state of the cluster.
+const (
+	enough       = 400
+	enoughLinear = 100
+)
+
+// loads are the running loads of one version. linear is nil if the version has none.
+type loads struct{ plain, linear *load }
+
+func startLoads(t *testing.T, c *proctest.Cluster, p programs) loads {
+	t.Helper()
+	l := loads{plain: startLoad(t, c, p.load)}
+	if p.linearLoad != "" {
+		l.linear = startLoad(t, c, p.linearLoad)
+	}
+	return l
+}
+
+// await waits until every load has made progress.
+func (l loads) await(t *testing.T) {
+	t.Helper()
+	l.plain.await(t, enough)
+	if l.linear != nil {
+		l.linear.await(t, enoughLinear)
+	}
+}
+
+// check stops the loads and runs all checkers on their histories.
+func (l loads) check(t *testing.T) {
+	t.Helper()
+	if l.linear != nil {
+		l.linear.check(t, client.R(client.Quorum))
+	}
+	l.plain.check(t)
+}
+
+// check stops the load, reads the final values with opts, and runs all checkers.
+func (l *load) check(t *testing.T, opts ...client.CallOption) {
+	t.Helper()
+	run := l.finish(t)
+	cl := l.c.Client()
+	if _, err := workload.Drained(t.Context(), cl, proctest.Patience); err != nil {
+		t.Fatal(err)
+	}
+	if err := workload.ReadFinals(t.Context(), cl, run, opts...); err != nil {
+		t.Fatal(err)
+	}
+	for _, v := range check.All(run) {
+		t.Error(v)
+	}
+	t.Log(history.Summarize(run))
+}
+
+// load is a running process of the command load or linearload.
 type load struct {
 	c     *proctest.Cluster
 	cmd   *exec.Cmd

@@ -10,11 +10,12 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// optionsFile has a line for each option of each command of the earlier release.
-const optionsFile = "testdata/options.txt"
+// optionsFile has a line for each option of each command of a release.
+const optionsFile = "options.txt"
 
 // option is how a page of the manual begins to explain one: its short name, if it has one, and its long one.
 var option = regexp.MustCompile(`(?m)^(?:\\fB(-\w)\\fP, )?\\fB(--[\w-]+)\\fP`)
@@ -49,39 +50,41 @@ func manual(t *testing.T, binary string) map[string][]string {
 	return all
 }
 
-// TestOptions looks for every command and option of the earlier release. The options of the server are its settings, too: in its
+// TestOptions looks for every command and option of the earlier releases. The options of the server are its settings, too: in its
 // environment and its file they have the same names.
 func TestOptions(t *testing.T) {
-	if *rewrite {
-		rewriteOptions(t)
-	}
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden, err := os.ReadFile(optionsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
 	now := manual(t, present)
-	for line := range strings.Lines(string(golden)) {
-		name, option, _ := strings.Cut(strings.TrimSpace(line), " --")
-		if !slices.Contains(now[name], "--"+option) {
-			t.Errorf("starling %s has no option --%s any more", name, option)
+	release.Each(t, func(t *testing.T, r release.Release) {
+		if *rewrite {
+			rewriteOptions(t, r)
 		}
-	}
+		golden, err := os.ReadFile(r.Testdata(optionsFile))
+		if err != nil {
+			t.Fatal(err)
+		}
+		for line := range strings.Lines(string(golden)) {
+			name, option, _ := strings.Cut(strings.TrimSpace(line), " --")
+			if !slices.Contains(now[name], "--"+option) {
+				t.Errorf("starling %s has no option --%s any more", name, option)
+			}
+		}
+	})
 }
 
-func rewriteOptions(t *testing.T) {
+func rewriteOptions(t *testing.T, r release.Release) {
 	t.Helper()
 	var lines []string
-	for name, options := range manual(t, earlierRelease(t).starling) {
+	for name, options := range manual(t, earlierRelease(t, r).starling) {
 		for _, option := range options {
 			lines = append(lines, name+" "+option+"\n")
 		}
 	}
 	slices.Sort(lines)
-	if err := os.WriteFile(optionsFile, []byte(strings.Join(lines, "")), 0o644); err != nil {
+	if err := os.WriteFile(r.Testdata(optionsFile), []byte(strings.Join(lines, "")), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -93,14 +96,16 @@ func TestEveryCommandIsPlayed(t *testing.T) {
 		t.Fatal(err)
 	}
 	var played []string
-	for _, act := range script {
-		played = append(played, act.lines...)
+	for _, s := range scripts {
+		for _, act := range s.acts {
+			played = append(played, act.lines...)
+		}
 	}
 	for name := range manual(t, present) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		isNew := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // as the names of pages have it
-		if !slices.Contains(quiet, name) && !slices.ContainsFunc(later, isNew) && !slices.ContainsFunc(played, begins) {
-			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are new: see script_test.go", name)
+		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // as the names of pages have it
+		if !slices.Contains(quiet, name) && !slices.ContainsFunc(unplayed, isUnplayed) && !slices.ContainsFunc(played, begins) {
+			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}
 	}
 }

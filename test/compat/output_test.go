@@ -10,31 +10,46 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
 
-var rewrite = flag.Bool("rewrite", false, "have the earlier release write testdata anew")
+var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
 
-// outputFile has what the earlier release prints for each line of the script.
-const outputFile = "testdata/output.txt"
-
-// TestOutput plays the script on the present binary. Programs that read the JSON of the earlier release must find all of it: fields
-// may be added, but none may go or be of another kind.
+// TestOutput runs each script once with the present binary, and compares the output with that of every
+// release. Fields may be added, but none may be removed or change its type.
 func TestOutput(t *testing.T) {
 	long.Test(t)
-	if *rewrite {
-		rewriteOutput(t)
-	}
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden, err := readOutput()
+	for _, s := range scripts {
+		t.Run(s.name, func(t *testing.T) {
+			t.Parallel()
+			var now []played
+			if !*rewrite {
+				now = s.play(t, present)
+			}
+			for _, r := range s.releases {
+				t.Run(r.Name, func(t *testing.T) {
+					if file := r.Testdata(s.name + ".txt"); *rewrite {
+						rewriteOutput(t, s, r, file)
+					} else {
+						compareOutput(t, file, now)
+					}
+				})
+			}
+		})
+	}
+}
+
+func compareOutput(t *testing.T, outputFile string, now []played) {
+	golden, err := readOutput(outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	now := play(t, present)
 	if !slices.EqualFunc(golden, now, func(a, b played) bool { return a.line == b.line }) {
 		t.Fatalf("%s is of another script: after a change of the script it is written anew with -rewrite", outputFile)
 	}
@@ -54,16 +69,16 @@ func TestOutput(t *testing.T) {
 
 // rewriteOutput has the earlier release play the script. What it can't carry out, since it lacks the command or a flag, is taken
 // from the present binary: later releases are held to that.
-func rewriteOutput(t *testing.T) {
+func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string) {
 	t.Helper()
-	all := playOften(t, earlierRelease(t).starling)
+	all := playOften(t, s, earlierRelease(t, r).starling)
 	const misused = 2
 	if slices.ContainsFunc(all, func(p played) bool { return p.code == misused }) {
 		present, err := proctest.Binary()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, p := range playOften(t, present) {
+		for i, p := range playOften(t, s, present) {
 			if all[i].code == misused {
 				all[i] = p
 			}
@@ -79,11 +94,11 @@ func rewriteOutput(t *testing.T) {
 }
 
 // playOften plays the script on three clusters, one after the other, and returns what they have in common.
-func playOften(t *testing.T, binary string) (all []played) {
+func playOften(t *testing.T, s script, binary string) (all []played) {
 	t.Helper()
 	for i := range 3 {
 		t.Run(fmt.Sprint("take ", i+1), func(t *testing.T) {
-			for j, p := range play(t, binary) {
+			for j, p := range s.play(t, binary) {
 				if i == 0 {
 					all = append(all, p)
 				} else if p.code != all[j].code {
@@ -100,7 +115,7 @@ func playOften(t *testing.T, binary string) (all []played) {
 }
 
 // readOutput reads what rewriteOutput has written.
-func readOutput() (all []played, err error) {
+func readOutput(outputFile string) (all []played, err error) {
 	text, err := os.ReadFile(outputFile)
 	if err != nil {
 		return nil, err

@@ -17,56 +17,84 @@ import (
 // root is the root of the module, seen from this package.
 const root = "../.."
 
-// programs are the binaries of the earlier release.
+// programs are the binaries of one version.
 type programs struct {
 	starling string
-	load     string // the program of package load, with the client library of that release
+	// load and linearLoad are the commands of those names, built with the version's client library.
+	// linearLoad is empty if the version has no linearizable buckets.
+	load, linearLoad string
 }
 
-var earlier struct {
-	once sync.Once
-	dir  string
-	programs
-	err error
-}
+// buildDir holds all programs and sources. TestMain removes it.
+var buildDir string
 
-// earlierRelease builds the earlier release, once for all tests.
-func earlierRelease(t *testing.T) programs {
-	t.Helper()
-	release.Need(t, root)
-	earlier.once.Do(func() {
-		if earlier.dir, earlier.err = os.MkdirTemp("", "starling-compat-"); earlier.err == nil {
-			earlier.programs, earlier.err = build(earlier.dir)
-		}
-	})
-	if earlier.err != nil {
-		t.Fatal(earlier.err)
+// builds has a function for each release that builds it on the first call.
+var builds = func() map[release.Release]func() (programs, error) {
+	all := make(map[release.Release]func() (programs, error))
+	for _, r := range release.All {
+		all[r] = sync.OnceValues(func() (programs, error) { return buildRelease(r) })
 	}
-	return earlier.programs
+	return all
+}()
+
+var buildPresent = sync.OnceValues(func() (programs, error) {
+	starling, err := proctest.Binary()
+	if err != nil {
+		return programs{}, err
+	}
+	return buildLoads(programs{starling: starling}, "", buildDir, true)
+})
+
+// earlierRelease returns the programs of a release.
+func earlierRelease(t *testing.T, r release.Release) programs {
+	t.Helper()
+	r.Need(t, root)
+	p, err := builds[r]()
+	if err != nil {
+		t.Fatalf("release %s: %v", r.Name, err)
+	}
+	return p
 }
 
-func build(dir string) (programs, error) {
+func buildRelease(r release.Release) (programs, error) {
+	dir := filepath.Join(buildDir, r.Name)
 	sources := filepath.Join(dir, "sources")
-	p := programs{starling: filepath.Join(dir, "starling"), load: filepath.Join(dir, "load")}
+	p := programs{starling: filepath.Join(dir, "starling")}
 	if err := proctest.LookAtSources(); err != nil {
 		return p, err
 	}
-	// The load writes histories that this tree reads.
-	if err := release.Export(root, sources, "test/history", "test/workload", "test/compat/load"); err != nil {
+	// The loads come from this tree, because it reads the histories that they write.
+	if err := r.Export(root, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
 		return p, err
 	}
 	if err := proctest.Build(sources, "cmd/starling", p.starling); err != nil {
-		return p, fmt.Errorf("the release %s: %w", release.Name, err)
+		return p, err
 	}
-	if err := proctest.Build(sources, "test/compat/load", p.load); err != nil {
-		return p, fmt.Errorf("the load may use only what the release %s has: %w", release.Name, err)
+	p, err := buildLoads(p, sources, dir, r.Linear)
+	if err != nil {
+		return p, fmt.Errorf("a load may use only the API of the release: %w", err)
 	}
 	return p, nil
 }
 
+// buildLoads builds the loads from sources into dir, and adds them to p.
+func buildLoads(p programs, sources, dir string, linear bool) (programs, error) {
+	p.load = filepath.Join(dir, "load")
+	if err := proctest.Build(sources, "test/compat/load", p.load); err != nil || !linear {
+		return p, err
+	}
+	p.linearLoad = filepath.Join(dir, "linearload")
+	return p, proctest.Build(sources, "test/compat/linearload", p.linearLoad)
+}
+
 func TestMain(m *testing.M) {
+	var err error
+	if buildDir, err = os.MkdirTemp("", "starling-compat-"); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 	code := m.Run()
-	if err := errors.Join(proctest.RemoveBinary(), os.RemoveAll(earlier.dir)); err != nil {
+	if err := errors.Join(proctest.RemoveBinary(), os.RemoveAll(buildDir)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
 	os.Exit(code)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/probe"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -23,8 +24,63 @@ type act struct {
 	lines []string
 }
 
-// script has every command that prints JSON. It begins with three nodes.
-var script = []act{
+// script is a sequence of commands that runs on a cluster of its own.
+type script struct {
+	// name is also the name of the golden file of each of the releases.
+	name     string
+	releases []release.Release
+	nodes    int
+	// archive gives the nodes an archive.
+	archive bool
+	acts    []act
+}
+
+var scripts = []script{
+	{name: "output", releases: release.All, nodes: 3, acts: clusterActs},
+	{name: "services", releases: release.All[1:], nodes: 1, archive: true, acts: serviceActs},
+}
+
+// serviceActs have the commands that the second release added.
+var serviceActs = []act{
+	{"one node with an archive", func(*stage) {}, []string{
+		"backup enable",
+		"bucket create stock --conflict linear --rpo 1h --rto 1h",
+		"set apple red -b stock --if-absent",
+		"set apple green -b stock --if-absent",
+		"get apple -b stock",
+		"number add pears 3 -b stock",
+		"number subtract pears 1 -b stock",
+		"number subtract pears 5 -b stock --if-at-least 5",
+		"export stock",
+		"lease acquire nightly --ttl 10m",
+		"lease renew nightly --token $token",
+		"lease show nightly",
+		"lease show",
+		"set apple brown -b stock --fence $token",
+		"lease release nightly --token $token",
+		"doctor",
+		"debug slow",
+		"user list",
+		"cert init --dir $DIR/certs --cluster shop",
+		"cert client app --dir $DIR/certs --out $DIR/app",
+		"cert node n4 --dir $DIR/certs --out $DIR/n4",
+		"cert show $DIR/certs",
+	}},
+	{"a full backup", (*stage).awaitFullBackup, []string{
+		"restore stock --at latest --to copy",
+		"drill restore stock",
+		"drill list",
+		"backup status",
+		"backup verify $ARCHIVE --key $KEY",
+		"backup keep $ARCHIVE --key $KEY",
+		"backup prune $ARCHIVE --key $KEY",
+		"backup init $DIR/other --key $DIR/other.key",
+		"backup disable",
+	}},
+}
+
+// clusterActs have every command of the first release that prints JSON.
+var clusterActs = []act{
 	{"three nodes", func(*stage) {}, []string{
 		"version",
 		"health --http-addr $HTTP",
@@ -102,9 +158,11 @@ var quiet = []string{
 	"completion bash", "completion fish", "completion powershell", "completion zsh", "dev", "man", "server", "set", "tour",
 }
 
-// later lists the commands that the earlier release does not have. There is no earlier output to compare theirs with.
-var later = []string{
-	"backup copy", "backup disable", "backup enable", "backup init", "backup keep", "backup prune", "backup status", "backup verify", "cert client", "cert init", "cert node", "cert show", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "debug slow", "doctor", "doctor node", "drill failover", "drill list", "drill restore", "lease acquire", "lease release", "lease renew", "lease run", "lease show", "login", "logout", "number add", "number subtract", "restore", "user grant", "user list", "user password", "user revoke", "user token", "watch",
+// unplayed lists the commands whose output no script compares.
+var unplayed = []string{
+	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
+	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user password",
+	"user revoke", "user token", "watch",
 }
 
 // stage is the cluster that the script is played on.
@@ -142,6 +200,17 @@ func (s *stage) awaitPeers() {
 	})
 }
 
+// awaitFullBackup waits until the bucket stock can be restored.
+func (s *stage) awaitFullBackup() {
+	s.Within(proctest.Patience, "a full backup exists", func() bool {
+		run := func(line string) bool {
+			return command(s.t, s.binary, s.Node(0).Client, strings.Fields(line)...).code == 0
+		}
+		// An idle node advances the archive only once a minute.
+		return run("set tick tock") && run("restore stock --at latest --to copy")
+	})
+}
+
 // each waits until something holds for the two nodes that never die.
 func (s *stage) each(what string, holds func(*proctest.Node) bool) {
 	s.t.Helper()
@@ -159,7 +228,7 @@ type played struct {
 }
 
 // play runs the script on a cluster of a binary.
-func play(t *testing.T, binary string) (all []played) {
+func (sc script) play(t *testing.T, binary string) (all []played) {
 	t.Helper()
 	items := filepath.Join(t.TempDir(), "items")
 	var rows strings.Builder
@@ -169,11 +238,16 @@ func play(t *testing.T, binary string) (all []played) {
 	if err := os.WriteFile(items, []byte(rows.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	c := proctest.New(t, proctest.Options{
-		Nodes: 3, Name: "script", Binary: binary, Args: []string{"--partitions", "16"},
-	})
-	s := &stage{Cluster: c, t: t, binary: binary, words: map[string]string{"HTTP": c.Node(0).HTTP, "ITEMS": items}}
-	for _, act := range script {
+	words := map[string]string{"ITEMS": items, "DIR": t.TempDir()}
+	args := []string{"--partitions", "16"}
+	if sc.archive {
+		settings := newArchive(t, binary)
+		args, words["ARCHIVE"], words["KEY"] = append(args, settings...), settings[1], settings[3]
+	}
+	c := proctest.New(t, proctest.Options{Nodes: sc.nodes, Name: "script", Binary: binary, Args: args})
+	words["HTTP"] = c.Node(0).HTTP
+	s := &stage{Cluster: c, t: t, binary: binary, words: words}
+	for _, act := range sc.acts {
 		t.Logf("on %s", act.name)
 		act.begin(s)
 		for _, line := range act.lines {

@@ -10,63 +10,76 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/starling-db/starling/test/check"
-	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/lines"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 	"github.com/starling-db/starling/test/workload"
 )
 
-// enough is how many operations must succeed in each state of the cluster.
-const enough = 400
-
-// TestRollingUpgrade replaces the nodes of an earlier release one by one, while programs with the client library of that
-// release go on working.
+// TestRollingUpgrade replaces the nodes of an earlier release one by one, while programs with the
+// client library of that release keep working. A release that has backups archives throughout.
 func TestRollingUpgrade(t *testing.T) {
 	long.Test(t)
-	earlier := earlierRelease(t)
+	release.Each(t, rollingUpgrade)
+}
+
+func rollingUpgrade(t *testing.T, r release.Release) {
+	earlier := earlierRelease(t, r)
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := proctest.New(t, proctest.Options{Name: "upgraded", Binary: earlier.starling})
-	l := startLoad(t, c, earlier.load)
-	l.await(t, enough)
-	trySet(t, c, present, false)
-	archive := newArchive(t, present)
+	// Nodes get the archive's settings from the start, or else when they are upgraded.
+	var args, upgradeArgs []string
+	if r.Archive {
+		args = newArchive(t, earlier.starling)
+	} else {
+		upgradeArgs = newArchive(t, present)
+	}
+	// With four nodes, every key has a node that forwards its requests and serves as a fallback.
+	nodes := 4
+	if r == release.First {
+		nodes = 5
+	}
+	c := proctest.New(t, proctest.Options{Name: "upgraded", Nodes: nodes, Binary: earlier.starling, Args: args})
+	if r.Archive {
+		enableBackups(t, c, earlier.starling)
+	}
+	l := startLoads(t, c, earlier)
+	l.await(t)
+	trySet(t, c, present, r != release.First)
 	for i := range c.Size() {
 		c.Terminate(proctest.Patience, i)
 		c.Node(i).Process.Binary = present
-		c.Node(i).Process.Args = append(c.Node(i).Process.Args, archive...)
+		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
 		c.Restart(i)
 		c.WaitReady()
-		tryCommands(t, c, earlier.starling, fmt.Sprintf("earlier-%d", i), i, (i+1)%c.Size())
-		tryCommands(t, c, present, fmt.Sprintf("present-%d", i), i, (i+1)%c.Size())
+		tryCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), i, (i+1)%c.Size())
+		tryCommands(t, c, r, present, fmt.Sprintf("present-%d", i), i, (i+1)%c.Size())
 		trySet(t, c, present, true)
-		if last := i == c.Size()-1; !last {
+		if last := i == c.Size()-1; !last && !r.Archive {
 			if got := command(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
 				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
 			}
 		}
-		l.await(t, enough)
-		t.Logf("%s is upgraded; %d operations so far", c.Node(i).Name, l.done.Load())
+		l.await(t)
+		t.Logf("%s is upgraded", c.Node(i).Name)
 	}
-	c.Within(proctest.Patience, "starling backup enable", func() bool { return command(t, present, c.Node(0).Client, "backup", "enable").code == 0 })
-	l.await(t, enough)
-	moveToTLS(t, c, present, func() { l.await(t, enough) })
-	run := l.finish(t)
-	cl := c.Client()
-	if _, err := workload.Drained(t.Context(), cl, proctest.Patience); err != nil {
-		t.Fatal(err)
+	if !r.Archive {
+		enableBackups(t, c, present)
+		l.await(t)
 	}
-	if err := workload.ReadFinals(t.Context(), cl, run); err != nil {
-		t.Fatal(err)
+	if r == release.First { // the only release whose clients have no TLS
+		moveToTLS(t, c, present, func() { l.await(t) })
 	}
-	for _, v := range check.All(run) {
-		t.Error(v)
+	l.check(t)
+	// A drill restores a bucket and compares it with the live one, including what the release wrote.
+	buckets := []string{workload.Siblings, workload.LWW}
+	if r.Linear {
+		buckets = append(buckets, lines.Bucket)
 	}
-	// What the earlier release wrote is in the archive as well.
-	for _, bucket := range []string{workload.Siblings, workload.LWW} {
+	for _, bucket := range buckets {
 		if got := command(t, present, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
 			t.Errorf("drill restore %s: exit %d: %s%s", bucket, got.code, got.stdout, got.stderr)
 		}
@@ -76,7 +89,34 @@ func TestRollingUpgrade(t *testing.T) {
 			return command(t, binary, c.Node(0).Client, "verify").code == 0
 		})
 	}
-	t.Log(history.Summarize(run))
+}
+
+// TestNewClientsOnOldNodes runs this tree's client library and commands against a cluster in which
+// no node is upgraded.
+func TestNewClientsOnOldNodes(t *testing.T) {
+	long.Test(t)
+	release.Each(t, func(t *testing.T, r release.Release) {
+		earlier := earlierRelease(t, r)
+		present, err := buildPresent()
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !r.Linear {
+			present.linearLoad = ""
+		}
+		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
+		l := startLoads(t, c, present)
+		tryCommands(t, c, r, present.starling, "present", 0)
+		l.await(t)
+		l.check(t)
+	})
+}
+
+func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
+	t.Helper()
+	c.Within(proctest.Patience, "starling backup enable", func() bool {
+		return command(t, binary, c.Node(0).Client, "backup", "enable").code == 0
+	})
 }
 
 // moveToTLS has upgraded nodes use TLS among themselves, one by one, while programs of the earlier release go on without.
@@ -134,30 +174,38 @@ func trySet(t *testing.T, c *proctest.Cluster, binary string, known bool) {
 }
 
 // tryCommands has the commands of a binary do through each of some nodes what takes all others: a bucket is created, items are
-// written to all their owners and read from all of them, and all nodes are listed.
-func tryCommands(t *testing.T, c *proctest.Cluster, binary, name string, nodes ...int) {
+// written to all their owners and read from all of them, and all nodes are listed. If release r has linearizable buckets,
+// their commands run too.
+func tryCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, name string, nodes ...int) {
 	t.Helper()
 	const items = 30 // enough for each two of five nodes to share some
-	var lines strings.Builder
+	var rows strings.Builder
 	for i := range items {
-		fmt.Fprintf(&lines, "{\"id\": \"%d\"}\n", i)
+		fmt.Fprintf(&rows, "{\"id\": \"%d\"}\n", i)
 	}
 	for _, i := range nodes {
 		bucket := fmt.Sprintf("%s-%s", name, c.Node(i).Name)
 		file := filepath.Join(t.TempDir(), "items")
-		if err := os.WriteFile(file, []byte(lines.String()), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(rows.String()), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		for _, try := range []struct {
+		type attempt struct {
 			line string
 			want int // lines of output
-		}{
+		}
+		attempts := []attempt{
 			{"bucket create -n 3 -o json " + bucket, 1},
 			{"import --partition-key id -w all --strict " + bucket + " " + file, 0},
 			{"scan -r all --strict -o raw " + bucket, items},
 			{"query -r all --strict -o raw " + bucket + " 7", 1},
 			{"status -o raw", c.Size()},
-		} {
+		}
+		if r.Linear {
+			attempts = append(attempts,
+				attempt{"number add -o json -b " + lines.Bucket + " " + bucket + " 1", 1},
+				attempt{"lease acquire -o json --ttl 10s " + bucket, 1})
+		}
+		for _, try := range attempts {
 			var got answer
 			c.Within(proctest.Patience, "starling "+try.line, func() bool {
 				got = command(t, binary, c.Node(i).Client, strings.Fields(try.line)...)

@@ -1,3 +1,3 @@
-// Package data opens data directories that the first release has written, and holds what is in them against a list that the
-// release has made. testdata/README.md says what they hold.
+// Package data opens the data directories and archives that earlier releases wrote, and compares their
+// contents with the listings that those releases made. testdata/README.md describes them.
 package data

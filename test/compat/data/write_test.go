@@ -15,7 +15,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-var writeFlag = flag.String("write", "", "directory that TestWrite writes new data into; -rewrite has the first release do it")
+var writeFlag = flag.String("write", "", "directory that TestWrite writes new data into; -rewrite passes it to each release")
 
 const (
 	nodes = 4
@@ -37,6 +37,7 @@ func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 		Nodes: nodes, RealDisk: true, NoWait: true, Later: []int{0, 1, 2, 3}, Foreign: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
+			configureArchive(dir, o)
 		},
 	})
 	for i := range nodes {
@@ -51,6 +52,7 @@ func TestWrite(t *testing.T) {
 		t.Skip("it writes testdata: see -rewrite")
 	}
 	dir := filepath.Join(t.TempDir(), "nodes")
+	initArchive(t, dir)
 	c := start(t, dir, written)
 	for i := range nodes {
 		c.Start(i)
@@ -62,13 +64,14 @@ func TestWrite(t *testing.T) {
 		w.items(b.Name)
 	}
 	w.resize("grown", 3)
+	linear := w.writeLinearAndArchive()
 	// What was written before a restart is in tables afterwards, and what is written later in logs.
 	for i := range nodes {
 		c.Stop(i)
 		c.Start(i)
 	}
 	c.WaitReady()
-	items := w.read(buckets[1:]...)
+	items := w.read(slices.Concat(buckets[1:], linear)...)
 	c.Stop(away)
 	w.miss()
 	items = append(items, w.read(buckets[0])...)

@@ -1,5 +1,5 @@
-// Package release has the sources of the earlier release that this tree must get on with, taken from the history of this
-// repository.
+// Package release lists the earlier releases that this tree must be compatible with, and extracts
+// their sources from the history of this repository.
 package release
 
 import (
@@ -14,30 +14,52 @@ import (
 	"testing"
 )
 
-const (
-	// Name is what messages call the release.
-	Name = "3473b90"
-	// Commit is the first one whose formats are kept.
-	Commit = "3473b90d1b7d01c8320c93f88b2f0608d2e1e83f"
+// Release is a released commit of this repository.
+type Release struct {
+	// Name is the abbreviated commit. It names subtests and directories in testdata.
+	Name   string
+	Commit string
+	// Linear is set if the release has linearizable buckets and leases, and Archive if it has backups.
+	Linear, Archive bool
+}
+
+var (
+	// First is the oldest release whose formats are supported.
+	First = Release{Name: "3473b90", Commit: "3473b90d1b7d01c8320c93f88b2f0608d2e1e83f"}
+	// Second adds directories of format 2 and archives of format 1.
+	Second = Release{Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", Linear: true, Archive: true}
+	// All lists the releases, oldest first.
+	All = []Release{First, Second}
 )
+
+// Each runs test as a subtest for each release.
+func Each(t *testing.T, test func(*testing.T, Release)) {
+	t.Helper()
+	for _, r := range All {
+		t.Run(r.Name, func(t *testing.T) { test(t, r) })
+	}
+}
+
+// Testdata returns the path of a file that the release wrote, relative to the test's package.
+func (r Release) Testdata(file string) string { return filepath.Join("testdata", r.Name, file) }
 
 // Need skips a test where the sources in root are no git clone, as in an archive: there is no history to look into. A clone that
 // lacks the release fails the test.
-func Need(t testing.TB, root string) {
+func (r Release) Need(t testing.TB, root string) {
 	t.Helper()
 	if _, err := os.Stat(filepath.Join(root, ".git")); errors.Is(err, fs.ErrNotExist) {
 		t.Skip("these sources are not a git clone, so there is no earlier release to build")
 	}
-	if _, err := git(root, "cat-file", "-e", Commit+"^{commit}"); err != nil {
+	if _, err := git(root, "cat-file", "-e", r.Commit+"^{commit}"); err != nil {
 		t.Fatalf("The history lacks the release %s, which this tree is tested with. If the clone is shallow, complete it with: "+
-			"git fetch --unshallow\n%v", Name, err)
+			"git fetch --unshallow\n%v", r.Name, err)
 	}
 }
 
 // Export writes the sources of the release into a directory that is not there yet. The directories that are named present
 // replace those of the release by the ones in root.
-func Export(root, dir string, present ...string) error {
-	archive, err := git(root, "archive", "--format=tar", Commit)
+func (r Release) Export(root, dir string, present ...string) error {
+	archive, err := git(root, "archive", "--format=tar", r.Commit)
 	if err != nil {
 		return err
 	}

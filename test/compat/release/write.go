@@ -6,22 +6,24 @@ import (
 	"testing"
 )
 
-// Write has the release write what later ones are held to: it runs a test of a package below test/compat, this tree's own, among
-// the sources of the release. The test gets the absolute path of to as its flag -write.
-func Write(t testing.TB, root, name, test, to string) {
+// Write generates golden data with the release: it copies this tree's test/compat into the sources of
+// the release, and runs a test of the package test/compat/name there. The test gets the absolute path
+// of to as its flag -write. The build tag release_NAME excludes files that the release cannot compile.
+func (r Release) Write(t testing.TB, root, name, test, to string) {
 	t.Helper()
-	Need(t, root)
+	r.Need(t, root)
 	sources := filepath.Join(t.TempDir(), "sources")
-	if err := Export(root, sources, "test/compat"); err != nil {
+	if err := r.Export(root, sources, "test/compat"); err != nil {
 		t.Fatal(err)
 	}
 	to, err := filepath.Abs(to)
 	if err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.Command("go", "test", "-trimpath", "-count=1", "-run", "^"+test+"$", "./test/compat/"+name, "-args", "-write", to)
+	cmd := exec.Command("go", "test", "-trimpath", "-count=1", "-vet=off", "-tags", "release_"+r.Name,
+		"-run", "^"+test+"$", "./test/compat/"+name, "-args", "-write", to)
 	cmd.Dir = sources
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%s of the release %s: %v\n%s", test, Name, err, out)
+		t.Fatalf("%s of the release %s: %v\n%s", test, r.Name, err, out)
 	}
 }

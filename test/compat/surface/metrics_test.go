@@ -13,10 +13,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/test/compat/release"
 )
-
-const metricsFile = "testdata/metrics.txt"
 
 // figure is the name of a metric of ours and its labels, at the beginning of a line.
 var (
@@ -54,11 +51,8 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 
 const nodes = 3
 
-// TestMetrics looks for every metric that nodes of the first release show after a few requests.
+// TestMetrics looks for every metric that nodes of the earlier releases show after a few requests.
 func TestMetrics(t *testing.T) {
-	if *rewrite {
-		release.Write(t, root, "surface", "TestMetrics", metricsFile)
-	}
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, Foreign: true})
 	use(t, c.Client())
 	c.Eventually("nodes have chosen with whom they compare what they hold", func() bool {
@@ -71,15 +65,13 @@ func TestMetrics(t *testing.T) {
 		}
 		return
 	}
-	had, err := os.ReadFile(metricsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(string(had)) {
-		if line = strings.TrimSpace(line); !slices.Contains(now, line) {
-			t.Errorf("metric and labels are gone: %s", line)
+	eachGolden(t, "metrics.txt", func(t *testing.T, had string) {
+		for line := range strings.Lines(had) {
+			if line = strings.TrimSpace(line); !slices.Contains(now, line) {
+				t.Errorf("metric and labels are gone: %s", line)
+			}
 		}
-	}
+	})
 }
 
 // use has every node serve requests of each kind.

@@ -9,12 +9,9 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/test/compat/release"
 )
 
-const settingsFile = "testdata/settings.txt"
-
-// TestSettings has this tree read every setting of the first release as people have written it there, in a file and in the environment.
+// TestSettings loads every setting of the earlier releases, from a file and from the environment.
 func TestSettings(t *testing.T) {
 	if *write != "" {
 		if err := os.WriteFile(*write, []byte(settings()), 0o644); err != nil {
@@ -22,16 +19,13 @@ func TestSettings(t *testing.T) {
 		}
 		return
 	}
-	if *rewrite {
-		release.Write(t, root, "surface", "TestSettings", settingsFile)
-	}
-	had, err := os.ReadFile(settingsFile)
-	if err != nil {
-		t.Fatal(err)
-	}
+	eachGolden(t, "settings.txt", checkSettings)
+}
+
+func checkSettings(t *testing.T, had string) {
 	var yaml strings.Builder
 	var environ []string
-	for line := range strings.Lines(string(had)) {
+	for line := range strings.Lines(had) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 		fmt.Fprintf(&yaml, "%s: %q\n", name, value)
 		environ = append(environ, "STARLING_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))+"="+value)
@@ -53,7 +47,7 @@ func TestSettings(t *testing.T) {
 		for _, s := range c.Text() {
 			now[s[0]] = s[1]
 		}
-		for line := range strings.Lines(string(had)) {
+		for line := range strings.Lines(had) {
 			name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 			if now[name] != value {
 				t.Errorf("%s: %s is read as %q, and was %q", source, name, now[name], value)

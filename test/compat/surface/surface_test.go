@@ -2,6 +2,7 @@ package surface
 
 import (
 	"flag"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -12,30 +13,45 @@ import (
 )
 
 var (
-	rewrite = flag.Bool("rewrite", false, "have the first release write testdata anew")
-	write   = flag.String("write", "", "file to write the list of this tree to; -rewrite has the first release do it")
+	rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
+	write   = flag.String("write", "", "file to write the list of this tree to; -rewrite passes it to each release")
 )
 
-const (
-	root   = "../../.."
-	golden = "testdata/surface.txt"
-)
+const root = "../../.."
+
+// public are the packages whose whole API is stable.
+var public = []string{"client", "client/clienttest", "client/otelstarling", "client/typed", "lease"}
+
+// exposed lists, by package, the types that programs reach through the public packages.
+var exposed = map[string][]string{
+	"causal": {"Actor", "Dot", "HLC", "RequestID"},
+	"ring": {
+		"Block", "Centers", "Epoch", "Facts", "Group", "Layout", "Member", "NodeChange", "NodeID", "PartitionMove",
+		"Preview", "PreviewN", "Pull", "Quorums", "Resize", "Resized", "Rule", "Target", "Token", "Verdict",
+		"Warning", "WarningKind", "ZoneSpread",
+	},
+}
 
 func surfaceOf(t *testing.T) []string {
 	t.Helper()
 	lines := wire()
-	for _, dir := range []string{"client", "client/clienttest"} {
+	for _, dir := range slices.AppendSeq(slices.Clone(public), maps.Keys(exposed)) {
 		exported, err := api(filepath.Join(root, dir))
 		if err != nil {
 			t.Fatal(err)
 		}
-		lines = append(lines, exported...)
+		for _, line := range exported {
+			name := strings.FieldsFunc(line, func(r rune) bool { return r == '.' || r == ' ' })[1]
+			if types, partly := exposed[dir]; !partly || slices.Contains(types, name) {
+				lines = append(lines, line)
+			}
+		}
 	}
 	slices.Sort(lines)
 	return lines
 }
 
-// TestSurface looks for every line that the first release has written. New ones do no harm.
+// TestSurface looks for every line that the earlier releases wrote. New ones do no harm.
 func TestSurface(t *testing.T) {
 	if *write != "" {
 		if err := os.WriteFile(*write, []byte(strings.Join(surfaceOf(t), "\n")+"\n"), 0o644); err != nil {
@@ -43,18 +59,29 @@ func TestSurface(t *testing.T) {
 		}
 		return
 	}
-	if *rewrite {
-		release.Write(t, root, "surface", "TestSurface", golden)
-	}
-	had, err := os.ReadFile(golden)
-	if err != nil {
-		t.Fatal(err)
-	}
 	now := surfaceOf(t)
-	for line := range strings.Lines(string(had)) {
-		line = strings.TrimSuffix(line, "\n")
-		if _, found := slices.BinarySearch(now, line); !found {
-			t.Errorf("the first release has, and this tree lacks:\n  %s", line)
+	eachGolden(t, "surface.txt", func(t *testing.T, had string) {
+		for line := range strings.Lines(had) {
+			line = strings.TrimSuffix(line, "\n")
+			if _, found := slices.BinarySearch(now, line); !found {
+				t.Errorf("the release has, and this tree lacks:\n  %s", line)
+			}
 		}
-	}
+	})
+}
+
+// eachGolden calls check with the content of each release's golden file. With -rewrite, the release
+// first regenerates the file by running the calling test with -write.
+func eachGolden(t *testing.T, file string, check func(t *testing.T, golden string)) {
+	test := t.Name()
+	release.Each(t, func(t *testing.T, r release.Release) {
+		if *rewrite {
+			r.Write(t, root, "surface", test, r.Testdata(file))
+		}
+		golden, err := os.ReadFile(r.Testdata(file))
+		if err != nil {
+			t.Fatal(err)
+		}
+		check(t, string(golden))
+	})
 }

@@ -1,0 +1,137 @@
+//go:build !release_3473b90
+
+package data
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/archive"
+	"github.com/starling-db/starling/archive/store"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/backup"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/compat/release"
+)
+
+// The archive and its key are stored beside the directories of the nodes.
+const (
+	archiveDir = "archive"
+	keyFile    = "archive.key"
+)
+
+func initArchive(t *testing.T, dir string) {
+	t.Helper()
+	key, keyErr := archive.NewKey(rand.Reader)
+	if err := errors.Join(keyErr, os.MkdirAll(filepath.Join(dir, archiveDir), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	place, err := store.Open(filepath.Join(dir, archiveDir), store.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = backup.Init(t.Context(), place, key, rand.Reader)
+	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, keyFile), []byte(key.Text()), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// configureArchive points a node to the archive in dir, if there is one.
+func configureArchive(dir string, o *config.Config) {
+	if _, err := os.Stat(filepath.Join(dir, keyFile)); err == nil {
+		o.Archive, o.ArchiveKey = filepath.Join(dir, archiveDir), filepath.Join(dir, keyFile)
+	}
+}
+
+// awaitArchive waits until every bucket can be restored with all writes so far.
+func (w *writer) awaitArchive() {
+	w.t.Helper()
+	var since time.Time
+	w.c.Eventually("the archive has all writes", func() bool {
+		time.Sleep(time.Second)
+		// An idle node advances the archive only once a minute.
+		tick, err := w.cl.Put(w.t.Context(), "last", client.NewKey("tick", ""), nil)
+		if err != nil {
+			return false
+		}
+		if since.IsZero() {
+			since = tick.Dot.HLC.Time()
+		}
+		return !slices.ContainsFunc(append(slices.Clone(buckets), client.Bucket{Name: linearBucket}), func(b client.Bucket) bool {
+			plan, err := w.cl.RestoreBucket(w.t.Context(), client.RestoreRequest{Bucket: b.Name, To: "restored"})
+			return err != nil || plan.At.Before(since)
+		})
+	})
+}
+
+// TestArchive restores buckets from the archive of each release into a new cluster.
+func TestArchive(t *testing.T) {
+	for _, r := range release.All {
+		if r.Archive {
+			t.Run(r.Name, func(t *testing.T) { restoreArchive(t, r) })
+		}
+	}
+}
+
+func restoreArchive(t *testing.T, r release.Release) {
+	dir := unpacked(t, r)
+	items, err := readItems(r.Testdata("items.json"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := testcluster.New(t, testcluster.Options{
+		Nodes: 3, Foreign: true, Configure: func(_ int, o *config.Config) { configureArchive(dir, o) },
+	})
+	cl := c.Client()
+	policies := map[string]client.Conflict{
+		"grown": client.ConflictSiblings, "last": client.ConflictLWW, linearBucket: client.ConflictLinear,
+	}
+	for name, policy := range policies {
+		request := client.RestoreRequest{Bucket: name, To: name, Apply: true}
+		if got, err := cl.RestoreBucket(t.Context(), request, client.Timeout(time.Minute)); err != nil || got.Bucket.Conflict != policy {
+			t.Fatalf("restore %s: %+v, %v", name, got, err)
+		}
+	}
+	for i := range c.Size() {
+		node, err := client.Open(t.Context(), []string{c.ClientAddr(i)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.Eventually("the buckets are restored", func() bool {
+			all, err := node.ListBuckets(t.Context())
+			return err == nil && len(all) > len(policies) && !slices.ContainsFunc(all, func(b client.Bucket) bool { return b.Restoring })
+		})
+		if err := node.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range items {
+		if _, restored := policies[want.Bucket]; !restored {
+			continue
+		}
+		got := read(t, cl, want.Bucket, want.key(), client.Default)
+		if !slices.Equal(liveValues(got), liveValues(want)) {
+			t.Errorf("%v is restored as %+v, and was %+v", want, got.Versions, want.Versions)
+		}
+	}
+	checkLinear(t, cl, linearBucket)
+}
+
+// liveValues describes the values of an item. It omits their order and the time of expiry, because a
+// restore creates new versions, each with the TTL that it had left.
+func liveValues(i item) (values []string) {
+	for _, v := range i.Versions {
+		if !v.Tombstone {
+			values = append(values, fmt.Sprintf("%d bytes, CRC %08x, expires: %t", v.Bytes, v.CRC, !v.Expires.IsZero()))
+		}
+	}
+	slices.Sort(values)
+	return values
+}

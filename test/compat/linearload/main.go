@@ -1,0 +1,62 @@
+// Command linearload is the counterpart of the command load for linearizable buckets and leases. The
+// tests of test/compat build it, and package lines, with the client library of each release that has them.
+//
+// It prints "done" for every operation whose outcome is known, and any other line for a failure. When
+// stdin ends it stops and writes its history.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/lines"
+	"github.com/starling-db/starling/test/workload"
+)
+
+func main() {
+	addrs := flag.String("addrs", "", "client addresses of the nodes, separated by commas")
+	file := flag.String("history", "", "file to write the history to")
+	flag.Parse()
+	if err := run(context.Background(), strings.Split(*addrs, ","), *file); err != nil {
+		fmt.Fprintln(os.Stderr, "linearload:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, addrs []string, name string) error {
+	began := time.Now()
+	recorder := history.NewRecorder(func() time.Duration { return time.Since(began) })
+	l, err := lines.Start(ctx, addrs, lines.Options{
+		Sessions: 4, Think: 30 * time.Millisecond, Timeout: 5 * time.Second, Tries: 1000, Recorder: recorder,
+		Ended: func(op *history.Op) {
+			if op.Outcome == history.Done || op.Judged {
+				fmt.Println("done")
+			} else {
+				fmt.Printf("gave up %s of %s after %d tries: %s\n", op.Kind, op.Key, op.Tries, op.Error)
+			}
+		},
+	})
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, os.Stdin)
+	for _, violation := range l.Finish() {
+		fmt.Println(violation)
+	}
+	if err != nil {
+		return err
+	}
+	file, err := os.Create(name)
+	if err != nil {
+		return err
+	}
+	buckets := map[string]history.Bucket{lines.Bucket: {Policy: history.Linear, N: workload.Replicas}}
+	return errors.Join(history.Write(file, &history.Run{Buckets: buckets, Ops: recorder.Ops()}), file.Close())
+}
