@@ -39,7 +39,7 @@ func (c *Client) Persist(ctx context.Context, bucket string, key Key, opts ...Ca
 
 func (c *Client) touch(
 	ctx context.Context, name, bucket string, key Key, ttl CallOption, opts []CallOption,
-) (*Updated, error) {
+) (_ *Updated, err error) {
 	o := touchOptions.parse(opts)
 	ttl(&o)
 	if refused := cmp.Or(o.refused, refuseTTL(o.ttl)); refused != nil {
@@ -51,7 +51,13 @@ func (c *Client) touch(
 
 	// The request names the versions that were read, so that an attempt that a slow node runs late
 	// cannot touch a newer value. The last try names none: a hot key must not starve the call.
-	pace := newBackoff()
+	pace, uncertain := newBackoff(), false
+	// Only a linear bucket recognizes a retry, so a failure says nothing about the earlier attempts.
+	defer func() {
+		if e, ok := errors.AsType[*Error](err); ok && uncertain && !e.Is(ErrOutcomeUnknown) && !e.Is(ErrStaleToken) {
+			err = (&Error{Op: name, Code: e.Code, Message: e.Message}).unknownOutcome()
+		}
+	}()
 	for try := 1; ; try++ {
 		current, err := c.Get(ctx, bucket, key, opts...)
 		if err != nil {
@@ -65,7 +71,7 @@ func (c *Client) touch(
 		if try < touchTries {
 			versions = liveDots(current)
 		}
-		w, err := c.sendTouch(ctx, name, bucket, key, versions, &o)
+		w, err := c.sendTouch(ctx, name, bucket, key, versions, &o, &uncertain)
 		switch {
 		case err == nil:
 			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
@@ -95,9 +101,10 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 }
 
 // sendTouch returns ErrUnsupported if the cluster has an older node. No attempt has taken effect
-// then, whatever the other attempts reported.
+// then, whatever the other attempts reported. It sets *uncertain if a failed attempt may have
+// taken effect.
 func (c *Client) sendTouch(
-	ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions,
+	ctx context.Context, name, bucket string, key Key, versions []*pb.Dot, o *callOptions, uncertain *bool,
 ) (*Written, error) {
 	op := writeCall(name, bucket, key, 0, o)
 	id, err := c.requestID(o)
@@ -114,6 +121,9 @@ func (c *Client) sendTouch(
 	once := func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 		reply, err := e.kv.Touch(ctx, request, opts...)
 		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
+		if err != nil && !unsupported && !(attempt{err: newError(name, e.addr, status.Convert(err)), sent: true}).undone() {
+			*uncertain = true
+		}
 		return reply, err
 	}
 	reply, err := invoke(ctx, c, op, once)

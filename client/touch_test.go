@@ -114,6 +114,26 @@ func TestTouchRaces(t *testing.T) {
 	})
 }
 
+// A touch whose reply is lost, and whose TTL has passed before the retry, does not report an absent item.
+func TestTouchWithLostReply(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 3)
+		i := ttlItem{t, cluster, open(t, cluster), bucket, client.NewKey("k", "")}
+		i.set("v")
+		cluster.After(func(_ context.Context, method string, _ any) error {
+			if !strings.HasSuffix(method, "Touch") {
+				return nil
+			}
+			cluster.After(nil)
+			time.Sleep(20 * time.Millisecond)
+			return status.Error(codes.Unavailable, "connection reset")
+		})
+		if _, err := i.touch(10 * time.Millisecond); !errors.Is(err, client.ErrOutcomeUnknown) {
+			t.Errorf("got %v, want ErrOutcomeUnknown", err)
+		}
+	})
+}
+
 // A key that is overwritten before every attempt is still touched.
 func TestTouchOfAHotKey(t *testing.T) {
 	eachPolicy(t, func(i ttlItem) {
