@@ -158,6 +158,10 @@ func TestLeaseRunOnATerminal(t *testing.T) {
 		"interrupt reaches the script": {
 			`trap 'echo =trapped' INT; $RUN -- ` + echo + status, []string{"ask", ctrlC, "trapped", "", "status 130"},
 		},
+		"interrupt aborts a script": {
+			`set -m; trap : INT; bash -c 'RUN=$1; shift; $RUN -- "$@"; echo =continued' - "$RUN" ` + echo + status,
+			[]string{"ask", ctrlC, "status 130"},
+		},
 		"interrupt under timeout": {
 			`set -m; trap : INT; $RUN -- timeout 300 ` + echo + status, []string{"ask", "a\n", "got a", ctrlC, "status 130"},
 		},
@@ -229,7 +233,7 @@ func TestLeaseRunSignals(t *testing.T) {
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL, syscall.SIGSEGV} {
 		t.Run(fmt.Sprintf("death by %d", sig), func(t *testing.T) {
 			s := newShellSession(t, cluster, fmt.Sprintf(`ulimit -c 0; exec $RUN -- sh -c 'kill -%d $$'`, sig)).onSocket()
-			if err := s.Wait(); s.ProcessState.Sys().(syscall.WaitStatus).Signal() != sig {
+			if err := s.Wait(); s.ProcessState.ExitCode() != 128+int(sig) {
 				t.Errorf("the wrapper ended with %v", err)
 			}
 			if holder, err := lease.Get(t.Context(), c, t.Name()); holder != nil || err != nil {

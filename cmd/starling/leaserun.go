@@ -103,15 +103,18 @@ func (a *app) runLeased(ctx context.Context, c *client.Client, f *leaseFlags, na
 	case !j.ended:
 		return errors.New("the command was killed, as the process that guards it was killed")
 	}
-	return exitLike(j.status)
+	return exitLike(j.status, j.terminal != nil)
 }
 
-// exitLike ends the wrapper the way the command ended. Callers can tell a fatal signal from an exit
-// code: a shell, for example, aborts a script on Ctrl+C only if its child died of SIGINT.
-func exitLike(status syscall.WaitStatus) error {
+// exitLike ends the wrapper with the command's exit code, which is 128 plus the number of a fatal
+// signal. On a terminal the wrapper dies of SIGINT instead if the command did, because a shell aborts
+// a script on Ctrl+C only then.
+func exitLike(status syscall.WaitStatus, onTerminal bool) error {
 	switch {
 	case status.Signaled():
-		dieOf(status.Signal())
+		if onTerminal && status.Signal() == syscall.SIGINT {
+			dieOf(syscall.SIGINT)
+		}
 		return &silentError{128 + int(status.Signal())} // the code that a shell would report
 	case status.ExitStatus() != exitDone:
 		return &silentError{status.ExitStatus()}
