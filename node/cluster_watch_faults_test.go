@@ -68,6 +68,44 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 	}
 }
 
+// A watch continues while a member is down. If that member restarts out of reach of the serving
+// node, the watch ends before any checkpoint passes the member's new writes.
+func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
+	c.archiving(true)
+	c.archived(0)
+	c.Crash(2)
+	c.CutBoth(0, 2)
+	down := c.archived(0)
+	stream, err := c.watchAt(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
+	must(t, err)
+	c.archived(0)
+	for until := int64(0); until <= down.UnixMilli(); {
+		reply, err := stream.Recv()
+		must(t, err)
+		until = reply.GetUntilMs()
+	}
+
+	c.Start(2)
+	c.put(2, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
+	written := time.Now()
+	ended := make(chan error, 1)
+	go func() {
+		for {
+			reply, err := stream.Recv()
+			if err == nil && reply.GetUntilMs() > written.UnixMilli() {
+				err = errors.New("a checkpoint passed the write of n3")
+			}
+			if err != nil {
+				ended <- err
+				return
+			}
+		}
+	}()
+	c.soon("the watch ends", func() bool { return len(ended) > 0 })
+	wantReason(t, "the watch", <-ended, pb.Reason_REASON_NOT_READY)
+}
+
 // A checkpoint of a dropped bucket is rejected by its successor, whose own checkpoints work.
 func TestWatchOfARecreatedBucket(t *testing.T) {
 	c := besideOthers(t, testcluster.Options{Nodes: 1, Configure: patient(newArchive(t))})

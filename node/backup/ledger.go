@@ -54,6 +54,7 @@ type ending struct {
 	node     ring.NodeID
 	archived causal.HLC
 	done     bool // by all that live
+	doneAt   time.Time
 }
 
 // health is what is known of whether another member works.
@@ -151,7 +152,9 @@ func (l *ledger) look(members []ring.NodeID, of func(ring.NodeID) health, now ti
 	// Those that are cut off from most others must not go on without them: the others may live, and write.
 	most := serves && 2*(len(living)+1) > len(members)
 	for process, e := range l.endings {
-		e.done = e.done || most && l.allCover(process, e.node, living)
+		if !e.done && most && l.allCover(process, e.node, living) {
+			e.done, e.doneAt = true, now
+		}
 		if e.done && l.forgets(process, e.node) {
 			delete(l.endings, process)
 		}

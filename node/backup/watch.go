@@ -86,7 +86,7 @@ func (w *Watch) Round(ctx context.Context) error {
 		return err
 	}
 	w.addDeparted(snap)
-	frontier := w.a.frontier(snap)
+	frontier := w.a.watchFrontier(snap)
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.Holders() {
 		if members[id] = true; w.sources[id] == nil {
@@ -115,10 +115,15 @@ func (w *Watch) Round(ctx context.Context) error {
 	return err
 }
 
-// frontier is up to when the archive has everything, as far as this node knows.
-func (a *Archiver) frontier(snap *state.Snapshot) causal.HLC {
+// watchFrontier returns the time up to which the archive has everything. It returns zero, which
+// holds checkpoints back, while a peer waits for a member that this node considers failed: that
+// member may have restarted out of this node's reach.
+func (a *Archiver) watchFrontier(snap *state.Snapshot) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if len(a.ledger.sightings(a.Alive)) > 0 {
+		return 0
+	}
 	h, _ := a.ledger.frontier(snap.Holders())
 	return h
 }

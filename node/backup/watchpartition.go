@@ -55,6 +55,14 @@ func (l *ledger) reachable(members []ring.NodeID, alive func(ring.NodeID) bool, 
 func (l *ledger) partialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
+	for _, s := range l.sightings(alive) {
+		// All nodes stop waiting for a member that is down at about the same time.
+		m := l.members[s.node]
+		since, stopped := l.stoppedWaiting(m)
+		if stopped && !alive(s.node) && now.Sub(m.lived) >= unheardFor && s.at.Sub(since) > silentFor {
+			return s.node, s.via, true
+		}
+	}
 	for process, e := range l.endings {
 		m := l.members[e.node]
 		if e.done || m == nil || m.process != process || alive(e.node) || now.Sub(m.lived) < unheardFor {
@@ -72,4 +80,36 @@ func (l *ledger) partialPartition(
 		}
 	}
 	return hidden, via, false
+}
+
+// stoppedWaiting returns when the frontier stopped waiting for a failed member, if it has.
+func (l *ledger) stoppedWaiting(m *member) (at time.Time, stopped bool) {
+	if e := l.endings[m.process]; e != nil {
+		return e.doneAt, e.done
+	}
+	return m.lived.Add(unheardFor), m.process == 0
+}
+
+// sighting records that a peer still waits for a member that this node considers failed.
+type sighting struct {
+	node, via ring.NodeID
+	at        time.Time // the end of the peer's log object
+}
+
+// sightings returns the failed members that the latest log object of a live peer lists. A peer
+// lists a member until that member has failed and its writes are archived, and again once it
+// restarts. The peer reports the object together with its own progress, so the frontier cannot
+// pass a write of a restarted member before the sighting arrives.
+func (l *ledger) sightings(alive func(ring.NodeID) bool) (out []sighting) {
+	for via, peer := range l.members {
+		if !alive(via) {
+			continue
+		}
+		for _, listed := range peer.log.Members {
+			if m := l.members[listed.Node]; m != nil && m.dead {
+				out = append(out, sighting{listed.Node, via, peer.log.Archived.Time()})
+			}
+		}
+	}
+	return out
 }

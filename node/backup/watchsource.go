@@ -23,6 +23,8 @@ const (
 	askTimeout = 2 * time.Second
 	// silentFor is how long a member must be silent before its changes are read from the archive.
 	silentFor = 5 * time.Second
+	// maxStall is how long the reads of a source may fail without progress before the watch ends.
+	maxStall = 30 * time.Second
 )
 
 // source is what a watch has read from one node.
@@ -37,6 +39,16 @@ type source struct {
 	archived *causal.HLC
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool
+	// failing is the time of the first failed read since the last progress, or zero.
+	failing time.Time
+}
+
+// noteFailure records a failed read and reports whether the source has been failing for maxStall.
+func (s *source) noteFailure(now time.Time) (stalled bool) {
+	if s.failing.IsZero() {
+		s.failing = now
+	}
+	return now.Sub(s.failing) >= maxStall
 }
 
 // errShown wraps what show returns.
@@ -51,6 +63,10 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 			return false, shown.error
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
+			if s.noteFailure(w.a.Now()) {
+				return false, &fault.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
+					Message: fmt.Sprintf("requests for the changes of node %s have timed out for %v", w.a.Name(id), maxStall)}
+			}
 			return false, nil // it has much to do, and lives: to read the archive instead would only add to that
 		}
 		answered = err == nil
@@ -68,20 +84,22 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 	case now.Sub(s.silent) < silentFor:
 		return false, nil
 	case member && s.archived != nil && told <= *s.archived:
+		s.failing = time.Time{}
 		return true, nil
 	}
 	if whole, err = w.readRest(ctx, id, s); whole {
-		s.missing, s.archived = false, &told
+		s.missing, s.archived, s.failing = false, &told, time.Time{}
 	}
 	return whole, err
 }
 
-// readRest reads from the archive what a node does not tell. While that fails events of other nodes still come: only a client that went on from too
-// long ago for the spools gets the error.
+// readRest reads from the archive the changes that a node does not return. A failure ends the watch
+// at once if the node's spool no longer has them, and otherwise after maxStall. Until then, the
+// events of other nodes continue.
 func (w *Watch) readRest(ctx context.Context, id ring.NodeID, s *source) (whole bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {
-	case errors.Is(err, errNoArchive) && s.missing:
+	case errors.Is(err, errNoArchive) && (s.missing || s.noteFailure(w.a.Now())):
 		return false, &fault.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
 	case errors.Is(err, errNoArchive):
 		w.a.Log.Debug("a client that watches changes waits for the archive", "error", err)
@@ -95,6 +113,9 @@ func (w *Watch) readRest(ctx context.Context, id ring.NodeID, s *source) (whole 
 func (a *Archiver) toldArchived(id ring.NodeID) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if id == a.Self {
+		return a.ledger.archived
+	}
 	if m := a.ledger.members[id]; m != nil {
 		return m.archived
 	}
@@ -113,6 +134,7 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *source) error 
 			return err
 		}
 		s.next, s.missing = reply.GetNext(), s.missing || reply.GetMissing()
+		s.failing = time.Time{}
 		if end == 0 {
 			end = reply.GetEnd()
 		}
