@@ -64,8 +64,7 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
 			if s.noteFailure(w.a.Now()) {
-				return false, &fault.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
-					Message: fmt.Sprintf("requests for the changes of node %s have timed out for %v", w.a.Name(id), maxStall)}
+				return false, w.timedOut(id)
 			}
 			return false, nil // it has much to do, and lives: to read the archive instead would only add to that
 		}
@@ -220,4 +219,11 @@ func (w *Watch) unreadable(id ring.NodeID, err error) error {
 		return nil
 	}
 	return fmt.Errorf("%w, which has changes of node %s that the node itself doesn't tell: %w", errNoArchive, w.a.Name(id), err)
+}
+
+// timedOut is the error for a live member that returns no changes in time. Clients try a few other
+// nodes before they report it.
+func (w *Watch) timedOut(id ring.NodeID) error {
+	return &fault.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
+		Message: fmt.Sprintf("requests for the changes of node %s have timed out for %v", w.a.Name(id), maxStall)}
 }

@@ -22,7 +22,9 @@ import (
 // archiverWithoutArchive returns the archiver of node 1, whose clock is *now and whose peers are alive.
 func archiverWithoutArchive(t *testing.T, now *time.Time) *Archiver {
 	t.Helper()
-	store, err := storage.Open(storage.Options{Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	store, err := storage.Open(storage.Options{
+		Dir: "data", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
