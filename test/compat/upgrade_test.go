@@ -55,8 +55,14 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
 		c.Restart(i)
 		c.WaitReady()
-		tryCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), i, (i+1)%c.Size())
-		tryCommands(t, c, r, present, fmt.Sprintf("present-%d", i), i, (i+1)%c.Size())
+		// Each version's commands go through a node of the other version, as long as there is one.
+		next := (i + 1) % c.Size()
+		earlierVia, presentVia := []int{i}, []int{next}
+		if r == release.First {
+			earlierVia, presentVia = []int{i, next}, []int{i, next}
+		}
+		tryCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
+		tryCommands(t, c, r, present, fmt.Sprintf("present-%d", i), presentVia...)
 		trySet(t, c, present, true)
 		if last := i == c.Size()-1; !last && !r.Archive {
 			if got := command(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
