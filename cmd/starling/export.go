@@ -151,15 +151,6 @@ func (a *app) runExport(ctx context.Context, c *client.Client, f *exportFlags) e
 	return nil
 }
 
-// findBucket finds a bucket by its name; nil if there is none.
-func findBucket(ctx context.Context, c *client.Client, name string) (*client.Bucket, error) {
-	buckets, err := c.ListBuckets(ctx)
-	if i := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.Name == name }); i >= 0 {
-		return &buckets[i], nil
-	}
-	return nil, err
-}
-
 // exportState is how far an export came.
 type exportState struct {
 	Cluster  string `json:"cluster_id"` // in hex: a scan's token means nothing to another

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"os"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -123,4 +125,21 @@ func TestExportDiscardsStaleState(t *testing.T) {
 	if err := out.finish(true); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// An import finds a bucket that was created a moment ago, although its node does not list it yet.
+func TestImportIntoANewBucket(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.Start(t, 3), stdin: `{"k":"a"}`}
+		c.must(t, "bucket", "create", "last", "--conflict", "lww")
+		c.cluster.After(func(_ context.Context, _ string, m any) error {
+			if list, ok := m.(*pb.ListBucketsResponse); ok {
+				list.Buckets = nil
+				c.cluster.After(nil)
+			}
+			return nil
+		})
+		c.must(t, "import", "last", "-", "--partition-key", "k")
+		c.must(t, "get", "a", "-b", "last")
+	})
 }
