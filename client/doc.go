@@ -53,8 +53,8 @@
 //
 // # Retries and request ids
 //
-// Each put and delete has a request id, which stays the same in all tries. So a retry never creates a second version. The
-// client retries automatically, on another node if possible, but only if a retry may help and is safe. Retries are limited
+// Each put and delete has a request id, which stays the same in all tries. So a retry is applied once; see "Hot keys" in
+// docs/consistency.md for the limits. The client retries automatically, on another node if possible, but only if a retry may help and is safe. Retries are limited
 // by the deadline of the call, by [MaxTries], and by a budget that keeps them a small part of the traffic.
 // [Client.DropBucket] has no request id: it is retried only if it certainly had no effect.
 //

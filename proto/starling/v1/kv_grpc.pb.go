@@ -52,7 +52,8 @@ const (
 // stands why that replica failed; replicas that just had not answered in time are not named.
 type KVClient interface {
 	// Put writes one value. Without a context it is a sibling of every version it has not seen.
-	// Retrying with the same request id is safe for 60 s: it never makes a second version.
+	// Retrying with the same request id is safe for 60 s: a node that knows the id writes nothing. A frequently overwritten item
+	// can reject the id sooner, with REQUEST_TOO_OLD and the metadata "evicted".
 	Put(ctx context.Context, in *PutRequest, opts ...grpc.CallOption) (*PutResponse, error)
 	// Get reads one item: every sibling with its value, and the context that replaces them all.
 	// A missing, deleted or expired item is no error: it has no versions (and, unless missing, a context).
@@ -263,7 +264,8 @@ type KV_SessionClient = grpc.BidiStreamingClient[SessionRequests, SessionReplies
 // stands why that replica failed; replicas that just had not answered in time are not named.
 type KVServer interface {
 	// Put writes one value. Without a context it is a sibling of every version it has not seen.
-	// Retrying with the same request id is safe for 60 s: it never makes a second version.
+	// Retrying with the same request id is safe for 60 s: a node that knows the id writes nothing. A frequently overwritten item
+	// can reject the id sooner, with REQUEST_TOO_OLD and the metadata "evicted".
 	Put(context.Context, *PutRequest) (*PutResponse, error)
 	// Get reads one item: every sibling with its value, and the context that replaces them all.
 	// A missing, deleted or expired item is no error: it has no versions (and, unless missing, a context).
