@@ -141,7 +141,7 @@ func (r *run) restoreAll() {
 			h.Finals = append(h.Finals, history.Final{Key: f.Key, Read: r.recognize(f.Key, got, h.Ops, boundary)})
 		}
 	}
-	for _, check := range []func(*history.Run) []history.Violation{phantom.Check, durable.Check, siblings.Check, lastwrite.Check, deleted.Check} {
+	for _, check := range []func(*history.Run) []history.Violation{phantom.Check, durable.Check, siblings.Check, lastwrite.CheckFinals, deleted.Check} {
 		for _, v := range check(h) {
 			v.Checker = "restored: " + v.Checker
 			r.trace.add(clients, "VIOLATION %v", v)

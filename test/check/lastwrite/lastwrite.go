@@ -20,10 +20,18 @@ import (
 const name = "lastwrite"
 
 // Check looks at the end of each item, and at the dots of all writes.
-func Check(run *history.Run) (out []history.Violation) {
+func Check(run *history.Run) []history.Violation { return check(run, true) }
+
+// CheckFinals looks only at the end of each item. Use it for a history without its reads: a write that
+// two coordinators created can have a lower dot that only a read has shown.
+func CheckFinals(run *history.Run) []history.Violation { return check(run, false) }
+
+func check(run *history.Run, dots bool) (out []history.Violation) {
 	for _, it := range item.All(run) {
 		c := &checker{it: it}
-		c.causal()
+		if dots {
+			c.causal()
+		}
 		if it.Bucket.Policy.Single() && it.Final != nil {
 			c.finals()
 		}

@@ -95,3 +95,14 @@ func TestCheck(t *testing.T) {
 		story.Case{Name: "dots of siblings", Tell: func(s *story.Story) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50 }, Want: "had seen a"},
 	))
 }
+
+func TestCheckFinals(t *testing.T) {
+	story.Expect(t, lastwrite.CheckFinals, []story.Case{
+		{Name: "a dot below the acknowledged one that was seen", Tell: func(s *story.Story) {
+			s.Put("a").Dot.HLC = 900
+			s.Put("b", "a")
+			s.End("a")
+		}},
+		{Name: "lost", Policy: history.LWW, Tell: func(s *story.Story) { s.Put("a"); s.End() }, Want: "lower than"},
+	})
+}
