@@ -3,6 +3,7 @@
 package proctest
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"io"
@@ -13,7 +14,8 @@ import (
 )
 
 // proxies stand between a client and the nodes, one TCP proxy for each address that the client dials. Armed, they
-// let requests through and cut the connection instead of passing the next reply on.
+// let a request that contains lostKey through, and cut its connection instead of passing the next reply on. So the
+// reply that is lost is not that of the ring request with which the client verifies a new connection.
 type proxies struct {
 	t     testing.TB
 	armed atomic.Bool
@@ -23,6 +25,25 @@ type proxies struct {
 	listeners map[string]net.Listener // by the node's address
 	conns     []net.Conn
 	running   sync.WaitGroup
+}
+
+// lostKey is the prefix of the keys whose replies are lost.
+const lostKey = "lost/"
+
+// requestWatcher notes when lostKey is written to it while the proxies are armed.
+type requestWatcher struct {
+	armed *atomic.Bool
+	seen  atomic.Bool
+	tail  []byte // the end of the previous write, in case the key spans two
+}
+
+func (w *requestWatcher) Write(b []byte) (int, error) {
+	data := append(w.tail, b...)
+	if w.armed.Load() && bytes.Contains(data, []byte(lostKey)) {
+		w.seen.Store(true)
+	}
+	w.tail = data[max(0, len(data)-len(lostKey)+1):]
+	return len(b), nil
 }
 
 func newProxies(t testing.TB) *proxies {
@@ -74,13 +95,13 @@ func (p *proxies) serve(in net.Conn, addr string) {
 	p.mu.Lock()
 	p.conns = append(p.conns, in, out)
 	p.mu.Unlock()
-	up := make(chan struct{})
+	up, requests := make(chan struct{}), &requestWatcher{armed: &p.armed}
 	go func() { // ends with either connection, both of which serve closes
 		defer close(up)
-		_, _ = io.Copy(out, in)
+		_, _ = io.Copy(io.MultiWriter(requests, out), in)
 		_ = out.Close()
 	}()
-	p.passReplies(in, out)
+	p.passReplies(in, out, requests)
 	_ = in.Close()
 	_ = out.Close()
 	<-up
@@ -94,13 +115,13 @@ const (
 )
 
 // passReplies copies HTTP/2 frames, whole ones only, so that it can tell a reply from what keeps a connection going.
-func (p *proxies) passReplies(to io.Writer, from io.Reader) {
+func (p *proxies) passReplies(to io.Writer, from io.Reader, requests *requestWatcher) {
 	for {
 		var head [frameHeader]byte
 		if _, err := io.ReadFull(from, head[:]); err != nil {
 			return
 		}
-		if (head[3] == frameHeaders || head[3] == frameData) && p.armed.CompareAndSwap(true, false) {
+		if (head[3] == frameHeaders || head[3] == frameData) && requests.seen.Load() && p.armed.CompareAndSwap(true, false) {
 			p.cuts.Add(1)
 			return
 		}

@@ -24,7 +24,7 @@ func TestLostReply(t *testing.T) {
 	const puts = 30
 	repeated := 0
 	for n := range puts {
-		key := client.NewKey(fmt.Sprintf("lost/%d", n), "")
+		key := client.NewKey(fmt.Sprint(lostKey, n), "")
 		// The ring is fetched anew after a failure; its reply must not be the one that is lost.
 		time.Sleep(250 * time.Millisecond)
 		before := p.cuts.Load()
