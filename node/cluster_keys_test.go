@@ -90,13 +90,16 @@ func TestKeysChange(t *testing.T) {
 	later(2 * time.Hour)
 	c.WaitReady()
 	seen := causal.NewPast([]causal.Dot{{Actor: 1, HLC: causal.NewHLC(time.Now().UnixMilli(), 0)}}, nil)
-	forged := c.sealer().Seal(causal.ItemKey{Bucket: c.bucket(0, "default").GetId(), Partition: item.GetPartitionKey()}, seen)
+	bucket, probes := c.bucket(0, "default").GetId(), 0
 	refusesForged := func(refuses bool) {
 		t.Helper()
 		c.Eventually(fmt.Sprintf("a context that a client has made is refused: %v", refuses), func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			defer cancel()
-			_, err := c.KV(0).Delete(ctx, &pb.DeleteRequest{Key: item, Context: forged})
+			probes++ // each has its own item, since an accepted one leaves a sibling
+			probe := key(fmt.Sprint("probe", probes), "")
+			forged := c.sealer().Seal(causal.ItemKey{Bucket: bucket, Partition: probe.GetPartitionKey()}, seen)
+			_, err := c.KV(0).Delete(ctx, &pb.DeleteRequest{Key: probe, Context: forged})
 			return err == nil && !refuses || refuses && reasonOf(err) == "INVALID_CONTEXT"
 		})
 	}
