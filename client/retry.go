@@ -52,8 +52,8 @@ func (a attempt) undone() bool {
 	return true
 }
 
-// free reports whether the next try needs no budget, as this one never left the client. When a node goes, all calls that were about to begin
-// with it go on with another one at once: to the cluster that is the first it hears of them. The same holds for a try that reached another cluster.
+// free reports whether the next attempt is exempt from the retry budget. It is if this attempt never
+// left the client or reached another cluster, because it then put no load on the client's cluster.
 func (a attempt) free() bool { return !a.sent && a.err.Reason == "" || a.err.foreignNode() }
 
 // judge decides what follows a failed try.
