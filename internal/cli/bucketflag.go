@@ -13,7 +13,8 @@ import (
 
 // acceptBucketFlag adds -b/--bucket to every command whose usage line starts with a BUCKET
 // argument. The flag's value is inserted as the first argument, so the commands need no code for
-// it. It wraps argument validation and completion, and must therefore run after both are set up.
+// it. acceptBucketFlag wraps each command's argument validation and shell completion, so it must be
+// called after both are set up.
 func acceptBucketFlag(root *cobra.Command) {
 	for _, cmd := range cmdflag.AllCommands(root) {
 		if words := strings.Fields(cmd.Use); len(words) > 1 && strings.Trim(words[1], "[]") == "BUCKET" {

@@ -11,10 +11,10 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// Every command inherits the global flags, but not every command can honor them. The tables in
-// this file list the exceptions, and checkGlobalFlags rejects them. Only flags on the command line
-// are rejected. An environment variable such as STARLING_ADDR is set for a whole shell session, so
-// it never causes an error.
+// Every command inherits the global flags, but not every command can honor them. The tables in this
+// file list the unsupported combinations, and checkGlobalFlags rejects them. Only flags on the
+// command line are rejected. An environment variable such as STARLING_ADDR is set for a whole shell
+// session, so it never causes an error.
 
 // localCommands maps each command that does not open a cluster client to the global flags that it
 // supports besides --output. An entry also applies to subcommands that have no entry of their own.
@@ -41,7 +41,8 @@ var localCommands = map[string][]string{
 }
 
 // unsupportedFormats lists the output formats that a command cannot produce. A command that prints
-// nothing or one bare value accepts every format, because -o json still formats its errors.
+// nothing or one bare value accepts every format, because -o json still makes it print errors as
+// JSON.
 var unsupportedFormats = map[string][]cmdenv.Format{
 	"completion":      {cmdenv.JSON},
 	"dev":             {cmdenv.JSON, cmdenv.Raw},

@@ -14,9 +14,9 @@ import (
 )
 
 // Main runs a command line with the streams and signals of this process, and returns the exit code.
-// The caller must exit afterward, because Main leaves its signal handler installed. The handler
-// keeps a signal that arrives just after the command has finished from killing the process with a
-// different exit code.
+// The caller must exit afterward, because Main leaves its signal handler installed. Without the
+// handler, a signal that arrived just after the command had finished would kill the process and
+// change its exit code.
 func Main(args []string) int {
 	if leasecmd.RunHelper(args) {
 		return cmdenv.ExitOK

@@ -135,8 +135,9 @@ func didYouMean(typed, prefix string, names []string) string {
 	return ": did you mean " + prefix + strings.Join(suggestions, " or "+prefix) + "?"
 }
 
-// looksLikeArgument reports whether group, the text after a single dash, looks like a number or a
-// word rather than a shorthand flag. group is empty for a long flag such as --name.
+// looksLikeArgument reports whether an unknown flag is probably a positional argument that starts
+// with a dash, such as -5 or -word. group is the text after the single dash. It is empty for a long
+// flag such as --name.
 func looksLikeArgument(group string) bool {
 	return len(group) > 1 || group != "" && strings.Trim(group, "0123456789") == ""
 }

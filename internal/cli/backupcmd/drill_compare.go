@@ -75,8 +75,8 @@ func itemKeys(items []client.Item) []client.Key {
 	return keys
 }
 
-// compareMarkers checks the two items from writeMarkers in the restored bucket: the deleted marker
-// must be absent and the other must exist.
+// compareMarkers looks up the drill's two test items (see writeMarkers) in the restored bucket. The
+// item that was deleted must be absent, and the other must exist.
 func (d *restoreDrill) compareMarkers(ctx context.Context) error {
 	found := d.c.BatchGet(ctx, d.tempBucket, d.markerKeys[:])
 	for _, f := range found {
@@ -102,9 +102,10 @@ func writtenSince(versions []client.Version, at time.Time) bool {
 }
 
 // sameVersions reports whether a restored item has the same versions as the original. It compares
-// values and whether they expire, because a restore assigns new version IDs and expiration times.
-// The restored item may have additional versions with a TTL, which may since have expired in the
-// original, and additional tombstones, which the original may since have purged.
+// only the values and whether they have a TTL, because a restore assigns new version IDs and
+// expiration times. The restored item may have extra versions with a TTL, because these can have
+// expired in the original since the restore point. It may also have extra tombstones, because the
+// original can have purged them.
 func sameVersions(original, restored []client.Version) bool {
 	restored = slices.Clone(restored)
 	for _, v := range original {

@@ -74,9 +74,11 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 	return cmd
 }
 
+// faultKinds lists the faults that --fault can select.
 var faultKinds = []client.Disturbance{client.Pause, client.Isolate, client.Kill}
 
-// failoverDrill injects a fault into a node and measures the effect.
+// failoverDrill is one run of "starling drill failover". It injects a fault into a node and
+// measures the effect on client requests.
 type failoverDrill struct {
 	env       *cmdenv.Env
 	c         *client.Client
@@ -133,7 +135,8 @@ func (d *failoverDrill) injectFault(ctx context.Context, node client.NodeStatus)
 	return errors.Join(c.Disturb(ctx, node.Name, d.report.How, d.report.Length), c.Close())
 }
 
-// awaitRecovery polls the other nodes for their view of the failed node until it recovers.
+// awaitRecovery polls the other nodes for their view of the failed node until it recovers. It
+// records in d.report.Avoided how long they took to detect the failure.
 func (d *failoverDrill) awaitRecovery(ctx context.Context, node client.NodeStatus, others []string) error {
 	c, err := d.env.ConnectTo(ctx, others...)
 	if err != nil {

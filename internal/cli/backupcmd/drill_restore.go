@@ -19,19 +19,19 @@ import (
 )
 
 const (
-	// restorablePollInterval is the minimum interval between checks of whether a write can be
-	// restored.
+	// restorablePollInterval is the minimum interval between a drill's checks of whether its test
+	// write can be restored from the backup archive.
 	restorablePollInterval = 250 * time.Millisecond
 	// restorableNoticeDelay is how long a drill waits for its write to become restorable before it
 	// prints the reason for the delay.
 	restorableNoticeDelay = 10 * time.Second
 	// restorableTimeout is how long a drill waits for a write to become restorable.
 	restorableTimeout = 10 * time.Minute
-	// restoreTimeout is the restore duration after which a drill gives up if a node is reporting a
-	// problem. A longer recovery time objective (RTO) takes precedence.
+	// restoreTimeout is how long a drill waits for a restore while a node is reporting a problem.
+	// If the recovery time objective (RTO) is longer, the drill waits for the RTO instead.
 	restoreTimeout = 15 * time.Minute
-	// markerTTL is the TTL of the items that writeMarkers writes, so that they expire if the drill
-	// is killed before it deletes them.
+	// markerTTL is the TTL of the drill's test items (see writeMarkers), so that they expire if the
+	// drill is killed before it deletes them.
 	markerTTL = 24 * time.Hour
 	// cleanupTimeout is the time limit for deleting the data that a drill wrote.
 	cleanupTimeout = 30 * time.Second
@@ -111,10 +111,10 @@ type restoreDrill struct {
 	c          *client.Client
 	startTime  time.Time
 	tempBucket string // name of the temporary bucket that holds the restored copy
-	// markerKeys holds the keys of the two items from writeMarkers: first the deleted one, then the
-	// live one.
+	// markerKeys holds the keys of the drill's two test items (see writeMarkers): first the deleted
+	// one, then the live one.
 	markerKeys     [2]client.Key
-	markerProblems []string // failed checks of the markers in the restored copy
+	markerProblems []string // failed checks of the test items in the restored copy
 	// firstMismatchKey is the key of the first item that differs from its restored copy.
 	firstMismatchKey client.Key
 	report           client.RestoreDrill
@@ -190,8 +190,9 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	return err
 }
 
-// writeMarkers writes and deletes one marker item, which a restore must omit, and then writes a
-// second one, which a restore must include. It returns the cluster's timestamp of the last write.
+// writeMarkers writes two test items (markers) to the bucket. It deletes the first one again, so a
+// restore must omit it. A restore must include the second one. It returns the cluster's timestamp
+// of the last write.
 func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 	partition := "starling-drill/" + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
@@ -211,15 +212,16 @@ func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 }
 
 // measureLossWindow measures the data loss window: the time from the acknowledgment of a write
-// until the write is restorable. It polls until the bucket can be restored exactly to a time after
-// written, the timestamp of that write, and records the window and the restore point in d.report.
+// until the write is restorable. written is the cluster's timestamp of that write. The function
+// polls until the bucket can be restored exactly to a later time, and then records the window and
+// the restore point in d.report.
 func (d *restoreDrill) measureLossWindow(ctx context.Context, written, acknowledged time.Time) error {
 	bar := d.env.NewProgress("waiting for the archive", -1, false)
 	defer bar.Finish()
 	for reported := false; ; {
 		began := time.Now()
 		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false), client.Timeout(cmp.Or(d.env.Timeout, planTimeout)))
-		if err == nil && plan.Exact.IsZero() && plan.At.After(written) { // an inexact restore cannot be compared
+		if err == nil && plan.Exact.IsZero() && plan.At.After(written) { // only an exact restore matches the source
 			d.report.At, d.report.Loss = plan.At, began.Sub(acknowledged)
 			return nil
 		}

@@ -26,7 +26,7 @@ type traffic struct {
 }
 
 // callStats holds the outcomes of either the reads or the writes of a failover drill. Only the
-// goroutine that sends those requests may access it until traffic.stop returns.
+// goroutine that sends those requests may access it until trafficGenerator.stop returns.
 type callStats struct {
 	succeeded, failed int64
 	longestGap        time.Duration // longest interval without a successful call

@@ -64,7 +64,8 @@ lists the current rules. It does not need a running cluster.
 	return cmd
 }
 
-// ruleChanges returns the retention rules to set or remove. A rule with a zero Kind is a removal.
+// ruleChanges returns the retention rules to set or remove. A returned rule with a zero Kind means
+// that the rule of that name must be removed.
 func (f *keepFlags) ruleChanges(cmd *cobra.Command, times []string) (out []maintenance.NamedRule, err error) {
 	if len(times) > 0 {
 		at, err := cmdflag.ParseTime(times[0], time.Now())

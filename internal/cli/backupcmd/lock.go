@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// lockFlag is the value of --lock: how long from now S3 Object Lock must protect archive objects
-// from deletion.
+// lockFlag is the value of --lock. It is the period, starting now, during which S3 Object Lock must
+// protect the archive's objects from deletion.
 type lockFlag daysDuration
 
 func (l *lockFlag) register(cmd *cobra.Command, subject string) {

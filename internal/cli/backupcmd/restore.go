@@ -137,7 +137,8 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 	return nil
 }
 
-// warnIfInexact prints a warning if the archive cannot reproduce the requested second exactly.
+// warnIfInexact prints a warning if the archive cannot reproduce the bucket's exact state at the
+// requested time, so that some items may be restored with older values.
 func warnIfInexact(env *cmdenv.Env, plan *client.Restoration) {
 	if !plan.Exact.IsZero() {
 		env.FlushNotef("The bucket cannot be restored exactly to the requested time: an item that changed several "+

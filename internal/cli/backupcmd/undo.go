@@ -67,8 +67,8 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 	return cmd
 }
 
-// parseWindow parses the time window of an undo. It truncates --from to a second and --to to a
-// millisecond.
+// parseWindow parses --from and --to, the time window whose writes the undo command reverts. It
+// truncates --from to a second and --to to a millisecond.
 func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, err error) {
 	if fromText == "" || toText == "" {
 		return from, to, cmdenv.Usagef("--from and --to are required: specify when the unwanted writes began and ended")

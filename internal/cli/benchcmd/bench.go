@@ -207,8 +207,8 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	if b.updateOpts, err = f.consistency.Options(); err != nil {
 		return nil, err
 	}
-	// The last argument, the run ID, is random rather than derived from --seed, so that every run
-	// inserts different items.
+	// The last argument of NewItems is the run ID. It is random rather than derived from --seed, so
+	// that every run inserts different items.
 	if b.items, err = bench.NewItems(f.items, b.workload.Grouped, mathrand.Uint64()); err != nil {
 		return nil, err
 	}
@@ -218,8 +218,8 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 
 func (b *benchRun) run(ctx context.Context) (err error) {
 	defer func() { err = errors.Join(err, b.close()) }()
-	// The nodes under test may share this machine. This process has a small heap, so at the default
-	// GC percentage it would collect often and take CPU time away from them.
+	// The nodes under test may share this machine. This process has a small heap, so with the
+	// default GOGC its garbage collector would run often and take CPU time from the nodes.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
 	if err := b.connect(ctx, 1); err != nil {
 		return err

@@ -31,7 +31,7 @@ const (
 	maxLoadBackoff = 2 * time.Second
 )
 
-// loadResult holds the results of the load phase.
+// loadResult holds the results of the load phase, which writes the benchmark's initial items.
 type loadResult struct {
 	Items     uint64  `json:"items"`
 	Seconds   float64 `json:"seconds"`

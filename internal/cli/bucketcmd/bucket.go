@@ -214,8 +214,9 @@ that are down delete their replicas when they recover.`,
 	}
 }
 
-// showBuckets prints buckets. If single is set, the JSON output is the first bucket's object and
-// the table omits the usage columns. If not, the JSON output is {"buckets": [...]}.
+// showBuckets prints buckets in the selected output format. If single is set, the JSON output is
+// the first bucket's object and the table omits the usage columns. If not, the JSON output is
+// {"buckets": [...]}.
 func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	switch env.Output {
 	case cmdenv.JSON:

@@ -1,7 +1,7 @@
 package bulkcmd
 
-// checkpointTracker computes the checkpoint of an import: the last line up to which every line is
-// complete. Lines can complete in any order.
+// checkpointTracker computes the checkpoint of an import: the last input line such that it and all
+// earlier lines have been processed. Workers can complete lines in any order.
 type checkpointTracker struct {
 	// line is the checkpoint: all input lines up to and including it are complete. offset is the
 	// byte offset just after that line.

@@ -149,7 +149,8 @@ type exportState struct {
 	// Full is set if the export switched from bare values to whole items in JSON because a value
 	// contained a newline.
 	Full bool `json:"full,omitempty"`
-	// Resume is the scan's resume token, and Offset is the length of the output at that point.
+	// Resume is the token from which the bucket scan continues. Offset is the length of the output,
+	// in bytes, when the scan returned that token.
 	Resume  []byte `json:"resume"`
 	Offset  int64  `json:"offset"`
 	Records int    `json:"records"`
@@ -254,8 +255,9 @@ func (o *exportOutput) save() error {
 	return o.stateFile.save(o.state)
 }
 
-// finish closes the output. It removes the state file of a complete export, and the output file of
-// a failed export that has no position to resume from.
+// finish closes the output. If the export is complete, it removes the state file. If the export
+// failed, it saves the state file, or removes the output file if there is no position to resume
+// from.
 func (o *exportOutput) finish(complete bool) error {
 	if o.file == nil {
 		return o.Flush()

@@ -39,8 +39,8 @@ const (
 	sampleBytes = 8 << 20
 )
 
-// run writes all pages. It saves the position only between pages, so a resumed export rewrites any
-// partially written page.
+// run writes all pages of the bucket scan. It saves the scan position only between pages, so a
+// resumed export rewrites any partially written page.
 func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 	var sample []client.Page
 	items, size := 0, 0

@@ -24,8 +24,8 @@ const importStateSuffix = ".starling-import"
 // importTimeout is the timeout for one batch if --timeout is not given.
 const importTimeout = 30 * time.Second
 
-// defaultRetryTimeout is the default of --retry-timeout. It is well within the one minute for which
-// servers deduplicate a request ID.
+// defaultRetryTimeout is the default of --retry-timeout. Servers deduplicate retries of a request
+// ID for one minute, so this timeout is well below that.
 const defaultRetryTimeout = 30 * time.Second
 
 type importFlags struct {
@@ -236,16 +236,17 @@ func reportImport(env *cmdenv.Env, i *importer, in *input, took time.Duration, r
 	return nil
 }
 
-// input is the source of an import.
+// input is the file or stream that an import reads, together with its saved progress.
 type input struct {
 	rows  *rows.Reader
 	file  *os.File
 	state stateFile
-	// baseState identifies this import in the state file. Its Line and Offset are zero; saveState
-	// sets them in a copy.
+	// baseState holds the state file fields that identify this import, such as the bucket and the
+	// input's size. Its progress fields (Line and Offset) stay zero; saveState sets them in a copy.
 	baseState importState
-	// line is the number of the last row that an earlier, interrupted import completed. offset is
-	// the byte position after that row, or 0 if the input must be reread from the start.
+	// line is the number of the last row that an earlier, interrupted import completed.
+	// resumeOffset is the byte position after that row, or 0 if the input must be reread from the
+	// start.
 	line   int
 	offset int64
 }

@@ -105,7 +105,7 @@ func (i *importer) putWithRetry(ctx context.Context, items []client.PutItem) []c
 		for k, o := range i.client.BatchPut(ctx, i.flags.bucket, pending, i.opts.write...) {
 			outcomes[indexes[k]] = o
 			if errors.Is(o.Err, client.ErrTooOld) {
-				_ = i.assignRequestID(&items[indexes[k]]) // the expired ID would fail again
+				_ = i.assignRequestID(&items[indexes[k]]) // retrying with the expired ID would fail
 			}
 		}
 	}, func(n int) error { return outcomes[n].Err })
@@ -155,10 +155,12 @@ func (i *importer) assignRequestID(item *client.PutItem) (err error) {
 }
 
 // replaceSiblings makes the imported value the only version of each stored item. It reads each item
-// back and, if the item has siblings, rewrites the value with the causal context of that read. The
-// version count returned by the put is not enough, because it comes from one replica, which may
-// have missed an earlier write. Reading before the put would let an intervening write become a
-// sibling.
+// back and, if the item has siblings, rewrites the value with the causal context of that read. It
+// returns the number of items that it rewrote.
+//
+// The read is needed because the version count in the put's response comes from one replica, which
+// may have missed an earlier write. The read follows the put because, in the opposite order, a
+// write that arrived between the two would remain as a sibling.
 func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, outcomes []client.PutOutcome) int {
 	var indexes []int
 	var keys []client.Key

@@ -34,7 +34,8 @@ type row struct {
 	// position is the row's position for error messages, such as "line 7".
 	position string
 	item     client.PutItem
-	// siblings holds the additional values of an exported item.
+	// siblings holds the writes for the second and later values of an exported item that has
+	// siblings. item holds the write for the first value.
 	siblings []client.PutItem
 	// siblingsDropped is set if the siblings were dropped because the bucket does not keep them.
 	siblingsDropped bool
@@ -59,7 +60,8 @@ type importer struct {
 	// formatKnown is set once the first row has been parsed. From then on, isExport reports whether
 	// the input was written by "starling export -o json".
 	formatKnown, isExport bool
-	// conflict is the policy of the exported bucket, if the file is an export that records one.
+	// conflict is the conflict policy of the bucket that the input was exported from. It is
+	// ConflictDefault if the input does not record a policy.
 	conflict client.Conflict
 
 	mu          sync.Mutex
@@ -208,7 +210,7 @@ func (i *importer) parse(r *row, value []byte) error {
 	if !i.formatKnown {
 		var object map[string]json.RawMessage
 		if err := json.Unmarshal(value, &object); err != nil {
-			return fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err)) // decide at the next row
+			return fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err)) // the next row sets the format
 		}
 		i.formatKnown = true
 		_, err := parseExportLine(value)
@@ -266,7 +268,8 @@ type batchBuilder struct {
 
 // add appends a row. If the row cannot join the current batch, add starts a new batch and returns
 // the old one, which must be sent first. This happens when the batch is full or already contains
-// the key, because the items of a batch are written in no particular order.
+// the row's key. Two rows with the same key must not share a batch, because the items of a batch
+// are written in no particular order.
 func (d *batchBuilder) add(r row, limit int) (full []row) {
 	size := len(r.item.Value)
 	for _, s := range r.siblings {
@@ -307,7 +310,7 @@ func (i *importer) finishRow(r row, err error, retryLater bool) {
 }
 
 // recordBatch adds a batch's results to the totals, updates the progress bar and periodically saves
-// the position.
+// the checkpoint to the state file.
 func (i *importer) recordBatch(stored, replaced, collapsed int) {
 	i.mu.Lock()
 	defer i.mu.Unlock()

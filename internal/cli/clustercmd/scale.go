@@ -62,7 +62,8 @@ the command, the rebalance continues; run the same command again to resume.`,
 	return cmd
 }
 
-// scaler reconciles the cluster's membership with a scaling target.
+// scaler implements "starling cluster scale". It adds and removes nodes until the cluster's
+// membership matches the target.
 type scaler struct {
 	env    *cmdenv.Env
 	c      *client.Client
@@ -175,7 +176,7 @@ func (s *scaler) step(ctx context.Context, v scaleState) (done bool, err error) 
 }
 
 // startRebalance stages and applies the topology changes in next. If the cluster rejects a plan
-// that adds nodes, it returns nil until s.deadline, so that the next poll tries again.
+// that adds nodes, it returns nil until s.joinDeadline, so that the next poll tries again.
 func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
 	err := s.apply(ctx, next)
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
@@ -228,8 +229,8 @@ func (s *scaler) stage(ctx context.Context, next scaleStep) error {
 	return err
 }
 
-// plan returns the plan for the staged changes. It returns nil if another client has staged changes
-// concurrently, which the next poll will detect.
+// plan returns the rebalance plan for the staged topology changes. It returns nil if another client
+// has staged changes concurrently; the scaler sees those changes when it next polls the cluster.
 func (s *scaler) plan(ctx context.Context, next scaleStep) (*client.RingPlan, error) {
 	plan, err := s.c.PlanChanges(ctx)
 	foreign := func(c client.RingChange) bool { return !s.target.isScalingChange(c) }

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// nodeSet is a set of nodes named NAME-0, NAME-1 and so on, like the pods of a Kubernetes
-// StatefulSet, with its desired size.
+// nodeSet is a group of nodes named NAME-0, NAME-1 and so on, like the pods of a Kubernetes
+// StatefulSet. count is the desired number of nodes in the group.
 type nodeSet struct {
 	name  string
 	count int
@@ -89,8 +89,8 @@ type scaleStep struct {
 	nodesToUnstage []string
 }
 
-// nextStep returns the next step, or an error that explains what blocks scaling and how to resolve
-// it.
+// nextStep returns the next action that moves the cluster from the state v toward the target, or an
+// error that explains what blocks scaling and how to resolve it.
 func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 	if v.ring.Moving {
 		return s.stepDuringRebalance(v.ring)
@@ -171,8 +171,8 @@ func (s scaleTarget) diff(v scaleState) (join, leave []string, departing map[str
 		set, _, _ := s.parseName(n.Name)
 		known[set.name] = true
 	}
-	// A new node set may have no nodes yet, but if all sets are empty, their names are probably
-	// misspelled.
+	// A single node set may have no nodes because it is new. If no set has any nodes, the user has
+	// probably misspelled the set names.
 	if !slices.ContainsFunc(s.sets, func(set nodeSet) bool { return known[set.name] }) {
 		return nil, nil, nil, fmt.Errorf("%w: no node is named %s-0 or %[2]s-1; run starling status to list the nodes",
 			client.ErrUnknownNode, s.sets[0].name)
@@ -187,8 +187,9 @@ func (s scaleTarget) diff(v scaleState) (join, leave []string, departing map[str
 	return join, leave, departing, nil
 }
 
-// changeStep returns the step that adds and removes the given nodes, after checking its
-// preconditions.
+// changeStep returns the scaling step that adds the nodes in join and removes those in leave. It
+// fails if too few nodes would remain or a leaving node is down. If a joining node is not running
+// yet, the returned step only waits.
 func (s scaleTarget) changeStep(v scaleState, join, leave []string) (step scaleStep, err error) {
 	remaining := len(join) - len(leave)
 	for _, m := range v.ring.Members {

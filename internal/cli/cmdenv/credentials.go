@@ -37,8 +37,8 @@ func (env *Env) LoginFile() (string, error) {
 	return filepath.Join(dir, "starling", fmt.Sprintf("login-%x", sum[:8])), nil
 }
 
-// HasCertificate reports whether a client certificate is configured. An invalid one also counts, so
-// that the connection attempt reports the problem with it.
+// HasCertificate reports whether a client certificate is configured. It also returns true for an
+// invalid certificate, so that the connection attempt reports what is wrong with it.
 func HasCertificate(tlsConfig *tls.Config) bool {
 	cert, err := tlsConfig.GetClientCertificate(&tls.CertificateRequestInfo{})
 	return err != nil || len(cert.Certificate) > 0
@@ -92,7 +92,7 @@ func (env *Env) TokenOption(tlsConfig *tls.Config) (client.Option, error) {
 		env.token = token
 	}
 	return client.WithToken(func(context.Context) (string, error) {
-		if next, err := readToken(path); err == nil { // on failure (a drained pipe), keep the last token
+		if next, err := readToken(path); err == nil { // a pipe cannot be reread; keep the last token
 			token = next
 		}
 		return token.Reveal(), nil

@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// Streams holds the process resources that a command may use, so that tests can replace them.
+// Streams holds a command's standard streams, environment variables and network dialer, so that
+// tests can replace them.
 type Streams struct {
 	In       io.Reader
 	Out, Err io.Writer
@@ -57,9 +58,10 @@ type Env struct {
 	Timeout    time.Duration
 	Output     Format
 
-	// Started is set once the command line has been parsed and the command has started.
+	// Started is set once the command line has been parsed and the command has started. An error
+	// that occurs before then is reported as a usage error.
 	Started bool
-	// Anonymous is set if the command must connect without a token.
+	// Anonymous is set if the command must connect without an access token, as starling login does.
 	Anonymous bool
 	// stdinConsumed is set once a "-" argument has consumed stdin.
 	stdinConsumed bool
@@ -74,7 +76,7 @@ func New(s Streams) *Env { return &Env{Streams: s, Stdout: bufio.NewWriterSize(s
 // FlushNotef is like Notef, but first flushes stdout so that the message follows the output so far.
 // Only the goroutine that writes to stdout may call it.
 func (env *Env) FlushNotef(format string, args ...any) {
-	_ = env.Stdout.Flush() // the error is sticky, and the final flush reports it
+	_ = env.Stdout.Flush() // Stdout keeps the error, and the flush at exit reports it
 	env.Notef(format, args...)
 }
 

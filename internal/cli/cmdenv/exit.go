@@ -71,7 +71,7 @@ var exitTable = []struct {
 	code int
 }{
 	{lease.ErrHeld, ExitPrecondition},
-	{lease.ErrLost, ExitPrecondition}, // listed early to take precedence over the error it wraps
+	{lease.ErrLost, ExitPrecondition}, // listed early, so that it wins over the client error it wraps
 	{client.ErrConnect, ExitConnect},
 	{client.ErrPermission, ExitPermission},
 	{client.ErrNotFound, ExitNotFound},

@@ -15,8 +15,8 @@ type Progress struct {
 	bar *progressbar.ProgressBar
 }
 
-// NewProgress starts a bar with the given number of steps. If bytes is set, steps are shown as
-// bytes.
+// NewProgress starts a progress bar with the given total number of steps, or -1 if the total is
+// unknown. If bytes is set, the steps are displayed as a size in bytes.
 func (env *Env) NewProgress(description string, steps int64, bytes bool) *Progress {
 	p := &Progress{env: env}
 	if !env.IsTerminal(env.Err) {

@@ -30,7 +30,8 @@ func (env *Env) AwaitTask(
 }
 
 // CheckTask returns an error unless the finished task t succeeded. It prints the reason for a
-// failure, and the error of each replica comparison in t.Parts that failed.
+// failure, and, for a repair task, the error of each pair of nodes (t.Parts) that could not be
+// compared.
 func (env *Env) CheckTask(t *client.Task) error {
 	for _, p := range t.Parts {
 		if p.Error != "" {

@@ -12,7 +12,7 @@ import (
 // original flag as changed, and giving the two names different values is a usage error.
 func AddAlias(cmd *cobra.Command, name, alias string) {
 	flag := cmd.Flags().Lookup(name)
-	extendDuration(flag) // do this now: AcceptDays cannot see through an aliasedValue
+	extendDuration(flag) // accept 7d now, because AcceptDays skips flags wrapped in aliasedValue
 	primary := &aliasedValue{Value: flag.Value, name: name, flag: flag}
 	secondary := &aliasedValue{Value: flag.Value, name: alias, flag: flag, other: primary}
 	primary.other = secondary
@@ -24,11 +24,12 @@ func AddAlias(cmd *cobra.Command, name, alias string) {
 }
 
 // aliasedValue wraps the value that a flag shares with its alias. Each of the two names has its own
-// wrapper, which records what was set under that name.
+// wrapper, which records the value given under that name, so that CheckAliases can detect
+// conflicting values.
 type aliasedValue struct {
 	pflag.Value
 	name      string
-	flag      *pflag.Flag // the flag with the standard name
+	flag      *pflag.Flag // the original flag, not the alias
 	other     *aliasedValue
 	lastValue *string // the last value given under this name, or nil
 }

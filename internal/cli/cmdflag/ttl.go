@@ -33,7 +33,7 @@ func (l *TTL) String() string {
 // Type returns the name of the flag's value type, for help output.
 func (l *TTL) Type() string { return "duration" }
 
-// Set parses the flag. The server enforces the upper limit.
+// Set implements pflag.Value. It does not check for a maximum duration; the server does that.
 func (l *TTL) Set(s string) error {
 	if s == NoTTL {
 		*l = TTL{None: true}

@@ -175,7 +175,7 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	return c
 }
 
-// devArchive creates the cluster's archive, or opens the archive of an earlier run.
+// devArchive creates the cluster's backup archive in dir, or opens the archive of an earlier run.
 func devArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error) {
 	if dir == "" {
 		return backupcmd.ArchiveSetup{}, nil
@@ -188,8 +188,9 @@ func devArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error)
 
 func devName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// readyMarker is a marker file that is created once the cluster has become ready. After that, the
-// node directories that exist define the cluster's membership.
+// readyMarker is the name of an empty file that is created in the data directory once the cluster
+// has become ready. If the file exists, a later run without --nodes starts one node for each node
+// directory that it finds.
 const readyMarker = "ready"
 
 // nodeIndexes returns the indexes of the nodes to start. For an existing cluster, these are the
@@ -218,7 +219,7 @@ func nodeIndexes(f devFlags) ([]int, error) {
 	return found, nil
 }
 
-// devCluster is a set of nodes that run in this process.
+// devCluster is the cluster of "starling dev". All of its nodes run in this process.
 type devCluster struct {
 	env   *cmdenv.Env
 	log   *telemetry.LineWriter

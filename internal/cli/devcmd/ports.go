@@ -23,7 +23,8 @@ const (
 	maxDevPortBlocks  = 20
 )
 
-// devPorts is the first port of the first node of a cluster on loopback.
+// devPorts is the base port of a development cluster. The loopback ports of all its nodes are at
+// fixed offsets from it.
 type devPorts int
 
 // addr returns a loopback address of the node with the given index. port is an offset such as

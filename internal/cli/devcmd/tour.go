@@ -78,7 +78,8 @@ func runTour(ctx context.Context, env *cmdenv.Env, f tourFlags, execute Executor
 	if err != nil {
 		return err
 	}
-	// Closing the terminal or the pager ends the tour, but must not skip the cleanup.
+	// Closing the terminal (SIGHUP) or the pager (SIGPIPE) must not kill this process, because the
+	// tour still has to stop its servers and delete their data.
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
 	signal.Ignore(syscall.SIGPIPE)
@@ -200,7 +201,7 @@ func (t *tour) stepError(ctx context.Context, number int, step tourStep, err err
 // print writes and flushes text, so that the user can follow the tour as it runs.
 func (t *tour) print(text string) {
 	_, _ = t.env.Stdout.WriteString(text) // Stdout remembers a write error
-	_ = t.env.Stdout.Flush()              // and runStep's Flush returns it
+	_ = t.env.Stdout.Flush()              // the Flush in runStep returns any error
 }
 
 func (t *tour) narrate(format string, args ...any) {

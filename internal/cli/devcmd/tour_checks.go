@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// The functions in this file check the tour's statements against the cluster's responses. Each
-// returns an error if its statement is false.
+// The tour tells the user what the cluster did. The functions in this file verify those statements
+// against the cluster's responses, and return an error if a statement is false.
 
 // checkAlive checks that the given number of nodes are alive and ready.
 func checkAlive(s *client.Status, nodes int) error {

@@ -17,11 +17,11 @@ const tourKey = "greeting"
 type tourState struct {
 	// readContext is the causal context that the most recent read returned.
 	readContext client.Context
-	// owner is the replica of tourKey that the tour kills. fallback is the name of the node that
-	// accepts writes on its behalf while it is down.
+	// owner is the server that the tour kills, one of the replicas of tourKey. fallback is the name
+	// of the node that accepts writes on its behalf while it is down.
 	owner    *spawn.Server
 	fallback string
-	// missedVersion is the version that was written while owner was down.
+	// missedVersion is the version that was written while the killed server was down.
 	missedVersion client.Dot
 }
 

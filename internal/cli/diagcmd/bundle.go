@@ -30,7 +30,8 @@ const (
 // bundlePage maps a path on a node's HTTP port to a file in the bundle.
 type bundlePage struct{ path, file string }
 
-// bundlePages are fetched from each node, most useful first. None contains item keys or values.
+// bundlePages lists the HTTP pages that are fetched from each node, most useful first. No page
+// contains item keys or values.
 var bundlePages = []bundlePage{
 	{"/readyz", "readyz.txt"}, {"/debug/node", "node.json"}, {"/debug/log", "log.txt"}, {"/metrics", "metrics.txt"},
 	{"/debug/pprof/goroutine?debug=1", "goroutines.txt"},
@@ -39,16 +40,16 @@ var bundlePages = []bundlePage{
 // profilePages are fetched in addition to bundlePages if --profiles is set.
 var profilePages = []bundlePage{{"/debug/pprof/heap", "heap.pprof"}, {"/debug/pprof/profile?seconds=5", "cpu.pprof"}}
 
-// bundleOptions holds the flags of debug bundle.
+// bundleOptions holds the flags of the "debug bundle" command.
 type bundleOptions struct{ anonymous, profiles bool }
 
-// bundle is a debug bundle that is being written.
+// bundle writes a debug bundle: a zip file of diagnostic data from the cluster and its nodes.
 type bundle struct {
 	bundleOptions
 	out     *zip.Writer
 	now     time.Time
 	names   *pseudonyms // nil unless --anonymous is set
-	missing []string    // lines of missing.txt: what could not be collected, and why
+	missing []string    // lines of missing.txt: each names uncollected data and the reason
 }
 
 // writeBundle writes a bundle to a new file and returns the number of nodes that responded. It

@@ -138,7 +138,7 @@ func healthProbes(
 	}
 	switch {
 	case addrFromEnv:
-		result["http_addr"] = "" // for scripts, the field is always present without --addr
+		result["http_addr"] = "" // scripts expect this field whenever --addr is not given
 	case httpFlag || !addrFlag:
 		addr, err := dialAddress(httpAddr)
 		if err != nil {

@@ -10,10 +10,12 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// maxPartitionRows is the maximum number of partitions in the table of status --partitions.
+// maxPartitionRows is the maximum number of partitions that "starling status --partitions" lists in
+// its table.
 const maxPartitionRows = 20
 
-// explainLag prints one line for each repair lag warning or alarm that the nodes report.
+// explainLag prints one line for each warning or alarm that the nodes report about their repair
+// lag, which is the time since anti-entropy last verified that the replicas match.
 func explainLag(env *cmdenv.Env, nodes []client.NodeStatus) {
 	first := true
 	for _, n := range nodes {

@@ -15,14 +15,16 @@ import (
 )
 
 // pseudonyms anonymizes the names and addresses in a debug bundle. Each name maps to one distinct
-// pseudonym, so references can still be correlated. Registering names on a nil value is a no-op.
+// pseudonym, so references can still be correlated. addBuckets and addSettings do nothing on a nil
+// receiver.
 type pseudonyms struct {
-	byName         map[string]string // pseudonyms by name
+	byName         map[string]string // maps each real name to its pseudonym
 	multiWordNames []string          // names that span several words, such as file paths; longest first
 	countByKind    map[string]int    // number of pseudonyms assigned per kind, such as "node"
 }
 
-// genericNames reveal nothing about a deployment and are not replaced.
+// genericNames lists the names that need no pseudonym, because they reveal nothing about a
+// deployment.
 var genericNames = []string{"", "default", "starling"}
 
 var (

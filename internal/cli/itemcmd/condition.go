@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// condition holds the flags of a conditional write to a linearizable bucket.
+// condition holds the flags of a conditional write to a linearizable bucket: the --if-* flags and
+// --fence, the fencing token of a lease.
 type condition struct {
 	absent, present bool
 	version, value  string

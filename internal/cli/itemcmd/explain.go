@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// showExplain prints a request trace below the result. It does nothing if x is nil.
+// showExplain prints the request trace that --explain asks for: each replica that was contacted,
+// and its response. It does nothing if x is nil.
 func showExplain(w *bufio.Writer, x *client.Explain) {
 	if x == nil {
 		return

@@ -96,7 +96,7 @@ func (f *requestFlags) keys(args []string) ([]client.Key, error) {
 }
 
 // options converts the flags to call options. The flags of a conditional write are converted
-// separately, by condition.options.
+// separately, by conditionFlags.options.
 func (f *requestFlags) options() ([]client.CallOption, error) {
 	opts, err := f.Consistency.Options()
 	if err != nil {

@@ -188,8 +188,8 @@ func (f *getFlags) jsonItem(key client.Key, r *client.Result, versions []client.
 	return item
 }
 
-// writeValue writes the exact bytes of the value to --file or stdout. Siblings are written one per
-// line.
+// writeValue writes the exact bytes of the value to --file or stdout. If the item has siblings, it
+// writes each value on its own line.
 func (f *getFlags) writeValue(versions []client.Version) error {
 	value := render.Latest(versions)[0].Value
 	if render.CountValues(versions) > 1 {

@@ -13,11 +13,12 @@ import (
 // user, or is blocked in uninterruptible I/O, may never exit.
 const killTimeout = 5 * time.Second
 
-// descendantsOf returns the IDs of the descendants of process root, parents first, given the
-// children of each process. It omits the processes listed in spared, and their descendants.
+// descendantsOf returns the process IDs of all descendants of the process root, parents first.
+// children maps each process ID to the IDs of its children. The result omits the processes listed
+// in spared, and their descendants.
 func descendantsOf(root int, children map[int][]int, spared []int) []int {
 	found := []int{root}
-	seen := map[int]bool{root: true} // children is not read atomically, so PID reuse can form a cycle
+	seen := map[int]bool{root: true} // children is not a snapshot, so a reused PID can form a cycle
 	for i := 0; i < len(found); i++ {
 		for _, pid := range children[found[i]] {
 			if !seen[pid] && !slices.Contains(spared, pid) {
@@ -35,19 +36,21 @@ func listDescendants(spared []int) ([]int, error) {
 	return descendantsOf(os.Getpid(), children, spared), err
 }
 
-// killTargets returns the pid arguments for kill(2) that reach the command and all of its
-// descendants, except those in spared. A negative value denotes a process group.
+// killTargets returns the pid arguments for kill(2) that together reach the user's command and all
+// of its descendants, except the process IDs in spared. A negative value denotes a process group.
 func killTargets(command int, spared []int) ([]int, error) {
 	targets, err := listDescendants(spared)
 	if !sharesProcessGroup && command > 1 && syscall.Kill(-command, 0) == nil {
-		// This platform cannot adopt orphans, but they stay in the command's process group.
+		// On this platform, orphaned processes are not reparented to this process, so
+		// listDescendants misses them. They stay in the command's process group, so signal the
+		// whole group.
 		targets = slices.DeleteFunc(targets, func(pid int) bool { return processGroup(pid) == command })
 		targets = append(targets, -command)
 	}
 	return targets, err
 }
 
-// signalDescendants sends signals to the command and to all of its descendants.
+// signalDescendants sends signals to the user's command and to all of its descendants.
 func signalDescendants(command int, signals ...syscall.Signal) {
 	targets, _ := killTargets(command, nil) // on error, killDescendants retries later
 	for _, target := range targets {

@@ -25,8 +25,8 @@ import (
 const guardArgument = "lease-guard"
 
 // guardSetupFormat is the format of the argument that configures the guard process. It holds the
-// file descriptors of the pipes that carry orders from lease run and reports to it, and then the
-// process ID and process group ID of lease run.
+// file descriptors of the pipes that carry messages from and to the wrapper (the lease run
+// process), and then the wrapper's process ID and process group ID.
 const guardSetupFormat = "%d,%d,%d,%d"
 
 // Messages that the guard process sends to the wrapper (the lease run process). Each is one line: a
@@ -43,21 +43,24 @@ const (
 
 // Messages that the wrapper (the lease run process) sends to the guard process, one per line.
 const (
-	orderExtend = "extend" // arguments: new deadlines; the first such order starts the command
+	orderExtend = "extend" // arguments: new deadlines; the first such message starts the command
 	orderAwake  = "awake"  // acknowledges a reportStopped: the wrapper is running again
 )
 
-// deadlines holds the times, as readings of monotonicNow, at which the command is terminated unless
-// the lease is renewed. The command receives SIGTERM at term and SIGKILL at kill.
+// deadlines holds the times at which the user's command is terminated unless the lease is renewed.
+// The command receives SIGTERM at sigtermAt and SIGKILL at sigkillAt. Both are readings of
+// monotonicNow.
 type deadlines struct{ term, kill time.Duration }
 
-// killPolicy decides when to terminate a command. It does not read the clock or send signals.
+// killPolicy decides when to send SIGTERM and SIGKILL to a command whose lease is about to expire.
+// It does not read the clock or send signals.
 type killPolicy struct {
 	deadlines
 	termSent bool
 }
 
-// extend records a lease renewal. It has no effect once the command has been sent SIGTERM.
+// extend replaces the deadlines after a lease renewal. It has no effect once the command has been
+// sent SIGTERM.
 func (w *killPolicy) extend(t deadlines) {
 	if !w.termSent {
 		w.deadlines = t
@@ -100,8 +103,8 @@ type guard struct {
 	orders                 <-chan string
 	wrapperPID, commandPID int // process ids
 	commandEnded           bool
-	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged.
-	// While it is positive, the wrapper may be suspended.
+	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged. The
+	// wrapper suspends itself on each of them, so it may be suspended while this is positive.
 	unackedStops int
 }
 
@@ -117,7 +120,7 @@ func runGuard(args []string) {
 	syscall.CloseOnExec(orders)
 	syscall.CloseOnExec(reports)
 	g.reports, g.orders = os.NewFile(uintptr(reports), "reports"), readLines(os.NewFile(uintptr(orders), "orders"))
-	catchUnlessIgnored(make(chan os.Signal, 1)) // the guard must outlive the command
+	catchUnlessIgnored(make(chan os.Signal, 1)) // discard signals, so that the guard outlives the command
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
 	order, open := <-g.orders
@@ -145,10 +148,11 @@ func runGuard(args []string) {
 }
 
 func (g *guard) report(kind string, detail any) {
-	_, _ = fmt.Fprintln(g.reports, kind, detail) // it fails if the wrapper is gone
+	_, _ = fmt.Fprintln(g.reports, kind, detail) // fails only if the lease run process has exited
 }
 
-// start starts the command, in the wrapper's process group where the platform allows it.
+// start starts the user's command. On Linux, the command joins wrapperGroup, the process group of
+// the lease run process.
 func (g *guard) start(command []string, wrapperGroup int) error {
 	path, err := exec.LookPath(command[0])
 	if err != nil {
@@ -169,7 +173,8 @@ func (g *guard) start(command []string, wrapperGroup int) error {
 	return nil
 }
 
-// supervise returns when the command has ended or must be killed.
+// supervise monitors the user's command, and sends it SIGTERM if the lease is not renewed in time.
+// It returns when the command has ended or SIGKILL is due.
 func (g *guard) supervise(children <-chan os.Signal) {
 	for g.reap(); !g.commandEnded; g.reap() {
 		sig, next := g.dueSignal(monotonicNow())
@@ -191,8 +196,8 @@ func (g *guard) supervise(children <-chan os.Signal) {
 	}
 }
 
-// wait blocks until it has handled a message from the wrapper process, children delivers a SIGCHLD,
-// or the timeout expires.
+// wait blocks until one of three events occurs: a message from the lease run process arrives and
+// has been handled, a SIGCHLD arrives on children, or the timeout expires.
 func (g *guard) wait(children <-chan os.Signal, timeout time.Duration) {
 	select {
 	case order, open := <-g.orders:
@@ -202,6 +207,8 @@ func (g *guard) wait(children <-chan os.Signal, timeout time.Duration) {
 	}
 }
 
+// handleOrder handles one message from the wrapper (the lease run process). open is false if the
+// pipe from the wrapper was closed.
 func (g *guard) handleOrder(order string, open bool) {
 	var t deadlines
 	if !open { // the wrapper has exited, so the lease is no longer renewed
@@ -239,7 +246,7 @@ func (g *guard) reap() {
 // receives orderAwake, because the signal may arrive before lease run has suspended itself.
 func (g *guard) wakeWrapper() {
 	if g.commandEnded || !isStopped(g.commandPID) {
-		_ = syscall.Kill(g.wrapperPID, syscall.SIGCONT) // it fails if the wrapper is gone
+		_ = syscall.Kill(g.wrapperPID, syscall.SIGCONT) // fails only if the lease run process has exited
 	}
 }
 

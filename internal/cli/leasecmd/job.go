@@ -31,7 +31,7 @@ type job struct {
 	witness  *witness
 	terminal *os.File // the controlling terminal; nil if there is none
 
-	// The remaining fields hold what the guard process has reported about the command.
+	// The remaining fields hold the command's state, as reported by the guard process.
 	commandPID        int    // process id; 0 until the command has started
 	startFailure      string // why the command could not start
 	renewalMissed     bool   // the lease was not renewed in time
@@ -58,13 +58,13 @@ func (j *job) setOrderPipe(orders *os.File) {
 	j.sendDeadlines()
 }
 
-// sendDeadlines sends the guard process the times at which to send the command SIGTERM and SIGKILL:
-// a third and a tenth of the TTL before the lease expires. The caller must hold j.mu.
+// sendDeadlines sends the guard process the times at which to terminate the command. SIGTERM is due
+// TTL/3 before the lease expires, and SIGKILL is due TTL/10 before. The caller must hold j.mu.
 func (j *job) sendDeadlines() {
 	if j.orders == nil {
 		return
 	}
-	now := monotonicNow() // read before the other clock, so that a delay makes the deadlines earlier
+	now := monotonicNow() // read before time.Until, so a delay can only make the deadlines earlier
 	end := now + time.Until(j.expires)
 	// The write fails only if the guard process has exited, which supervise detects.
 	_, _ = fmt.Fprintf(j.orders, "%s %d %d\n", orderExtend, end-j.ttl/3, end-j.ttl/10)
@@ -97,8 +97,8 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	if !j.descendantsKilled { // the lease is lost, or the guard was killed
 		j.survivors = killDescendants(j.commandPID, inherited)
 	}
-	_ = guard.Process.Kill() // it has ended or has nothing left to do
-	_ = guard.Wait()         // killDescendants may have reaped it
+	_ = guard.Process.Kill() // the guard has exited or has nothing left to do
+	_ = guard.Wait()         // fails if killDescendants has reaped the guard
 	for range lines {
 	}
 	j.setOrderPipe(nil)
@@ -167,8 +167,9 @@ func helperCommand(args ...string) (*exec.Cmd, error) {
 	return &exec.Cmd{Path: self, Args: append([]string{args[0]}, args...)}, err
 }
 
-// startGuard starts the guard process, and returns it with the pipes for sending it orders and
-// reading its reports. The guard waits for the first orderExtend before it starts the command.
+// startGuard starts the guard process, and returns it with the pipes for sending it messages
+// (orders) and reading its messages (reports). The guard waits for the first orderExtend before it
+// starts the command.
 func startGuard(command, environ []string) (guard *exec.Cmd, orders, reports *os.File, err error) {
 	theirOrders, orders, err := inheritablePipe(0)
 	if err != nil {
@@ -183,7 +184,8 @@ func startGuard(command, environ []string) (guard *exec.Cmd, orders, reports *os
 	setup := fmt.Sprintf(guardSetupFormat, theirOrders, theirReports, os.Getpid(), processGroup(0))
 	if guard, err = helperCommand(append([]string{guardArgument, setup}, command...)...); err == nil {
 		guard.Stdin, guard.Stdout, guard.Stderr, guard.Env = os.Stdin, os.Stdout, os.Stderr, environ
-		// In its own group the guard keeps running when the job is stopped or killed as a whole.
+		// Give the guard its own process group, so that it keeps running if a signal stops or kills
+		// the whole process group of lease run.
 		guard.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		err = guard.Start()
 	}

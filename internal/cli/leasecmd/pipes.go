@@ -28,7 +28,7 @@ func inheritablePipe(childEnd int) (child int, own *os.File, err error) {
 // the command closes its copy. Regular files stay open, because closing one would drop this
 // process's locks on it.
 func releaseInheritedPipes() {
-	open, _ := os.ReadDir("/dev/fd") // if it fails, the other end sees EOF when the command ends
+	open, _ := os.ReadDir("/dev/fd") // on failure, the pipes stay open until the command ends
 	for _, entry := range open {
 		fd, err := strconv.Atoi(entry.Name())
 		if err != nil || fd == syscall.Stderr || !isInheritedPipe(fd) {
@@ -37,7 +37,7 @@ func releaseInheritedPipes() {
 		if fd > syscall.Stderr {
 			_ = syscall.Close(fd) // nothing was written
 		} else if null, err := os.OpenFile(os.DevNull, os.O_RDWR, 0); err == nil {
-			_ = unix.Dup2(int(null.Fd()), fd) // keeps the number from being reused
+			_ = unix.Dup2(int(null.Fd()), fd) // keeps descriptor 0 or 1 from being reused
 			_ = null.Close()
 		}
 	}

@@ -13,11 +13,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monotonicClock keeps counting while the machine is suspended.
+// monotonicClock is the clock for lease deadlines. It keeps counting while the machine is
+// suspended.
 const monotonicClock = unix.CLOCK_BOOTTIME
 
-// sharesProcessGroup is true on Linux: the command runs in the process group of lease run. It needs
-// no group of its own, because a subreaper (see adoptOrphans) can find all of its descendants.
+// sharesProcessGroup is true on Linux: the command runs in the process group of lease run. The
+// command needs no process group of its own, because a subreaper (see adoptOrphans) can find all of
+// the command's descendants without one.
 const sharesProcessGroup = true
 
 // commandAttr returns the process attributes of the user's command. The command joins wrapperGroup,
@@ -34,7 +36,8 @@ func adoptOrphans() error {
 	return os.NewSyscallError("prctl", unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0))
 }
 
-// ownExecutable returns a path that works even if an upgrade has replaced the binary.
+// ownExecutable returns a path to this process's executable that works even if an upgrade has
+// replaced the binary.
 func ownExecutable() (string, error) { return "/proc/self/exe", nil }
 
 // listChildren returns the children of every process, by process id.
@@ -78,8 +81,8 @@ func realTimeSignals() (signals []os.Signal) {
 	return signals
 }
 
-// ignoredSignals reads the ignored signals from /proc, because signal.Ignored does not report
-// inherited job control signals.
+// ignoredSignals returns the signals that this process ignores. It reads them from /proc, because
+// signal.Ignored does not report job control signals that were already ignored at startup.
 func ignoredSignals() map[os.Signal]bool {
 	status, _ := os.ReadFile("/proc/self/status") // listChildren reports a missing /proc
 	_, rest, _ := strings.Cut(string(status), "\nSigIgn:")
@@ -92,8 +95,8 @@ func ignoredSignals() map[os.Signal]bool {
 	return ignored
 }
 
-// useDefaultAction gives a signal the kernel's default action until restore is called. Package
-// signal cannot: signal.Reset leaves the runtime's handler in place.
+// useDefaultAction gives a signal the kernel's default action until restore is called. It makes the
+// system call directly, because signal.Reset leaves the Go runtime's handler in place.
 func useDefaultAction(sig syscall.Signal) (restore func(), ok bool) {
 	type action [8]uint64 // larger than struct sigaction; all zeros mean SIG_DFL
 	const maskBytes = 8

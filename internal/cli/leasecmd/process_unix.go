@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// monotonicClock is not affected by changes to the system time.
+// monotonicClock is the clock for lease deadlines. It is not affected by changes to the system
+// time.
 const monotonicClock = unix.CLOCK_MONOTONIC
 
 // sharesProcessGroup is false on this platform: the command runs in its own process group. There is
@@ -58,7 +59,8 @@ func ignoredSignals() map[os.Signal]bool {
 
 func useDefaultAction(syscall.Signal) (restore func(), ok bool) { return nil, false }
 
-// prepareToDie reports whether the Go runtime lets a signal end the process without a stack dump.
+// prepareToDie stops catching sig, and reports whether the Go runtime will let sig end the process
+// without a stack dump.
 func prepareToDie(sig syscall.Signal) bool {
 	signal.Reset(sig)
 	return sig == syscall.SIGHUP || sig == syscall.SIGINT || sig == syscall.SIGTERM || sig == syscall.SIGKILL

@@ -15,7 +15,8 @@ var forwardedSignals = append([]os.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU,
 }, realTimeSignals()...)
 
-// interruptIgnored records whether the process started with SIGINT ignored, before main catches it.
+// interruptIgnored records whether the process started with SIGINT ignored. It is initialized
+// before main installs a SIGINT handler.
 var interruptIgnored = signal.Ignored(syscall.SIGINT)
 
 // catchUnlessIgnored relays forwardedSignals to c, except for signals that were ignored when the
@@ -32,15 +33,16 @@ func catchUnlessIgnored(c chan<- os.Signal) {
 	}
 }
 
-// catchSignals starts to queue signals for the command.
+// catchSignals starts to catch the signals that must be forwarded to the user's command, and queues
+// them on j.signals.
 func (j *job) catchSignals() {
 	j.signals = make(chan os.Signal, len(forwardedSignals))
 	catchUnlessIgnored(j.signals)
 }
 
-// catchIgnoredSignals starts to queue the signals that catchSignals left ignored, because the
-// command may install handlers for them. It must be called after the guard process has started, so
-// that the guard inherits them as ignored.
+// catchIgnoredSignals starts to catch the signals that were ignored when this process started. They
+// must be forwarded too, because the user's command may install handlers for them. This method must
+// be called after the guard process has started, so that the guard inherits them as ignored.
 func (j *job) catchIgnoredSignals() { signal.Notify(j.signals, forwardedSignals...) }
 
 // releaseSignals undoes catchSignals, so that signals can terminate this process again. It leaves
@@ -50,15 +52,15 @@ func (j *job) releaseSignals() {
 	signal.Ignore(syscall.SIGTTOU)
 }
 
-// forward sends sig to the command, unless sig was sent to a process group that includes the
-// command, which has then received it already.
+// forward sends sig to the user's command. It does nothing if sig was originally sent to a process
+// group that includes the command, because the command has then received the signal already.
 func (j *job) forward(sig syscall.Signal) {
 	target := j.commandPID
 	if j.witness.received(sig) || !sharesProcessGroup {
 		switch processGroup(j.commandPID) {
 		case processGroup(0):
 			return
-		case j.commandPID: // it leads a group of its own, as timeout(1) does
+		case j.commandPID: // the command leads its own process group, as timeout(1) does
 			target = -j.commandPID
 		}
 	}
@@ -68,8 +70,8 @@ func (j *job) forward(sig syscall.Signal) {
 // signalDeliveryTimeout bounds the wait for a signal that this process sends to itself.
 const signalDeliveryTimeout = time.Second
 
-// dieBySignal ends this process with a signal. It returns if it cannot, as in the init process of a
-// container.
+// dieBySignal ends this process with a signal. It returns only if the signal cannot end the
+// process, as in the init process of a container.
 func dieBySignal(sig syscall.Signal) {
 	if os.Getpid() != 1 && prepareToDie(sig) && syscall.Kill(os.Getpid(), sig) == nil {
 		time.Sleep(signalDeliveryTimeout)

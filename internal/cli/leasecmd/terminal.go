@@ -44,16 +44,16 @@ func (j *job) setForeground(group int) bool {
 }
 
 // lendTerminal makes the command's own process group the terminal's foreground group, if the
-// command would be in the foreground had it been run directly. That is the case if this process
-// leads the foreground group: run directly, the command would be that leader, and its setpgid call
-// would have had no effect.
+// command would be in the foreground had it been run directly. That is the case if this process is
+// the leader of the foreground group. Without lease run, the command would be that leader, so a
+// setpgid call to create its own group would have left it in the foreground.
 func (j *job) lendTerminal() {
 	own := processGroup(0)
 	if j.commandPID == 0 || j.commandEnded || sharesProcessGroup && own != os.Getpid() {
 		return
 	}
 	if j.foregroundGroup() == own && processGroup(j.commandPID) == j.commandPID && j.setForeground(j.commandPID) {
-		_ = syscall.Kill(-j.commandPID, syscall.SIGCONT) // the terminal may have stopped a member meanwhile
+		_ = syscall.Kill(-j.commandPID, syscall.SIGCONT) // resume any process stopped for background terminal I/O
 	}
 }
 
@@ -77,17 +77,18 @@ func (j *job) mirrorStop(sig syscall.Signal) {
 		return
 	}
 	own, group := processGroup(0), processGroup(j.commandPID)
-	session, _ := unix.Getsid(0) // it can't fail for the caller
+	session, _ := unix.Getsid(0) // cannot fail for the calling process
 	switch {
 	case sig == syscall.SIGTSTP && own == session:
-		// No shell controls this group, so nothing would resume it. The kernel ignores Ctrl+Z in
-		// such a group, but not once a member has a parent in another group, as the command does.
+		// No shell controls this process group, so nothing would resume it after Ctrl+Z. The kernel
+		// normally ignores Ctrl+Z in such an orphaned group. This group does not count as orphaned,
+		// because the command's parent (the guard) is in another group, so resume the command here.
 		_ = syscall.Kill(-group, syscall.SIGCONT)
 		return
 	case os.Getpid() == 1: // the init process of a container cannot stop
 		return
 	case group != own && group == j.foregroundGroup():
-		suspend(0, sig) // the rest of the job, such as a pipeline, has missed the terminal's signal
+		suspend(0, sig) // stop our whole group (such as a pipeline), which did not get the signal
 	default:
 		suspend(os.Getpid(), sig)
 	}
@@ -99,8 +100,8 @@ func (j *job) mirrorStop(sig syscall.Signal) {
 	}
 }
 
-// suspend sends a stop signal to a target that includes this process, and returns when the process
-// has been resumed.
+// suspend stops this process with the signal sig, and returns when the process has been resumed.
+// target is the pid argument of kill(2): this process's ID, or 0 for its whole process group.
 func suspend(target int, sig syscall.Signal) {
 	resumed := make(chan os.Signal, 1)
 	signal.Notify(resumed, syscall.SIGCONT)

@@ -17,15 +17,16 @@ const witnessArgument = "lease-witness"
 
 const (
 	// witnessMarker is the signal that lease run sends to its witness process as a barrier: once
-	// the witness echoes it, all earlier signals have been reported. This holds because it is the
-	// highest signal on Linux, and pending signals are delivered in ascending order.
+	// the witness echoes it, all earlier signals have been reported. This holds because 64 is the
+	// highest signal number on Linux, and pending signals are delivered in ascending order.
 	witnessMarker = syscall.Signal(64)
 	// witnessTimeout bounds the wait for the witness process to respond. After a timeout, lease run
 	// continues without a witness.
 	witnessTimeout = 5 * time.Second
-	// witnessReportTTL is how long the witness's report of a signal can be matched to a signal that
-	// lease run receives. Reports must expire because pending signals coalesce: the witness may
-	// report two signals where lease run receives only one.
+	// witnessReportTTL is how long lease run remembers that its witness process received a signal.
+	// The kernel merges pending signals of the same number, so the witness may report two signals
+	// where lease run receives only one. If the extra report never expired, it would be matched to
+	// a later, unrelated signal.
 	witnessReportTTL = time.Second
 )
 
@@ -49,7 +50,7 @@ func runWitness() {
 	signal.Notify(signals, append([]os.Signal{witnessMarker}, forwardedSignals...)...)
 	wrapperGone := readLines(os.Stdin)
 	for sig := os.Signal(witnessMarker); ; { // the first marker signals that the witness is ready
-		_, _ = os.Stdout.Write([]byte{byte(sig.(syscall.Signal))}) // it fails if the wrapper is gone
+		_, _ = os.Stdout.Write([]byte{byte(sig.(syscall.Signal))}) // fails only if lease run has exited
 		select {
 		case sig = <-signals:
 		case <-wrapperGone:

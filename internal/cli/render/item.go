@@ -26,8 +26,8 @@ type Version struct {
 	ValueBase64 *string `json:"value_base64,omitempty"`
 	Tombstone   bool    `json:"tombstone,omitempty"`
 	Time        string  `json:"time"`
-	// Actor (the writer) and HLC (its hybrid logical clock timestamp) together identify the
-	// version. Each is a string of 16 hex digits, because JSON parsers round 64-bit numbers.
+	// Actor (the ID of the writer) and HLC (its hybrid logical clock timestamp) together identify
+	// the version. Each is a string of 16 hex digits, because JSON parsers round 64-bit numbers.
 	Actor     string `json:"actor"`
 	HLC       string `json:"hlc"`
 	RequestID string `json:"request_id,omitempty"`
@@ -37,7 +37,7 @@ type Version struct {
 // Item is the JSON form of an item in the output of get, query, scan and export. Partition and Sort
 // hold keys that are valid UTF-8; Partition64 and Sort64 hold all other keys, in base64. Only get
 // sets Found, Answered and Fallbacks. Answered counts the replicas that responded to the read, and
-// Fallbacks counts the non-owners among them.
+// Fallbacks counts those of them that stood in for an unreachable owner (sloppy quorum).
 type Item struct {
 	Bucket      string    `json:"bucket"`
 	Partition   *string   `json:"partition_key,omitempty"`

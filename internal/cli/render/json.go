@@ -203,8 +203,8 @@ func newObject(form string, v reflect.Value) (out Object) {
 }
 
 // matchField returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for a
-// name in a form. The comparison ignores case, underscores and a unit suffix (_ms or _us), so
-// oldest_hint_ms matches OldestHint.
+// field name in jsonForms. The comparison ignores case, underscores and a unit suffix (_ms or _us),
+// so oldest_hint_ms matches OldestHint.
 func matchField(name string) (match func(field string) bool) {
 	name = strings.TrimSuffix(strings.TrimSuffix(name, "_ms"), "_us")
 	name = strings.ReplaceAll(name, "_", "")

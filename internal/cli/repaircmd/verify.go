@@ -21,8 +21,8 @@ import (
 // node may be missing a lot of data. --timeout overrides it.
 const compareTimeout = time.Hour
 
-// settleTime is how long verify waits before its second pass, so that writes that were in flight
-// during the first pass can reach all replicas.
+// settleTime is how long "starling verify" waits before it compares differing replicas again, so
+// that writes that were in flight during the first comparison can reach all replicas.
 const settleTime = 2 * time.Second
 
 // scopeFlags holds the flags that restrict repair and verify to some partitions or to one node.
@@ -73,7 +73,8 @@ type nodePair struct {
 	err        error
 }
 
-// verifyScope returns the bucket and partitions that verify compares, in read-only mode.
+// verifyScope returns the bucket and partitions that "starling verify" compares. The scope has Look
+// set, which makes the comparison read-only.
 func verifyScope(ctx context.Context, c *client.Client, f *scopeFlags, args []string) (client.CompareScope, error) {
 	scope := client.CompareScope{Partitions: f.partitions, Look: true}
 	if len(args) == 0 {

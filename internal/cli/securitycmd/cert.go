@@ -205,8 +205,9 @@ certificate, its private key and the CA certificate.`,
 	return cmd
 }
 
-// showCertInstructions explains how to use a new certificate directory. It prints settings, the
-// flags to pass, on stdout, and the explanatory texts before and after on stderr.
+// showCertInstructions explains how to use a new certificate directory. settings holds the flags
+// that the user must pass, and is printed to stdout. The explanatory texts before and after are
+// printed around it, to stderr.
 func showCertInstructions(env *cmdenv.Env, dir, before, settings, after string) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(map[string]string{"dir": dir, "settings": settings})
@@ -257,7 +258,8 @@ func writeCerts(dir string, pairs map[string]identity.Pair) error {
 var errCertExists = cmdenv.WithExitCode(
 	errors.New("file already exists, so nothing was written; choose another directory"), cmdenv.ExitPrecondition)
 
-// expiryWarningPeriod is the remaining validity below which cert show reports a problem.
+// expiryWarningPeriod is how long before a certificate expires "starling cert show" starts to
+// report it as a problem.
 const expiryWarningPeriod = 14 * day
 
 func certShowCommand(env *cmdenv.Env) *cobra.Command {

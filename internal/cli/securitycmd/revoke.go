@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// checkRevoked returns an error if any of the remaining grants still gives a user or role all or
-// part of a permission that was revoked from it. The error lists the commands that revoke those
-// grants.
+// checkRevoked checks that a revocation was complete. It returns an error if the named user or role
+// still has all or part of a revoked permission through one of the remaining grants. The error
+// lists the commands that revoke those grants.
 func checkRevoked(name string, revoked, remaining []client.Grant) error {
 	var commands []string
 	for _, g := range effectiveGrants(name, remaining) {

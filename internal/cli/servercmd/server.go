@@ -85,7 +85,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	}
 }
 
-// runNode runs a node until ctx is done or the node stops. renewed is true if the node had left the
+// runNode runs a node until ctx is done or the node stops. wiped is true if the node had left the
 // cluster and its data directory was wiped so that it can rejoin.
 func runNode(
 	ctx context.Context, env *cmdenv.Env, c config.Config, log *slog.Logger, sup *systemdNotifier,
@@ -100,8 +100,8 @@ func runNode(
 		return false, fmt.Errorf("failed to start node %s: %w", c.Name, err)
 	}
 	for running := true; running; {
-		// Report readiness as soon as the ports are open. Otherwise systemd would kill a node that
-		// waits a long time for the other bootstrap nodes.
+		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a
+		// node that waits a long time for the other bootstrap nodes.
 		sup.notify("READY=1\nSTATUS=" + cmp.Or(n.NotReady(), "ready"))
 		select {
 		case <-sup.tick:
