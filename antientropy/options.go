@@ -106,7 +106,8 @@ type Members interface {
 // StaleHandler is notified of local replicas that may have missed purged tombstones.
 type StaleHandler interface {
 	// OnStale is called when a peer's GC threshold for a partition exceeds the local low watermark.
-	// Unless this node is a new owner, such a threshold means that the local replica has lost data.
+	// The peer may then have purged tombstones that this replica never received. Unless this node
+	// is a new owner, this means that the local replica has lost data.
 	OnStale(part GroupPartition, gcThreshold causal.HLC)
 }
 

@@ -19,8 +19,9 @@ func PartsToProto(parts []GroupPartition) []*pb.Parts {
 	return out
 }
 
-// ParseParts decodes and validates the partitions of a peer's request. It limits their number to
-// about twice the number that exist.
+// ParseParts decodes and validates the partitions of a peer's request. To bound memory use, it
+// rejects a list that is more than about twice as long as the number of partitions in all
+// replication groups.
 func ParseParts(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
 	var out []GroupPartition
 	for _, parts := range in {

@@ -38,10 +38,11 @@ type WatermarkUpdate struct {
 	GCThresholds []causal.HLC
 }
 
-// Round is the state machine of one watermark round. All coordinators close the timestamp (promise
-// to reject new writes at or below LowWatermark), all pairs of owners sync, and all coordinators
-// confirm that they have not restarted, in that order. Round does no I/O; RoundLeader drives it.
-// See docs/internals/anti-entropy.md for the safety argument.
+// Round is the state machine of one watermark round. A round has three steps. First, all
+// coordinators close the timestamp, that is, they promise to reject new writes at or below
+// LowWatermark. Then all pairs of owners sync. Finally, all coordinators confirm that they have not
+// restarted. Round does no I/O; RoundLeader drives it. See docs/internals/anti-entropy.md for the
+// safety argument.
 type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC

@@ -29,8 +29,8 @@ type Assignment struct {
 // RoundPeer sends the requests of a watermark round to any node, including the local one. All
 // methods return promptly once ctx is done.
 type RoundPeer interface {
-	// CloseTimestamp asks a node to advance its clock to at and to reject new writes with
-	// timestamps up to lowWatermark.
+	// CloseTimestamp asks a node to advance its clock to the timestamp at, and to reject new writes
+	// with timestamps up to lowWatermark.
 	CloseTimestamp(
 		ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []GroupPartition,
 	) (*pb.AttestReply, error)
@@ -122,8 +122,8 @@ func (r *RoundLeader) Wake() {
 	workers.Notify(r.wake)
 }
 
-// ScheduleAllAt schedules a round for every partition no later than at. A partition that completes
-// a round before that time gets another one. It does not block.
+// ScheduleAllAt schedules a round for every partition no later than the given time. A partition
+// that completes a round before that time gets another one. It does not block.
 func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -39,7 +39,8 @@ type peerSchedule struct {
 	lastErr error // nil if the last session succeeded
 }
 
-// Stats holds cumulative counters since startup. Most are sums of CompareResponse fields.
+// Stats holds cumulative counters since startup. Most are sums of the per-session results in
+// pb.CompareResponse.
 type Stats struct {
 	Sessions, Failed                    uint64
 	Partitions, Differed, Leaves, Items uint64

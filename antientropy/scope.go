@@ -41,8 +41,8 @@ func (s Scope) isFullRepair() bool {
 	return !s.DryRun && s.Partitions == nil && s.Bucket == 0 && s.Group == 0
 }
 
-// stepCostBytes is the fixed cost that yield charges for each session step (one request and its
-// local reads), in addition to the bytes transferred.
+// stepCostBytes is the fixed cost that yield charges to the background work budget for each session
+// step (one request and its local reads), in addition to the bytes transferred.
 const stepCostBytes = 4 << 10
 
 // errWindowClosed stops a scheduled session when the repair window (the time of day in which

@@ -15,7 +15,7 @@ type ChangeRequest struct {
 	// IsRetry reports that the request was sent before, to any node. The earlier attempt may have
 	// taken effect or may still do so.
 	IsRetry bool
-	// Explain requests a trace.
+	// Explain requests a trace of the messages to the replicas (see Trace).
 	Explain bool
 
 	allowNonOwner bool // lets a node that does not own the item coordinate the change
@@ -25,15 +25,15 @@ type ChangeRequest struct {
 type ChangeResult struct {
 	// Refused is the reason for a refusal, or NotRefused if the change took effect.
 	Refused Refusal
-	// Repeated reports that the item had already recorded the request ID, so the result is that of
-	// an earlier attempt. That attempt may belong to this same call, if a competing coordinator
+	// IsDuplicate reports that the item had already recorded the request ID, so the result is that
+	// of an earlier attempt. That attempt may belong to this same call, if a competing coordinator
 	// completed the call's proposal.
 	Repeated bool
 	// Dot identifies the version that the change created. It is zero if no version was created or
 	// if the version has been overwritten.
 	Dot causal.Dot
 	// State is the item after the change, or the current item if the change was refused. If
-	// Repeated is set, State may be stale, because the coordinator can answer without contacting
+	// IsDuplicate is set, State may be stale, because the coordinator can answer without contacting
 	// other owners.
 	State causal.State
 	// AsOf is the timestamp against which the caller must check State for expiration.

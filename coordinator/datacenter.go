@@ -46,8 +46,9 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 			}
 			set := pl.ownerSet(g.Owners)
 			set.Need = ring.NeedOf(level, set.N)
-			// A read must write its result back to a full quorum, not just to enough owners to
-			// intersect every quorum, because rebalancing relies on a full quorum holding it.
+			// By default, a read writes its result back to just enough owners to intersect every
+			// quorum. Here it must write to a full quorum, because rebalancing relies on a full
+			// quorum holding the result.
 			set.MinHolders = set.Need
 			pl.dcQuorums = append(pl.dcQuorums, datacenterQuorum{set, g.Datacenter, layout})
 		}
@@ -73,8 +74,9 @@ func noLocalOwnerError(selfDC string, groups []ring.Group) error {
 	)
 }
 
-// ownerSets returns the owner sets that must each reach a quorum, or nil if there is only one.
-// While the bucket's N changes, the two layouts can have different majority sizes.
+// ownerSets returns the owner sets that must each reach a quorum, or nil if the request needs just
+// one quorum of all owners. While the bucket's N changes, the two layouts can have different
+// majority sizes.
 func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 	for _, c := range pl.dcQuorums {
 		sets = append(sets, c.OwnerSet)
@@ -99,9 +101,10 @@ func (pl *placement) datacenter(set int) string {
 	return pl.dcQuorums[set].name
 }
 
-// totalCount returns the count to report in a reply. For a per-datacenter level, it sums the counts
-// of all datacenters and, during a rebalance, picks the layout with fewer answers. For other levels
-// it returns worst unchanged, which is the count of the owner set farthest from its quorum.
+// totalCount returns the numbers of required, received and live replicas to report in a reply. For
+// a per-datacenter level, it sums the counts of all datacenters and, during a rebalance, picks the
+// layout with fewer answers. For other levels it returns worst unchanged, which is the count of the
+// owner set farthest from its quorum.
 func (pl *placement) totalCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
 	if pl.dcQuorums == nil {
 		return worst

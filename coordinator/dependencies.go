@@ -21,9 +21,9 @@ type Replicas interface {
 	Write(ctx context.Context, to ring.NodeID, req WriteRequest, done func(error))
 	// Read fetches a replica's state of an item, or only its digest.
 	Read(ctx context.Context, from ring.NodeID, req ReadRequest, done func(ReadReply, error))
-	// Vote sends a Paxos message to an owner and passes the owner's register to done. The returned
-	// register is durable. An owner that is excluded from quorums returns an error. All owners
-	// share req, so Vote must not modify it.
+	// Vote sends a Paxos message to an owner and passes the owner's acceptor state for the item
+	// (its register) to done. That state is durable. An owner that is excluded from quorums returns
+	// an error. All owners share req, so Vote must not modify it.
 	Vote(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error))
 	// Range returns a replica's items between two storage keys.
 	Range(ctx context.Context, from ring.NodeID, req RangeRequest) (RangeReply, error)
@@ -54,7 +54,7 @@ type LocalReplica interface {
 type Health uint8
 
 const (
-	// Up means that the node responds.
+	// Up means that the node responds in time.
 	Up Health = iota
 	// Slow means that the node responds late. A sloppy quorum avoids it; a strict quorum still uses
 	// it.
@@ -98,7 +98,8 @@ type Clock interface {
 	NowAfter(h causal.HLC) (causal.HLC, error)
 }
 
-// Admission answers questions about the client request that a context belongs to.
+// Admission is the coordinator's view of admission control. Each method describes the client
+// request that the given context belongs to.
 type Admission interface {
 	// WaitingForMemory reports whether the request is blocked on this node's memory quota. The
 	// delay is then local, so no replica is considered slow.

@@ -14,7 +14,7 @@ type Change struct {
 	// Write is the new value or tombstone. Its Context is used only by IfSeen.
 	Write causal.Write
 	If    Condition
-	// Adds makes the change an increment: Add is added to the current number, and Write.Value is
+	// Adds makes the change an increment: Delta is added to the current number, and Write.Value is
 	// ignored. Numbers are stored as decimal text. An absent item counts as 0.
 	Adds bool
 	Add  int64

@@ -6,9 +6,10 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// GetDecided is GetLatest for a caller that has seen a proposal at the given ballot and does not
-// know its outcome. If the latest state is older than the proposal, GetDecided runs a Paxos round
-// at a higher ballot, after which the proposal can take effect only by being proposed again.
+// GetDecided is a linearizable read, like GetLatest, that also settles a pending Paxos proposal.
+// The caller has seen the proposal at the given ballot and does not know whether it was chosen. If
+// the latest state is older than the proposal, GetDecided runs a Paxos round at a higher ballot,
+// after which the proposal can take effect only by being proposed again.
 func (c *Coordinator) GetDecided(ctx context.Context, req GetRequest, proposed causal.Ballot) (GetResult, error) {
 	result, err := c.GetLatest(ctx, req)
 	if err != nil || result.State.Ballot().Compare(proposed) >= 0 {

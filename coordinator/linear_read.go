@@ -41,7 +41,8 @@ func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult,
 		case outcome == ringChanged:
 			continue
 		case !prevBallot.IsZero() && state.Ballot() == prevBallot && l.pl.isMajority(l.answered.Has):
-			// No coordinator is completing the proposal, and owners have promised a higher ballot.
+			// Two attempts in a row found the same unfinished proposal, so no coordinator is
+			// completing it. Owners have promised a higher ballot, so a new Paxos round is needed.
 			return l.recommit()
 		}
 		prevBallot = state.Ballot()

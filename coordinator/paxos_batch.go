@@ -45,9 +45,9 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 	return batchDecision, state
 }
 
-// decisionRank orders decisions by the work that they require. Apply and RecordRefusal need a new
-// value to be accepted, Refuse needs a majority that voted for the current value, and repeated
-// requests need neither.
+// decisionRank orders decisions by the work that they require. Apply and RecordRefusal need the
+// owners to accept a new value. Refuse needs a majority that voted for the current value. Applied
+// and Refused, the decisions for duplicate requests, need neither.
 func decisionRank(r register.Decision) int {
 	return [...]int{
 		register.Applied: 0, register.Refused: 1, register.Refuse: 2, register.RecordRefusal: 3, register.Apply: 4,
@@ -94,12 +94,14 @@ func (r *paxosRound) complete(step register.Step[causal.State]) {
 	r.waiters = nil
 }
 
-// recoverProposal corrects the result of a change that found its own request ID already recorded,
-// because a competing coordinator completed its proposal. It restores the proposed result if
-// exactly that proposal is known to have taken effect. This is unknown after several proposals, for
-// a retry, or if a retry may have overtaken this first attempt. In those cases the result reports
-// the stored version, because the write may have been applied to a different value than the one in
-// the proposal.
+// recoverProposal handles a change that looks like a duplicate of itself: a competing coordinator
+// completed the change's proposal, so the next attempt found the request ID already recorded. If
+// exactly that proposal is known to have taken effect, recoverProposal restores the result that was
+// computed for it.
+//
+// That is not known if the change was proposed several times, if it is a retry, or if a retry may
+// have overtaken this first attempt. The write may then have been applied to a different value than
+// the one in the proposal, so the result reports the stored version.
 func (w *waiter) recoverProposal() {
 	asProposed := w.decision == register.Refused && w.proposed.decision == register.RecordRefusal ||
 		w.decision == register.Applied && w.proposed.decision == register.Apply
@@ -187,8 +189,8 @@ func (r *paxosRound) failure(w *waiter, cause error) error {
 	return failed
 }
 
-// count returns the vote counts of the last Paxos message, for use in errors. If the message
-// reached a majority, only Live is set.
+// count returns the vote counts of the last Paxos message, for use in errors. If a majority granted
+// the message, only Live is set.
 func (r *paxosRound) count() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
 	granted := r.granted

@@ -51,8 +51,8 @@ type paxosRound struct {
 	recorder      voteRecorder
 	numBroadcasts int
 	unable        quorum.ReplicaSet // owners that returned an UnableError
-	// highestBallot holds the highest ballot number that each owner has reported, or unresponsive
-	// if its last vote was an error.
+	// highestBallot holds the highest ballot number that each owner has reported, or
+	// unresponsiveBallot if its last vote was an error.
 	highestBallot map[ring.NodeID]uint64
 }
 
@@ -144,8 +144,9 @@ func (r *paxosRound) nextBallot() register.Ballot {
 }
 
 // plan recomputes the placement and reports whether any waiters remain. It fails timed-out and
-// canceled waiters, so that nothing is proposed for them. It also fails the waiters that need an
-// owner if this node is no longer one, and those that were never proposed if too few owners are up.
+// canceled waiters, so that nothing is proposed for them. If this node no longer owns the item, it
+// fails the waiters that only an owner may coordinate. If too few owners are up, it fails the
+// waiters that were never proposed.
 func (r *paxosRound) plan() bool {
 	item := &r.waiters[0].req
 	old := r.pl

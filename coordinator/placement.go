@@ -107,8 +107,8 @@ func (pl *placement) numLive(strict bool) int {
 
 // Route lists the nodes that may coordinate a write.
 type Route struct {
-	// Owner reports that this node owns the item and should coordinate. Others and Slow are then
-	// used only if the local attempt fails, for example on a full disk.
+	// Owner reports that this node owns the item and should coordinate. HealthyNodes and SlowNodes
+	// are then used only if the local attempt fails, for example on a full disk.
 	Owner bool
 	// Others are the healthy nodes to forward the write to, best first. If none is reachable and
 	// LocalFallback is set, this node may coordinate as a fallback.

@@ -14,6 +14,7 @@ const (
 	maxPreparedBytes   = 64 << 20
 )
 
+// preparedBallot is a ballot that the owners have already promised, with the item's state.
 type preparedBallot = register.PreparedBallot[causal.State]
 
 // preparedCache holds each item's prepared ballot, which lets the next Paxos round skip the prepare

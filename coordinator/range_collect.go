@@ -14,9 +14,9 @@ import (
 // fails or is slow. In each set, at least one response must come from an owner, because fallbacks
 // hold only hinted writes and cannot show that a page is complete.
 //
-// A get uses the same rule to confirm that an item is absent, so collect reports every response to
-// the quorum state machine with the empty digest. Differences between the responses are resolved
-// later, per item.
+// The quorum state machine for gets enforces the same rule when an item is absent. To reuse it,
+// collect reports every response with the digest of an absent item. Differences between the
+// responses are resolved later, per item.
 func (r *rangeRun) collect(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

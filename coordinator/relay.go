@@ -55,7 +55,7 @@ type relayedWrite struct {
 	done       func(error) // nil after it has been called
 }
 
-// relay is Replicas.Write for a request with Via set. It reports the first acknowledgment from
+// relay is Replicas.Write for a request with RelayVia set. It reports the first acknowledgment from
 // either path. It reports only failures of the direct path, because an error from the relay may
 // concern the relay itself.
 func (c *Coordinator) relay(

@@ -8,7 +8,8 @@ import (
 )
 
 // StaleError is a replica's rejection of a request whose epoch predates a change of the item's
-// owners. An answer could otherwise count toward a quorum of former owners.
+// owners. If the replica answered instead, the request could succeed with a quorum of former
+// owners.
 type StaleError struct {
 	// Node is the rejecting replica, and Epoch is its current epoch.
 	Node  ring.NodeID

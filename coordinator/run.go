@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// run is the event loop shared by puts and gets. It has no goroutine of its own. A goroutine that
-// posts an event (an answer or a timeout) to an idle run becomes the run's owner and processes
-// events until the queue is empty. A run has at most one owner at a time.
+// run is the event loop of one put or get. It has no goroutine of its own. A goroutine that posts
+// an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
+// events until the queue is empty. At most one goroutine owns the loop at a time.
 type run struct {
 	c       *Coordinator
 	handler requestHandler
@@ -21,7 +21,7 @@ type run struct {
 	ctx, msgCtx context.Context
 	msgDeadline time.Time
 
-	// The following fields are accessed only by the goroutine that owns the run.
+	// The following fields are accessed only by the goroutine that owns the event loop.
 	inFlight   int         // number of unanswered messages
 	replied    bool        // the caller has received its reply
 	abandoned  bool        // no more messages are sent or awaited
@@ -32,17 +32,17 @@ type run struct {
 	events      []event
 	eventsBuf   [3]event // inline storage for events; avoids an allocation
 	numConsumed int      // index of the next unprocessed event
-	busy        bool     // a goroutine owns the run
+	busy        bool     // a goroutine owns the event loop
 	finished    bool     // further events are dropped
 
 	// heapPos and heapDeadline are guarded by Coordinator.mu. heapPos is the 1-based position in
-	// the timeout heap, or 0 if the run is not in the heap.
+	// the timeout heap, or 0 if the request is not in the heap.
 	heapPos      int
 	heapDeadline time.Time
 }
 
-// requestHandler is the put- or get-specific part of a run. Only the goroutine that owns the run
-// calls its methods.
+// requestHandler is the put- or get-specific part of a requestLoop. Only the goroutine that owns
+// the loop calls its methods.
 type requestHandler interface {
 	// onAnswer handles a replica's answer.
 	onAnswer(event)
@@ -63,7 +63,7 @@ type requestHandler interface {
 	finish()
 }
 
-// event is an input to a run's event loop.
+// event is an input to a request's event loop.
 type event struct {
 	typ     eventType
 	replica int
@@ -79,7 +79,7 @@ type eventType uint8
 const (
 	eventAnswer eventType = iota // a replica answered
 	eventTimeout
-	eventClose // the coordinator is closing, or the run must be abandoned
+	eventClose // the coordinator is closing, or the request must be abandoned
 )
 
 // slowTimer holds the deadline after which a replica is considered slow.
@@ -89,14 +89,14 @@ type slowTimer struct {
 	timeout  time.Duration
 }
 
-// begin initializes the run. The calling goroutine owns it and must call processEvents.
+// begin initializes the event loop. The calling goroutine owns it and must call processEvents.
 func (r *run) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
 	r.c, r.handler, r.ctx, r.msgCtx, r.busy, r.events = c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
 	r.msgDeadline, _ = r.msgCtx.Deadline()
 	c.running.Add(1)
 }
 
-// post queues an event and, if the run is idle, processes it on the calling goroutine. Any
+// post queues an event and, if the event loop is idle, processes it on the calling goroutine. Any
 // goroutine may call it.
 func (r *run) post(ev event) {
 	r.mu.Lock()
@@ -114,8 +114,8 @@ func (r *run) post(ev event) {
 	r.processEvents()
 }
 
-// processEvents handles events until the queue is empty or the run ends. The caller must own the
-// run.
+// processEvents handles events until the queue is empty or the request ends. The caller must own
+// the event loop.
 func (r *run) processEvents() {
 	for {
 		if !r.replied {
@@ -144,7 +144,7 @@ func (r *run) processEvents() {
 }
 
 // nextEvent returns the oldest queued event. If there is none, it schedules the next timeout,
-// releases ownership of the run and returns false.
+// releases ownership of the event loop and returns false.
 func (r *run) nextEvent() (event, bool) {
 	for {
 		r.mu.Lock()
@@ -171,7 +171,7 @@ func (r *run) nextEvent() (event, bool) {
 // cancelPollInterval is how often waiting requests check for context cancellation.
 const cancelPollInterval = 50 * time.Millisecond
 
-// nextTimeout returns the run's earliest pending deadline.
+// nextTimeout returns the request's earliest pending deadline.
 func (r *run) nextTimeout() time.Time {
 	if r.replied {
 		return r.msgDeadline
@@ -190,7 +190,8 @@ func (r *run) nextTimeout() time.Time {
 func (r *run) onTimeout(now time.Time) {
 	r.timeoutAt = time.Time{}
 	if r.replied {
-		// The transport enforces message deadlines, but the local disk may stall.
+		// The transport fails remote messages at their deadline, but a message to the local replica
+		// can wait forever on a stalled disk.
 		if !now.Before(r.msgDeadline) {
 			r.abandon()
 		}

@@ -9,8 +9,8 @@ import (
 // caller. When timeoutHeap reaches this size, such requests are abandoned.
 const maxLingeringRuns = 1 << 16
 
-// timeoutHeap is a min-heap of the requests (see run) that are waiting for replicas, ordered by
-// their next timeout. All runs share one timer.
+// timeoutHeap is a min-heap of the requests (see requestLoop) that are waiting for replicas,
+// ordered by their next timeout. All requests share one timer.
 type timeoutHeap []*run
 
 func (d timeoutHeap) Len() int           { return len(d) }
@@ -37,8 +37,8 @@ func (d *timeoutHeap) Pop() any {
 	return r
 }
 
-// scheduleTimeout schedules a timeout event for r. It returns false if the run must end instead,
-// because the coordinator is closed or too many runs await late answers.
+// scheduleTimeout schedules a timeout event for r. It returns false if the request must end
+// instead, because the coordinator is closed or too many requests await late answers.
 func (c *Coordinator) scheduleTimeout(r *run, at time.Time, late bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +64,7 @@ func (c *Coordinator) cancelTimeout(r *run) {
 }
 
 // setTimer arms the timer for the earliest timeout. c.mu must be held. The timer is not reset when
-// a run ends, because most runs end long before their timeout.
+// a request ends, because most requests end long before their timeout.
 func (c *Coordinator) setTimer() {
 	if len(c.timeouts) == 0 || !c.timerAt.IsZero() && !c.timeouts[0].heapDeadline.Before(c.timerAt) {
 		return
@@ -78,7 +78,7 @@ func (c *Coordinator) setTimer() {
 	}
 }
 
-// onTimer posts a timeout event to every run whose timeout has passed.
+// onTimer posts a timeout event to every request whose timeout has passed.
 func (c *Coordinator) onTimer() {
 	now := time.Now()
 	var runs []*run

@@ -82,7 +82,8 @@ var actionNames = [...]string{
 
 func (r *traceRecorder) elapsedMicros() uint32 { return uint32(time.Since(r.start).Microseconds()) }
 
-// recordSend records a message and returns a handle for recordAnswer, or -1 after the reply.
+// recordSend records a message and returns the index of its entry, the handle for recordAnswer, or
+// -1 after the reply.
 func (r *traceRecorder) recordSend(m traceEntry) int {
 	if r.closed {
 		return -1
@@ -116,7 +117,8 @@ func (r *traceRecorder) recordVersions(handle int, versions []causal.Dot) {
 	r.versions[handle] = versions
 }
 
-// markRepaired marks a replica's latest entry as stale and repaired.
+// markRepaired notes in a replica's latest trace entry that the replica was stale and is being
+// repaired.
 func (r *traceRecorder) markRepaired(replica int) {
 	if r.closed {
 		return

@@ -23,6 +23,8 @@ func (pl *placement) isMajority(counted func(replica int) bool) bool {
 	return len(pl.majorityShortfalls(counted)) == 0
 }
 
+// majorityShortfalls returns a {required, received} pair for each owner set in which the counted
+// owners are not a majority.
 func (pl *placement) majorityShortfalls(counted func(replica int) bool) [][2]int {
 	got := make([]bool, pl.numOwners)
 	for replica := range got {
@@ -44,8 +46,8 @@ func (pl *placement) majoritySize() (need int) {
 // have capacity for two votes per owner (see learnEpoch). If hints is not nil, owners that do not
 // grant the message are added to it, even after the caller has stopped reading votes.
 //
-// An accept goes to this node first, because this node passes the proposal to the backup archive,
-// which must not lack a value that other owners have accepted.
+// An accept message goes to this node first, because this node passes the proposal to the backup
+// archive. The archive must not lack a value that other owners have accepted.
 func (c *Coordinator) broadcast(
 	ctx context.Context, item causal.ItemKey, pl *placement, m register.Message[causal.State],
 	votes chan<- vote, hints *proposalHints,

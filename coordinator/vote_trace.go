@@ -13,7 +13,7 @@ import (
 // voteRecorder records the Paxos messages and votes of a request for its trace.
 type voteRecorder struct {
 	traceRecorder
-	handles [ring.MaxReplicas * 2]int // per replica: handle of the last message
+	handles [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
 	causes  []Cause
 	// nodes lists the recipients of the messages, and traceEntry.replica is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.

@@ -2,7 +2,8 @@ package ring
 
 import "slices"
 
-// Guardians returns the eligible coordinators of partition p in Base; see [Layout.Guardians].
+// Guardians returns the eligible coordinators (the owners and their fallbacks) of partition p in
+// the current layout, Base; see [Layout.Guardians].
 func (e *Epoch) Guardians(p, group int) []NodeID {
 	return e.basePlacement(group).coordinators(e.basePartition(p))
 }

@@ -19,9 +19,9 @@ type Facts struct {
 	// Epoch returns the latest epoch that a node is known to have reached, or 0 if unknown.
 	Epoch func(NodeID) uint64
 	// Complete reports whether a node has streamed all of partition p, in replication group n, as a
-	// member of the owner set introduced in epoch origin. It is not called for origin 0, whose
-	// owners have all data by definition. Data streamed before a partition was split counts for all
-	// of its parts.
+	// member of the owner set introduced in epoch origin. It is not called for origin 0, because
+	// the cluster's initial owners have all data by definition. Data streamed before a partition
+	// was split counts for all of its parts.
 	Complete func(node NodeID, p, n int, origin uint64) bool
 }
 
@@ -34,8 +34,9 @@ type Rule uint8
 
 // Conditions for committing a rebalance.
 const (
-	// OldFenced requires that the owners in Base that have not reached the joint epoch are too few
-	// to form a quorum. No read or write can then succeed on the old quorums alone.
+	// OldFenced requires that the owners in Base that have not yet learned of the rebalance
+	// (reached its joint epoch) are too few to form a quorum. No read or write can then succeed on
+	// the old quorums alone.
 	OldFenced Rule = iota
 	// NewComplete requires that a write quorum of the owners in Next has all acknowledged writes.
 	NewComplete
@@ -122,7 +123,8 @@ func clampQuorum(owners, want int) int { return min(max(want, 1), owners) }
 
 // MayDrop reports whether a node may delete its data for a partition and replication group. This
 // requires that the node is not an owner in Base or Next, and that all owners in Base have complete
-// data. The first condition alone would preserve quorums, but could lose the additional replicas.
+// data. The first condition alone would keep the data on a quorum of owners, but could leave fewer
+// than N copies.
 func (e *Epoch) MayDrop(node NodeID, p, group int, facts Facts) bool {
 	owners := e.Owners(p, group)
 	if slices.Contains(owners, node) || slices.Contains(e.NextOwners(p, group), node) {
@@ -146,8 +148,8 @@ type Pull struct {
 	// without any transfer. The caller must not modify the slice.
 	Sources []NodeID
 	// Need is the number of distinct sources that must be read in full. Any N-W+1 sources intersect
-	// every write quorum, and any R sources include a value that a read has returned, even if its
-	// write failed.
+	// every write quorum, and any R sources include every value that a read has returned, even a
+	// value whose write failed.
 	Need int
 }
 
@@ -156,8 +158,9 @@ type Pull struct {
 // moving partition must stream it, including those that already own it. Pull does not check whether
 // the node has already finished.
 //
-// Sources read in one epoch still count in a later one only if the partition has not changed in
-// between (see [Epoch.Changed]), because a mix of old and new owners is not a quorum of either set.
+// Sources that were read in one epoch count toward Need in a later epoch only if the partition's
+// owners have not changed in between (see [Epoch.Changed]), because a mix of old and new owners is
+// not a quorum of either set.
 func (e *Epoch) Pull(node NodeID, p int, q Quorums) (Pull, bool) {
 	sources := e.Owners(p, q.N)
 	pull := Pull{Sources: sources, Need: e.SourcesNeeded(p, q)}

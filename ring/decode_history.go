@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// history decodes an ownership history and validates that no entry's origin epoch is later than its
-// last change, and no epoch is later than e.Number.
+// history decodes an ownership history (see ownerHistory). It validates that no epoch in it is
+// later than e.Number, and that no owner set was introduced after its partition's last ownership
+// change.
 func (d *decoder) history(e *Epoch, cells int) (t ownerHistory) {
 	t.lastChanged = d.epochTable("changed", cells, e.Number)
 	t.origin = d.epochTable("origin", cells, e.Number)
@@ -25,7 +26,8 @@ func (d *decoder) history(e *Epoch, cells int) (t ownerHistory) {
 	return t
 }
 
-// dedicatedGroups decodes the replication groups of resized buckets into e.
+// dedicatedGroups decodes the replication groups of buckets whose replication was changed (see
+// Resized) into e.
 func (d *decoder) dedicatedGroups(e *Epoch, format byte) {
 	count := int(d.Uvarint("number of buckets with a changed replication factor",
 		1, uint64(dedicatedGroupLimit(e.Partitions()))))

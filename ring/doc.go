@@ -1,7 +1,7 @@
 // Package ring implements consistent hashing and replica placement. It defines tokens, partitions,
 // layouts and their planner, preference lists, and epochs. It also validates epoch transitions,
-// fences requests that were planned in an outdated epoch, previews a rebalance, and determines when
-// a rebalance can be committed.
+// rejects requests that were planned in an outdated epoch, previews a rebalance, and determines
+// when a rebalance can be committed.
 //
 // All functions are pure: they use no I/O, clock, goroutines or randomness. Layouts and epochs are
 // immutable, so all requests on a node can share them through one atomic pointer.
@@ -18,11 +18,11 @@
 //
 // # Zones and datacenters
 //
-// The positions in a list are divided into rounds. In each round, every zone that still has an
-// unused node appears exactly once. The first N owners are therefore in N distinct zones if there
-// are that many. Otherwise, no zone holds more replicas than necessary.
+// The positions in a list are divided into round-robin passes. In each pass, every zone that still
+// has an unused node appears exactly once. The first N owners are therefore in N distinct zones if
+// there are that many. Otherwise, no zone holds more replicas than necessary.
 //
-// A zone's name can include its datacenter (see [Datacenter]). The rounds then apply at two levels:
+// A zone's name can include its datacenter (see [Datacenter]). The passes then apply at two levels:
 // the list alternates between datacenters, and the nodes from each datacenter alternate between its
 // zones.
 package ring

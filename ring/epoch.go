@@ -24,7 +24,8 @@ type Epoch struct {
 	// It also covers values of N above the layout's Replicas because, when a cluster grows or
 	// shrinks, the owners for a larger N change at different epochs than those for a smaller N.
 	ownerHistory
-	// dedicatedGroups holds the additional replication groups of resized buckets.
+	// dedicatedGroups holds the additional replication groups of buckets whose replication was
+	// changed after their creation, one group per bucket (see Resized).
 	dedicatedGroups []dedicatedGroup
 }
 
@@ -73,9 +74,10 @@ func (e *Epoch) Moves(p, group int) bool {
 	return e.Joint() && e.Origin(p, group) != e.NextOrigin(p, group)
 }
 
-// Changed returns the latest epoch, up to and including e, in which the active owner sets of
-// partition p changed for the given replication group. Here and in the Origin methods, a group that
-// does not exist is clamped to [1, MaxReplicas].
+// Changed returns the latest epoch, up to and including e, in which the owners of partition p
+// changed for the given replication group: a rebalance of the partition began, was committed or was
+// aborted. Here and in [Epoch.Origin] and [Epoch.NextOrigin], a group number that does not exist is
+// clamped to [1, MaxReplicas].
 func (e *Epoch) Changed(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	return t.lastChanged.cell(cell)

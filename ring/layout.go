@@ -70,8 +70,8 @@ func newLayout(version uint64, members []Member, partitions, replicas int, owner
 	return l
 }
 
-// Renumber returns the same layout with a different version. It serves as the target of a rebalance
-// that changes only bucket replication.
+// Renumber returns the same layout with a different version. Use the result as the target layout of
+// a rebalance that changes only the replication settings of buckets.
 func (l *Layout) Renumber(version uint64) *Layout {
 	return newLayout(version, l.members, l.Partitions(), l.replicas, l.owners)
 }

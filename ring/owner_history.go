@@ -8,10 +8,10 @@ type ownerHistory struct {
 	nextOrigin  epochTable // set only in a joint epoch
 }
 
-// begin returns the history of the following joint epoch, in which no owner set is marked as
-// changing yet. Each partition is split into the given number of parts, and cells is the resulting
-// number of entries per table. The caller may modify the lastChanged and nextOrigin tables of the
-// result.
+// begin returns the ownership history for the joint epoch that starts a rebalance. No owner set is
+// marked as changing yet; see markMoved. Each partition is split into the given number of parts,
+// and cells is the resulting number of entries per table. The caller may modify the lastChanged and
+// nextOrigin tables of the result.
 func (t *ownerHistory) begin(parts, columns, cells int) ownerHistory {
 	origin := t.origin.split(parts, columns)
 	return ownerHistory{lastChanged: t.lastChanged.split(parts, columns).clone(cells), origin: origin,

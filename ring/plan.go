@@ -37,8 +37,8 @@ type PlanInput struct {
 //
 // Diversity is guaranteed. In a single datacenter, balance is guaranteed for every n up to the
 // number of zones, and for every n if there is only one zone. Otherwise, a new ring is very rarely
-// unbalanced. A changed ring can be off by up to a tenth of the partitions if zones have barely
-// more nodes than an owner list takes from each.
+// unbalanced. After a change, the balance can be off by up to a tenth of the partitions if each
+// zone has barely more nodes than it contributes to one owner list.
 //
 // Minimal movement is approximate, but nearly optimal for three replicas: when one node joins,
 // existing nodes become new owners of at most one partition. With more than three zones or with
@@ -54,8 +54,8 @@ func Plan(in PlanInput) (*Layout, error) {
 	pl := newPlanner(members, in)
 	pl.plan()
 	if nonzero := func(n int) bool { return n != 0 }; !pl.hasPrevious && slices.ContainsFunc(pl.need, nonzero) {
-		// Some quotas were missed. A second pass that starts from this result may meet them, and a
-		// new ring has no data to move.
+		// Some nodes did not get their target number of partitions. Planning again from this result
+		// may fix that, and costs no data movement because the ring is new.
 		in.Previous = pl.layout(in.Version)
 		pl = newPlanner(members, in)
 		pl.hasPrevious = false

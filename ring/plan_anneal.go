@@ -13,10 +13,11 @@ const typicalReplicas = 3
 var newOwnerCost = [MaxReplicas]int{1, 1, typicalReplicas - 1: 8, 1, 1, 1, 1}
 
 const (
-	// These constants budget one annealing pass. The first run makes attemptsPerRow attempts for
-	// each partition (row) that moves data, and each later run doubles that. The first pass makes
-	// at most attemptsPerPartition attempts per partition. No pass exceeds maxAttemptsPerPass,
-	// which takes about a second.
+	// These constants limit the random moves (attempts) in one annealing pass. A pass repeats the
+	// cooling schedule. The first schedule makes attemptsPerRow attempts for each partition (row)
+	// that moves data, and each later schedule doubles that. The first pass makes at most
+	// attemptsPerPartition attempts per partition. No pass exceeds maxAttemptsPerPass, which takes
+	// about a second.
 	attemptsPerRow, attemptsPerPartition, maxAttemptsPerPass = 1 << 10, 1 << 10, 1 << 22
 
 	// If the layout still moves more data than necessary after a pass, annealing restarts with
@@ -30,8 +31,10 @@ const (
 )
 
 // annealer uses simulated annealing to reduce the data movement of a complete, balanced layout. Its
-// moves preserve the balance. Either two rows swap cells in as many columns as the zone constraints
-// require (a Kempe chain interchange), or one node replaces another within the slot bounds of both.
+// moves preserve the balance. It works on the planner's grid, which has one row per partition and
+// one column per owner position. In one kind of move, two rows swap cells in as many columns as the
+// zone constraints require (a Kempe chain interchange). In the other, one node replaces another,
+// provided that both stay within their slotBounds.
 //
 // The search starts from rows with a nonzero cost, in which an existing node becomes a new owner.
 // Nodes that join the ring cost nothing, because they must stream their quota wherever they are
@@ -40,14 +43,14 @@ type annealer struct {
 	*planner
 	*slotBounds
 	rng       splitMix
-	surplus   []int   // indexed like planner.need: slots in the prefix, minus minSlots
+	surplus   []int   // per column and node: partitions owned up to that column, minus minSlots
 	moveCost  [][]int // [column][previous column]: cost of moving a node between the two
 	rowCosts  []int   // indexed by row
 	totalCost int
 
 	costlyRows    rowSet  // rows whose data movement cost is not zero
-	expensiveRows rowSet  // rows that cost at least one new owner at typicalReplicas
-	rowsByNode    [][]int // indexed like planner.need: the rows that have the node in the column
+	expensiveRows rowSet  // rows that cost at least as much as a new owner at N = typicalReplicas
+	rowsByNode    [][]int // per column and node: the rows that have the node in the column
 	rowIndex      []int   // indexed like cells: the row's position in its rowsByNode list
 
 	// pairCounts holds, for each node and zone, how often the node shares a row with a node of that
@@ -98,8 +101,8 @@ func (a *annealer) avoidableMoves() int {
 	if !a.onlyAddsNodes {
 		return n - a.gainedSlots()[prefix-1]
 	}
-	// A join rarely requires existing nodes to gain slots, so the gains in the grid may themselves
-	// be avoidable. Discount only the gains that the lower bounds require.
+	// Adding nodes rarely requires an existing node to own more partitions, so such gains may
+	// themselves be avoidable. Subtract only the gains that a node needs to reach minSlots.
 	oldCounts := a.prefixCounts(a.countColumns(a.previousCells))
 	for node, isNew := range a.isNew {
 		if idx := (prefix-1)*len(a.members) + node; !isNew {
@@ -109,8 +112,8 @@ func (a *annealer) avoidableMoves() int {
 	return n
 }
 
-// gainedSlots returns, for each column, the number of partitions (slots) that existing nodes have
-// gained since the previous layout, counting the columns up to and including that one.
+// gainedSlots returns, at index N-1, the total number of partitions (slots) that existing nodes
+// have gained since the previous layout at replication factor N.
 func (pl *planner) gainedSlots() []int {
 	sum := make([]int, pl.replicas)
 	oldCounts := pl.prefixCounts(pl.countColumns(pl.previousCells))
@@ -172,7 +175,8 @@ func newAnnealer(pl *planner, pass int) *annealer {
 	return a
 }
 
-// minCost returns a lower bound on the cost of any layout with the current slot counts.
+// minCost returns a lower bound on the cost of any layout in which each node owns as many
+// partitions as it does now.
 func (a *annealer) minCost() (cost int) {
 	for m, slots := range a.gainedSlots() {
 		cost += slots * newOwnerCost[m]
@@ -180,7 +184,8 @@ func (a *annealer) minCost() (cost int) {
 	return cost
 }
 
-// cellCost returns the data movement cost of placing node in column m of row p.
+// cellCost returns the data movement cost of making node the owner at position (column) m of
+// partition (row) p.
 func (a *annealer) cellCost(p, m, node int) int {
 	if a.isNew[node] {
 		return 0

@@ -2,11 +2,11 @@ package ring
 
 import "slices"
 
-// placeByAugmenting puts node into column m when placeBySwap cannot. It finds the shortest
-// augmenting path by breadth-first search: node takes the cell of a second node, which takes the
-// cell of a third, and so on until a node fits an empty cell. This is needed only if rows contain
-// several nodes from one zone or datacenter. It returns the rows that still have holes, and reports
-// whether it placed the node.
+// placeByAugmenting puts node into an empty cell (hole) of grid column m when placeBySwap cannot.
+// It finds the shortest augmenting path by breadth-first search: node takes the cell of a second
+// node, which takes the cell of a third, and so on until a node fits an empty cell. This is needed
+// only if rows contain several nodes from one zone or datacenter. It returns the rows that still
+// have holes, and reports whether it placed the node.
 func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	steps := make([]pathStep, len(pl.members))
 	for i := range steps {
@@ -43,8 +43,8 @@ func (pl *planner) rowsOwnedByOthers(m, node int) []int {
 }
 
 // expandSearch appends to queue each unvisited node that queue[0] can displace from column m of one
-// of the rows. It also returns the rows that remain candidates for other nodes of the same zone,
-// which are those that queue[0] could not enter because it is already in them.
+// of the rows. It also returns the rows that queue[0] could not enter because it is already in
+// them. Other nodes of the same zone may still be able to enter those rows.
 func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (newQueue, remaining []int) {
 	next := queue[0]
 	remaining = rows[:0]

@@ -5,10 +5,10 @@ import (
 	"slices"
 )
 
-// slotBounds gives the range of slot counts that is balanced for each node and prefix. A prefix is
-// the first columns of the planner's grid, and a node has one slot for each partition that it owns
-// in those columns. When nodes tie for a slot, the quotas are only one of several balanced
-// assignments. All slices are indexed like planner.need, by the last column of the prefix.
+// slotBounds gives the number of partitions (slots) that each node may own at each replication
+// factor N in a balanced layout. This is a range, because the quotas are only one of several
+// balanced assignments when nodes tie for a slot. All slices are indexed by
+// (N-1)*len(members)+node.
 type slotBounds struct {
 	minSlots   []int
 	allowExtra []bool // whether the node may have minSlots+1 slots

@@ -13,11 +13,11 @@ const (
 // contains its zone only by replacing the node from that zone. Two patterns would therefore force
 // other nodes to move:
 //
-//   - A node has almost no rows without that zone, so it cannot give slots to the new node. To
-//     avoid this, each node should share rows equally often with every other zone.
-//   - A row contains several small zones, and the new node's zone must appear in every row for a
-//     larger N, so one of them must leave. To avoid this, all rows should have a similar mix of
-//     small and large zones.
+//   - A node has almost no rows without that zone, so it cannot hand over partitions to the new
+//     node. To avoid this, each node should share rows equally often with every other zone.
+//   - A row contains several small zones. For a larger N, the new node's zone must appear in every
+//     row, so one of the small zones must leave the row. To avoid this, all rows should have a
+//     similar mix of small and large zones.
 func (pl *planner) diversify() {
 	pairs := len(pl.members) * len(pl.zoneSize)
 	if pl.replicas < typicalReplicas || len(pl.zoneSize) == 1 || pairs > maxPairCounts {

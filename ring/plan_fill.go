@@ -73,8 +73,8 @@ func (pl *planner) rowContains(p, node int) bool {
 }
 
 // groupByNewOwners groups rows by the number of their owners that must stream the partition.
-// Filling the groups in order gives every row one new owner before any row gets a second, so a
-// quorum of owners already has the data.
+// Filling the groups in order gives every row one new owner before any row gets a second. Each
+// partition thus keeps a quorum of owners that already have its data, where possible.
 func (pl *planner) groupByNewOwners(rows []int) [][]int {
 	groups := make([][]int, pl.replicas+1)
 	for _, p := range rows {

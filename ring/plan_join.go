@@ -3,33 +3,34 @@ package ring
 import "slices"
 
 const (
-	// These constants bound the number of rows that are compared for each slot of a new node. The
-	// more slots there are to fill, the fewer rows are compared.
+	// These constants bound the number of rows that are compared each time a new node is given a
+	// partition. The more partitions the new nodes need, the fewer rows are compared.
 	minCandidates, maxCandidates = 8, 100
-	// maxJoinWork limits the total number of rows that a joiner examines while inserting new nodes.
+	// maxJoinWork limits the total number of rows that a newNodeInserter examines while inserting
+	// new nodes.
 	maxJoinWork = 1 << 22
 
-	// These terms dominate the score of a candidate insertion (see chain). Filling an empty cell
-	// ranks first, followed by rows with fewer new nodes, so that partitions keep a quorum of
-	// owners that already have the data where possible.
+	// These terms dominate the score of a candidate insertion (see displacementChain). Filling an
+	// empty cell ranks first, followed by rows with fewer new nodes, so that partitions keep a
+	// quorum of owners that already have the data where possible.
 	holeBonus, crowdingPenalty int64 = 1 << 54, -1 << 45
 )
 
 // joiner inserts new nodes into the rows of the previous layout such that no existing node becomes
 // a new owner at any replication factor. A new node displaces an owner, which either displaces a
-// later owner or leaves the row, and so on; this sequence is a chain. In every prefix that contains
-// the new node, exactly one existing node therefore loses its slot. The joiner prefers chains that
-// take slots from nodes with a surplus.
+// later owner or leaves the row, and so on; this sequence is a chain. At every replication factor
+// at which the new node is an owner, exactly one existing node therefore loses the partition. The
+// inserter prefers chains that take partitions from nodes that have more than their share.
 type joiner struct {
 	*planner
 	*slotBounds
 	rowsExamined   int   // counts toward maxJoinWork
-	surplus        []int // indexed like planner.need: slots in the prefix, minus minSlots
-	remainingSlots []int // per column: slots in the prefix that new nodes have yet to take
+	surplus        []int // per column and node: partitions owned up to that column, minus minSlots
+	remainingSlots []int // at index N-1: partitions that new nodes have yet to take at that N
 	insertedPerRow []int // new nodes inserted into each row
-	numCandidates  int   // rows to compare for each slot
+	numCandidates  int   // rows to compare for each insertion
 
-	// State of the search for a chain.
+	// State of the search for the best displacementChain.
 	firstRelaxedColumn int // first column in which a node may fall below minSlots
 	current, best      chain
 }
@@ -39,12 +40,12 @@ type chain struct {
 	row       int // the row that changes, or hole if no chain has been found
 	oldRow    []int
 	newRow    [MaxReplicas]int
-	displaced [MaxReplicas]int // per column: the node that drops out of the prefix
+	displaced [MaxReplicas]int // at index N-1: the node that is no longer among the first N owners
 	score     int64
 }
 
 // insertNewNodes inserts the new nodes into pl.initialCells. It does nothing if insertion alone
-// cannot produce a valid layout, because existing nodes must also gain slots or existing rows
+// cannot produce a valid layout, because existing nodes must also gain partitions or existing rows
 // violate the zone constraints.
 func (pl *planner) insertNewNodes() {
 	if !pl.onlyAddsNodes || len(pl.newNodes) == 0 || len(pl.newNodes) == len(pl.members) || !pl.initialCellsValid() {
@@ -101,9 +102,9 @@ func newJoiner(pl *planner, quota []int) *joiner {
 	return j
 }
 
-// insertAll inserts the new nodes column by column, counting down slots, the number of cells that
-// each node should get in each column. If a node fits in no row, its remaining cells in that column
-// are left for fillColumn.
+// insertAll inserts the new nodes column by column. slots holds the number of cells that each node
+// should get in each column, and is decremented as they are assigned. If a node fits in no row, its
+// remaining cells in that column are left for fillColumn.
 func (j *joiner) insertAll(slots []int) {
 	for m := range j.replicas {
 		for progress := true; progress; {
@@ -168,9 +169,9 @@ func (j *joiner) evaluateRow(p, m, node int) bool {
 	return j.extendChain(m, row[m], int64(j.insertedPerRow[p])*crowdingPenalty)
 }
 
-// extendChain recursively tries every continuation of the current chain after column m, given the
-// node that has dropped out of that prefix. It updates j.best and reports whether any continuation
-// is valid.
+// extendChain recursively tries every way to continue the current displacement chain after column
+// m. displaced is the node that was pushed out of columns 0 to m. It updates j.best and reports
+// whether any continuation is valid.
 func (j *joiner) extendChain(m, displaced int, score int64) (fits bool) {
 	t := &j.current
 	for x := range m {
@@ -203,15 +204,16 @@ func (j *joiner) extendChain(m, displaced int, score int64) (fits bool) {
 	return fits
 }
 
-// displacementScore returns the benefit of removing node from the prefix that ends at column m, and
-// reports whether that is allowed.
+// displacementScore returns the benefit of removing node from columns 0 to m of a row, and reports
+// whether that is allowed.
 func (j *joiner) displacementScore(m, node int) (gain int64, ok bool) {
 	if node == hole {
 		return holeBonus, true
 	}
 	idx := m*len(j.members) + node
-	// The gain is the decrease in the sum of squared surpluses. If the node may have an extra slot,
-	// its surplus is measured from the middle of its range.
+	// The gain is the decrease in the sum of squared surpluses, where a surplus is the number of
+	// partitions that a node owns above minSlots. If the node may own minSlots+1 partitions, its
+	// surplus is measured from halfway between the two.
 	gain = 2*int64(j.surplus[idx]) - 1
 	if j.allowExtra[idx] {
 		gain--
@@ -219,7 +221,7 @@ func (j *joiner) displacementScore(m, node int) (gain int64, ok bool) {
 	if j.surplus[idx] <= 0 {
 		gain *= int64(newOwnerCost[m]) * 64
 	}
-	// Scale the gain up when the new nodes have fewer slots left to take in this prefix.
+	// Scale the gain up when the new nodes have fewer partitions left to take in columns 0 to m.
 	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplus[idx] > 0
 }
 

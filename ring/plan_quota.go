@@ -2,7 +2,8 @@ package ring
 
 import "container/heap"
 
-// quotas returns how many partitions each node should own in each column, indexed like pl.need.
+// quotas returns how many partitions each node should own in each column, indexed like
+// pl.unmetQuota.
 //
 // For each column, it apportions one slot per partition by the Sainte-Laguë method, giving each
 // slot to the node that has the fewest relative to its weight. The method is proportional, is
@@ -47,7 +48,8 @@ func (pl *planner) quotas() []int {
 	return quota
 }
 
-// slotHeap is a min-heap of nodes whose root receives the next slot.
+// slotHeap is a min-heap of nodes whose root is the node that is apportioned the next partition
+// (slot).
 type slotHeap struct {
 	weight        []uint64
 	assignedSlots []int // per node: slots assigned in all columns so far

@@ -3,7 +3,7 @@ package ring
 // reorderRows brings column m closer to its quotas by moving nodes within rows. Such a move is
 // cheap, because the node already owns the partition at the higher replication factors. Only owners
 // that are above their quota move or leave. It tries three kinds of move, best first: swapInRow,
-// demote and promote.
+// moveOwnerBack and moveOwnerForward.
 func (pl *planner) reorderRows(m int) {
 	if !pl.hasPrevious {
 		return

@@ -43,9 +43,10 @@ func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	return holes[:len(holes)-1], true
 }
 
-// swapCandidates returns up to limit rows whose columns 0 to m contain no node that conflicts with
-// node in column m, or is equivalent to it. These columns never contain node itself. They also lack
-// its datacenter or zone in the current round-robin pass, unless that pass starts at column m.
+// swapCandidates returns up to limit rows that can be swap partners for placing node in column m.
+// In such a row, no earlier column conflicts with node, and the owner of column m is not
+// interchangeable with node. Columns 0 to m therefore never contain node itself. They also lack its
+// datacenter or zone in the current round-robin pass, unless that pass starts at column m.
 func (pl *planner) swapCandidates(m, node, limit int) []int {
 	var rows []int
 	start := int(hashInts(uint64(m), uint64(node)) % uint64(pl.partitions))

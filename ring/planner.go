@@ -22,7 +22,7 @@ type planner struct {
 	partitions int
 	replicas   int
 	dcRound    []int   // per column: its round-robin pass over datacenters; see assignRounds
-	zoneRound  [][]int // [datacenter][dcRound value]: the round-robin pass over its zones
+	zoneRound  [][]int // [datacenter][datacenter pass]: the round-robin pass over its zones
 
 	hasPrevious   bool   // whether there is a previous layout
 	onlyAddsNodes bool   // whether all previous members remain, unchanged
@@ -30,10 +30,10 @@ type planner struct {
 	isNew         []bool // per node: whether it is absent from previousCells
 	newNodes      []int  // the nodes for which isNew is true
 	initialCells  []int  // the initial grid: previousCells with new nodes inserted
-	initialCounts []int  // indexed like need: how often each node occurs in each column of initialCells
+	initialCounts []int  // indexed like unmetQuota: how often each node occurs in each column of initialCells
 	cells         []int  // the grid, in row-major order
-	// need[column*len(members)+node] is the number of cells that the node still needs in the column
-	// to meet its quota. It is negative if the node exceeds its quota.
+	// unmetQuota[column*len(members)+node] is the number of cells that the node still needs in the
+	// column to meet its quota. It is negative if the node exceeds its quota.
 	need []int
 }
 
@@ -78,10 +78,10 @@ func newPlanner(members []Member, in PlanInput) *planner {
 	return pl
 }
 
-// assignRounds returns the round number of each position in an owner list, given the sizes of the
-// datacenters or zones. A round is one round-robin pass: round r has one position for each
+// assignRounds returns the number of the round-robin pass that each position in an owner list
+// belongs to, given the sizes of the datacenters or zones. Pass r has one position for each
 // datacenter or zone that has more than r members. Once all members are used, each further position
-// is its own round.
+// is its own pass.
 func assignRounds(sizes []int, positions int) []int {
 	round := make([]int, 0, positions)
 	for r := 0; len(round) < positions; r++ {
@@ -117,7 +117,8 @@ func (pl *planner) loadPrevious(prev *Layout) {
 	}
 }
 
-// countColumns returns how often each node occurs in each column of cells, indexed like pl.need.
+// countColumns returns how often each node occurs in each column of cells, indexed like
+// pl.unmetQuota.
 func (pl *planner) countColumns(cells []int) []int {
 	counts := make([]int, pl.replicas*len(pl.members))
 	for i, node := range cells {

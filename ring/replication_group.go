@@ -47,8 +47,8 @@ type dedicatedGroup struct {
 }
 
 const (
-	// maxDedicatedGroups limits the number of dedicated groups, because the storage keys of replica
-	// watermarks encode the group number in one byte.
+	// maxDedicatedGroups limits the number of single-bucket replication groups, because the storage
+	// keys of replica watermarks encode the group number in one byte.
 	maxDedicatedGroups = 255 - MaxReplicas
 	// maxDedicatedCells limits the number of dedicated groups times the number of partitions, which
 	// is the size of their ownership history tables, so that an encoded epoch fits in a Paxos
@@ -150,10 +150,10 @@ func (e *Epoch) historyCell(p, group int) (*ownerHistory, int) {
 	return &e.ownerHistory, p*MaxReplicas + min(max(group, 1), MaxReplicas) - 1
 }
 
-// beginDedicatedGroups initializes the dedicated groups of the joint epoch e, whose own
-// ownerHistory must already be set. It copies the groups of prev and adds one for each bucket that
-// is resized for the first time. All partitions of a resized bucket are marked as moving, even if
-// their owners are unchanged, because the quorum sizes change.
+// beginDedicatedGroups initializes the dedicated (single-bucket) replication groups of the joint
+// epoch e, whose own ownerHistory must already be set. It copies the groups of prev and adds one
+// for each bucket that is resized for the first time. All partitions of a resized bucket are marked
+// as moving, even if their owners are unchanged, because the quorum sizes change.
 func (e *Epoch) beginDedicatedGroups(prev *Epoch, resizes []Resize) error {
 	parts, cells := e.Partitions()/prev.Partitions(), e.Partitions()
 	for _, c := range prev.dedicatedGroups {

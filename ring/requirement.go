@@ -34,8 +34,8 @@ func (s placement) requirements(p, level int) (reqs []requirement) {
 	return reqs
 }
 
-// fenceRequirements returns how many old owners must have reached the joint epoch so that the
-// remaining ones cannot form a read or write quorum.
+// fenceRequirements returns how many old owners must have learned of the rebalance (reached the
+// joint epoch) so that the remaining ones cannot form a read or write quorum.
 func (e *Epoch) fenceRequirements(p int, q Quorums) (reqs []requirement) {
 	for _, level := range []int{q.R, q.W} {
 		for _, req := range e.basePlacement(q.N).requirements(e.basePartition(p), level) {

@@ -33,20 +33,20 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 }
 
 // walker builds a preference list by walking the ring clockwise. It arranges the nodes that it
-// visits in round-robin passes, called rounds. Every datacenter with an unused node appears once
-// per round, and rotates through its own zones in the same way. A node is deferred until both its
-// datacenter and its zone are eligible.
+// visits in round-robin passes. Every datacenter with an unused node appears once per pass, and
+// rotates through its own zones in the same way. A node is deferred until both its datacenter and
+// its zone are eligible.
 type walker struct {
 	layout     *Layout
 	visited    []bool  // indexed by member
 	zoneCounts []int   // nodes in list from each zone
 	dcCounts   []int   // nodes in list from each datacenter
-	zoneRounds []round // current round of zones in each datacenter
-	dcRound    round   // current round of datacenters
+	zoneRounds []round // current round-robin pass over the zones of each datacenter
+	dcRound    round   // current round-robin pass over the datacenters
 	deferred   []uint16
 	list       []uint16
 	// quota, if not nil, is the number of nodes required from each datacenter. The walker then
-	// ignores datacenter rounds, which does not affect the order within a datacenter.
+	// ignores the passes over datacenters, which does not affect the order within a datacenter.
 	quota []int
 }
 
@@ -85,8 +85,8 @@ func (w *walker) walk(p, numListed int, needMore func() bool) {
 	}
 }
 
-// resetRounds recomputes the current rounds from the counts, so that they are correct even after an
-// owner list that was not planned in rounds.
+// resetRounds recomputes the current round-robin passes from the node counts, so that they are
+// correct even if the owner list does not follow round-robin order.
 func (w *walker) resetRounds() {
 	for d, zones := range w.layout.dcZones {
 		w.zoneRounds[d] = nextRound(zones, w.zoneCounts, w.layout.zoneSize)
@@ -126,8 +126,8 @@ func (w *walker) belowQuota() bool {
 	return false
 }
 
-// add appends member m to the list, and starts the next zone or datacenter round if m completes the
-// current one.
+// add appends member m to the list, and starts the next round-robin pass over zones or datacenters
+// if m completes the current one.
 func (w *walker) add(m uint16) {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
@@ -142,13 +142,13 @@ func (w *walker) add(m uint16) {
 	}
 }
 
-// round is one round-robin pass over datacenters or zones. Its participants are the least used ones
-// that still have unused nodes. uses is their use count at the start of the round, and remaining is
-// the number that have yet to contribute a node.
+// round is one round-robin pass over datacenters or zones. Of those that still have unused nodes,
+// the ones with the fewest nodes in the list take part. startCount is how many nodes each of them
+// had in the list when the pass began. remaining is how many of them have yet to contribute a node.
 type round struct{ uses, remaining int }
 
-// nextRound returns the next round over groups, which are datacenters or zones, given the number of
-// used nodes and the size of each.
+// nextRound returns the next round-robin pass over groups, which are datacenters or zones, given
+// the number of used nodes and the size of each.
 func nextRound(groups, used, sizes []int) (r round) {
 	for _, g := range groups {
 		switch {

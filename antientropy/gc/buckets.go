@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A dropped bucket's data is deleted twice, because writes admitted before the drop can still
-// arrive until they time out.
+// A dropped bucket's data is deleted twice. Writes that were admitted before the drop can still
+// arrive after the first pass, so the second pass runs once they have timed out.
 const (
 	numDropPasses    = 2
 	dropPollInterval = time.Second

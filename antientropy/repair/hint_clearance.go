@@ -32,9 +32,9 @@ func (c *hintClearance) resetLocked(epoch uint64) {
 	}
 }
 
-// participants returns the nodes that a partition's round needs: its eligible coordinators, and the
-// holders (all nodes that may hold acknowledged writes) that have not yet confirmed that they have
-// no hints at or below a round's proposed low watermark.
+// participants returns the nodes that a partition's round needs: its eligible coordinators, plus
+// any node in holders that has not yet confirmed that it has no old hints (see
+// noHintConfirmations). holders lists all nodes that may hold acknowledged writes.
 func (c *hintClearance) participants(
 	epoch *ring.Epoch, part antientropy.GroupPartition, holders []ring.NodeID,
 ) []ring.NodeID {
@@ -54,8 +54,9 @@ func (c *hintClearance) participants(
 	return out
 }
 
-// recordReply records a node's reply to a request to close a timestamp. hinted holds the indexes of
-// the partitions for which the node still has hints at or below that timestamp.
+// recordReply records a node's reply to the first step of a watermark round, in which it promises
+// to reject new writes up to a timestamp. hinted holds the indexes of the partitions for which the
+// node still has hints at or below that timestamp.
 func (c *hintClearance) recordReply(epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

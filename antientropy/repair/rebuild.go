@@ -30,8 +30,8 @@ type Rebuilder struct {
 // NewRebuilder returns a Rebuilder that syncs through s and shares its options.
 func NewRebuilder(s *Sessions) *Rebuilder { return &Rebuilder{opts: s.opts, sessions: s} }
 
-// RebuildState tracks the running rebuilds for a ring of 2^Bits partitions. It is reset when
-// partitions are split, because a split renumbers them.
+// RebuildState tracks the running rebuilds for a ring of 2^PartitionBits partitions. It is reset
+// when partitions are split, because a split renumbers them.
 type RebuildState struct {
 	Bits  int
 	Parts map[antientropy.GroupPartition]*antientropy.Rebuild

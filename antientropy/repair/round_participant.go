@@ -166,7 +166,8 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 			if c.Rebuilding {
 				return
 			}
-			// The current low watermark is at least the one that this owner reported in the round.
+			// The new GC threshold is the lowest low watermark that any owner reported in the
+			// round. This owner's current low watermark is at least the one that it reported.
 			c.GCThreshold = max(c.GCThreshold, min(gcThresholds[part], c.LowWatermark))
 			c.LowWatermark = max(c.LowWatermark, lowWatermark)
 		})

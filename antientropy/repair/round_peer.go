@@ -18,6 +18,8 @@ const pairSyncTimeout = time.Hour
 // roundPeer implements antientropy.RoundPeer. It handles requests to this node directly.
 type roundPeer struct{ rounds *Rounds }
 
+// attest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node including this
+// one.
 func (p roundPeer) attest(ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
 	r := p.rounds
 	if id == r.opts.Self {

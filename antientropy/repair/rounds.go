@@ -112,9 +112,9 @@ func (r *Rounds) ObserveEpoch() bool {
 	}
 }
 
-// knewEpochBefore reports whether this node learned of epoch before h. Until then it took part in
-// writes of the previous epoch, which may have been acknowledged by nodes that a round at this
-// epoch does not include.
+// knewEpochBefore reports whether this node learned of epoch before the timestamp h. Until it did,
+// it took part in writes planned at the previous epoch. Those writes may have been acknowledged by
+// nodes that a watermark round at the new epoch does not include.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()
 	return epoch == 0 || seen.epoch == epoch && seen.at < h

@@ -68,15 +68,17 @@ type Detector struct {
 	opts            Options
 	startClockBound causal.HLC // persisted clock bound at startup
 
-	// clocks and logs hold the clock bounds and write-ahead log positions that peers reported.
+	// peerClockBounds and peerLogPositions hold the clock bounds and write-ahead log positions that
+	// peers reported.
 	clocks *peerPositions
 	logs   *logPositions
 	// rollbackSem serializes HandleRollback. It is held until that method's writes are durable.
 	rollbackSem chan struct{}
 
 	mu sync.Mutex
-	// reported is the highest position that peers have recorded for this node, if it is ahead of
-	// the disk at startup. handled is the value of reported that HandleRollback last processed.
+	// reportedPosition holds the highest clock bound and log position that peers have recorded for
+	// this node, if they are ahead of the disk at startup. handledPosition is the value of
+	// reportedPosition that HandleRollback last processed.
 	reported, handled nodePosition
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
@@ -274,7 +276,8 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 	if d.CheckClockRollback(causal.HLC(reply.GetRemembered())) {
 		d.HandleRollback()
 	}
-	// Adopt the peer's closed timestamp, which covers every round that the peer took part in.
+	// Adopt the peer's closed timestamp, up to which it has promised to reject new writes. It
+	// covers every watermark round that the peer took part in.
 	if closed := causal.HLC(reply.GetAttested()); closed > d.opts.Store.WatermarkStore().ClosedTimestamp() &&
 		d.opts.Clock.Observe(closed) == nil {
 		if err := d.opts.Store.WatermarkStore().CloseTimestamp(ctx, closed); err != nil {

@@ -11,8 +11,9 @@ import (
 )
 
 // logPositions tracks the write-ahead log positions of peers, and which peers have yet to confirm
-// this node's own position. A node detects a disk rollback when its log ends before a position that
-// a peer recorded.
+// this node's own position. A peer confirms it by reporting a record of this node's log that shows
+// no rollback. A node detects a disk rollback when its log ends before a position that a peer
+// recorded.
 type logPositions struct {
 	*peerPositions
 	// confirmedVersion is the value of version when a peer last confirmed this node's log position.
@@ -23,9 +24,9 @@ func newLogPositions() *logPositions {
 	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockFields+1)}
 }
 
-// start marks every member as unconfirmed at this process's starting log position, and discards the
-// entries of former members. A member that is still unconfirmed from an earlier process keeps that
-// process's position.
+// start records that every member has yet to confirm startPosition, this node's log position at
+// startup. If a member never confirmed an earlier startup, that earlier position is kept instead.
+// start also discards the entries of former members.
 func (l *logPositions) start(startPosition uint64, members []ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,8 +77,8 @@ func (l *logPositions) checkRollback(id ring.NodeID, r *pb.RememberedLog, proces
 	return 0
 }
 
-// confirmAll marks every member as confirmed. It is called once a rollback has been handled, which
-// makes further reports of it irrelevant.
+// confirmAll treats every member as having confirmed this node's log position at startup. It is
+// called once a rollback has been handled, which makes further reports of it irrelevant.
 func (l *logPositions) confirmAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -90,9 +91,9 @@ func (l *logPositions) confirmAll() {
 }
 
 // saveConfirmations durably records which members have confirmed this node's startup log position.
-// This must happen before a member learns a new log position, or the next process would compare
-// that position with this process's starting position and detect a false rollback. Concurrent calls
-// share writes.
+// This must happen before a member learns a new log position. Otherwise, after a restart, this node
+// would compare the member's newer record with the old, unconfirmed startup position and detect a
+// false rollback. Concurrent calls share writes.
 func (l *logPositions) saveConfirmations(s *storage.Store) error {
 	l.mu.Lock()
 	confirmed := l.confirmedVersion

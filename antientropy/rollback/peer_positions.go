@@ -52,12 +52,12 @@ func newClockPositions() *peerPositions { return newPeerPositions("node/remember
 type peerPosition struct {
 	process             uint64
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
-	current             uint64    // highest value reported by process
+	current             uint64    // highest value reported by the member's current process
 	maxPrevious         uint64    // highest value reported by earlier processes
 	// unconfirmedStart is used only for log positions. It is this node's log position at startup,
-	// or 0 once the member has reported the position that it recorded. Another restart before that
-	// report leaves it unchanged, because writes made since a disk rollback could otherwise hide
-	// the rollback.
+	// or 0 once the member has sent its own record of this node's log position for comparison. If
+	// this node restarts again before then, the value is kept, because writes made since a disk
+	// rollback could otherwise hide the rollback.
 	unconfirmedStart uint64
 }
 

@@ -11,9 +11,9 @@ import (
 )
 
 // OnStale is called when another owner's tombstone GC threshold exceeds the local low watermark, so
-// the local replica may have missed purged deletes. It normally starts a rebuild. A new owner
-// without a watermark is not stale: it may not have streamed the partition or completed a round
-// yet.
+// the local replica may have missed purged deletes. It normally starts a rebuild. A new owner that
+// has no low watermark yet is not stale, because it may not have streamed the partition or
+// completed a watermark round yet.
 func (t *Table) OnStale(part antientropy.GroupPartition, gcThreshold causal.HLC) {
 	if local := t.Get(part); local.LowWatermark == 0 && t.mayBeNewOwner(part) {
 		return

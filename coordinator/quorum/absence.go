@@ -6,7 +6,7 @@ import "github.com/starling-db/starling/causal"
 var emptyDigest causal.Digest
 
 // Incomplete marks a replica as an owner that is still receiving its data and may lack any item,
-// however old. It must be called before Replied.
+// however old. It must be called before RecordReply.
 func (g *Get) Incomplete(replica int) {
 	if p := g.replica(replica); p != nil {
 		p.incomplete = true

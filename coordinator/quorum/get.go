@@ -23,8 +23,8 @@ const (
 func (k Kind) String() string { return enumName(k, "read", "digest", "write-back") }
 
 // Action instructs the caller to send a message to a replica. The caller reports the outcome of a
-// read with Replied or Fail, and calls Slow if neither happens in time. It reports the outcome of a
-// write-back with Wrote or WriteFailed.
+// read with RecordReply or MarkReadFailed, and calls MarkSlow if neither happens in time. It
+// reports the outcome of a write-back with MarkWriteBackAcked or WriteFailed.
 type Action struct {
 	Kind    Kind
 	Replica int
@@ -54,7 +54,7 @@ func (p GetPlan) Refusal() (Count, bool) {
 	return count, count.Live < count.Required
 }
 
-// WorstSet returns the index of the owner set that the count of Refusal describes.
+// WorstSet returns the index of the owner set that the count of ShouldReject describes.
 func (p GetPlan) WorstSet() int {
 	set, _ := p.worstSet()
 	return set
@@ -78,7 +78,7 @@ type Get struct {
 	replicas []getReplica
 	verdict  GetVerdict
 	joined   bool
-	result   causal.Digest // digest of the result; set on Agreed or by Join
+	result   causal.Digest // digest of the result; set on Agreed or by StartWriteBack
 }
 
 // getReplica is the state of one candidate.
@@ -101,7 +101,8 @@ type getReplica struct {
 // counts reports whether the replica's answer counts toward the quorum.
 func (p *getReplica) counts() bool { return p.answered && !p.failed }
 
-// NewGet returns the state machine for a plan. The plan's Refusal method must have returned false.
+// NewGet returns the state machine for a plan. The plan's ShouldReject method must have returned
+// false.
 func NewGet(plan GetPlan) *Get {
 	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]getReplica, max(0, plan.Candidates))}
 }
@@ -159,9 +160,9 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 // latest answer counts. An answer to a full read that lacks the state is treated as a failure. An
 // unsolicited answer from a replica that has not been contacted counts normally.
 //
-// Once R replicas have answered, Replied requests missing states, from one replica per digest. If
-// none of them has the item and the absence is unconfirmed, it contacts another candidate. After
-// the result is decided, Replied only records whether the replica holds that result.
+// Once R replicas have answered, RecordReply requests missing states, from one replica per digest.
+// If none of them has the item and the absence is unconfirmed, it contacts another candidate. After
+// the result is decided, RecordReply only records whether the replica holds that result.
 func (g *Get) Replied(replica int, full bool, digest causal.Digest) []Action {
 	p := g.replica(replica)
 	if p == nil || p.asked && !p.reading {
@@ -198,10 +199,10 @@ func (g *Get) Fail(replica int) []Action {
 	return append(actions, g.confirmAbsence()...)
 }
 
-// Slow reports that a read is overdue; it may still be answered. Slow returns a hedged read. If the
-// overdue read was fetching a state, the hedge goes to a replica with the same digest. Otherwise it
-// goes to the next candidate, at most once per slow replica, and is a full read if no state has
-// arrived yet.
+// Slow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged read. If
+// the overdue read was fetching a state, the hedge goes to a replica with the same digest.
+// Otherwise it goes to the next candidate, at most once per slow replica, and is a full read if no
+// state has arrived yet.
 func (g *Get) Slow(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || !p.reading || p.slow {
@@ -284,7 +285,7 @@ func (g *Get) haveState(d causal.Digest) bool {
 }
 
 // decide moves the verdict out of ReadPending if possible. Any R matching answers suffice, even if
-// others differ, because R owners intersect every write quorum (R+W>N) and every set of N-R+1
+// others differ. R owners intersect every write quorum (R+W>N), and they also intersect the N-R+1
 // owners that hold the result of an earlier read.
 //
 // An answer counts only if its state is available, so that the merge of a conflict covers R
@@ -324,6 +325,7 @@ func (g *Get) decide() {
 // decided reports whether there is a result to compare digests with.
 func (g *Get) decided() bool { return g.verdict == Agreed || g.joined }
 
+// markHolders records which replicas answered with the digest of the result.
 func (g *Get) markHolders() {
 	for i := range g.replicas {
 		p := &g.replicas[i]
@@ -348,7 +350,8 @@ func (g *Get) Counts(replica int) bool {
 func (g *Get) Verdict() GetVerdict { return g.verdict }
 
 // Count returns the progress of the owner set that is farthest from its quorum, like Put.Count. It
-// counts answers before Join is called, and the replicas that hold the merged state afterward.
+// counts answers before StartWriteBack is called, and the replicas that hold the merged state
+// afterward.
 func (g *Get) Count() Count {
 	_, count := g.sets.worst(g.CountOn)
 	return count

@@ -26,13 +26,15 @@ func NewJoin(plan GetPlan, answers []ReplicaDigest) *Get {
 	return g
 }
 
-// Join starts the write-back phase. digest identifies the merge of all states for which Counts is
-// true. It must be called once, after the verdict Conflict. It returns write-backs for every
-// replica that answered with a different digest, and for as many further candidates as are needed
-// to reach N-R+1 holders in each set. The verdict becomes Stable when that many hold the merged
-// state. Every later read of R replicas in any set then reaches a holder, so reads are monotonic.
+// Join starts the write-back phase. digest identifies the merge of all states for which
+// IsPartOfResult is true. It must be called once, after the verdict Conflict. It returns
+// write-backs for every replica that answered with a different digest, and for as many further
+// candidates as are needed for N-R+1 replicas in each owner set to hold the merged state. The
+// verdict becomes WrittenBack once they do. Every later read of R replicas in any set then reaches
+// one of them, so reads are monotonic.
 //
-// With R = 1, only different owner sets can conflict, and one holder per set suffices.
+// With R = 1, a conflict can arise only between the answers of different owner sets. It then
+// suffices that one replica per set holds the merged state.
 func (g *Get) Join(digest causal.Digest) []Action {
 	if g.verdict != Conflict || g.joined {
 		return nil
@@ -48,7 +50,7 @@ func (g *Get) Join(digest causal.Digest) []Action {
 	return append(actions, g.advanceWriteBack()...)
 }
 
-// Joined reports whether the write-back phase has started (see Join).
+// Joined reports whether the write-back phase has started (see StartWriteBack).
 func (g *Get) Joined() bool { return g.joined }
 
 // Wrote reports that a replica has stored the merged state durably. Like Put.Ack, it never returns
@@ -74,9 +76,9 @@ func (g *Get) WriteFailed(replica int) []Action {
 	return g.advanceWriteBack()
 }
 
-// advanceWriteBack sets the verdict to Stable if enough replicas of each set hold the merged state,
-// or to ReadLost if that has become impossible. Otherwise it returns any additional write-backs
-// needed.
+// advanceWriteBack sets the verdict to WrittenBack if enough replicas of each set hold the merged
+// state, or to ReadLost if that has become impossible. Otherwise it returns any additional
+// write-backs needed.
 func (g *Get) advanceWriteBack() []Action {
 	if g.verdict != Conflict || !g.joined {
 		return nil

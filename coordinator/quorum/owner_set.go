@@ -11,7 +11,7 @@ type OwnerSet struct {
 	// Need is the quorum size: W for a put, R for a get.
 	Need int
 	// MinHolders is the number of replicas that must hold the merged state of a get. Zero means
-	// N-Need+1, or 1 if Need is 1.
+	// N-QuorumSize+1, or 1 if QuorumSize is 1.
 	MinHolders int
 	// Replicas are the members: for a put, the owners; for a get, the candidates that are owners or
 	// substitute for one.
@@ -19,7 +19,7 @@ type OwnerSet struct {
 }
 
 // minHolders returns how many replicas must hold the merged state of a get, deriving the number
-// from N and Need if MinHolders is zero.
+// from N and QuorumSize if MinHolders is zero.
 func (s *OwnerSet) minHolders() int {
 	switch {
 	case s.MinHolders > 0:

@@ -32,7 +32,7 @@ type PutPlan struct {
 // second case, an owner should coordinate instead.
 func (p PutPlan) Refusal() (Count, bool) { return NewPut(p).Refusal() }
 
-// Refusal is like PutPlan.Refusal. It is valid only before any event is reported.
+// Refusal is like PutPlan.ShouldReject. It is valid only before any event is reported.
 func (p *Put) Refusal() (Count, bool) {
 	count := p.Count()
 	return count, count.Live < count.Required || !p.isInFlight(p.self)
@@ -57,8 +57,8 @@ func (p PutPlan) fallbacks(owners int) []int {
 }
 
 // Send instructs the caller to send the item's state to Replica. The caller reports the outcome
-// with Ack or Fail, and calls Slow if neither happens in time. If Owner differs from Replica, the
-// replica is a fallback and stores the state as a hint for Owner.
+// with Ack or MarkFailed, and calls MarkSlow if neither happens in time. If Owner differs from
+// Replica, the replica is a fallback and stores the state as a hint for Owner.
 type Send struct {
 	Replica, Owner int
 }
@@ -93,7 +93,7 @@ const (
 	failed
 )
 
-// NewPut returns the state machine for a plan. The put must not start if Refusal returns true.
+// NewPut returns the state machine for a plan. The put must not start if ShouldReject returns true.
 func NewPut(plan PutPlan) *Put {
 	owners := max(0, min(plan.N, len(plan.Up)))
 	p := &Put{
@@ -140,7 +140,7 @@ func (p *Put) Start() []Send { return p.start }
 
 // Ack reports that a replica holds the state with the requested durability. It always returns nil;
 // the result exists so that the caller can treat all events alike. Only a replica's first answer
-// counts: Ack, Fail and Slow ignore replicas with no write in flight.
+// counts: Ack, MarkFailed and MarkSlow ignore replicas with no write in flight.
 func (p *Put) Ack(replica int) []Send {
 	if p.isInFlight(replica) {
 		p.copies[replica].status = acked
@@ -160,7 +160,7 @@ func (p *Put) Fail(replica int) []Send {
 
 // Slow reports that a write is overdue; it may still be acknowledged. The next fallback substitutes
 // for the same owner, and the first acknowledgment of the two counts. After the put has succeeded,
-// Slow makes no further copy, because most slow writes complete.
+// MarkSlow uses no further fallback, because most slow writes complete.
 func (p *Put) Slow(replica int) []Send {
 	if !p.isInFlight(replica) || p.Verdict() == Won {
 		return nil
@@ -224,8 +224,8 @@ func (p *Put) has(owner int, status copyStatus) bool {
 	return slices.ContainsFunc(p.copies, func(c putCopy) bool { return c.status == status && c.owner == owner })
 }
 
-// Verdict returns the current verdict. Won and Lost are final, because acknowledgments are never
-// revoked and a fallback only replaces a copy that was in flight.
+// Verdict returns the current verdict. PutSucceeded and PutFailed are final, because
+// acknowledgments are never revoked and a fallback only replaces a copy that was in flight.
 func (p *Put) Verdict() Verdict {
 	switch count := p.Count(); {
 	case count.Received >= count.Required:
@@ -237,10 +237,10 @@ func (p *Put) Verdict() Verdict {
 	}
 }
 
-// Count returns the progress of the put. An owner and its fallback count once, and they count in
-// Fallbacks only until the owner itself acknowledges. With several owner sets, Count describes the
-// one farthest from its W: a set that cannot reach W, then the set that lacks the most
-// acknowledgments, then the first.
+// Count returns the progress of the put. An owner and its fallback together count as one replica. A
+// fallback's acknowledgment is included in Count.Fallbacks only until the owner itself
+// acknowledges. With several owner sets, Count describes the one farthest from its W: a set that
+// cannot reach W, then the set that lacks the most acknowledgments, then the first.
 func (p *Put) Count() Count {
 	_, count := p.sets.worst(p.CountOn)
 	return count

@@ -15,7 +15,7 @@
 // candidates for a get. The state machines are not safe for concurrent use.
 package quorum
 
-// Verdict is the status of a put. It leaves Pending once and never changes after that.
+// Verdict is the status of a put. It leaves PutPending once and never changes after that.
 type Verdict uint8
 
 const (
@@ -31,7 +31,7 @@ const (
 func (v Verdict) String() string { return enumName(v, "pending", "won", "lost") }
 
 // GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadLost, and
-// from Conflict, after Get.Join, to Stable or ReadLost. It never moves back.
+// from Conflict, after Get.StartWriteBack, to WrittenBack or ReadLost. It never moves back.
 type GetVerdict uint8
 
 const (
@@ -42,13 +42,14 @@ const (
 	// caller can reply.
 	Agreed
 	// Conflict means that R replicas of each set have answered, their digests differ, and their
-	// states are available. The caller must merge the states, call Get.Join and wait for Stable.
+	// states are available. The caller must merge the states, call Get.StartWriteBack and wait for
+	// WrittenBack.
 	Conflict
 	// Stable means that enough replicas hold the merged state that no later quorum read can miss
 	// it. The caller can reply.
 	Stable
-	// ReadLost means that too few replicas remain to answer or, after Get.Join, to hold the merged
-	// state.
+	// ReadLost means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
+	// the merged state.
 	ReadLost
 )
 
