@@ -97,8 +97,8 @@ func (m *Membership) announceLoop(ctx context.Context) {
 // suspicion in between, the refutation has the higher number and the update is silently dropped.
 // The caller must then retry, or memberlist keeps gossiping the old metadata.
 func (m *Membership) publishMeta() (taken bool) {
-	// UpdateNode blocks until the broadcast is sent, which coalesces bursts of changes. A dropped
-	// update blocks for the full timeout.
+	// UpdateNode blocks until the broadcast is sent, so changes made in the meantime are combined
+	// into one update. If memberlist drops the update, the call blocks for the full timeout.
 	if err := m.list.UpdateNode(3 * gossipInterval); err != nil {
 		m.opts.Logger.Debug("gossip: the update of this node's metadata has not reached other nodes yet", "error", err)
 	}
@@ -106,10 +106,11 @@ func (m *Membership) publishMeta() (taken bool) {
 	return published != nil && bytes.Equal(*published, *m.meta.Load())
 }
 
-// broadcastLeave gossips the Leaving flag before calling memberlist's Leave, which listeners cannot
-// distinguish from a failure. The leave message supersedes the metadata update, so the update gets
-// a head start of a few gossip rounds. A peer that still misses the update marks this node Dead,
-// which is harmless.
+// broadcastLeave gossips the Leaving flag and then calls memberlist's Leave. Peers need the flag
+// because memberlist notifies them of a departure and of a failure in the same way. The leave
+// message supersedes the metadata update that carries the flag, so the update gets a head start of
+// a few gossip rounds. A peer that misses the update anyway marks this node Dead, which is
+// harmless.
 func (m *Membership) broadcastLeave(ctx context.Context, timeout time.Duration) error {
 	start := m.opts.Now()
 	if err := m.encodeMeta(true); err != nil {

@@ -27,7 +27,8 @@ func (d *delegate) NotifyMsg([]byte) {}
 // GetBroadcasts returns nil, because this package sends no user messages.
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 
-// LocalState returns the packet encryption keys if all gossip streams use TLS.
+// LocalState returns the data that memberlist sends to a peer during a full state sync: the packet
+// encryption keys. It returns nil unless all gossip streams use TLS.
 func (d *delegate) LocalState(bool) []byte {
 	if ciphers := d.guard.keys.current.Load(); ciphers != nil {
 		return ciphers.encodedKeys

@@ -19,8 +19,8 @@ type Detector struct {
 	// nodes is copy-on-write: it is replaced under mu when a node is added.
 	nodes atomic.Pointer[map[ring.NodeID]*nodeHealth]
 	// lastTick is the time of the last Tick, and graceUntil the end of the grace period after a
-	// pause of this process (see stalled). Both are in nanoseconds since start, which keeps them
-	// monotonic.
+	// pause of this process (see inStallGracePeriod). Both are in nanoseconds since start, which
+	// keeps them monotonic.
 	start                time.Time
 	lastTick, graceUntil atomic.Int64
 	stalls               atomic.Uint64
@@ -38,16 +38,19 @@ type nodeHealth struct {
 	state       atomic.Uint32 // State
 	gossipState State         // Alive, Dead or Left
 	// deathDeferred is set if gossip declared the node dead during the grace period after a pause
-	// of this process (see Detector.stalled). Tick marks the node Dead when that period ends.
+	// of this process (see Detector.inStallGracePeriod). Tick marks the node Dead when that period
+	// ends.
 	deathDeferred bool
-	// consecutiveTimeouts counts consecutive timeouts. It is written only under Detector.mu.
+	// consecutiveTimeouts is the number of requests to the node that have timed out in a row. It is
+	// written only under Detector.mu.
 	consecutiveTimeouts atomic.Int32
 
 	// lastReply is the time of the last reply in nanoseconds since Detector.start, or the constant
 	// noReply if there was no reply or a connection has failed since then.
 	lastReply atomic.Int64
-	// A suspect is next probed at nextProbe, about backoff after the previous probe. probing is set
-	// while a probe is in flight. recoveredAt is when a reply last cleared a suspicion.
+	// nextProbe is when a Suspect node is pinged next: the backoff duration, with jitter, after the
+	// previous probe ended. probing is set while a probe is in flight. recoveredAt is when a reply
+	// last cleared a suspicion.
 	nextProbe, recoveredAt time.Time
 	backoff                time.Duration
 	probing                bool

@@ -61,7 +61,8 @@ func (d *Detector) Stalls() uint64 { return d.stalls.Load() }
 
 // stalled reports whether this process is in the grace period after a stall (SIGSTOP, a long GC
 // pause, CPU starvation), when apparent failures of peers are probably caused by the stall. It
-// checks for a stall itself, because after a pause any overdue timer may fire before the next Tick.
+// detects a new stall itself instead of relying on Tick, because after a pause an overdue timer may
+// report a failure before the next Tick runs.
 func (d *Detector) stalled(now time.Time) bool {
 	at := int64(now.Sub(d.start))
 	ticked := d.lastTick.Load()

@@ -30,9 +30,9 @@ func (d *Detector) Report(id ring.NodeID, outcome Outcome, latency time.Duration
 func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latency time.Duration, now time.Time) {
 	switch outcome {
 	case OK:
-		// A slow reply does not clear a suspicion, or a slow node would be reinstated by every
-		// reply. A slow reply to a probe does clear it, or a distant node would never be
-		// reinstated.
+		// A slow reply normally leaves a Suspect node Suspect; otherwise every reply of a slow node
+		// would make it Alive again. A slow reply to a probe is the exception, because a distant
+		// node, whose replies are always slow, would otherwise stay Suspect forever.
 		if prompt := latency <= d.opts.SlowAfter; prompt || h.probing {
 			h.consecutiveTimeouts.Store(0)
 			if h.currentState() == Suspect {

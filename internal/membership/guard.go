@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// labelPrefix starts every gossip label, which distinguishes other Starling clusters from
-	// unrelated traffic.
+	// labelPrefix starts the label, the header with the cluster name on every gossip packet and
+	// stream. The prefix distinguishes gossip of other Starling clusters from unrelated traffic.
 	labelPrefix = "starling:"
 	// maxStreams limits inbound streams. Excess streams are closed immediately.
 	maxStreams = 128
@@ -28,9 +28,9 @@ const (
 	logInterval = 10 * time.Second
 )
 
-// filteringTransport wraps a memberlist.Transport. It admits only traffic with this cluster's label
-// and counts the rest; memberlist has the same check but only logs rejections. It also limits
-// inbound streams and encrypts packets.
+// filteringTransport wraps a memberlist.Transport. It admits only traffic whose label (a header
+// that carries the cluster name) matches this cluster, and counts the rest; memberlist has the same
+// check but only logs rejections. It also limits inbound streams and encrypts packets.
 type filteringTransport struct {
 	memberlist.Transport
 	label    string
@@ -254,7 +254,7 @@ func (g *filteringTransport) Shutdown() error {
 		close(g.closed)
 		g.mu.Lock()
 		for c := range g.conns {
-			_ = c.Conn.Close() // the owner sees an error and releases the slot
+			_ = c.Conn.Close() // the stream's user gets an error and frees its slot
 		}
 		g.mu.Unlock()
 		g.wg.Wait()

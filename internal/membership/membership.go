@@ -27,7 +27,8 @@ type Membership struct {
 	meta atomic.Pointer[[]byte]
 	// publishedMeta is the metadata that memberlist last accepted and is gossiping.
 	publishedMeta atomic.Pointer[[]byte]
-	// ownAliveHook is set only by tests. Its error makes memberlist drop an update of this node.
+	// ownAliveHook is set only by tests. It runs when memberlist processes an alive message about
+	// this node. If it returns an error, memberlist drops the message.
 	ownAliveHook atomic.Pointer[func() error]
 	// updates and leave ask announceLoop to broadcast the metadata or a departure.
 	updates chan struct{}
@@ -124,8 +125,8 @@ func (m *Membership) config(ip string, port int) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.opts.ID.String()
 	c.Transport = m.guard
-	// memberlist labels outgoing traffic. m.guard, the transport wrapper, checks and strips the
-	// label of incoming traffic.
+	// memberlist labels outgoing traffic. filteringTransport checks and strips the label of
+	// incoming traffic.
 	c.Label = clusterLabel(m.opts.Cluster)
 	c.SkipInboundLabelCheck = true
 	c.AdvertiseAddr, c.AdvertisePort = ip, port
@@ -167,8 +168,9 @@ func (m *Membership) Close() error {
 
 // Stats holds gossip counters, cumulative since New.
 type Stats struct {
-	// ForeignCluster counts packets and streams labeled with another cluster's name. Garbage counts
-	// invalid traffic. ExcessStreams counts streams closed because of the stream limit.
+	// ForeignCluster counts packets and streams labeled with another cluster's name. InvalidTraffic
+	// counts those that are not gossip or fail decryption or the TLS handshake. ExcessStreams
+	// counts streams closed because of the stream limit.
 	ForeignCluster, Garbage, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64

@@ -27,7 +27,8 @@ const (
 	sealedMark        = 0x73
 	keyIDSize         = 4
 	sealOverheadBytes = 1 + keyIDSize + chacha20poly1305.NonceSizeX + chacha20poly1305.Overhead
-	// KeyGracePeriod is how long packets are still accepted that use a retired key or no key.
+	// KeyGracePeriod is how long packets with a retired key, or without encryption, are still
+	// accepted after the switch to a new key.
 	KeyGracePeriod = 5 * time.Minute
 )
 
@@ -48,9 +49,9 @@ type KeyPolicy struct {
 	// Distribute enables sending the keys to peers over gossip streams. It requires that all
 	// streams use TLS.
 	Distribute bool
-	// LastUnshared is the last time that some node did not use the cluster's shared keys. AllNodes
-	// is true if all nodes use those keys now. Unencrypted packets are accepted until
-	// KeyGracePeriod after LastUnshared, and always if AllNodes is false.
+	// LastUnshared is the last time that some node did not use the cluster's shared keys.
+	// AllNodesShareKeys is true if all nodes use those keys now. Unencrypted packets are accepted
+	// until KeyGracePeriod after LastUnshared, and always if AllNodesShareKeys is false.
 	LastUnshared time.Time
 	AllNodes     bool
 }

@@ -112,7 +112,7 @@ func (m *Membership) apply(e event) {
 	}
 	m.Table.put(n)
 	if n.State == Dead && last.State == Alive {
-		m.TriggerRejoin() // may be a false positive under load; only a rejoin corrects that promptly
+		m.TriggerRejoin() // under load the node may be wrongly declared dead; a rejoin fixes that
 	}
 	if d := m.opts.Detector; d != nil {
 		switch n.State {

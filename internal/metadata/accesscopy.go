@@ -8,13 +8,14 @@ import (
 )
 
 // outdatedSuffix is appended to the recorded name of the archived copy of the users and permissions
-// when that copy lacks a later change to them. The result sorts after that name and before all
-// later names, so it wins merges until a newer copy is recorded.
+// when that copy lacks a later change to them. A metadata merge keeps the greater name. The
+// suffixed name sorts after the plain one but before the names of later copies, so it stays until a
+// newer copy is recorded.
 const outdatedSuffix = " outdated"
 
 // RecordAccessCopy stores the name of the newest archived copy of the users and permissions in the
-// cluster metadata. The metadata is archived too, so a restore can tell that the copy is missing.
-// The call has no effect if a newer copy is recorded.
+// cluster metadata. The metadata is archived too, so a restore can use the name to detect that this
+// copy is missing from the archive. The call has no effect if a newer copy is recorded.
 func (m *Manager) RecordAccessCopy(ctx context.Context, name string) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if name <= cur.wire.GetAccessCopy() {

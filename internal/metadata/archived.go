@@ -74,7 +74,7 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 func (a *Archived) DroppedBy(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
-	case e == nil: // garbage collected, or not yet created
+	case e == nil: // b's entry was purged, or b did not exist yet
 		collected := a.wire.GetForgottenHlc()
 		return b.GetCreatedHlc() <= collected && causal.HLC(collected) <= at
 	case e.GetBucket().GetId() != b.GetId(): // the name was reused

@@ -58,7 +58,7 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 		return b.collectVotes(ctx)
 	}
 	if len(s.declined) > 0 {
-		clear(b.declined) // nodes that declined may have restarted with different flags
+		clear(b.declined) // ask again: the nodes may have restarted with other flags
 	}
 	b.releaseVotes(ctx, s.candidates)
 	return nil
@@ -110,9 +110,9 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 	return b.collectVotes(ctx)
 }
 
-// tlsRequiredSuffix is the last bytes of the ID of a cluster whose nodes require TLS on public
-// addresses. Clusters created by older releases have fully random IDs and are exempt from that
-// requirement.
+// tlsRequiredSuffix marks a cluster whose nodes require TLS on public addresses: the ID of such a
+// cluster ends with these bytes. Clusters created by older releases have fully random IDs and are
+// exempt from that requirement.
 const tlsRequiredSuffix = "\x00grd"
 
 // newCluster builds the initial document of a cluster with the given members and a new ID.

@@ -70,7 +70,9 @@ type bootstrapView struct {
 	// yet to receive.
 	hasClusterID bool
 	candidates   []Candidate // includes this node
-	declined     map[ring.NodeID]bool
+	// declinedNodes is the set of nodes that refused to vote because their --bootstrap-expect value
+	// is different or missing.
+	declined map[ring.NodeID]bool
 	// proposedMembers lists the members of this node's active proposal, or is nil if there is none.
 	proposedMembers []NodeAttributes
 }

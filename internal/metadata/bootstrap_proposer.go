@@ -17,9 +17,9 @@ import (
 const maxAbandonedProposals = 1024
 
 // bootstrapper runs the proposer's side of bootstrap. The current proposal and the IDs of abandoned
-// proposals are durable. A proposal is active until its ID is added to the abandoned list, so
-// abandoning it takes one durable write, which precedes the release of any vote. An abandoned
-// proposal is never committed.
+// proposals are durable. A proposal is active until its ID is added to the abandoned list, so one
+// durable write abandons it. Only after that write does the proposer tell voters that they may vote
+// for another proposal. An abandoned proposal is never committed.
 //
 // Only Manager.Run accesses the fields, except for status.
 type bootstrapper struct {
@@ -73,7 +73,8 @@ func (b *bootstrapper) members() []NodeAttributes {
 	return out
 }
 
-// abandonProposal durably abandons the active proposal and then releases its votes.
+// abandonProposal durably abandons the active proposal and then tells the nodes that may have voted
+// for it that they can vote for another proposal.
 func (b *bootstrapper) abandonProposal(ctx context.Context) error {
 	if len(b.abandonedIDs) >= maxAbandonedProposals {
 		b.setBootstrapStatus(

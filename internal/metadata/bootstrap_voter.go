@@ -39,9 +39,9 @@ type voteResult struct {
 	docToAdopt *Document
 }
 
-// handle decides one bootstrap request. A node has one vote, which stays with a proposal until that
-// proposal's author cancels it. At most one of two competing proposers can therefore collect all
-// votes.
+// handle computes the reply to one bootstrap request (vote, decide or cancel). A node has one vote,
+// which stays with a proposal until that proposal's author cancels it. At most one of two competing
+// proposers can therefore collect all votes.
 func (v voter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
 	result := voteResult{vote: v.vote}
 	if len(p.GetProposalId()) != proposalIDLen {

@@ -28,8 +28,8 @@ const (
 	MaxBuckets = 4096
 	// maxBucketEntriesBytes limits the encoded size of all bucket entries, including dropped
 	// buckets that have not been purged. Above the limit, no bucket can be created under a new
-	// name. The limit leaves space in the document for the largest epoch and for the fields that
-	// record a purge.
+	// name. The limit leaves enough space in the cluster metadata for the largest ring epoch, and
+	// for the fields that are added when dropped buckets are purged.
 	maxBucketEntriesBytes = 3 << 20
 
 	// defaultReplicas is the replication factor of a bucket whose create request omits it.
@@ -47,9 +47,9 @@ type Bucket struct {
 	ID         uint64
 	Name       string
 	Generation uint64
-	// N is the replication factor. Group is the bucket's replication group in the epoch. The group
-	// selects the bucket's replica placement, and equals N unless the bucket's replication has been
-	// changed; see ring.Epoch.Columns.
+	// N is the replication factor. Group is the number of the bucket's replication group, a set of
+	// buckets that share the same replica placement. It equals N unless the bucket's replication
+	// has been changed; see ring.Epoch.Columns.
 	N, Group int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
@@ -72,7 +72,7 @@ type Bucket struct {
 }
 
 // Proto returns a copy of the bucket in its API form. R and W are returned as the user specified
-// them, without conversion by Resolve.
+// them, without conversion by ResolveConsistency.
 func (b *Bucket) Proto() *pb.Bucket {
 	out := proto.CloneOf(b.wire)
 	out.Restoring = b.Restore != nil

@@ -57,7 +57,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	if err != nil {
 		return nil, false, err
 	}
-	var minGeneration uint64 // lowest generation that may still be available
+	var minGeneration uint64 // lowest generation of the name that may still be free
 	for attempt := range maxConflictRetries {
 		// The existence check and the choice of generation must use the same state. If a concurrent
 		// request created the bucket between two loads, this request would find the ID taken and
@@ -113,8 +113,8 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 }
 
 // backOff waits for a random time after a vote on a bucket name reservation that no request won.
-// Without the delay, conflicting requests can livelock by splitting the vote in one generation
-// after another.
+// Without the delay, conflicting requests can livelock: they split the vote, retry at the same time
+// with the next generation of the name, and split it again.
 func backOff(ctx context.Context, attempt int) error {
 	if attempt < maxConflictRetries-1 {
 		limit := backoff.Policy{Min: conflictBackoff, Max: conflictBackoff << maxConflictRetries}.Delay(attempt)
@@ -183,10 +183,11 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	return c.commitChange(ctx, opAlter, existing, next)
 }
 
-// commitChange commits next, a modified copy of existing. Merges keep the later of two whole
-// entries, so next would undo any change that this node has missed, such as the end of a restore.
-// Committing existing first acts as a quorum read: it returns errSuperseded if a later entry was
-// acknowledged. Concurrent changes are still resolved by last-write-wins.
+// commitChange commits next, a modified copy of existing. A merge keeps the newer of two bucket
+// entries as a whole. If existing were stale, next would therefore undo a change that this node has
+// missed, such as the end of a restore. To detect that, commitChange first commits existing. This
+// acts as a quorum read: it returns errSuperseded if a later entry was acknowledged. Concurrent
+// changes are still resolved by last-write-wins.
 func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *pb.BucketEntry) (*Bucket, error) {
 	if _, err := c.commit(ctx, op, existing); err != nil {
 		return nil, err
@@ -284,7 +285,8 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	return nil, &InvalidError{name, "name", "has been reused too many times; use a different name"}
 }
 
-// toCommitted returns a copy of a reservation that is marked as a committed entry.
+// toCommitted converts a bucket name reservation to a committed bucket entry, by setting the
+// modification time in a copy of it.
 func toCommitted(reservation *pb.BucketEntry) *pb.BucketEntry {
 	e := proto.CloneOf(reservation)
 	e.Bucket.AlteredHlc = e.Bucket.CreatedHlc

@@ -17,9 +17,9 @@ type Catalog struct {
 	// opLock is held for a whole create, alter or drop, and is acquired before meta.stateLock.
 	opLock       chan struct{}
 	reservations map[string]*pb.BucketEntry // guarded by meta.stateLock; see reservation.go
-	// fenceEpoch is the number of the epoch that must be decided before this node again grants
-	// reservations of bucket names, the first step in creating a bucket. It is written under
-	// meta.stateLock; see fence.go.
+	// fenceEpoch is the highest ring epoch passed to BlockBucketChanges. Until this node has
+	// installed that epoch, it grants no bucket name reservations, the first step in creating a
+	// bucket. It is written under meta.stateLock; see fence.go.
 	fenceEpoch atomic.Uint64
 
 	// calls tracks peer RPCs, which can outlive the operation that started them by up to

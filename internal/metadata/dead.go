@@ -2,10 +2,10 @@ package metadata
 
 import "github.com/starling-db/starling/ring"
 
-// DeclaredDead returns the owners in the base layout of e that an operator has declared permanently
-// dead: nodes that the cluster was told to stop waiting for (starling cluster skip), and nodes that
-// e removes or replaces as lost nodes. e is the current epoch, or the epoch that would apply the
-// staged changes.
+// DeclaredDead returns the members of e's base layout (the ring before any rebalance in progress)
+// that an operator has declared permanently dead: nodes that the cluster was told to stop waiting
+// for (starling cluster skip), and nodes that e removes or replaces as lost nodes. e is the current
+// epoch, or the epoch that would apply the staged changes.
 func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 	dead := make(map[ring.NodeID]bool)
 	for id, d := range s.Departed {

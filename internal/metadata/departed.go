@@ -20,8 +20,9 @@ type Departure struct {
 	// Epoch is the first epoch that excludes the node. If the node was declared dead while it was
 	// still a member, Epoch can instead be the epoch of that declaration.
 	Epoch uint64
-	// Gone is true once the cluster no longer waits for the node. Until then, the node may hold
-	// acknowledged writes that it must hand off.
+	// Gone is true once the cluster no longer waits for the node, because it has handed off its
+	// data or was declared dead. Until then, the node may hold acknowledged writes that it must
+	// hand off.
 	Gone bool
 	// DataLost is true if an operator has accepted the loss of the node's data.
 	DataLost bool
@@ -88,9 +89,10 @@ func mergeDepartures(a, b map[string]*pb.Departure) map[string]*pb.Departure {
 }
 
 // compareDepartures orders two departures of the same node; the greater one wins a merge. A
-// member's departure is permanent, so it beats an aborted join, and among a member's departures,
-// one marked Voteless, Lost or Gone wins, in that order of priority. A node can retry an aborted
-// join and accept writes again, so the later of two aborted joins wins.
+// member's departure is permanent, so it beats an aborted join. Between two departures of a member,
+// these flags win, in order: Voteless (excluded by an unsafe recovery), Lost (its data was declared
+// lost) and Gone (no longer waited for). A node can retry an aborted join and accept writes again,
+// so the later of two aborted joins wins.
 func compareDepartures(x, y *pb.Departure) int {
 	if x.GetCandidate() && y.GetCandidate() {
 		return cmp.Or(cmp.Compare(x.GetEpoch(), y.GetEpoch()), compareBool(x.GetGone(), y.GetGone()),
@@ -147,8 +149,9 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 	return nil
 }
 
-// deadDepartures builds departure records that mark the nodes as permanently dead. lost also marks
-// their data as lost, and voteless removes their vote on epochs and bucket changes.
+// deadDepartures builds departure records that mark the nodes as permanently dead. If lost is true,
+// their data is also marked as lost. If voteless is true, they no longer count toward the
+// majorities for ring epochs and bucket changes.
 func (d *Document) deadDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
 	for _, id := range nodes {

@@ -170,7 +170,8 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 		if err := checkEntry(name, e); err != nil {
 			return err
 		}
-		// This also rejects reservations, whose modification time is unset.
+		// This also rejects bucket name reservations: uncommitted entries, whose modification time
+		// is zero.
 		if e.GetBucket().GetAlteredHlc() < e.GetBucket().GetCreatedHlc() {
 			return malformed("the modification time of bucket %q is earlier than its creation time", name)
 		}
@@ -199,7 +200,7 @@ func checkEntry(name string, e *pb.BucketEntry) error {
 	if b.GetName() != name {
 		return malformed("the entry stored under bucket name %q describes a bucket with a different name", name)
 	}
-	if err := checkSettings(b, MaxReplicas); err != nil { // only the epoch has the current N
+	if err := checkSettings(b, MaxReplicas); err != nil { // the current N is in the epoch, not here
 		return malformed("invalid bucket settings: %w", err)
 	}
 	if g := e.GetGeneration(); g == 0 || g > maxGeneration || b.GetId() != BucketID(name, g) {

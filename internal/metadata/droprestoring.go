@@ -24,10 +24,11 @@ var (
 // as canceled, and a call on any node completes the drop. Errors are those of Drop, ErrCancelBlocked
 // and *TooOldError.
 //
-// A drop overrides any concurrent change when metadata is merged, and a member opens a bucket to
-// clients before it notifies the others, so a majority cannot establish that the restore is still
-// running. The drop is a two-phase commit instead: all members store a mark that keeps them from
-// opening the bucket, and the drop follows only if none of them has a later entry.
+// Asking a majority is not enough to establish that the restore is still running, because a member
+// opens a bucket to clients before it notifies the others. A drop would then delete the open
+// bucket, since it wins over any concurrent change in a metadata merge. The drop is therefore a
+// two-phase commit. First, all members store a canceled flag that keeps them from opening the
+// bucket. Then the bucket is dropped, but only if no member has a later entry for it.
 func (c *Catalog) DropRestoring(ctx context.Context, b *Bucket) error {
 	if b.Name == DefaultBucket {
 		return c.Drop(ctx, b.Name) // returns the usual error
@@ -53,9 +54,10 @@ func (c *Catalog) DropRestoring(ctx context.Context, b *Bucket) error {
 	return err
 }
 
-// markCanceled marks the restore into b as canceled on this node. It returns the marked entry, or nil
-// if the restore has ended. The mark keeps the entry's timestamp, so it wins a merge with the unmarked
-// entry (see compareMessages), and loses to the end of the restore.
+// markCanceled marks the restore into b as canceled on this node. It returns the marked entry, or
+// nil if the restore has ended. The entry's timestamp is left unchanged. In a merge, the marked
+// entry therefore loses to a later entry that ends the restore, but beats the unmarked entry
+// because its encoding is longer (see compareMessages).
 func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry, error) {
 	release, err := c.beginBucketOp(ctx, opDrop, b.Name)
 	if err != nil {
@@ -74,7 +76,7 @@ func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry,
 			return nil, fmt.Errorf("node %s is down: %w", snap.NodeName(id), ErrCancelBlocked)
 		}
 	}
-	if err := c.meta.requireFeature(ctx, FeatureCheckedRestore); err != nil { // older members ignore the mark
+	if err := c.meta.requireFeature(ctx, FeatureCheckedRestore); err != nil { // old releases ignore Canceled
 		return nil, err
 	}
 	marked := proto.CloneOf(existing)
@@ -82,8 +84,8 @@ func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry,
 	return marked, c.mergeEntry(ctx, marked)
 }
 
-// syncMembers exchanges the metadata with every member. Each replies only after the bucket change
-// that it has in flight, if any, so the caller must not hold opLock.
+// syncMembers exchanges the metadata with every member. Each member first waits for its own bucket
+// change in flight, if any, before it replies, so the caller must not hold opLock.
 func (c *Catalog) syncMembers(ctx context.Context) error {
 	epoch := c.meta.Snapshot().Epoch.Number
 	var failed error

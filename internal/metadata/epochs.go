@@ -22,7 +22,7 @@ type EpochChange struct {
 	Kind pb.EpochChange_Kind
 	// From and To are the versions of the rebalance's old and new layouts.
 	From, To uint64
-	// At is the earliest known HLC timestamp at which a node installed the epoch.
+	// InstalledAt is the earliest known HLC timestamp at which a node installed the epoch.
 	At uint64
 	// Added, Removed and Changed list the affected nodes if the epoch began a rebalance. They are
 	// read-only.
@@ -34,9 +34,9 @@ type EpochChange struct {
 }
 
 // Install adds a committed epoch to the document. It persists the epoch, publishes it and then
-// notifies subscribers. Installing the current epoch or an older one has no effect. Install returns
-// a *ConflictError if e differs from the local epoch of the same number or cannot belong to the
-// same history.
+// notifies subscribers. Installing the current epoch or an older one has no effect. It returns a
+// *ConflictError if e differs from the local epoch of the same number or cannot belong to the same
+// history.
 func (m *Manager) Install(ctx context.Context, e *ring.Epoch) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if !cur.Bootstrapped() {
@@ -145,7 +145,8 @@ func newEpochChange(prev, e *ring.Epoch, at uint64) *pb.EpochChange {
 	return c
 }
 
-// describeRebalance records in c the node, partition and bucket changes of joint epoch e.
+// describeRebalance records in c the node, partition and bucket changes of the rebalance that epoch
+// e begins.
 func describeRebalance(c *pb.EpochChange, e *ring.Epoch) {
 	for _, m := range e.Next.Members() {
 		switch old, ok := e.Base.Member(m.ID); {

@@ -81,8 +81,8 @@ type MajorityError struct {
 	// Required is the size of a majority of Members. Received counts the members that persisted the
 	// change, and Live counts the members that were alive.
 	Required, Received, Live, Members int
-	// Refused is true if too few members were alive and nothing was changed. Otherwise the outcome
-	// is unknown, because the change may still spread from the members that stored it.
+	// Refused is true if the change was not attempted because too few members were alive. Otherwise
+	// the outcome is unknown, because the change may still spread from the members that stored it.
 	Refused bool
 	Causes  []Cause
 

@@ -31,8 +31,9 @@ const (
 	// and nodes to forward KV.Touch.
 	FeatureTouch uint32 = 4
 
-	// FeatureBoundedHistory means that coordinators reject a retry whose request ID has been
-	// evicted from the history of a frequently written item.
+	// FeatureBoundedHistory means that coordinators reject a retried write if they cannot tell
+	// whether it was applied, because a frequently written item has evicted its request ID from the
+	// list of recent ones.
 	FeatureBoundedHistory = FeatureTouch
 
 	// FeatureCheckedRestore means that nodes verify that an archive is complete before restoring

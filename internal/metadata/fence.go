@@ -23,7 +23,8 @@ import (
 // that existed before the rebalance began. Three rules maintain the invariant:
 //
 //   - A member that has accepted an epoch grants no reservations until that epoch number is
-//     decided (see Fence). Meanwhile, it does not count toward the majority for a bucket change.
+//     decided (see BlockBucketChanges). Meanwhile, it does not count toward the majority for a
+//     bucket change.
 //   - A member grants a reservation, or counts toward a majority, only if it is at the same epoch
 //     as the requester.
 //   - An epoch's proposer merges the documents of the acceptors that it counts before it installs
@@ -66,11 +67,11 @@ func (c *Catalog) epochState() (epoch uint64, changing bool) {
 	return e.Number, e.Number < fenceEpoch
 }
 
-// Fence must be called before this node accepts epoch e. It stops the node from granting bucket
-// name reservations, and thus from helping to create buckets, until an epoch with e's number is
-// decided. If reservations are pending, Fence returns a *ReservationsError unless force is true.
-// The fence is not durable: after a restart, the acceptor must call Fence again before the node
-// serves reservation requests.
+// BlockBucketChanges must be called before this node accepts epoch e in Paxos. It stops the node
+// from granting bucket name reservations, and thus from helping to create buckets, until an epoch
+// with e's number is decided. If reservations are pending, it returns a *ReservationsError unless
+// force is true. The block is not durable: after a restart, the acceptor must call
+// BlockBucketChanges again before the node serves reservation requests.
 func (c *Catalog) Fence(ctx context.Context, e *ring.Epoch, force bool) error {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {
@@ -96,8 +97,9 @@ func (c *Catalog) Fence(ctx context.Context, e *ring.Epoch, force bool) error {
 	return &ReservationsError{Buckets: slices.Sorted(maps.Keys(pending)), Reservations: raw}
 }
 
-// PendingReservations returns the encoded reservations that would make Fence fail, for use with
-// ResolveReservations. It returns nil if there are none.
+// PendingReservations returns this node's unfinished bucket creations (name reservations), which
+// would make BlockBucketChanges fail. They are encoded for use with ResolveReservations. It returns
+// nil if there are none.
 func (c *Catalog) PendingReservations(ctx context.Context) ([]byte, error) {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {
@@ -130,7 +132,7 @@ func (c *Catalog) pendingReservations() map[string]*pb.BucketEntry {
 	return pending
 }
 
-// ResolveReservations completes unfinished bucket creations, as reported by Fence or
+// ResolveReservations completes unfinished bucket creations, as reported by BlockBucketChanges or
 // PendingReservations. This can create a bucket whose creation was never acknowledged, which is
 // allowed because the outcome of that request was unknown.
 func (c *Catalog) ResolveReservations(ctx context.Context, reservations []byte) error {
@@ -192,10 +194,10 @@ func (c *Catalog) tryResolve(
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
 		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:
-			// The unreachable members might have given a request a majority, but no client was told
-			// of a success; if one had been, one of the members that replied would have the
-			// committed entry. Treat the vote as split. The next generation supersedes this one in
-			// every merge.
+			// A majority replied, but the vote depends on unreachable members. Even if their grants
+			// gave some request a majority, no client was told of a success: otherwise one of the
+			// members that replied would have the committed entry. So treat the vote as split and
+			// retry with the next generation of the name, which supersedes this one in every merge.
 			result = reserveSplit
 		case err != nil:
 			return nil, err

@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Groups returns the replication groups of all existing buckets in ascending order.
+// Groups returns the replication groups of all existing buckets in ascending order. A replication
+// group is a set of buckets that share the same replica placement.
 func (s *Snapshot) Groups() []int {
 	var out []int
 	for _, b := range s.Buckets() {

@@ -37,8 +37,8 @@ type Manager struct {
 	// rather than a mutex so that waiting can be canceled through a context.
 	stateLock       chan struct{}
 	self            NodeAttributes // guarded by stateLock
-	vote            *pb.Vote       // guarded by stateLock; nil if not cast
-	orphanBucketIDs []uint64       // guarded by stateLock; copy-on-write; see purge.go
+	vote            *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
+	orphanBucketIDs []uint64       // see setOrphans; guarded by stateLock; copy-on-write
 
 	bootstrap *bootstrapper
 	catalog   *Catalog
@@ -100,7 +100,8 @@ func (m *Manager) load() error {
 		return err
 	}
 	if doc.Bootstrapped() {
-		// The process may have crashed after persisting the document but before calling Adopt.
+		// The process may have crashed after persisting the metadata but before binding the data
+		// directory to the cluster.
 		if err := m.opts.Store.Adopt([16]byte(doc.wire.GetClusterId()), m.opts.Cluster); err != nil {
 			return err
 		}

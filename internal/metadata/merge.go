@@ -55,8 +55,8 @@ func Merge(a, b *Document) (*Document, error) {
 	return out, nil
 }
 
-// mergeIdentity copies the cluster ID and incarnation from whichever document is bootstrapped. If
-// both are, the values must match.
+// mergeIdentity copies the cluster ID and the incarnation number (which changes with each unsafe
+// recovery) from whichever document is bootstrapped. If both are, the values must match.
 func mergeIdentity(out, a, b *pb.ClusterDocument) error {
 	switch {
 	case len(a.GetClusterId()) == 0:

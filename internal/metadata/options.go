@@ -83,8 +83,8 @@ type Options struct {
 	Peers Peers
 	// Data is nil if the node stores no bucket data.
 	Data LocalData
-	// Rand is the source of cluster IDs, proposal IDs and incarnation numbers. Outside tests, it is
-	// crypto/rand.Reader.
+	// Rand generates the random cluster IDs, proposal IDs and incarnation numbers. Outside tests,
+	// it is crypto/rand.Reader.
 	Rand io.Reader
 	// CheckBootstrap, if not nil, returns an error to prevent bootstrapping with the given members.
 	CheckBootstrap func(members []Candidate) error

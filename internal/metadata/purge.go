@@ -20,11 +20,12 @@ import (
 // unaware of the drop could resurrect the bucket. After that, the entry is purged, so that a
 // cluster can create and drop buckets indefinitely.
 //
-// The document carries a purge threshold, forgotten_hlc. A bucket that was created at or before the
-// threshold and is not listed has been purged, and a merge discards its entry from the other
-// document. A node may therefore raise the threshold only if it has every entry created up to that
-// time. PurgeDropped ensures this by asking every node that may hold a document to finish its
-// earlier bucket changes and return its document.
+// The document carries a purge threshold, the timestamp forgotten_hlc. If a document does not list
+// a bucket that was created at or before its threshold, the bucket has been purged. When two
+// documents are merged, any entry that the other one still has for the bucket is discarded. A node
+// may therefore raise the threshold only if it has every entry created up to that time.
+// PurgeDropped ensures this by asking every node that may hold a document to finish its earlier
+// bucket changes and return its document.
 //
 // A node may still have a purged bucket's data, because it was down or its disk was rolled back.
 // The node keeps the IDs of such buckets, called orphans, until it has deleted their data.
@@ -97,9 +98,9 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	return numPurged, nil
 }
 
-// drainBucketOps waits for this node's bucket operations and resolves its pending reservations up
-// to upTo. It reports whether it succeeded, in which case the node will produce no further entry
-// with a timestamp at or before upTo.
+// drainBucketOps waits for this node's bucket operations and completes the unfinished bucket
+// creations (name reservations) that started at or before upTo. It reports whether it succeeded, in
+// which case the node will produce no further entry with a timestamp at or before upTo.
 func (c *Catalog) drainBucketOps(ctx context.Context, upTo causal.HLC) bool {
 	if d := c.meta.current.Load().doc; !d.Bootstrapped() || d.epoch.Joint() {
 		return false
@@ -117,7 +118,8 @@ func (c *Catalog) drainBucketOps(ctx context.Context, upTo causal.HLC) bool {
 	return c.resolveReservationsUpTo(ctx, upTo) == nil
 }
 
-// resolveReservationsUpTo resolves the pending reservations created at or before upTo.
+// resolveReservationsUpTo completes the unfinished bucket creations whose name reservation was made
+// at or before upTo.
 func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) error {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {
@@ -132,8 +134,8 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 }
 
 // recordOrphans persists the IDs of buckets that cur records and next no longer does (orphans), so
-// that their local data can still be found and deleted. It skips a bucket if this node has already
-// deleted their data. It must be called before next is persisted.
+// that their local data can still be found and deleted. It skips buckets whose data this node has
+// already deleted. It must be called before next is persisted.
 func (m *Manager) recordOrphans(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
@@ -236,16 +238,16 @@ func (d *Document) purge(entries map[string]*pb.BucketEntry, upTo causal.HLC) (*
 	})
 }
 
-// resolvesReservation reports whether d determines the outcome of a reservation: d has the same or
-// a later generation of the name, or the reservation is no newer than the time up to which dropped
-// buckets have been purged.
+// resolvesReservation reports whether d determines the outcome of a bucket name reservation: d has
+// the same or a later generation of the name, or the reservation is no newer than the time up to
+// which dropped buckets have been purged.
 func (d *Document) resolvesReservation(name string, reservation *pb.BucketEntry) bool {
 	return d.wire.GetBuckets()[name].GetGeneration() >= reservation.GetGeneration() || isPurged(d.wire, reservation)
 }
 
-// supersedesReservation reports whether the reservation was made without knowledge of an existing
-// bucket of the same name, which may have been dropped since. Completing such a reservation would
-// replace or resurrect the bucket.
+// supersedesReservation reports whether a bucket name reservation was made without knowledge of an
+// existing bucket of the same name, which may have been dropped since. Completing such a
+// reservation would replace or resurrect the bucket.
 func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntry) bool {
 	switch e := d.wire.GetBuckets()[name]; {
 	case e == nil:
@@ -257,8 +259,9 @@ func (d *Document) supersedesReservation(name string, reservation *pb.BucketEntr
 	}
 }
 
-// isPurged reports whether e, which d does not list, was created at or before d's purge threshold.
-// Such a bucket was either dropped and purged, or never committed.
+// isPurged reports whether bucket entry e, which d does not list, was created at or before the time
+// up to which d has purged dropped buckets. Such a bucket was either dropped and purged, or never
+// committed.
 func isPurged(d *pb.ClusterDocument, e *pb.BucketEntry) bool {
 	return e.GetBucket().GetCreatedHlc() <= d.GetForgottenHlc()
 }

@@ -21,8 +21,9 @@ type ackTally struct {
 	liveOtherVoters []ring.NodeID
 }
 
-// newTally returns a tally over the voters of the current epoch. They are also the acceptors of the
-// next epoch, so the two majorities intersect; see fence.go.
+// newTally returns an ackTally for the voting members of the current epoch. The same members are
+// the Paxos acceptors for the next epoch, so the majority that stores a bucket change intersects
+// the majority that accepts that epoch; see fence.go.
 func (c *Catalog) newTally(op, bucket string) *ackTally {
 	return c.tallyAt(op, bucket, c.meta.Snapshot().Epoch)
 }
@@ -135,7 +136,7 @@ func (c *Catalog) reserve(
 			e, _, a.err = decodeEntry(a.reply.GetDocument(), name)
 			switch {
 			case a.err != nil:
-			case a.reply.GetKnows() < doc.wire.GetNeeds(): // an outdated node's grant is unsafe
+			case a.reply.GetKnows() < doc.wire.GetNeeds(): // ignore a node that lacks a required feature
 				a.err = &TooOldError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)}, InUse: true}
 			case !isReservation(e) && doc.wire.GetBuckets()[name] == nil && isPurged(doc.wire, e):
 				a.err = errors.New("the node has not yet purged a dropped bucket with the same name")
@@ -210,9 +211,10 @@ func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, ep
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
 }
 
-// pushEntry returns a pushFunc that sends only the entry to members that accept single entries and
-// are at the given epoch. Other members receive the whole document, because an epoch must always
-// travel with all earlier bucket changes; see fence.go.
+// pushEntry returns a pushFunc that sends a changed bucket entry to a member. It sends only the
+// entry if the member's release supports that and the member is at the given epoch. Otherwise it
+// sends the whole cluster metadata, because a node must never learn an epoch without all earlier
+// bucket changes; see fence.go.
 func (c *Catalog) pushEntry(e *pb.BucketEntry, epoch uint64) pushFunc {
 	return func(ctx context.Context, to ring.NodeID) (*pb.PushStateReply, error) {
 		if c.meta.Snapshot().Nodes[to].FeatureLevel >= FeatureBucketPurge {

@@ -28,10 +28,11 @@ import (
 // A reservation is represented as a bucket entry with altered_hlc unset. A valid document never
 // contains one.
 
-// prevailingEntry returns a member's answer to a reservation request. The member's committed entry
-// and its earlier grant take precedence, unless the request is for a later generation. A live
-// bucket also takes precedence over a later generation if the requester is unaware of it: the
-// requester knows only that generations up to droppedGen have been dropped.
+// prevailingEntry returns the entry with which a member answers a request to reserve a bucket name.
+// The member's committed entry and the reservation that it granted earlier take precedence, unless
+// the request is for a later generation of the name. Even such a request loses to a live bucket
+// that the requester is unaware of, which is one whose generation is above droppedGen, the last
+// generation that the requester knows to be dropped.
 func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint64) *pb.BucketEntry {
 	if committed != nil && !committed.GetDropped() && committed.GetGeneration() > droppedGen {
 		return committed
@@ -191,8 +192,8 @@ func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb
 	return &pb.PushStateReply{Document: raw, Knows: FeatureLevel}, nil
 }
 
-// droppedGeneration returns the generation up to which the name's buckets are known to have been
-// dropped.
+// droppedGeneration returns the highest generation of a bucket name that is known to have been
+// dropped, or 0. The generation increases each time the name is reused.
 func (d *Document) droppedGeneration(name string) uint64 {
 	e := d.wire.GetBuckets()[name]
 	if e == nil || e.GetDropped() {

@@ -84,8 +84,8 @@ func restoreFeatureLevel(r *pb.Restore) uint32 {
 var ErrOtherRestore = errors.New("another restore into this bucket has already started")
 
 // RestoreInto is like CreateRestored for an existing bucket, which the caller has checked for being
-// empty and having the right conflict policy. One update both closes the bucket to clients and
-// copies the fields of settings that Alter can change.
+// empty and having the right conflict policy. In one atomic update, it closes the bucket to clients
+// and copies the alterable settings (see Alter) from the settings argument.
 func (c *Catalog) RestoreInto(
 	ctx context.Context, target *Bucket, settings *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
@@ -178,7 +178,7 @@ func (c *Catalog) updateEntry(
 			return newBucket(existing, c.meta.Snapshot().Epoch), nil
 		}
 		next.Bucket.AlteredHlc = uint64(h)
-		if activeRestore(next) != nil { // a stale entry must not close the bucket again
+		if activeRestore(next) != nil { // a stale entry must not undo the end of the restore
 			return c.commitChange(ctx, op, existing, next)
 		}
 		return c.commit(ctx, op, next)
@@ -236,7 +236,7 @@ func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 	return causal.HLC(b.GetAlteredHlc()) > at
 }
 
-// adoptSettings copies all settings that can be altered.
+// adoptSettings copies the bucket settings that can change after creation.
 func adoptSettings(to, from *pb.Bucket) {
 	to.R, to.W, to.Durability = levelOrQuorum(from.GetR()), levelOrQuorum(from.GetW()), from.GetDurability()
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()

@@ -62,6 +62,7 @@ type Snapshot struct {
 	ClusterID [16]byte
 	// RequiresTLS is true if nodes must use TLS to serve on public addresses.
 	RequiresTLS bool
+	// Incarnation changes with each unsafe recovery; see Manager.Recover.
 	Incarnation uint64
 	Epoch       *ring.Epoch
 	// History lists recent epoch changes, oldest first. It may have gaps.
@@ -214,8 +215,8 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// ToBeReplaced reports whether a staged change allows the node with the ID by to replace member.
-// The change either names that node or accepts any node that starts with the member's name.
+// ToBeReplaced reports whether a staged change allows a given node (by) to replace member. The
+// change either names that node or accepts any node that starts with the member's name.
 func (s *Snapshot) ToBeReplaced(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&

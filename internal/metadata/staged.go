@@ -18,9 +18,9 @@ import (
 // every node. Each node can be the subject of one staged change; a later change replaces an earlier
 // one.
 //
-// A staged change is tied to the base layout under which it was staged. Committing a rebalance
-// replaces that layout, which makes the applied changes obsolete. Aborting a rebalance keeps the
-// layout, so the changes remain staged and can be retried.
+// A staged change records the version of the ring layout under which it was staged. Committing a
+// rebalance replaces that layout, which makes the applied changes obsolete. Aborting a rebalance
+// keeps the layout, so the changes remain staged and can be retried.
 
 // partitionsKey is the StageKey of a change to the partition count.
 const partitionsKey = "partitions"

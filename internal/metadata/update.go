@@ -118,8 +118,9 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 }
 
 // refreshSelf returns d with this node's current attributes. Only a node writes its own entry. If d
-// has a different entry, for example one that a peer returned after a disk rollback, refreshSelf
-// overwrites it with a higher generation.
+// has different attributes for this node, refreshSelf replaces them and increments their generation
+// so that the new ones win merges. This happens, for example, when a peer sends back attributes
+// that this node lost in a disk rollback.
 func (m *Manager) refreshSelf(d *Document) (*Document, error) {
 	if m.self.Name == "" {
 		return d, nil // SetSelf has not been called yet

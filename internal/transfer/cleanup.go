@@ -71,10 +71,10 @@ func (mv *Mover) isServingStream() bool {
 	return mv.opts.Clock.Physical().Sub(time.Unix(0, mv.lastServedNanos.Load())) < time.Second
 }
 
-// DropRange deletes a range that this node no longer owns. It deletes the watermarks first, then
-// the streaming progress markers, and finally the items, so that a crash cannot leave metadata that
-// describes missing items. It retains items that have pending hints, and stops if the epoch
-// changes.
+// DropRange deletes a range that this node no longer owns. It deletes the range's watermarks first,
+// then its streaming checkpoints and completion records, and finally the items. In this order, a
+// crash cannot leave records that claim the presence of deleted items. It retains items that have
+// pending hints, and stops if the epoch changes.
 func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) error {
 	if e.Partitions() == e.Base.Partitions() {
 		if err := mv.opts.Watermarks.ClearRange(ctx, r); err != nil {

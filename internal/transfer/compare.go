@@ -13,19 +13,21 @@ import (
 // reading its first source. The reader therefore first requests the source's Merkle hashes, which
 // stores keep in memory, and reads only the subranges whose hashes differ.
 //
-// This is equivalent to reading the whole range. The source passes the epoch check before it reads
-// its hashes, so they cover every write that it acknowledged. This node reads its own hashes
-// afterwards, and states only grow. Where the hashes match, this node already has everything that
-// the source would have sent.
+// This is equivalent to reading the whole range. The source checks the request's ring epoch before
+// it reads its hashes, so they cover every write that it acknowledged at an earlier epoch. This
+// node reads its own hashes afterwards, and merging into an item's state never loses information.
+// Where the hashes match, this node already has everything that the source would have sent.
 const (
-	// maxHashes is the maximum number of hashes compared per range. Each covers one or more leaves.
+	// maxHashes is the maximum number of hashes compared per range. Each covers one or more Merkle
+	// leaves.
 	maxHashes = 256
 	// maxSubranges bounds the number of subranges read per range, because one request costs as much
 	// as reading dozens of items. Nearby subranges are coalesced, including the gap between them.
 	maxSubranges = 16
 )
 
-// splitRange divides a range into at most maxHashes leaf-aligned subranges of near-equal size.
+// splitRange divides a range into at most maxHashes subranges of near-equal size, aligned to Merkle
+// leaves.
 func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 	const size = 1 << (64 - storage.LeafBits)
 	first, last := storage.LeafOf(rng.First), storage.LeafOf(rng.Last)
@@ -39,7 +41,7 @@ func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 }
 
 // rangeHashes returns the hash of each subrange and the range's item count. It returns no hashes if
-// the store's Merkle trees are unverified.
+// the store's Merkle trees may disagree with its items, as after a crash.
 func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merkle.Hash, items int64) {
 	if s.MerkleTrees().Suspect() {
 		return nil, 0
@@ -79,13 +81,14 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 	return subranges
 }
 
-// compare returns the subranges that must be read from the source, and accepts the source's
-// watermarks. If the local range is empty or its hashes are unverified, compare returns the whole
-// range without contacting the source, and started is false.
+// compare fetches the source's Merkle hashes and returns the subranges that differ and must be
+// read. It also passes the source's watermarks to acceptWatermarks. If the local range is empty or
+// the local hashes may be wrong, it returns the whole range without contacting the source, and
+// started is false.
 //
-// The caller throttles a comparison as it does a page request. All owners compare when a rebalance
-// starts, and each completed range is synced to disk; unthrottled, that stalls clients for half a
-// second.
+// The caller throttles a comparison as it does a page request. All owners compare their ranges when
+// a rebalance starts, and each range that completes causes an fsync. Without throttling, this burst
+// stalls clients for half a second.
 func (sr *sourceReader) compare(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
 	opts, all := sr.streamer.opts, []storage.Transfer{sr.task.Transfer}
 	buckets := opts.Catalog.GroupBuckets(sr.task.Group)

@@ -29,8 +29,9 @@ func (mv *Mover) CommitBlockers(ctx context.Context, tracker *Tracker) []ring.Bl
 	return tracker.CommitBlockers()
 }
 
-// queryCompletion updates tracker from the nodes that a commit, or dropping the given ranges,
-// depends on. Unreachable nodes are queried again on the next call.
+// queryCompletion asks nodes which ranges they have finished streaming, and records the replies in
+// tracker. It asks the nodes whose progress determines whether the rebalance can commit, or whether
+// the ranges in drop can be deleted. Unreachable nodes are queried again on the next call.
 func (mv *Mover) queryCompletion(ctx context.Context, tracker *Tracker, drop []Range) {
 	sem := make(chan struct{}, maxConcurrentQueries)
 	var wg sync.WaitGroup
@@ -65,7 +66,7 @@ func (mv *Mover) queryNodeCompletion(
 	return nil
 }
 
-// readMoves sends a completion query to a node, which may be this one.
+// readMoves asks a node, which may be this one, which ranges it has finished streaming.
 func (mv *Mover) readMoves(ctx context.Context, id ring.NodeID, req *pb.ReadMoves) (*pb.ReadMovesReply, error) {
 	if id == mv.opts.Self {
 		return mv.HandleReadMoves(req)
@@ -103,7 +104,8 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 		}
 	}
-	// Read the epoch first, so that the markers are at least as recent as the reported epoch.
+	// Read the epoch first, so that the list of completed ranges is at least as recent as the
+	// reported epoch.
 	epoch := mv.opts.State.Epoch().Number
 	markers, err := mv.opts.Store.TransferLog().Completed()
 	if err != nil {

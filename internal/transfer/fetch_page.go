@@ -55,7 +55,8 @@ func (mv *Mover) FetchPage(
 }
 
 // HandlePullRange serves a page to a new owner. It checks the epoch before reading, so the stream
-// includes every write planned at an earlier epoch that this node has acknowledged or ever will.
+// cannot miss a write that was routed with an earlier epoch: it includes every such write that this
+// node has acknowledged or ever will.
 func (mv *Mover) HandlePullRange(
 	ctx context.Context, from ring.NodeID, epoch uint64, req *pb.PullRange,
 ) (*pb.PullRangeReply, error) {

@@ -7,7 +7,7 @@ import (
 )
 
 // incompleteSet holds the partitions that this node owns in an epoch's current layout but had not
-// finished streaming when it last planned. It is immutable.
+// finished streaming when it last computed its streaming tasks. It is immutable.
 type incompleteSet struct {
 	epoch uint64
 	parts map[groupPartition]bool
@@ -29,7 +29,8 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 
 // Incomplete reports whether this node may be missing items of a partition that it owns in the
 // current layout. Every read calls it, so it does no I/O. It is conservative: it may return true
-// until a new epoch is planned, and for ranges completed since the last plan.
+// before the streaming tasks of a new epoch have been computed, and for ranges that have finished
+// streaming since the tasks were computed.
 func (mv *Mover) Incomplete(e *ring.Epoch, partition, group int) bool {
 	if set := mv.incomplete.Load(); set != nil && set.epoch == e.Number {
 		return set.parts[groupPartition{group, partition}]

@@ -59,8 +59,8 @@ type Mover struct {
 	opts     MoverOptions
 	catalog  metadataCatalog
 	streamer *Streamer
-	// plannedEpoch is the last epoch for which tasks were planned, and streamingEpoch is the epoch
-	// of the current or most recent stream.
+	// plannedEpoch is the last epoch for which streaming tasks were computed, and streamingEpoch is
+	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64
 	incomplete                   atomic.Pointer[incompleteSet]
 	// lastServedNanos is the Unix time at which this node last received a valid page request.

@@ -7,8 +7,8 @@
 //
 // Plan computes the ranges that a node must stream. Streamer fetches them page by page and resumes
 // from checkpoints, and Source serves the pages. Tracker collects the progress of other nodes.
-// Leftovers and Droppable select the ranges to delete. Mover combines these for one node, and
-// handles the peer requests of a rebalance.
+// LeftoverRanges and DroppableRanges select the ranges to delete. Mover combines these for one
+// node, and handles the peer requests of a rebalance.
 package transfer
 
 import (
@@ -34,7 +34,8 @@ type Store interface {
 	TransferLog() *storage.TransferLog
 }
 
-// WatermarkUpdate is the low watermark that a fully streamed range has reached.
+// WatermarkUpdate is the new low watermark of a fully streamed range: the time up to which the
+// local replica now has every write.
 type WatermarkUpdate struct {
 	Task
 	LowWatermark causal.HLC
@@ -68,10 +69,10 @@ type Catalog interface {
 
 // Watermarks updates the watermarks of the replicas that are being streamed.
 type Watermarks interface {
-	// AcceptGCThreshold is called when a source's GC threshold exceeds both local watermarks. It
-	// must durably record the threshold before returning. A replica in state ReplicaIncoming only
-	// raises its threshold. One in state ReplicaComplete has evidently lost data and must be
-	// rebuilt.
+	// AcceptGCThreshold is called when a source's tombstone GC threshold exceeds both the local GC
+	// threshold and the local low watermark. It must durably record the threshold before returning.
+	// A replica in state ReplicaIncoming only raises its threshold. One in state ReplicaComplete
+	// has evidently lost data and must be rebuilt.
 	AcceptGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
 	// AdvanceStreamed durably raises the low watermarks of fully streamed incoming replicas.
 	AdvanceStreamed(ctx context.Context, updates []WatermarkUpdate) error
@@ -84,7 +85,8 @@ type Options struct {
 	Members    Members
 	Catalog    Catalog
 	Watermarks Watermarks
-	// Clock observes the timestamps of each page. If that fails, the page is rejected.
+	// Clock is advanced to the highest timestamp in each page. If it rejects that timestamp, the
+	// page is rejected too.
 	Clock *causal.Clock
 	// Budget limits the streaming rate and reports whether there is client traffic to protect.
 	Budget *budget.Budget

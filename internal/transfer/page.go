@@ -22,8 +22,8 @@ const (
 	MaxBytes = 256 << 10
 )
 
-// ItemHash identifies an item in a particular state. A reader sends these hashes so that the source
-// can omit the states that the reader already has.
+// ItemHash identifies an item in a particular state. The receiving node sends the hashes of its own
+// items, so that the source can omit the states that the receiver already has.
 func ItemHash(key []byte, state causal.Digest) uint64 {
 	return murmur3.Sum64(append(slices.Clip(key), state[:]...))
 }

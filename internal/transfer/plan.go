@@ -18,8 +18,8 @@ const (
 	// ReplicaComplete means that this node is an owner that has all of the range's data, so its
 	// watermarks remain valid.
 	ReplicaComplete
-	// ReplicaUnaligned means that the range is not a partition of the current layout, so no
-	// watermarks apply to it.
+	// ReplicaUnaligned means that the rebalance changes the partition count, so the range is not a
+	// partition of the current layout and no watermarks apply to it.
 	ReplicaUnaligned
 )
 
@@ -27,22 +27,23 @@ const (
 type Task struct {
 	storage.Transfer
 	// RequiredSources is the number of distinct sources to read in full, counting this node if
-	// SelfIsSource is set. If operators have declared so many replicas lost that fewer remain, the
-	// remaining ones suffice.
+	// SelfIsSource is set. If fewer sources remain because operators have declared replicas lost,
+	// reading all remaining ones is enough.
 	RequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
-	// NumLeaving is the number of leading Sources that are giving up the range. The streamer waits
-	// for them while they are up, because a write with a lower W than the bucket's default may
-	// exist only on one of them.
+	// NumLeaving is the number of leading Sources that are giving up the range. While they are up,
+	// the streamer waits for them rather than read another source, because a write with a lower W
+	// than the bucket's default may exist only on one of them.
 	NumLeaving int
-	// Optional are the Sources that are read only while they are up. See MarkOptional.
+	// Optional lists the Sources that were declared dead and are not needed. They are read only
+	// while they are up. See MarkOptional.
 	Optional []ring.NodeID
 	// SelfIsSource is true if the local replica counts as a source.
 	SelfIsSource bool
 	State        ReplicaState
-	// ChangedEpoch is the epoch at which the range last changed. Checkpoints from earlier epochs
-	// are invalid.
+	// ChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from earlier
+	// epochs are invalid.
 	ChangedEpoch uint64
 }
 
@@ -169,7 +170,9 @@ func rotate[T any](s []T, rotation uint64) {
 	copy(s, slices.Concat(s[offset:], s[:offset]))
 }
 
-// markerIndex holds completion markers by replication group and origin epoch, sorted by token.
+// markerIndex holds the records of fully streamed ranges (completion markers), sorted by token.
+// They are keyed by replication group and by the epoch that introduced the range's owner set (see
+// ring.Epoch.Origin).
 type markerIndex map[markerKey][]storage.CompletedTransfer
 
 type markerKey struct {
@@ -218,7 +221,8 @@ type Range struct {
 // Leaves returns the range's first and last Merkle leaves.
 func (r Range) Leaves() (first, last int) { return storage.LeafOf(r.First), storage.LeafOf(r.Last) }
 
-// Droppable returns the leftover ranges that self can now safely delete.
+// Droppable returns those of the no longer owned ranges in leftovers that self can safely delete,
+// because their owners have finished streaming them.
 func Droppable(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Facts) []Range {
 	var out []Range
 	for _, r := range leftovers {
@@ -229,9 +233,9 @@ func Droppable(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Fa
 	return out
 }
 
-// Leftovers returns the ranges for which self has data but which no active layout assigns to it. It
-// skips partitions whose owners never changed, because a non-owner's data there consists only of
-// pending hints.
+// Leftovers returns the ranges for which self has data but which it does not own in the current or
+// the next layout. It skips partitions whose owners never changed, because a non-owner's data there
+// consists only of pending hints.
 func Leftovers(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
 	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}
 	var out []Range

@@ -39,8 +39,8 @@ type progressStats struct {
 	ranges map[storage.Transfer]*rangeProgress
 }
 
-// rangeProgress holds a range's number of sources left to read, its item count, and the number of
-// items read from the current source.
+// rangeProgress is the progress of one range: the number of source nodes left to read, the range's
+// item count, and the number of items read from the current source.
 type rangeProgress struct{ readsLeft, totalItems, itemsRead int64 }
 
 func (t *progressStats) begin(tasks []Task, now time.Time) {

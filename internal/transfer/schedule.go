@@ -22,12 +22,12 @@ type job struct {
 	// extraSources is the number of sources needed beyond RequiredSources. See
 	// requireAnotherSource.
 	extraSources int
-	// numAbsent is the number of Optional sources that were down and not yet read when updateAbsent
+	// numAbsent is the number of optional sources that were down and not yet read when updateAbsent
 	// last ran.
 	numAbsent int
 }
 
-// updateAbsent recomputes numAbsent.
+// updateAbsent recounts the optional sources that are down and have not been read.
 func (j *job) updateAbsent(isUp func(ring.NodeID) bool) {
 	j.numAbsent = 0
 	for _, id := range j.Optional {
@@ -37,7 +37,8 @@ func (j *job) updateAbsent(isUp func(ring.NodeID) bool) {
 	}
 }
 
-// hasEnoughSources reports whether enough sources were read, counting this node if selfUsable.
+// hasEnoughSources reports whether the range was read from enough source nodes to be complete. If
+// selfUsable is true, the local replica counts as one of them.
 func (j *job) hasEnoughSources(selfUsable bool) bool {
 	have := len(j.sourcesRead)
 	if selfUsable {
@@ -56,7 +57,8 @@ func (j *job) numAvailable() int {
 	return len(j.Sources) - j.numAbsent
 }
 
-// hasEnoughWith reports whether reading extra more sources would satisfy the job.
+// hasEnoughWith reports whether the job would have enough sources after reading the given number of
+// additional ones.
 func (j *job) hasEnoughWith(extra int) bool {
 	if j.SelfIsSource {
 		extra++
@@ -77,8 +79,9 @@ type outage struct {
 // page overlaps with merging and syncing another.
 const maxReadsPerSource = 3
 
-// pickNext returns the first runnable job and its first source that is up, unread, not backing off
-// and below maxReadsPerSource. It waits for a busy source that is giving up the range (see
+// pickNext returns the first job that can run, and the source to read for it. A source qualifies if
+// it is up, has not been read for this job, is not backing off and has fewer than maxReadsPerSource
+// reads in flight. pickNext waits for a busy source that is giving up the range (see
 // Task.NumLeaving) rather than replace it with another. If nothing is runnable, wait is the time
 // until the next backoff expires, or zero.
 func pickNext(
@@ -98,7 +101,7 @@ func pickNext(
 			wakeAt(j.retryAt)
 			continue
 		}
-		numBusyLeaving := 0 // leaving sources that are saturated by other ranges
+		numBusyLeaving := 0 // sources that give up the range but are busy with other ranges
 		for i, id := range j.Sources {
 			switch {
 			case j.sourcesRead[id]:

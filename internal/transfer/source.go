@@ -37,8 +37,8 @@ type Source struct {
 func (s Source) Page(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
 	first, last := storage.LeafOf(r.First), storage.LeafOf(r.Last)
 	buckets := s.Catalog.GroupBuckets(r.Group)
-	// Checking for unknown buckets on the first page suffices: from then on, writes planned at
-	// earlier epochs are rejected.
+	// Checking for unknown buckets on the first page suffices: from then on, this node rejects
+	// writes that were routed with an earlier ring epoch.
 	if req.After == nil {
 		if err := s.checkUnknownBuckets(ctx, r); err != nil {
 			return nil, err

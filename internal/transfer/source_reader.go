@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// pageOverheadBytes is the fixed cost of a page in addition to its items, expressed in bytes.
+// pageOverheadBytes is added to the size of each page for throttling, to account for the fixed cost
+// of a request.
 const pageOverheadBytes = 4 << 10
 
 // sourceReader reads one range from one source.
@@ -86,7 +87,8 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 }
 
 // readSubrange reads the current subrange to its end. It writes checkpoints only if the subrange is
-// the whole range: other subranges are small, and once read they match in the next comparison.
+// the whole range. Other subranges need none: they are small, and once they have been read their
+// Merkle hashes match, so a restarted transfer skips them.
 func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	for more, cost := true, int64(0); more; {
 		if err := sr.throttle(ctx, budget.PageSteps, int(cost)); err != nil {
@@ -186,8 +188,9 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 }
 
 // localItems returns the keys and hashes of up to one page of local items after the cursor. Owners
-// mostly hold the same data, and the source omits states whose hash it receives. This is safe
-// because states only grow while the request is in flight.
+// mostly hold the same data, and the source omits states whose hash it receives. This is safe even
+// if a local item changes while the request is in flight, because its new state includes the old
+// one.
 func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, hashes []uint64, err error) {
 	if sr.localEmpty {
 		return nil, nil, nil
@@ -271,8 +274,9 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 }
 
 // purgeMerges handles local items that are missing from the page, if the source may have purged
-// their tombstones. For each one it returns a merge of an empty state with the source's watermarks,
-// which drops the deleted versions.
+// their tombstones. For each such item it returns a merge of an empty state that carries the
+// source's watermarks. Applying that merge removes the local versions that were deleted on the
+// source.
 func (sr *sourceReader) purgeMerges(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.Merge, error) {

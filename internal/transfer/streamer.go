@@ -69,10 +69,11 @@ type streamRun struct {
 	activeReads    map[ring.NodeID]int // number of ranges being read from each source
 	outages        map[ring.NodeID]outage
 	results        chan jobResult
-	numGoroutines  int // readers plus the finalizer
+	numGoroutines  int // running goroutines of startRead and finalizeReady
 	numActiveReads int
-	// ready holds the jobs that have read enough sources. Finalizing takes several fsyncs, so a
-	// single goroutine finalizes them in batches while further jobs accumulate.
+	// ready holds the jobs that have read enough sources. Finalizing a job (durably marking its
+	// range complete) takes several fsyncs, so a single goroutine finalizes them in batches while
+	// further jobs accumulate.
 	ready      []*job
 	finalizing bool
 }
@@ -151,9 +152,9 @@ func (r *streamRun) resume(j *job) error {
 	return nil
 }
 
-// isCheckpointValid reports whether a checkpoint can be reused. It must not predate the range's
-// last change. Its GC threshold must not exceed the current local one, because data merged while
-// the threshold was lower may include deleted versions.
+// isCheckpointValid reports whether a checkpoint can be reused. It must not predate the last change
+// of the range's owners. The local tombstone GC threshold must also not have dropped below the
+// checkpoint's, because data merged under a lower threshold may include deleted versions.
 func (r *streamRun) isCheckpointValid(task Task, checkpoint storage.TransferProgress) bool {
 	return checkpoint.Epoch >= task.ChangedEpoch && checkpoint.Epoch <= r.epoch &&
 		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold
@@ -248,8 +249,9 @@ func (r *streamRun) enqueueIfReady(j *job) error {
 // maxFinalizeBatch is the maximum number of jobs finalized together.
 const maxFinalizeBatch = 256
 
-// finalizeReady advances the watermarks and writes the completion markers of a batch of ready jobs.
-// The writes run in a separate goroutine, so that reading continues during the fsyncs.
+// finalizeReady finalizes a batch of jobs that have read enough sources: it advances their low
+// watermarks and durably records their ranges as complete. The writes run in a separate goroutine,
+// so that reading continues during the fsyncs.
 func (r *streamRun) finalizeReady(ctx context.Context) error {
 	if r.finalizing || len(r.ready) == 0 {
 		return nil
@@ -313,8 +315,9 @@ func (r *streamRun) canFinalize(ctx context.Context, j *job) (lowWatermark causa
 		if j.hasUnreadSource() || j.numAvailable() >= j.RequiredSources {
 			return 0, false, r.requireAnotherSource(ctx, j)
 		}
-		// Every source that had seen all purged tombstones is lost, along with any data that only
-		// it held. No remaining source can reach the threshold, so stop waiting for one.
+		// All sources whose low watermark had reached the GC threshold are lost, along with any
+		// data that only they held. No remaining source can reach the threshold, so stop waiting
+		// for one.
 		lowWatermark = localWatermarks.GCThreshold
 	}
 	return lowWatermark, true, nil

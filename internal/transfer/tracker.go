@@ -80,14 +80,16 @@ func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.Co
 	}
 }
 
-// IgnoreEpoch stops waiting for a permanently removed node to learn the epoch.
+// IgnoreEpoch treats a permanently removed node as if it knew every epoch, so that committing the
+// rebalance does not wait for it to learn the current one.
 func (t *Tracker) IgnoreEpoch(id ring.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.epochs[id] = math.MaxUint64
 }
 
-// Facts returns a live view of the tracker for ring.Epoch.MayCommit and MayDrop.
+// Facts returns the nodes' epochs and completed ranges, including later updates, as input for
+// ring.Epoch.MayCommit and MayDrop.
 func (t *Tracker) Facts() ring.Facts {
 	return ring.Facts{
 		Epoch: func(id ring.NodeID) uint64 {

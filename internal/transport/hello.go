@@ -27,8 +27,8 @@ func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 	}
 }
 
-// logPositionTracker reports changes in a peer's write-ahead log position to Options.Logs. It is
-// not safe for concurrent use.
+// logPositionTracker reports changes in a peer's write-ahead log position to Options.LogPositions.
+// It is not safe for concurrent use.
 type logPositionTracker struct {
 	node         NodeID
 	process      uint64
@@ -42,8 +42,9 @@ func (w *logPositionTracker) observe(o *Options, position uint64) {
 	}
 }
 
-// recordHello reports a peer's Hello to Clock and Logs, and returns a tracker for its log position.
-// The peer's clock offset is computed relative to the local time at.
+// recordHello reports the clock offset and log position in a peer's handshake message to
+// Options.Clock and Options.LogPositions, and returns a tracker for the peer's log position. at is
+// the local time with which the peer's clock is compared.
 func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
 	id := NodeID(h.NodeId)
 	o.Clock.OnClockOffset(id, time.UnixMilli(h.WallMs).Sub(at))

@@ -19,8 +19,8 @@ type Peer struct {
 	ID NodeID
 	// Addr is the host:port to dial or, for an incoming request, the connection's remote address.
 	Addr string
-	// Process distinguishes the calling node's current process from its earlier runs. It is 0 if
-	// that node's release does not send it.
+	// ProcessID identifies the calling node's current process, and changes when that node restarts.
+	// It is 0 if that node's release does not send it.
 	Process uint64
 }
 
@@ -58,8 +58,8 @@ type LogPositions interface {
 	// Acknowledged returns this node's write-ahead log position, which is attached to outgoing
 	// frames.
 	Acknowledged() uint64
-	// OnAcknowledged is called when the log position reported by the peer process on a stream
-	// changes.
+	// OnAcknowledged is called when a peer reports a write-ahead log position that differs from its
+	// previous one on the same stream. process identifies the peer's process.
 	OnAcknowledged(node NodeID, process, position uint64)
 	// RecordedPeerLog returns the log position that this node last recorded for a peer. It is sent
 	// in each handshake so that the peer can detect a rollback of its own disk.
@@ -78,7 +78,8 @@ type Options struct {
 	Self  LocalNode
 	Clock Clock
 	Logs  LogPositions
-	// Process identifies this process to peers, distinguishing it from earlier runs of the node.
+	// ProcessID identifies this process to peers, so that they can tell when the node has
+	// restarted.
 	Process uint64
 	// Now returns the wall clock time reported to peers.
 	Now func() time.Time

@@ -14,7 +14,7 @@ import (
 // deadline.
 const reapGranularity = 20 * time.Millisecond
 
-// scheduleReap ensures that reap runs shortly after t. The caller must hold s.mu.
+// scheduleReap ensures that failExpiredCalls runs shortly after t. The caller must hold s.mu.
 func (s *stream) scheduleReap(t time.Time) {
 	if s.reapAt.IsZero() || t.Before(s.reapAt) {
 		s.reapAt = t

@@ -72,7 +72,7 @@ func (l *link) replace(old, next *stream) bool {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
 	if l.cur != old || next.ctx.Err() != nil || l.pool.closed {
-		return false // a stream that ends notifies its link itself
+		return false // if a stream has ended, onStreamEnd updates the link
 	}
 	l.cur = next
 	l.pool.wg.Go(old.drain)

@@ -63,8 +63,8 @@ func newResponder(s *Server, st serverStream, bulk bool) *responder {
 	if p, ok := peer.FromContext(st.Context()); ok {
 		rs.from.Addr = p.Addr.String()
 	}
-	// The stream's own context is canceled only after run returns, so it cannot be used to stop
-	// run.
+	// Derive the context from the server's. gRPC cancels the stream's own context only after
+	// responder.run returns, so that context cannot be used to make it return.
 	rs.ctx, rs.cancel = context.WithCancel(s.ctx)
 	return rs
 }

@@ -17,8 +17,8 @@ import (
 )
 
 // stream is the client side of one connection to a peer, together with its outstanding calls. It
-// accepts calls while it is still connecting. Apart from gRPC's goroutines it uses two: run, which
-// owns the connection and writes, and a reader.
+// accepts calls while it is still connecting. It uses two goroutines besides gRPC's: stream.run
+// owns the connection and writes requests, and a second one reads replies.
 type stream struct {
 	link     *link
 	opts     *Options
@@ -31,7 +31,7 @@ type stream struct {
 	logPos     logPositionTracker           // accessed only by the reader
 	gotReply   bool                         // owned by the reader until it exits
 	tlsConn    atomic.Pointer[tlsconn.Conn] // set after the handshake
-	sentLogPos uint64                       // log position in the last frame; writer only
+	sentLogPos uint64                       // local WAL position last sent; accessed only by the writer
 
 	mu        sync.Mutex
 	closeErr  error // non-nil once the stream rejects new calls
@@ -95,9 +95,9 @@ func (s *stream) abandon(c *call) (sent, removed bool) {
 	return c.sent, true
 }
 
-// run connects, serves calls until the stream breaks, and then fails the remaining calls. It
-// notifies the link first, so that a retrying caller sees the backoff or a new stream instead of
-// this one.
+// run connects, serves calls until the stream breaks, and then fails the remaining calls. Before
+// failing them, it detaches the stream from its link, so that a caller that retries gets the
+// backoff error or a new stream instead of this one.
 func (s *stream) run() {
 	defer s.cancel(nil)
 	err := s.connectAndServe()

@@ -38,12 +38,13 @@ func (s *stream) write(st clientStream) error {
 	}
 }
 
-// logReportDelay is how long the stream may stay idle after a write before this node's log position
-// is reported to the peer explicitly. Usually the next frame carries it sooner.
+// logReportDelay is the time after sending a write request at which an idle stream reports this
+// node's write-ahead log position with a ping. Usually the next frame carries the position sooner.
 const logReportDelay = 50 * time.Millisecond
 
-// isWrite reports whether r asks the peer for a write that this node also logs. A vote with an
-// unspecified kind is a read.
+// isWrite reports whether r asks the peer for a write that this node also records in its own
+// write-ahead log. That includes CASPaxos votes, except those with an unspecified kind, which only
+// read.
 func isWrite(r *pb.PeerRequest) bool {
 	return r.GetWrite() != nil || r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
 }

@@ -19,11 +19,12 @@ const (
 	// RingCheckInterval is the interval between periodic topology checks, such as whether a
 	// rebalance can be committed.
 	RingCheckInterval = time.Second
-	// ticksPerRank staggers ring maintenance: a member acts once every 1+rank*ticksPerRank ticks,
-	// where rank is its position among the live members.
+	// ticksPerRank staggers ring maintenance: a member tries to commit a rebalance or add joining
+	// nodes once every 1+rank*ticksPerRank ticks of RingCheckInterval. rank is its zero-based index
+	// among the live members.
 	ticksPerRank = 10
-	// reproposeAfterTicks is how long an accepted epoch may remain undecided before this node
-	// proposes it itself.
+	// reproposeAfterTicks is how many ticks of RingCheckInterval an epoch that this node accepted
+	// in Paxos may remain undecided before the node proposes that epoch itself.
 	reproposeAfterTicks = 10
 	// An automatic join starts once no new node has appeared for joinQuietPeriod, so that nodes
 	// started together join in one rebalance. It is delayed by at most maxJoinDelay.

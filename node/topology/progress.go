@@ -78,7 +78,8 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 
 var errRebalanceAborted = errors.New("the rebalance was aborted; the ring is unchanged")
 
-// Abort commits, through Paxos, the epoch that reverts joint to the layout before the rebalance.
+// Abort commits, through Paxos, the epoch that restores the layout from before the rebalance. joint
+// is the epoch that began the rebalance.
 func (m *Manager) Abort(ctx context.Context, joint *ring.Epoch) (*ring.Epoch, error) {
 	aborted, err := joint.Abort()
 	if err != nil {

@@ -19,9 +19,10 @@ var errMarkedLost = errors.New(
 		"Keep its data directory if you may need the data. " +
 		"To join again, start the node with a new, empty data directory")
 
-// retire returns an error, which stops the node, once a former member has handed off its data.
-// Other loops do the handoff: they deliver all hints to the current owners, and drop a range once
-// all its owners have a complete copy.
+// retire runs on a node that is not an active member. If the node is a former member, retire waits
+// until it has handed off its data and then returns ErrDeparted, which stops the node. Other loops
+// do the handoff: they deliver all hints to the current owners, and drop a range once all its
+// owners have a complete copy.
 //
 // A node that was never a member keeps running, because it may still be asked to join. So does a
 // node whose join was aborted, which hands off the data that it received meanwhile. A node that is

@@ -38,9 +38,9 @@ const (
 	ExpectedClusterKey = "expected_cluster_id"
 )
 
-// Incoming is a receive target that validates a frame before decoding it. A byte limit alone does
-// not bound memory, because an empty request takes two bytes on the wire but about a hundred in
-// memory.
+// Incoming is passed to gRPC's RecvMsg in place of a message, to validate a frame before decoding
+// it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
+// wire but about a hundred in memory.
 type Incoming interface {
 	// Receive decodes a frame. It must not keep b. An error ends the stream.
 	Receive(b []byte) error
@@ -196,8 +196,8 @@ func BatchSize[M any](waiting []M, maxCount, maxBytes int, size func(M) int) (co
 }
 
 // WaitWhileFull blocks a stream's reader while replies are backed up, so that flow control pushes
-// back on a peer that sends without reading. It rechecks full after each signal on dequeued. It
-// returns false if ctx is done.
+// back on a peer that sends without reading. It calls full again after each signal on the dequeued
+// channel, until full returns false. It returns false if ctx is done.
 func WaitWhileFull(ctx context.Context, dequeued <-chan struct{}, full func() bool) bool {
 	for full() {
 		select {

@@ -49,8 +49,8 @@ func decodeRepeated[M any, P interface {
 
 // decodeRequest decodes a PeerRequest, or returns nil if the caller must fall back to
 // proto.Unmarshal. decodeReply, decodeSessionRequest and decodeSessionReply follow the same
-// convention. Each request has its own allocations, one for its messages and one for its bytes, so
-// that retaining a key does not keep the whole frame in memory.
+// convention. Each request gets two allocations of its own, one for its message structs and one for
+// a copy of its bytes, so that retaining a key does not keep the whole frame in memory.
 func decodeRequest(b []byte) (m *pb.PeerRequest) {
 	r := reader{b: b}
 	var id, timeout, epoch uint64

@@ -6,10 +6,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// voteTag is the tag of field 100 of PeerRequest and PeerReply, the only two-byte tag handled here.
+// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply, the
+// only two-byte tag handled here.
 var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
 
-// consumeVoteTag is like next, for voteTag.
+// consumeVoteTag is like consumeTag for the two-byte voteTag.
 func (r *reader) consumeVoteTag() (found bool) {
 	r.b, found = bytes.CutPrefix(r.b, voteTag)
 	return found

@@ -129,10 +129,11 @@ func (a *abstention) started() bool {
 // activeAt reports whether the node abstains at epoch. highestEpoch returns the highest epoch
 // reported by the other acceptors; known is false until a majority of all acceptors have reported.
 //
-// A lost promise belongs to a Paxos instance k that is at most one past the newest epoch that was
-// decided when the promise was made. Instance k-1 was therefore decided by a majority that knew
-// epoch k-2. Any majority thus reports at least k-2, and instance k is complete two epochs after
-// the highest report.
+// The node abstains until two epochs after the highest reported one. To see why that is enough,
+// suppose that it lost a promise for the Paxos instance that decides epoch k. When it made the
+// promise, epoch k-1 had already been decided, by a majority that knew epoch k-2. Any majority
+// intersects that one, so the highest report is at least k-2. Two epochs later, epoch k is decided
+// and the lost promise no longer matters.
 func (a *abstention) activeAt(s metaStore, epoch uint64, highestEpoch func() (highest uint64, known bool)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -22,15 +22,16 @@ type Decider struct {
 	// is a channel rather than a mutex so that waiting can be canceled through a context.
 	acceptorLock chan struct{}
 	acceptor     *paxos.Acceptor // guarded by acceptorLock; nil until loaded from the store
-	// incarnation is the cluster incarnation for which acceptor was created. A recovery changes the
-	// voters of the same instance, so the acceptor must then be recreated.
+	// incarnation is the cluster incarnation for which acceptor was created. An unsafe recovery
+	// starts a new incarnation and changes the voters of the open Paxos instance, so the acceptor
+	// must then be recreated.
 	incarnation uint64 // guarded by acceptorLock
 	stopErr     error  // guarded by acceptorLock; set after a failed write
 
 	proposeLock chan struct{} // serializes local proposals, which would preempt each other
 
-	// announcements tracks the goroutines that outlive a proposal. Close cancels them through
-	// baseCtx and waits for them.
+	// announcements tracks the goroutines that send a chosen epoch to other nodes, which outlive
+	// the proposal. Close cancels them through baseCtx and waits for them.
 	announcements sync.WaitGroup
 	baseCtx       context.Context
 	cancel        context.CancelFunc
@@ -38,8 +39,8 @@ type Decider struct {
 
 // New returns a Decider with the acceptor's state loaded from the store. It must be called before
 // the node serves peers, because an epoch that was accepted before a restart must again block
-// bucket creation (see Catalog.Fence). It returns an error for invalid options, a store error or
-// paxos.ErrRecord.
+// bucket creation (see Catalog.BlockBucketChanges). It returns an error for invalid options, a
+// store error or paxos.ErrRecord.
 func New(o Options) (*Decider, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {
@@ -57,8 +58,8 @@ func New(o Options) (*Decider, error) {
 	return d, nil
 }
 
-// Close cancels background announcements and waits for them. All proposals must have returned or be
-// about to return.
+// Close cancels the goroutines that send chosen epochs to other nodes, and waits for them. All
+// proposals must have returned or be about to return.
 func (d *Decider) Close() {
 	d.cancel()
 	d.announcements.Wait()

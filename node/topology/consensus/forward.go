@@ -71,7 +71,8 @@ func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.
 			Members: int(m.GetMembers()),
 		}
 	case pb.ProposeEpochReply_OUTCOME_INVALID:
-		// The proposer's message already starts with this prefix, unless it runs an older version.
+		// Avoid repeating the prefix: the remote node's message already starts with it, unless that
+		// node runs an older release.
 		from := fmt.Sprintf(" from epoch %d: ", prop.epoch.Number-1)
 		return fmt.Errorf("%w%s%s",
 			ring.ErrSuccession, from, strings.TrimPrefix(m.GetMessage(), ring.ErrSuccession.Error()+from))

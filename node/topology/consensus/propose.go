@@ -296,7 +296,7 @@ func (d *Decider) callAcceptor(
 			}
 			retry = true
 		case m.GetKind() == pb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
-			d.resolveReservations(ctx, to, m.GetClaims()) // the accept phase blocks bucket creation
+			d.resolveReservations(ctx, to, m.GetClaims()) // do it now: the accept phase blocks bucket creation
 		case len(m.GetDocument()) > 0:
 			_, err = d.opts.State.MergeRemote(ctx, m.GetDocument())
 		}

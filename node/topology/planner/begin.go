@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Begin returns the joint epoch that starts a rebalance for all staged changes. It returns an
-// *Error or an error from package ring.
+// Begin returns the epoch that starts a rebalance for all staged changes. It is a joint epoch: it
+// holds both the current and the new layout. It returns an *Error or an error from package ring.
 func (v *View) Begin() (*ring.Epoch, error) {
 	if len(v.Staged) == 0 {
 		return nil, refusef("no topology changes are staged; stage one first (starling cluster --help)")
@@ -152,7 +152,7 @@ func (v *View) withNodeNames(err error) error {
 	return refusef("%s", text)
 }
 
-// PlanID returns a hash of a joint epoch, which identifies the planned rebalance.
+// PlanID returns a hash of the epoch that would start a rebalance. It identifies the plan.
 func PlanID(joint *ring.Epoch) string {
 	return fmt.Sprintf("%016x", murmur3.Sum64(ring.AppendEpoch(nil, joint)))
 }

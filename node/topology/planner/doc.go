@@ -1,9 +1,9 @@
 // Package planner validates the topology changes that operators request, and plans the rebalance
 // that applies them.
 //
-// [View.Stage] checks one change against the current state of the nodes. [View.Begin] turns all
-// staged changes into a joint epoch. The package is pure: it does no I/O and receives all cluster
-// state through a [View].
+// [View.ValidateChange] checks one change against the current state of the nodes.
+// [View.PlanRebalance] turns all staged changes into a joint epoch. The package is pure: it does no
+// I/O and receives all cluster state through a [View].
 package planner
 
 import (
@@ -99,7 +99,7 @@ func (n *Node) matches(id []byte, name string) bool {
 
 // findNode looks up a node by ID, by name or by its ID in text form. Several nodes can share a name
 // during a replacement, so wantMember selects either a member or a non-member. Among non-members,
-// find prefers a live node that has not departed.
+// findNode prefers a live node that has not departed.
 func (v *View) findNode(id []byte, name string, wantMember bool) (Node, error) {
 	mismatched := ""
 	var unavailable *Node

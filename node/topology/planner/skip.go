@@ -6,9 +6,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Skip returns the ID of the named node, a failed node that the cluster should stop waiting for.
-// The node must be a member that the current rebalance removes, or have a pending handoff. Unless
-// force is true, no member may consider it alive. All errors have type *Error.
+// Skip validates a request to stop waiting for the named failed node (starling cluster skip), and
+// returns the node's ID. The node must be a member that the current rebalance removes, or have a
+// pending handoff. Unless force is true, no member may consider it alive. All errors have type
+// *Error.
 func (v *View) Skip(name string, force bool) (ring.NodeID, error) {
 	n, err := v.findSkippable(name)
 	if err != nil {
