@@ -21,11 +21,11 @@ type Inside struct {
 	// Conn calls the Cluster and KV services in-process, with the same admission checks as the
 	// client port. A call's context must derive from an HTTP request, which identifies the caller.
 	Conn grpc.ClientConnInterface
-	// Private reports whether an HTTP request and its response are encrypted.
+	// Private reports whether the HTTP request that the context belongs to arrived over TLS.
 	Private func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
 	User func(context.Context) string
-	// Rights is true if permissions are enforced.
+	// Rights is true if the node enforces user permissions.
 	Rights bool
 	// Hosts lists the known host names of this machine.
 	Hosts []string

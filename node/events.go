@@ -61,7 +61,7 @@ func (r *eventRouter) subscribe() {
 // onMetadataChange is called after every change to the cluster metadata.
 func (r *eventRouter) onMetadataChange() {
 	r.members.UpdateMeta()
-	r.topology.OnMetadataChange() // new buckets also affect streaming
+	r.topology.OnMetadataChange() // even in the same epoch: new buckets affect streaming
 	if r.rounds.ObserveEpoch() {
 		r.wakeBlockedWork()
 		r.members.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
@@ -98,7 +98,8 @@ func (r *eventRouter) onHealthChange(c membership.Change) {
 	}
 }
 
-// wakeBlockedWork retries the work that may have been waiting for a peer or a ring change.
+// wakeBlockedWork wakes the background jobs that may have been waiting for a peer or a ring change:
+// periodic repairs, replica rebuilds and the repair of corrupt records.
 func (r *eventRouter) wakeBlockedWork() {
 	r.rounds.Wake()
 	r.watermarks.WakeRebuild()

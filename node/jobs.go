@@ -8,8 +8,8 @@ import (
 // A job is a background task. It runs in its own goroutine and returns promptly once ctx is done.
 type job func(ctx context.Context)
 
-// jobs lists every background job of the node. Node.run starts them all, and shutDown cancels them
-// and waits for them before it closes the storage.
+// jobs lists every background job of the node. Node.startJobs starts them all, and shutDown cancels
+// them and waits for them before it closes the storage.
 func (n *Node) jobs() []job {
 	jobs := []job{
 		n.clockGuard.Run,
@@ -45,7 +45,7 @@ func (n *Node) jobs() []job {
 		n.rollback.SaveClockBounds,
 		n.rollback.SaveLogPositions,
 
-		// Maintenance that syncs, streams or scrubs data.
+		// Maintenance that repairs, streams or scrubs data. It starts once the node is ready.
 		n.afterReady(n.sessions.Run),
 		n.afterReady(n.rounds.Run),
 		n.afterReady(n.rebuilder.Run),

@@ -60,6 +60,8 @@ func (n *Node) close(ctx context.Context, cause error) error {
 	return n.err
 }
 
+// shutDown stops the client port first, then the background jobs and the peer connections, and
+// finally closes the storage.
 func (n *Node) shutDown(ctx context.Context) {
 	n.status.SetPhase("stopping")
 	n.clientSrv.setServing(false)
@@ -78,7 +80,8 @@ func (n *Node) shutDown(ctx context.Context) {
 	n.loops.Wait()
 	n.flushArchive(ctx)
 	if n.wipe.eligible {
-		// All writers have stopped, so the result is final.
+		// Record whether other nodes still need the local data, which Renew checks before it wipes
+		// the directory. All writers have stopped, so the answer cannot change.
 		n.wipe.pending, n.wipe.checked = n.currentPendingHandoff(), true
 	}
 	n.state.Close()
@@ -88,8 +91,8 @@ func (n *Node) shutDown(ctx context.Context) {
 	}
 }
 
-// archiveFlushTimeout bounds the final archive upload at shutdown. Data that is not uploaded in
-// time stays on the local disk.
+// archiveFlushTimeout bounds the final upload to the backup archive at shutdown. Data that is not
+// uploaded in time stays on the local disk.
 const archiveFlushTimeout = 2 * time.Second
 
 func (n *Node) flushArchive(ctx context.Context) {

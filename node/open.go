@@ -82,9 +82,9 @@ func (c *cleanup) run() error {
 }
 
 // open creates the components in dependency order. Most steps are in the wire_*.go files. Each uses
-// only the results of earlier steps. Where two components need each other, the later one is
-// registered with the earlier one, or the earlier one reaches it through an adapter, such as
-// metadataPeers, that looks it up in the Node on each call.
+// only the results of earlier steps. Where two components need each other, the cycle is broken in
+// one of two ways: a setter passes the later component to the earlier one, or the earlier one uses
+// an adapter (such as metadataPeers) that looks up the later one in the Node on each call.
 func (n *Node) open(ctx context.Context, undo *cleanup) error {
 	listeners, err := n.openLocal(ctx, undo)
 	if err != nil {
@@ -120,8 +120,9 @@ func (n *Node) openLocal(ctx context.Context, undo *cleanup) (*listeners, error)
 	}
 	startClockBound := n.store.HLCBound()
 	n.prepareMaintenance()
-	// The persisted upper bound of the hybrid logical clock is not raised until the first write, so
-	// that a wall clock that is wrong at startup cannot persist a bad bound.
+	// The store persists an upper bound of the hybrid logical clock. That bound is not raised here
+	// but on the first write, because the wall clock is not verified yet and could yield a bad
+	// bound.
 	n.store.UseClock(n.clock)
 	listeners, err := n.listen(undo)
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 // request, calls the subsystem that serves it and wraps the result. See peerRoutes.
 type peerHandlers struct{ n *Node }
 
-// forward coordinates a write that another node forwarded, and never forwards it again. If this
-// node is not an eligible coordinator, it returns an error, which is a stale-epoch error if the
-// sender's ring is outdated.
+// forward coordinates a write that another node forwarded, and never forwards it again. It fails if
+// this node may not coordinate writes to the item. If the sender's ring is outdated, that failure
+// is reported as a stale-epoch error.
 func (h peerHandlers) forward(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.kv.CoordinateForwarded(ctx, m.GetForward())
 	_, started := errors.AsType[*coordinator.QuorumError](err)
@@ -52,6 +52,7 @@ func (h peerHandlers) decide(ctx context.Context, from ring.NodeID, m *pb.PeerRe
 	return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: reply}}, consensus.RPCError(err)
 }
 
+// proposeEpoch proposes a ring epoch through Paxos on behalf of another node.
 func (h peerHandlers) proposeEpoch(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	ctx, cancel := h.n.admission.WithDeadline(ctx) // leaves time to send the reply
 	defer cancel()
@@ -74,7 +75,8 @@ func (h peerHandlers) compare(ctx context.Context, _ ring.NodeID, m *pb.PeerRequ
 	return &pb.PeerReply{Body: &pb.PeerReply_Compare{Compare: reply}}, err
 }
 
-// attest closes a timestamp for a watermark round.
+// attest serves the first step of a watermark round (a periodic repair): this node durably promises
+// to reject new writes at or below the requested timestamp.
 func (h peerHandlers) attest(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.rounds.CloseTimestamp(ctx, m.GetEpoch(), m.GetAttest())
 	return &pb.PeerReply{Body: &pb.PeerReply_Attest{Attest: reply}}, err
@@ -90,6 +92,7 @@ func (h peerHandlers) pullRange(ctx context.Context, from ring.NodeID, m *pb.Pee
 	return &pb.PeerReply{Body: &pb.PeerReply_PullRange{PullRange: reply}}, err
 }
 
+// readMoves reports which of the requested ranges this node has finished streaming in a rebalance.
 func (h peerHandlers) readMoves(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.mover.HandleReadMoves(m.GetReadMoves())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadMoves{ReadMoves: reply}}, err
@@ -110,6 +113,7 @@ func (h peerHandlers) readObject(_ context.Context, from ring.NodeID, m *pb.Peer
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err
 }
 
+// pullAccess returns this node's copy of the access list (users and permissions).
 func (h peerHandlers) pullAccess(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply := &pb.PullAccessReply{Document: h.n.security.SharedDocument()}
 	return &pb.PeerReply{Body: &pb.PeerReply_PullAccess{PullAccess: reply}}, nil

@@ -16,8 +16,9 @@ type wipeState struct {
 	// eligible is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
 	eligible bool
-	// pending describes the data that peers may still need. It is valid only if checked is set,
-	// which happens during shutdown after all writers have stopped.
+	// pending describes the local data that peers may still need, or is "" if there is none. It is
+	// valid only if handoffChecked is set, which happens during shutdown after all writers have
+	// stopped.
 	pending string
 	checked bool
 }

@@ -48,16 +48,18 @@ func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 	return err
 }
 
-// rollbackListener passes a disk rollback on to consensus and backup. It looks them up in the Node
-// on each call, because both are created after the rollback detector. This is safe because
-// rollbacks are handled only after the node has started running.
+// rollbackListener notifies the Paxos and backup components that this node's disk was rolled back
+// to an older state. It looks them up in the Node on each call, because both are created after the
+// rollback detector. They exist by then, because rollbacks are handled only after the node has
+// started running.
 type rollbackListener struct{ n *Node }
 
 func (l rollbackListener) OnRollback() error {
 	return errors.Join(l.n.paxosRollbackGuard.OnRollback(), l.n.backup.Feed.DiskRolledBack())
 }
 
-// openAntiEntropy creates anti-entropy sessions, watermark rounds, rebuilds and tombstone GC.
+// openAntiEntropy creates the components that run anti-entropy sessions, periodic repairs
+// (watermark rounds), replica rebuilds and tombstone GC.
 func (n *Node) openAntiEntropy() {
 	n.purger = gc.NewPurger(n.store, n.state, n.log)
 	n.sessions = repair.NewSessions(repair.Options{
@@ -69,6 +71,7 @@ func (n *Node) openAntiEntropy() {
 	n.rounds, n.rebuilder = repair.NewRounds(n.sessions), repair.NewRebuilder(n.sessions)
 }
 
+// openMover creates the component that streams ranges to their new owners during a rebalance.
 func (n *Node) openMover() {
 	n.mover = transfer.NewMover(transfer.MoverOptions{
 		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, Members: n.view, Peers: n.peers,

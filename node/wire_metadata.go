@@ -47,7 +47,8 @@ func lookupHost(ctx context.Context, host string) ([]string, error) {
 	return net.DefaultResolver.LookupHost(ctx, host)
 }
 
-// localData implements metadata.LocalData.
+// localData implements metadata.LocalData by combining two components that manage this node's
+// stored data.
 type localData struct {
 	*watermark.Guard
 	*gc.BucketReaper

@@ -47,8 +47,9 @@ func (n *Node) openCerts(ctx context.Context, l *listeners) error {
 	return nil
 }
 
-// certIssuers implements certs.Issuers. It looks up Node.state on each call, because the
-// certificates are loaded before the cluster metadata.
+// certIssuers implements certs.Issuers: it finds and dials the members that may renew this node's
+// certificate. It looks up Node.metadataManager on each call, because the certificates are loaded
+// before the cluster metadata.
 type certIssuers struct{ n *Node }
 
 // Dial connects to another node.

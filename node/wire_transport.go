@@ -58,8 +58,9 @@ func (c peerClock) ObserveHLC(h uint64) error { return c.guard.Observe(h) }
 
 func (c peerClock) OnClockOffset(id transport.NodeID, ahead time.Duration) { c.skew.Record(id, ahead) }
 
-// logPositions implements transport.LogPositions. It reports the local store's log position, which
-// reveals disk rollbacks, and passes the log positions of peers to the disk rollback detector.
+// logPositions implements transport.LogPositions. A log position marks how far a store's durable
+// writes have progressed, so a node that restarts at an earlier position has had its disk rolled
+// back. logPositions reports the local position and passes those of peers to the rollback detector.
 type logPositions struct {
 	store    *storage.Store
 	rollback *rollback.Detector

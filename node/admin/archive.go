@@ -90,8 +90,9 @@ func archiveRPCError(err error) error {
 	return f
 }
 
-// checkArchive returns the result of a recent archive check. It waits for at most half of the time
-// that the request has left, so that the client receives a reply even if the archive hangs.
+// checkArchive returns the result of a recent check of which time ranges can be restored from the
+// backup archive. It waits for at most half of the time that the request has left, so that the
+// client receives a reply even if the archive hangs.
 func (s *backupHandler) checkArchive(ctx context.Context) *pb.ArchiveCheck {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
@@ -101,9 +102,9 @@ func (s *backupHandler) checkArchive(ctx context.Context) *pb.ArchiveCheck {
 	return s.backup.Monitor.Check(ctx)
 }
 
-// addArchiveCheck adds the result of an archive check to out. It also corrects out's restorable
-// time range, which is based on the nodes' upload reports, with the last range that the check found
-// to be restorable.
+// addArchiveCheck adds the result of an archive check to out. The restorable time range in out is
+// based only on what the nodes report to have uploaded. addArchiveCheck corrects it with the most
+// recent range that the check found to be restorable.
 func addArchiveCheck(out *pb.DescribeArchiveResponse, check *pb.ArchiveCheck) {
 	out.Check = check
 	if check.GetCheckedMs() == 0 || check.GetError() != "" {

@@ -60,6 +60,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	return out, nil
 }
 
+// memberZone returns the zone of a member, preferring the next ring layout to the current one.
 func (s *topologyHandler) memberZone(e *ring.Epoch, id ring.NodeID) string {
 	for _, l := range []*ring.Layout{e.Next, e.Base} {
 		if l != nil {
@@ -135,6 +136,7 @@ func (s *topologyHandler) ringMember(e *ring.Epoch, m ring.Member, progress *pb.
 	return out
 }
 
+// ringEvent converts an entry of the ring's change history to its protobuf form.
 func (s *topologyHandler) ringEvent(snap *metadata.Snapshot, c metadata.EpochChange) *pb.RingEvent {
 	names := func(ids []ring.NodeID) (out []string) {
 		for _, id := range ids {

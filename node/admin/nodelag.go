@@ -33,7 +33,8 @@ func (s *statusHandler) partitionLags(reasons failureReasons) []*pb.PartitionLag
 		for i := range snap.Epoch.Partitions() {
 			if !slices.Contains(snap.Epoch.Owners(i, group), s.self) {
 				// Skip partitions that this node no longer owns, or will own only after a
-				// rebalance: watermark rounds do not advance their local watermarks.
+				// rebalance. Repairs do not advance this node's watermarks for them, so their lag
+				// is meaningless.
 				continue
 			}
 			p := antientropy.GroupPartition{Group: group, Partition: i}
@@ -111,7 +112,8 @@ func countPartitions(s *pb.Setback) (count int) {
 	return count
 }
 
-// localFailureReasons returns the failure reasons of the watermark rounds that this node leads.
+// localFailureReasons returns, by partition, why the periodic repairs (watermark rounds) that this
+// node leads are failing.
 func (s *statusHandler) localFailureReasons() failureReasons {
 	reasons := make(failureReasons)
 	for p, failure := range s.rounds.Failures() {
@@ -132,8 +134,9 @@ func (s *statusHandler) LagLines() (out []string) {
 		out = append(out, severityName(f.GetSeverity())+": "+findingText(f))
 		unexplained = unexplained || f.GetKind() == pb.LagFinding_KIND_WATERMARK && f.GetWhy() == ""
 	}
-	// A finding has no reason if another node leads the lagging partition's watermark rounds.
-	// Report why this node's own rounds fail, because the cause may be the same.
+	// If another node leads the periodic repair of the lagging partition, this node does not know
+	// why that repair fails. Report why its own repairs fail instead, because the cause may be the
+	// same.
 	if unexplained && lag.GetSetback() != "" {
 		out = append(out, fmt.Sprintf(
 			"periodic repair (watermark rounds) is failing for %d partitions that this node coordinates: %s",
@@ -157,6 +160,7 @@ func (s *statusHandler) ListHints(m *pb.ListHints) *pb.ListHintsReply {
 	return out
 }
 
+// add merges the report of node id into a.
 func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
 	a.hints = append(a.hints, reply.GetHints()...)
 	a.replies[id] = reply
@@ -172,8 +176,9 @@ func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
 	}
 }
 
-// fillFailureReasons adds to each node's lag the reason why watermark rounds fail, which only the
-// leader of the partition's rounds knows.
+// fillFailureReasons adds to each node's lag report the reason why the periodic repair of its most
+// lagging partition fails. Only the node that leads a partition's repair knows the reason, so it is
+// taken from that node's report.
 func (a *nodeReports) fillFailureReasons() {
 	for _, lag := range a.lags {
 		if w := lag.GetWorst(); w != nil && w.Reason == "" {

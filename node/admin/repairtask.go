@@ -23,7 +23,8 @@ const (
 	// maxConcurrentPairs is the number of node pairs that are repaired concurrently.
 	maxConcurrentPairs = 4
 	// partitionsPerBatch is the number of partitions that a pair repairs between progress updates.
-	// Cancellation is not sent to the initiating node, so it finishes the current batch.
+	// If the task is canceled, the node that runs a pair's session is not notified and finishes its
+	// current batch.
 	partitionsPerBatch = 16
 	// batchTimeout bounds one batch. It is long because a node may have lost a lot of data.
 	batchTimeout = time.Hour

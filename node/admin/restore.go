@@ -80,8 +80,10 @@ func (s *backupHandler) previewRestore(
 	return out, nil
 }
 
-// startRestore creates the destination bucket, or blocks client access to target if that bucket
-// exists and is empty, so that the nodes start to fill it from the archive. It returns the bucket.
+// startRestore marks the destination bucket as being restored and returns it. The mark blocks
+// client access and makes the nodes fill the bucket from the archive. target is the existing
+// destination bucket, which must be empty, or nil to create one.
+//
 // If a restore of the same data is already running and p allows a partial restore, startRestore
 // instead lets that restore continue with an incomplete archive.
 func (s *backupHandler) startRestore(
@@ -95,7 +97,7 @@ func (s *backupHandler) startRestore(
 		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
 		b, err = s.state.Catalog().CreateRestored(ctx, settings, p.Restore)
-	case s.isEmpty(ctx, target): // planning may have taken minutes
+	case s.isEmpty(ctx, target): // checked again, because planning may have taken minutes
 		b, err = s.state.Catalog().RestoreInto(ctx, target, settings, p.Restore)
 	default:
 		return nil, occupiedRPCError(errNotEmpty(target))

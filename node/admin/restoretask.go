@@ -27,7 +27,7 @@ import (
 const (
 	// restoreKind is the kind of a restore task, and takes the place of the node name in its ID.
 	restoreKind = "restore"
-	// maxEndedRestores bounds the finished restores in a task list.
+	// maxEndedRestores is the maximum number of finished restores in a task list.
 	maxEndedRestores = 100
 	// restorePollInterval is how often a waiting request checks a restore for progress.
 	restorePollInterval = 200 * time.Millisecond

@@ -14,15 +14,16 @@ import (
 type lagInputs struct {
 	// worst is the partition with the largest repair lag, or nil if the node owns none.
 	worst *pb.PartitionLag
-	// roundsEnabled is true if watermark rounds run. If they do not, watermarks never advance, so
-	// their age does not indicate a problem.
+	// roundsEnabled is true if periodic repairs (watermark rounds) are enabled. Without them the
+	// repair lag grows forever, so it does not indicate a problem.
 	roundsEnabled bool
 	rebuilding    int // number of local partition replicas that are being rebuilt
 	// hints describes the hints stored on this node, one entry per target.
 	hints []*pb.HintStatus
 }
 
-// lagLimits holds the ages above which a finding is yellow (warn) and red (alarm).
+// lagLimits holds the thresholds above which a repair lag or the age of a hint is reported as a
+// warning (yellow) or an alarm (red).
 type lagLimits struct{ warn, alarm time.Duration }
 
 func (l lagLimits) severity(age time.Duration) pb.Severity {

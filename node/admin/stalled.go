@@ -18,8 +18,8 @@ type remedy uint8
 
 const (
 	noRemedy remedy = iota
-	// remedySkip means that the operator must declare dead a node that the rebalance removes
-	// ("starling cluster skip"). No acknowledged write is lost.
+	// remedySkip applies to a node that the rebalance removes. The operator must declare it
+	// permanently lost ("starling cluster skip"). No acknowledged write is lost.
 	remedySkip
 	// remedyAcceptLoss is like remedySkip, but the operator must also accept the loss of the writes
 	// that only the skipped nodes hold.
@@ -33,13 +33,14 @@ const (
 type outage struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums
-	// down is the set of unreachable members, and dead is the set that operators declared dead.
+	// down is the set of unreachable members, and declaredDead is the set that operators declared
+	// dead.
 	down, dead map[ring.NodeID]bool
 	departed   map[ring.NodeID]metadata.Departure
 }
 
-// remedies returns the remedy for each unreachable node that causes one of the conditions in
-// blocked, which keep the rebalance from committing.
+// remedies returns the operator action for each unreachable node that blocks the rebalance. blocked
+// lists the unmet conditions that keep the rebalance from committing.
 func (o outage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 	out := make(map[ring.NodeID]remedy)
 	for _, b := range blocked {
@@ -72,8 +73,9 @@ func (o outage) blockingNodes(b ring.Block) []ring.NodeID {
 	return down
 }
 
-// missingSources returns the unreachable owners that are needed as sources to stream partition p to
-// its new owners, and the remedy for those that are leaving the ring.
+// missingSources returns the unreachable owners of partition p from which its new owners need to
+// stream data, or nil if the reachable owners suffice. It also returns the remedy that applies to
+// any of the returned nodes that is leaving the ring.
 func (o outage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	need := 0
 	for _, q := range o.quorums {
@@ -104,6 +106,7 @@ func (o outage) stays(id ring.NodeID) bool {
 	return member
 }
 
+// remedyFor returns remedyRestart if id remains a member, and ifLeaving otherwise.
 func (o outage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
 	if o.stays(id) {
 		return remedyRestart
@@ -134,6 +137,7 @@ func (s *topologyHandler) advice(
 	return out
 }
 
+// text returns the instructions for applying r to the named nodes.
 func (r remedy) text(names []string) string {
 	nodes, args := strings.Join(names, ", "), strings.Join(names, " ")
 	switch r {
@@ -153,7 +157,8 @@ func (r remedy) text(names []string) string {
 		nodes)
 }
 
-// planAdvice returns the advice for a rebalance that has not started, assuming no progress yet.
+// planAdvice returns instructions for the operator about the unreachable nodes that would block a
+// rebalance that has not started yet.
 func (s *topologyHandler) planAdvice(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	var quorums []ring.Quorums
 	for _, b := range snap.Buckets() {

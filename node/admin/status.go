@@ -51,8 +51,8 @@ type statusHandler struct {
 	bucketHandler *bucketHandler
 }
 
-// shareReplicationFactor is the replication factor at which Status counts a node's partitions. Most
-// buckets use this value.
+// shareReplicationFactor is the replication factor that is assumed when reporting how many
+// partitions a node owns. Most buckets use this value.
 const shareReplicationFactor = 3
 
 // Status returns the state of all known nodes. It also works on a node that is not ready, so that
@@ -211,7 +211,7 @@ func (s *statusHandler) LocalHints() []*pb.HintStatus {
 }
 
 // nodeReports aggregates the nodes' reports of their hints and, optionally, their repair lag.
-// missing names the nodes that did not respond.
+// unresponsiveNodes names the nodes that did not respond.
 type nodeReports struct {
 	hints    []*pb.HintStatus
 	lags     map[ring.NodeID]*pb.NodeLag

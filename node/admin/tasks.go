@@ -52,7 +52,8 @@ type taskHandler struct {
 	undoMu sync.Mutex
 }
 
-// ListTasks lists the restores and the tasks of all nodes that respond, newest first.
+// ListTasks lists the tasks of all nodes that respond, newest first. It includes bucket restores,
+// which are cluster-wide tasks.
 func (s *taskHandler) ListTasks(ctx context.Context, req *pb.ListTasksRequest) (*pb.ListTasksResponse, error) {
 	out := s.LocalTasks()
 	if !req.GetLocal() {

@@ -21,8 +21,9 @@ import (
 // undoPollInterval is how often an undo task checks whether a conflicting undo task has ended.
 const undoPollInterval = 500 * time.Millisecond
 
-// StartUndo starts a task that reverts or lists the changes of a time window. If the same undo is
-// already running on any node, it returns that task instead.
+// StartUndo starts a task that reverts the writes made to a bucket in a time window or, in a dry
+// run, only lists them. If the same undo is already running on any node, it returns that task
+// instead.
 func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (*pb.StartUndoResponse, error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
@@ -131,8 +132,8 @@ func runningUndoArguments(t *pb.Task) (out []task.Argument) {
 	return out
 }
 
-// undosConflict reports whether two undos write to the same bucket. Both could restore the same
-// value and create duplicate siblings.
+// undosConflict reports whether two undo tasks, given by their arguments, write to the same bucket.
+// If they ran concurrently, both could restore the same value and create duplicate siblings.
 func undosConflict(a, b []task.Argument) bool {
 	return slices.Contains(a, applyArgument) && slices.Contains(b, applyArgument) && a[0] == b[0]
 }

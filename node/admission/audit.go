@@ -57,10 +57,11 @@ const maxAuditFieldBytes = 500
 
 func noAuditTarget(any) string { return "" }
 
+// wholeRequest is the identity function, for use as the extract argument of auditTargetFunc.
 func wholeRequest[R any](r R) R { return r }
 
-// auditTargetFunc returns an auditTargets function that extracts a value from a request of type R
-// by calling part, and formats that value by calling text.
+// auditTargetFunc builds an entry of auditTargets for requests of type R. The entry computes the
+// audit log's target field as format(extract(req)).
 func auditTargetFunc[R, P any](part func(R) P, text func(P) string) func(any) string {
 	return func(req any) string {
 		if r, ok := req.(R); ok {

@@ -12,7 +12,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// checkCluster rejects a call whose metadata names another cluster. It accepts calls without a
+// checkCluster rejects a call whose gRPC metadata names another cluster. It accepts calls without a
 // cluster ID. A node's cluster never changes while it runs, so a stream is checked only when it
 // opens.
 //

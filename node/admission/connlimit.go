@@ -136,9 +136,10 @@ type trackedConn struct {
 	readStarted bool
 }
 
-// onRead is called with the first byte of each read until the connection is established. A TLS
-// connection is established only once the client has answered the server, so that clients that
-// stall in the handshake are evicted first.
+// onRead updates c.established. It is called with the first byte of each read until that flag is
+// set. A plaintext connection counts as established on its first read. A TLS connection counts only
+// once the client has answered the server, so that clients that stall in the handshake are evicted
+// first.
 func (c *trackedConn) onRead(first byte) {
 	if c.wrote.Load() || !c.readStarted && first != tlsconn.HandshakeRecordType {
 		c.established.Store(true)

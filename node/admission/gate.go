@@ -33,8 +33,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Gate admits calls from the client port, sessions and the HTTP port, and writes forwarded by other
-// nodes. It is safe for concurrent use.
+// Gate performs admission control for gRPC calls (including those multiplexed on Session streams),
+// HTTP requests and writes forwarded by other nodes. It is safe for concurrent use.
 type Gate struct {
 	opts                   Options
 	requests               *inflight.Gate
@@ -217,7 +217,8 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "get", r.GetOptions().GetR(), 0
 	case *pb.OwnRequest:
 		// In a client-coordinated read, the client asks one replica for the value and the others
-		// for digests. Labeling those "digest" makes the whole read count as one get.
+		// for digests. The digest requests have their own label, so that the metrics count the
+		// whole read as one get.
 		if r.GetDigestOnly() {
 			return "digest", r.GetR(), 0
 		}
@@ -319,9 +320,9 @@ func isShortRequest(op string, size int) bool {
 		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch")
 }
 
-// maxReplyMargin is the maximum time by which a request's deadline precedes the caller's. The
-// margin lets the error, which reports the request's progress, arrive while the caller is still
-// waiting.
+// maxReplyMargin is the maximum time by which a request times out on the node before the caller's
+// deadline. The timeout error reports how far the request got, and the margin lets that error
+// arrive while the caller is still waiting.
 const maxReplyMargin = 25 * time.Millisecond
 
 // WithDeadline returns a context that expires shortly before the deadline of ctx, or after
@@ -329,9 +330,10 @@ const maxReplyMargin = 25 * time.Millisecond
 func (g *Gate) WithDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if ok {
-		// Clamp the margin at zero so that an expired deadline is never moved later. The derived
-		// context would then rely on the parent to expire, but the context of a session call only
-		// reports its deadline and does not enforce it (see Call.Due).
+		// If the deadline has already passed, a negative margin would move it later, so clamp the
+		// margin at zero. A context with a later deadline than its parent's relies on the parent to
+		// expire. The context of a call on a Session stream does not expire: it only reports its
+		// deadline (see Call.ReportedDeadline).
 		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxReplyMargin)))
 	} else {
 		deadline = time.Now().Add(g.opts.RequestTimeout)

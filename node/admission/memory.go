@@ -37,8 +37,8 @@ const (
 	// buffers may be half empty.
 	receiveAmplification = 2
 	// SlowReaderTimeout is how long a page of a streaming response keeps its memory quota while it
-	// is being sent. The limit prevents a deadlock with a client that runs several scans and does
-	// not read this page until another scan, which is waiting for memory, has delivered its page.
+	// is being sent. The limit prevents a deadlock: a client may leave a page of scan A unread
+	// until it gets a page of scan B, while B waits for the memory that A's page holds.
 	SlowReaderTimeout = time.Second
 )
 
@@ -48,12 +48,12 @@ type Call struct {
 	context.Context
 	// Quota is the memory reserved for the request's large messages.
 	Quota inflight.Quota
-	// Due, if nonzero, is the deadline that Deadline reports. Call does not enforce it: Enter
-	// derives the request's only timer-backed context from it.
+	// Due, if nonzero, is the time that the Deadline method returns. Call starts no timer for it.
+	// The deadline is enforced by the child context that Gate.Enter creates.
 	Due time.Time
 	// ReceivedAt, if nonzero, is when the node read the request, and latency is measured from then.
-	// It is set for requests that execute so quickly that only their queueing time indicates the
-	// node's load.
+	// It is set for client-coordinated reads, which execute so quickly that only their queueing
+	// time indicates the node's load.
 	ReceivedAt time.Time
 	// slot is the request's permit from the adaptive concurrency limiter. It is released early if
 	// the request turns out to be large, because waiting for memory would distort the latency
@@ -62,7 +62,7 @@ type Call struct {
 	// large is set once the request has asked to wait for a memory quota.
 	large atomic.Bool
 	// RejectLarge makes a read of a large item fail instead of waiting for memory. It is set for
-	// session calls, whose replies must be small.
+	// reads on a Session stream, whose replies must be small.
 	RejectLarge bool
 	// Forwarded marks a call from another node, which has already reserved memory for it.
 	Forwarded bool
@@ -88,7 +88,8 @@ func (c *Call) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Deadline implements context.Context. It returns Due if set, and otherwise the parent's deadline.
+// Deadline implements context.Context. It returns ReportedDeadline if set, and otherwise the
+// parent's deadline.
 func (c *Call) Deadline() (time.Time, bool) {
 	if c.Due.IsZero() {
 		return c.Context.Deadline()
@@ -163,6 +164,8 @@ func quotaBytes(size int) int64 {
 	return memoryAmplification * int64(size/LargeThreshold+1) * LargeThreshold
 }
 
+// waitForQuota blocks until it has grown the given quota from pool, for at most half of the
+// request's remaining time.
 func (g *Gate) waitForQuota(
 	ctx context.Context, c *Call, share *inflight.Quota, pool *inflight.MemoryPool, bytes int64,
 ) error {
@@ -279,8 +282,8 @@ func declaredSize(ctx context.Context) int {
 	return bytes
 }
 
-// RetryMethodKey is the error metadata key that names the RPC with which the client should retry a
-// session call.
+// RetryMethodKey is a key in an error's metadata. Its value names the RPC with which the client
+// should retry a call that failed on a Session stream.
 const RetryMethodKey = "ask_again_by"
 
 // TooLargeForSession returns the error that redirects the read of a large item to a separate Get

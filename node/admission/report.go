@@ -47,8 +47,9 @@ func incomingTraceparent(ctx context.Context) string {
 	return ""
 }
 
-// WantsExplain reports whether to record the coordinator's trace of one quorum read or write that
-// took elapsed. It uses half of the slow threshold, because a request may consist of two such
+// WantsExplain reports whether the request's report needs the coordinator's trace (a pb.Explain) of
+// a quorum read or write that lasted for elapsed. It does if the request is traced or the operation
+// exceeded half of the slow-request threshold. Half is used because a request may consist of two
 // operations that exceed the threshold only together.
 func (g *Gate) WantsExplain(ctx context.Context, elapsed time.Duration) bool {
 	c := callFromContext(ctx)
@@ -75,13 +76,13 @@ func RecordExplain(ctx context.Context, x *pb.Explain) {
 	})
 }
 
-// maxTraceReplicas limits the replica messages in a merged trace.
+// maxTraceReplicas is the maximum number of replica messages in a merged coordinator trace.
 const maxTraceReplicas = 32
 
-// mergeExplains combines two coordinator traces of one request, where second ended gap after first.
-// Sequential traces are concatenated; examples are the read before a delete without a context, and
-// a retry at a newer epoch. If the traces overlap, as in a batch, or have too many messages, it
-// returns the one that took longer.
+// mergeExplains combines two coordinator traces of one request. gap is the time from the end of
+// first to the end of second. Sequential traces are concatenated; examples are the read before a
+// delete without a context, and a retry at a newer epoch. If the traces overlap, as in a batch, or
+// have too many messages, it returns the one that took longer.
 func mergeExplains(first, second *pb.Explain, gap time.Duration) *pb.Explain {
 	totalUs := first.GetDurationUs() + uint64(gap.Microseconds())
 	if uint64(gap.Microseconds()) < second.GetDurationUs() ||

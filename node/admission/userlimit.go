@@ -21,6 +21,7 @@ func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now tim
 	return slot, nil
 }
 
+// requestKind returns the class of a request for the per-user concurrency limits.
 func requestKind(op string, size int) inflight.Kind {
 	switch {
 	case op == "watch":

@@ -15,17 +15,17 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Guard persists an upper bound of the hybrid logical clock ahead of its use, so that
-// the clock never runs backward after a crash. A restarted node resumes at the bound, so the bound
-// stays within the clock offset that peers accept.
+// Guard keeps the hybrid logical clock from running backward after a crash. It persists an upper
+// bound, and the clock issues timestamps only up to that bound. A restarted node resumes its clock
+// at the bound, which must therefore be no further ahead than the clock offset that peers accept.
 //
-// No version is created above the bound, so raising it is also the place to detect wall clock
-// jumps. A single timestamp from the future would keep the hybrid clock ahead for the length of the
-// jump.
+// Guard also checks for a wall clock jump whenever it raises the bound, because no version can be
+// created above the bound before then. After a forward jump, a single timestamp from the future
+// would keep the hybrid clock ahead for the length of the jump.
 type Guard struct {
 	clock   *causal.Clock
 	store   *storage.Store
-	sem     chan struct{} // serializes raises; held across the fsync
+	sem     chan struct{} // serializes updates of the bound; held across the fsync
 	metrics Metrics
 	// elapsed is a monotonic clock.
 	elapsed func() time.Duration
@@ -152,7 +152,7 @@ func (g *Guard) headroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
 // Raise persists a new upper bound for the hybrid clock. The bound is ahead of the current time and
 // greater than wanted, unless wanted is further ahead than the maximum clock offset. Concurrent
-// callers share the result of one raise.
+// callers share one update of the bound.
 func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
 	before := g.clock.Bound()
 	release, err := workers.Acquire(ctx, g.sem)
@@ -168,7 +168,8 @@ func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
 		return err
 	}
 	base := max(nowMs, g.clock.Latest().Millis())
-	// Cap wanted, which may have been read while the clock was wrong. The caller rereads the clock.
+	// wanted may have been read while the wall clock was wrong, so cap it at the maximum clock
+	// offset. The caller reads the clock again when it retries.
 	ms := max(base+g.headroom().Milliseconds(), min(wanted.Millis(), base+g.clock.MaxOffset().Milliseconds())+1)
 	bound := causal.NewHLC(ms, 0)
 	if bound <= before {

@@ -42,9 +42,9 @@ func (s *Skew) Record(id ring.NodeID, ahead time.Duration) {
 	s.offsets[id] = ahead
 }
 
-// RecordReading estimates a member's clock offset from the wall clock in a reply, with an
-// uncertainty of half the round-trip time. A slow reply is used only if the uncertainty cannot
-// change whether the offset is within the limit.
+// RecordReading estimates and records a member's clock offset, given the wall time in its ping
+// reply. The estimate can be off by half the round-trip time. A slow reply is therefore ignored if
+// that error could change whether the offset exceeds the allowed maximum.
 func (s *Skew) RecordReading(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
 	limit, uncertainty := s.clock.MaxOffset(), roundTrip/2
 	ahead := wall.Sub(s.clock.Physical().Add(-uncertainty))
@@ -68,7 +68,8 @@ func (s *Skew) Reset() {
 }
 
 // Problem returns the reason why this node's clock cannot be trusted, or "" if it can. The clock is
-// wrong if the members that disagree with it form a majority, counting this node as a voter.
+// considered wrong if it differs too much from those of a majority of the compared nodes, where
+// this node counts as agreeing with itself.
 func (s *Skew) Problem() string {
 	ahead, disagree, votes := s.tally()
 	if 2*disagree <= votes+1 {
@@ -99,9 +100,9 @@ func (s *Skew) tally() (ahead time.Duration, disagree, votes int) {
 	return ahead, disagree, votes
 }
 
-// StartupProblem is like Problem, but has a stricter limit on how far the hybrid clock may be ahead
-// of the wall clock. A restarted node's hybrid clock resumes at its persisted upper bound (see
-// Guard), and the node must wait for the wall clock to catch up.
+// StartupProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock may be
+// ahead of the wall clock. A restarted node's hybrid clock resumes at its persisted upper bound
+// (see Guard), and the node must wait for the wall clock to catch up.
 func (s *Skew) StartupProblem() string {
 	if reason := s.Problem(); reason != "" {
 		return reason

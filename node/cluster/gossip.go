@@ -20,9 +20,9 @@ func (v *View) StoredPeers() []string {
 	return out
 }
 
-// ValidatePeer rejects gossip from nodes of other clusters, and from nodes that use a member's name
-// with a different ID, unless they are to replace that member. It runs under memberlist's lock, so
-// it must only read state.
+// ValidatePeer rejects gossip from a node of another cluster. It also rejects a node that has a
+// member's name but a different ID, unless that node is the member's designated replacement. It
+// runs under memberlist's lock, so it must only read state.
 func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
 	snap := v.state.Snapshot()
 	if id := meta.GetClusterId(); snap.Bootstrapped() && len(id) > 0 && string(id) != string(snap.ClusterID[:]) {

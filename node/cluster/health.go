@@ -85,7 +85,8 @@ func (v *View) Health(id ring.NodeID) coordinator.Health {
 // notReadyGracePeriod is how long a peer that reports not ready counts as slow rather than down.
 const notReadyGracePeriod = time.Second
 
-// Bounds of the automatic hedge delay. The minimum keeps a very low p95 from doubling every read.
+// Bounds of the automatic delay before a hedged read. Without the minimum, a very low p95 latency
+// would cause nearly every read to be sent twice. noHedge is long enough to disable hedging.
 const (
 	minHedge = 2 * time.Millisecond
 	maxHedge = 100 * time.Millisecond

@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// LiveRank returns the number of live members that precede this node in the current layout, or -1
-// if this node is not in the layout.
+// LiveRank returns the number of live members that precede this node in the member list of e's
+// current ring layout, or -1 if this node is not in the layout.
 func (v *View) LiveRank(e *ring.Epoch) int {
 	rank := 0
 	for _, m := range e.Base.Members() {
@@ -21,7 +21,7 @@ func (v *View) LiveRank(e *ring.Epoch) int {
 	return -1
 }
 
-// IsFirstLiveMember reports whether this node is the first live member of the current layout.
+// IsFirstLiveMember reports whether this node is the first live member of the current ring layout.
 func (v *View) IsFirstLiveMember() bool {
 	snap := v.state.Snapshot()
 	return snap.Bootstrapped() && v.LiveRank(snap.Epoch) == 0

@@ -26,8 +26,9 @@ func (v *View) VerifyReadinessLoop(ctx context.Context, p Prober) {
 	}
 }
 
-// ProbeJoinersLoop connects to ready non-members after each call of ProbeJoiners. Connecting in
-// advance takes work out of the busy start of a rebalance.
+// ProbeJoinersLoop pings the nodes that are ready but not yet members, after each call of
+// ProbeJoiners. The pings open connections in advance, which leaves less work for the busy start of
+// a rebalance.
 func (v *View) ProbeJoinersLoop(ctx context.Context, p Prober) {
 	for {
 		select {

@@ -18,10 +18,11 @@ type readiness struct {
 // readyReport is the last known readiness of a peer. It is immutable.
 type readyReport struct {
 	ready bool
-	// needsVerify is set if gossip, which may be stale, has since reported the peer not ready.
+	// needsVerify is set if the peer was ready but gossip has since reported it not ready. Gossip
+	// may be stale, so a ping must confirm that.
 	needsVerify bool
-	// at is the time of the report, and since is when the peer first reported not ready. Both are
-	// readings of Options.Elapsed.
+	// reportedAt is the time of the report, and notReadySince is when the peer first reported not
+	// ready. Both are readings of Options.Elapsed.
 	at, since time.Duration
 }
 
@@ -60,8 +61,9 @@ func (r *readiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
 	r.record(id, ready, at)
 }
 
-// verify calls probe, which records the reply, for each flagged peer. A peer that gives no usable
-// reply is marked not ready, as gossip reported.
+// verify calls probe for each peer whose report has needsVerify set. probe must ping the peer and
+// record the readiness in its reply. A peer that gives no usable reply is marked not ready, as
+// gossip reported.
 func (r *readiness) verify(probe func(ring.NodeID), now func() time.Duration) {
 	r.reports.Range(func(id, last any) bool {
 		if !last.(*readyReport).needsVerify {

@@ -37,7 +37,7 @@ type Status struct {
 	// hold phaseMu.
 	phase      atomic.Pointer[string]
 	phaseMu    sync.Mutex
-	phaseFinal bool // set during shutdown; phase no longer changes
+	phaseFinal bool // set during shutdown; the reason no longer changes
 	// acceptingClients is set once the node serves clients as well as peers.
 	acceptingClients atomic.Bool
 	ready            chan struct{} // closed when acceptingClients is set

@@ -39,8 +39,8 @@ type View struct {
 	elapsed  func() time.Duration
 
 	readiness readiness
-	// connectedJoiners is the set of nodes that answered a ping on the request connection before
-	// they became members.
+	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
+	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil
 	probeJoiners     chan struct{} // capacity 1
 }
@@ -72,7 +72,7 @@ func (v *View) Node(id ring.NodeID) (membership.Node, bool) { return v.gossip.No
 // Nodes returns the peers known to gossip, sorted by ID. It excludes the local node.
 func (v *View) Nodes() []membership.Node { return v.gossip.Nodes() }
 
-// ClusterID returns the id of the node's cluster, if it has joined one.
+// ClusterID returns the ID of the node's cluster, if it has joined one.
 func (v *View) ClusterID() (id [16]byte, known bool) {
 	snap := v.state.Snapshot()
 	return snap.ClusterID, snap.Bootstrapped()

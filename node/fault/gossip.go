@@ -15,8 +15,10 @@ type faultTransport struct {
 	faults  *Injector
 	packets chan *memberlist.Packet
 	streams chan net.Conn
-	// closing stops delivery, and closed stops the receive loop. They are separate because the
-	// inner transport's Shutdown blocks unless its channels are drained.
+	// The closing channel is closed before the inner transport shuts down, and stops the delivery
+	// of packets and streams. The closed channel is closed afterward, and ends the receive loop.
+	// The loop must run in between, because the inner Shutdown blocks unless its channels are
+	// drained.
 	closing, closed chan struct{}
 	once            sync.Once
 	loop            sync.WaitGroup

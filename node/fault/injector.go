@@ -1,6 +1,6 @@
-// Package fault injects failures into a node for drills. A node simulates a failure by stalling its
-// connections and dropping gossip packets. A local timer ends the fault, so recovery does not
-// depend on reaching the node.
+// Package fault injects failures into a node for drills (failure tests on a live cluster). A node
+// simulates a failure by stalling its connections and dropping gossip packets. A local timer ends
+// the fault, so recovery does not depend on reaching the node.
 package fault
 
 import (
@@ -103,7 +103,8 @@ func (d *Injector) WrapDial(
 	}
 }
 
-// WrapClientListener wraps a listener whose connections stall while the node is paused.
+// WrapClientListener wraps a listener whose connections stall during a fault that simulates a
+// process pause.
 func (d *Injector) WrapClientListener(l net.Listener) net.Listener { return faultListener{l, d, false} }
 
 // WrapPeerListener wraps a listener whose connections stall during any fault.
@@ -154,6 +155,7 @@ func (c *faultConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
+// wait blocks until the active fault ends, the connection is closed or the deadline passes.
 func (c *faultConn) wait(deadline *atomic.Int64) error {
 	done := c.faults.blockedUntil(c.isPeer)
 	if done == nil {

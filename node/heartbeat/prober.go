@@ -1,6 +1,6 @@
 // Package heartbeat implements the ping between nodes. A ping feeds the failure detector, and both
-// the request and the reply carry state that must spread quickly: readiness, clock readings, the
-// access list fingerprint, archive progress and evidence of a disk rollback.
+// the request and the reply carry state that must spread quickly: readiness, clock readings, a hash
+// of the users and permissions, backup progress and evidence of a disk rollback.
 package heartbeat
 
 import (
@@ -79,13 +79,13 @@ type Prober struct {
 	log      *slog.Logger
 	now      func() time.Time
 
-	// Set by Piggyback.
+	// Set by SetPiggybackSources.
 	archive  Archive
 	access   AccessList
 	rollback RollbackDetector
 }
 
-// New returns a Prober. The caller must call Piggyback before the node contacts a peer.
+// New returns a Prober. The caller must call SetPiggybackSources before the node contacts a peer.
 func New(o Options) *Prober {
 	return &Prober{
 		store: o.Store, clock: o.Clock, skew: o.Skew, view: o.View, status: o.Status, detector: o.Detector,
@@ -93,8 +93,8 @@ func New(o Options) *Prober {
 	}
 }
 
-// Piggyback registers the subsystems whose state pings carry. They cannot be passed to New, because
-// they use the Prober to announce changes.
+// Piggyback registers the subsystems whose state is piggybacked on pings. They cannot be passed to
+// New, because they use the Prober to announce changes.
 func (p *Prober) Piggyback(archive Archive, access AccessList, rollback RollbackDetector) {
 	p.archive, p.access, p.rollback = archive, access, rollback
 }
@@ -191,7 +191,8 @@ func (p *Prober) AwaitPeersReady(ctx context.Context, timeout time.Duration) {
 // archive upload. In larger clusters they learn of uploads from the periodic pings.
 const maxArchiveNotifyMembers = 32
 
-// ExchangeReports sends the archive progress to the live peers after an upload.
+// ExchangeReports pings the live peers after an upload to the backup archive, so that they learn of
+// this node's backup progress at once. It does nothing in large clusters.
 func (p *Prober) ExchangeReports(ctx context.Context) {
 	if len(p.view.Snapshot().Members()) <= maxArchiveNotifyMembers {
 		p.ProbeLive(ctx)

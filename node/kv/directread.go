@@ -81,9 +81,9 @@ func (s *Service) directReadReply(
 	if !req.GetDigestOnly() {
 		at := now
 		if policy == causal.Linear {
-			// Include expired versions. A client that sees an expired version retries with Get,
-			// which reports the item as expired only after ensuring that no other node still
-			// returns the value.
+			// Evaluate expiration at time 0, so that expired versions are included. A client that
+			// sees one retries with Get. Get reports the item as expired only after ensuring that
+			// no other node still returns the value.
 			at = 0
 		}
 		alloc.reply.Item = &pb.GetResponse{
@@ -94,8 +94,9 @@ func (s *Service) directReadReply(
 	return &alloc.reply
 }
 
-// planDirectRead returns the replica read for req. It fails if the client's choice of bucket,
-// owners or number of replies differs from the one that this node would make as coordinator.
+// planDirectRead converts a client-coordinated read to a request for the local replica. It fails if
+// the client's choice of bucket, owners or number of replies differs from the one that this node
+// would make as coordinator.
 func (s *Service) planDirectRead(
 	ctx context.Context, req *pb.OwnRequest,
 ) (b *metadata.Bucket, read coordinator.ReadRequest, err error) {

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// forward sends a client's write to node id, an eligible coordinator, and waits up to budget for
-// the reply. If budget is zero, only the deadline of ctx limits the wait.
+// forward sends a client's write to node id, which is eligible to coordinate it, and waits up to
+// timeout for the reply. If timeout is zero, only the deadline of ctx limits the wait.
 func (s *Service) forward(
 	ctx context.Context, id ring.NodeID, req *pb.Forward, budget time.Duration,
 ) (*pb.ForwardReply, error) {

@@ -13,11 +13,13 @@ import (
 // maxIDRetries is the maximum number of times that a write is retried with a new request id.
 const maxIDRetries = 5
 
-// retryWithNewID wraps the callback of a write whose request id this node generated. If an item is
-// written frequently through several coordinators, even a first attempt can be rejected with
-// REQUEST_TOO_OLD. That error implies that no other attempt with the same id was made, since the
-// error would otherwise be OUTCOME_UNKNOWN. It is therefore safe to dispatch the write again with a
-// new id.
+// retryWithNewID wraps done so that a write that fails with REQUEST_TOO_OLD is dispatched again
+// with a new request id. It is used only if this node generated the id.
+//
+// An item remembers a limited number of request ids to detect duplicates. If it is written
+// frequently through several coordinators, even a first attempt can be rejected as too old. The
+// retry is safe: had there been another attempt with the same id, the error would have been
+// OUTCOME_UNKNOWN.
 func (s *Service) retryWithNewID(
 	ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {

@@ -127,9 +127,10 @@ func versionsAt(s causal.State, now causal.HLC) []*pb.Version {
 	return out
 }
 
-// sealContext returns the causal context token for state. The caller must return all unexpired
-// versions of state to the client. The token also covers expired versions: as with tombstones, the
-// client has observed that they are gone.
+// sealContext returns the causal context of state as an authenticated token for the client. A write
+// with that token replaces every version of state, so the caller must return all unexpired versions
+// to the client. The token also covers expired versions: as with tombstones, the client has
+// observed that they are gone.
 func (s *Service) sealContext(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
 	if len(state.Versions) == 0 {
 		if policy != causal.Linear {
@@ -163,7 +164,8 @@ func (s *Service) recordTrace(ctx context.Context, t *coordinator.Trace, request
 	return s.explain(t)
 }
 
-// unredactedOutcomes lists the replica outcomes, other than reason names, that redactExplain keeps.
+// unredactedOutcomes lists the values of ReplicaTrace.Outcome that cannot contain a key, so
+// redactExplain keeps them. It also keeps the names of pb.Reason values.
 var unredactedOutcomes = []string{"ok", "pending", outcomeConnectionLost, outcomeUnreachable, outcomeTimeout}
 
 // redactExplain removes the details that only the requesting client may see: versions, and error

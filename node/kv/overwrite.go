@@ -51,7 +51,8 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 	return got, err
 }
 
-// preReader implements coordinator.PreReader for a touch or a put that keeps the TTL.
+// preReader implements coordinator.PreReader. It reads the item before a write that depends on the
+// item's current state: a touch (TTL update), or a put that keeps the current TTL.
 type preReader struct {
 	s *Service
 	w *write

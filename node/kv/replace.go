@@ -16,16 +16,19 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// This file lets the node's own tasks, such as undo, read and replace items. These operations use
-// strict quorums regardless of the bucket's consistency levels.
+// This file lets the node's own tasks, such as undo (reverting a time window of writes), read and
+// replace items. These operations use strict quorums regardless of the bucket's consistency levels.
 
 // allOwnersTimeout is how long ReadState waits for all owners before it falls back to a majority.
 const allOwnersTimeout = time.Second
 
 // ReadState returns the state of an item, including tombstones, and the time at which to evaluate
-// expiration. Unless the bucket is linearizable, the read asks all owners if they are available. In
-// a last-write-wins bucket, Replace destroys any write that this read missed. In a bucket with
-// siblings, a resumed undo would duplicate a missed write of its interrupted predecessor.
+// expiration.
+//
+// Unless the bucket is linearizable, it first tries to read from all owners, because missing a
+// write is harmful. In a last-write-wins bucket, Replace would destroy the missed write. In a
+// bucket with siblings, an undo task that resumes after an interruption would repeat its own missed
+// write and create a duplicate.
 func (s *Service) ReadState(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey,
 ) (causal.State, causal.HLC, error) {
@@ -68,7 +71,7 @@ func (s *Service) Replace(
 	if w.TTL > 0 {
 		put.Ttl.Kind = &pb.TimeToLive_Ms{Ms: w.TTL.Milliseconds()}
 	}
-	if len(put.Context) == 0 && w.Tombstone { // a delete without a context would cover everything
+	if len(put.Context) == 0 && w.Tombstone { // no context would mean "delete all versions"
 		put.Context = s.keys.Sealer().Seal(key, causal.Past{})
 	}
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {

@@ -47,12 +47,12 @@ type session struct {
 
 	ctx    context.Context // parent context of all calls
 	cancel context.CancelFunc
-	calls  sync.WaitGroup // running calls; Add requires holding mu with closed unset
+	calls  sync.WaitGroup // running calls; call Add only while mu is held and closed is false
 
 	mu          sync.Mutex
 	inFlight    map[uint64]struct{} // ids of admitted calls whose replies have not been dequeued
 	queue       []queuedReply       // at most one reply per in-flight call, plus two frames of rejections
-	queuedBytes int                 // total size of the replies in queue
+	queuedBytes int                 // total size of the replies in replyQueue
 	draining    bool                // new calls are rejected
 	closed      bool                // no more calls are admitted or replies queued
 

@@ -43,7 +43,7 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 		})
 	}
 	if err == nil && (len(req.GetVersions()) == 0 || resp.GetDot() == nil) {
-		resp.Context = nil // it could cover a value that the caller has not read
+		resp.Context = nil // the context could cover a value that the caller has not read
 	}
 	return resp, err
 }
@@ -70,7 +70,8 @@ func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 	return w, err
 }
 
-// touchLinear runs a touch as a conditional write, which consensus orders among the item's writes.
+// touchLinear runs a touch (TTL update) in a linearizable bucket. It uses a conditional write, so
+// that Paxos orders the touch among the item's other writes.
 func (s *Service) touchLinear(ctx context.Context, req *pb.TouchRequest) (*pb.PutResponse, error) {
 	m := &pb.ChangeRequest{
 		Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Touch{Touch: true}, Ttl: req.GetTtl(),

@@ -22,7 +22,8 @@ const (
 	// nonOwnerPollInterval is the poll interval on nodes that do not own the item and therefore
 	// receive no write notifications.
 	nonOwnerPollInterval = time.Second
-	// minPollInterval prevents busy polling for an expiration if the clock stalls.
+	// minPollInterval is the minimum delay of a poll that is scheduled for an item's expiration
+	// time. It prevents a busy loop if the clock stalls just before that time.
 	minPollInterval = 10 * time.Millisecond
 )
 

@@ -26,7 +26,7 @@ type itemMapKey struct {
 	partition, sort string
 }
 
-// polledItem is an item with waiters. WaitRegistry.mu protects numWaiters and next.
+// polledItem is an item with waiters. WaitRegistry.mu protects numWaiters and nextPoll.
 type polledItem struct {
 	numWaiters int
 	next       *poll         // the next poll, which has not started yet
@@ -124,8 +124,8 @@ func (w *WaitRegistry) pollLoop(key itemMapKey, it *polledItem, read func() (pol
 }
 
 // beginPoll returns the poll to run now. If there are no waiters, it removes the item and returns
-// nil. Waiters that register later get the following poll, because this one may read a version
-// older than the one that they know.
+// nil. A waiter that registers after this call gets the following poll, because the current poll
+// may return an older version than the waiter already knows.
 func (w *WaitRegistry) beginPoll(key itemMapKey, it *polledItem) *poll {
 	w.mu.Lock()
 	defer w.mu.Unlock()

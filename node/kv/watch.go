@@ -23,11 +23,11 @@ const (
 	// the changes of that second have usually been written to the nodes' archive spools (local
 	// files that await upload).
 	segmentFlushDelay = 100 * time.Millisecond
-	// scanReplayMargin is how far before the client's initial scan of the bucket a change feed
-	// starts, so that it includes writes that the scan may miss. A retried write keeps its
-	// timestamp for up to a minute, so older writes have completed or failed by then. If backups
-	// were enabled less than scanReplayMargin ago, the feed can miss a write that was in flight
-	// when they were enabled.
+	// scanReplayMargin applies to a client that scans a bucket and then follows its change feed.
+	// The feed starts this long before the scan, so that it includes writes that the scan may miss.
+	// A retried write keeps its timestamp for up to a minute, so older writes have completed or
+	// failed by then. If backups were enabled less than scanReplayMargin ago, the feed can miss a
+	// write that was in flight when they were enabled.
 	scanReplayMargin = 90 * time.Second
 )
 
@@ -92,9 +92,10 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 	return current, err
 }
 
-// watchStart returns the timestamp after which the requested changes begin, which is a whole-second
-// boundary between archive log segments. A change feed does not include restored items, so a start
-// time before the bucket's last restore is rejected and the client must read the bucket again.
+// watchStart returns the timestamp after which the change feed starts. It falls on a whole second,
+// because the archived change log is split into segments at whole seconds. A change feed does not
+// include restored items, so a start time before the bucket's last restore is rejected and the
+// client must read the bucket again.
 func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest) (causal.HLC, error) {
 	var from time.Time
 	margin := time.Duration(0)
@@ -127,8 +128,9 @@ func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.Wa
 	return since, err
 }
 
-// adjustForRecreation rejects a watch from before the creation of a bucket whose name may have been
-// used before: dropping a bucket emits no events, so the client would keep the dropped items.
+// adjustForRecreation handles a watch on a bucket that may have been dropped and recreated under
+// the same name. It rejects a start time before the bucket's creation: dropping a bucket emits no
+// events, so the client would keep the dropped items.
 //
 // Clients resume from checkpoints, which are whole seconds, so the first checkpoint of the new
 // bucket must be the first whole second after its creation. The method waits until then and returns

@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// write is a validated put, delete or touch.
+// write is a validated put, delete or touch (TTL update).
 type write struct {
 	bucket  *metadata.Bucket
 	item    causal.ItemKey
@@ -26,8 +26,8 @@ type write struct {
 	// client supplied the id.
 	idRetriesLeft int
 	// ttlUpdate is set for a touch and for a put that keeps the TTL. The coordinating node first
-	// reads the item, with the consistency settings in options, and stores the result in its Read
-	// field.
+	// reads the item, with the consistency settings in options, and stores the result in
+	// ttlUpdate.Read.
 	ttlUpdate *causal.TTLUpdate
 	options   *pb.WriteOptions
 	causal.Write
@@ -85,8 +85,9 @@ var wildcardContext = []byte("*")
 // attempt carries the same context.
 //
 // If the read shows that an earlier attempt of this request was applied, the context covers only
-// the versions that the earlier attempt covered. Later writes must survive even if this attempt's
-// coordinator missed the earlier one and creates the version a second time.
+// the versions that the earlier attempt covered. This attempt's coordinator may have missed the
+// earlier attempt and create the version a second time. That duplicate must not overwrite the
+// writes that were made in between.
 func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
 	got, err := s.readBeforeWrite(ctx, w, o)
 	if err != nil {
@@ -145,9 +146,9 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 	return w, err
 }
 
-// preReadLevel returns the consistency level for reading the versions that w replaces: a local
-// quorum if the write's level is local, the write's own level if it is otherwise per datacenter,
-// and a majority in all other cases.
+// preReadLevel returns the consistency level for reading the versions that w replaces. A write that
+// is local to one datacenter reads at a local quorum. A write with another per-datacenter level
+// reads at that level. All other writes read at a majority.
 func (w *write) preReadLevel() int {
 	switch {
 	case ring.IsLocal(w.w):
@@ -273,8 +274,8 @@ func (s *Service) checkWrite(
 	return w, nil
 }
 
-// dispatch passes w to the coordinator, which either runs the write on this node or sends the
-// message forward to an eligible coordinator.
+// dispatch passes w to the coordinator, which either runs the write on this node or sends
+// forwardReq to a node that is eligible to coordinate it.
 func (s *Service) dispatch(ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error)) {
 	if w.idRetriesLeft > 0 {
 		done = s.retryWithNewID(ctx, w, forward, done)
@@ -320,10 +321,10 @@ func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *p
 		Versions: uint32(len(res.State.Versions)), Repeated: res.Repeated, Explain: explain,
 		ExpiresAtMs: res.Version.ExpiresAt.Millis(),
 	}
-	// Return a causal context only if this write is the item's sole version. A version vector
-	// cannot distinguish the write from earlier siblings created on this node, so the context would
-	// cover values that the client has not read. The dot is compared because, on a retry, the sole
-	// version may be a later write that replaced this one.
+	// Return a causal context only if this write is the item's sole version. With siblings, the
+	// context would cover values that the client has not read, because a version vector that covers
+	// this write also covers earlier siblings created on this node. The dot is compared because, on
+	// a retry, the sole version may be a later write that replaced this one.
 	if len(res.State.Versions) == 1 && res.State.Versions[0].Dot == res.Version.Dot {
 		resp.Context = s.sealContext(w.bucket.Policy, w.item, res.State)
 	}

@@ -14,7 +14,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// epochKey is the metadata key of a stale-epoch error. Its value is the replica's epoch.
+// epochKey is the key under which a stale-epoch error's metadata holds the current ring epoch of
+// the node that rejected the request.
 const epochKey = "epoch"
 
 // EpochNumber returns this node's ring epoch. It returns 0 before bootstrap, when the node cannot
@@ -80,8 +81,8 @@ func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeI
 	return err
 }
 
-// RejectStaleEpoch counts a request that was planned at the outdated epoch reqEpoch, and returns
-// its error.
+// RejectStaleEpoch returns the error for a request that was routed with the outdated ring epoch
+// reqEpoch, and counts the rejection in the metrics.
 func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
 	p.metrics.StaleEpoch()
 	return &coordinator.StaleError{Node: p.view.Self(), Epoch: epoch.Number, Err: &rpcerr.Fault{
@@ -110,9 +111,9 @@ func (p *Peers) ConvertStaleError(id ring.NodeID, err error) error {
 	return &coordinator.StaleError{Node: id, Epoch: epoch, Err: f}
 }
 
-// RequireSameEpoch rejects a request that was planned at an epoch other than current. It is called
-// for requests that use partition numbers or assume an unchanged ring: watermark rounds,
-// anti-entropy sessions and watermark reports. Their senders repeat them at the new epoch.
+// RequireSameEpoch returns an error unless reqEpoch, the sender's ring epoch, equals the current
+// one. It is called for requests that use partition numbers or assume an unchanged ring: watermark
+// rounds, anti-entropy sessions and watermark reports. Their senders repeat them at the new epoch.
 func (p *Peers) RequireSameEpoch(current *ring.Epoch, reqEpoch uint64) error {
 	switch {
 	case reqEpoch > current.Number:

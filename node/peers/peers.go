@@ -171,9 +171,9 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 // RecordReply records that node id has just replied.
 func (p *Peers) RecordReply(id ring.NodeID) { p.lastReply.Store(id, p.now()) }
 
-// ReportSlow is called when a replica exceeds the latency budget of a write. Under load every
-// replica occasionally does, so it counts as a timeout only if the peer has not replied within
-// silenceThreshold.
+// ReportSlow is called when a replica exceeds the latency budget of a write. Under load, every
+// replica is occasionally slow. The failure detector is therefore told of a timeout only if the
+// peer has not replied to any request within silenceThreshold.
 func (p *Peers) ReportSlow(id ring.NodeID) {
 	if last, ok := p.lastReply.Load(id); !ok || p.now().Sub(last.(time.Time)) >= silenceThreshold {
 		p.detector.Report(id, membership.Timeout, 0)

@@ -37,7 +37,8 @@ type Cluster interface {
 // Completeness tracks the partitions that this node is still streaming after a ring change.
 type Completeness interface {
 	// Incomplete reports whether this node owns the partition but may be missing some of its items.
-	// It must be called before the data is read.
+	// Call it before reading the data, because streaming could finish between the read and a later
+	// call.
 	Incomplete(e *ring.Epoch, partition, group int) bool
 }
 

@@ -140,8 +140,8 @@ func (r *replica) checkWrite(epoch *ring.Epoch, req coordinator.WriteRequest) er
 	return nil
 }
 
-// checkEpoch returns an error unless this node, at epoch, may serve a request for the partition
-// that was planned at reqEpoch.
+// checkEpoch returns an error unless this node may serve a request for the partition, given the
+// node's ring epoch and the epoch with which the request was routed (reqEpoch).
 func (r *replica) checkEpoch(epoch *ring.Epoch, reqEpoch uint64, partition int, bucket uint64, group int) error {
 	switch epoch.FenceBucket(reqEpoch, partition, bucket, group) {
 	case ring.Stale:
@@ -168,8 +168,9 @@ func (r *replica) recheckEpoch(
 }
 
 // checkPlacement verifies that this node owns the partition or, if hintFor is set, may act as a
-// fallback for that owner. During a rebalance both the old and the new layout count: coordinators
-// may use an eligible coordinator of one layout as a fallback for an owner in the other.
+// fallback for that owner. During a rebalance both the old and the new ring layout count: a node
+// that may coordinate the partition's writes in one layout may be a fallback for an owner in the
+// other.
 func (r *replica) checkPlacement(epoch *ring.Epoch, partition, group int, hintFor ring.NodeID) error {
 	self := r.self
 	if hintFor.IsZero() {
@@ -263,6 +264,8 @@ func (r *replica) read(req coordinator.ReadRequest, opts readOptions, done func(
 
 var errNotCached = errors.New("not in memory")
 
+// startRead checks the ring epoch and reads the item or its digest. The state in the reply may not
+// be durable until commit completes.
 func (r *replica) startRead(
 	epoch *ring.Epoch, key storage.Key, req coordinator.ReadRequest, opts readOptions,
 ) (reply coordinator.ReadReply, commit storage.Commit, err error) {
@@ -291,8 +294,8 @@ func (r *replica) startRead(
 		reply.State, late, commit, err = r.store.Read(key, req.MaxBytes)
 		reply.Digest = reply.State.Digest()
 	}
-	// late means that this replica stored the version without accepting it in a Paxos round. Salt
-	// the digest so that it matches no other replica's and is not counted as a vote.
+	// unvoted means that this replica stored the version without accepting it in a Paxos round.
+	// Salt the digest so that it matches no other replica's and is not counted as a vote.
 	if late {
 		reply.Digest = reply.Digest.Salted(r.self)
 	}
@@ -390,9 +393,9 @@ func tokenBounds(start, end []byte) (first, last ring.Token, ok bool) {
 	return first, last, !short && first <= last && !(len(end) == size && last == math.MaxUint64)
 }
 
-// StoreHint stores a hint that owner lacks the item's current state. If the ring has changed since
-// the write was planned at epoch, it makes the hint replayer recheck its targets, so that the hint
-// is promptly redirected to the new owners.
+// StoreHint stores a hint, which records that owner lacks the item's current state. epoch is the
+// ring epoch with which the write was routed. If the ring has changed since then, StoreHint makes
+// the hint replayer recheck its targets, so that the hint is promptly redirected to the new owners.
 func (r *replica) StoreHint(ctx context.Context, item causal.ItemKey, owner ring.NodeID, epoch uint64) error {
 	err := r.store.HintStore().Add(ctx, StorageKey(item), storage.NodeID(owner), epoch)
 	if now := r.cluster.Epoch(); now.Number > epoch {

@@ -3,9 +3,9 @@
 // [Replicas] gives the coordinator access to an item's replicas, through a function call for the
 // local one and a peer request for the others. [Service] serves those peer requests.
 //
-// Every request carries the ring epoch at which it was planned. The local replica checks that epoch
-// before an operation and again once the result is durable, so an operation that races with an
-// ownership change never counts toward a quorum.
+// Every request carries the ring epoch (ring version) with which the coordinator routed it. The
+// local replica checks that epoch before an operation and again once the result is durable, so an
+// operation that races with an ownership change never counts toward a quorum.
 package replica
 
 import (
@@ -55,7 +55,8 @@ func New(o Options) *Replicas {
 func (p *Replicas) SetHints(h Hints) { p.hints = h }
 
 // Write merges a state into the replica on node id and passes the result to done. If req.Via is
-// set, that node relays the state.
+// set, the state is not sent directly: node req.Via, which receives it as an owner in the same
+// datacenter as id, is asked to relay it.
 func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error)) {
 	if id == p.self {
 		p.replica.write(ctx, req, done)

@@ -114,8 +114,8 @@ func (s *Service) ServeRead(_ transport.Peer, req *transport.Request) { s.read(r
 // replying, if the read needs ServeRead.
 func (s *Service) ServeCachedRead(req *transport.Request) bool { return s.read(req, true) }
 
-// read serves a replica read, replying once the state that it read is durable. If cached is set and
-// the read would miss the cache or fail, it returns false without replying.
+// read serves a replica read, replying once the state that it read is durable. If cachedOnly is set
+// and the read would miss the cache or fail, it returns false without replying.
 func (s *Service) read(req *transport.Request, cached bool) bool {
 	m := req.Message.GetRead()
 	item, err := s.checkRead(m)

@@ -28,7 +28,7 @@ func (r *replica) CheckSize(before, after causal.State) error {
 	return nil
 }
 
-// ClosedTimestamp implements coordinator.LocalReplica.
+// ClosedTimestamp returns the timestamp at or below which the local store rejects new writes.
 func (r *replica) ClosedTimestamp() causal.HLC { return r.store.WatermarkStore().ClosedTimestamp() }
 
 // ResolveProposal implements coordinator.LocalReplica.
@@ -97,9 +97,9 @@ func decodeBallot(b *pb.Ballot) causal.Ballot {
 // vote runs a Paxos request on the local replica. It calls done once the result is durable and the
 // epoch has been rechecked. from identifies the proposing process, and is 0 for this one.
 //
-// When vote returns, a proposal from this node has been recorded in the current segment of the
-// backup log, even if the local replica rejects it: other owners may accept the proposal, and they
-// rely on the proposer to archive it.
+// If this node is the proposer, vote records the proposed value in the current segment of the
+// backup log before it returns, even if the local replica rejects the proposal. Other owners may
+// still accept the proposal, and they rely on the proposer to back it up.
 func (r *replica) vote(ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(voteReply, error)) {
 	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
 	answer, commit, err := r.startVote(ctx, epoch, storage.Vote{
