@@ -19,10 +19,11 @@ const (
 	// accessStandbyDelay is how long the other members wait for the first live member to archive a
 	// change before they archive it themselves.
 	accessStandbyDelay = 3 * time.Second
-	// accessRecheckInterval is how often a node verifies that the newest access copy is still
-	// intact.
+	// accessRecheckInterval is how often a node verifies that the newest archived copy of the users
+	// and permissions is still intact.
 	accessRecheckInterval = 10 * time.Minute
-	// problemAccessCopy is the problem that a node reports while it cannot write an access copy.
+	// problemAccessCopy is the problem that a node reports while it cannot archive a copy of the
+	// users and permissions.
 	problemAccessCopy = "failed to archive the users and permissions"
 )
 
@@ -87,9 +88,10 @@ func (a *Archiver) setAccessProblem(err error) {
 }
 
 // markOutdated records in the cluster metadata that this node's permissions differ from the
-// recorded copy, so that a restore can report it if the next copy is never written. marked is the
-// fingerprint of the permissions at the last call. A node marks each state only once, because the
-// archive can hold changes that the node never receives.
+// archived copy that the metadata names. If no newer copy is ever written, a restore can then warn
+// that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the last
+// call. A node marks each state of its permissions only once, because the archive can hold changes
+// that the node never receives.
 func (ac *accessCopier) markOutdated(ctx context.Context, marked *uint64) error {
 	local, err := ac.o.Access.Copy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *marked ||
@@ -108,12 +110,14 @@ func (ac *accessCopier) markOutdated(ctx context.Context, marked *uint64) error 
 	return nil
 }
 
-// errSameSecond postpones a copy whose name would not sort after that of the newest copy.
+// errSameSecond postpones archiving the users and permissions, because the new copy's name, which
+// has one-second resolution, would not sort after that of the newest copy.
 var errSameSecond = errors.New("an access copy was written in this second")
 
-// archiveAccess writes an access copy unless the newest one already contains this node's state and
-// is not marked as outdated. The new copy is merged with the newest one, so a node that has missed
-// a revocation cannot undo it in the archive. A cluster without users writes nothing.
+// archiveAccess archives a copy of the users and permissions, unless the newest copy already
+// contains this node's state and is not marked as outdated. The new copy is merged with the newest
+// one, so a node that has missed a revocation cannot undo it in the archive. A cluster without
+// users writes nothing.
 func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	name := archive.AccessName{At: ac.o.Clock.Current().Boundary()}
 	local, err := ac.o.Access.Copy()
@@ -158,7 +162,8 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	return ac.recordAccess(ctx, name)
 }
 
-// recordAccess stores the name of a copy in the cluster metadata once all members support that.
+// recordAccess stores the name of an archived copy of the users and permissions in the cluster
+// metadata. It does nothing until all members support that feature.
 func (ac *accessCopier) recordAccess(ctx context.Context, name archive.AccessName) error {
 	if !ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
@@ -174,8 +179,8 @@ type accessCopies struct {
 	names archive.AccessCopies
 }
 
-// listAccess lists the access copies in a cluster's folder. The result also has the names in
-// recorded, whether or not these objects exist.
+// listAccess lists the access copies in a cluster's folder. The result also includes recorded, the
+// names that the cluster metadata refers to, whether or not these objects exist.
 func listAccess(ctx context.Context, st *store.Store, key archive.Key, recorded ...string) (*accessCopies, error) {
 	names := recorded
 	for entry, err := range st.List(ctx, archive.AccessPrefix, "") {

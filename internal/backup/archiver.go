@@ -46,15 +46,16 @@ type Archiver struct {
 	pending       *batch // the batch that is being uploaded, or whose upload has failed
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
-	// overflowEnd is the end of the last spool overflow, which the low watermarks of full backups
-	// must pass. See overflow.go.
+	// overflowEnd is the end of the last period in which segments were discarded because the spool
+	// was full. Each partition needs a full backup whose low watermark has reached that time. See
+	// overflow.go.
 	overflowEnd causal.HLC
-	// coverRequests maps each ended process that this node has yet to cover to the time from which
-	// to cover it. To cover a process is to archive the writes received from it. covers lists the
-	// processes that this node already covers.
+	// To take over a server process that has ended is to archive the writes that this node received
+	// from it. coverRequests maps each process that this node has yet to take over to the time
+	// after which its writes must be archived. takeovers lists the takeovers that have started.
 	coverRequests   map[uint64]causal.HLC
 	covers          []coverage
-	needsStateSave  bool             // a covered process has reported again; see saveStateIfDirty
+	needsStateSave  bool             // a process presumed dead is alive; see saveStateIfDirty
 	lastPeerRecheck time.Time        // when a peer last reported the failure of a member that is alive here
 	lastUpload      time.Time        // when a log object was last uploaded
 	problems        map[string]error // current errors, keyed by a description of the failing activity
@@ -127,8 +128,8 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	return a.saveState(false, a.o.Store.SetMeta)
 }
 
-// resume loads the state of the previous process into a ledger, and returns the end of the last
-// segment that the process spooled.
+// resume loads the archiving progress that the previous server process saved into l, and returns
+// the end of the last segment that the process spooled.
 func (a *Archiver) resume(l *ledger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archived, l.covered = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archived
@@ -259,7 +260,7 @@ func (a *Archiver) tickLoop(ctx context.Context) {
 func (a *Archiver) OnPeerDown() { workers.Notify(a.tickCh) }
 
 // reportLoop sends this node's report to its peers whenever it changes, such as after an upload.
-// The frontier cannot advance until they receive it.
+// The archive frontier cannot advance until they receive it.
 func (a *Archiver) reportLoop(ctx context.Context) {
 	for {
 		select {
@@ -271,8 +272,8 @@ func (a *Archiver) reportLoop(ctx context.Context) {
 	}
 }
 
-// tick spools the finished segments and updates the frontier. It runs every second, and also when a
-// peer fails.
+// tick spools the finished segments and updates the archive frontier. It runs every second, and
+// also when a peer fails.
 func (a *Archiver) tick(ctx context.Context) error {
 	snap := a.o.State.Snapshot()
 	switch {
@@ -288,8 +289,8 @@ func (a *Archiver) tick(ctx context.Context) error {
 	}
 	a.handleBackupRequest(snap.Archiving)
 	if a.o.Status.CheckClock(ctx) != nil {
-		// A snapshot advances the HLC, so a fast wall clock would spread a future timestamp to all
-		// nodes. The node reports the clock problem elsewhere.
+		// Ending a segment advances the HLC, so a fast wall clock would spread a future timestamp
+		// to all nodes. The node reports the clock problem elsewhere.
 		return nil
 	}
 	if err := a.o.Store.SegmentLog().MaybeCut(); err != nil {
@@ -307,9 +308,9 @@ func (a *Archiver) tick(ctx context.Context) error {
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }
 
-// updateLedger updates the ledger with the members' health and returns the archive frontier. urgent
-// requests an immediate upload, because this node has spooled the writes of an ended process, or
-// because the uploaded log headers lag behind the frontier.
+// updateLedger updates the members' health and archiving progress in a.ledger, and returns the
+// archive frontier. urgent requests an immediate upload, because this node has spooled the writes
+// of an ended process, or because the uploaded log headers lag behind the frontier.
 func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, urgent bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -325,8 +326,8 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	return frontier, healthy && (a.headersLag(frontier) || slices.ContainsFunc(a.covers, awaitsUpload))
 }
 
-// headersLag reports whether both the frontier and some write are later than the time that the
-// uploaded log headers show as restorable. The caller holds mu.
+// headersLag reports whether the uploaded log headers are out of date: both the archive frontier
+// and the newest write are later than the time that they show as restorable. The caller holds mu.
 func (a *Archiver) headersLag(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable
@@ -408,7 +409,7 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 			a.requestCover(e.GetProcess(), causal.HLC(e.GetArchived()))
 		} else if a.o.Now().Sub(a.lastPeerRecheck) > time.Second {
 			// The peer reports the member as failed, but it looks alive to this node, so the
-			// frontier waits for it. Exchange reports in case it has just died.
+			// archive frontier waits for it. Exchange reports in case it has just died.
 			a.lastPeerRecheck = a.o.Now()
 			workers.Notify(a.reportCh)
 		}

@@ -23,7 +23,8 @@ import (
 // to the number of object store requests that the check made. This bounds the request rate for an
 // archive of any size.
 
-// reusePolicy determines how long the result of a check is reused.
+// reusePolicy determines how long the result of an archive check is reused: for perRequest times
+// the number of store requests that the check made, and at least for minAge.
 type reusePolicy struct{ minAge, perRequest time.Duration }
 
 var (
@@ -34,18 +35,18 @@ var (
 )
 
 const (
-	// checkTimeout is the deadline of one check.
+	// checkTimeout is the timeout of one archive check.
 	checkTimeout = 15 * time.Minute
 	// listPageSize is the number of objects that S3 lists per request.
 	listPageSize = 1000
 	// frontierSlack is how far the archive may be behind the members' reports without being
 	// reported as incomplete.
 	frontierSlack = 5 * time.Second
-	// maxMissingInCheck limits the missing parts that a result names.
+	// maxMissingInCheck is the maximum number of missing archive parts that a check's result lists.
 	maxMissingInCheck = 10
 )
 
-// checkResult is the immutable outcome of a check.
+// checkResult is the immutable outcome of an archive check.
 type checkResult struct {
 	*pb.ArchiveCheck
 	subject    checkSubject
@@ -60,7 +61,7 @@ type checkSubject struct {
 	fullBackedUp bool
 }
 
-// checker shares one check at a time among all callers.
+// checker lets concurrent callers share one archive check, and caches its result.
 type checker struct {
 	mu     sync.Mutex
 	last   *checkResult
@@ -78,12 +79,12 @@ func (mon *Monitor) checkSubject() checkSubject {
 	return checkSubject{snap.Archiving, done}
 }
 
-// Check returns the result of a recent check, and starts a new check if there is none. If ctx ends
-// first, the check continues and Check returns the previous result, which is empty if there is
-// none. The caller must not modify the result.
+// Check returns the result of a recent check of which times the archive can restore, and starts a
+// new check if there is none. If ctx ends first, the check continues and Check returns the previous
+// result, which is empty if there is none. The caller must not modify the result.
 func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 	subject, c := mon.checkSubject(), &mon.checker
-	for range 2 { // a check that was already running may apply to an earlier subject
+	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
 		if c.last.reusable(onDemandReuse, subject, mon.o.Now()) {
 			defer c.mu.Unlock()
@@ -112,7 +113,8 @@ func (mon *Monitor) lastCheck() *checkResult {
 	return mon.checker.last
 }
 
-// checkLoop runs the checks that clients wait for, and on the first live member also periodic ones.
+// checkLoop runs the archive checks that clients request. On the first live member, it also runs
+// periodic checks.
 func (mon *Monitor) checkLoop(ctx context.Context) {
 	for c := &mon.checker; workers.Wait(ctx, time.Minute, mon.checkCh); {
 		subject := mon.checkSubject()

@@ -22,12 +22,13 @@ import (
 type connection struct {
 	o      *Options
 	opened atomic.Pointer[openedArchive]
-	// uploads counts the objects written to the archive, and failures counts the failed attempts to
-	// open it or write to it.
+	// numUploads counts the objects written to the archive, and numFailures counts the failed
+	// attempts to open it or write to it.
 	uploads, failures atomic.Uint64
 
 	mu sync.Mutex
-	// identity is persisted, so that a node that restarts during an outage still knows its archive.
+	// identity holds the archive's ID and address. It is persisted, so that a node that restarts
+	// during an outage still knows its archive.
 	identity identity
 }
 
@@ -49,7 +50,7 @@ func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error
 	st, key, err := c.openStore(store.FailFast(ctx))
 	if err == nil {
 		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.opened.CompareAndSwap(nil, &openedArchive{st, key}) {
-			st.CloseIdle() // a concurrent call was faster
+			st.CloseIdle() // a concurrent call opened the archive first
 			st = c.opened.Load().Store
 		}
 	} else if st != nil {

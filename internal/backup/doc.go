@@ -8,7 +8,8 @@
 // this node leads, and copies of the users and permissions.
 //
 // Each server process archives the writes that it coordinates. If a process dies, the other members
-// cover it: they archive the writes that they received from it. The archive frontier is the time up
-// to which all writes of all members are archived. Tombstones newer than the frontier are never
-// purged, so every delete reaches the archive. See ledger and docs/internals/backup.md.
+// take it over: they archive the writes that they received from it. The archive frontier is the
+// time up to which all writes of all members are archived. Tombstones newer than the frontier are
+// never purged, so every delete reaches the archive. See progressLedger and
+// docs/internals/backup.md.
 package backup

@@ -66,8 +66,8 @@ type namedDrill struct {
 // maxDrillsRead bounds the number of reports that Drills.read considers.
 const maxDrillsRead = 1000
 
-// read reads reports, newest first, until enough returns true. It takes reports from known
-// instead of the archive where possible.
+// read reads reports, newest first, until enough returns true. known holds cached reports, which
+// are not downloaded again.
 func (ds *Drills) read(
 	ctx context.Context, cluster string, known []namedDrill, enough func([]namedDrill) bool,
 ) ([]namedDrill, error) {

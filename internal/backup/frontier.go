@@ -36,17 +36,17 @@ func (a *Archiver) latestRestorable() causal.HLC {
 	return a.ledger.latestRestorable()
 }
 
-// recordWrite records a write at the segment boundary at. Reporting it makes all members upload
-// their logs up to that time, even if the cluster is idle.
+// recordWrite advances this node's last write time to the segment boundary at. Reporting that time
+// makes all members upload their logs up to that time, even if the cluster is idle.
 func (a *Archiver) recordWrite(at causal.HLC) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ledger.lastWrite = max(a.ledger.lastWrite, at)
 }
 
-// advanceTo reports whether the archive is complete up to the boundary at. An idle cluster uploads
-// only once a minute, so if the archive is behind, this node reports a write in its latest segment,
-// which makes all members upload a log object.
+// advanceTo reports whether the archive is complete up to the segment boundary at. If it is not,
+// the function prompts all members to upload a log object, which an idle cluster does only once a
+// minute. It does so by reporting a write in this node's latest segment. It does not block.
 func (a *Archiver) advanceTo(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -34,7 +34,7 @@ const (
 	// example because an item is corrupt.
 	fullBackupRetryDelay = 10 * time.Minute
 	// leavesPerRange is the maximum number of Merkle tree leaves in one range of a full backup.
-	// Ranges are split at its multiples.
+	// Ranges are split at multiples of this number.
 	leavesPerRange = storage.LeafCount / archive.NumSections
 )
 
@@ -102,9 +102,9 @@ func (f *fullBackups) run(ctx context.Context) {
 	}
 }
 
-// duePartitions returns, in ascending order, the partitions that need a full backup in the
-// replication group that has waited longest. A requested full backup waits for a low watermark
-// above minWatermark.
+// duePartitions returns partitions that need a full backup, in ascending order. All belong to one
+// replication group, the one with the oldest backup. For a backup that an operator requested, a
+// partition is not due until its low watermark exceeds minWatermark.
 func (f *fullBackups) duePartitions(records backupRecords, minWatermark causal.HLC) (due []antientropy.GroupPartition) {
 	archiving := f.o.State.Snapshot().Archiving
 	overflowEnd := f.archiver.lastOverflowEnd()
@@ -141,8 +141,8 @@ func (f *fullBackups) watermarks(p antientropy.GroupPartition) storage.Watermark
 	return f.o.Store.WatermarksFor(p.Group, uint64(first))
 }
 
-// write writes one object with as many of the due partitions as fit, and updates their
-// records.
+// write uploads one full backup object with as many of the due partitions as fit, and updates their
+// entries in records.
 func (f *fullBackups) write(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {
@@ -282,7 +282,7 @@ type fullBackupWriter struct {
 	restoreThrottle *restoreThrottle
 }
 
-// throttle returns the function that paces the reads of one range.
+// throttle returns the function that rate-limits the reads of one range.
 func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 	if w.restoreThrottle == nil {
 		return budget.DutyCycle(ctx)

@@ -21,9 +21,9 @@ type backupRecord struct{ lowWatermark, end causal.HLC }
 // backupRecords holds the zero record for a partition that this node has never backed up.
 type backupRecords map[antientropy.GroupPartition]backupRecord
 
-// satisfies reports whether the full backup ended after backups were enabled, and serves the latest
-// request for a full backup, if any. A requested backup must not depend on the log from before the
-// request, because the archive may have lost that part of the log.
+// satisfies reports whether the full backup ended after backups were enabled, and also fulfills the
+// latest request for a full backup, if any. A requested backup must not depend on the log from
+// before the request, because the archive may have lost that part of the log.
 func (r backupRecord) satisfies(archiving metadata.Archiving) bool {
 	return r.end > archiving.From && (archiving.FullBackup == 0 || r.lowWatermark > archiving.FullBackup)
 }
@@ -46,9 +46,10 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 }
 
 // requiredLowWatermark returns the time that the low watermark of a requested full backup must
-// pass, and starts a watermark round. It returns causal.MaxHLC until all members have archived the
-// time of the request. If the archive has lost log objects, restores distrust a node's log up to
-// the end of its next object, which can be after the request.
+// exceed, and starts a watermark round to advance the low watermarks. It returns causal.MaxHLC
+// until all members have archived the time of the request. The time of the request itself is not
+// enough: if the archive has lost log objects, restores treat a node's log as incomplete up to the
+// end of its next object, which can be after the request.
 func (f *fullBackups) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0
@@ -60,7 +61,8 @@ func (f *fullBackups) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	return f.o.Clock.Current()
 }
 
-// publishProgress updates this node's report. failure is the error of the last attempt, or nil.
+// publishProgress updates the full backup progress that this node reports to its peers. failure is
+// the error of the last attempt, or nil.
 func (f *fullBackups) publishProgress(records backupRecords, failure error) *pb.FullBackupReport {
 	archiving := f.o.State.Snapshot().Archiving
 	r := &pb.FullBackupReport{RequiredHlc: uint64(requiredAt(archiving))}

@@ -24,20 +24,21 @@ type hedge struct {
 	overdueAfter time.Duration
 }
 
-// hedgedUpload is the upload that a hedge runs.
+// hedgedUpload is an upload that requestHedger can attempt on several routes at once.
 type hedgedUpload interface {
-	// routes returns the routes in order of preference. The result must include hedge.self.
+	// routes returns the routes in order of preference. The result must include this node, for the
+	// direct upload.
 	routes() []ring.NodeID
 	// attempt uploads through one route, and notifies progressed without blocking whenever it makes
 	// progress. It must return when ctx is canceled.
 	attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error
-	// onStall is called, on the goroutine of hedge.run, when all attempts have stalled.
+	// onStall is called, on the goroutine of requestHedger.run, when all attempts have stalled.
 	onStall()
 }
 
 // hedgeResult is the outcome of a hedged upload.
 type hedgeResult struct {
-	// err is nil if winner has uploaded the object. Otherwise it is history.ErrNameTaken from
+	// err is nil if winningRoute has uploaded the object. Otherwise it is history.ErrNameTaken from
 	// any route, or the error of the direct attempt.
 	err      error
 	winner   ring.NodeID

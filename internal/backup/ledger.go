@@ -16,7 +16,8 @@ const (
 	// failureGracePeriod is how long nodes wait for a report from a dead member before they proceed
 	// without that member.
 	failureGracePeriod = 10 * time.Second
-	// maxCoveredProcesses is how many ended processes a node remembers having covered (see ledger).
+	// maxCoveredProcesses is how many ended server processes a node remembers having taken over
+	// (see progressLedger).
 	maxCoveredProcesses = 64
 	// maxHeaderMembers is the largest number of members that a log header lists in full.
 	maxHeaderMembers = 100
@@ -26,25 +27,25 @@ const (
 // frontier. It performs no I/O, reads no clock, and is not safe for concurrent use.
 //
 // Each change is archived by the process that coordinated it. A process that ends may not have
-// archived its last seconds, and some of those writes may not even be on its disk, but other
-// replicas acknowledged them too. Each member therefore covers the process by archiving the writes
-// that it received from it. Until then, the frontier stays at the time that the process had
-// archived.
+// archived the writes of its last seconds. Some of them may not even be on its disk, but other
+// replicas have them. Each member therefore takes over the process: it archives the writes that it
+// received from the process, and then reports the process as covered. Until then, the frontier
+// stays at the time up to which the process had archived.
 //
-// After a restart, the new process asks its peers to cover its predecessor. Members cover an
-// unresponsive peer without being asked. The frontier does not wait for the ended process's own
+// After a restart, the new process asks its peers to take over its predecessor. Members take over
+// an unresponsive peer without being asked. The frontier does not wait for the ended process's own
 // disk, which may be lost.
 type ledger struct {
 	self    ring.NodeID
 	process uint64
-	// archived is the time up to which this node has archived its changes, except those that its
-	// ended processes left unarchived. lastWrite is the end of the last segment in which this node
-	// wrote. This process coordinated no writes up to idleUntil.
+	// archivedUntil is the time up to which this node has archived its changes, except those that
+	// its ended processes left unarchived. lastWrite is the end of the last segment in which this
+	// node wrote. This process coordinated no writes up to idleUntil.
 	archived, lastWrite, idleUntil causal.HLC
 	members                        map[ring.NodeID]*member
 	ended                          map[uint64]*endedProcess
-	covered                        []uint64 // the last maxCoveredProcesses processes that this node covered
-	// lastHeader is the header of this process's last log object. Archived is 0 if there is none.
+	covered                        []uint64 // the last ended processes whose writes this node has archived
+	// lastHeader is the header of this process's last log object, or zero if there is none.
 	lastHeader archive.LogHeader
 	// metadataName names the latest cluster metadata that this node knows to be in the archive.
 	metadataName archive.MetadataName
@@ -54,11 +55,11 @@ type ledger struct {
 type member struct {
 	process             uint64
 	archived, lastWrite causal.HLC
-	uploaded            causal.HLC // how far the log objects of any of its processes are known to reach
+	uploaded            causal.HLC // known end of the peer's uploaded log, over all its processes
 	covered             []uint64
-	ended               []uint64 // its earlier processes whose writes it has yet to archive
+	ended               []uint64 // the peer's earlier processes that still have unarchived writes
 	lastHeader          archive.LogHeader
-	lastSeen            time.Time // when it last responded
+	lastSeen            time.Time // when the peer last responded
 	dead                bool
 }
 
@@ -103,8 +104,9 @@ func (l *ledger) applyReport(id ring.NodeID, process uint64, r *pb.ArchiveReport
 	m.covered = r.GetCovered()
 	if log, err := archive.DecodeLog(r.GetLog()); err == nil && log.Archived >= m.lastHeader.Archived {
 		m.lastHeader = log
-		// Restores rely on the metadata name in log headers to detect a loss that a disk rollback
-		// hides, so a new process adopts a peer's value until it has checked the archive itself.
+		// A restore can detect log objects that are missing after a disk rollback only if the log
+		// headers name the cluster metadata. A new process therefore uses a peer's metadata name
+		// until it has checked the archive itself.
 		l.metadataName = cmp.Or(l.metadataName, log.Metadata)
 	}
 	m.ended = m.ended[:0]
@@ -147,8 +149,8 @@ func (l *ledger) markCovered(process uint64) {
 }
 
 // update marks unresponsive members as dead, and marks an ended process as done once all live
-// members have covered it. serving means that this node has contacted its peers since it started;
-// before that, it cannot know which of them are alive.
+// members have archived the writes that they received from it. serving means that this node has
+// contacted its peers since it started; before that, it cannot know which of them are alive.
 func (l *ledger) update(members []ring.NodeID, healthOf func(ring.NodeID) health, now time.Time, serving bool) {
 	live := make(map[ring.NodeID]*member, len(members))
 	for _, id := range members {
@@ -204,8 +206,8 @@ func (l *ledger) coveredByAll(process uint64, node ring.NodeID, live map[ring.No
 	return slices.Contains(l.covered, process) || node == l.self && others > 0
 }
 
-// canForget reports whether an ended process whose writes are all archived can be dropped from the
-// ledger, because its node will not report it again.
+// canForget reports whether an ended process whose writes are all archived can be dropped from
+// l.endedProcesses, because its node will not report it again.
 func (l *ledger) canForget(process uint64, node ring.NodeID) bool {
 	if node == l.self {
 		return slices.Contains(l.covered, process)
@@ -214,8 +216,8 @@ func (l *ledger) canForget(process uint64, node ring.NodeID) bool {
 	return m == nil || m.process != process && !slices.Contains(m.ended, process)
 }
 
-// unmarkCovered removes a process that has turned out to be alive from every member's covered list.
-// It reports whether this node had covered the process.
+// unmarkCovered removes a process that has turned out to be alive from every member's list of
+// processes that it has taken over. It reports whether this node had taken over the process.
 func (l *ledger) unmarkCovered(process uint64) bool {
 	without := func(covered []uint64) []uint64 {
 		if !slices.Contains(covered, process) {
@@ -241,9 +243,9 @@ func (l *ledger) nodeForProcess(process uint64) (node ring.NodeID) {
 	return node
 }
 
-// waitsFor reports whether the frontier depends on a member's own progress, as opposed to its peers
-// archiving its writes for it. A dead member that has not reported since backups were enabled has
-// written nothing.
+// waitsFor reports whether the archive frontier must wait for a member to archive its own writes.
+// It need not if the member is dead and its peers archive the writes instead. A dead member that
+// has not reported since backups were enabled has written nothing.
 func (l *ledger) waitsFor(id ring.NodeID) bool {
 	m := l.members[id]
 	return m == nil || !m.dead || m.process != 0 && l.ended[m.process] == nil
@@ -301,8 +303,8 @@ func (l *ledger) header(members []ring.NodeID, upTo causal.HLC) (header archive.
 	return header
 }
 
-// latestRestorable returns the frontier according to the uploaded log headers alone, which is the
-// latest time that a restore would find if all nodes were lost.
+// latestRestorable returns the archive frontier according to the uploaded log headers alone, which
+// is the latest time that a restore would find if all nodes were lost.
 func (l *ledger) latestRestorable() causal.HLC {
 	headers := make(map[[16]byte]archive.LogHeader, len(l.members)+1)
 	if l.lastHeader.Archived > 0 {

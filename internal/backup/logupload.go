@@ -82,9 +82,9 @@ type batch struct {
 	files  []spool.File
 	header archive.LogHeader
 	name   archive.Name
-	upTo   causal.HLC // the batch completes this node's log up to this time
-	// covers lists the ended processes whose writes on this node are all archived once the batch is
-	// uploaded.
+	upTo   causal.HLC // with this batch, the node's log is archived up to this time
+	// takeovers lists the ended processes whose writes on this node are all archived once the batch
+	// is uploaded.
 	covers []coverage
 }
 
@@ -139,7 +139,8 @@ func (a *Archiver) nextBatch(skipIdle bool) *batch {
 	}
 	b.name.From = b.name.From.Next().Boundary()
 	if b.name.From == a.lastObjectEnd && slices.ContainsFunc(b.files, spool.File.Overflowed) {
-		// Overlapping the previous object by a second makes planners read this object's header.
+		// Restore planning reads the header of any object that does not start where the previous
+		// one ends. Overlap by a second, so that it notices the spool overflow.
 		b.name.From = a.lastObjectEnd.Boundary()
 	}
 	b.header = a.ledger.header(members, b.upTo)
@@ -167,7 +168,7 @@ func (a *Archiver) upload(ctx context.Context, stopping bool) error {
 		a.ledger.archived = max(a.ledger.archived, b.upTo)
 		a.ledger.lastHeader = b.header
 		for _, c := range b.covers {
-			if slices.Contains(a.covers, c) { // unless the process has reported again
+			if slices.Contains(a.covers, c) { // unless the process has turned out to be alive
 				a.ledger.markCovered(c.process)
 			}
 		}
@@ -208,7 +209,8 @@ func (a *Archiver) uploadLog(ctx context.Context, o object) error {
 	return result.err
 }
 
-// packJob is a pack to upload and the spool that holds its files.
+// packJob is a pack (a merge of consecutive log objects) to upload and the spool that holds its
+// files.
 type packJob struct {
 	spool *spool.Spool
 	pack  *spool.Pack

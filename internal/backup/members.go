@@ -16,9 +16,9 @@ const numListedPeers = 8
 
 // headerMembers returns the member list of a log header, given how far each member has archived.
 //
-// A restore takes a peer's entry as proof that the peer has uploaded objects up to that time. A
-// process that has just started counts as archived before its first upload, so each entry is
-// limited to what the peer has uploaded.
+// A restore takes a peer's entry as proof that the peer has uploaded objects up to that time.
+// However, a process that has just started reports progress before its first upload, because it has
+// no writes to archive yet. Each entry is therefore capped at the end of the peer's uploaded log.
 func (l *ledger) headerMembers(progress map[ring.NodeID]causal.HLC) (members []archive.Member, partial bool) {
 	ids := slices.SortedFunc(maps.Keys(progress), ring.NodeID.Compare)
 	if partial = len(ids) > maxHeaderMembers; partial {

@@ -87,8 +87,8 @@ type Replicas interface {
 type Rounds interface {
 	// LedPartitions returns the partitions whose full backups this node writes.
 	LedPartitions() []antientropy.GroupPartition
-	// ExpediteRounds starts rounds soon. A full backup needs a low watermark that is later than the
-	// time at which backups were enabled.
+	// ExpediteRounds starts rounds soon. It is needed because a full backup requires a low
+	// watermark that is later than the time at which backups were enabled.
 	ExpediteRounds()
 }
 

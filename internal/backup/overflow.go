@@ -11,9 +11,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// After a spool overflow, the log lacks the items that this node handed off or dropped meanwhile.
-// They can belong to any partition, so restores are refused until all partitions have full backups
-// whose low watermarks have passed the end of the overflow. Archiver.overflowEnd holds that time.
+// When the spool is full, the node discards log segments and later finds the changes by scanning
+// its database. After such an overflow, the log lacks the items that the node handed off or dropped
+// meanwhile. Those items can belong to any partition, so restores are refused until all partitions
+// have full backups whose low watermarks have passed the end of the overflow. Archiver.overflowEnd
+// holds that time.
 
 const (
 	// overflowKey is the storage metadata key that persists Archiver.overflowEnd across restarts.
@@ -38,9 +40,9 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 }
 
 // replacesDiscarded reports whether a segment spans a period whose segments this process or an
-// earlier one has discarded. Only a widened segment (one that needs a scan) can. The first segment
-// of a process is always widened, so this function also loads the persisted overflowEnd after a
-// restart.
+// earlier one has discarded. Only a widened segment, whose changes are found by scanning the
+// database, can do so. The first segment of a process is always widened, so this function also
+// loads the persisted overflowEnd after a restart.
 func (a *Archiver) replacesDiscarded(segment *storage.Segment) (bool, error) {
 	if !segment.NeedsScan() {
 		return false, nil

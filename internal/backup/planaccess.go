@@ -16,8 +16,8 @@ import (
 )
 
 // backupAt returns the users and grants that were in effect at a time, with warnings for the
-// operator. It fails if a copy that it needs is missing or damaged. With partial, it uses the
-// nearest intact copies instead.
+// operator. It fails if an archived copy of them that it needs is missing or damaged. If partial is
+// set, it uses the nearest intact copies instead.
 func (c *accessCopies) backupAt(ctx context.Context, at causal.HLC, partial bool) (*auth.Backup, []string, error) {
 	split := slices.IndexFunc(c.names, func(n archive.AccessName) bool { return n.At >= at })
 	if split < 0 {

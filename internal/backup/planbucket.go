@@ -30,8 +30,8 @@ type Plan struct {
 	// Bucket is the source bucket with its archived settings. It must not be modified.
 	Bucket  *pb.Bucket
 	Restore *pb.Restore
-	// At is the restore time. If the archive cannot reproduce the state at At exactly, Exact is the
-	// next time for which it can; otherwise Exact is 0.
+	// At is the restore time. If the archive cannot reproduce the state at At exactly,
+	// NextExactTime is the next time for which it can; otherwise it is 0.
 	At, Exact causal.HLC
 	Cluster   string
 	// Missing names the parts of the archive that a partial restore lacks.
@@ -52,9 +52,10 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 // maxLiveLag is how far the archive of a running cluster may lag behind the current time.
 const maxLiveLag = 2 * idleUploadInterval
 
-// withHistory calls plan with the history and the folder of a cluster, which findFolder selects. If
-// the archive does not cover atMs, it retries with the objects that S3 delete markers hide, unless
-// a running cluster has merely not archived that time yet.
+// withHistory calls plan with the history and the archive folder of a cluster, which findFolder
+// selects. If the archive does not cover atMs, it calls plan again and includes the objects that S3
+// delete markers hide. It skips that retry if the cluster is running and has simply not archived
+// that time yet.
 func withHistory[T any](
 	ctx context.Context, pl *Planner, cluster string, atMs int64, plan func(*history.History, string) (T, error),
 ) (out T, err error) {
@@ -99,7 +100,7 @@ func readRestorable(ctx context.Context, s *store.Store, key archive.Key) (*hist
 }
 
 // planBucket plans the restore of one bucket. If the request has no time, it selects the latest
-// time at which the bucket existed, and warns if that is earlier than the frontier.
+// time at which the bucket existed, and warns if that is earlier than the latest restorable time.
 func (pl *Planner) planBucket(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest,
 ) (*Plan, error) {
@@ -222,8 +223,9 @@ func (pl *Planner) planAt(
 }
 
 // bucketsAt returns the buckets that existed at a time by name, given the metadata that
-// readMetadata returned. An older version supplies replaced buckets and settings, but it also lists
-// buckets that were dropped after it was written, so a drop in any version takes precedence.
+// readMetadata returned. Older versions of the metadata supply the buckets and settings that were
+// later replaced. They also list buckets that were dropped later, so a bucket is omitted if any
+// version shows it as dropped by that time.
 func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Bucket {
 	out := make(map[string]*pb.Bucket)
 	for _, t := range versions {

@@ -157,7 +157,7 @@ func SameSource(earlier, planned *pb.Restore) bool {
 func (pl *Planner) planBuckets(
 	ctx context.Context, h *history.History, p *ClusterPlan, atMs int64, partial bool,
 ) ([]*metadata.Archived, error) {
-	// Every cluster has the default bucket, so its plan selects the time.
+	// Every cluster has the default bucket, so plan that bucket first to choose the restore time.
 	first, err := pl.planBucket(ctx, h, p.ClusterID, &pb.RestoreBucketRequest{
 		Bucket: metadata.DefaultBucket, AtMs: atMs, AllowPartial: partial,
 	})
@@ -234,9 +234,9 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 }
 
 // restoringAt reports whether a bucket was being restored at a time, given its records from several
-// versions of the metadata. A single record that shows the restore as ended is conclusive, because
-// for a restore run by an older release, the recorded end time advances with each later change to
-// the bucket.
+// versions of the metadata. If any one record shows that the restore had ended, it had. The records
+// can disagree, because for a restore run by an older release, the recorded end time advances with
+// each later change to the bucket.
 func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 	var begun, ended uint64 // start times of the last restore that had begun and of the last that had ended
 	for _, r := range records {

@@ -17,10 +17,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// The sender of an object passes its header to the proxy in an UploadObject request. While that
-// request is pending, the proxy reads the blocks from the sender and streams them to the archive.
-// The proxy encrypts the object, so the sender needs neither the archive's address nor its key. It
-// needs only the archive's ID; see identity.go.
+// A proxy is a member that uploads an object to the archive on behalf of another node, the sender.
+// The sender passes its header to the proxy in an UploadObject request. While that request is
+// pending, the proxy reads the blocks from the sender and streams them to the archive. The proxy
+// encrypts the object, so the sender needs neither the archive's address nor its key. It needs only
+// the archive's ID; see identity.go.
 
 const (
 	// maxProxyChunkBytes bounds the data in a ReadObject reply.

@@ -42,7 +42,7 @@ func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadCh
 	if next.GetProcess() == f.o.Store.Process() {
 		files, complete = s.From(next.GetFile())
 	} else {
-		if !f.o.Status.HasStartedServing() { // it does not yet know whether its disk was rolled back
+		if !f.o.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
 			return nil, rpcerr.NotReady("node %s is starting", f.o.Config.Name)
 		}
 		rolledBack, err := f.rolledBackAfter(causal.HLC(req.GetSince()))

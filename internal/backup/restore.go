@@ -229,7 +229,7 @@ func (rs *restorer) restoreCut(
 	if err == nil {
 		err = w.flush()
 	}
-	return cmp.Or(w.writers.Wait(), err) // a writer's error causes the sorter's cancellation
+	return cmp.Or(w.writers.Wait(), err) // a writer's error comes first: it canceled the sorter
 }
 
 // bucketWriter writes restored items in key order.

@@ -21,7 +21,8 @@ const (
 	maxRetainedSegments = 20
 )
 
-// coverage tracks the archiving of the writes that this node received from an ended process.
+// coverage tracks how this node archives the writes that it received from a server process that
+// ended, or is presumed dead, before it had archived them itself.
 type coverage struct {
 	process uint64
 	from    causal.HLC
@@ -98,8 +99,8 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 	return nil
 }
 
-// spoolSegment spools a segment's changes by the processes that include selects, labeled with
-// process. It reports whether there were any.
+// spoolSegment spools those changes of a segment that were made by the processes that include
+// accepts, and records process as their origin. It reports whether there were any.
 func (a *Archiver) spoolSegment(
 	ctx context.Context, segment *storage.Segment, process uint64, include func(uint64) bool,
 ) (hasChanges bool, err error) {
@@ -147,7 +148,7 @@ func (a *Archiver) coveredProcesses() (out []uint64) {
 // one-second granularity for segments that are still retained.
 func (a *Archiver) coverEndedProcesses(ctx context.Context) error {
 	a.mu.Lock()
-	for process, e := range a.ledger.ended { // this node must cover them too
+	for process, e := range a.ledger.ended { // this node must also archive their writes
 		a.requestCover(process, e.archived)
 	}
 	var todo []coverage
@@ -203,7 +204,7 @@ func (a *Archiver) coverProcess(ctx context.Context, c coverage) (widened bool, 
 	return widened, nil
 }
 
-// releaseSegments closes the spooled segments that the frontier has passed or that exceed
+// releaseSegments closes the spooled segments that the archive frontier has passed or that exceed
 // maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
 	segments := a.o.Store.SegmentLog().Finished()

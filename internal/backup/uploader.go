@@ -96,10 +96,11 @@ type routing struct {
 	// stalledAt is when a proxy last finished uploading a log object while the direct upload was
 	// still running.
 	stalledAt time.Time
-	// slowAt is when a second route last failed to speed up an overdue upload.
+	// slowAt is when an upload last took longer than logOverdueAfter even though it was allowed to
+	// try a second route.
 	slowAt time.Time
 	// lastProxy is the proxy that was last used. The search for proxies starts there, or after it
-	// if skip is set because that proxy did not succeed.
+	// if skipLastProxy is set because that proxy did not succeed.
 	lastProxy ring.NodeID
 	skip      bool
 }
@@ -110,8 +111,8 @@ func (r *routing) update(change func()) {
 	change()
 }
 
-// stallTimeout returns the stall timeout for log objects. It follows the archive's latency, so that
-// an archive that is slow for all nodes does not receive every object twice.
+// stallTimeout returns the stall timeout for log objects. It grows with the archive's latency, so
+// that an archive that is slow for all nodes does not receive every object twice.
 func (r *routing) stallTimeout() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -173,7 +174,7 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h hedge) 
 type objectUpload struct {
 	u      *Uploader
 	object object
-	isLog  bool // a stall makes the node unfit to be a proxy
+	isLog  bool // if a log upload stalls, this node stops acting as a proxy
 }
 
 func (up objectUpload) routes() []ring.NodeID { return up.u.routes() }

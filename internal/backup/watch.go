@@ -32,10 +32,10 @@ type Feed struct {
 // Watch is the change feed of one bucket for one client. It is not safe for concurrent use.
 //
 // Each call to Poll notes the archive frontier and then reads the new spool files of all members.
-// All writes up to the frontier were already spooled by then, including those that members covered
-// for a failed peer. Once all members have replied, every change up to that frontier has therefore
-// been emitted. The changes of an unresponsive or departed node are read from the archive, which is
-// also complete up to the frontier.
+// All writes up to the frontier were already spooled by then, including those that members archived
+// on behalf of a failed peer. Once all members have replied, every change up to that frontier has
+// therefore been emitted. The changes of an unresponsive or departed node are read from the
+// archive, which is also complete up to the frontier.
 type Watch struct {
 	feed *Feed
 	itemFilter
@@ -57,8 +57,8 @@ func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([
 }
 
 // addDeparted adds an entry to w.sources for each departed node that may have archived changes
-// after w.since. It runs in every poll, because a node can join and leave while the client is not
-// reading.
+// after w.checkpoint. It runs in every poll, because a node can join and leave while the client is
+// not reading.
 func (w *Watch) addDeparted(snap *metadata.Snapshot) {
 	for _, departures := range []map[ring.NodeID]metadata.Departure{snap.Departed, snap.AbortedJoins} {
 		for id, d := range departures {

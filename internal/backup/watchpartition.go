@@ -50,8 +50,9 @@ func (l *ledger) countReachable(members []ring.NodeID, alive func(ring.NodeID) b
 	return n
 }
 
-// partialPartition finds a member that has not responded to this node for failureGracePeriod, and a
-// live peer whose latest report does not treat that member as failed.
+// partialPartition detects a partial network partition. It finds a member that has not responded to
+// this node for failureGracePeriod, and a live peer whose latest report does not treat that member
+// as failed.
 func (l *ledger) partialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
@@ -82,7 +83,8 @@ func (l *ledger) partialPartition(
 	return hidden, via, false
 }
 
-// stoppedWaiting returns when the frontier stopped waiting for a failed member, if it has.
+// stoppedWaiting returns the time at which the archive frontier stopped waiting for a failed
+// member. stopped is false if it still waits.
 func (l *ledger) stoppedWaiting(m *member) (at time.Time, stopped bool) {
 	if e := l.ended[m.process]; e != nil {
 		return e.doneAt, e.done
@@ -90,7 +92,7 @@ func (l *ledger) stoppedWaiting(m *member) (at time.Time, stopped bool) {
 	return m.lastSeen.Add(failureGracePeriod), m.process == 0
 }
 
-// sighting records that a peer still waits for a member that this node considers failed.
+// sighting records that a peer's log header still lists a member that this node considers failed.
 type sighting struct {
 	node, via ring.NodeID
 	at        time.Time // end time of the peer's log object
@@ -98,8 +100,9 @@ type sighting struct {
 
 // sightings returns the members that this node considers failed but that a live peer's latest log
 // header still lists. A peer lists a member until that member has failed and its writes are
-// archived, and again once it restarts. The peer reports the object together with its own progress,
-// so the frontier cannot pass a write of a restarted member before the sighting arrives.
+// archived, and again once it restarts. The peer sends the header in the same report as its own
+// progress, so this node learns of a restarted member before the archive frontier can pass that
+// member's writes.
 func (l *ledger) sightings(alive func(ring.NodeID) bool) (out []sighting) {
 	for via, peer := range l.members {
 		if !alive(via) {

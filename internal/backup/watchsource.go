@@ -37,8 +37,9 @@ type source struct {
 	missing bool
 	// silentSince is when the node stopped responding, or zero if it answered the last request.
 	silentSince time.Time
-	// archived is the node's reported progress when its log was last read from the archive. It is
-	// nil if that has not happened since the node last responded.
+	// archived is the time up to which the node had reported its log as archived when the watch
+	// last read that log from the archive. It is nil if the watch has not done so since the node
+	// last responded.
 	archived *causal.HLC
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool

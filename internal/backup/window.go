@@ -30,7 +30,7 @@ type Window struct {
 	From, To causal.HLC
 	// Start is the bucket at From. End is the bucket at the first segment boundary at or after To.
 	Start, End *history.Cut
-	// During has the writes between Start and End, and Since has the archived writes after End.
+	// During holds the writes between Start and End, and Since has the archived writes after End.
 	During, Since *history.Cut
 
 	cancel context.CancelFunc // cancels the context with which the cuts read
@@ -56,7 +56,7 @@ func (pl *Planner) OpenWindow(ctx context.Context, b *metadata.Bucket, from, to 
 				"to recover a dropped bucket, use starling restore: %w",
 			b.Name, history.ErrNoCut)
 	}
-	// Cuts read their objects with the context that opened them.
+	// A history.Cut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
 	w := &Window{From: from, To: to, cancel: cancel}
@@ -75,7 +75,8 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
 	if b.Policy == causal.LastWriteWins {
-		// A revert destroys any write that its read misses, unless Since reveals that write.
+		// A last-write-wins revert overwrites any newer write that its read of the live item
+		// missed. Wait until the log reaches the current time, so that w.Since reveals such writes.
 		awaited = max(end, boundaryAfter(pl.o.Now().UnixMilli()))
 	}
 	h, err := pl.awaitArchived(ctx, awaited)

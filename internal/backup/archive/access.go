@@ -13,8 +13,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// AccessPrefix is the name prefix of access copies. An access copy holds the cluster's users,
-// password hashes and grants as the state of its only item, because headers are not encrypted.
+// AccessPrefix is the name prefix of access copies. An access copy is an archived snapshot of the
+// cluster's users, password hashes and grants. The data is stored as the state of the object's only
+// item and not in its header, because headers are not encrypted.
 const AccessPrefix = "access/"
 
 // SealAccess encrypts contents as an access copy (see AccessPrefix). Its results are those of Seal.
@@ -38,8 +39,9 @@ func (o *Object) ReadAccess() ([]byte, error) {
 	return nil, &DamagedError{o.Name, errors.New("the access copy is empty")}
 }
 
-// AccessFingerprint returns the fingerprint for the name of an access copy. It is keyed, so that the
-// name cannot be used to confirm a guess of the contents.
+// AccessFingerprint returns the hash of contents that goes into the name of an access copy (see
+// AccessPrefix). The hash is keyed, so that the name cannot be used to confirm a guess of the
+// contents.
 func (k Key) AccessFingerprint(contents []byte) uint64 {
 	mac := hmac.New(sha256.New, k[:])
 	mac.Write([]byte("starling access fingerprint\x00"))
@@ -47,8 +49,9 @@ func (k Key) AccessFingerprint(contents []byte) uint64 {
 	return binary.BigEndian.Uint64(mac.Sum(nil))
 }
 
-// AccessName is the name of an access copy. The copy includes every change up to the boundary At
-// that was known to its writer, and no change after the next boundary.
+// AccessName is the object name of an access copy, a snapshot of the users and permissions. The
+// copy includes every change up to the time At that its writer knew of. It includes no change after
+// the next segment boundary, one second later.
 type AccessName MetadataName
 
 // String returns the name, which has the form access/TIME-FINGERPRINT. Names sort by time.

@@ -40,7 +40,8 @@ func (o *Object) BucketItems(bucket uint64, first, end int) iter.Seq2[Item, erro
 	}
 }
 
-// hasIndex reports whether the object starts with the empty block that announces an index.
+// hasIndex reports whether the object starts with the empty block that marks the presence of a
+// bucket index.
 func (o *Object) hasIndex() bool {
 	return o.NumBlocks() >= numIndexBlocks && o.offsets[1]-o.offsets[0] == tagSize
 }
@@ -65,8 +66,8 @@ func (o *Object) bucketBlockRuns(bucket uint64, first, end int) (out []span, err
 	return out, nil
 }
 
-// loadIndex returns the bucket index, reading it on first use, or nil if it is damaged or of a
-// later version. Errors of the store are not cached.
+// loadIndex returns the bucket index, reading it on first use, or nil if it is damaged or has a
+// newer format version. Errors of the store are not cached.
 func (o *Object) loadIndex() (bucketIndex, error) {
 	_, err, _ := o.index.loading.Do("", func() (any, error) {
 		if o.index.loaded.Load() != nil {

@@ -10,8 +10,8 @@ func (o *Object) FallBackTo(versions func() ([]ReadFunc, error)) {
 	o.fallbackVersions = sync.OnceValues(versions)
 }
 
-// recoverBlock returns the decrypted block from another version, or a *DamagedError that wraps
-// cause if no version has an intact copy.
+// recoverBlock returns the decrypted block from another stored version of the object, or a
+// *DamagedError that wraps cause if no version has an intact copy.
 func (o *Object) recoverBlock(block int, cause error) ([]byte, error) {
 	if o.fallbackVersions == nil {
 		return nil, o.damagedBlockError(block, cause)

@@ -11,7 +11,7 @@ import (
 const NumLeaves = 1 << 16
 
 // Range describes one token range of a full backup. It holds all items of the backup's buckets in
-// the leaves First through Last. A leaf is one of 65,536 equal parts of the token space.
+// the leaves FirstLeaf through LastLeaf. A leaf is one of 65,536 equal parts of the token space.
 //
 //	range = first(2) last(2) low watermark(8) end(8) blocks(varint)
 type Range struct {

@@ -53,9 +53,10 @@ func newIndex(contents []BlockContent) bucketIndex {
 	return x
 }
 
-// coalesce joins runs to save requests, smallest gap first. A bucket's runs may grow by a quarter,
-// or to 1/NumLanes of the object's size if that is more. offsets has the start of each block, and
-// the end of the last.
+// coalesce joins one bucket's runs of consecutive blocks across the smallest gaps, so that a reader
+// needs fewer requests. The bytes to read may grow by a quarter, or to 1/NumLanes of the object's
+// size if that is more. offsets holds the byte offset of each block, followed by the end of the
+// last block.
 func coalesce(runs []span, offsets []int) []span {
 	bucketBytes := 0
 	for _, r := range runs {
@@ -171,8 +172,8 @@ func (x bucketIndex) encode() []byte {
 	return b
 }
 
-// decodeIndex decodes the index of an object that has the given number of other blocks. It
-// returns nil for an index of a later version.
+// decodeIndex decodes the index of an object that has the given number of other blocks. It returns
+// nil for an index with a newer format version.
 func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 	d := decoder{b: frame}
 	header := d.take(9)
@@ -216,7 +217,8 @@ func (d *decoder) runs(blocks int) (runs []span) {
 	return runs
 }
 
-// runsFrom returns the runs of a bucket that end after the given block.
+// runsFrom returns the runs of consecutive blocks that hold a bucket's items and end after the
+// given block.
 func (x bucketIndex) runsFrom(bucket uint64, block int) []span {
 	runs := x[fingerprint(bucket)]
 	i, _ := slices.BinarySearchFunc(runs, block+1, func(r span, end int) int { return r.end - end })

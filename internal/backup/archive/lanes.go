@@ -15,8 +15,8 @@ const NumLanes = 20
 const weightDecayPerBatch = 1 - 1.0/256
 
 // laneBalancer assigns buckets to lanes (groups of buckets that share blocks) so that the lanes
-// carry similar amounts of data. A bucket rarely changes its lane, which lets a pack store all of
-// the bucket's blocks next to each other.
+// carry similar amounts of data. A bucket rarely changes its lane, which lets a pack (a merged log
+// object) store all of the bucket's blocks next to each other.
 type laneBalancer struct {
 	buckets map[uint64]*laneAssignment
 	load    [NumLanes]float64 // sum of the weights in each lane
@@ -27,8 +27,8 @@ type laneAssignment struct {
 	weight float64 // exponentially decaying sum of the bucket's bytes
 }
 
-// observe records the bytes of each bucket in a batch. A new bucket joins the lightest lane, and
-// a bucket that has been idle for long is forgotten.
+// observe records the bytes of each bucket in a batch. A new bucket joins the lane (group of
+// buckets) with the least data, and a bucket that has been idle for long is forgotten.
 func (b *laneBalancer) observe(sizes map[uint64]int) {
 	if b.buckets == nil {
 		b.buckets = make(map[uint64]*laneAssignment)
@@ -58,8 +58,9 @@ func (b *laneBalancer) observe(sizes map[uint64]int) {
 
 func (b *laneBalancer) lightestLane() int { return slices.Index(b.load[:], slices.Min(b.load[:])) }
 
-// rebalance moves buckets out of lanes that carry clearly more than their share. The margins
-// keep random variation from moving buckets back and forth.
+// rebalance moves buckets out of lanes (groups of buckets that share blocks) that carry clearly
+// more than their share of the data. The margins keep random variation from moving buckets back and
+// forth.
 func (b *laneBalancer) rebalance() {
 	total := 0.0
 	for _, load := range b.load {

@@ -7,7 +7,8 @@ import (
 )
 
 // NumSections is the number of block counts in a log segment's header entry. Readers use only their
-// sum. Earlier releases divided the blocks by SectionOf; a Packer counts them all in section 0.
+// sum. Earlier releases grouped the blocks into one section per token range (see SectionOf). A
+// Packer now counts all blocks in section 0.
 const NumSections = 16
 
 // SectionOf returns the top four bits of the token with which an Item.Key begins.
@@ -43,8 +44,8 @@ type LogHeader struct {
 	// Frontier is the segment boundary up to which all nodes had archived their writes, as known to
 	// the writer.
 	Frontier causal.HLC
-	// Archived is the boundary up to which all writes of the writer's node are in the archive,
-	// counting this object.
+	// Archived is the segment boundary up to which all writes of the writer's node are in the
+	// archive, counting this object.
 	Archived causal.HLC
 	// Members lists the nodes whose changes must be in the archive. It omits nodes that have left,
 	// and dead nodes whose writes their peers have archived. The list is empty if an older release
@@ -53,7 +54,8 @@ type LogHeader struct {
 	// Partial is set if Members lists only some of the members, because there are too many.
 	Partial bool
 	// Metadata identifies, by its fingerprint, the latest cluster metadata that the writer knew to
-	// be in the archive. Its At is when the writer learned this. Metadata is zero if unknown.
+	// be in the archive. Metadata.At is when the writer learned that it was archived. Metadata is
+	// zero if unknown.
 	Metadata MetadataName
 	Segments []Segment
 }
@@ -66,8 +68,8 @@ type Member struct {
 }
 
 // Frontier returns the time up to which the archive holds all writes, given each node's latest log
-// header. The highest frontier in any header is a lower bound. The result is later if every current
-// member has archived beyond it.
+// header. The result is at least the highest Frontier field of any header. It is later if every
+// current member has archived its writes beyond that time.
 func Frontier(last map[[16]byte]LogHeader) (h causal.HLC) {
 	archivedByNode := make(map[[16]byte]causal.HLC, len(last))
 	for node, log := range last {

@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A log header stores its Partial and Metadata fields as entries of the member list, chosen so that
-// readers that predate these fields compute the same frontier:
+// A log header stores its MembersTruncated and Metadata fields as entries of the member list,
+// chosen so that readers that predate these fields compute the same frontier:
 //
 //   - A partial list has an entry with the zero ID and time 0. That node never catches up, so only
 //     the header's Frontier field counts, as with an empty list.
@@ -35,7 +35,7 @@ func (l LogHeader) Retracts(earlier LogHeader) bool {
 func (l LogHeader) listsAllMembers() bool { return len(l.Members) > 0 && !l.Partial }
 
 // memberEntries returns the member list to encode: l.Members, followed by the pseudo-members that
-// represent l.Partial and l.Metadata.
+// represent l.MembersTruncated and l.Metadata.
 func (l LogHeader) memberEntries() []Member {
 	out := slices.Clip(l.Members)
 	hasMetadata := l.Metadata != MetadataName{}
@@ -52,7 +52,7 @@ func (l LogHeader) memberEntries() []Member {
 }
 
 // addEntry applies a decoded entry of the member list to l. The entry is a member, or a
-// pseudo-member that sets l.Partial or l.Metadata.
+// pseudo-member that sets l.MembersTruncated or l.Metadata.
 func (l *LogHeader) addEntry(m Member) {
 	switch {
 	case m == Member{}:

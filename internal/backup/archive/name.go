@@ -37,8 +37,8 @@ type Name struct {
 
 const nameTimeLayout = "20060102T150405Z"
 
-// String formats the name as KIND/NODE/PROCESS/NUMBER-FROM-END. For a pack, it appends "+" and
-// NumEarlier.
+// String formats the name as KIND/NODE/PROCESS/NUMBER-FROM-END. For a pack (a merge of consecutive
+// log objects), it appends "+" and NumEarlier.
 func (n Name) String() string {
 	s := fmt.Sprintf("%s/%x/%016x/%010d-%s-%s", n.Kind, n.Node, n.Process, n.Number, formatNameTime(n.From),
 		formatNameTime(n.End))
@@ -48,8 +48,8 @@ func (n Name) String() string {
 	return s
 }
 
-// First returns the number of the first log object that was merged into a pack, or Number for any
-// other object.
+// First returns the number of the first log object that this object contains. It differs from
+// Number only for a pack, which merges consecutive log objects.
 func (n Name) First() uint64 { return n.Number - n.NumEarlier }
 
 func formatNameTime(boundary causal.HLC) string { return boundary.Next().Time().Format(nameTimeLayout) }
@@ -149,5 +149,5 @@ func ParseMetadataName(name string) (n MetadataName, ok bool) {
 	return n, n.String() == name
 }
 
-// FormatBoundary formats the second that begins after a boundary, in RFC 3339 format.
+// FormatBoundary formats the second that begins after a segment boundary, in RFC 3339 format.
 func FormatBoundary(boundary causal.HLC) string { return boundary.Next().Time().Format(time.RFC3339) }

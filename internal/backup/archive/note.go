@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Notes are objects without blocks that describe the rest of the archive.
+// Notes are small, header-only objects that hold information about the archive itself.
 const (
 	// CoveragePrefix is the name prefix of coverage notes, which list the time ranges for which the
 	// archive has the complete log. A random number follows the prefix. If there are several notes,
@@ -22,15 +22,17 @@ const (
 
 var coverageNamePattern = regexp.MustCompile("^" + CoveragePrefix + "[0-9a-z]+$")
 
-// IsCoverageName reports whether name is that of a coverage note. Other names that start with
-// CoveragePrefix belong to files that other programs have left, which must be neither read as notes
-// nor deleted.
+// IsCoverageName reports whether name is that of a coverage note (see CoveragePrefix). Other names
+// that start with CoveragePrefix belong to files that other programs have left, which must be
+// neither read as notes nor deleted.
 func IsCoverageName(name string) bool { return coverageNamePattern.MatchString(name) }
 
-// AppendCoverage appends to dst the payload of a coverage note for the time ranges s.
+// AppendCoverage appends to dst the payload of a coverage note, which states that the archive has
+// the complete log of the time ranges s.
 func AppendCoverage(dst []byte, s Spans) []byte { return s.append(dst) }
 
-// Coverage decodes the object's payload as a coverage note.
+// Coverage decodes the object's payload as a coverage note, and returns the time ranges for which
+// the archive has the complete log.
 func (o *Object) Coverage() (Spans, error) {
 	d := decoder{b: o.Payload}
 	s := d.spans()
@@ -102,8 +104,8 @@ func ValidateRuleName(name string) error {
 	return nil
 }
 
-// Times returns the boundaries that the rule retains, newest first. Daily and monthly rules count
-// back from latest.
+// Times returns the restore points that the rule retains, newest first. Daily and monthly rules
+// count back from latest.
 func (k RetentionRule) Times(latest causal.HLC) (out []causal.HLC) {
 	if k.Kind == RetainPoint {
 		return []causal.HLC{k.At}

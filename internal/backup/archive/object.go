@@ -144,7 +144,8 @@ type Object struct {
 	offsets []int64 // start of each block, followed by the end of the last
 	read    ReadFunc
 	index   indexCache
-	// versions, if not nil, returns the versions from which damaged blocks are read.
+	// fallbackVersions, if not nil, returns the other stored versions of the object, from which
+	// damaged blocks are read.
 	fallbackVersions func() ([]ReadFunc, error)
 }
 

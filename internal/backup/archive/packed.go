@@ -7,7 +7,7 @@ import (
 )
 
 // Packed reports, for each name, whether it is a log object whose contents are also in a larger
-// pack among names. It takes O(n log n) time.
+// pack (a merge of consecutive log objects) among names. It takes O(n log n) time.
 func Packed(names []Name) []bool {
 	packs := make(map[uint64]packIndex) // by process
 	for _, n := range names {
@@ -31,7 +31,8 @@ func Packed(names []Name) []bool {
 	return out
 }
 
-// packIndex holds the packs of one process, sorted by the number of their first object.
+// packIndex holds the packs (merged log objects) of one server process, sorted by the number of
+// their first object.
 type packIndex []packEntry
 
 type packEntry struct {

@@ -22,7 +22,7 @@ type BlockContent struct {
 // bucket. The items of one bucket keep their order. A Packer should be reused, because it learns
 // which buckets can share blocks. It is not safe for concurrent use.
 type Packer struct {
-	// Blocks counts the blocks written since Begin, in the form of Segment.Blocks.
+	// Blocks counts the blocks written since Begin, in the form of Segment.BlockCounts.
 	Blocks [NumSections]int
 	// Sizes and Contents have an entry for each of these blocks.
 	Sizes    []int

@@ -5,11 +5,11 @@ import (
 	"slices"
 )
 
-// A pack has hundreds of log segments, each with a block per lane. In time order, a reader of one
-// bucket would need a request per segment. A pack therefore stores its blocks in stripes: all
-// blocks of some lanes in time order, then those of other lanes. The header lists a segment once
-// for each stripe in which it has blocks. Every reader accepts that, because large segments have
-// always been written in several parts.
+// A pack (a merge of consecutive log objects) has hundreds of log segments, each with a block per
+// lane (group of buckets). In time order, a reader of one bucket would need a request per segment.
+// A pack therefore stores its blocks in stripes: all blocks of some lanes in time order, then those
+// of other lanes. The header lists a segment once for each stripe in which it has blocks. Every
+// reader accepts that, because large segments have always been written in several parts.
 const (
 	// minStripedSegments is the minimum number of segments for which striping saves enough
 	// requests.
@@ -32,7 +32,7 @@ type Piece struct {
 	Blocks  []int // block indexes within the segment, ascending
 }
 
-// laneSet has a bit for each lane.
+// laneSet is a bit set of lanes (see NumLanes).
 type laneSet uint32
 
 // Stripe returns the order in which to store the blocks of segments. Each block is in exactly
@@ -76,8 +76,8 @@ func movesToEarlierStripe(s SegmentBlocks, stripeOf [NumLanes]int, current map[u
 	})
 }
 
-// chooseStripes maps each lane to a stripe. It starts with one stripe per lane, and merges the two
-// smallest until the header is small enough.
+// chooseStripes maps each lane (group of buckets) to a stripe (contiguous part of the object). It
+// starts with one stripe per lane, and merges the two smallest until the header is small enough.
 func chooseStripes(segments []SegmentBlocks) (stripeOf [NumLanes]int) {
 	if len(segments) < minStripedSegments {
 		return stripeOf

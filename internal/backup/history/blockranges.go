@@ -6,7 +6,8 @@ import (
 )
 
 // blockRanges returns the half-open block ranges of the segments that start before at. It coalesces
-// adjacent ranges, because each range costs a request and a pack has hundreds of segments.
+// adjacent ranges, because each range costs a request and a merged log object has hundreds of
+// segments.
 func blockRanges(segments []archive.Segment, at causal.HLC) (out [][2]int) {
 	end := 0
 	for _, segment := range segments {

@@ -16,7 +16,7 @@ import (
 // maxDescribedGaps is the maximum number of gaps that DescribeGaps lists individually.
 const maxDescribedGaps = 8
 
-// noFullBackup is the gap description for a cut that lacks a full backup. It gives two possible
+// noFullBackup is the gap description for a restore that lacks a full backup. It gives two possible
 // causes, because the archive does not record which full backups were taken.
 const noFullBackup = "the time is before the first full backup, or a full backup is missing"
 
@@ -39,8 +39,8 @@ func (e *IncompleteError) Error() string {
 // Unwrap returns ErrNoCut.
 func (e *IncompleteError) Unwrap() error { return ErrNoCut }
 
-// LastCompleteTime returns the last time before the gaps. ok is true only if every gap that a
-// restore to that time would hit is at the end of a node's log.
+// LastCompleteTime returns an earlier restore time that avoids the gaps at the ends of nodes' logs.
+// ok is false if there is no such time, or if another gap starts before it.
 func (e *IncompleteError) LastCompleteTime() (at causal.HLC, ok bool) {
 	at = e.At
 	for _, g := range e.Gaps {
@@ -95,7 +95,7 @@ func (h *History) cut(ctx context.Context, b Bucket, at, logStart causal.HLC, pa
 	return c, c.checkComplete()
 }
 
-// End returns the end of the newest log object, which can be later than the frontier.
+// End returns the end of the newest log object, which can be later than h.Frontier.
 func (h *History) End() causal.HLC {
 	if len(h.processEnds) == 0 {
 		return 0
@@ -103,8 +103,8 @@ func (h *History) End() causal.HLC {
 	return h.processEnds[len(h.processEnds)-1]
 }
 
-// checkComplete returns an *IncompleteError if the archive lacks parts that c needs, unless c is a
-// partial cut.
+// checkComplete returns an *IncompleteError if the archive lacks parts that c needs, unless c came
+// from PartialCut.
 func (c *Cut) checkComplete() error {
 	if gaps := c.Missing(); !c.allowGaps && len(gaps) > 0 {
 		return &IncompleteError{c.at, gaps}
@@ -141,7 +141,7 @@ func (c *Cut) Missing() (out []Gap) {
 	return out
 }
 
-// damageList collects the damaged objects that are found while a cut is read.
+// damageList collects the damaged objects that are found while a Cut is read.
 type damageList struct {
 	mu   sync.Mutex
 	errs []*archive.DamagedError
@@ -174,10 +174,10 @@ func (c *Cut) finishRead() error {
 }
 
 // WithFallback calls read, which calls Items on the cut that it is given. If read fails because
-// objects are damaged, WithFallback plans the cut again without them and repeats the call. A pack
-// is replaced by the log objects that were merged into it, and a full backup by an older one and
-// more of the log. read must discard the items of a failed call. WithFallback returns the last cut
-// that it passed to read.
+// objects are damaged, WithFallback plans the cut again without them and repeats the call. A
+// damaged pack (merged log object) is replaced by the log objects that were merged into it. A
+// damaged full backup is replaced by an older one and a longer replay of the log. read must discard
+// the items of a failed call. WithFallback returns the last cut that it passed to read.
 func (c *Cut) WithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
 	for {
 		err := read(c)
@@ -236,9 +236,9 @@ func (c *Cut) Damaged() (out []error) {
 	return out
 }
 
-// useDamagedBackups assigns the leaves (see archive.NumLeaves) that have no intact full backup to
-// damaged backups, most of whose blocks may be readable. The watermarks are unchanged, so the log
-// can still supply newer versions of the items in unreadable blocks.
+// useDamagedBackups assigns the token ranges (leaves; see archive.NumLeaves) that have no intact
+// full backup to damaged backups, most of whose blocks may be readable. The watermarks are
+// unchanged, so the log can still supply newer versions of the items in unreadable blocks.
 func (b *backupSet) useDamagedBackups() {
 	for _, p := range b.damagedRanges {
 		b.ranges = append(b.ranges, p)

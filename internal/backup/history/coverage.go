@@ -9,15 +9,15 @@ import (
 )
 
 // An archive that has been pruned, or that is the destination of a copy in progress, lacks parts of
-// the log. A cut could mistake the remaining objects for the complete log. Prune and copy therefore
-// first write a coverage note, which lists the time ranges whose log is complete.
+// the log. A restore could mistake the remaining objects for the complete log. Prune and copy
+// therefore first write a coverage note, which lists the time ranges whose log is complete.
 
-// maxCoverageAttempts bounds the attempts to read coverage notes that are replaced between listing
-// and reading.
+// maxCoverageAttempts bounds the attempts of ReadCoverage, which starts over if a coverage note is
+// replaced between listing and reading it.
 const maxCoverageAttempts = 10
 
 // ReadCoverage returns the time ranges for which the archive has a cluster's complete log, which is
-// the intersection of all coverage notes.
+// the intersection of the ranges in all coverage notes (see archive.CoveragePrefix).
 func ReadCoverage(ctx context.Context, s *store.Store, k archive.Key) (spans archive.Spans, err error) {
 	for range maxCoverageAttempts {
 		var listed bool

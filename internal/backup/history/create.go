@@ -21,7 +21,7 @@ var ErrNameTaken = errors.New("the archive already contains a different object w
 // the caller's data is not in the archive, and the error matches ErrNameTaken.
 func CheckExisting(ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int) error {
 	current := *s
-	current.Versions = nil // older versions expire
+	current.Versions = nil // a match in an older version does not count, because it will expire
 	existing, err := Open(ctx, &current, k, name)
 	switch {
 	case err != nil && !isDamaged(err):
@@ -32,7 +32,8 @@ func CheckExisting(ctx context.Context, s *store.Store, k archive.Key, name stri
 	return nil
 }
 
-// WriteNote writes an object without blocks. Writing the same note again succeeds.
+// WriteNote writes a note, which is an archive object that consists only of a header with the given
+// payload. Writing the same note again succeeds.
 func WriteNote(ctx context.Context, s *store.Store, k archive.Key, rand io.Reader, name string, payload []byte) error {
 	sealed, size, err := k.Seal(name, rand, payload, archive.Blocks{})
 	if err != nil {

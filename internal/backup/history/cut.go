@@ -29,12 +29,12 @@ type Bucket struct {
 	// The log lacks restored items, so the cut needs full backups from after that time.
 	Restored causal.HLC
 	// Successor, if not 0, is the ID that a bucket would get if it were created under the same name
-	// after this one was dropped. Reading the cut fails if the log shows that the successor already
-	// existed.
+	// after this one was dropped. Reading the Cut fails if the log shows that such a bucket already
+	// existed at the restore time.
 	Successor         uint64
-	successorCheckEnd causal.HLC // bucketItems looks for writes to Successor up to this time
-	// Linearizable is set for a linearizable bucket, whose cuts omit proposals that were rejected
-	// later.
+	successorCheckEnd causal.HLC // bucketItems looks for writes to SuccessorID up to this time
+	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
+	// that were rejected later.
 	Linearizable bool
 }
 
@@ -51,7 +51,7 @@ type Cut struct {
 	logStart        causal.HLC
 	lacksFullBackup bool
 	allowGaps       bool
-	logOnly         bool // see Between
+	logOnly         bool // the cut reads no full backups; see CutBetween
 	damage          damageList
 }
 
@@ -127,7 +127,8 @@ func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]by
 				switch {
 				case v.Dot.HLC > at:
 				case v.Dot.HLC > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
-					// A rejection keeps the dot of a linearizable item and gives it a new ballot.
+					// Rejecting a write to a linearizable item changes the item's ballot but not
+					// its dot, so the ballot is checked too.
 					versions = append(versions, v)
 				case v.Touched > watermarks[leaf]:
 					v.Value = nil // the full backup has the value
@@ -181,7 +182,7 @@ type backupRange struct {
 	firstBlock int // index of the range's first block in object
 }
 
-// backupSet holds the full backup ranges from which a cut starts.
+// backupSet holds the full backup ranges from which a restore starts before it replays the log.
 type backupSet struct {
 	ranges []backupRange
 	// rangeByLeaf maps each leaf (the top 16 bits of a token) to a 1-based index into ranges, or to
@@ -189,8 +190,8 @@ type backupSet struct {
 	// replayed.
 	rangeByLeaf [archive.NumLeaves]int
 	watermarks  []causal.HLC
-	// damaged describes the full backups that were skipped, and damagedRanges holds their ranges if
-	// their headers are intact.
+	// damageErrs describes the full backups that were skipped, and damagedRanges holds their ranges
+	// if their headers are intact.
 	damaged       []error
 	damagedRanges []backupRange
 }
@@ -236,7 +237,8 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 	return out, nil
 }
 
-// usableRanges returns the ranges of a full backup that a cut of a bucket can use.
+// usableRanges returns the ranges of a full backup that a restore of bucket b to the time at can
+// use.
 func (h *History) usableRanges(
 	ctx context.Context, n archive.Name, b Bucket, at causal.HLC,
 ) (out []backupRange, err error) {
@@ -270,9 +272,9 @@ func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	return numAssigned
 }
 
-// Inexact reports whether at falls inside a segment. A restore to such a time can return an older
-// state of an item that changed both before and after it. If inexact is true, until is the next
-// time that may be exact.
+// Inexact reports whether at falls strictly inside a log segment. A restore to such a time can
+// return an older state of an item that changed both before and after it. If inexact is true, until
+// is the next time that may be exact.
 func (h *History) Inexact(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	type nodeSegment struct {
 		node  [16]byte

@@ -69,10 +69,11 @@ type nodeLog struct {
 	holes     []hole
 }
 
-// processRun holds the indexes in nodeLog.names of the first and last object of one process.
+// processRun holds the indexes in nodeLog.names of the first and last log object that one server
+// process wrote.
 type processRun struct{ first, last int }
 
-// hole is a break in a node's log before the object at index next. prev is the index of the
+// hole is a break in a node's log before the object at nextIndex. prevIndex is the index of the
 // preceding object, or -1. firstMissing and lastMissing delimit the missing object numbers; if none
 // is missing, firstMissing is greater than lastMissing.
 type hole struct {
@@ -99,8 +100,8 @@ func (l *nodeLog) findHoles() {
 			runByProcess[n.Process], l.processes = len(l.processes), append(l.processes, processRun{i, i})
 			continue
 		}
-		// A damaged pack sorts after the objects that were merged into it, but can still hold the
-		// process's first object.
+		// A damaged pack (merged log object) sorts after the objects that were merged into it, but
+		// can still hold the process's first object.
 		if n.NumEarlier > 0 && n.First() <= l.names[l.processes[r].first].First() {
 			l.processes[r].first = i
 		}
@@ -123,7 +124,7 @@ func (l *nodeLog) findHoles() {
 	}
 }
 
-// lastBefore returns the position of the last object that ends before t, or -1.
+// lastBefore returns the index in l.names of the last object that ends before t, or -1.
 func (l *nodeLog) lastBefore(t causal.HLC) int {
 	return sort.Search(len(l.names), func(i int) bool { return l.names[i].End >= t }) - 1
 }
@@ -196,9 +197,10 @@ func (h *History) holeGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// downWhenDisabled reports whether the hole x is harmless: it starts before the holes in the peers'
-// logs only because the node was down when backups were disabled, and the peers archived its
-// writes. The peers' logs then resume at the same time.
+// downWhenDisabled reports whether the hole x in a node's log is harmless. Disabling backups leaves
+// a hole in every node's log, and all logs resume at the same time. If the node was already down
+// then, its hole starts earlier than those of its peers, but nothing is missing because the peers
+// archived its writes.
 func (h *History) downWhenDisabled(l *nodeLog, x hole) bool {
 	if h.maxReportWithin(l.node, l.names[x.prev].End, l.names[x.next].From) > 0 {
 		return false
@@ -274,8 +276,8 @@ func (h *History) damageGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// lastReadable returns the position of the last object up to position i that is not known to be
-// damaged, or -1.
+// lastReadable returns the index in l.names of the last object at or before index i that is not
+// known to be damaged, or -1.
 func (h *History) lastReadable(l *nodeLog, i int) int {
 	for i >= 0 && h.damaged[l.names[i]] != nil {
 		i--
@@ -283,9 +285,9 @@ func (h *History) lastReadable(l *nodeLog, i int) int {
 	return i
 }
 
-// completeUntil returns the time up to which no restore needs the objects that a node wrote after
-// the one at position i. This can be earlier than the object's end, because a later object can hold
-// the last writes of a process that crashed before then.
+// completeUntil returns the latest restore time for which a node's log objects up to index i
+// suffice. This can be earlier than the object's end, because a later object can hold the last
+// writes of a process that crashed before then.
 func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 	if i >= 0 && !h.retained.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
 		return l.names[i].End // prune and copy account for later objects that hold earlier writes

@@ -13,9 +13,9 @@ import (
 // maxHeaderCacheBytes bounds the bytes in a headerCache. Headers that do not fit are read again.
 const maxHeaderCacheBytes = 8 << 20
 
-// headerCache holds the raw bytes of sampled log headers, so that reading a Cut does not download
-// them again. Each entry is served once, so a retry reads from the store. Open authenticates cached
-// bytes like any others.
+// headerCache holds the raw bytes of the log headers that History.sampleHeaders has read, so that
+// reading a Cut does not download them again. Each entry is served once, so a retry reads from the
+// store. Open authenticates cached bytes like any others.
 type headerCache struct {
 	mu         sync.Mutex
 	entries    map[byteRange][]byte

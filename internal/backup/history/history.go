@@ -32,30 +32,32 @@ type History struct {
 	metadata         []archive.MetadataName
 	retained         archive.Spans // time ranges whose log is complete
 
-	nodes       []nodeLog    // logs, grouped by node
+	nodes       []nodeLog    // the log objects in logs, grouped by node
 	processEnds []causal.HLC // where the log of each process ends, sorted
 	downtimes   []downtime
-	// sampledHeaders holds the headers that sampleHeaders has read, each trimmed to the segments
-	// that openingSegments returns.
+	// sampledHeaders holds the headers that sampleHeaders has read, each with only its first
+	// segments (see openingSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
 	reports        *peerReports
 	damaged        map[archive.Name]error // also holds log objects that were deleted after the listing
 	// lateObjects holds the log objects that were written after the listing.
 	lateObjects map[archive.Name]bool
-	// coverageGaps holds a gap that spans all time if a coverage note is damaged.
+	// coverageGaps holds one gap that spans all time if a coverage note (see
+	// archive.CoveragePrefix) is damaged, because it is then unknown which parts of the log are
+	// complete.
 	coverageGaps []Gap
 
-	// Frontier is the last boundary up to which the nodes had archived all acknowledged writes.
-	// Gaps reports what is missing from before that time.
+	// Frontier is the last segment boundary up to which the nodes had archived all acknowledged
+	// writes. Objects from before that time may have been lost since; see Gaps.
 	Frontier causal.HLC
 }
 
 // Read lists a cluster's folder and reads a sample of its log headers.
 func Read(ctx context.Context, s *store.Store, k archive.Key) (*History, error) {
 	h := &History{store: s, key: k}
-	// The coverage notes are read twice, because objects can be copied or deleted during the
-	// listing.
+	// Objects can be copied or deleted during the listing, so read the time ranges with a complete
+	// log both before and after it, and use the intersection.
 	before, err := h.readCoverage(ctx)
 	if err != nil {
 		return nil, err
@@ -75,7 +77,8 @@ func Read(ctx context.Context, s *store.Store, k archive.Key) (*History, error) 
 	return h, h.load(ctx, append(logs, fullBackups...), before.Intersect(after), nil)
 }
 
-// readCoverage returns the retained time ranges. A damaged note becomes a gap that spans all time.
+// readCoverage returns the time ranges whose log is complete. A damaged coverage note becomes a gap
+// that spans all time.
 func (h *History) readCoverage(ctx context.Context) (archive.Spans, error) {
 	spans, err := ReadCoverage(ctx, h.store, h.key)
 	if !isDamaged(err) {
@@ -137,8 +140,9 @@ func CompareLogs(a, b archive.Name) int {
 		cmp.Compare(a.Process, b.Process), cmp.Compare(a.Number, b.Number), cmp.Compare(b.From, a.From))
 }
 
-// CompareFullBackups orders full backups by descending end time, the order in which a cut considers
-// them. The order is total, so a cut's choice does not depend on which other objects exist.
+// CompareFullBackups orders full backups by descending end time, the order in which a restore
+// considers them. The order is total, so a restore's choice does not depend on which other objects
+// exist.
 func CompareFullBackups(a, b archive.Name) int {
 	return cmp.Or(cmp.Compare(b.End, a.End), slices.Compare(a.Node[:], b.Node[:]),
 		cmp.Compare(a.Process, b.Process), cmp.Compare(a.Number, b.Number), cmp.Compare(a.From, b.From))

@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// notePrefix is the name prefix of all notes. Deleting a note changes the archive's meaning, so a
-// deleted note is never read from an older version.
+// notePrefix is the name prefix of all notes, the objects that hold retention rules, log coverage
+// and drill reports. Deleting a note changes the archive's meaning, so a deleted note is never read
+// from an older version.
 const notePrefix = "note/"
 
 // Open opens an object. If the store keeps versions, and the current one is damaged or is a delete
@@ -123,7 +124,8 @@ func CheckKey(ctx context.Context, s *store.Store, k archive.Key) error {
 	return err
 }
 
-// ReadArchiveID is CheckKey that also returns the archive's ID, which is the salt of its marker.
+// ReadArchiveID is CheckKey that also returns the archive's ID, which is the random salt of its
+// marker object.
 func ReadArchiveID(ctx context.Context, s *store.Store, k archive.Key) (id string, err error) {
 	marker, err := Open(ctx, s, k, archive.Marker)
 	if errors.Is(err, archive.ErrDecrypt) {

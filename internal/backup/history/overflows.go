@@ -35,7 +35,7 @@ func (c *peerReports) overflowGaps() (out []Gap) {
 	return out
 }
 
-// mayHoldOverflow reports whether the object at position i can contain an overflow segment. Writers
+// mayHoldOverflow reports whether the object at index i can contain an overflow segment. Writers
 // ensure that such an object is the first of its process, or does not start at the time where the
 // previous object ends.
 func (l *nodeLog) mayHoldOverflow(i int) bool {

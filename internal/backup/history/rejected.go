@@ -24,19 +24,21 @@ import (
 // rejected: the retry window and a margin for clock offsets.
 const rejectionLookahead = causal.RetryWindow + 5*time.Second
 
-// rejectionFilter removes rejected proposals from a cut.
+// rejectionFilter removes from a Cut the Paxos proposals that were rejected after the Cut's time.
 type rejectionFilter struct {
 	mu    sync.Mutex
 	items map[string]*contestedItem // by item key
 }
 
-// contestedItem is an item for which the log after the cut lists refused requests.
+// contestedItem is a linearizable item with write requests from before the restore time that the
+// later log lists as refused.
 type contestedItem struct {
-	// refused maps each refused request id to the highest ballot of a state that lists it.
+	// refusedBallots maps each refused request id to the highest ballot of a state that lists it.
 	refused map[causal.RequestID]causal.Ballot
 	// firstRejecting is the oldest state after the cut that lists a refused request.
 	firstRejecting causal.State
-	// rejected is the newest rejected proposal in the cut, and surviving is the newest other state.
+	// newestRejected is the newest rejected proposal in the cut, and newestSurviving is the newest
+	// other state.
 	rejected, surviving causal.State
 	// inFullBackup is set if a full backup contains a rejected proposal in place of its
 	// predecessor.
@@ -54,9 +56,9 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.Metadata || !retained.Overlaps(g.Span) })
 }
 
-// findRejections reads the log after the cut. It skips objects that were pruned. It records damaged
-// objects, so that WithFallback replaces a damaged pack by the log objects that were merged into
-// it.
+// findRejections reads the log that follows the restore time to find the rejected proposals. It
+// skips objects that were pruned. It records damaged objects, so that WithFallback replaces a
+// damaged merged log object by the log objects that were merged into it.
 func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*contestedItem)}
 	horizon := lookaheadEnd(c.at)
@@ -151,9 +153,9 @@ func (r *rejectionFilter) reject(item *contestedItem, s causal.State, inFullBack
 	return true
 }
 
-// emitReplacements emits the state that rejected a proposal wherever the cut lacks the proposal's
-// predecessor. That state may be slightly newer than the cut, but omitting it would lose an
-// acknowledged write.
+// emitReplacements handles the items for which the cut holds a rejected proposal but not the state
+// before it. For each, it emits the first later state that records the rejection. That state may be
+// slightly newer than the cut, but omitting it would lose an acknowledged write.
 func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) error) error {
 	for key, item := range r.items {
 		if !item.lacksPredecessor() {
@@ -166,6 +168,8 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
+// lacksPredecessor reports whether the item's newest state in the cut is a rejected proposal, and
+// the cut lacks the state that this proposal replaced.
 func (c *contestedItem) lacksPredecessor() bool {
 	if c.rejected.Ballot().Compare(c.surviving.Ballot()) <= 0 {
 		return false

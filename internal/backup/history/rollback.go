@@ -12,17 +12,18 @@ import (
 )
 
 // The first segment of a process spans the time since the last upload that is recorded on its disk.
-// After a disk rollback, that segment overlaps the log of the previous process but lacks its
-// changes, so contiguity in time does not prove that the earlier log is complete. Overlap does not
-// prove a loss either, because an ordinary crash also causes it.
+// After a disk rollback (the data directory is replaced by an older copy), that segment overlaps
+// the log of the previous process but lacks its changes, so contiguity in time does not prove that
+// the earlier log is complete. Overlap does not prove a loss either, because an ordinary crash also
+// causes it.
 //
 // Peer reports distinguish the two cases. A process cannot have uploaded up to a time that lies
 // strictly inside its first segment, so such a report refers to an earlier process, whose log must
 // reach that time.
 //
-// Older releases also count a starting process as archived before its first upload. The rule thus
-// applies only if both the peer and the new process name the cluster metadata in their headers,
-// which those releases do not.
+// In older releases, peer reports also include the progress of a starting process that has not
+// uploaded anything yet. The rule therefore applies only if neither the peer nor the new process
+// ran such a release. Their headers show this: older releases do not name the cluster metadata.
 
 // maxOpeningObjects is the number of a process's objects that are searched for its first segment.
 const maxOpeningObjects = 8
@@ -49,8 +50,9 @@ func (d downtime) contradictedBy(reported, headerEnd causal.HLC) bool {
 	return d.From < reported && reported < d.End && headerEnd < d.End.Boundary()
 }
 
-// openingSegments returns the segments of an object in order of their ends, up to the first that
-// the object's own process wrote. Those before it were left in the spool by earlier processes.
+// openingSegments sorts the segments of a log object by end time, and returns them up to and
+// including the first one that the uploading process wrote itself. The segments before that one
+// were left in the spool by earlier processes.
 func openingSegments(n archive.Name, segments []archive.Segment) []archive.Segment {
 	slices.SortStableFunc(segments, func(a, b archive.Segment) int { return cmp.Compare(a.End, b.End) })
 	if i := slices.IndexFunc(segments, func(s archive.Segment) bool { return isOwnSegment(n, s) }); i >= 0 {
@@ -63,9 +65,9 @@ func isOwnSegment(n archive.Name, s archive.Segment) bool {
 	return s.Process == n.Process || s.Process == archive.OverflowProcess
 }
 
-// readOpeningSegments returns the segments that a process uploaded up to its own first one, or nil
-// if they are unknown or the process ran an older release. It calls probe for the headers that it
-// needs.
+// readOpeningSegments returns the first segments that a server process uploaded: any that earlier
+// processes left in the spool, followed by its own first segment. It returns nil if they are
+// unknown or the process ran an older release. It calls probe for the headers that it needs.
 func (h *History) readOpeningSegments(l *nodeLog, r processRun, probe func(archive.Name)) (segments []archive.Segment) {
 	first := l.names[r.first]
 	last := l.names[h.lastReadableInRun(l, r)]
@@ -103,8 +105,9 @@ func (h *History) lastReadableInRun(l *nodeLog, r processRun) int {
 	return i
 }
 
-// findDowntimes returns the periods before the start of each process of a node that the logs of the
-// earlier processes do not reach. It calls probe for the headers that it needs.
+// findDowntimes returns, for each server process of a node, the period between the end of the
+// earlier processes' logs and the start of that process. It calls probe for the headers that it
+// needs.
 func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []downtime) {
 	openings, starts := make([][]archive.Segment, len(l.processes)), make([]causal.HLC, len(l.processes))
 	for i, r := range l.processes {
@@ -160,7 +163,8 @@ func (h *History) probeDowntimes() (out []archive.Name) {
 }
 
 // objectsWithin returns a node's undamaged objects that end within a period. It includes the
-// objects that were merged into packs, because a pack keeps only the header of the last of them.
+// objects that were merged into packs, because a pack (merged log object) keeps only the header of
+// the last of them.
 func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Name {
 	after := func(t causal.HLC) int {
 		return sort.Search(len(h.listedLogs), func(i int) bool {

@@ -17,7 +17,8 @@ import (
 )
 
 const (
-	// maxSampledPeers is the number of nodes whose headers are sampled for one point in time.
+	// maxSampledPeers is the number of nodes whose headers are sampled around each point in time
+	// that is checked for gaps.
 	maxSampledPeers = 5
 	// maxSampledMetadata is the number of recent metadata changes for which headers are sampled.
 	maxSampledMetadata = 64
@@ -25,18 +26,21 @@ const (
 	maxConcurrentHeaderReads = 32
 )
 
-// peerReports accumulates the evidence in log headers about other nodes' logs and the metadata.
+// peerReports accumulates the information in log headers that reveals missing objects: how far the
+// other nodes had archived, and which cluster metadata existed.
 type peerReports struct {
 	mu sync.Mutex
 	// archivedTimes holds, for each node, the times up to which its peers recorded it as archived.
 	archivedTimes map[[16]byte]map[causal.HLC]struct{}
-	// uploadTimes holds the reported times that are known to refer to uploads (see rollback.go),
-	// each with the end of the earliest object that records it.
+	// uploadTimes holds, for each node, the reported times up to which the node is known to have
+	// uploaded log objects (see rollback.go). Each time maps to the end time of the earliest peer
+	// object that reports it.
 	uploadTimes map[[16]byte]map[causal.HLC]causal.HLC
 	// firstListed holds, for each node, the end of the earliest peer object that reports its
 	// progress.
 	firstListed map[[16]byte]causal.HLC
-	// metadata maps the fingerprints of cluster metadata to the earliest time they were recorded.
+	// metadataFirstSeen maps the fingerprints of cluster metadata to the earliest time they were
+	// recorded.
 	metadata map[uint64]causal.HLC
 	// overflows holds the spool overflows that the headers record.
 	overflows map[overflow]struct{}
@@ -98,9 +102,9 @@ func (h *History) sampleHeaders(ctx context.Context) error {
 	}
 }
 
-// selectLogs selects the log objects to read: packs instead of the original objects that were
-// merged into them, unless a pack is damaged. A damaged pack stays in the log, as a gap, unless all
-// of its originals exist.
+// selectLogs selects the log objects to read. It prefers a pack (a merge of consecutive log
+// objects) to the originals, unless the pack is damaged. A damaged pack stays selected, and becomes
+// a gap, unless all of its originals exist.
 func (h *History) selectLogs() {
 	names := h.listedLogs
 	var damagedPacks []archive.Name
@@ -131,7 +135,8 @@ func (h *History) selectLogs() {
 	slices.Sort(h.processEnds)
 }
 
-// irreplaceablePacks returns the packs that contain an object that is not in logs.
+// irreplaceablePacks returns the packs (merged log objects) that contain an object that is not in
+// logs.
 func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 	if len(packs) == 0 {
 		return nil
@@ -189,8 +194,9 @@ func (h *History) wantedHeaders() []archive.Name {
 	return slices.Compact(out)
 }
 
-// nextBisectionProbes returns the objects whose headers to read next in the binary searches for the
-// last header that names a node whose log has ended. That header records where the log should end.
+// nextBisectionProbes returns the log objects whose headers to read next. When a node's log has
+// ended, a binary search of each peer's log finds the last header that lists the node. That header
+// records where the node's log should end. Each call advances the searches by one step.
 func (h *History) nextBisectionProbes() (out []archive.Name) {
 	sampled := slices.SortedFunc(maps.Keys(h.sampledHeaders), CompareLogs)
 	searches := make(map[[16]byte]int)

@@ -11,8 +11,8 @@ import (
 // Shadowed lists the objects of a cluster that were deleted or overwritten in a versioned store,
 // and may have to be read from an older version.
 type Shadowed struct {
-	// Hidden has the newest version of each object that a delete marker hides. It
-	// includes pruned objects, but no notes and no log objects that are part of a pack.
+	// Hidden has the newest version of each object that a delete marker hides. It includes pruned
+	// objects, but no notes (see notePrefix) and no log objects that were merged into a larger one.
 	Hidden []store.Version
 	// Overwritten are the names of the objects with several versions.
 	Overwritten map[string]bool
@@ -51,8 +51,8 @@ func (f *shadowFinder) add(v store.Version) {
 		return
 	}
 	f.prevName = v.Name
-	// A pack sorts next to the last of the objects that were merged into it. Removing those objects
-	// from Hidden right away bounds memory use.
+	// A pack (merged log object) sorts next to the last of the objects that were merged into it.
+	// Removing those objects from Hidden right away bounds memory use.
 	if n, ok := archive.ParseName(v.Name); ok && n.NumEarlier > 0 {
 		f.pack = n
 		for len(f.Hidden) > 0 && f.inPack(f.Hidden[len(f.Hidden)-1].Name) {
@@ -64,7 +64,8 @@ func (f *shadowFinder) add(v store.Version) {
 	}
 }
 
-// inPack reports whether the latest pack contains the named object.
+// inPack reports whether the most recently listed pack (merged log object) contains the named
+// object.
 func (f *shadowFinder) inPack(name string) bool {
 	n, ok := archive.ParseName(name)
 	p := f.pack

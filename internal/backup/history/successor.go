@@ -17,8 +17,8 @@ func (c *peerReports) hasMetadata() bool {
 // bucketItems returns the items of a bucket in the blocks [first, end).
 //
 // The log headers of older releases do not name the cluster metadata. If the metadata that records
-// a bucket's replacement is missing, the only evidence is a write to the bucket's successor.
-// bucketItems fails if it finds such a write up to b.successorCheckEnd.
+// a bucket's replacement is missing, the only evidence is a write to the new bucket with the same
+// name, b.SuccessorID. bucketItems fails if it finds such a write up to b.successorCheckEnd.
 func bucketItems(o *archive.Object, first, end int, b Bucket) iter.Seq2[archive.Item, error] {
 	if b.Successor == 0 || b.successorCheckEnd == 0 {
 		return o.BucketItems(b.ID, first, end)

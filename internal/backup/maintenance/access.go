@@ -15,7 +15,8 @@ import (
 // and End both hold the time, and Number holds the fingerprint.
 const kindAccess archive.Kind = "access"
 
-// accessCopies returns the listed access copies together with those that are named in recorded.
+// accessCopies returns the listed access copies (snapshots of the users and permissions) together
+// with those in recorded, the names that the cluster metadata refers to.
 func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	names := slices.Clone(recorded)
 	for _, o := range s.access {
@@ -24,9 +25,9 @@ func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	return archive.ParseAccessCopies(names)
 }
 
-// checkAccess reports the access copies that the cluster metadata names but the archive lacks,
-// unless they were pruned. If readAll is set, it also reads the listed copies and reports damaged
-// ones.
+// checkAccess reports the copies of the users and permissions that the cluster metadata names but
+// the archive lacks, unless they were pruned. If readAll is set, it also reads the listed copies
+// and reports damaged ones.
 func (s *inventory) checkAccess(ctx context.Context, recorded []string, readAll bool) (problems []Problem, err error) {
 	listed := make(map[string]bool)
 	for _, o := range s.access {
@@ -58,8 +59,8 @@ func (s *inventory) checkAccess(ctx context.Context, recorded []string, readAll 
 	return problems, nil
 }
 
-// unneededAccess returns the access copies that no restore to a retained time reads. The newest
-// copy is never among them.
+// unneededAccess returns the copies of the users and permissions that no restore to a retained time
+// reads. The newest copy is never among them.
 func (s *inventory) unneededAccess(retained archive.Spans) (out []Object) {
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {

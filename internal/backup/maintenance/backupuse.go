@@ -15,15 +15,15 @@ type backupUse struct {
 	backupIndex int
 	// watermark is the time after which these restores replay the log.
 	watermark causal.HLC
-	// times holds the target times of these restores.
+	// targetTimes holds the target times of these restores.
 	times archive.Span
 }
 
 // findBackupUses returns the full backups from which restores of a bucket start, and for which
-// target times. backups must be sorted by history.CompareFullBackups. For each leaf (see
-// archive.NumLeaves), a restore uses the first backup in that order that ends by the target time,
-// so a backup is used from its own end until the end of a newer one, and never again. headers is
-// nil at the indexes of damaged backups.
+// target times. backups must be sorted by history.CompareFullBackups. For each token range (leaf;
+// see archive.NumLeaves), a restore uses the first backup in that order that ends by the target
+// time, so a backup is used from its own end until the end of a newer one, and never again. headers
+// is nil at the indexes of damaged backups.
 func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []backupUse) {
 	id, created := b.ID, b.Created
 	supersededAt := make([]causal.HLC, archive.NumLeaves) // per leaf, the time after which a newer backup is used

@@ -16,9 +16,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// A partial copy can be restored up to the point that it has reached. A coverage note records that
-// point. The objects alone cannot show it, because one node's objects may be copied before
-// another's.
+// A partial copy can be restored up to the point that it has reached. A coverage note (see
+// archive.CoveragePrefix) records that point. The objects alone cannot show it, because one node's
+// objects may be copied before another's.
 
 // CopyResult summarizes the copying of one cluster's objects to another archive.
 type CopyResult struct {
@@ -81,8 +81,9 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 	}
 	for {
 		start := a.opts.Now()
-		// A listing proceeds node by node, so it may lack objects up to the latest time that it
-		// implies. The next listing is certain to include them.
+		// A listing is not atomic, so it may lack some objects from before the latest restorable
+		// time that is computed from it. Compute that time from one listing, and copy from the
+		// next, which is certain to include those objects.
 		if err := src.findLatest(ctx); err != nil {
 			return nil, err
 		}
@@ -123,9 +124,9 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 	}
 	missing := c.missingObjects()
 	if slices.ContainsFunc(missing, func(o Object) bool { return o.End > c.dst.latest }) {
-		// This pass extends the destination, so its coverage ends at its latest restorable time.
-		// (If no missing object were newer than that, nodes would be writing to the destination,
-		// and the pass would only replace lost objects.)
+		// This pass adds newer objects, so the destination's log is complete only up to its current
+		// latest restorable time. (If no missing object is newer than that, nodes are writing to
+		// the destination themselves, and the pass only replaces lost objects.)
 		c.initialCoverage = c.initialCoverage.Intersect(archive.Spans{{End: c.dst.latest}})
 	}
 	if len(missing) == 0 {

@@ -45,7 +45,8 @@ type inventory struct {
 	// logs is sorted by history.CompareLogs, fullBackups by history.CompareFullBackups, and
 	// metadata by time.
 	logs, fullBackups, metadata []Object
-	// packedLogs holds the log objects whose contents are also in a pack.
+	// packedLogs holds the log objects whose contents are also in a pack (a merge of consecutive
+	// log objects).
 	packedLogs []Object
 	// access holds the archived copies of the users and permissions, sorted by name.
 	access []Object
@@ -54,10 +55,10 @@ type inventory struct {
 	// rules holds the decoded retention rules.
 	rules []NamedRule
 	// coverage holds the time ranges whose log is complete, and coverageNotes the names of the
-	// notes that record them.
+	// archive objects that record those ranges.
 	coverage      archive.Spans
 	coverageNotes []string
-	// latest is the last time that can be restored.
+	// latestRestorable is the last time that can be restored.
 	latest causal.HLC
 	// history is set by findLatest.
 	history *history.History
@@ -108,8 +109,8 @@ func (s *inventory) splitPacked(logs []Object) {
 	}
 }
 
-// checkPacks reads the headers of all packs, and replaces damaged packs in s.logs with the log
-// objects that were merged into them.
+// checkPacks reads the headers of all packs (merged log objects), and replaces damaged packs in
+// s.logs with the log objects that were merged into them.
 func (s *inventory) checkPacks(ctx context.Context) error {
 	packs := slices.DeleteFunc(slices.Clone(s.logs), func(o Object) bool { return o.NumEarlier == 0 })
 	found, err := readHeaders(ctx, s, "reading merged log segments", packs, checkHeader)
@@ -148,8 +149,8 @@ func (s *inventory) add(e store.Entry) {
 	}
 }
 
-// findLatest builds the history of the listed objects and sets s.latest, the last time that can be
-// restored.
+// findLatest builds the history of the listed objects and sets s.latestRestorable, the last time
+// that can be restored.
 func (s *inventory) findLatest(ctx context.Context) error {
 	names := make([]archive.Name, 0, len(s.logs)+len(s.packedLogs)+len(s.fullBackups))
 	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups} {

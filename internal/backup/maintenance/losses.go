@@ -20,12 +20,12 @@ const firstBackupGrace = time.Minute
 // loss is a period whose log is missing.
 type loss struct {
 	logSpan archive.Span
-	// times is the range of restore target times that the loss can affect.
+	// affectedTimes is the range of restore target times that the loss can affect.
 	times archive.Span
 	// problemIndex is an index into the report's problems, or -1 if the period was pruned or was
 	// never archived.
 	problemIndex int
-	// unrestorable holds the times that cannot be restored.
+	// unrestorableTimes holds the times that cannot be restored.
 	unrestorable archive.Spans
 }
 
@@ -57,7 +57,8 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 }
 
 // recordDamage records the damaged objects that recordGaps has not recorded. Restores avoid damaged
-// full backups and packs, so such an object does not in itself make a time unrestorable.
+// full backups and merged log objects, so such an object does not in itself make a time
+// unrestorable.
 func (v *verifier) recordDamage() {
 	recorded := make(map[string]bool)
 	for _, p := range v.report.Problems {
@@ -145,8 +146,8 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 	v.checkRestorePoints()
 }
 
-// addUnrestorable extends x.unrestorable by the times at which restoring a bucket needs the missing
-// period, and returns those times.
+// addUnrestorable finds the target times for which a restore of a bucket needs the missing part of
+// the log. It adds them to x.unrestorableTimes and returns them.
 func (x *loss) addUnrestorable(times archive.Spans, backupUses []backupUse) archive.Spans {
 	times = times.Intersect(archive.Spans{x.times}).Intersect(archive.Spans{{From: x.logSpan.From, End: causal.MaxHLC}})
 	if len(times) == 0 {

@@ -1,9 +1,9 @@
 // Package maintenance verifies, prunes and copies backup archives, and manages their retention
 // rules. It needs only the archive and its key, not a running cluster.
 //
-// Open returns an Archive, whose methods each operate on one cluster's folder. Pruning and copying
-// record in a coverage note which time ranges have a complete log before they change any backup
-// data, so an interruption cannot cause an incomplete restore.
+// Open returns an Archive, whose methods each operate on one cluster's folder. Before pruning or
+// copying changes any backup data, it writes a coverage note, an object that lists the time ranges
+// with a complete log, so an interruption cannot cause an incomplete restore.
 package maintenance
 
 import (
@@ -26,7 +26,8 @@ import (
 // may be high and most objects are small.
 const maxConcurrentRequests = 32
 
-// batchSize is the number of objects deleted or copied between updates of the coverage note.
+// batchSize is the number of objects deleted or copied between updates of the archive's record of
+// which time ranges have a complete log.
 const batchSize = 1000
 
 // Options configures an Archive.

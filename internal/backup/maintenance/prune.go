@@ -130,7 +130,8 @@ func (p *Plan) selectUnneeded(headers []*archive.FullBackupHeader) {
 			p.FullBackups = append(p.FullBackups, o)
 		}
 	}
-	// The objects around a gap are the evidence for it. Without them, a restore could miss the gap.
+	// Keep the objects on both sides of a gap in the log. Without them, a restore might not notice
+	// the gap.
 	evidence := slices.DeleteFunc(p.gaps, func(gap archive.Span) bool { return !p.required.logSpans.Overlaps(gap) })
 	needed := neededLogs(s.logs, archive.Union(append(evidence, p.required.logSpans...)...))
 	for i, o := range s.logs {
@@ -162,9 +163,10 @@ var ErrRulesChanged = errors.New("the retention rules changed while the command 
 // Apply deletes the plan's objects, and returns the number that it skipped as unreadable.
 //
 // Apply is safe to interrupt: all retained times stay restorable, and no other time is restored
-// incorrectly. It first writes a coverage note, after which restores that need other parts of the
-// log are refused. Without the note, a cut could mistake the remaining log for the complete one.
-// The order of deletion does not matter, because no permitted restore needs these objects.
+// incorrectly. It first writes a coverage note, which lists the time ranges whose log is kept. From
+// then on, restores that need other parts of the log are refused. Without the note, a restore could
+// mistake the remaining log for the complete one. The order of deletion does not matter, because no
+// permitted restore needs these objects.
 func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
 	unneeded := slices.Concat(p.FullBackups, p.Logs, p.Metadata)
 	if len(unneeded) == 0 {
@@ -175,8 +177,8 @@ func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
 	if err := s.writeCoverage(ctx, s.coverage.Intersect(p.required.logSpans)); err != nil {
 		return 0, err
 	}
-	// Once the note exists, SetRule rejects restore points that need the objects to be deleted.
-	// Check for rules that were added between planning and writing the note.
+	// Once the coverage note exists, SetRule rejects restore points that need the objects to be
+	// deleted. Check for rules that were added between planning and writing the note.
 	rules, err := s.archive.listRules(ctx, s.store)
 	if err != nil {
 		return 0, err
@@ -194,8 +196,9 @@ func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
 	return numSkipped, nil
 }
 
-// reassertCoverage restricts the recorded coverage to the log that the plan retains again, if a
-// concurrent copy to this archive has replaced the note.
+// reassertCoverage limits the coverage note (the list of time ranges with a complete log) to the
+// ranges that the plan retains. Apply has done so before, but a concurrent copy to this archive may
+// have replaced the note since.
 func (p *Plan) reassertCoverage(ctx context.Context) error {
 	s := p.inventory
 	current, err := history.ReadCoverage(ctx, s.store, s.archive.opts.Key)
@@ -206,8 +209,9 @@ func (p *Plan) reassertCoverage(ctx context.Context) error {
 	return s.writeCoverage(ctx, current.Intersect(p.required.logSpans))
 }
 
-// writeCoverage replaces the known coverage notes with a single one. If coverage spans all time, no
-// note is needed and none is written.
+// writeCoverage records that the log is complete for the given time ranges. It writes one coverage
+// note and deletes the known earlier ones. If coverage spans all time, no note is needed and none
+// is written.
 func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) error {
 	if slices.Equal(coverage, s.coverage) && len(s.coverageNotes) < 2 {
 		return nil

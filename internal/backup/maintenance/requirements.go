@@ -45,8 +45,8 @@ func (s *inventory) findRequirements(
 	return n
 }
 
-// newestFullBackups reports, for each full backup, whether it is the newest for at least one leaf
-// (see archive.NumLeaves). Prune keeps these regardless of the buckets in the metadata.
+// newestFullBackups reports, for each full backup, whether it is the newest for at least one token
+// range (leaf; see archive.NumLeaves). Prune keeps these regardless of the buckets in the metadata.
 func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 	out := make([]bool, len(headers))
 	var covered [archive.NumLeaves]bool

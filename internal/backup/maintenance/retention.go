@@ -101,12 +101,12 @@ func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) erro
 	return err
 }
 
-// writeNote creates a note with the given payload.
+// writeNote creates a note (a header-only archive object) with the given payload.
 func (a *Archive) writeNote(ctx context.Context, s *store.Store, name string, payload []byte) error {
 	return history.WriteNote(ctx, s, a.opts.Key, a.opts.Rand, name, payload)
 }
 
-// replaceNote overwrites a note atomically.
+// replaceNote overwrites a note (a header-only archive object) atomically.
 func (a *Archive) replaceNote(ctx context.Context, s *store.Store, name string, payload []byte) error {
 	object, size, err := a.opts.Key.Seal(name, a.opts.Rand, payload, archive.Blocks{})
 	if err != nil {

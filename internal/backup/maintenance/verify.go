@@ -20,8 +20,7 @@ type Report struct {
 	Name    string
 	Objects int
 	Bytes   int64
-	// Restorable holds the boundaries to which every bucket that existed at the time can be
-	// restored.
+	// Restorable holds the times to which every bucket that existed at the time can be restored.
 	Restorable archive.Spans
 	Buckets    []BucketReport
 	Problems   []Problem
@@ -30,8 +29,7 @@ type Report struct {
 // Problem describes a missing or damaged part of the archive.
 type Problem struct {
 	Description string
-	// Lost holds the boundaries to which at least one bucket cannot be restored because of the
-	// problem.
+	// Lost holds the times to which at least one bucket cannot be restored because of the problem.
 	Lost archive.Spans
 	// NoFullBackup is set if the latest time lacks a full backup, which is expected until the first
 	// full backup is complete.
@@ -149,8 +147,8 @@ func (v *verifier) assess(headers []*archive.FullBackupHeader, tl *timeline) {
 	v.findRestorable(headers, tl)
 }
 
-// readLogs reads the headers of the log, including the objects that were merged into packs that are
-// now damaged, and builds the history from what it finds.
+// readLogs reads the headers of all log objects and builds v.history. For a damaged pack (merged
+// log object), it also reads the objects that were merged into it.
 func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) error) error {
 	read := func(o *archive.Object) (archive.LogHeader, error) {
 		header, err := o.LogHeader()

@@ -15,8 +15,8 @@ import (
 )
 
 // withOlderVersions returns a view of the archive in which a cluster's overwritten and wrongly
-// deleted objects have their older, intact versions. Each such object is a problem, because an
-// older version expires with its lock.
+// deleted objects have their older, intact versions. It also returns a Problem for each such
+// object, because an older version may be deleted once its object lock expires.
 func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archive, []Problem, error) {
 	if a.opts.Store.Versions == nil {
 		return a, nil, nil
@@ -58,7 +58,8 @@ func olderVersionProblem(name, condition string) Problem {
 		condition)}
 }
 
-// checkMarker reports a marker that Open could read only from an older version.
+// checkMarker returns a Problem if the marker object, which identifies the archive, was deleted or
+// overwritten, so that Open had to read an older version.
 func (a *Archive) checkMarker(ctx context.Context) ([]Problem, error) {
 	err := archive.CheckMarker(a.opts.Key, func(from, size int64) (io.ReadCloser, error) {
 		return a.opts.Store.Read(ctx, archive.Marker, from, size)
@@ -88,9 +89,9 @@ func (a *Archive) findOverwritten(
 	return intact, err
 }
 
-// findWronglyDeleted returns the names of the hidden objects that prune cannot have deleted. Prune
-// records the retained time ranges before it deletes anything, so the caller must obtain the list
-// of hidden versions before this function reads those ranges.
+// findWronglyDeleted returns the names of the objects that delete markers hide and that prune
+// cannot have deleted. Prune records the retained time ranges before it deletes anything, so the
+// caller must obtain the list of hidden versions before this function reads those ranges.
 func (a *Archive) findWronglyDeleted(
 	ctx context.Context, s *store.Store, hidden []store.Version,
 ) (names []string, err error) {

@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// maxFilesWithCachedContents is how many pending files keep their bucket lists in memory. The later
-// files of a backlog are inspected when they are uploaded, so that an archive outage does not
-// exhaust memory.
+// maxFilesWithCachedContents is how many pending files keep File.contents, the list of buckets in
+// each block, in memory. For the later files of a backlog, the list is read from disk at upload
+// time, so that an archive outage does not exhaust memory.
 const maxFilesWithCachedContents = 1000
 
 // layout arranges the blocks of files in a log object, and returns the header's segment entries and
@@ -28,7 +28,7 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Bo
 			starts[i][block+1] = starts[i][block] + int64(size)
 		}
 	}
-	if !known { // identical contents make Stripe keep all blocks in time order
+	if !known { // identical contents make ArrangeInStripes keep all blocks in time order
 		for i, f := range files {
 			segments[i].Contents = make([]archive.BlockContent, len(f.Sizes))
 		}

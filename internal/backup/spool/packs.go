@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// packPeriod is the maximum time span of a pack, and maxPackBytes its approximate maximum size.
+	// packPeriod is the maximum time span of a Pack (a merged log object), and maxPackBytes its
+	// approximate maximum size.
 	packPeriod   = 10 * time.Minute
 	maxPackBytes = 256 << 20
 )
@@ -37,8 +38,8 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	// A pack keeps only the header of its last log object, so the pack must end before a header
 	// that lowers or drops the progress recorded for a failed peer.
 	contiguous = contiguous && !log.Retracts(current.Log)
-	// An overflow starts a new pack, so that the overflow can be detected from the pack's name, as
-	// it can from the log object's name.
+	// A log object that records a spool overflow starts a new pack. Restores recognize such an
+	// object by the start time in its name, and the pack's name then has the same start time.
 	if current.Name.Number > 0 &&
 		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.Overflowed)) {
 		if current.Name.NumEarlier > 0 {

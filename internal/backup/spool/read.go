@@ -26,8 +26,9 @@ type removedFiles struct {
 
 func (r *removedFiles) record(f File) { r.number, r.end = max(r.number, f.number), max(r.end, f.End) }
 
-// SetPriorEnd records that earlier processes wrote segments up to from, and so may have deleted any
-// of them. The oldest remaining file, if any, tightens that bound.
+// SetPriorEnd sets an upper bound on the end times of the files that earlier server processes may
+// have deleted. from is the time up to which those processes wrote segments. If the spool still has
+// files, the end time of the oldest one can tighten the bound.
 func (s *Spool) SetPriorEnd(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

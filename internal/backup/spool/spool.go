@@ -2,8 +2,8 @@
 //
 // Each segment is stored atomically and durably in one or more numbered files. A file is pending
 // until MarkArchived is called for it. It is then retained for a limited time, so that change feeds
-// and packs (see Packs) can read it. The total sizes of pending and retained files are bounded
-// separately.
+// can read it and it can be merged into a Pack. The total sizes of pending and retained files are
+// bounded separately.
 package spool
 
 import (

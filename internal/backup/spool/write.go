@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// writer writes the files of one segment. All but the last have More set, so that Open can detect
-// and delete a segment that a crash left incomplete.
+// writer writes the files of one segment. All but the last have SegmentContinues set, so that Open
+// can detect and delete a segment that a crash left incomplete.
 type writer struct {
 	s              *Spool
 	segment        archive.Segment
@@ -90,7 +90,7 @@ func (w *writer) abort() (err error) {
 	if w.tempPath != "" {
 		err = errors.Join(err, ignoreMissing(w.s.FS.Remove(w.tempPath)))
 	}
-	for i := len(w.files) - 1; i >= 0; i-- { // in reverse, so that a crash leaves a last file with More set
+	for i := len(w.files) - 1; i >= 0; i-- { // in reverse, so that Open can recognize a partly deleted segment
 		err = errors.Join(err, w.s.FS.Remove(w.s.path(w.files[i])))
 	}
 	return err

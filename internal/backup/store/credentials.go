@@ -79,8 +79,8 @@ func newCredentialSource(
 }
 
 // credentialCache renews credentials before they expire. It implements credentials.Provider, but
-// loads only in ensure and replace, because minio-go calls providers under a mutex and without the
-// request's deadline.
+// loads credentials only in ensureValid and reloadRejected, because minio-go calls providers under
+// a mutex and without the request's deadline.
 type credentialCache struct {
 	source     credentialSource
 	opts       Options

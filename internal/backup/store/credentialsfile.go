@@ -21,7 +21,7 @@ import (
 type fileSource struct {
 	path, profile string
 	client        *http.Client
-	loaded        bool // the file has been parsed before; guarded by credentialCache.loading
+	loaded        bool // the file has been parsed before; guarded by credentialCache.loadLock
 }
 
 func newFileSource(o Options, client *http.Client) *fileSource {

@@ -13,13 +13,14 @@ import (
 	"time"
 )
 
-// chunkSize is the maximum number of bytes that one file system call (see session) reads or writes.
+// chunkSize is the maximum number of bytes that one file system call (see fsSession) reads or
+// writes.
 const chunkSize = 1 << 20
 
 // dirBackend stores each object as a file.
 type dirBackend struct {
 	root    string
-	timeout time.Duration // limit for one session step
+	timeout time.Duration // limit for one file system call; see fsSession
 	// markerSeen is set once the root has been seen to contain the archive's marker. From then on,
 	// a root without the marker is an empty mount point, not an empty archive.
 	markerSeen atomic.Bool
@@ -70,9 +71,10 @@ func (d *dirBackend) wrapError(err error) error {
 	return fmt.Errorf("archive %s: %w", d.root, err)
 }
 
-// begin opens the root directory in a new session, and runs first as part of the session's first
-// step. All paths are resolved relative to the open root, so the operation stays on the file system
-// on which begin found the marker. The caller must close the session unless begin fails.
+// begin starts a session for one operation. In the session's first step, it opens the root
+// directory and calls the function first. All paths are resolved relative to the open root, so the
+// operation stays on the file system on which begin found the archive's marker file. The caller
+// must close the session unless begin fails.
 func (d *dirBackend) begin(ctx context.Context, first func(*session, *os.Root) error) (*session, error) {
 	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
@@ -137,7 +139,7 @@ func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (i
 }
 
 // fileReader reads a range of a file through its own buffer, because a read that has timed out (see
-// session) may still write to the buffer later.
+// fsSession) may still write to the buffer later.
 type fileReader struct {
 	d                 *dirBackend
 	session           *session

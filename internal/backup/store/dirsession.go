@@ -10,12 +10,13 @@ import (
 )
 
 const (
-	// stepTimeout is how long one step of a directory operation may block.
+	// stepTimeout is how long one step (a short group of system calls) of a directory operation may
+	// block.
 	stepTimeout = 30 * time.Second
 	// cancelGrace is how long a canceled operation waits for its current step, so that it can clean
 	// up after itself on a healthy file system.
 	cancelGrace = 250 * time.Millisecond
-	// maxStuckSteps is the number of timed-out, still blocked steps (see session) at which
+	// maxStuckSteps is the number of timed-out, still blocked steps (see fsSession) at which
 	// operations on a directory fail immediately.
 	maxStuckSteps = 32
 )

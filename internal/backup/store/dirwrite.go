@@ -71,7 +71,7 @@ func (d *dirBackend) write(ctx context.Context, name string, object io.Reader, s
 	})
 }
 
-// fileWriter writes through its own buffer, because a write that has timed out (see session) may
+// fileWriter writes through its own buffer, because a write that has timed out (see fsSession) may
 // still read the buffer later.
 type fileWriter struct {
 	session *session

@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// markerName is the name of the object that identifies an archive (archive.Marker).
+// markerName is the name of the object that identifies an archive (archive.MarkerName).
 const markerName = "archive"
 
 // IsClusterFolder reports whether name has the form of a cluster's folder: 16 bytes in lowercase

@@ -27,7 +27,9 @@ type s3Backend struct {
 	credentials  *credentialCache
 	transport    *watchedTransport
 	policy       retryPolicy
-	// failFastTimeout, if not zero, replaces policy.shortTimeout after a stall under FailFast.
+	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for FailFast operations. It
+	// replaces policy.shortTimeout after such an operation has stalled, so that the caller's next
+	// attempt waits longer.
 	failFastTimeout atomic.Int64
 	// lacksConditionalPut is set if the server does not implement If-None-Match.
 	lacksConditionalPut atomic.Bool

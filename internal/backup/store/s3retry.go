@@ -21,8 +21,8 @@ func init() { minio.DefaultRetryUnit = 0 }
 type retryPolicy struct {
 	// The backoff starts at minBackoff and doubles up to maxBackoff.
 	minBackoff, maxBackoff time.Duration
-	// budget is how long an operation is retried after its first failure. shortBudget replaces it
-	// under FailFast, and for failures that are more likely to be a configuration error.
+	// retryBudget is how long an operation is retried after its first failure. shortBudget replaces
+	// it under FailFast, and for failures that are more likely to be a configuration error.
 	budget, shortBudget time.Duration
 	// timeout is how long a request may stall; see watchedTransport. shortTimeout replaces it under
 	// FailFast. Both double after each stall, up to maxTimeout, so that a slow store still works.

@@ -15,7 +15,7 @@ const (
 	wouldRevert     = "would-revert"
 	reverted        = "reverted"
 	alreadyReverted = "already-reverted"
-	// overwrote means that the revert replaced a concurrent last-write-wins write.
+	// outcomeOverwrote means that the revert replaced a concurrent last-write-wins write.
 	overwrote = "overwrote"
 	skipped   = "skipped"
 	failed    = "failed"
@@ -32,11 +32,11 @@ const (
 type rules struct {
 	// The window contains the timestamps after from, up to and including to.
 	from, to causal.HLC
-	// fence is the operator's fencing token, or 0.
+	// fencingToken is the operator's fencing token, or 0.
 	fence causal.HLC
 }
 
-// item is the archived history of an item that was written in the window.
+// item is the archived history of an item that was written in the undo's time window.
 type item struct {
 	key causal.ItemKey
 	// before and after are the states at the start and at the end of the window.
@@ -74,7 +74,7 @@ func (r rules) change(it *item) string {
 func (r rules) decide(it *item, live causal.State, now causal.HLC) decision {
 	want := visibleVersions(it.before, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
-	// A revert is a write of old data, so it presents the token that the data was written with.
+	// A revert is a write of old data, so it uses the fencing token that the data was written with.
 	fence, highest := fencingToken(it.before), max(fencingToken(live), fencingToken(it.after))
 	if highest != 0 {
 		fence = max(fence, r.fence)
@@ -94,8 +94,9 @@ func (r rules) decide(it *item, live causal.State, now causal.HLC) decision {
 	return decision{outcome: wouldRevert, versions: want, fence: fence}
 }
 
-// sortForWriting puts the values that are still live first, and tombstones last. The first write of
-// a revert replaces all live siblings, so an interrupted revert leaves only the start of the list.
+// sortForWriting puts the values that are still live first, and tombstones last. A revert writes
+// the versions one by one, and its first write replaces all live siblings. If the revert is
+// interrupted, only the versions at the start of the list survive.
 func sortForWriting(versions []causal.Version, live causal.State) {
 	rank := func(v causal.Version) int {
 		switch {
@@ -186,8 +187,8 @@ func isLease(s causal.State) bool {
 const nonceBytes = 4
 
 // markRevertID replaces the last bytes of a random request ID with a 48-bit checksum of the other
-// bytes and the key. Any node can then tell earlier reverts from the writes of clients, so an undo
-// needs no checkpoint to resume, and can be repeated with a wider window.
+// bytes and the key. Any node can then distinguish earlier reverts from the writes of clients, so
+// an undo needs no checkpoint to resume, and can be repeated with a wider window.
 func markRevertID(key causal.ItemKey, id causal.RequestID) causal.RequestID {
 	const prefixLen = 6 + nonceBytes
 	b := binary.BigEndian.AppendUint64(slices.Clone(id[:prefixLen]), key.Bucket)

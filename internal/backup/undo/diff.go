@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// headerBytes is the size of a sorter record's header, which holds its source and attempt number.
+// headerBytes is the size of a sorter record's header, which holds the record's recordSource and
+// the number of the read attempt that produced it.
 const headerBytes = 1 + 4
 
 // source identifies the part of the archive (a cut of backup.Window) that a sorter record was read
@@ -54,7 +55,7 @@ func (f *keyFilter) mayContain(key []byte) bool {
 	return word.Load()&mask != 0
 }
 
-// collector gathers the archived records of the items that were written in the window.
+// collector gathers the archived records of the items that were written in the undo's time window.
 type collector struct {
 	*job
 	sorter *storage.Sorter
@@ -129,7 +130,8 @@ func (c *collector) read(
 	return err
 }
 
-// readArchive fills the sorter.
+// readArchive adds the archived records of all items that were written in the undo's time window to
+// c.sorter.
 func (c *collector) readArchive(ctx context.Context) error {
 	var written atomic.Bool
 	err := c.read(ctx, inWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {

@@ -62,14 +62,14 @@ type Options struct {
 type Request struct {
 	Bucket *metadata.Bucket
 	Window *backup.Window
-	// Prefix selects partition keys.
+	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
 	// Fence is the fencing token for items that have one, or 0 to use their token at the start of
 	// the window.
 	Fence causal.HLC
 	// Apply is false for a dry run.
 	Apply bool
-	// Admit is called with the task's ID when the task is already listed, and before it does any
+	// Admit is called with the task's ID after the task has been registered and before it does any
 	// work. It may block. If it returns an error, the task fails.
 	Admit func(ctx context.Context, id string) error
 }
