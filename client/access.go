@@ -113,7 +113,8 @@ func (c *Client) changePermissions(
 	return err
 }
 
-// KeysChange describes the schedule of a cluster key rotation; see [Client.ChangeKeys].
+// KeysChange describes the schedule for rotating the cluster's shared secret key; see
+// [Client.ChangeKeys].
 type KeysChange struct {
 	// UsedFrom is the time at which nodes start using the new key. RefusedFrom is the time from
 	// which they reject gossip that uses the old key.

@@ -14,16 +14,18 @@ import (
 type Archive struct {
 	// On is true if archiving is enabled.
 	On bool
-	// Place is the archive location configured on the responding node, or empty if it has none.
+	// Place is the location of the backup archive, as configured on the responding node, or empty
+	// if it has none.
 	Place string
-	// From is the time since which the archive has all changes. A bucket created before From can be
-	// restored only to times after its first full backup, which is taken soon after From.
+	// From is the start of the archived period: the archive has all changes made since then. A
+	// bucket that is older than From also needs its first full backup, which is taken soon after
+	// From. Such a bucket can be restored only to times after that backup.
 	From time.Time
 	// Until is the latest whole second for which the archive is complete, or zero if there is none
 	// yet.
 	Until time.Time
 	// Loss is the data loss window: the span of recent writes that would be lost if all nodes
-	// failed now. It is the age of Until, or 0 if nothing has been written since.
+	// failed now. It is the time elapsed since Until, or 0 if nothing has been written since Until.
 	Loss time.Duration
 	// HeldBackBy is the name of the node that is furthest behind in archiving, or empty if the
 	// responding node is furthest behind.
@@ -32,16 +34,18 @@ type Archive struct {
 	Nodes []ArchivingNode
 	// Restores lists the restores in progress.
 	Restores []RestoreProgress
-	// Wishes has one entry for each bucket with a recovery objective (RPO or RTO).
+	// Wishes lists the recovery objectives (RPO and RTO), with one entry for each bucket that has
+	// any.
 	Wishes []RecoveryWish
-	// LastDrill is the latest restore drill known to the responding node, or nil if there is none.
+	// LastDrill is the latest restore drill (a test restore from the archive) known to the
+	// responding node, or nil if there is none.
 	LastDrill *Drill
 	// Check is the result of examining the objects in the archive. Only [Client.CheckArchive] sets
 	// it; that call also narrows From and Until to the range found to be restorable. It is nil if
-	// archiving is disabled or the node is too old.
+	// archiving is disabled or the node runs a version that lacks the check.
 	Check *ArchiveCheck
 	// FullBackup is the progress of the last requested full backup. It is nil if archiving is
-	// disabled or a member is too old.
+	// disabled or a member runs a version that is too old to report it.
 	FullBackup *FullBackupProgress
 }
 
@@ -119,9 +123,9 @@ type RestoreRequest struct {
 type Restoration struct {
 	// At is the point in time to which the bucket is restored.
 	At time.Time
-	// Exact is zero if the archive can exactly reproduce the state at time At. Otherwise, Exact is
-	// the next time that can be restored exactly, and an item that changed more than once shortly
-	// before that time may be restored with an older value.
+	// Exact is the next time after At whose state the archive can reproduce exactly. It is zero if
+	// the restore to At is itself exact. In an inexact restore, an item that changed more than once
+	// shortly before Exact may be restored with an older value.
 	Exact time.Time
 	// Cluster is the name of the cluster that wrote the archive.
 	Cluster string
@@ -215,7 +219,8 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 		Bucket: r.Bucket, To: r.To, Prefix: r.Prefix, Cluster: r.Cluster, Apply: r.Apply,
 	}
 	if request.AllowPartial = r.AllowPartial; r.AllowPartial && r.Apply {
-		// An older node would ignore the option. A dry run succeeds only if all nodes support it.
+		// An older node would silently ignore AllowPartial. Check with a dry run first, which
+		// succeeds only if all nodes support the option.
 		preview := r
 		preview.Apply = false
 		if _, err := c.RestoreBucket(ctx, preview, opts...); err != nil {

@@ -201,7 +201,8 @@ func firstFailure[O any](outcomes []O, failure func(O) error) error {
 	return nil
 }
 
-// batchItem holds the fields needed to assign an item of a batch call to a per-node request.
+// batchItem holds the fields needed to assign an item of a batch call to a per-node request: its
+// position in the caller's slice, its partition key, and its approximate size in the request.
 type batchItem struct {
 	index     int
 	partition []byte
@@ -252,7 +253,8 @@ func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
 	wg.Wait()
 }
 
-// batchGroups groups items by the first node on their route, within the size limits of a request.
+// batchGroups groups items by the node that each would be sent to first. Each group becomes one
+// request, so a node gets several groups if its items exceed the size limits of a request.
 func (d *discovery) batchGroups(op call, items []batchItem) [][]batchItem {
 	var groups [][]batchItem
 	type open struct{ group, bytes int }
@@ -316,14 +318,16 @@ type batchGroup[R any] struct {
 	retry   *retryState
 	addr    string
 	pending []batchItem
-	// uncertain holds the indexes of items for which a failed attempt may have taken effect.
+	// uncertain holds the items, by index in the caller's slice, for which a failed attempt may
+	// have taken effect.
 	uncertain map[int]bool
 	done      func(index int, reply R, err error)
 }
 
 // handleReplies delivers the final replies and leaves the other items pending. It returns the
-// failure of one pending item, or nil if none remain. It prefers a retryOneOtherNode failure,
-// because that retry is immediate and happens only once.
+// failure of one pending item, which determines how the whole group is retried, or nil if no item
+// is pending. It prefers a failure classified as retryOneOtherNode, because that retry is immediate
+// and happens only once.
 func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *attempt {
 	var zero R
 	var failed *attempt
@@ -365,6 +369,8 @@ func (g *batchGroup[R]) failPending(ctx context.Context, last *Error) {
 	}
 }
 
+// failure returns the error to report for an item: e itself, or an unknown-outcome error if an
+// earlier attempt may have taken effect.
 func (g *batchGroup[R]) failure(item batchItem, e *Error) error {
 	if g.uncertain[item.index] || item.callerSuppliedID && e.Reason == reasonRequestTooOld {
 		return e.unknownOutcome()

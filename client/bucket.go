@@ -51,8 +51,8 @@ type Bucket struct {
 	// Restoring is true while the bucket is being restored from the archive, during which it
 	// rejects reads and writes. It is set only in responses.
 	Restoring bool
-	// RestoreMissing names the parts of the archive that the last restore into the bucket lacked.
-	// It is set only in responses, once that restore has ended.
+	// RestoreMissing names the parts of the backup archive that were missing or damaged when the
+	// bucket was last restored. It is set only in responses, once that restore has ended.
 	RestoreMissing []string
 }
 

@@ -39,8 +39,8 @@ type Event struct {
 	// [Version.Expires] to track expiration.
 	Versions []Version
 	// Touched is the timestamp of the latest [Client.Touch] of these versions, or zero. Except in
-	// linearizable buckets, a touch does not change the dots. If two events have the same
-	// [Event.Last], the one with the higher Touched is newer.
+	// linearizable buckets, a touch changes only the TTL and leaves each version's [Dot] unchanged.
+	// If two events have the same [Event.Last], use Touched to order them: the higher one is newer.
 	Touched causal.HLC
 }
 
@@ -112,9 +112,9 @@ type changeStream struct {
 	stream          grpc.ServerStreamingClient[pb.WatchResponse]
 	addr            string             // the node that serves the stream
 	cancel          context.CancelFunc // closes the stream
-	tokenGeneration uint64             // generation of the token that opened the stream
-	// quorumFailures counts the streams since the last new checkpoint that ended for lack of a
-	// quorum.
+	tokenGeneration uint64             // identifies the bearer token that opened the stream
+	// quorumFailures counts the streams that ended with a quorum or disk-full error. It is reset
+	// whenever the feed's checkpoint advances.
 	quorumFailures int
 }
 

@@ -16,10 +16,10 @@ const maxSampleRoundTrip = time.Second
 // clock, so it is unaffected by an incorrect or adjusted wall clock.
 type serverClock struct {
 	now func() time.Time
-	// lastWriteMillis is the latest timestamp assigned to a write from this client. It is in Unix
-	// milliseconds. The next write's timestamp is never earlier, so a point-in-time restore that
-	// includes a write also includes the client's earlier writes, even if their coordinators'
-	// clocks differed.
+	// lastWriteMillis is the latest timestamp assigned to a write from this client, in Unix
+	// milliseconds. The next write never gets an earlier timestamp, even if its coordinator's clock
+	// is behind. A point-in-time restore that includes a write therefore also includes this
+	// client's earlier writes.
 	lastWriteMillis atomic.Int64
 
 	mu           sync.Mutex

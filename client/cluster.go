@@ -63,11 +63,11 @@ type Status struct {
 	Time time.Time
 	// Nodes lists all nodes known to the responding node.
 	Nodes []NodeStatus
-	// Lags holds the repair lag of each partition that the responding node owns, largest
-	// first. It is set only with [PartitionLags].
+	// Lags holds the repair lag (see [Lag]) of each partition that the responding node owns,
+	// largest first. It is set only with [PartitionLags].
 	Lags []PartitionLag
-	// OpenTo describes who can read and modify all data through the responding node without a
-	// certificate. It is empty if no remote client can.
+	// OpenTo is a security warning. It describes, in words, which clients can read and modify all
+	// data through the responding node without authenticating. It is empty if no remote client can.
 	OpenTo string
 }
 
@@ -101,15 +101,16 @@ type NodeStatus struct {
 	HintsWaiting, HintBytesWaiting uint64
 	// OldestHint is the age of the oldest of those hints.
 	OldestHint time.Duration
-	// Silent is the time since the last contact with a node that is not alive.
+	// Silent is how long ago the node was last heard from. It applies only if Liveness is not
+	// [Alive].
 	Silent time.Duration
 	// Latency is the recent round-trip time of requests to the node.
 	Latency time.Duration
-	// Lag describes the node's repair lag. It is nil if the node did not respond or is too old
-	// to report it.
+	// Lag describes how far behind anti-entropy repair is on the node. It is nil if the node did
+	// not respond or runs a version that does not report it.
 	Lag *Lag
-	// Troubles holds the node's health counters. It is nil if the node did not respond or is too
-	// old to report them.
+	// Troubles holds the node's health counters. It is nil if the node did not respond or runs a
+	// version that does not report them.
 	Troubles *NodeTroubles
 }
 
@@ -176,8 +177,8 @@ type Placement struct {
 	Name, Zone string
 	// Liveness is the node's state as seen by the responding node.
 	Liveness Liveness
-	// Owner is true if the node is one of the key's N owners. Guardian is true if it is an eligible
-	// coordinator, which may coordinate writes to the key and store hints for it.
+	// Owner is true if the node is one of the key's N owners. Guardian is true if the node is
+	// eligible to coordinate writes to the key and to store hints for it.
 	Owner, Guardian bool
 }
 
@@ -198,7 +199,7 @@ type HintStatus struct {
 	HolderID, TargetID NodeID
 	// Items is the number of items waiting to be handed off to the target.
 	Items uint64
-	// Bytes is the amount of the holder's hint budget that these hints use.
+	// Bytes is the size of these hints, as counted against the holder's limit on hint storage.
 	Bytes uint64
 	// Oldest is the age of the oldest hint.
 	Oldest time.Duration
@@ -328,14 +329,15 @@ type Comparison struct {
 	// Partitions is the number of partitions compared, and PartitionsDiffered is the number whose
 	// Merkle hashes differed. Items is the number of items compared in the differing partitions.
 	Partitions, PartitionsDiffered, Items uint64
-	// Fetched and Pushed are the numbers of replicas repaired on the first and second node,
-	// respectively. Refused is the number of repairs that either node rejected.
+	// Fetched is the number of replicas repaired on the first node passed to [Client.Compare], and
+	// Pushed is the number repaired on the second. Refused is the number of repairs that either
+	// node rejected.
 	Fetched, Pushed, Refused uint64
 	// Bytes is the total size of the items transferred.
 	Bytes uint64
 	// Unlike is the number of items that differ. It is set only with [CompareScope.Look].
 	Unlike uint64
-	// Keys lists the first 100 of those items.
+	// Keys lists the first 100 of the items that differ, as counted by Unlike.
 	Keys []ComparedKey
 }
 
@@ -384,8 +386,8 @@ func partitionsProto(partitions []int) []uint32 {
 	return mapSlice(partitions, func(p int) uint32 { return uint32(p) })
 }
 
-// adminCall describes an administrative call, which tries the seed addresses first. It supports
-// Timeout and the options in extra.
+// adminCall describes an administrative call, which tries the addresses passed to Open first. It
+// supports Timeout and the options in extra.
 func adminCall(op string, kind kind, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
 	return call{op: op, kind: kind, timeout: o.timeout, invalid: o.invalid, to: target{seedsFirst: true}}

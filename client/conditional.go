@@ -75,9 +75,9 @@ func WithFence(token uint64) CallOption { return func(o *callOptions) { o.fence 
 
 // Added is the result of [Client.Add].
 type Added struct {
-	// Number is the item's value after the addition. It is unavailable if the client or coordinator
-	// retried the write ([Written.Repeated]) and the item has since been overwritten or has
-	// expired. In that case both Number and [Written.Dot] are zero.
+	// Number is the item's value after the addition. The value is unknown in one case: the client
+	// or coordinator retried the write ([Written.Repeated]), and the item was overwritten or
+	// expired in between. Both Number and [Written.Dot] are then zero.
 	Number int64
 	// Written describes the write that stored the sum.
 	*Written
@@ -148,6 +148,8 @@ func (c *Client) conditionalWrite(
 // unknownCallMessage appears in the error with which older nodes reject an unknown call.
 const unknownCallMessage = "does not know this kind of call"
 
+// translateUnsupported makes err match ErrUnsupported if it came from an older node that does not
+// know conditional writes. It leaves other errors unchanged.
 func translateUnsupported(err error) error {
 	e, ok := errors.AsType[*Error](err)
 	if ok && (e.Code == codes.Unimplemented ||

@@ -26,8 +26,8 @@ const (
 	// is not resent with every call. While the previous token is valid, the delay is
 	// tokenRefreshInterval instead.
 	renewRetryDelay = time.Second
-	// minTokenAge is the minimum age at which a rejected token is replaced. Replacing a newer token
-	// would not help.
+	// minTokenAge is how old a bearer token must be for the Client to fetch a new one when a node
+	// rejects it. If a token that was just fetched is rejected, fetching again would not help.
 	minTokenAge = 10 * time.Second
 )
 
@@ -104,7 +104,9 @@ type credential struct {
 	err       error         // error of the last renewal
 	failedAt  time.Time
 	closed    bool
-	// generation is the token generation, which increases whenever the token changes.
+	// generation is a counter that increases whenever the token changes or is marked as rejected.
+	// Calls and streams record it, so that they can tell later whether their token is still
+	// current.
 	generation atomic.Uint64
 }
 
@@ -155,7 +157,8 @@ func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64,
 	}
 }
 
-// failedRecently reports whether a renewal failed within the last pause. The caller must hold mu.
+// failedRecently reports whether the last token renewal failed less than pause ago. The caller must
+// hold mu.
 func (k *credential) failedRecently(now time.Time, pause time.Duration) bool {
 	return k.err != nil && now.Sub(k.failedAt) < pause
 }
@@ -190,8 +193,9 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	close(done)
 }
 
-// tryReplace reports whether a call that was rejected with the token of the given generation may be
-// retried with a new token.
+// tryReplace handles a node's rejection of the bearer token with the given generation. It reports
+// whether the call should be retried with a new token. If so, and the rejected token is still the
+// cached one, it marks that token as rejected, so that the next call fetches a new one.
 func (k *credential) tryReplace(generation uint64) bool {
 	if k == nil {
 		return false
@@ -212,7 +216,8 @@ func (k *credential) tryReplace(generation uint64) bool {
 	return true
 }
 
-// currentGeneration returns the current token generation.
+// currentGeneration returns the counter that identifies the current bearer token, or 0 if the
+// Client does not use tokens.
 func (k *credential) currentGeneration() uint64 {
 	if k == nil {
 		return 0

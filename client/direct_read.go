@@ -13,16 +13,17 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Client-coordinated reads. A Client that has the ring coordinates most gets itself: it requests
-// the item from one owner and digests from R-1 others. If they all match, the result equals that of
-// a quorum read, with two fewer messages and one fewer hop. In every other case the Client falls
-// back to a server-coordinated get, so this file makes no decision that quorum.Get would not. See
-// docs/internals/read-path.md.
+// Client-coordinated reads, which identifiers call "direct reads". A Client that has the ring
+// coordinates most gets itself: it requests the item from one owner and digests from R-1 others. If
+// they all match, the result equals that of a quorum read, with two fewer messages and one fewer
+// hop. In every other case the Client falls back to a server-coordinated get, so the Client never
+// has to reconcile replicas itself. See docs/internals/read-path.md.
 
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
 
-// defaultDirectReadDelay is how long to wait for owners while the typical latency is unknown.
+// defaultDirectReadDelay is how long a client-coordinated read waits before it considers an owner
+// late. It applies until the Client has measured the typical latency.
 const defaultDirectReadDelay = 100 * time.Millisecond
 
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
@@ -41,8 +42,8 @@ type directRead struct {
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
 	group       callGroup
-	// outcome is reported to the concurrency limiter. lateAddr is the address of an owner that did
-	// not respond in time.
+	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateAddr is the
+	// address of an owner that did not respond in time, which the fallback get tries last.
 	outcome  adaptive.Outcome
 	lateAddr string
 }
@@ -149,11 +150,11 @@ func (d *directReader) plan(bucket string, key Key, o *callOptions, now time.Tim
 	return r
 }
 
-// orderOwners orders owners so that the first returns the item and the others return digests. While
-// all owners are healthy, the same one always returns the item, which leaves more cache space on
-// the others. The second owner is chosen, because the first coordinates the item's writes. If an
-// owner is unhealthy or only one is needed, the choice is round-robin, so that a hot key does not
-// load a single node.
+// orderOwners sorts owners in place, so that owners[0] is the one to ask for the item and the rest
+// follow in the order in which to ask for digests. While all owners are healthy, the same one
+// always returns the item, which leaves more cache space on the others. That is the second of the
+// nearest owners, because the first already coordinates the item's writes. If an owner is unhealthy
+// or only one is needed, the choice is round-robin, so that a hot key does not load a single node.
 func (d *directReader) orderOwners(owners []owner, need, numLocal int) {
 	c := d.client
 	slices.SortStableFunc(owners, byProximity(c.opts.datacenter))
@@ -187,7 +188,8 @@ func byProximity(datacenter string) func(a, b owner) int {
 }
 
 // requiredOwners returns the number of owners that a read at level l must contact, given the
-// bucket's default level def. It returns 0 if the level is unsatisfiable or datacenter-aware.
+// bucket's default level def. It returns 0, which rules out a client-coordinated read, if the level
+// cannot be satisfied or is per datacenter, like LocalQuorum.
 func (l Level) requiredOwners(def Level, owners int) int {
 	switch {
 	case l == Default && def == Default:

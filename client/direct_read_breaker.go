@@ -9,9 +9,9 @@ const (
 	// rejectionCooldown is how long client-coordinated reads skip a node that rejected one, for
 	// example because the ring changed or the node is rebuilding.
 	rejectionCooldown = time.Second
-	// If a node's response is overdue and the node has answered no client-coordinated read for
-	// silenceThreshold, such reads skip it for silenceCooldown. Isolated late responses are normal
-	// under load.
+	// A node counts as unresponsive if a response is overdue and the node has answered no
+	// client-coordinated read for silenceThreshold. Such reads then skip it for silenceCooldown.
+	// One late response alone is not enough, because that is normal under load.
 	silenceThreshold = 100 * time.Millisecond
 	silenceCooldown  = 250 * time.Millisecond
 	// When failed client-coordinated reads outnumber successful ones by breakerThreshold, the
@@ -35,7 +35,8 @@ func (r *directReadCooldown) start(now time.Time, d time.Duration) {
 
 func (r *directReadCooldown) active(now time.Time) bool { return now.UnixNano() < r.until.Load() }
 
-// checkSilent records a late response and reports whether the node is unresponsive.
+// checkSilent is called when a response from the node is overdue. It reports whether the node has
+// sent no response for silenceThreshold, and if so, starts a cooldown.
 func (r *directReadCooldown) checkSilent(now time.Time) (silent bool) {
 	if silent = now.UnixNano()-r.lastReply.Load() > int64(silenceThreshold); silent {
 		r.start(now, silenceCooldown)
@@ -73,8 +74,8 @@ func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
 }
 
 // directReadOwners filters owners to those that can serve a client-coordinated read, and sets their
-// endpoints. It returns nil if a local owner has no session yet, so that a server-coordinated get
-// opens one.
+// endpoints. It returns nil if an owner in the client's datacenter has no session stream yet. The
+// caller then falls back to a server-coordinated get, which opens a session.
 func (p *pool) directReadOwners(owners []owner, datacenter, bucket string, now time.Time) []owner {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -70,8 +70,9 @@ func (r *directRead) abandon() {
 }
 
 // wait blocks until all owners have responded or one has failed. It returns false if an owner is
-// late or ctx is done. When all nodes are slow, a fallback get only adds load, so wait gives up on
-// a late owner only if it is unresponsive or the hedging budget allows.
+// late or ctx is done. Giving up leads to a server-coordinated get, which only adds load if all
+// nodes are slow. wait therefore gives up on a late owner only if that owner is unresponsive or the
+// budget for hedged reads allows another request.
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
@@ -118,7 +119,8 @@ func expired(item *pb.GetResponse, latest causal.HLC) bool {
 }
 
 // parseReply returns the reply to a completed call. If the node could not serve the read, it
-// returns nil and suspends client-coordinated reads from that node for a while.
+// returns nil. Depending on the error, it then also makes client-coordinated reads skip that node
+// for a while.
 func (c *directReadCall) parseReply(r *directRead) *pb.OwnReply {
 	reply, err := c.outcome()
 	direct := reply.GetOwn()

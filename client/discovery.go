@@ -29,7 +29,7 @@ type discovery struct {
 	identity atomic.Pointer[clusterIdentity]
 	// roundRobin is the counter that spreads calls across nodes.
 	roundRobin atomic.Uint64
-	// refreshCh triggers an immediate ring refresh.
+	// A send on refreshCh makes refreshLoop fetch the ring immediately.
 	refreshCh chan struct{}
 }
 
@@ -51,7 +51,8 @@ func (d *discovery) refreshLoop(ctx context.Context, interval time.Duration) {
 		case <-ticker.C:
 		case <-d.refreshCh:
 		}
-		// An error means that no node is responding, which calls detect on their own.
+		// Ignore the error. It means that no node is responding, and the user's calls will report
+		// that themselves.
 		_ = d.refreshRing(ctx)
 		// Limit the refresh rate, because a node failure triggers many refresh requests at once.
 		select {
@@ -70,8 +71,8 @@ const (
 	probeCount = 3
 )
 
-// probeLoop probes nodes that were marked slow, so that user calls need not discover their
-// recovery.
+// probeLoop periodically probes the nodes that were marked slow, to find out when they have
+// recovered without risking a user's call on them.
 func (d *discovery) probeLoop(ctx context.Context) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
@@ -128,7 +129,8 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 			continue
 		}
 		if best == nil {
-			defer time.AfterFunc(refreshTimeout, cancel).Stop() // one limit for all remaining nodes, which may be down
+			// One node has answered. The remaining nodes may be down, so they share one timeout.
+			defer time.AfterFunc(refreshTimeout, cancel).Stop()
 		}
 		if best == nil || t.numAlive() > best.numAlive() {
 			best = t

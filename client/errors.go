@@ -59,8 +59,8 @@ var (
 	// ErrArchive indicates that the archive cannot be used for the operation or lacks the requested
 	// data. The error message gives the reason and the remedy.
 	ErrArchive = errors.New("archive operation failed")
-	// ErrDrill indicates that a node refused to inject a fault for a drill. The error message gives
-	// the reason.
+	// ErrDrill indicates that a node refused to inject a fault for a failover drill
+	// ([Client.Disturb]). The error message gives the reason.
 	ErrDrill = errors.New("fault injection rejected")
 
 	// ErrQuorum indicates that too few replicas responded. A write may still have taken effect;
@@ -312,10 +312,10 @@ func parseFailures(metadata map[string]string) (failures []ReplicaFailure) {
 	return failures
 }
 
-// unknownOutcome converts the last error of a write to one that reports that an earlier attempt may
-// have taken effect. The result must not match sentinels that describe only the last attempt,
-// especially ErrUnavailable. A failed precondition is returned unchanged because it holds for all
-// attempts.
+// unknownOutcome converts the last error of a write to ErrOutcomeUnknown, for use when an earlier
+// attempt may have taken effect. The result must not match sentinel errors that describe only the
+// last attempt, especially ErrUnavailable, which promises that nothing was written. A failed
+// precondition is returned unchanged because it holds for all attempts.
 func (e *Error) unknownOutcome() *Error {
 	if e.Is(ErrOutcomeUnknown) || e.Is(ErrPrecondition) {
 		return e

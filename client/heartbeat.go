@@ -17,8 +17,8 @@ import (
 // it. All polls to a node share the pings.
 const (
 	heartbeatInterval = 500 * time.Millisecond
-	// initialMaxSilence is how long a node may leave pings unanswered before a long poll abandons
-	// it.
+	// initialMaxSilence is how long a node may leave pings unanswered before a long poll fails over
+	// to another node. WaitChange doubles the limit after each such failover.
 	initialMaxSilence = 1200 * time.Millisecond
 )
 
@@ -32,7 +32,7 @@ type heartbeat struct{ sent, received atomic.Int64 }
 // poll and returns errSilent.
 func (e *endpoint) whileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
 ) error {
-	if e.conn == nil { // a Client created by Through has no conn to ping
+	if e.conn == nil { // an in-process Client (see Through) has no connection to ping
 		return poll(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -41,7 +41,8 @@ type hedgeState struct {
 	delay  cachedDuration // wait before hedging; 0 disables hedging
 }
 
-// deposit adds share tokens to the hedging budget after a successful read. A hedge costs one token.
+// deposit credits the hedging budget, a token bucket, after a successful read. Each read earns a
+// fraction of a token (see HedgeShare), and each hedged read costs a whole one.
 func (h *hedgeState) deposit() {
 	h.mu.Lock()
 	h.tokens = min(h.tokens+h.share, hedgeBurst)
@@ -76,12 +77,13 @@ func computeHedgeDelay(times []time.Duration) time.Duration {
 	return 0
 }
 
-// quantile is a streaming estimator of the p95 latency. It starts from the p95 of the first
-// hedgeSamples samples. It then moves up 19 steps for each larger sample and down one step for any
-// other, which balances when 5% of the samples are larger. The endpoint's mutex guards it.
+// quantile is a streaming estimator of the p95 latency. The estimate starts as the p95 of the first
+// hedgeSamples samples. After that, each sample above the estimate raises it by 19 steps, and any
+// other sample lowers it by one step. The two cancel out when 1 in 20 samples is above the
+// estimate, which is the p95. The endpoint's mutex guards it.
 type quantile struct {
 	value time.Duration // 0 until there are hedgeSamples samples
-	n     int           // number of samples in first
+	n     int           // number of entries in initialSamples
 	first [hedgeSamples]time.Duration
 }
 
@@ -171,7 +173,7 @@ func (h *hedgeState) readDone(responder *endpoint, took time.Duration, err error
 	}
 }
 
-// hedge is the second request of a hedged read.
+// hedge is the second request of a hedged read, sent to another node because the first is slow.
 type hedge[T any] struct {
 	client *Client
 	addr   string

@@ -25,12 +25,15 @@ import (
 
 const reasonWrongCluster = "WRONG_CLUSTER"
 
-// clusterIdentity identifies a Client's cluster. It is immutable, and nil until the first ring.
+// clusterIdentity identifies a Client's cluster. It is immutable. A Client has none (nil) until it
+// has fetched its first ring.
 type clusterIdentity struct {
-	// id is empty as long as only older nodes have responded.
+	// id is the cluster ID. Older nodes do not send it, so it stays empty until a newer node
+	// responds.
 	id []byte
-	// members holds the node IDs of the newest ring seen, and epoch is that ring's number. Node IDs
-	// are random, so two clusters never share one.
+	// members holds the node IDs of the newest ring seen, and epoch is that ring's number. Without
+	// a cluster ID, the members identify the cluster: node IDs are random, so two clusters never
+	// share one.
 	members map[string]bool
 	epoch   uint64
 	// header is the gRPC metadata that carries the cluster ID on every call.
@@ -87,8 +90,9 @@ func (d *discovery) acceptRing(r *pb.RingResponse) error {
 	}
 }
 
-// fromOtherCluster reports whether the node that the Client called belongs to another cluster. A
-// node can also relay WRONG_CLUSTER from one of its peers; that error lacks the metadata.
+// fromOtherCluster reports whether the node that the Client called belongs to another cluster. The
+// reason WRONG_CLUSTER alone does not prove that, because a node can also relay that error from one
+// of its peers. A relayed error lacks frames.ExpectedClusterKey.
 func (e *Error) fromOtherCluster() bool {
 	_, expected := e.Metadata[frames.ExpectedClusterKey]
 	return expected && e.Reason == reasonWrongCluster
@@ -101,8 +105,9 @@ func (e *Error) fromOtherCluster() bool {
 type clusterCheck struct {
 	client  *Client
 	cluster pb.ClusterClient
-	// numDials counts the connections. verifiedDial is the sequence number of the last one
-	// confirmed to reach the right cluster.
+	// numDials counts the connection attempts to the address, and thereby numbers the connections.
+	// verifiedDial is the number of the last connection that was confirmed to reach the right
+	// cluster. The current connection is verified if the two are equal.
 	numDials, verifiedDial atomic.Uint64
 	// probeSem is a semaphore with one slot: concurrent calls share one verification.
 	probeSem chan struct{}
@@ -144,7 +149,7 @@ func (k *clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map
 func (k *clusterCheck) verify(ctx context.Context) error {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	if call.Method == pb.Cluster_Login_FullMethodName {
-		return nil // the probe would wait for the token that this call fetches
+		return nil // verifying needs a bearer token, which this Login call has yet to fetch
 	}
 	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, nil), refreshTimeout)
 	defer cancel()
@@ -166,12 +171,15 @@ func (k *clusterCheck) verify(ctx context.Context) error {
 	case failure.fromOtherCluster():
 		return err
 	case errors.Is(failure, ErrPermission):
-		return nil // any user may fetch the ring, so the call itself will fail with the reason
+		// Any user may fetch the ring, so the credentials must be invalid. Send the call anyway,
+		// so that it fails with the node's own explanation.
+		return nil
 	case failure.Reason == "" && failure.Code == codes.Unavailable:
 		return nil // the connection that gRPC picked is gone; another one is verified in turn
 	case failure.Reason == reasonNotReady:
-		// A Client that is not yet pinned may inspect a node that has no cluster. Sessions must
-		// wait, because they would stay open and unverified after the node joins a cluster.
+		// The node may not have joined a cluster yet. A Client that has no cluster either may still
+		// call it, for example to get its status. It may not open a session stream, which would
+		// stay open and unverified after the node joins a cluster.
 		if k.client.discovery.identity.Load() == nil && call.Method != pb.KV_Session_FullMethodName {
 			return nil
 		}

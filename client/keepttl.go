@@ -25,7 +25,8 @@ func KeepTTL() CallOption {
 	}
 }
 
-// withTTL returns the call's time to live with t in place of its duration. KeepTTL stays in effect.
+// withTTL returns the TTL to send if the caller asks for t. That is t itself, unless the call uses
+// KeepTTL, in which case t applies only if the item has no value yet.
 func (o *callOptions) withTTL(t *pb.TimeToLive) *pb.TimeToLive {
 	if o.ttl.GetKeep() != nil {
 		return keepTTLProto(t)
@@ -46,8 +47,8 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep} // older nodes reject None: false
 }
 
-// explainKeepTTL rewrites the error with which older nodes reject KeepTTL. They reject the TTL kind
-// None set to false, which this package sends only for KeepTTL.
+// explainKeepTTL rewrites the error with which older nodes reject KeepTTL. For KeepTTL, and only
+// then, this package sends a TTL with None set to false, which older nodes reject as invalid.
 func explainKeepTTL(e *Error) {
 	if e.Reason == reasonInvalidArgument && (strings.Contains(e.Message, "must be a time or none") ||
 		strings.Contains(e.Message, "neither a time nor none")) {

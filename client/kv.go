@@ -26,7 +26,8 @@ func (c *Client) Set(ctx context.Context, bucket string, key Key, value []byte, 
 	return c.put(ctx, "set", bucket, key, value, &o)
 }
 
-// overwriteAllContext is a wildcard context that covers all versions returned by a quorum read.
+// overwriteAllContext is the wildcard causal context that Set sends. It asks the coordinator to
+// read the item from a quorum and replace all versions that it finds.
 var overwriteAllContext = Context{token: "*"}
 
 // Put writes a value. With [WithContext], the value replaces the versions that the context covers.
@@ -128,7 +129,7 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 }
 
 // writeCall describes a put or delete of one item whose value has the given size in bytes. All
-// writes to an item are routed to the same live owner, which serializes them under one latch.
+// writes to an item are routed to the same live owner, which applies them one at a time.
 func writeCall(op, bucket string, key Key, bytes int, o *callOptions) call {
 	return call{
 		op: op, kind: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),

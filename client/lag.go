@@ -25,7 +25,8 @@ const (
 // String returns "green", "yellow", "red" or "unknown".
 func (s Severity) String() string { return enumName(s, "unknown", "green", "yellow", "red") }
 
-// Lag describes a node's repair lag, as reported by that node.
+// Lag describes a node's repair lag, as reported by that node. The repair lag of a partition is the
+// time since anti-entropy last verified that all of its owners have the same data.
 type Lag struct {
 	// Severity is the highest severity in Findings, or [Green] if there are none.
 	Severity Severity
@@ -50,11 +51,12 @@ type Lag struct {
 	// Mended is the number of replicas, local and remote, that this node's anti-entropy exchanges
 	// have repaired since it started.
 	Mended uint64
-	// Setback is the most common failure reason among the watermark rounds that this node leads, or
-	// empty if none are failing. A watermark round verifies that all owners of a partition have the
-	// same data.
+	// Setback explains why the repair lag is not shrinking. Nodes periodically verify that all
+	// owners of a partition have the same data, which is called a watermark round. Setback is the
+	// most common reason why the rounds that this node leads fail, or empty if none are failing.
 	Setback string
-	// SetbackPartitions is the number of partitions whose rounds fail for that reason.
+	// SetbackPartitions is the number of partitions whose verification fails for the reason in
+	// Setback.
 	SetbackPartitions int
 }
 
@@ -74,8 +76,8 @@ func (f LagFinding) String() string {
 	return f.What + ": " + f.Why
 }
 
-// PartitionLag describes the repair lag of one partition, for the buckets with replication
-// factor N.
+// PartitionLag describes the repair lag (see [Lag]) of one partition, for the buckets with
+// replication factor N.
 type PartitionLag struct {
 	// N is the replication factor, and Partition is the partition number.
 	N, Partition int
@@ -88,8 +90,9 @@ type PartitionLag struct {
 	// Rebuilding is true if the replica is excluded from quorums until it has been synchronized
 	// with all other replicas.
 	Rebuilding bool
-	// Reason explains why the last watermark round failed. It is empty if the round succeeded or
-	// its leader did not respond.
+	// Reason explains why the last attempt to verify that all owners have the same data (a
+	// watermark round) failed. It is empty if the attempt succeeded or the node that leads it did
+	// not respond.
 	Reason string
 }
 

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// callKinds lists the operation names in Stats. Any other operation counts as the last entry.
+// callKinds lists the operations for which Stats keeps separate metrics. All remaining operations
+// are counted under the last entry, "other".
 var callKinds = [...]string{"get", "put", "set", "delete", "batch get", "batch put", "query", "scan", "other"}
 
 // Call outcomes, in order of precedence. outcomeNames holds their names in Stats.

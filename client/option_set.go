@@ -61,8 +61,8 @@ var optionKinds = []struct {
 	names string
 	given func(*callOptions) bool
 }{
-	// R and W together describe a quorum configuration, as Consistency does: a call uses the level
-	// that applies to it. W alone on a read, or R alone on a write, is a mistake.
+	// Passing both R and W is treated like Consistency: a read uses R, and a write uses W. Passing
+	// only W to a read, or only R to a write, is a mistake and is rejected.
 	{optR, "R", func(o *callOptions) bool { return o.r != 0 && o.w == 0 }},
 	{optW, "W", func(o *callOptions) bool { return o.w != 0 && o.r == 0 }},
 	{optLevels, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
@@ -83,7 +83,7 @@ var optionKinds = []struct {
 }
 
 // parse applies the options of a call that supports the set s. If any other option is present, the
-// invalid field of the result holds the call's error.
+// optionErr field of the result holds the call's error.
 func (s optionSet) parse(opts []CallOption) callOptions {
 	var o callOptions
 	o.apply(opts)

@@ -136,10 +136,12 @@ type callOptions struct {
 	local         bool
 	usage         bool
 	partitionLags bool
-	// resolver applies only if resolverSet is true, and may then be nil.
+	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
+	// Resolver, even if it is nil.
 	resolver    Resolver
 	resolverSet bool
-	// validated is set if an enclosing call has checked that it supports the options.
+	// validated is set if a composite call, such as Update, has already checked the options and is
+	// forwarding them to one of its reads or writes.
 	validated bool
 	// invalid is the error that any call with these options returns.
 	invalid *Error

@@ -14,10 +14,10 @@ const (
 	// maxConsecutiveSlow is the number of consecutive slow responses after which a node is marked
 	// slow.
 	maxConsecutiveSlow = 2
-	// A pause on a node delays all calls in flight. For pauses up to shortPause, the delayed calls
-	// count as one slow response, because avoiding the node would cost more than the pause did.
-	// That is especially true in linearizable buckets, where switching coordinators costs extra
-	// round trips per item.
+	// A pause on a node delays all calls in flight. If the pause lasts at most shortPause, all of
+	// those calls together count as one slow response, so the node is not marked slow. Avoiding the
+	// node would cost more than the pause did. That is especially true in linearizable buckets,
+	// where switching coordinators costs extra round trips per item.
 	shortPause = 250 * time.Millisecond
 	// A slow node is probed after minEjection. The interval doubles, up to maxEjection, each time
 	// the node is found slow again. It resets once the node has been healthy for
@@ -27,7 +27,8 @@ const (
 	ejectionResetWindow = 30 * time.Second
 )
 
-// outlierState tracks whether a node is a latency outlier. The endpoint's mutex guards it.
+// outlierState tracks whether a node is much slower than the others. Such a node is marked slow
+// ("ejected"), and calls try it last. The endpoint's mutex guards it.
 type outlierState struct {
 	latency         time.Duration // smoothed single-item latency; 0 if unknown
 	consecutiveSlow int           // consecutive slow responses

@@ -99,8 +99,8 @@ func (r *Range) narrowToPrefix() {
 	}
 }
 
-// queryPage fetches one page and filters it by sort key prefix. sent is the number of matching
-// items before a Resolver dropped any.
+// queryPage fetches one page and filters it by sort key prefix. It also returns the number of
+// matching items, including any that a Resolver dropped from the page.
 func (c *Client) queryPage(
 	ctx context.Context, request *pb.QueryRequest, prefix []byte, o *callOptions,
 ) (page Page, sent int, err error) {

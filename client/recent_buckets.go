@@ -8,7 +8,8 @@ import (
 // recentBucketTTL is how long a new bucket may take to propagate to all live nodes.
 const recentBucketTTL = 10 * time.Second
 
-// recentBuckets tracks recently created buckets.
+// recentBuckets tracks the buckets that this Client created within the last recentBucketTTL. Some
+// nodes may not know them yet, so the Client retries unknown-bucket errors for them.
 type recentBuckets struct {
 	mu        sync.Mutex
 	createdAt map[string]time.Time

@@ -28,7 +28,8 @@ type Recovery struct {
 	Node NodeID
 	// Document is the recovered cluster metadata. Pass it to the other survivors.
 	Document []byte
-	// Incarnation is the same on all survivors when the recovery is complete.
+	// Incarnation is a number that identifies this recovery of the cluster. The recovery is
+	// complete when all survivors report the same number.
 	Incarnation uint64
 }
 

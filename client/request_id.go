@@ -41,12 +41,14 @@ func (g *idGenerator) forCall(o *callOptions) (RequestID, error) {
 	return g.generate()
 }
 
-// A frequently written item retains only its most recent request IDs. If it has several
-// coordinators, it can reject even a first attempt with REQUEST_TOO_OLD. If the client generated
-// the ID and no attempt can have taken effect, the client safely resends the write with a new ID.
+// To deduplicate retries, an item stores the request IDs of its writes, but a frequently written
+// item retains only the most recent ones. If several nodes coordinate writes to such an item, even
+// a first attempt can be rejected with REQUEST_TOO_OLD. If the client generated the ID and no
+// attempt can have taken effect, the client safely resends the write with a new ID.
 
-// needsNewID reports whether a write that failed with err may be resent with a new request ID. With
-// a caller-supplied ID, REQUEST_TOO_OLD always means an unknown outcome.
+// needsNewID reports whether a write that failed with err may be resent with a new request ID. It
+// is never true if the caller supplied the ID, because REQUEST_TOO_OLD is then reported as an
+// unknown outcome.
 func needsNewID(err error) bool {
 	e, ok := errors.AsType[*Error](err)
 	return ok && e.Is(ErrTooOld) && !e.Is(ErrOutcomeUnknown) && e.Metadata["evicted"] != ""

@@ -14,11 +14,12 @@ import (
 type kind uint8
 
 const (
-	// kindRead has no side effects.
+	// kindRead marks a call that has no side effects.
 	kindRead kind = iota
-	// kindWrite is idempotent, either inherently or through its request ID.
+	// kindWrite marks a call that is idempotent, either inherently or through its request ID.
 	kindWrite
-	// kindOnce may be resent only if the previous attempt is known to have had no effect.
+	// kindOnce marks a call that is not idempotent. It may be resent only if the previous attempt
+	// is known to have had no effect.
 	kindOnce
 )
 
@@ -54,9 +55,9 @@ func (a attempt) hadNoEffect() bool {
 	return true
 }
 
-// exemptFromBudget reports whether the next attempt is exempt from the retry budget. The exemption
-// applies if this attempt never left the client or reached another cluster, because it then put no
-// load on the client's cluster.
+// exemptFromBudget reports whether the next attempt is exempt from the retry budget. It is exempt
+// if the failed attempt put no load on the client's cluster, either because it was never sent or
+// because it reached a node of another cluster.
 func (a attempt) exemptFromBudget() bool {
 	return !a.sent && a.err.Reason == "" || a.err.fromOtherCluster()
 }
@@ -111,7 +112,8 @@ const (
 	baseAttemptTimeout   = 500 * time.Millisecond
 	minAttemptTimeout    = 100 * time.Millisecond
 	attemptTimeoutFactor = 5
-	// minBytesPerSecond is the lowest expected transfer rate, in bytes per second.
+	// minBytesPerSecond is the lowest expected transfer rate. It determines how much extra time an
+	// attempt gets for a large value.
 	minBytesPerSecond = 4 << 20
 )
 

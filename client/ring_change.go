@@ -37,7 +37,8 @@ func (k RingChangeKind) String() string {
 	return enumName(k, "unknown", "join", "leave", "remove", "replace", "weight", "zone", "partitions", "replicas")
 }
 
-// RingChange is one step of a topology change. Stage it with [Client.StageChanges].
+// RingChange is one step of a topology change. Changes are first staged (queued) with
+// [Client.StageChanges], and then take effect together with [Client.ApplyChanges].
 type RingChange struct {
 	// Kind is the type of change. It determines which of the other fields apply.
 	Kind RingChangeKind
@@ -114,8 +115,8 @@ type RingPlan struct {
 	Changes []RingChange
 	// PartitionsBefore and Partitions are the partition counts before and after the rebalance.
 	PartitionsBefore, Partitions int
-	// ByN has one entry per replication factor, followed by one entry for each bucket whose
-	// replication factor has been or will be changed.
+	// ByN breaks the plan down by replication factor (N). It has one entry per replication factor,
+	// followed by one entry for each bucket whose replication factor has been or will be changed.
 	ByN []PlannedN
 	// Warnings lists possibly unwanted effects of the plan, one line each.
 	Warnings []string

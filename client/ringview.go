@@ -10,8 +10,9 @@ import (
 // RingDescription describes the current ring, its history, and any topology changes that are staged
 // or in progress.
 type RingDescription struct {
-	// Epoch is the current ring epoch. Layout is the number of the current assignment of partitions
-	// to nodes, and NextLayout is the number of the assignment after the rebalance in progress.
+	// Epoch is the current ring epoch. A layout is an assignment of partitions to nodes. Layout is
+	// the version number of the current layout, and NextLayout is that of the layout after the
+	// rebalance in progress.
 	Epoch, Layout, NextLayout uint64
 	// Moving is true while a rebalance is in progress.
 	Moving bool
@@ -89,7 +90,8 @@ type RingEvent struct {
 	Epoch uint64
 	// Kind is the type of event.
 	Kind RingEventKind
-	// FromLayout and ToLayout are the numbers of the rebalance's source and target layouts.
+	// FromLayout and ToLayout are the version numbers of the partition assignments before and after
+	// the rebalance; see [RingDescription.Layout].
 	FromLayout, ToLayout uint64
 	// Time is when the event occurred.
 	Time time.Time

@@ -19,9 +19,9 @@ import (
 // is completed or abandoned.
 type sessionCall struct {
 	id uint64
-	// body is the request, encoded as a field of SessionRequest. The caller encodes it up front,
-	// because the caller may reuse the request's buffers as soon as the call returns, even after a
-	// timeout.
+	// body is the request, encoded as a field of SessionRequest. It is encoded before the call is
+	// queued, because the application may reuse its key and value buffers as soon as the call
+	// returns, even after a timeout.
 	body     []byte
 	size     int       // upper bound on the encoded size in a frame, in bytes
 	deadline time.Time // zero if none
@@ -41,7 +41,8 @@ type callGroup struct {
 	done      chan struct{} // has capacity for one signal per call
 }
 
-// headerBytes is the maximum framing overhead per call.
+// headerBytes is the maximum protobuf overhead per call in a frame: the request's tag and length,
+// plus a tag and a varint each for its ID and its timeout.
 const headerBytes = 1 + 5 + 2*(1+10)
 
 func newSessionCall(kind protowire.Number, request proto.Message, size int) *sessionCall {

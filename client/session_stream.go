@@ -42,8 +42,9 @@ func (s *session) submit(c *sessionCall) error {
 	return nil
 }
 
-// abandon removes a call from the session. sent is true if the request may have reached the node,
-// and open is false if the call has already completed.
+// abandon removes a call from the session. The first result is true if the request may have reached
+// the node. The second is false if there was nothing to remove because the call had already
+// completed.
 func (s *session) abandon(c *sessionCall) (sent, open bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -119,9 +120,9 @@ func (s *session) runStream(ctx context.Context, cancel context.CancelFunc) *sta
 	return streamEndStatus(<-ended) // only the reader receives the stream's status
 }
 
-// streamEndStatus returns the status of a session that has ended. Most codes describe the session
-// rather than its calls, so they become Unavailable, and the calls are retried on another node as
-// after a broken connection.
+// streamEndStatus returns the status of a session that has ended. Most status codes describe the
+// stream and would be misleading as the result of one of its calls. They become Unavailable, so
+// that the calls are retried on another node, as after a broken connection.
 func streamEndStatus(err error) *status.Status {
 	if errors.Is(err, io.EOF) {
 		return status.New(codes.Unavailable, "the node closed the session")
@@ -154,8 +155,8 @@ func (s *session) write(ctx context.Context, st sessionClient) {
 	}
 }
 
-// nextFrame moves one frame's worth of calls from queue to pending, after which they count as sent.
-// It returns nil if there is nothing to send.
+// nextFrame moves one frame's worth of calls from queue to inFlight, after which they count as
+// sent. It returns nil if there is nothing to send.
 func (s *session) nextFrame() *pb.SessionRequests {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -25,11 +25,11 @@ type SlowRequest struct {
 	Outcome string
 	// WaitedFor describes where the request spent its time, longest wait first.
 	WaitedFor string
-	// Room is the time spent waiting for memory quota.
+	// Room is the time that the request waited for the node to have enough free memory quota.
 	Room time.Duration
 	// ForwardedTo is the name of the node to which the request was forwarded, if any.
 	ForwardedTo string
-	// Forwarded is the time spent waiting for that node.
+	// Forwarded is the time spent waiting for the node in ForwardedTo.
 	Forwarded time.Duration
 	// FromNode is true if the request was forwarded from another node.
 	FromNode bool

@@ -7,7 +7,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// topology is the immutable, decoded result of one Ring call.
+// topology is a Client's immutable routing table: the ring, nodes and buckets from one Ring RPC.
 type topology struct {
 	epoch *ring.Epoch
 	// nodes lists the nodes in the order of the Ring reply.
@@ -23,6 +23,8 @@ type nodeRoute struct {
 	rank       livenessRank
 }
 
+// bucketRoute holds the routing information for a bucket: its ID, replication factor and default
+// read level.
 type bucketRoute struct {
 	id uint64
 	n  int
@@ -49,9 +51,9 @@ func rankLiveness(l pb.Liveness) livenessRank {
 	return rankSuspect
 }
 
-// newTopology decodes a Ring reply. If the reply omits the epoch, it reuses the one in previous if
-// the number matches. A node that has not joined a cluster has no epoch, in which case calls go to
-// any node.
+// newTopology decodes a Ring reply. A node omits the ring epoch if the client already has it, in
+// which case newTopology reuses the epoch in previous, provided that its number matches. A node
+// that has not joined a cluster has no epoch, in which case calls go to any node.
 func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) {
 	t := &topology{
 		nodes:   make([]nodeRoute, 0, len(reply.GetNodes())),
@@ -124,8 +126,8 @@ func (t *topology) knownEpoch() *uint64 {
 }
 
 // preference returns the preference list for a partition key, and the number of owners at its
-// start. During a rebalance, the owners in both the old and new layouts count, and nodes that are
-// in both come first. It returns nil if the ring or bucket is unknown.
+// start. During a rebalance, the owners include both the old and the new owners, and nodes that are
+// both come first. It returns nil if the ring or bucket is unknown.
 func (t *topology) preference(bucket string, partition []byte) (rows []nodeRoute, owners int) {
 	b, ok := t.buckets[bucket]
 	if !ok || t.epoch == nil {
@@ -205,7 +207,7 @@ func (d *discovery) route(to target) []string {
 type router struct {
 	now                time.Time
 	pool               *pool
-	lastAddr           string // see target.avoidAddr
+	lastAddr           string // address of a node to try last
 	seen               map[string]bool
 	preferred, avoided []string
 }

@@ -64,8 +64,8 @@ func (t toucher) run(ctx context.Context, ttl CallOption, opts []CallOption) (_ 
 	// value. The last attempt omits the list and touches whichever versions are current, so that
 	// writes to a hot key cannot starve the call.
 	backoff, uncertain := newBackoff(), false
-	// Only linearizable buckets deduplicate touches, so an earlier attempt may have taken effect
-	// even if the last one failed.
+	// If an earlier attempt may have taken effect, report an unknown outcome. The failure of the
+	// last attempt does not rule that out, because only linearizable buckets deduplicate touches.
 	defer func() {
 		if e, ok := errors.AsType[*Error](err); ok && uncertain && !e.Is(ErrOutcomeUnknown) && !e.Is(ErrStaleToken) {
 			err = (&Error{Op: t.name, Code: e.Code, Message: e.Message}).unknownOutcome()

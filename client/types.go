@@ -37,8 +37,8 @@ func (k Key) proto() *pb.ItemKey {
 	return &pb.ItemKey{PartitionKey: k.Partition, SortKey: k.Sort}
 }
 
-// Dot uniquely identifies a write. It consists of the actor (node) that created the version and a
-// hybrid logical clock timestamp.
+// Dot uniquely identifies a write. It consists of the ID of the node that created the version (the
+// [Actor]) and a hybrid logical clock timestamp.
 type Dot = causal.Dot
 
 // Components of a [Dot].
@@ -137,8 +137,9 @@ type Result struct {
 	// a merge, Versions holds the merged value, which has no dot or request ID. If the Resolver
 	// returned [ErrDelete], Versions is empty.
 	Resolved []Version
-	// Context covers all versions of the item, including those in Resolved, the tombstone of a
-	// deleted item and expired versions.
+	// Context is the causal context to pass to [WithContext] to replace what was read. It covers
+	// all versions of the item, including those in Resolved, the tombstone of a deleted item and
+	// expired versions.
 	Context Context
 	// Answered is the number of replicas that responded. Fallbacks is how many of them were
 	// fallbacks rather than owners.
@@ -194,7 +195,7 @@ type Item struct {
 	// Unresolved is an [*Error] if the [Resolver] failed on this item's siblings, and nil
 	// otherwise. Such a failure does not stop the query or scan.
 	Unresolved error
-	// Context covers all versions, including those in Resolved. It is zero if
+	// Context is the causal context of all versions, including those in Resolved. It is zero if
 	// [ScanOptions.KeysOnly] is set.
 	Context Context
 }
@@ -218,8 +219,9 @@ type Written struct {
 	Dot Dot
 	// RequestID is the request ID of the write.
 	RequestID RequestID
-	// Context covers the new version and the versions that it replaced. It is zero if the item has
-	// other versions, in which case the caller must read the item before it can replace them.
+	// Context is a causal context that covers the new version and the versions that it replaced. It
+	// is zero if the item has other versions, in which case the caller must read the item before it
+	// can replace them.
 	Context Context
 	// Acknowledged is the number of replicas that had acknowledged the write when the call
 	// returned. Fallbacks is how many of them were fallbacks rather than owners.

@@ -18,8 +18,9 @@ type UndoRequest struct {
 	From, To time.Time
 	// Prefix restricts the undo to partition keys with this prefix.
 	Prefix []byte
-	// Fence is the fencing token for reverting items that have one. If it is 0, each item's token
-	// at From is used, so an item that was written with a higher token is skipped.
+	// Fence is the fencing token ([WithFence]) with which to write the items that have one. If it
+	// is 0, each item is written with the token that it had at From, so the undo skips an item that
+	// has since been written with a higher token.
 	Fence uint64
 	// Apply reverts the items. If it is false, the task only lists them.
 	Apply bool
@@ -45,7 +46,7 @@ const (
 	UndoFailed UndoOutcome = "failed"
 )
 
-// UndoItem is an item that changed in the window of an undo.
+// UndoItem is an item that changed during the time window that an undo reverts.
 type UndoItem struct {
 	// Key is the key of the item.
 	Key Key
@@ -53,8 +54,9 @@ type UndoItem struct {
 	Change string
 	// Outcome is what the undo did.
 	Outcome UndoOutcome
-	// Reason is "written-since", "fenced" or "lease" for a skipped item, and the error message for
-	// a failed one.
+	// Reason explains why an item was skipped: it was written after the window ("written-since"),
+	// has a higher fencing token ("fenced"), or is a lease ("lease"). For a failed item, Reason is
+	// the error message.
 	Reason string
 }
 
@@ -68,8 +70,8 @@ type UndoItem struct {
 //
 // A write that is concurrent with a revert wins in a linearizable bucket, and becomes a sibling in
 // a bucket with siblings. In a last-write-wins bucket, a write that arrives between the undo's read
-// and its write of the item is lost, and [UndoOverwrote] reports most such cases. An
-// unarchived write that only unreachable nodes have is lost without a report.
+// and its write of the item is lost, and [UndoOverwrote] reports most such cases. A write is lost
+// without a report if it is not archived yet and only unreachable nodes have it.
 //
 // Possible errors include [ErrArchive], [ErrUnknownBucket] and [ErrInvalidArgument].
 //

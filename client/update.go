@@ -26,8 +26,8 @@ type Updated struct {
 	// Versions is the number of versions that the item had when it was last observed. More than one
 	// means that siblings remain, which the next read can resolve.
 	Versions int
-	// Context covers the item's versions after the update. It is zero if siblings remain, because
-	// the update has not seen all of them.
+	// Context is the causal context of the item's versions after the update. It is zero if siblings
+	// remain, because the update has not seen all of them.
 	Context Context
 }
 
@@ -102,7 +102,8 @@ type update struct {
 	key       Key
 	opts      []CallOption
 	requestID RequestID
-	// readsLeft is the number of reads remaining.
+	// readsLeft counts down from maxUpdateReads with each read. It bounds the attempts to resolve
+	// siblings.
 	readsLeft int
 }
 
@@ -145,8 +146,8 @@ func (u *update) change(ctx context.Context, f func(*Result) ([]byte, error)) (*
 func (u *update) resolveSiblings(ctx context.Context, done *Updated) {
 	backoff := newBackoff()
 	for done.Versions > 1 && u.readsLeft > 0 {
-		// Every writer that created a sibling tries to resolve. The jitter lets one finish first
-		// and save the others the work.
+		// Every client that wrote one of the siblings runs this loop. The random delay lets one of
+		// them resolve the siblings first, which saves the others the work.
 		if !workers.Sleep(ctx, backoff.next()) {
 			return
 		}

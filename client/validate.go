@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// This file validates the arguments of options: a value is rejected only if every node would reject
-// it. option_set.go decides which options a call supports.
+// This file validates the values passed to options. The client rejects a value only if every node
+// would reject it too. option_set.go decides which options a call supports.
 
 // invalidError returns the error for an invalid option. reason is the one that a node would return.
 func invalidError(reason, format string, args ...any) *Error {

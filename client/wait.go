@@ -14,7 +14,7 @@ import (
 // another node is tried.
 const pollTimeout = 30 * time.Second
 
-// replyMargin is the maximum time by which a node ends a long poll ahead of the call's deadline.
+// A node answers a long poll shortly before the call's deadline, at most replyMargin before it.
 const replyMargin = 100 * time.Millisecond
 
 // WaitChange blocks until the current version of an item in a linearizable bucket differs from
@@ -75,8 +75,9 @@ func (c *Client) WaitChange(
 	}
 }
 
-// pollChange performs one long poll. If the node stops responding, it returns that node instead of
-// an error, because all waiters fail over at the same time and must not exhaust the retry budget.
+// pollChange performs one long poll. If the node stops responding, it returns that node and no
+// error, and the caller fails over. An error would trigger a retry, and because all calls that wait
+// on the node fail at once, their retries would exhaust the retry budget.
 func (c *Client) pollChange(ctx context.Context, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,

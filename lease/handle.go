@@ -32,8 +32,8 @@ func newHandle(c *client.Client, name string, opts []Option) (*handle, error) {
 func (s *handle) key() client.Key { return client.NewKey(s.name, "") }
 
 // writeUntilKnown performs a write and repeats it with the same request ID until its outcome is
-// known, the ID is too old, or ctx is done. sent is the time of the first attempt, before which the
-// write cannot have taken effect.
+// known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The write
+// cannot have taken effect earlier, so it is safe to measure the lease's TTL from then.
 func writeUntilKnown(
 	ctx context.Context, write func(...client.CallOption) (*client.Written, error), opts ...client.CallOption,
 ) (w *client.Written, sent time.Time, err error) {
@@ -48,8 +48,9 @@ func writeUntilKnown(
 }
 
 // put writes the lease if condition holds, and returns i updated with the new version and
-// expiration times. A node may see the lease expire before its holder does, by up to twice the
-// clock offset, so the stored TTL includes that margin.
+// expiration times. Because clocks differ, a node may consider the lease expired before its holder
+// does, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL by
+// that margin.
 func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
 	margin := 2 * defaultClockOffset
 	w, sent, err := writeUntilKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
@@ -70,8 +71,9 @@ func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (
 	return i, nil
 }
 
-// currentHolder reports whether err is a failed condition, and returns the holder at that time, or
-// nil if the lease was free.
+// currentHolder extracts the lease's holder from the error of a conditional write. conflict is true
+// if the write's condition was not met. i is then the holder at that time, or nil if the lease was
+// free.
 func (s *handle) currentHolder(err error) (i *Info, conflict bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrPrecondition) {

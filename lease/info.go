@@ -37,8 +37,9 @@ type record struct {
 	Holder string `json:"holder"`
 	Label  string `json:"label,omitempty"`
 	TTL    string `json:"ttl"`
-	// Token is the fencing token in hexadecimal. It is omitted until the first renewal, because the
-	// token is the timestamp of the acquiring write, which is unknown until that write completes.
+	// Token is the fencing token in hexadecimal. The token is the timestamp of the write that
+	// acquired the lease, so that write cannot contain it. The field is therefore empty until the
+	// first renewal.
 	Token string `json:"token,omitempty"`
 }
 

@@ -45,8 +45,8 @@ func (s *handle) get(ctx context.Context) (*Info, error) {
 
 // checkBucket returns an error if the bucket is known not to be linearizable. Nodes reject lease
 // writes to such a bucket, but reads succeed and would report ordinary items as leases. A failure
-// to list the buckets is ignored. The call is not hedged and can wait for a paused node, so callers
-// make it only after finding a value that is not a lease.
+// to list the buckets is ignored. Listing the buckets can block on a paused node, because it is not
+// a hedged read, so checkBucket is called only after finding a value that is not a lease.
 func (s *handle) checkBucket(ctx context.Context) error {
 	buckets, _ := s.client.ListBuckets(ctx)
 	for _, b := range buckets {

@@ -100,7 +100,8 @@ func (c *Cluster) Settle() {
 	}
 }
 
-// pendingReason describes a node whose view is out of date, or returns "" if there is none.
+// pendingReason explains why Settle must keep waiting: it describes a node whose view of the other
+// nodes' liveness is out of date. It returns "" if there is no such node.
 func (c *Cluster) pendingReason() string {
 	for observer := range c.Nodes() {
 		if c.inner.Node(observer) == nil {

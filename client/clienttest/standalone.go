@@ -15,7 +15,7 @@ type standaloneTB struct {
 	failures []error
 }
 
-// failure is the panic value of a fatal error.
+// failure is the value with which standaloneTB.Fatal and Fatalf panic.
 type failure struct{ error }
 
 // try runs f and returns its fatal error, if any.

@@ -28,8 +28,9 @@ func ParseDistribution(s string) (Distribution, error) {
 	return "", fmt.Errorf("invalid distribution %q: must be %s, %s or %s", s, Zipfian, Uniform, Latest)
 }
 
-// numZipfRanks is the number of ranks in the scrambled zipfian distribution. As in YCSB, it is
-// independent of the item count, so the hottest item gets 1 in 26 accesses at any size.
+// numZipfRanks is the number of popularity ranks that the zipfian distribution draws from; each
+// rank is then hashed to an item. As in YCSB, the number is independent of the item count, so the
+// hottest item gets 1 in 26 accesses at any size.
 const numZipfRanks = 10_000_000_000
 
 // zipfSpaceZeta caches zeta(numZipfRanks, zipfTheta), the normalization constant of the

@@ -9,7 +9,8 @@ import (
 // (see Workload.Grouped).
 const groupSize = 1000
 
-// Items numbers the items of a run from 0 and maps them to keys. It is safe for concurrent use.
+// Items is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
+// maps those numbers to keys. It is safe for concurrent use.
 type Items struct {
 	numPreloaded uint64
 	grouped      bool
@@ -54,8 +55,9 @@ func (s *Items) nextInsert() uint64 {
 	return s.nextItem - 1
 }
 
-// ackInsert records that an insert has ended. Failed inserts are acknowledged too: the gap causes
-// an occasional read miss, whereas holding back all later items would change the workload.
+// ackInsert records that an insert has ended. A failed insert counts as well, although reads of its
+// item will miss. Otherwise numStored would never advance past that item, and no later item would
+// be read, which would change the workload.
 func (s *Items) ackInsert(item uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -82,7 +84,7 @@ func (s *Items) Key(item uint64) Key {
 		return Key{Partition: name}
 	}
 	groups := (s.numPreloaded + groupSize - 1) / groupSize
-	// Do not group by the hash that orders the sort keys, or each group would hold a contiguous
-	// range of them.
+	// Derive the partition key from the item number, not from the hash in the sort key. Otherwise
+	// each partition key would hold a contiguous range of the sort keys.
 	return Key{Partition: fmt.Appendf(nil, "group%016x", scramble(item%groups)), Sort: name}
 }

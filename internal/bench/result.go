@@ -17,8 +17,8 @@ type Result struct {
 	// NotStarted counts open-loop operations that were due but found no free worker before the run
 	// ended.
 	NotStarted uint64 `json:"not_started"`
-	// Lag is the delay between the scheduled and actual start of operations. It is negligible in a
-	// closed loop, where operations have no fixed schedule.
+	// Lag is the start lag: the delay between the scheduled and actual start of operations. It is
+	// negligible in a closed loop, where operations have no fixed schedule.
 	Lag Latency `json:"start_lag"`
 	// Interrupted reports whether the run was canceled early.
 	Interrupted bool `json:"interrupted"`

@@ -30,7 +30,8 @@ type Options struct {
 	Even bool
 	// Seed seeds all random choices.
 	Seed uint64
-	// Do executes an operation. ErrorKind maps its errors to a small set of labels.
+	// Do executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
+	// the result counts failures.
 	Do        Target
 	ErrorKind func(error) string
 }

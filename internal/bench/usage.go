@@ -156,8 +156,8 @@ func checkComparable(before, after Sample) error {
 
 // sameProcess reports whether x and y come from one process. y must have been scraped after x in
 // both passes. Equal start times are not sufficient, because processes started together can share a
-// clock tick. Within one process, however, the allocated-bytes counter is also monotonic across the
-// four interleaved scrapes.
+// clock tick. So sameProcess also checks the allocated-bytes counter: if x and y read the same
+// counter, its four readings cannot decrease in the order in which they were scraped.
 func sameProcess(x, y Sample) bool {
 	if x.Host != y.Host || x.First[metricStartTime] == 0 || x.First[metricStartTime] != y.First[metricStartTime] {
 		return false

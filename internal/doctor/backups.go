@@ -11,8 +11,8 @@ import (
 // problem and an alert should fire.
 const MaxBackupLag = 30 * time.Second
 
-// UncheckedReason explains why check does not show which points in time can be restored from the
-// backup archive. It returns "" if the check has completed.
+// UncheckedReason explains why the check of the backup archive has no result, so that the
+// restorable times are unknown. It returns "" if the check has completed.
 func UncheckedReason(check *client.ArchiveCheck) string {
 	switch {
 	case check == nil:

@@ -220,8 +220,8 @@ func checkRing(s *clusterState) (findings []Finding) {
 			})
 		}
 	}
-	// Applied changes remain in Staged until the rebalance commits, so that an abort can restore
-	// them. Staged changes are therefore reported only if no rebalance is running.
+	// Topology changes remain in Staged while their rebalance runs, so that they are still staged
+	// after an abort. Warn about unapplied changes only if no rebalance is running.
 	if len(s.ring.Staged) > 0 && !s.ring.Moving {
 		findings = append(findings, Finding{
 			State: StateWarn,

@@ -30,8 +30,9 @@ func Outcome(r client.ReplicaTrace) string {
 	return strings.Join(words, ", ")
 }
 
-// Dots formats version identifiers (dots) as their timestamps and the first six hex digits of their
-// writers' actor IDs, which suffices to distinguish the versions of an item.
+// Dots formats version identifiers (dots) for display. Each appears as its timestamp and the first
+// six hex digits of the ID of the node that wrote it (the dot's actor), which suffices to
+// distinguish the versions of an item.
 func Dots(versions []client.Dot) string {
 	if len(versions) == 0 {
 		return "none"

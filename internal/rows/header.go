@@ -83,8 +83,8 @@ func bestDelimiter(w *window, off int, candidates, keys []string) (best string, 
 	return best, columns, false
 }
 
-// findLaterHeaderLine returns the number of a line after the first that has all keys as columns, or
-// 0.
+// findLaterHeaderLine looks for the header below the first line, in case that line is a title. It
+// returns the number of the first line that has all keys as column names, or 0 if there is none.
 func findLaterHeaderLine(w *window, candidates, keys []string) int {
 	if len(keys) == 0 {
 		return 0
@@ -110,8 +110,8 @@ func isPadded(header []byte, delimiter string) bool {
 
 // column is a column of a table.
 type column struct {
-	// title is the text in the header. A column without a title is omitted from rows in which its
-	// field is empty.
+	// title is the column's text in the header line. If both the title and a row's field are empty,
+	// the row's JSON object omits the column.
 	title string
 	// name is the field name as a JSON string.
 	name []byte
@@ -139,8 +139,9 @@ func newColumns(titles []string) ([]column, error) {
 	return columns, nil
 }
 
-// readHeader consumes the header. If the quoting of a TSV file is being detected and its header
-// contains quotation marks, the header decides whether they enclose fields.
+// readHeader consumes the header. In a TSV file, quotation marks may either enclose fields or be
+// ordinary text. If the user did not specify which and the header contains any, the header decides
+// for the whole file.
 func (t *table) readHeader() error {
 	text, _, err := t.window.peekLine(0)
 	if err != nil {

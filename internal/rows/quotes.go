@@ -8,7 +8,7 @@ import (
 	"io"
 )
 
-// Quotes says what quotation marks mean in a CSV or TSV file.
+// Quotes specifies how quotation marks are interpreted in a CSV or TSV file.
 type Quotes string
 
 const (
@@ -31,8 +31,8 @@ func ParseQuotes(s string) (Quotes, error) {
 const quotesFlagHint = "use --quotes csv if the fields are enclosed in quotation marks, " +
 	"or --quotes none if quotation marks are part of the text"
 
-// quoteEvidence records, for each observation about a TSV file, the first line on which it was
-// made, or 0.
+// quoteEvidence collects the clues to whether the quotation marks in a TSV file enclose fields or
+// are ordinary text. Each field is the number of the first line that shows the clue, or 0.
 type quoteEvidence struct {
 	// quotedFieldLine is the first line with a field in well-formed quotes.
 	quotedFieldLine int
@@ -47,8 +47,8 @@ type quoteEvidence struct {
 	// bareQuoteLine is the first line with an unquoted field that contains a quote, which a
 	// spreadsheet would have escaped.
 	bareQuoteLine int
-	// mergedRowsLine is the first line with a quoted field that spans several lines that are
-	// complete rows on their own.
+	// mergedRowsLine is the first line with a quoted field that spans several lines, although those
+	// lines would each be a complete row if the quotes were ignored.
 	mergedRowsLine int
 }
 

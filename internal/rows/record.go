@@ -8,8 +8,8 @@ import (
 )
 
 // window is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are relative
-// to the first unconsumed byte. It reads only as far as its callers look, so it works on an open
-// pipe.
+// to the first unconsumed byte. It waits only for as much input as its callers peek at, so it also
+// works on a pipe that stays open.
 type window struct {
 	r   io.Reader
 	buf []byte

@@ -61,8 +61,8 @@ type Row struct {
 type Reader struct {
 	// Format is the specified or detected format.
 	Format Format
-	// Seekable reports whether rows are lines of the raw file, so that Resume can continue at the
-	// End of any row.
+	// Seekable is true if each row is a line of the file as stored, without decompression or
+	// conversion. Row.End is then a file offset from which Resume can continue.
 	Seekable bool
 	next     func() (Row, error)
 }

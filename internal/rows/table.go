@@ -160,7 +160,8 @@ func (t *table) checkFields(r record) error {
 	err := fmt.Errorf("wrong number of fields: expected %d, found %d", want, got)
 	switch {
 	case got > want && allBlank(r.fields[want:]):
-		// The extra fields are not dropped: an unquoted delimiter inside a value looks the same.
+		// Reject the row instead of dropping its blank extra fields. They could also result from an
+		// unquoted delimiter inside a value, which shifts the remaining fields.
 		name := delimiterName(t.dialect.delimiter)
 		return fmt.Errorf("%w: the row has a trailing %s; remove that delimiter, "+
 			"or add one to the end of the header line", err, name)

@@ -32,14 +32,14 @@ const (
 	// truncated to maxFailureBytes.
 	failureKeyPrefix = "failed-"
 	maxFailureBytes  = 200
-	// lowWatermarkKey is the metadata key for the low watermark below which a replica rejects new
-	// writes.
+	// lowWatermarkKey is the metadata key for the cutoff timestamp in a storage.LateWriteError. The
+	// replica rejects new writes with timestamps at or below the cutoff.
 	lowWatermarkKey = "below-floor"
 	// recordBytesKey is the metadata key for the size of a record that exceeded the reader's size
 	// limit.
 	recordBytesKey = "bytes"
-	// evictedKey is the metadata key that marks a REQUEST_TOO_OLD whose request id is still within
-	// the retry window. See Fault.Evicted.
+	// evictedKey is the metadata key that marks a REQUEST_TOO_OLD error as caused by eviction of
+	// request IDs, not by an ID that is older than the retry window. See Fault.Evicted.
 	evictedKey = "evicted"
 )
 
@@ -56,8 +56,9 @@ type Fault struct {
 	Metadata map[string]string
 }
 
-// Evicted reports whether a write was rejected because its request id may have been evicted from
-// the causal history of a frequently written item.
+// Evicted reports whether a write was rejected because the replica cannot tell whether it is a
+// duplicate. A frequently written item retains only its latest request IDs, and this write's ID may
+// have been evicted.
 func (f *Fault) Evicted() bool {
 	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[evictedKey] != ""
 }
@@ -156,8 +157,9 @@ func From(err error) *Fault {
 	return f
 }
 
-// ConvertWriteError converts a local or remote replica's rejection of a write below its low
-// watermark to a *coordinator.TooLateError. It returns other errors unchanged.
+// ConvertWriteError returns a *coordinator.TooLateError if a local or remote replica rejected a
+// write because its timestamp was too old (see storage.LateWriteError). It returns other errors
+// unchanged.
 func ConvertWriteError(err error) error {
 	if late, ok := errors.AsType[*storage.LateWriteError](err); ok {
 		return &coordinator.TooLateError{ClosedTimestamp: late.Cutoff, Err: err}
@@ -176,8 +178,8 @@ func ConvertWriteError(err error) error {
 	return &coordinator.TooLateError{ClosedTimestamp: causal.HLC(lowWatermark), Err: err}
 }
 
-// ConvertVoteError wraps an owner's disk-full reply to a Paxos vote request in a
-// *coordinator.UnableError. It returns other errors unchanged.
+// ConvertVoteError returns a *coordinator.UnableError if a replica could not answer a Paxos request
+// because its disk is full. It returns other errors unchanged.
 func ConvertVoteError(err error) error {
 	if err != nil && From(err).Reason == pb.Reason_REASON_DISK_FULL {
 		return &coordinator.UnableError{Err: err}
@@ -291,8 +293,8 @@ func (f *Fault) setCodeFromReason() {
 	}
 }
 
-// bucketOp matches the operation at the start of a bucket error. The client prefixes the message
-// with the same operation.
+// bucketOp matches the operation name at the start of a bucket error's message. FromBucketError
+// removes the name, because the client prefixes the message with it again.
 var bucketOp = regexp.MustCompile(`^(failed to )?(create|alter|drop|restore) bucket "`)
 
 // FromBucketError is like From, for errors from creating, altering, dropping or restoring a bucket.
@@ -329,7 +331,7 @@ func FromBucketError(err error) *Fault {
 }
 
 // ClassifyCoordinatorError classifies the error from an attempt to coordinate a write, so that the
-// dispatcher can decide whether to try another coordinator.
+// node that received the write can decide whether to try another coordinator.
 func ClassifyCoordinatorError(err error) coordinator.Failure {
 	f := From(err)
 	retryable, mayHaveStarted := classifyFailure(err, f.Reason)

@@ -20,8 +20,9 @@ var (
 )
 
 const (
-	// maxRunning limits concurrent tasks, maxFinishedTasks the finished tasks that are retained,
-	// and maxParts the finished units of work (see Part) that are retained per task.
+	// maxRunning limits the number of concurrent tasks. maxFinishedTasks limits how many finished
+	// tasks are retained. maxParts limits how many finished units of work (see Part) each task
+	// retains.
 	maxRunning       = 16
 	maxFinishedTasks = 100
 	maxParts         = 10_000

@@ -28,7 +28,8 @@ func Parse(text string) (time.Duration, error) {
 	} else {
 		days = strings.TrimPrefix(days, "+")
 	}
-	// time.ParseDuration would accept a unit or second sign in days, and a sign or bare 0 in rest.
+	// Both parts go through time.ParseDuration, which accepts too much. Reject a unit or a second
+	// sign before the "d", and a sign or a bare 0 after it.
 	if strings.Trim(days, "0123456789.") != "" || strings.ContainsAny(rest, "+-") || rest == "0" {
 		return 0, ErrInvalid
 	}

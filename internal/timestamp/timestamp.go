@@ -29,7 +29,8 @@ const (
 	zoneComment = `(?: [A-Z]{3,5}| ` + offset + `| \([A-Z ]+\)|\[[A-Z_/]+\])?`
 	zone        = `(?: ?(?:(?:GMT|UTC)?(?P<offset>` + offset + `)` + zoneComment +
 		`|(?P<zone>Z|[A-Z]{2,5})))?`
-	// Go appends a monotonic clock reading to a time, and Starling a counter to an HLC timestamp.
+	// suffix matches two endings that are ignored: the monotonic clock reading that Go prints after
+	// a time, and the logical counter that Starling prints after a hybrid logical clock timestamp.
 	suffix = `(?: M=[+-][\d.]+|/\d+)?`
 )
 
@@ -57,10 +58,10 @@ var (
 	numericDate    = regexp.MustCompile(`^` + weekday + `\d\d?[-/.]\d\d?[-/.]\d\d`)
 )
 
-// Parse returns the instant that text denotes. Text without a zone is in the time zone of now, and
-// text without a year is in the most recent year that does not put its date after tomorrow.
+// Parse returns the instant that text denotes. If text has no time zone, Parse uses now.Location().
+// If it has no year, Parse uses the most recent year in which the date is no later than tomorrow.
 //
-// The only zone abbreviations accepted are UTC, GMT and those of the zone of now, because
+// The only zone abbreviations accepted are UTC, GMT and those of now.Location(), because
 // abbreviations are not unique. Error messages do not quote the input.
 func Parse(text string, now time.Time) (time.Time, error) {
 	text = strings.ToUpper(strings.Join(strings.Fields(text), " "))
@@ -198,11 +199,12 @@ func withOffset(wall time.Time, offset string) (time.Time, error) {
 	return wall.Add(-utcOffset), nil
 }
 
-// inLocation returns the only instant at which clocks in loc show wall. If abbreviation is not
-// empty, it must be in effect at that instant.
+// inLocation returns the instant at which clocks in loc show the date and time in wall, or an error
+// unless there is exactly one. If abbreviation is not empty, it must be in effect at that instant.
 func inLocation(wall time.Time, abbreviation string, loc *time.Location) (time.Time, error) {
 	var found []time.Time
-	// These are the offsets before and after any clock change near wall.
+	// Try the zone's UTC offsets from one day earlier and one day later. They differ if there is a
+	// clock change, such as the start of daylight saving time, near wall.
 	for _, days := range []int{-1, 1} {
 		_, offsetSeconds := wall.AddDate(0, 0, days).In(loc).Zone()
 		t := wall.Add(-time.Duration(offsetSeconds) * time.Second).In(loc)
