@@ -149,7 +149,7 @@ func (c *Cluster) Status(i int) (*pb.StatusResponse, error) {
 	return c.Admin(i).Status(ctx, &pb.StatusRequest{Local: true})
 }
 
-// Liveness returns the liveness of node of, as seen by node by.
+// Liveness returns the liveness of the target node, as seen by the observer node.
 func (c *Cluster) Liveness(of, by int) pb.Liveness {
 	st, err := c.Status(by)
 	if err != nil {

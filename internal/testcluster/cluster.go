@@ -36,12 +36,13 @@ type Options struct {
 	// Spare is the number of additional nodes, indexed after the others, that are not started and
 	// take no part in bootstrap.
 	Spare int
-	// ManualMoves lets the test drive rebalances; see node.Options.
+	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
+	// that the test can drive each step. See node.Options.ManualMoves.
 	ManualMoves bool
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
-	// Foreign indicates that unrelated goroutines start and exit in this process. The leak check
-	// then considers only goroutines started by the cluster's nodes.
+	// Foreign is set if goroutines unrelated to the cluster start and exit in this process. The
+	// leak check then considers only goroutines started by the cluster's nodes.
 	Foreign bool
 }
 
@@ -53,7 +54,7 @@ type Cluster struct {
 	*clusterState
 }
 
-// clusterState is the state shared by a Cluster and the per-subtest copies that Cluster.In returns.
+// clusterState is the state shared by a Cluster and the copies that Cluster.ForSubtest returns.
 type clusterState struct {
 	o       Options
 	label   string // pprof label of the nodes' goroutines

@@ -142,8 +142,8 @@ func (c *Cluster) Wipe(i int) {
 	m.fs = vfs.NewCrashableMem()
 }
 
-// Image snapshots the disk of a stopped node. putBack rolls the disk back to the snapshot; the node
-// must be stopped then too.
+// Image snapshots the disk of a stopped node. The returned function rolls the disk back to the
+// snapshot, and must also be called while the node is stopped.
 func (c *Cluster) Image(i int) (putBack func()) {
 	m := c.members[i]
 	m.mu.Lock()

@@ -24,8 +24,8 @@ type dialer struct {
 	conns   map[*linkConn]struct{}
 }
 
-// waitForLink blocks while traffic on l is blocked, and then for the link's delay. The in-memory
-// gossip network stores these faults for peer connections as well.
+// waitForLink blocks while link l is cut, and then sleeps for the link's delay. Peer connections
+// use real TCP, but their faults are recorded in the in-memory gossip network.
 func (d *dialer) waitForLink(l link, done <-chan struct{}) error {
 	return d.network.Pass(gossipHost(l.from), gossipHost(l.to), done)
 }

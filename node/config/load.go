@@ -32,9 +32,10 @@ var serviceLinkPattern = regexp.MustCompile(
 // maxFileBytes limits the size of the configuration file, in case the wrong file is given.
 const maxFileBytes = 1 << 20
 
-// layer is one source of settings.
+// layer holds the settings from one source: the file, the environment or the flags.
 type layer struct {
-	values    map[string]any
+	values map[string]any
+	// formatKey spells a key as the user writes it in this source, for error messages.
 	formatKey func(key string) string
 	// errPrefix is the prefix for errors from this source.
 	errPrefix string

@@ -39,7 +39,8 @@ func withoutPassword(text string) string {
 	return address.String()
 }
 
-// Named returns the keys of the free-form settings, which can identify machines or directories.
+// Named returns the keys of the settings whose values are names, addresses or paths. Such values
+// can identify machines or directories, so diagnostic reports can replace them with pseudonyms.
 func Named() []string {
 	return []string{
 		"name", "dir", "zone", "client-addr", "peer-addr", "gossip-addr", "http-addr", "client-advertise",

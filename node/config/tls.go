@@ -39,8 +39,9 @@ func (c Config) Rights() bool {
 	return c.PortTLS() == TLSRequire && c.PeerTLS() == TLSRequire && c.Auth != AuthOff
 }
 
-// RightsLater reports whether clients may still use plaintext, but will be subject to permissions
-// once TLS is required.
+// RightsLater reports whether permission checks run as a dry run. That is the case during a
+// migration to TLS, when nodes already require TLS from each other but still accept plaintext from
+// clients. Permissions are enforced once clients must use TLS too.
 func (c Config) RightsLater() bool {
 	return c.PortTLS() == TLSAccept && c.PeerTLS() == TLSRequire && c.Auth != AuthOff
 }

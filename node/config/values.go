@@ -18,8 +18,8 @@ import (
 // "10MB".
 type Bytes int64
 
-// units lists the size suffixes in lower case. Binary units come first, because String indexes
-// them.
+// units lists the size suffixes in lower case. The binary units must stay first, because
+// Bytes.String looks them up by index.
 var units = []struct {
 	suffix string
 	size   int64

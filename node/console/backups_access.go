@@ -17,21 +17,26 @@ type backupsPage struct {
 	Restore    string           // the latest restorable time
 	Since      string           // the start of the restorable period that ends at Restore
 	Lost       string           // the current data loss window
-	Warning    string           // the problem or error of the archive check
+	Warning    string           // a problem that the archive check found, or its error
 	Late       []laggingNodeRow // the nodes that are delaying the archive
-	LateMore   int
+	LateMore   int              // the number of such nodes that are not listed
 	Objectives []objectiveRow
 	Drills     []drillRow
 	Problem    string // the error from listing drills
 }
 
+// laggingNodeRow describes a node that is delaying the archive. Until is the time up to which its
+// writes are archived, and Waiting is the size of its pending uploads.
 type laggingNodeRow struct{ Name, Until, Waiting, Problem string }
 
+// objectiveRow compares a bucket's data loss window (Loss) with its RPO, and its estimated restore
+// time (Restore) with its RTO.
 type objectiveRow struct {
 	Bucket, Loss, RPO, Restore, RTO string
 	State                           badge
 }
 
+// drillRow is one row of the table of restore and failover drills.
 type drillRow struct {
 	Began, Kind, Details, Problems string
 	State                          badge
@@ -138,9 +143,9 @@ func newDrillRow(d client.Drill) drillRow {
 // accessPage is the data of the Access page, which lists the permissions of users and roles.
 type accessPage struct {
 	Rows               []grantRow
-	Name               string
-	First, Last, Found int
-	Previous, Next     string
+	Name               string // the text by which the rows are filtered
+	First, Last, Found int    // the page shows rows First to Last of Found matches
+	Previous, Next     string // links to the adjacent pages
 }
 
 type grantRow struct{ Grantee, Permission, Scope string }

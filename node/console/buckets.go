@@ -18,9 +18,9 @@ type bucketRow struct {
 // bucketList is the data of the Buckets page.
 type bucketList struct {
 	Rows           []bucketRow
-	First, Last    int
-	All            int
-	Previous, Next string
+	First, Last    int    // row numbers of this page, counted from 1
+	All            int    // total number of buckets
+	Previous, Next string // links to the adjacent pages
 }
 
 func (c *console) buckets(r *http.Request) (frame, string, error) {

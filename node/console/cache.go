@@ -19,11 +19,13 @@ type cache[T any] struct {
 	lock        chan struct{} // a cancelable lock that guards the other fields
 	value       T
 	cachedAt    time.Time
-	fingerprint uint64 // the state fingerprint (see fingerprint) when value was cached
+	fingerprint uint64 // hash of the cluster state when value was cached
 }
 
 func newCache[T any]() cache[T] { return cache[T]{lock: make(chan struct{}, 1)} }
 
+// get returns the cached value. It calls load first if the value has expired or was cached under a
+// different fingerprint of the cluster state.
 func (k *cache[T]) get(
 	ctx context.Context, now time.Time, state uint64, load func(context.Context) (T, error),
 ) (zero T, err error) {
@@ -44,9 +46,10 @@ func (k *cache[T]) get(
 	return value, nil
 }
 
-// clusterStatus returns the cluster status. Liveness is the local node's current view, while lag
-// and hints come from the other nodes and may be cached for a few seconds. The initial local call
-// also authorizes the caller, because it requires the same permission as the cached call.
+// clusterStatus returns the cluster status. Liveness is the local node's current view, while repair
+// lag and hint counts come from the other nodes and may be cached for a few seconds. The cache is
+// shared by all users. That is safe because the uncached local call comes first and requires the
+// same permission.
 func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	s, err := c.Cluster.Status(ctx, client.LocalOnly())
 	if err != nil {
@@ -73,8 +76,8 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 }
 
 // localStatus returns the local node's view of the cluster, or nil on error. Pages that do not
-// display the status still set frame.Status to it, which makes them refresh automatically. Callers
-// have already checked the user's permissions.
+// display the status still store it in pageLayout.Status, which makes them refresh automatically.
+// Callers have already checked the user's permissions.
 func (c *console) localStatus(ctx context.Context) *client.Status {
 	s, err := c.Cluster.Status(ctx, client.LocalOnly())
 	if err != nil {
@@ -102,8 +105,8 @@ func boolToByte(b bool) byte {
 	return 0
 }
 
-// serveFingerprint serves the state fingerprint. Open pages poll it every second and refresh when
-// it changes.
+// serveFingerprint serves the hash of the cluster state. Open pages poll it every second and
+// refresh when it changes.
 func (c *console) serveFingerprint(w http.ResponseWriter, r *http.Request) {
 	s, err := c.Cluster.Status(r.Context(), client.LocalOnly())
 	if err != nil {

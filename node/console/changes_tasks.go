@@ -16,25 +16,29 @@ import (
 // for the staged topology changes.
 type changesPage struct {
 	*client.RingDescription
-	Changes     []string
+	Changes     []string // descriptions of the staged changes
 	Plan        *client.RingPlan
-	PlanProblem string
+	PlanProblem string // the error from computing Plan
 	Members     []memberRow
-	First, Last int
-	All         int
-	Previous    string
-	Next        string
+	First, Last int    // row numbers of this page, counted from 1
+	All         int    // total number of rows on all pages
+	Previous    string // link to the previous page of members
+	Next        string // link to the next page of members
 	Events      []eventRow
 	// MayChange is true if the console accepts form submissions from this browser.
 	MayChange bool
-	Nodes     []string
+	Nodes     []string // node names that the form suggests
 }
 
+// memberRow is one row of the member table. Now and After are the member's partition counts before
+// and after the rebalance. Fetched and Left describe the data that it has streamed and still has to
+// stream.
 type memberRow struct {
 	Name, Zone, Fetched, Left string
 	Weight, Now, After        int
 }
 
+// eventRow is one row of the ring's change history.
 type eventRow struct {
 	Epoch               uint64
 	Time, Kind, Changes string
@@ -96,7 +100,7 @@ func remainingRanges(m client.RingMember) int {
 type taskRow struct {
 	ID, Kind, Started, Took, Arguments, Done string
 	State                                    badge
-	Part, Whole                              int64
+	Part, Whole                              int64 // completed and total work, for the progress bar
 }
 
 func newTaskRow(t *client.Task, now time.Time) taskRow {
@@ -123,13 +127,14 @@ func newTaskRow(t *client.Task, now time.Time) taskRow {
 	return row
 }
 
+// taskList is the data of the Tasks page.
 type taskList struct {
 	MayChange      bool
 	Buckets        []string
 	Rows           []taskRow
-	Missing        string
-	First, Last    int
-	All            int
+	Missing        string // names of the nodes that did not respond
+	First, Last    int    // row numbers of this page, counted from 1
+	All            int    // total number of rows on all pages
 	Previous, Next string
 }
 
@@ -169,15 +174,17 @@ func joinTruncated(names []string) string {
 	return fmt.Sprintf("%s and %d more", strings.Join(names[:maxNames], ", "), len(names)-maxNames)
 }
 
+// taskPage is the data of a task's detail page.
 type taskPage struct {
 	taskRow
 	MayCancel bool
 	Error     string
 	Counters  []labeledValue
 	Parts     []partRow
-	LeftOut   int
+	LeftOut   int // number of subtasks that are not listed
 }
 
+// partRow is one row of the subtask table.
 type partRow struct{ Nodes, Done, Error string }
 
 func (c *console) task(r *http.Request) (frame, string, error) {
@@ -195,7 +202,7 @@ func (c *console) task(r *http.Request) (frame, string, error) {
 		body.Counters = append(body.Counters, labeledValue{humanize.CounterName(counter), humanize.Counter(counter)})
 	}
 	parts := slices.Clone(t.Parts)
-	// Failed parts first.
+	// List failed subtasks first.
 	slices.SortStableFunc(parts, func(a, b client.TaskPart) int { return cmp.Compare(b.Error, a.Error) })
 	body.LeftOut += max(len(parts)-rowsPerPage, 0)
 	for _, p := range parts[:min(len(parts), rowsPerPage)] {

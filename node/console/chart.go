@@ -42,7 +42,8 @@ type chart struct {
 	Rows        []chartRow
 }
 
-// chartLine is one series of a chart.
+// chartLine is one series of a chart. Now and Max are its latest and peak values, formatted for
+// display. Class is its CSS class, and Path is its SVG path.
 type chartLine struct {
 	Class, Name, Now, Max string
 	Path                  string
@@ -53,7 +54,7 @@ type chartRow struct {
 	Values []string // the maximum of each series since the previous row
 }
 
-// series defines a series and how to extract its value from a Moment.
+// series describes one line of a chart and how to extract its value from a metrics sample.
 type series struct {
 	class, name string
 	read        func(Moment) float64

@@ -81,7 +81,8 @@ func isUnauthenticated(err error) bool {
 	return is && e.Code == codes.Unauthenticated
 }
 
-// loginForm is the data of the login page.
+// loginForm is the data of the login page. To is the path to redirect to after the login, Problem
+// is the error of the last attempt, and Private is true if the connection uses TLS.
 type loginForm struct {
 	To, User, Problem string
 	Private           bool
@@ -121,8 +122,8 @@ func sessionCookie(token string, until time.Time) *http.Cookie {
 	}
 }
 
-// localPath returns to if it is a path within the console, and "/" otherwise. This prevents open
-// redirects.
+// localPath returns its argument if that is a path within the console, and "/" otherwise. This
+// prevents open redirects.
 func localPath(to string) string {
 	u, err := url.Parse(to)
 	if err != nil || u.IsAbs() || u.Host != "" || !strings.HasPrefix(u.Path, "/") ||

@@ -23,19 +23,19 @@ type keyPage struct {
 	Buckets                 []string
 	Bucket, Key, Sort, Form string // the form's inputs; Form is "text" or "hex"
 	Asked                   bool   // true if the user entered a key
-	Problem                 string
+	Problem                 string // the error from reading the item
 	Versions                []versionView
-	Older                   int // the number of siblings omitted
-	Siblings                bool
-	Answered                int
+	Older                   int    // the number of older siblings that are not shown
+	Siblings                bool   // true if the item has concurrent versions
+	Answered                int    // the number of replicas that responded to the read
 	Resolve                 string // a command that replaces all siblings with one value
 	Owners                  []ownerView
 	Partition               int
 	Located                 bool // true if Owners and Partition are set
 	Trace                   *traceView
 	Items                   []itemRow
-	Next                    string
-	ItemsProblem            string
+	Next                    string // link to the next page of Items
+	ItemsProblem            string // the error from listing Items
 }
 
 // versionView is one version of an item.

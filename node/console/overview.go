@@ -25,7 +25,7 @@ type overviewPage struct {
 	Unknown string
 	Tiles   []statTile
 	Nodes   []nodeRow
-	More    int
+	More    int // the number of nodes that are not listed
 	Zones   []zoneRow
 	Charts  []chart // the local node's metrics
 	Node    string
@@ -77,7 +77,7 @@ const maxListedFindings = 4
 type failedCheck struct {
 	badge
 	Findings []doctor.Finding
-	More     int
+	More     int // the number of omitted findings
 	// Nodes is true if the omitted findings concern nodes, so the page can link to the node list.
 	Nodes bool
 }

@@ -15,11 +15,11 @@ type ringPage struct {
 	Map     ringMap
 	Buckets []string
 	Bucket  string
-	N       int
+	N       int // replication factor of Bucket
 	Nodes   []string
-	Node    string
-	Last    int // the highest partition number
-	Chosen  *partitionView
+	Node    string         // the node whose partitions are highlighted
+	Last    int            // the highest partition number
+	Chosen  *partitionView // the selected partition, or nil
 	// Short lists up to maxListedPartitions partitions with unavailable owners. More is the number
 	// of such partitions that are not listed.
 	Short []partitionView
@@ -29,7 +29,7 @@ type ringPage struct {
 // partitionView describes a partition and its preference list.
 type partitionView struct {
 	Partition  int
-	First, End string
+	First, End string // the first and last token, in hexadecimal
 	Owners     []ownerView
 	State      badge
 	Next       []ownerView // the owners after the rebalance; nil if unchanged

@@ -28,8 +28,9 @@ var cellLegend = [numCellStates]badge{
 	{classCritical, "too few available owners for a quorum"},
 }
 
-// ringMap is an SVG grid of all partitions, laid out row by row. It has one path per state and
-// separate paths for the selected node. Each cell is 10 units wide.
+// ringMap is an SVG grid of all partitions, laid out row by row. It has one SVG path for each
+// partition state, and separate paths for the partitions of the selected node. Each cell is 10
+// units wide and represents PerCell adjacent partitions.
 type ringMap struct {
 	Columns, Rows, PerCell int
 	Width, Height          int

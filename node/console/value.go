@@ -27,7 +27,7 @@ const (
 	maxPreviewBytes = 80
 )
 
-// shownValue is a value formatted for display.
+// shownValue is a value formatted for display. Form is "JSON", "text" or "bytes" (a hex dump).
 type shownValue struct {
 	Form, Text string
 	Cut        bool // true if Text is truncated
@@ -102,15 +102,18 @@ func preview(value []byte) string {
 	return text
 }
 
-// traceView is the template data for the timeline of a read's replica requests.
+// traceView is the template data for the timeline of a read's replica requests. By is the
+// coordinator's name. Required is the number of responses that the read needed, and Asked is the
+// number of replicas that were contacted.
 type traceView struct {
 	By, Took        string
 	Required, Asked int
 	Bars            []timelineBar
 }
 
-// timelineBar is one replica request on the timeline. From and Length are in thousandths of the
-// total time.
+// timelineBar is one replica request on the timeline. From and Length position the bar, in
+// thousandths of the total time. Answered is the time until the response, and Late is true if the
+// response was still pending when the read completed.
 type timelineBar struct {
 	Node, Zone, Role, Action, Outcome, Answered string
 	From, Length                                int

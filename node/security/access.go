@@ -1,7 +1,7 @@
 // Package security applies a node's security settings. Access authenticates and authorizes clients
-// and replicates the access list, Keys puts the cluster's shared keys into effect, and Exposure
-// determines which connections are accepted without TLS. The formats and algorithms are in the
-// packages under internal/security.
+// and replicates the access list, Keys puts the cluster's shared keys into effect, and
+// ExposurePolicy determines which connections are accepted without TLS. The formats and algorithms
+// are in the packages under internal/security.
 package security
 
 import (
@@ -85,8 +85,8 @@ func (a *Access) List() *auth.Manager { return a.list }
 // Run merges the access lists of peers whose fingerprint differs, until ctx is canceled.
 func (a *Access) Run(ctx context.Context) { a.sharer.Run(ctx) }
 
-// SharedDocument returns the encoded access list for a peer, or nil if peers are not authenticated,
-// because anyone could then request it.
+// SharedDocument returns the encoded access list to send to a peer. It returns nil if peer
+// connections are not authenticated, because anyone could then request the list.
 func (a *Access) SharedDocument() []byte {
 	if !a.opts.PeersAuthenticated {
 		return nil
@@ -102,7 +102,8 @@ func (a *Access) VerifyToken(token string) (string, error) {
 	return a.list.VerifyToken(token, a.opts.Now())
 }
 
-// Logins returns the password authenticator, or an error if passwords cannot be replicated.
+// Logins returns the password authenticator. It fails if peer connections are not authenticated,
+// because passwords are not replicated in that case.
 func (a *Access) Logins() (*auth.Logins, error) {
 	if !a.opts.PeersAuthenticated {
 		return nil, errRequiresPeerTLS("passwords and tokens")

@@ -21,13 +21,13 @@ type Exposure struct {
 	clientAddr string
 }
 
-// NewExposure returns the Exposure of a node whose client port is bound to clientAddr.
+// NewExposure returns the policy for a node whose client port is bound to clientAddr.
 func NewExposure(cfg config.Config, state *metadata.Manager, clientAddr string) *Exposure {
 	return &Exposure{cfg: cfg, state: state, clientAddr: clientAddr}
 }
 
-// RequiresTLS reports whether connections from public addresses must use TLS. It is false
-// until the node has a cluster, so that bootstrap and join traffic is accepted.
+// RequiresTLS reports whether connections from public addresses must use TLS. It is false until the
+// node has bootstrapped or joined a cluster, so that the traffic for doing so is accepted.
 func (e *Exposure) RequiresTLS() bool { return !e.cfg.Insecure && e.state.Snapshot().RequiresTLS }
 
 // UnauthenticatedAudience describes who can read and write data without authentication. It returns

@@ -24,7 +24,8 @@ import (
 const (
 	// keyRefreshInterval is how often a node reevaluates which shared keys are in effect.
 	keyRefreshInterval = time.Second
-	// contextKeyGracePeriod is how long a causal context stays valid after its key is retired.
+	// contextKeyGracePeriod is how long a client's causal context stays valid after the key that
+	// signed it has been replaced.
 	contextKeyGracePeriod = time.Hour
 	// unsharedMetaKey is the storage metadata key of keySharing.lastUnshared, the last time that a
 	// member lacked the shared keys. The value is written at most once per unsharedSaveInterval.
@@ -61,7 +62,8 @@ func OpenKeys(access *Access) (*Keys, error) {
 }
 
 // keySharing tracks whether all members have the cluster's shared keys. While a cluster migrates to
-// or from TLS some members do not, and all nodes then also accept unkeyed gossip and contexts.
+// or from TLS, some members lack them. All nodes then also accept unencrypted gossip, and causal
+// contexts that are signed with the cluster ID instead of a shared key.
 type keySharing struct {
 	mu sync.Mutex
 	// unsharedSince is the start of the current period in which some member lacks the keys, or zero
@@ -82,14 +84,15 @@ func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	}
 }
 
-// Apply configures gossip and context sealing with the shared keys if all members have them. It
-// creates the first key once all members are known to support key sharing.
+// Apply puts the shared keys into effect for encrypting gossip and signing causal contexts,
+// provided that all members have them. It also creates the cluster's first key, once all members
+// are known to support key sharing.
 func (k *Keys) Apply(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.list.Keys(), k.opts.Now()
 	since, last, save := k.sharing.record(unshared, now)
-	// Peers learn only after a delay that a member lacks the keys. Until that delay has passed they
-	// keep sealing with the shared keys, so this node does too.
+	// Other nodes learn only after a delay that a member lacks the keys, and keep encrypting and
+	// signing with the shared keys until then. This node does the same for that period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
 		Seal: seal, Distribute: k.opts.PeersAuthenticated, AllNodes: !unshared, LastUnshared: last,
@@ -110,8 +113,8 @@ func (k *Keys) Apply(ctx context.Context, gossip Gossip) error {
 	return nil
 }
 
-// record notes whether some member currently lacks the keys, and returns unsharedSince and
-// lastUnshared. If save is true, the caller should persist last.
+// record notes whether some member currently lacks the keys, and returns the updated unsharedSince
+// and lastUnshared. If save is true, the caller should persist the latter.
 func (s *keySharing) record(unshared bool, now time.Time) (since, last time.Time, save bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -147,8 +150,9 @@ func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 	return missing, unshared
 }
 
-// shouldCreateFirstKey reports whether this node is the live member with the lowest ID and is
-// ready, which implies that its clock is verified.
+// shouldCreateFirstKey reports whether this node should create the cluster's first shared key. It
+// must be the live member with the lowest ID. It must also be ready, which implies that its clock
+// has been verified.
 func (k *Keys) shouldCreateFirstKey() bool {
 	self := k.opts.View.Self()
 	if !k.opts.View.Snapshot().IsMember(self) || k.opts.Status.NotReadyReason() != "" {
@@ -163,7 +167,7 @@ func (k *Keys) shouldCreateFirstKey() bool {
 }
 
 // RotateKeys creates a new shared key. It returns the time at which the key takes effect, and the
-// time from which gossip sealed with the old key is rejected.
+// time from which gossip encrypted with the old key is rejected.
 func (k *Keys) RotateKeys() (activeAt, oldRejectedAt time.Time, err error) {
 	if missing, _ := k.memberWithoutKeys(); missing != "" {
 		return activeAt, oldRejectedAt, &rpcerr.Fault{
@@ -180,9 +184,10 @@ func (k *Keys) RotateKeys() (activeAt, oldRejectedAt time.Time, err error) {
 	return activeAt, activeAt.Add(membership.KeyGracePeriod), nil
 }
 
-// updateSealer rebuilds the sealer for causal contexts. New contexts are sealed with the current
-// key if seal is true, and with the cluster ID otherwise. Older contexts sealed with the cluster ID
-// are accepted until keysOnly is true and the first key's grace period has passed.
+// updateSealer rebuilds the causal.Sealer, which signs and verifies the causal contexts handed to
+// clients. New contexts are signed with the active shared key if seal is true and there is one, and
+// with the cluster ID otherwise. Contexts signed with the cluster ID stay valid until keysOnly is
+// true and the first key's grace period has passed.
 func (k *Keys) updateSealer(keys keyring.Ring, now time.Time, seal, keysOnly bool) {
 	id := k.opts.View.Snapshot().ClusterID
 	var secrets [][]byte
@@ -215,7 +220,8 @@ func (k *Keys) Sealer() *causal.Sealer {
 	return &s.Sealer
 }
 
-// clusterIDSealer caches a sealer keyed by the cluster ID, for use until keySealer is set.
+// clusterIDSealer caches a causal.Sealer that signs contexts with the cluster ID. It is used until
+// updateSealer has run for the first time.
 type clusterIDSealer struct {
 	id [16]byte
 	causal.Sealer

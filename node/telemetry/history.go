@@ -73,7 +73,7 @@ func (h *History) Run(ctx context.Context, now func() time.Time) {
 // requestTotals holds the cumulative request counts since the node started.
 type requestTotals struct {
 	all, failed float64
-	buckets     []uint64 // cumulative count for each of requestBuckets
+	buckets     []uint64 // cumulative latency histogram, with the bounds in requestBuckets
 }
 
 func (m *Metrics) totals() requestTotals {
@@ -124,8 +124,8 @@ func (t requestTotals) since(before requestTotals, length time.Duration) Moment 
 	}
 }
 
-// latencyAtRank estimates the latency of the request at the given rank by linear interpolation.
-// buckets holds the cumulative count for each of requestBuckets.
+// latencyAtRank estimates the latency of the rank-th fastest request by linear interpolation.
+// buckets is a cumulative histogram whose upper bounds are requestBuckets.
 func latencyAtRank(buckets []float64, rank float64) time.Duration {
 	if rank <= 0 {
 		return 0

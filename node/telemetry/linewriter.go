@@ -19,7 +19,7 @@ const drainTimeout = time.Second
 // never block: excess lines are dropped, and their count is logged.
 type LineWriter struct {
 	w           io.Writer
-	dropLogger  *slog.Logger // writes to dropMessage
+	dropLogger  *slog.Logger // formats the warning about dropped lines into dropMessage
 	dropMessage *bytes.Buffer
 	lines       chan []byte
 	done        chan struct{}

@@ -9,10 +9,11 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// sampler turns a Sample into metrics at every scrape.
+// sampler is a prometheus.Collector that converts the fields of a Sample to metrics at every
+// scrape.
 type sampler struct {
 	source atomic.Pointer[Source]
-	descs  map[string]*prometheus.Desc // by the name in a field's tag
+	descs  map[string]*prometheus.Desc // keyed by the "metric" tag of a Sample field
 }
 
 func newSampler() *sampler {

@@ -116,7 +116,8 @@ type Watermark struct {
 	Age       time.Duration `metric:"watermark_age_seconds" help:"Repair lag of a partition, measured as the age of its low watermark. The low watermark is the timestamp up to which all replicas are known to be in sync."`
 }
 
-// Lag holds the metrics of watermark rounds and tombstone garbage collection.
+// Lag holds the metrics of repair lag, of the anti-entropy rounds that advance the low watermarks,
+// and of tombstone garbage collection.
 type Lag struct {
 	Oldest     time.Duration `metric:"watermark_oldest_seconds" help:"Largest repair lag (age of the low watermark) among this node's partitions, or 0 if the node owns no partitions."`
 	Rebuilding int           `metric:"rebuilding_partitions" help:"Partitions whose local replica is excluded from quorums until the replica has been rebuilt from all other replicas."`

@@ -44,8 +44,8 @@ the messages that they persist or gossip. The protocol is private, and applicati
 }
 
 // publicRoots names the declarations from which the public page is built. Anything that is not
-// reachable from them is documented on the peer page. No RPC refers to ErrorInfo, because it is sent
-// as a status detail.
+// reachable from them is documented on the peer page. ErrorInfo must be listed because it is sent
+// as a status detail, so no RPC refers to it.
 var publicRoots = []protoreflect.Name{"KV", "Cluster", "Reason", "ErrorInfo"}
 
 // order lists the files that come first on a page. The other files follow in alphabetical order.

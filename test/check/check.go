@@ -1,9 +1,10 @@
 // Package check verifies a history against all of the store's guarantees. Each checker is a
 // subpackage that documents its guarantee and exceptions. Package item holds their shared analysis,
-// and package story builds histories for their tests.
+// and package historytest builds histories for their tests.
 //
-// To add a checker, give it a Check function, list it in All, test it on valid and invalid
-// histories, and add to this package's tests an edit of a random history that it must detect.
+// To add a checker, give it a Check function, list it in All, and test it on valid and invalid
+// histories. Also add a case to this package's tests that corrupts a random history in a way that
+// the checker must detect.
 package check
 
 import (

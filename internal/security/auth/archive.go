@@ -8,13 +8,13 @@ import (
 )
 
 // Copy holds the users, password hashes and grants of a cluster for its backup archive. It never
-// holds the cluster's shared keys. A Copy is immutable, and the zero value is empty.
+// holds the cluster's shared keys. It is immutable, and the zero value is empty.
 type Copy struct{ doc Document }
 
 // Copy returns this node's current users and grants.
 func (m *Manager) Copy() (Copy, error) { return newCopy(m.current.Load().doc) }
 
-// DecodeCopy is the inverse of Copy.Bytes.
+// DecodeCopy is the inverse of ArchiveCopy.Bytes.
 func DecodeCopy(raw []byte) (Copy, error) {
 	d, err := decode(raw)
 	if err != nil {
@@ -59,8 +59,8 @@ func (e entry) lastChange() causal.HLC {
 	return last
 }
 
-// Backup is the set of grants and passwords that were in effect at one time. The zero value is
-// empty.
+// Backup is the set of grants and passwords that were in effect at one point in time, as
+// reconstructed from the backup archive by BackupAt. The zero value is empty.
 type Backup struct {
 	grants    []grant
 	passwords map[string]password
@@ -69,9 +69,9 @@ type Backup struct {
 	Disputed []string
 }
 
-// BackupAt returns the grants and passwords that were in effect at the timestamp at. before is the
-// last copy that was written before that timestamp, and next is the copy that followed it. Either
-// may be empty.
+// BackupAt returns the grants and passwords that were in effect at the timestamp at. It
+// reconstructs them from two archived copies: before is the last one that was written before that
+// timestamp, and next is the one that followed it. Either may be empty.
 func BackupAt(at causal.HLC, before, next Copy) *Backup {
 	state := Document{entries: make(map[grant]entry), passwords: make(map[string]password)}
 	for _, c := range []Copy{before, next} {
@@ -115,8 +115,8 @@ func (b *Backup) Names() []string {
 	return slices.Compact(names)
 }
 
-// RevokedIn returns the sorted names of the users and roles for which the backup holds a grant or
-// password that is revoked or changed in the newer copy later.
+// RevokedIn compares the backup with later, a newer copy. It returns the sorted names of the users
+// and roles that have since lost a grant, or whose password has since changed.
 func (b *Backup) RevokedIn(later Copy) (names []string) {
 	for _, g := range b.grants {
 		if e, known := later.doc.entries[g]; known && !e.active() {
@@ -134,7 +134,7 @@ func (b *Backup) RevokedIn(later Copy) (names []string) {
 
 // ImportResult describes the effect of Manager.Import.
 type ImportResult struct {
-	// Grants and Passwords are the numbers of grants and passwords that the import adds.
+	// GrantsAdded and PasswordsAdded are the numbers of grants and passwords that the import adds.
 	Grants, Passwords int
 	// KeptPasswords lists the users whose archived password is skipped because their password was
 	// set or removed in this cluster.
@@ -152,8 +152,9 @@ type ImportResult struct {
 // apply these buckets must exist.
 //
 // Import never overrides a grant, revocation or password of this cluster, so it is idempotent and
-// takes no access away. The imported entries have observed no revocations. They therefore also lose
-// against changes that have not reached this node yet, and they invalidate no tokens.
+// takes no access away. Imported entries get empty version vectors. As a result, a revocation or
+// password change that has not reached this node yet still wins when it arrives, and no existing
+// token becomes invalid.
 func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 	err = m.update(func(d *Document) (*Document, error) {
 		at, err := m.opts.Clock.NowAfter(0)
@@ -192,10 +193,12 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 type localNames struct {
 	// namesInUse holds the names that have a grant or a password, and the roles that have a member.
 	namesInUse map[string]bool
-	// removedUsers holds the users who have no grant and whose password was removed. The removed
-	// password is the only record left by revoking all permissions of a user who had none here.
+	// removedUsers holds the users who have no grant and whose password was removed. Revoking all
+	// permissions of a user also removes the password. If the user had no grants in this cluster,
+	// the removed password is the only record of that revocation.
 	removedUsers map[string]bool
-	// revoked holds the revoked grants without their bucket IDs, which a restore replaces.
+	// revokedGrants holds the revoked grants with bucketID set to 0, because a restored bucket has
+	// a new ID.
 	revoked map[grant]bool
 }
 

@@ -46,8 +46,9 @@ type grant struct {
 
 // entry is the replicated state of one grant. It is immutable.
 type entry struct {
-	// revoked is a version vector of each node's latest revocation. seen is the value of revoked
-	// that had been observed when the grant was made; merge keeps the greatest such vector.
+	// revoked is a version vector that holds each node's latest revocation of this grant.
+	// revokedAtGrant is the value that revoked had on the granting node when the grant was made.
+	// The grant is active only if revokedAtGrant includes every revocation in revoked.
 	revoked, seen map[ring.NodeID]uint64
 	grantedAt     causal.HLC
 }
@@ -65,8 +66,8 @@ func (e entry) active() bool {
 	return true
 }
 
-// merge returns the CRDT join of two entries. Of two grant operations, the one with the greater
-// seen vector wins, so an operation that observed every revocation always wins.
+// merge returns the CRDT join of two entries. If both were granted, the greater revokedAtGrant
+// vector wins, so a grant that was made after observing every revocation stays active.
 func (e entry) merge(o entry) entry {
 	out := entry{revoked: maps.Clone(e.revoked), seen: e.seen, grantedAt: e.grantedAt}
 	if out.revoked == nil {
@@ -236,7 +237,8 @@ func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Docu
 	if revoked == nil {
 		revoked = make(map[ring.NodeID]uint64, 1)
 	}
-	// The HLC keeps the counter increasing after a disk rollback.
+	// Use the HLC timestamp as a lower bound, so that this node's counter keeps increasing even if
+	// a disk rollback has erased its earlier revocations.
 	revoked[by] = max(revoked[by]+1, uint64(at))
 	entries[g] = entry{revoked: revoked, seen: e.seen, grantedAt: e.grantedAt}
 	return d.withEntries(entries).encode()

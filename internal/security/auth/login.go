@@ -20,9 +20,9 @@ const (
 	LoginTTL = 12 * time.Hour
 	// maxHashWaiters limits the number of callers that wait for their turn to hash a password.
 	maxHashWaiters = 64
-	// Failed logins beyond a burst of failureBurst and a rate of one per ten seconds are treated as
-	// guessing. Each then holds its hashing slot idle for failureDelay, so that guessing cannot
-	// take the CPU from reads and writes.
+	// Failed logins are treated as password guessing once they exceed a burst of failureBurst and a
+	// rate of one per ten seconds. Each further failure keeps its hashing slot idle for
+	// failureDelay, which limits the CPU time that guessing can take from reads and writes.
 	failureBurst = 10
 	failureDelay = time.Second
 )
@@ -33,7 +33,8 @@ var (
 	ErrBusy  = errors.New("too many concurrent logins; try again in a moment")
 )
 
-// BackoffError rejects a login because of too many recent failures. Left is the remaining delay.
+// BackoffError rejects a login because of too many recent failures. Remaining is the time until the
+// next attempt is allowed.
 type BackoffError struct {
 	User string
 	Left time.Duration
@@ -106,7 +107,8 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 	current := l.manager.current.Load()
 	stored := current.doc.passwords[user]
 	digest := digestPassword(password, stored.version())
-	// A client that retries an old password must not lock its user out.
+	// Reject a repeat of the last wrong password without counting it as a failure. Otherwise, a
+	// client that keeps retrying an old password would lock its user out.
 	if l.throttle.isRepeat(src, digest) {
 		return Token{}, fmt.Errorf("%w (user %s)", ErrLogin, user)
 	}

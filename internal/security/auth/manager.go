@@ -54,6 +54,7 @@ type Manager struct {
 	current atomic.Pointer[snapshot]
 }
 
+// snapshot is an immutable Document together with the lookup data that is derived from it.
 type snapshot struct {
 	doc         *Document
 	permissions *Permissions

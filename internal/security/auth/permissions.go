@@ -15,8 +15,7 @@ const rolePrefix = "@"
 // Requirement is a permission that a call requires.
 type Requirement struct {
 	Right pb.Right
-	// Bucket is empty for cluster-wide permissions. ID is the bucket's ID, or 0 if it does not
-	// exist.
+	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
 	Bucket string
 	ID     uint64
 	// Partition is the partition key that the call accesses. WholeBucket is true if the call may

@@ -133,10 +133,10 @@ func requireBatch[K partitionKeyer](check *permissionCheck, right pb.Right, buck
 	}
 }
 
-// putKey adapts a BatchPutItem to keyed.
+// putKey adapts a BatchPutItem to partitionKeyer.
 type putKey struct{ *pb.BatchPutItem }
 
-// GetPartitionKey implements keyed.
+// GetPartitionKey implements partitionKeyer.
 func (k putKey) GetPartitionKey() []byte { return k.GetKey().GetPartitionKey() }
 
 func requireManage(r interface{ GetName() string }, check *permissionCheck) {
@@ -177,8 +177,8 @@ var rules = map[string]rule{
 			right = pb.Right_RIGHT_DELETE
 		}
 		check.requirePartition(right, r.GetBucket(), r.GetKey().GetPartitionKey())
-		// Even an unconditional write can return the current value, if its request ID was rejected
-		// earlier.
+		// Unconditional writes need the read permission too. If a write reuses the request ID of a
+		// write that was rejected earlier, the reply can contain the current value.
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
 	pb.KV_Touch_FullMethodName: requestRule(func(r *pb.TouchRequest, check *permissionCheck) {
@@ -247,7 +247,8 @@ var rules = map[string]rule{
 	pb.Cluster_RecordDrill_FullMethodName:     clusterRule(pb.Right_RIGHT_OPERATE),
 	pb.Cluster_Disturb_FullMethodName:         clusterRule(pb.Right_RIGHT_OPERATE),
 
-	// The archive may hold another user's data under the name of an existing bucket.
+	// A restore requires admin. Permission on a bucket is not enough, because the archive may hold
+	// another user's data under the same bucket name.
 	pb.Cluster_RestoreBucket_FullMethodName:  clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_RestoreCluster_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_StageChanges_FullMethodName:   clusterRule(pb.Right_RIGHT_ADMIN),
@@ -259,7 +260,7 @@ var rules = map[string]rule{
 	pb.Cluster_ListRights_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ChangeKeys_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 
-	// An undo lists keys and brings back deleted data.
+	// An undo requires admin because it reveals item keys and brings back deleted data.
 	pb.Cluster_StartUndo_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListUndoItems_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 

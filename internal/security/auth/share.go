@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Peers gives a Sharer access to the other nodes.
+// Peers gives a Syncer access to the other nodes.
 type Peers interface {
 	// Alive reports whether another node is reachable.
 	Alive(ring.NodeID) bool
@@ -18,7 +18,7 @@ type Peers interface {
 	PullAccess(ctx context.Context, from ring.NodeID) ([]byte, error)
 }
 
-// ShareOptions configure a Sharer. All fields are required.
+// ShareOptions configure a Syncer. All fields are required.
 type ShareOptions struct {
 	Manager *Manager
 	Peers   Peers
@@ -26,8 +26,8 @@ type ShareOptions struct {
 	Log     *slog.Logger
 }
 
-// Sharer makes the Documents of all nodes converge. Nodes advertise their fingerprints, and the
-// Sharer fetches and merges Documents that differ from the local one.
+// Sharer makes the Documents of all nodes converge. Nodes advertise the fingerprints (hashes) of
+// their Documents, and the Syncer fetches and merges those that differ from the local one.
 type Sharer struct {
 	opts           ShareOptions
 	fetcher        *propagation.Fetcher
@@ -36,7 +36,7 @@ type Sharer struct {
 	sharesDocument map[ring.NodeID]bool
 }
 
-// NewSharer returns a Sharer, which is idle until Run is called.
+// NewSharer returns a Syncer, which is idle until Run is called.
 func NewSharer(o ShareOptions) *Sharer {
 	s := &Sharer{opts: o, fingerprints: make(map[ring.NodeID]uint64), sharesDocument: make(map[ring.NodeID]bool)}
 	s.fetcher = propagation.New(propagation.Options{Source: s, Rand: o.Rand, Logger: o.Log})

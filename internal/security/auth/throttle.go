@@ -27,7 +27,8 @@ const (
 // loginSource is the user name and client address by which failed logins are counted.
 type loginSource struct{ user, addr string }
 
-// newLoginSource treats an IPv6 /64 as one address, because a customer is assigned a whole /64.
+// newLoginSource returns the source of a login attempt. It treats an IPv6 /64 as one address,
+// because ISPs assign a whole /64 to a single customer.
 func newLoginSource(user, addr string) loginSource {
 	if at, err := netip.ParseAddrPort(addr); err == nil {
 		ip := at.Addr().Unmap().WithZone("")

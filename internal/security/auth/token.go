@@ -112,7 +112,7 @@ func TokenExpires(text string) time.Time {
 func (m *Manager) VerifyToken(text string, now time.Time) (user string, err error) {
 	p := m.current.Load()
 	encoded, ok := strings.CutPrefix(text, TokenPrefix)
-	// The base64 decoder would skip line breaks.
+	// Reject line breaks explicitly, because the base64 decoder silently skips them.
 	if !ok || len(text) > maxTokenLen || strings.ContainsAny(encoded, "\r\n") {
 		return "", errUnknownToken
 	}

@@ -266,7 +266,7 @@ func (k *Manager) newCertState(trust identity.Trust, pair identity.Pair) (m *cer
 	return m, k.verifyOwnCert(m)
 }
 
-// parseTrust returns a Trust for the PEM-encoded CA certificates.
+// parseTrust returns a policy that trusts the given PEM-encoded CA certificates.
 func (k *Manager) parseTrust(authorities []byte) (identity.Trust, error) {
 	roots, err := identity.ParseCertificates(authorities)
 	if err != nil {

@@ -23,17 +23,19 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A node that has neither its own certificate nor the CA key enrolls at a node that has the key. It
-// authenticates first with the certificate in its join token, and later with its current one. It
-// contacts an issuer on every reload, so it learns of new CAs as soon as the issuer loads them.
+// This file implements enrollment: a node that has neither its own certificate nor the CA key gets
+// a certificate from an issuer, which is a node that has the key. The enrolling node authenticates
+// first with the short-lived certificate in its join token, and later with the certificate that it
+// was issued. It contacts an issuer on every reload, so it learns of new CAs as soon as the issuer
+// loads them.
 
 const (
 	// issuedCertTTL is the lifetime of a certificate that one node issues to another. Renewal
 	// starts after two thirds of the lifetime, so the issuers may be unavailable for the last
 	// third.
 	issuedCertTTL = 90 * 24 * time.Hour
-	// MaxTokenTTL is the maximum lifetime of a join token. A certificate with a longer lifetime is
-	// not renewed after its node has been removed.
+	// MaxTokenTTL is the maximum lifetime of a join token. Issuers also use it to tell join tokens
+	// from regular certificates: under the name of a removed node, they accept only a join token.
 	MaxTokenTTL = 7 * 24 * time.Hour
 	// signTimeout limits the signing exchange with one issuer.
 	signTimeout = 5 * time.Second
@@ -73,7 +75,8 @@ func (k *Manager) loadOrEnroll(ctx context.Context, token []byte) (*enrollment, 
 	}
 	if raw != nil {
 		text, sum, _ := strings.Cut(string(raw), "\n")
-		// A new token may replace a certificate that peers reject.
+		// Try an unredeemed join token first, because an operator may have supplied it to replace a
+		// certificate that other nodes reject.
 		if token != nil && hashToken(token) != sum {
 			if next, err := k.redeemJoinToken(ctx, token); err == nil {
 				return next, nil
@@ -145,8 +148,9 @@ func (k *Manager) refreshEnrollment(ctx context.Context, current *enrollment, to
 	return &enrollment{ticket, current.tokenHash}, err
 }
 
-// saveEnrollment persists h. A nil h deletes the stored enrollment, so that a node with other
-// certificates does not revert to it when its directory is briefly empty.
+// saveEnrollment persists h, or deletes the stored enrollment if h is nil. A node deletes it after
+// switching to certificate files. Otherwise, the node would revert to the old enrollment whenever
+// its certificate directory was briefly empty.
 func (k *Manager) saveEnrollment(h *enrollment) error {
 	var text []byte
 	if h != nil {
@@ -195,8 +199,8 @@ func (k *Manager) newTokenAdvice() string {
 
 func formatTime(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// renewTicket tries each known node until one with the CA key answers. It returns t unchanged if no
-// renewal is due or no node answers.
+// renewTicket renews the certificate in t, trying each known node until one with the CA key
+// answers. It returns t unchanged if no renewal is due or no node answers.
 func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.Ticket, error) {
 	failure, numOtherCA := &noIssuerError{}, 0
 	var outdatedErr error
@@ -309,8 +313,8 @@ func (k *Manager) dial(ctx context.Context, addr string, t identity.Ticket) (net
 var ErrNoAuthority = errors.New("this node does not have " + AuthorityKey)
 
 // Sign serves a signing request from a node that presented a certificate. The reply lists the
-// trusted CAs and says whether renewal is due. If public is not empty, the reply also contains a
-// new certificate for that key.
+// trusted CAs and reports whether renewal is due. If the request includes a public key, the reply
+// also contains a new certificate for that key.
 func (k *Manager) Sign(presented *x509.Certificate, public []byte) (*pb.SignResponse, error) {
 	files := k.current.Load().files
 	authorityCert, authorityKey := files[0], files[1]

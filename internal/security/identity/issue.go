@@ -18,9 +18,10 @@ import (
 )
 
 const (
-	// caTTL is the lifetime of a CA. Certificates are backdated by MaxClockSkew, so that they are
-	// valid on machines whose clocks are behind the issuer's.
-	caTTL        = 10 * 365 * 24 * time.Hour
+	// caTTL is the lifetime of a CA.
+	caTTL = 10 * 365 * 24 * time.Hour
+	// MaxClockSkew is how far certificates are backdated, so that they are valid on machines whose
+	// clocks are behind the issuer's.
 	MaxClockSkew = time.Hour
 )
 
@@ -131,8 +132,8 @@ func (a *Authority) Signed(cert *x509.Certificate) bool {
 	return cert.CheckSignatureFrom(a.cert) == nil
 }
 
-// ShouldRenew reports whether this CA signed the certificate, less than a third of ttl remains, and
-// the CA outlives the certificate.
+// ShouldRenew reports whether the presented certificate is due for renewal: this CA signed it, less
+// than a third of ttl remains until it expires, and the CA expires later than it does.
 func (a *Authority) ShouldRenew(presented *x509.Certificate, now time.Time, ttl time.Duration) bool {
 	return a.Signed(presented) && presented.NotAfter.Sub(now) < ttl/3 && presented.NotAfter.Before(a.cert.NotAfter)
 }

@@ -11,8 +11,9 @@ import (
 	"strings"
 )
 
-// Ticket is a key pair together with everything needed to renew its certificate. A join token is a
-// ticket with a short-lived certificate.
+// Ticket holds a node's credentials: its certificate and private key, and the CAs and addresses
+// that it needs to renew the certificate. A join token is an encoded Ticket with a short-lived
+// certificate.
 type Ticket struct {
 	Pair
 	// Authorities holds the trusted CA certificates, in the format of ca.crt.

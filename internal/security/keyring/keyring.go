@@ -86,7 +86,7 @@ func (r Ring) Valid(now time.Time, grace time.Duration) Ring {
 }
 
 // KeyRequired reports whether the oldest key has been active for at least grace. From then on,
-// messages that use no key are rejected.
+// nodes reject messages that are not protected by a shared key.
 func (r Ring) KeyRequired(now time.Time, grace time.Duration) bool {
 	return len(r) > 0 && !r[len(r)-1].activatesAt().Add(grace).After(now)
 }

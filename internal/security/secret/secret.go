@@ -11,8 +11,9 @@ import (
 // redacted is printed in place of every secret.
 const redacted = "[secret]"
 
-// Text is a secret string. It holds a pointer because package fmt does not call methods on
-// unexported fields, and prints only the address of a pointer in such a field.
+// Text is a secret string. It stores the string behind a pointer for the case that a Text is an
+// unexported field of another struct. Package fmt cannot call Format on such a field, and then
+// prints only the pointer's address.
 type Text struct{ text *string }
 
 // New wraps text as a secret.

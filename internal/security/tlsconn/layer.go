@@ -31,7 +31,7 @@ type Layer struct {
 // Conn is a connection on which TLS or plaintext has been negotiated.
 type Conn struct {
 	net.Conn
-	// Secured is true if the connection uses TLS. Identity is the peer's identity, if the peer
+	// UsesTLS is true if the connection uses TLS. Identity is the peer's identity, if the peer
 	// presented a certificate.
 	Secured  bool
 	Identity identity.Name
@@ -56,7 +56,8 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 	if l != nil && !c.Identity.IsZero() {
 		tlsConn := c.Conn.(*tls.Conn)
 		c.Conn = l.track(c)
-		// The CAs may have changed during the handshake.
+		// Verify again now that the connection is tracked, because the trusted CAs may have changed
+		// during the handshake.
 		if err := l.Server.VerifyConnection(tlsConn.ConnectionState()); err != nil {
 			return nil, errors.Join(err, c.Conn.Close())
 		}
@@ -73,12 +74,12 @@ func (l *Layer) StillTrusts(c *Conn) bool {
 	return !ok || l.Client.VerifyConnection(tlsConn.ConnectionState()) == nil
 }
 
-// trackedConn is an inbound connection whose peer presented a certificate. Recheck verifies it
-// again.
+// trackedConn is an inbound connection whose peer presented a certificate. The Layer tracks it so
+// that it can close the connection once the certificate is no longer trusted.
 type trackedConn struct {
 	*tls.Conn
 	layer       *Layer
-	expiryTimer *time.Timer // nil for nodes
+	expiryTimer *time.Timer // closes the connection when a user certificate expires; nil for nodes
 }
 
 func (l *Layer) track(c *Conn) net.Conn {

@@ -29,8 +29,8 @@ type Options struct {
 	Tap func(from, to string) (out, back Filter)
 }
 
-// Filter receives the bytes about to be written and returns the bytes to write instead. If whole is
-// false, the connection is reset.
+// Filter intercepts a write on a connection. It receives the bytes about to be written and returns
+// the bytes to write instead. If its second result is false, the connection is reset.
 type Filter func(b []byte) (instead []byte, whole bool)
 
 // LinkState describes the faults on one direction between two hosts. It applies to all ports.

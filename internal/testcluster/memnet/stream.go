@@ -19,11 +19,11 @@ type stream struct {
 	mu                          sync.Mutex
 	chunks                      []chunk
 	size                        int
-	lastArrival                 time.Time     // arrival time of the newest chunk; preserves order
+	lastArrival                 time.Time     // arrival time of the newest chunk; keeps FIFO order
 	closeErr                    error         // returned after the last chunk; nil while open
 	resetErr                    error         // returned immediately to both ends
 	readerClosed                bool          // writes are discarded
-	wake                        chan struct{} // closed, and replaced, at every change
+	wake                        chan struct{} // closed and replaced to wake readers and writers
 	readDeadline, writeDeadline time.Time     // zero means no deadline
 }
 
@@ -162,9 +162,10 @@ func (s *stream) closeWrite(err error) {
 	}
 }
 
-// closeRead closes the reading end. As with TCP, the writer finds out through the opposite stream.
-// Failing its writes would make a gRPC client with a blocked read retry in a busy loop, which stops
-// synctest's clock.
+// closeRead closes the reading end. Later writes succeed and are discarded: as with TCP, the writer
+// learns of the close when it reads from the opposite stream. If writes failed instead, a gRPC
+// client whose read is blocked would retry in a busy loop, and synctest's clock would never
+// advance.
 func (s *stream) closeRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

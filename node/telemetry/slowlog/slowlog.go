@@ -31,7 +31,7 @@ type Requests struct {
 	numSuppressed int               // requests not logged since the last log line
 }
 
-// New returns an empty Requests that reports slow requests to log.
+// New returns an empty Recorder that reports slow requests to log.
 func New(log *slog.Logger) *Requests {
 	return &Requests{log: log, logLimiter: rate.NewLimiter(linesPerSecond, linesPerSecond)}
 }

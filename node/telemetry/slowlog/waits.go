@@ -13,13 +13,14 @@ import (
 // A wait is reported only if it took at least 1/minWaitDivisor of the request's duration.
 const minWaitDivisor = 10
 
+// wait is the time that a request spent waiting for one thing, such as a replica.
 type wait struct {
 	label  string
 	micros uint64
 }
 
-// describeWaits lists a request's significant waits, longest first. If there are none, it returns
-// the name of the node.
+// describeWaits lists a request's significant waits, longest first. If there are none, the time was
+// spent on the node itself, so it returns the node's name.
 func describeWaits(r *pb.SlowRequest) string {
 	waits := []wait{{"memory quota", r.GetRoomUs()}, {r.GetForwardedTo() + " (forwarded)", r.GetForwardedUs()}}
 	if explain := r.GetExplain(); explain != nil {

@@ -1,6 +1,6 @@
 // Package causality checks the causal histories of items in buckets with siblings. A version must
-// supersede only the writes that its writer had seen. A causal history that covers more eventually
-// drops an unseen write; this checker detects the error before data is lost.
+// supersede (cover) only the writes that its writer had seen. If its causal history covers any
+// other write, a later merge drops that write. This checker detects the error before data is lost.
 //
 // A version vector entry covers one dot and all earlier dots of the same actor (Parker et al. 1983;
 // see Preguiça et al. 2010 on the effect of gaps). This yields two invariants. First, the causal
@@ -91,8 +91,9 @@ func coveredWrites(it *item.Item, past causal.Past) (out []int) {
 	return out
 }
 
-// checkReads reports results that contain a dot but neither contain nor may cover an earlier dot of
-// the same actor.
+// checkReads reports reads and final replicas that are not causally closed. Such a result contains
+// a dot, but an earlier write of the same actor is neither in the result nor possibly superseded by
+// one of its versions.
 func checkReads(it *item.Item) (out []history.Violation) {
 	dots := map[causal.Actor]*actor{}
 	for x := range it.Writes {
@@ -135,7 +136,7 @@ func checkReads(it *item.Item) (out []history.Violation) {
 	return out
 }
 
-// actor holds the writes that one actor created, oldest first.
+// actor holds the writes whose dots one actor (a version vector ID) created, oldest first.
 type actor struct {
 	it     *item.Item
 	writes []actorWrite
@@ -145,14 +146,15 @@ type actor struct {
 type actorWrite struct {
 	at    causal.HLC
 	index int
-	// uncovered caches the indexes of the actor's earlier writes that this write does not cover. It
-	// is valid if computed is set.
+	// uncovered caches the indexes of the actor's earlier writes that this write does not
+	// supersede. It is valid if uncoveredValid is set.
 	computed  bool
 	uncovered []int
 }
 
-// required returns the indexes of the actor's writes before at, except those that the write at that
-// timestamp covers. Excluding them avoids repeating the search for every read.
+// required returns the indexes of the earlier writes that a result must account for if it contains
+// the actor's dot with timestamp at. It leaves out the writes that this dot's own write supersedes,
+// which avoids repeating the search for them in every read.
 func (a *actor) required(at causal.HLC) []int {
 	i, found := slices.BinarySearchFunc(a.writes, at, func(m actorWrite, at causal.HLC) int {
 		return cmp.Compare(m.at, at)

@@ -1,8 +1,11 @@
 // Package deleted checks that deleted data is not resurrected. After a delete is acknowledged, no
-// version that it certainly covered may appear in the final state or, if R+W>N, in a later strict
-// read. A delete transitively covers the writes in its causal context. Without a context, the
-// server reads first, so the delete covers every write that a strict quorum read must find at its
-// start. In single-version buckets, no value with a lower dot may appear.
+// version that it certainly superseded may appear in the final state or, if R+W>N, in a later
+// strict quorum read.
+//
+// A delete supersedes (covers) the writes in its causal context, transitively. If it has no
+// context, the server reads the item first, so the delete covers every write that a strict quorum
+// read had to return when the delete started. In single-version buckets, a delete supersedes every
+// value with a lower dot.
 package deleted
 
 import (
@@ -36,7 +39,8 @@ func Check(run *history.Run) (out []history.Violation) {
 	return out
 }
 
-// durableDeletes returns the acknowledged deletes that must survive, ordered by End.
+// durableDeletes returns the indexes of the acknowledged deletes that no fault or tombstone GC may
+// have erased, ordered by end time.
 func durableDeletes(it *item.Item) (out []int) {
 	for p := range it.Writes {
 		if op := it.Writes[p].Op; op.Kind == history.Delete && op.Outcome == history.Done && it.MustSurvive(p) {

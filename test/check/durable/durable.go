@@ -1,9 +1,9 @@
 // Package durable checks that no acknowledged or observed write is lost. At the end of the run,
 // each must be present or transitively covered by a version that is present.
 //
-// Memory-only writes are exempt if a crash lost unsynced data, as are writes with no more
-// acknowledgements than there were lost disks. Last-write-wins buckets drop acknowledged writes by
-// design; package lww checks them.
+// Two kinds of writes are exempt: writes that were acknowledged before fsync, if a crash lost
+// unsynced data, and writes whose number of acknowledgements does not exceed the number of lost
+// disks. Last-write-wins buckets drop acknowledged writes by design; package lww checks them.
 package durable
 
 import (

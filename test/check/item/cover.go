@@ -7,8 +7,10 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// Missing returns the wanted writes that are not in from and cannot be covered by a write in from.
-// The traversal stops as early as possible, after a few steps for writes that are close in time.
+// Missing returns the writes in wanted that the writes in from do not account for: they are not in
+// from, and no write in from can have superseded them. All writes are given by index. The traversal
+// of the causal graph stops as early as possible, which is after a few steps for writes that are
+// close in time.
 func (it *Item) Missing(from, wanted []int) []int {
 	if len(wanted) > maxBatchTargets {
 		return it.missingOfMany(from, wanted)
@@ -33,8 +35,8 @@ func (it *Item) Missing(from, wanted []int) []int {
 		}
 		oldest := slices.Min(remaining)
 		for _, q := range it.Writes[p].Saw {
-			// An earlier write can cover the oldest wanted write only through a concurrent delete
-			// without a context.
+			// Skip q if it started before the oldest wanted write, unless q or an earlier write is
+			// a delete without a context that ran late enough to supersede the wanted write.
 			if q >= oldest || it.maxCoverLimit[q] >= it.Writes[oldest].Op.Start {
 				stack = append(stack, q)
 			}
@@ -44,11 +46,12 @@ func (it *Item) Missing(from, wanted []int) []int {
 }
 
 const (
-	// maxBatchTargets is the most wanted writes for which Missing uses one pruned traversal.
+	// maxBatchTargets is the largest number of wanted writes for which Missing uses one pruned
+	// traversal. Above it, Missing traverses the whole causal graph.
 	maxBatchTargets = 64
-	// maxSingleTargets is the most wanted writes that Missing searches for individually, with
-	// cached negative results. The cache helps because every read searches for a long-lived
-	// sibling.
+	// maxSingleTargets is the largest number of wanted writes that Missing searches for one by one,
+	// caching negative results. The cache helps when a sibling is long-lived, because the same
+	// search then recurs for every read.
 	maxSingleTargets = 4
 )
 
@@ -73,8 +76,8 @@ func (it *Item) mayCover(from []int, target int) bool {
 		it.visited[p] = it.walkID
 		visited = append(visited, at)
 		for _, q := range it.Writes[p].Saw {
-			// An earlier write can cover the target only through a concurrent delete without a
-			// context.
+			// Skip q if it started before the target, unless q or an earlier write is a delete
+			// without a context that ran late enough to supersede the target.
 			if q >= target || it.maxCoverLimit[q] >= it.Writes[target].Op.Start {
 				stack = append(stack, q)
 			}
@@ -95,8 +98,8 @@ func (it *Item) missingOfMany(from, wanted []int) []int {
 	return slices.DeleteFunc(slices.Clone(wanted), m.Has)
 }
 
-// Overlap returns a write in given that another write in given certainly covers. It caches negative
-// results, because the same siblings appear in many reads.
+// Overlap returns a write in given that is certainly superseded by another write in given. It
+// caches negative results, because the same siblings appear in many reads.
 func (it *Item) Overlap(given []int) (p int, found bool) {
 	for _, target := range given {
 		var visited []pair
@@ -140,8 +143,8 @@ func (it *Item) certainlyCovers(from, target int, visited []pair) ([]pair, bool)
 	return visited, false
 }
 
-// readBy reports whether p is a delete without a context whose server-side read certainly returned
-// write q or a successor.
+// readBy reports whether write p is a delete without a causal context, and the read that the server
+// performed for it certainly returned write q or a successor.
 func (it *Item) readBy(p, q int) bool {
 	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && Before(it.Writes[q].Op, it.Writes[p].Op)
 }
@@ -151,17 +154,17 @@ func (it *Item) readsBeforeWrite(p int) bool {
 	return it.Writes[p].Op.CoversAll && it.Writes[p].Op.Strict
 }
 
-// Marker tracks which writes are certainly covered by a growing set of writes. The total cost of
-// all Add calls is linear in the size of the item's causal graph.
+// Marker tracks which writes are certainly covered (superseded) by a growing set of writes. The
+// total cost of all Add calls is linear in the size of the item's causal graph.
 type Marker struct {
 	it        *Item
 	coveredBy []int // index of the first covering write, or -1
-	// numRead is the length of the prefix of Item.quorumWrites that deletes without a context have
-	// certainly read.
+	// numRead is the number of leading entries of Item.quorumWrites that are already marked,
+	// because a delete without a causal context has certainly read them.
 	numRead int
 }
 
-// NewMarker returns an empty Marker.
+// NewMarker returns an empty CertainCoverage.
 func (it *Item) NewMarker() *Marker {
 	m := &Marker{it: it, coveredBy: make([]int, len(it.Writes))}
 	for p := range m.coveredBy {
@@ -201,17 +204,19 @@ func (m *Marker) cover(stack []int, p, e int) []int {
 	return stack
 }
 
-// Implied tracks a growing set of writes and all writes that they may cover. A state that accounts
-// for the added writes also accounts for those. The total cost of all Add calls is linear in the
-// size of the item's causal graph.
+// Implied tracks a growing set of writes and all writes that they may cover (supersede). If a state
+// contains the added writes or their successors, none of the covered writes can be reported as
+// lost. The total cost of all Add calls is linear in the size of the item's causal graph.
 type Implied struct {
 	it      *Item
 	added   []bool
-	covered []bool        // transitively covered by the context of an added write
-	latest  time.Duration // deletes without a context may cover writes begun by this time
+	covered []bool // transitively covered by the context of an added write
+	// latest is the highest Item.coverLimit so far: a delete without a causal context may cover any
+	// write that started by this time.
+	latest time.Duration
 }
 
-// NewImplied returns an empty Implied.
+// NewImplied returns an empty PossibleCoverage.
 func (it *Item) NewImplied() *Implied {
 	return &Implied{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)), latest: -1}
 }
@@ -243,17 +248,18 @@ func (m *Implied) Add(p int) {
 	}
 }
 
-// Hidden determines whether a delete can explain a write's absence from an empty read, which omits
-// tombstones. For each write it stores the earliest delete that is, or may cover, that write.
+// Hidden determines whether a delete can explain why a read returned nothing. Such a read does not
+// reveal tombstones, so the delete has to be inferred. For each write, the index stores the
+// earliest delete that may have superseded it, or the write itself if it is a delete.
 type Hidden struct {
 	it          *Item
 	firstDelete []*history.Op // nil if no delete may cover the write
 }
 
-// NewHidden computes Hidden from all deletes of the item.
+// NewHidden builds a DeleteIndex from all deletes of the item.
 func (it *Item) NewHidden() *Hidden {
 	h := &Hidden{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
-	next := 0 // writes before next are already marked as hidden
+	next := 0 // writes before this index already have a firstDelete
 	for d := range it.Writes {
 		op := it.Writes[d].Op
 		if op.Kind != history.Delete {
@@ -267,8 +273,10 @@ func (it *Item) NewHidden() *Hidden {
 	return h
 }
 
-// hide marks write p and the writes that its context transitively covers. A delete without a
-// context among them has already marked the writes that it may have read.
+// hide records the given delete as firstDelete of write p and of all writes that p's causal context
+// transitively covers, unless they already have one. It follows only causal contexts: if one of
+// these writes is itself a delete without a context, the writes that it may have read are already
+// marked.
 func (h *Hidden) hide(p int, by *history.Op) {
 	stack := []int{p}
 	for len(stack) > 0 {

@@ -6,14 +6,15 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// rememberedWrites is the number of later writes for which an item keeps the request id of a
-// replaced write, at least.
+// rememberedWrites is the minimum number of recent writes whose request IDs an item retains in
+// order to recognize duplicates.
 const rememberedWrites = 64
 
-// dropDuplicates removes from reads and final copies the only replaced versions that may reappear,
-// according to "Hot keys" in docs/concepts/conflicts.md: the write was created by two coordinators,
-// and more than rememberedWrites writes of the item followed it. A version is removed only where a
-// write that certainly covers it is shown beside it, so the removal cannot hide a lost write.
+// dropDuplicates removes from reads and final replicas the superseded versions that are allowed to
+// reappear; see "Hot keys" in docs/concepts/conflicts.md. A write may reappear only if two
+// coordinators each created a version for it, and so many writes followed (rememberedWrites) that
+// its request ID was forgotten. A version is removed only if the same result contains a write that
+// certainly supersedes it, so the removal cannot hide a lost write.
 func (it *Item) dropDuplicates() {
 	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= rememberedWrites {
 		return

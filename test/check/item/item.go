@@ -2,12 +2,12 @@
 // writes cover which, and which writes may legitimately be missing. Writes are identified by their
 // index in [Item.Writes].
 //
-// A write covers another if its causal context was issued for that write or, transitively, for one
-// that covers it. A delete without a context is ambiguous: the server reads the item first, and the
-// history does not record the result. The package therefore computes both what a write certainly
-// covers ([Marker], [Item.Overlap]) and what it may cover ([Item.Missing]). To avoid false
-// positives, a checker uses the former to report an unexpected version, and the latter to report a
-// missing one.
+// A write covers (supersedes) another if its causal context was issued for that write or,
+// transitively, for one that covers it. A delete without a context is ambiguous: the server reads
+// the item first, and the history does not record the result. The package therefore computes both
+// what a write certainly covers ([CertainCoverage], [Item.FindCovered]) and what it may cover
+// ([PossibleCoverage], [Item.Missing]). To avoid false positives, a checker uses the former to
+// report an unexpected version, and the latter to report a missing one.
 package item
 
 import (
@@ -26,8 +26,8 @@ const maxWriteDelay = causal.RetryWindow + 30*time.Second
 // Write is a recorded write that may have taken effect.
 type Write struct {
 	Op *history.Op
-	// Saw holds the indexes of the writes that the causal context was issued for. All of them
-	// precede this write.
+	// Saw holds the indexes of the writes that the client had seen, which are those that the
+	// request's causal context was issued for. All of them precede this write.
 	Saw []int
 	// Dots lists, in ascending order, the dots under which the write was acknowledged or observed.
 	// Several are legal: each coordinator that receives an attempt may create its own version, and
@@ -54,16 +54,20 @@ type Item struct {
 	Final *history.Final // nil if the final state was not recorded
 
 	indexByID map[history.WriteID]int
-	memory    bool // the bucket has memory-only writes, which a crash may lose
+	memory    bool // the bucket has writes that were acknowledged before fsync
 
-	changes []history.OwnerChange // of this item
+	changes []history.OwnerChange // periods in which this item changed owners
 
-	quorumWrites  []int           // writes visible to any later strict quorum read, by End
-	maxCoverLimit []time.Duration // running maximum of coverLimit over the effective writes
-	walkID        int             // identifies the current graph traversal
-	visited       []int           // for each write, the last traversal that visited it
-	notCovered    map[pair]bool   // caches negative results of certainlyCovers
-	cannotCover   map[pair]bool   // caches negative results of mayCover
+	// quorumWrites holds the indexes of the writes that every later strict quorum read must
+	// reflect, ordered by end time.
+	quorumWrites []int
+	// maxCoverLimit[p] is the highest coverLimit among the writes up to index p that certainly took
+	// effect.
+	maxCoverLimit []time.Duration
+	walkID        int           // identifies the current graph traversal
+	visited       []int         // for each write, the last traversal that visited it
+	notCovered    map[pair]bool // caches negative results of certainlyCovers
+	cannotCover   map[pair]bool // caches negative results of mayCover
 }
 
 // MaxViolations is the number of violations after which a checker may skip the rest of an item. One
@@ -151,7 +155,8 @@ func (it *Item) addDot(p int, d causal.Dot) {
 	}
 }
 
-// link resolves the Saw list of write p. A context can only refer to writes that began earlier.
+// link converts the write IDs in the Saw list of write p to indexes. A causal context can refer
+// only to writes that began earlier.
 func (it *Item) link(p int) {
 	w := &it.Writes[p]
 	for _, id := range w.Op.Saw {
@@ -179,8 +184,9 @@ func (it *Item) indexDeletes() {
 	})
 }
 
-// coverLimit returns the latest start time of a write that p may cover without a context. It is
-// negative unless p is a delete without a context.
+// coverLimit bounds what write p may supersede if it is a delete without a causal context. The
+// server reads the item for such a delete, so it may supersede any write that started by the
+// returned time. For all other writes, the result is negative.
 func (it *Item) coverLimit(p int) time.Duration {
 	op := it.Writes[p].Op
 	switch {
@@ -239,8 +245,9 @@ func Before(a, b *history.Op) bool {
 // HasMemoryWrites reports whether any write to the bucket could be acknowledged before sync.
 func (it *Item) HasMemoryWrites() bool { return it.memory }
 
-// MayBePurged reports whether tombstone GC may have removed write p and its successors: p is a
-// delete or may be covered by one, and both are at or below the GC threshold.
+// MayBePurged reports whether tombstone GC may have removed all traces of write p. That requires p
+// to be a delete or possibly superseded by one, and both p and that delete to be at or below the GC
+// threshold.
 func (it *Item) MayBePurged(p int) bool {
 	if !it.belowGCThreshold(p) {
 		return false
@@ -292,9 +299,11 @@ func (it *Item) ObservedIsDurable(p int) bool {
 	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.memory || it.Writes[p].Op.Memory))
 }
 
-// hedgeDelay is the duration after which an attempt may have reached a second coordinator. The
-// client may hedge to another node after 100 ms, without reporting it if that node responds, and
-// the receiving node does so after 500 ms. A paused node may create its version when it resumes.
+// hedgeDelay is the duration after which a single attempt of a write may have reached a second
+// coordinator, which creates another dot. The client may hedge to another node after 100 ms, and
+// does not report the hedge if that node responds. The node that receives the request may do the
+// same after 500 ms. The first coordinator, if it was paused, may still create its version when it
+// resumes.
 const hedgeDelay = 90 * time.Millisecond
 
 // MayHaveUnknownDot reports whether write p may also exist under a dot that no client saw.

@@ -14,9 +14,11 @@ import (
 // (history.OwnerChange). docs/concepts/guarantees.md lists them under "Consistency during a
 // topology change":
 //
-//   - A read below the default R can miss anything between Start and Streamed. It is in no group.
-//   - Any read between Start and Drained can miss a version that is on fewer owners than the default
-//     levels ensure, if it was written or returned by an operation that began before Streamed.
+//   - A read below the default R can miss any write between OwnerChange.Start and Streamed. Such a
+//     read is in no group.
+//   - Any read between OwnerChange.Start and Drained can miss a version that is on fewer owners
+//     than the default R and W ensure. This applies only if the operation that wrote or returned
+//     the version began before Streamed.
 type ReadGroup struct {
 	// R is the number of replicas that each read waited for.
 	R int
@@ -24,7 +26,8 @@ type ReadGroup struct {
 	Reads []*history.Op
 
 	it *Item
-	// cutoff is the latest start of an operation to which the second exception applies, or noCutoff.
+	// cutoff is the latest start time of an operation whose versions these reads may miss because
+	// the item changed owners (the second exception above). It is noCutoff if there is none.
 	cutoff time.Duration
 }
 
@@ -66,8 +69,8 @@ func (g *ReadGroup) Follows(earlier *history.Op) bool {
 	return survives || earlier.Start > g.cutoff
 }
 
-// overlaps reports whether write p was acknowledged by owners that every strict read of r replicas
-// intersects, provided that the owners do not change.
+// overlaps reports whether the write quorum of p intersects every strict read quorum of r replicas,
+// provided that the item's owners do not change.
 func (it *Item) overlaps(p, r int) bool {
 	op := it.Writes[p].Op
 	return op.Outcome == history.Done && op.Strict && it.MustSurvive(p) && it.Run.DisksLost == 0 && op.Quorum+r > it.Bucket.N
@@ -82,8 +85,9 @@ func (it *Item) belowDefaultW(write *history.Op) bool {
 	return write.Quorum < w
 }
 
-// belowDefaultR also reports true if a read of r replicas need not intersect a default write quorum,
-// because a commit waits for no more new owners than that.
+// belowDefaultR reports whether r is below the bucket's default R, or too small to intersect a
+// default write quorum. The second case counts too, because committing a topology change waits only
+// for a default write quorum of the new owners.
 func (it *Item) belowDefaultR(r int) bool {
 	defaultR, defaultW := it.Bucket.Defaults()
 	return r < defaultR || r+defaultW <= it.Bucket.N
@@ -95,11 +99,14 @@ func (it *Item) mayMissAnything(read *history.Op) bool {
 	})
 }
 
-// cutoff returns the ReadGroup.cutoff of a read.
+// cutoff returns the start time up to which an operation's versions may be missed by read because
+// the item changed owners, or noCutoff. See ReadGroup.
 func (it *Item) cutoff(read *history.Op) time.Duration {
 	cutoff := noCutoff
 	if _, w := it.Bucket.Defaults(); read.Quorum+w-1 <= it.Bucket.N {
-		return cutoff // nothing below the default W overlaps this read, so its group need not be split
+		// No write below the default W intersects this read anyway, so a cutoff would only split
+		// the group needlessly.
+		return cutoff
 	}
 	for _, c := range it.changes {
 		if read.End >= c.Start && read.Start <= c.Drained {

@@ -1,11 +1,12 @@
 // Package linear checks with Porcupine that single items are linearizable. It checks all items of
 // linearizable buckets, and items of other buckets whose partition key begins with "register".
 //
-// For the latter, it considers strict reads that overlap both the strict writes (R+W>N) and earlier
-// reads (2R>N at one level). Reads at different R are checked separately. Sloppy writes, writes at
-// a lower W and writes of unknown outcome may take effect at any time after their start, or never.
-// Refused writes never take effect. The check is skipped if disks were lost, or if the run has both
-// memory-only writes and a crash.
+// For the "register" items, it considers only strict reads whose quorums intersect those of the
+// strict writes (R+W>N) and those of earlier reads (2R>N, if they use the same R). Reads at
+// different R are checked separately. Sloppy writes, writes at a lower W and writes of unknown
+// outcome may take effect at any time after their start, or never. Refused writes never take
+// effect. The check is skipped if disks were lost, or if the run has both memory-only writes and a
+// crash.
 //
 // In a last-write-wins bucket, an item is a register that keeps the highest dot. Any number of
 // sessions may write it, with or without a context.
@@ -71,10 +72,13 @@ func Decide(run *history.Run, timeout time.Duration) (violations []history.Viola
 	return violations, undecided
 }
 
-// empty is the rank of an item that was never written, and of an empty read.
+// empty stands for no write. It is the rank or write index of an item that was never written, and
+// of a read that returned nothing.
 const empty = -1
 
-// step is a write or a read on a max-register, which keeps the highest rank written.
+// step is a write or a read in the sequential model of a segment. Each write has a rank, which is
+// its position in causal or dot order. The model is a max-register: it keeps the highest rank
+// written.
 type step struct {
 	write       bool
 	rank        int // rank written or read
@@ -109,12 +113,15 @@ func segments(it *item.Item) (out []*segment) {
 	return out
 }
 
-// tighten shrinks the search space without changing the result. It drops open-ended writes that no
-// read observed, except deletes. It ends the remaining ones once an equal or higher rank is known
-// to be present, because they have no effect after that.
+// tighten shrinks the search space without changing the result. It handles open-ended writes, which
+// may take effect at any time after their start. Those that no read observed are dropped, unless
+// they are deletes. The others get an end time: the time at which an equal or higher rank is known
+// to be present, because they can have no effect after that.
 func (s *segment) tighten() {
 	shown := map[int]bool{}
-	var closed []step // by descending rank, each with the earliest end of any rank as high
+	// closed holds the steps that have an end time, sorted by descending rank. Each end is then
+	// lowered to the earliest end of any step before it in the list.
+	var closed []step
 	for _, st := range s.steps {
 		if !st.write {
 			shown[st.rank] = true

@@ -19,11 +19,12 @@ import (
 // one sequential order that respects real time. A failed condition observes the state as a read
 // does. A write takes effect at most once, even if resent, and its dot exceeds all earlier dots.
 //
-// A write of unknown outcome is considered only if it was later observed. Otherwise it was
-// overwritten unconditionally and cannot explain any result. Deletes are always considered, because
-// a read does not reveal which delete removed an item.
+// A write of unknown outcome is considered only if it was later observed. If it took effect without
+// being observed, it was overwritten unconditionally and cannot explain any result. Deletes are
+// always considered, because a read does not reveal which delete removed an item.
 //
-// The increments of a counter must be distinct powers of two, so that a sum identifies its terms.
+// The workload must increment a counter by distinct powers of two, so that the counter's value
+// reveals which increments have taken effect.
 
 const (
 	// maxOps limits the check to the first operations of an item.
@@ -35,7 +36,7 @@ const (
 
 // register is the state of an item in the sequential model.
 type register struct {
-	last    int // index of the last write, or empty
+	last    int // index of the last write, or noVersion
 	deleted bool
 	sum     int64
 	dot     causal.Dot // highest dot so far
@@ -44,14 +45,15 @@ type register struct {
 // registerOp is one operation on the sequential model, with its observed result.
 type registerOp struct {
 	op *history.Op
-	// writeIndex and dot identify a write that took effect. unknown marks a delete of unknown
-	// outcome, whose condition may have failed.
+	// writeIndex and dot identify a write that took effect. outcomeUnknown marks a delete of
+	// unknown outcome, whose condition may have failed.
 	writeIndex int
 	dot        causal.Dot
 	unknown    bool
 	// expected is the index of the write that the condition requires.
 	expected int
-	// observed and value describe the version in the response. They are valid if hasResult is set.
+	// observedWrite and value are the write index and the value of the version in the response.
+	// They are valid if hasResult is set.
 	hasResult bool
 	observed  int
 	value     string
@@ -213,7 +215,8 @@ func (l *search) steps(until time.Duration) (out []*registerOp) {
 		}
 		out = append(out, s)
 	}
-	// Drop failed conditions that returned no version: an unobserved write may have caused them.
+	// Drop failed conditional writes whose response omitted the current version, if an unobserved
+	// write may have caused the failure.
 	return slices.DeleteFunc(out, func(s *registerOp) bool { return s.op.VersionsOmitted && s.op.End >= hidden })
 }
 

@@ -1,7 +1,7 @@
-// Package lww checks last-write-wins buckets. At the end, all owners must hold the same
-// single version, with a dot no lower than that of any acknowledged or observed write. Package
-// phantom checks that this version was actually written. A write that was acknowledged as a
-// superseded duplicate has no dot and imposes no bound.
+// Package lww checks last-write-wins buckets. At the end, all owners must hold the same single
+// version, with a dot no lower than that of any acknowledged or observed write. Package phantom
+// checks that this version was actually written. A retry that is acknowledged after its write was
+// superseded has no dot, and so imposes no lower bound.
 //
 // In every bucket, the dot of a write must exceed the dots that its causal context was issued for.
 //
@@ -23,8 +23,9 @@ const name = "lww"
 // Check validates the final state of each item and the dot order of all writes.
 func Check(run *history.Run) []history.Violation { return check(run, true) }
 
-// CheckFinals validates only the final state of each item. Use it for a history without its reads:
-// a write that two coordinators created can have a lower dot that only a read has returned.
+// CheckFinals validates only the final state of each item. Use it for a history that omits its
+// reads. The dot order cannot be checked in such a history: if two coordinators created versions
+// for one write, the lower dot may be known only from a read.
 func CheckFinals(run *history.Run) []history.Violation { return check(run, false) }
 
 func check(run *history.Run, dots bool) (out []history.Violation) {
@@ -61,8 +62,8 @@ func (c *checker) checkDotOrder() {
 		}
 		for _, q := range w.Saw {
 			seen := &c.it.Writes[q]
-			// The context of a retried write may come from a different attempt than the recorded
-			// one.
+			// If the only write that w saw was retried, w's context may come from an attempt whose
+			// dot was not recorded, so the dots cannot be compared.
 			if len(seen.Dots) == 0 || seen.Op.Attempts != 1 && len(w.Saw) == 1 || w.Dots[0].Compare(seen.Dots[0]) > 0 {
 				continue
 			}
@@ -112,7 +113,8 @@ func (c *checker) checkFinalState() {
 	}
 }
 
-// checkFinalVersions checks one read or replica. empty reports whether it may have no versions.
+// checkFinalVersions checks that the final read or one replica holds a single version whose dot is
+// at least dot. mayBeEmpty allows it to hold no version.
 func (c *checker) checkFinalVersions(where string, versions []history.Version, place int, dot causal.Dot, empty bool) {
 	switch {
 	case len(versions) > 1:

@@ -12,8 +12,8 @@ import (
 
 const name = "resources"
 
-// GoroutineSlack is the allowed growth of the goroutine count, on top of 25%. Connections to
-// restarted nodes and health checks make the count fluctuate.
+// GoroutineSlack is the number of goroutines by which the final count may exceed 125% of the
+// initial count. Connections to restarted nodes and health checks make the count fluctuate.
 const GoroutineSlack = 50
 
 // Check reports samples that exceed a limit, and resources that leaked by the end of the run.

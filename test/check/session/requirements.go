@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// frontier implements requirements for buckets with siblings. It keeps only the required writes
-// that no other required write implies.
+// frontier implements requirements for buckets with siblings. It keeps only the maximal required
+// writes, which are those that no other required write may have superseded.
 type frontier struct {
 	it       *item.Item
 	hidden   *item.Hidden

@@ -43,7 +43,8 @@ func Check(run *history.Run) (out []history.Violation) {
 	return out
 }
 
-// event is an operation after which all reads of a group must return a write or its successor.
+// event is an operation that acknowledged or returned a write. After the operation has ended, all
+// reads of a group must return that write or a successor.
 type event struct {
 	writeIndex int
 	op         *history.Op // the acknowledged write, or the read that returned it
@@ -52,10 +53,10 @@ type event struct {
 
 // requirements tracks the versions that reads must return under a bucket's policy.
 type requirements interface {
-	// add requires e of all subsequent reads.
+	// add records that all subsequent reads must return the write of e or a successor.
 	add(e event)
-	// firstUnmet returns a requirement that read violates. own holds additional requirements that
-	// apply to this read only.
+	// firstUnmet returns a requirement that read violates. The second argument holds additional
+	// requirements that apply to this read only.
 	firstUnmet(read *history.Op, own []event) (event, bool)
 }
 
@@ -69,7 +70,9 @@ type sweep struct {
 func (s *sweep) run(d requirements) {
 	events := s.events()
 	next := 0
-	var tied []event // ended exactly when the read began; binding only within the session
+	// tied holds the observations that ended exactly when the read began. They constrain the read
+	// only if they belong to the same session.
+	var tied []event
 	for _, read := range s.group.Reads {
 		for ; next < len(events) && events[next].op.End < read.Start; next++ {
 			d.add(events[next])
@@ -109,7 +112,7 @@ func (s *sweep) message(e event, read *history.Op) string {
 		kind, s.group.R, s.it.Bucket.N, read.Start, w.Kind, w.Write, w.Value, w.Index, evidence)
 }
 
-// events returns the events that constrain the group's reads, ordered by end time.
+// events returns the observations that constrain the group's reads, ordered by end time.
 func (s *sweep) events() (out []event) {
 	for p := range s.it.Writes {
 		if w := &s.it.Writes[p]; s.group.Sees(p) {
