@@ -8,16 +8,17 @@ import (
 // Without compaction, a causal history would grow by one request ID per overwrite and by one actor
 // per coordinator restart. This file bounds both; see docs/internals/causality.md.
 //
-// The compaction state is stored in the version vector, under reserved actors that never create a
-// version. Vectors are joined by maximum, which is the correct merge rule for each of these
-// entries, and older releases preserve them as ordinary entries.
+// This history compaction is unrelated to LSM compaction. Its state is stored in the version
+// vector, under reserved actors that never create a version. Vectors are joined by maximum, which
+// is the correct merge rule for each of these entries, and older releases preserve them as ordinary
+// entries.
 const (
-	// horizonActor holds the timestamp of the newest request ID that was evicted within its retry
-	// window.
+	// horizonActor is the reserved actor whose vector entry holds the timestamp of the newest
+	// request ID that was evicted from the history while it could still be retried.
 	horizonActor Actor = math.MaxUint64 - iota
-	// checkpointActor and replacedActor hold the two timestamps of a compaction checkpoint. It
-	// asserts that every write with a timestamp up to replacedActor's was replaced by a write with
-	// a timestamp up to checkpointActor's.
+	// The vector entries of checkpointActor and replacedActor hold a compaction checkpoint: a time
+	// T and a cutoff X, respectively. The checkpoint asserts that every write up to X was replaced
+	// no later than T.
 	checkpointActor
 	replacedActor
 )
@@ -63,8 +64,9 @@ func (p Past) withVectorEntry(a Actor, h HLC) Past {
 // from p within their retry window. It returns zero if none was evicted.
 func (p Past) Horizon() int64 { return p.entry(horizonActor).Millis() }
 
-// Horizon returns the latest [Past.Horizon] of the versions. [State.Known] may miss a request ID
-// from that time or earlier, because the ID may have been evicted.
+// Horizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
+// [State.FindRequest] may miss a request ID from that time or earlier, because the ID may have been
+// evicted.
 func (s State) Horizon() (ms int64) {
 	for i := range s.Versions {
 		ms = max(ms, s.Versions[i].Past.Horizon())
@@ -105,8 +107,8 @@ func (p Past) compact(s State, h HLC) Past {
 }
 
 // evictRequestIDs removes the oldest request IDs that exceed the history size limit, except those
-// for which pinned returns true. It raises [Past.Horizon] to the timestamp of the newest removed
-// ID.
+// for which pinned returns true. It raises [Past.EvictionHorizon] to the timestamp of the newest
+// removed ID.
 func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	numEntries := len(p.vector)
 	if p.entry(horizonActor) == 0 {
@@ -129,9 +131,9 @@ func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	return p.withVectorEntry(horizonActor, NewHLC(horizon, 0))
 }
 
-// prune removes p's compaction checkpoint (see checkpointActor) and the vector entries that it
-// marks as replaced, once the tombstone GC threshold of s proves that every owner has seen the
-// writes that replaced them.
+// prune removes p's compaction checkpoint (see checkpointActor) and the version vector entries up
+// to the checkpoint's cutoff. It does so only once the tombstone GC threshold of s has passed the
+// checkpoint, which proves that every owner has seen the replacing writes.
 func (p Past) prune(s State) Past {
 	checkpoint := p.entry(checkpointActor)
 	if checkpoint == 0 || checkpoint > PurgeBefore(s.PurgeLevel, 0) {
@@ -139,8 +141,8 @@ func (p Past) prune(s State) Past {
 	}
 	replaced := p.entry(replacedActor)
 	if len(s.Versions) > 0 {
-		// A crash can lose the version that recorded the checkpoint but keep the versions it
-		// replaced.
+		// Keep the entries at or after the oldest stored version. A crash can lose the version that
+		// recorded the checkpoint, but keep the versions that it replaced.
 		replaced = min(replaced, s.Versions[0].Dot.HLC-1)
 	}
 	p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {
@@ -149,10 +151,10 @@ func (p Past) prune(s State) Past {
 	return p
 }
 
-// checkpoint adds a compaction checkpoint (see checkpointActor) at h, so that prune can later
-// remove old vector entries. It does so only if the vector is long and has no checkpoint yet. Every
-// write up to the low watermark of s is either in s or already replaced. The checkpoint extends to
-// that watermark, but stays below any version of s that p does not cover.
+// checkpoint adds a compaction checkpoint (see checkpointActor) at h, so that pruneByCheckpoint can
+// later remove old vector entries. It does so only if the vector is long and has no checkpoint yet.
+// Every write up to the low watermark of s is either in s or already replaced. The checkpoint's
+// cutoff is therefore that watermark, lowered to stay below any version of s that p does not cover.
 func (p Past) checkpoint(s State, h HLC) Past {
 	if len(p.vector) < checkpointMinActors || p.entry(checkpointActor) != 0 {
 		return p

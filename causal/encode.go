@@ -10,10 +10,11 @@ import (
 // counts and lengths are minimal unsigned varints.
 //
 //	state   = format(1) low watermark(varint) [GC threshold delta(varint)] count version*
-//	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [touched(8)] [past] [order]
+//	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [touched(8)] [past] [paxos]
 //	          [length value]
 //	past    = count dot(16)* count request ID(16)*
-//	order   = ballot(16) fence(8) forgotten(8) retried(8) count request ID(16)*
+//	paxos   = ballot(16) fencing token(8) newest evicted(8) newest retried(8)
+//	          count rejected request ID(16)*
 //	ballot  = number(8) actor(8)
 //	dot     = actor(8) hlc(8)
 //
@@ -27,7 +28,7 @@ const (
 	dotSize           = 16
 	requestIDSize     = 16
 	hlcSize           = 8
-	orderSize         = 16 + 8 + 8 + 8 // bytes of an Order without Order.Refused
+	orderSize         = 16 + 8 + 8 + 8 // bytes of a PaxosMeta without its RejectedIDs
 	// minVersionSize is the size of a tombstone without optional fields.
 	minVersionSize = 1 + dotSize
 )

@@ -38,10 +38,10 @@ func (v *Version) Expired(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone
 }
 
-// expiredHistory returns the history of a write that replaces only the versions that have expired
-// at now. It covers an expired version by its dot, which is never evicted, unless that would also
-// cover an earlier sibling from the same actor. In that case, it uses only the request ID. A
-// version without a request ID is not covered.
+// expiredHistory returns a causal history that replaces only the versions that have expired at now.
+// It normally includes an expired version's dot, because dots, unlike request IDs, are never
+// evicted. If the dot would also cover an earlier sibling from the same actor that must survive, it
+// includes only the request ID. A version without a request ID is not covered.
 func (s State) expiredHistory(now HLC) Past {
 	var history Past
 	for i := range s.Versions {

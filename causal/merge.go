@@ -30,11 +30,11 @@ func (p Policy) String() string {
 // watermarks and of the two GC thresholds. Two copies of one dot are combined into a version with
 // the join of their histories, the later TTL update (see [Touch]), and all other fields from a.
 //
-// A version that one side lacks is dropped if it is at or below that side's GC threshold, because a
-// since-purged write must have replaced it. A version dropped in this way replaces nothing. The
-// exception is when the low watermark of the side that has the version reaches that threshold. That
-// side has then seen every purged write and still has the version, so the other side must have lost
-// it.
+// Suppose that a has a version that b lacks, or vice versa. The version is dropped if it is at or
+// below b's GC threshold, because b must have replaced it and then purged the evidence. A version
+// dropped in this way replaces nothing. However, the version is kept if a's low watermark has
+// reached b's threshold. In that case a has seen every purged write and still has the version, so b
+// must have lost it.
 //
 // The caller must pass watermarks that hold for each state, although Merge tolerates a replica that
 // has since lost data. See docs/internals/anti-entropy.md for the merge rule and why it is safe.
@@ -136,9 +136,10 @@ func survives(v *Version, local, other State) bool {
 	return true
 }
 
-// hasPurged reports whether v, which s lacks, must have been replaced and purged in s. That is the
-// case if v is at or below the GC threshold of s, and the low watermark of local, the state that
-// has v, is below that threshold, so that local may have missed the write that replaced v.
+// hasPurged reports whether v, a version that local has and s lacks, must have been replaced and
+// purged in s. Two conditions must hold: v is at or below the GC threshold of s, and the low
+// watermark of local is below that threshold. The second means that local may have missed the write
+// that replaced v.
 func (s State) hasPurged(v *Version, local State) bool {
 	return v.gcTimestamp() <= s.PurgeLevel && local.Floor < s.PurgeLevel
 }

@@ -18,8 +18,8 @@ type Write struct {
 	// value accepted by [CheckTTL]. It is ignored for a tombstone.
 	TTL time.Duration
 	// Unbounded keeps all of Context in the version's causal history. Set it while any coordinator
-	// of the item ignores [Past.Horizon] and could therefore reapply a retry whose request ID was
-	// evicted.
+	// of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry whose request
+	// ID was evicted.
 	Unbounded bool
 }
 
@@ -32,11 +32,11 @@ type Write struct {
 //   - h comes from Clock.NowAfter(max(s.MaxHLC(), w.Context.MaxHLC())), so the dot is unique and
 //     above the low watermark. Under LastWriteWins, a lower h would lose to an earlier version, and
 //     an acknowledged write would be lost.
-//   - s contains or replaces every version that a has created, and a is not Reserved.
-//   - s.Known(w.RequestID) is false. A known request must be answered from the current state
-//     instead.
-//   - The request ID is newer than the Horizon of s and of the context, or is otherwise known to be
-//     new.
+//   - s contains or replaces every version that actor a has created, and a is not Reserved.
+//   - s.FindRequest(w.RequestID) finds nothing. A known request must be answered from the current
+//     state instead.
+//   - The request ID is newer than the EvictionHorizon of s and of the context, or is otherwise
+//     known to be new.
 //   - h is within RetryWindow of the request ID's timestamp.
 //
 // The version's causal history also covers versions that have expired by h, even if the writer has
@@ -48,7 +48,7 @@ type Write struct {
 //
 // A version must never replace itself. Its history therefore omits its own request ID, which is in
 // the context if the client read its unacknowledged write before retrying. The history also omits
-// timestamps of a from h onward, which only a forged context can contain.
+// actor a's timestamps from h onward, which only a forged context can contain.
 func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 	v := Version{
 		Dot:       Dot{Actor: a, HLC: h},
@@ -101,8 +101,8 @@ func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 	return p
 }
 
-// excluding returns p without the entries that would mark as replaced the version with dot d and
-// request ID id.
+// excluding returns p reduced so that it covers neither the dot d nor the request ID id. This keeps
+// a new version from replacing itself.
 func (p Past) excluding(d Dot, id RequestID) Past {
 	if p.Covers(d) {
 		p.vector = slices.Clone(p.vector)

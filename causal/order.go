@@ -18,7 +18,7 @@ func (b Ballot) Next() Ballot { return Ballot{b.Number + 1, b.Actor} }
 func (b Ballot) IsZero() bool { return b == Ballot{} }
 
 // Order holds the CASPaxos metadata of a version. Only versions of linearizable items have it, and
-// such an item has at most one version. An Order is immutable.
+// such an item has at most one version. It is immutable.
 type Order struct {
 	// Ballot is the ballot at which the version was proposed. A merge keeps the version with the
 	// higher ballot, regardless of dots.
@@ -32,7 +32,8 @@ type Order struct {
 	// rejected on a retry rather than on its first attempt, or 0. The first attempt of that request
 	// may still arrive.
 	Retried int64
-	// Refused lists the request IDs with a recorded rejection, in ascending order.
+	// Refused lists the request IDs of the conditional writes whose rejection was recorded, in
+	// ascending order.
 	Refused []RequestID
 }
 
@@ -53,9 +54,9 @@ func (v *Version) ballot() Ballot {
 	return v.Order.Ballot
 }
 
-// gcTimestamp returns the later of the dot's and the ballot's timestamps. Garbage collection uses
-// it because recording a rejection advances only the ballot, and the rejected request ID must be
-// kept for as long as the request can be retried.
+// gcTimestamp returns the timestamp that garbage collection uses for v: the later of the dot's and
+// the ballot's. When a linearizable item records a rejected conditional write, only the ballot
+// advances, and the rejected request ID must be kept for as long as it can be retried.
 func (v *Version) gcTimestamp() HLC { return max(v.Dot.HLC, HLC(v.ballot().Number)) }
 
 // withoutRequestIDs returns o without its retry deduplication state, for use after the retry window

@@ -7,8 +7,9 @@ import (
 
 // PurgeBefore returns the highest timestamp whose tombstones and causal histories may be purged,
 // given the tombstone GC threshold and the maximum clock offset. A write that a tombstone replaced
-// can be retried for RetryWindow. The cutoff lags the threshold so that the dot of such a retry is
-// still below the threshold, and merges drop it.
+// can be retried for RetryWindow. The result lags the threshold by that window plus the offset. The
+// dot of such a retry is then still below the threshold, so merges drop it even without the
+// tombstone.
 func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 	ms := gcThreshold.Millis() - (RetryWindow + offset).Milliseconds() - 1
 	if ms <= 0 {

@@ -31,7 +31,9 @@ const (
 
 // LookupRequest returns the status of a request ID in a linearizable item. The zero ID is always
 // unseen. isRetry indicates that the request may have been sent before. A first attempt can have an
-// outcome only if its own retry overtook it, so first attempts are reported as evicted less often.
+// outcome only if its own retry overtook it. It is therefore reported as evicted only if it is
+// outside the retry window, or if the item has also processed a retry with the same or a later
+// timestamp.
 func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus {
 	if id.IsZero() {
 		return RequestUnseen
@@ -79,8 +81,8 @@ func retryWindowStart(now HLC) int64 { return now.Millis() - RetryWindow.Millise
 // write replaces the current version regardless of w.Context. The fencing token becomes the greater
 // of fence and the current token.
 //
-// The caller must meet the preconditions of [Mint], using [State.LookupRequest] instead of Known,
-// and must assign a ballot with [State.WithBallot].
+// The caller must meet the preconditions of [Mint], using [State.LookupRequest] instead of
+// FindRequest, and must assign a ballot with [State.WithBallot].
 func ApplyRegisterWrite(s State, d Dot, w Write, fence HLC) State {
 	v := Version{Dot: d, RequestID: w.RequestID, Tombstone: w.Tombstone, Order: &Order{Fence: fence}}
 	if !w.Tombstone {
@@ -142,7 +144,7 @@ func (s State) WithBallot(b Ballot) State {
 	return s.updateOrder(func(o *Order) { o.Ballot = b })
 }
 
-// updateOrder returns s with update applied to a copy of its version's Order.
+// updateOrder returns s with update applied to a copy of its version's PaxosMeta.
 func (s State) updateOrder(update func(*Order)) State {
 	if len(s.Versions) == 0 {
 		return s
@@ -158,7 +160,7 @@ func (s State) updateOrder(update func(*Order)) State {
 	return s
 }
 
-// retainRequestIDs stores the newest request IDs from applied and refused in v, evicting those
+// retainRequestIDs stores the newest request IDs from applied and rejected in v, evicting those
 // outside the retry window or the size limits. Both lists must be sorted.
 func (v *Version) retainRequestIDs(applied, refused []RequestID, now HLC) {
 	o := v.Order

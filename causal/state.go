@@ -22,7 +22,7 @@ type Version struct {
 	Touched HLC
 	// Value is shared between all copies of the version and never modified.
 	Value []byte
-	// Order is set only for versions of linearizable items.
+	// Order holds the CASPaxos metadata. It is set only for versions of linearizable items.
 	Order *Order
 }
 
@@ -133,9 +133,10 @@ func (s State) Known(id RequestID) (v *Version, known bool) {
 }
 
 // OverwriteContext returns the context for a write that should replace all versions in s, the
-// result of a read. If s already knows the request ID, the write is a retry, and the result is the
-// history of its version or of the version that replaced it. Later writes then survive even if the
-// coordinator missed the original and creates the version again.
+// result of a read. If s already knows the request ID, the write is a retry. The result is then
+// only the history of the original version, or of the version that replaced it. This way, the retry
+// cannot replace later writes, even if its coordinator missed the original and creates the version
+// again.
 func (s State) OverwriteContext(id RequestID) Past {
 	v, known := s.Known(id)
 	switch {
@@ -182,8 +183,8 @@ type Digest [16]byte
 // String renders the digest in hexadecimal.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// Salted returns d XORed with a replica's ID. A replica reports a salted digest when it must not
-// match that of any other replica.
+// Salted returns d XORed with a replica's ID, so that it matches no other replica's digest. A
+// replica reports a salted digest for a linearizable version that must not count as its Paxos vote.
 func (d Digest) Salted(replicaID [16]byte) Digest {
 	for i := range d {
 		d[i] ^= replicaID[i]

@@ -11,7 +11,8 @@ import (
 // touches, so a touch cannot undo a delete, hide a put or create a sibling.
 //
 // Merge ignores Touched when it decides whether a version was purged. Otherwise, touching a stale
-// copy would lift a deleted value above the GC threshold. See docs/internals/causality.md.
+// copy would move a deleted value above the GC threshold and resurrect it. See
+// docs/internals/causality.md.
 
 // TTLUpdate describes a write that depends on the item's current values: a touch (which changes
 // only their expiration time), or a put that keeps their expiration time.
@@ -19,9 +20,9 @@ type TTLUpdate struct {
 	// Read is the state that the coordinator read from the replicas, because its own copy may be
 	// stale.
 	Read State
-	// If Touch is true, the write only applies its TTL to the live versions; a nonempty Only limits
-	// it to the versions with those dots. If Touch is false, the write is a put whose TTL comes
-	// from [State.KeptTTL].
+	// If Touch is true, the write only applies its TTL to the live versions; a nonempty OnlyDots
+	// limits it to the versions with those dots. If Touch is false, the write is a put whose TTL
+	// comes from [State.KeptTTL].
 	Touch bool
 	Only  []Dot
 }

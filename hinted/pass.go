@@ -18,8 +18,9 @@ var errDown = errors.New("the target node is down")
 
 // passResult summarizes one pass over a target's hints.
 type passResult struct {
-	// These count the hints that were delivered and deleted, were acknowledged but kept because
-	// their item had changed, and could not be delivered.
+	// numDelivered counts the hints that were delivered and deleted. numChanged counts those that
+	// were acknowledged but kept, because their item had changed. numFailed counts those that could
+	// not be delivered.
 	delivered, changed, failed int
 	corrupt                    int64
 	complete                   bool  // the pass ran from the oldest hint to the end

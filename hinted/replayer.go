@@ -34,8 +34,8 @@ type target struct {
 	retryAt  time.Time // earliest start of the next pass
 	corrupt  int64     // unreadable hints found by the last complete pass
 	progress progress  // copied to the running pass and back
-	// scannedRingGen is the value of Replayer.ringGen when all of the target's hints were last
-	// checked for changed owners.
+	// scannedRingGen is the value of the ring change counter (Replayer.ringGen) when all of the
+	// target's hints were last checked for changed owners.
 	scannedRingGen uint64
 }
 

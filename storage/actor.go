@@ -14,8 +14,9 @@ import (
 // restart adds an entry to the item's version vector.
 //
 // While a node is down, such entries cannot be pruned. A record whose vector has become long
-// therefore gets a durable actor: its versions leave this node only after the fsync, so the actor
-// is safe to use after a crash. See docs/internals/causality.md.
+// therefore gets a durable actor, which is reused after a restart. Reuse is safe even after a
+// crash, because the versions of a durable actor are replicated only after the local fsync. See
+// docs/internals/causality.md.
 const (
 	// durableActorHighWater is the version vector length at which a record switches to a durable
 	// actor, one that is reused after a restart.
@@ -45,15 +46,16 @@ func (a *Actors) Retire() error {
 	return a.engine.raiseMonotonic(context.Background(), &a.generation, a.generation.durable.Load()+1)
 }
 
-// durableProcessID returns the value that a record with a durable actor stores in place of a
-// process ID.
+// durableProcessID returns the value that a record stores in place of a process ID if its actor is
+// reused across restarts. The value changes only when a disk rollback is detected.
 func (a *Actors) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
 	return max(binary.BigEndian.Uint64(id[8:])+a.generation.durable.Load(), 1)
 }
 
-// choose assigns it.new an actor that may create the next version. The caller must hold the
-// item's latch.
+// choose sets the actor (version vector ID) under which the item's next version is created. It
+// keeps the record's actor if this process may still use it, and otherwise generates a new one. The
+// caller must hold the item's latch.
 func (a *Actors) choose(ctx context.Context, it *item) error {
 	if it.new.boot == a.engine.boot {
 		return nil

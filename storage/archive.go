@@ -23,8 +23,9 @@ func (sl *SegmentLog) SetArchived(h causal.HLC, exited []uint64) {
 	sl.exitedProcesses.Store(&exited)
 }
 
-// archiveCutoff returns the timestamp up to which a new write from process is too late to be
-// archived. It returns zero unless the process has exited.
+// archiveCutoff returns the timestamp up to which a new write from the given process ID arrives too
+// late to be included in the backup archive. It returns zero unless the process has exited, because
+// a live process archives its own writes.
 func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	if ended := sl.exitedProcesses.Load(); ended == nil || !slices.Contains(*ended, process) {
 		return 0

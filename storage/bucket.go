@@ -43,9 +43,10 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	return nil
 }
 
-// applyDrop removes a bucket's items before its hints: a hint without an item is harmless (see
-// HintStore.deleteOrphan), but an item stored for another node would never be handed off without
-// its hint. hadItems reports whether there was anything to remove.
+// applyDrop removes a bucket's items, and then its hints. The order matters if the node crashes in
+// between: a hint without an item is harmless (see HintStore.deleteOrphan), but an item stored for
+// another node would never be handed off without its hint. hadItems reports whether there was
+// anything to remove.
 func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c *commit, hadItems bool, err error) {
 	b := s.engine.newBatch()
 	b.invalidateAll, b.droppedBucket = true, &bucket

@@ -74,8 +74,8 @@ func (q *Quarantine) TakeCorruptKeys() [][]byte {
 // An index key is the item's key with the prefix 'x' instead of 'd'.
 const damagedIndexFormat = 1
 
-// stageDamagedIndex adds the item to the index of quarantined items, or removes it, if its damaged
-// flag changed.
+// stageDamagedIndex adds the item to the index of quarantined items, or removes it, if its
+// quarantined flag changed.
 func (it *item) stageDamagedIndex(b *batch) error {
 	if it.old.damaged == it.new.damaged {
 		return nil
@@ -101,8 +101,8 @@ func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
 	}
 	var keys []Key
 	err := q.engine.each(lower, []byte{damagedPrefix + 1}, func(key, _ []byte) (bool, error) {
-		// Index entries have no payload. Repair checks the record itself, in case an entry is
-		// wrong.
+		// An index entry has no payload, so only its key is decoded. A wrong entry is harmless,
+		// because Repair checks the record itself.
 		k, err := DecodeKey(append([]byte{itemPrefix}, key[1:]...))
 		if err != nil {
 			q.engine.logger.Error("corrupt index entry for a quarantined item", "key", slices.Clone(key), "error", err)
@@ -166,8 +166,9 @@ func (t *itemTable) damagedRecord(dbKey []byte) (record, error) {
 // Repair is a request to restore a quarantined item from the other owners' replicas.
 type Repair struct {
 	Key Key
-	// Policy is the bucket's conflict policy. With causal.Linear, the node promises a Paxos ballot
-	// higher than any node's clock, because it may have lost its earlier promises.
+	// Policy is the bucket's conflict policy. With causal.Linear, the node may have lost its
+	// earlier Paxos promises, so it promises a ballot above all of them. Ballot numbers are
+	// timestamps, so it uses one that is ahead of every node's clock.
 	Policy causal.Policy
 	// State is the merge of all other owners' states, or a state that an operator has chosen.
 	State causal.State

@@ -27,8 +27,8 @@
 // No component refers back to Store. The components that modify items do so through itemTable,
 // which stages a record with its hints, its Paxos promise (promiseTable) and the change to its
 // Merkle leaf. At the bottom, engine owns Pebble, the latches and the commit pipeline. The pipeline
-// updates the item cache, the in-memory leaves, SegmentLog and LogPosition with each batch, so the
-// last two refer to the engine and the engine to them.
+// updates the item cache, the in-memory Merkle leaves, SegmentLog and LogPosition with each batch.
+// The engine therefore refers to SegmentLog and LogPosition, which also refer to the engine.
 //
 // # Layout
 //
@@ -76,8 +76,8 @@
 //  1. The latch of recountStripe, or Segment.readMu.
 //  2. Item latches in ascending order, or the latch of metaStripe.
 //  3. SegmentLog.mu.
-//  4. The mutexes of in-memory structures, such as the hint ledger and the shards of the cache, the
-//     leaves and a segment.
+//  4. The mutexes of in-memory structures, such as the hint quota totals and the shards of the
+//     cache, the Merkle leaves and a backup log segment.
 //
 // # Failures
 //

@@ -27,10 +27,10 @@ type engine struct {
 	syncLog      *syncLog
 	space        *spaceMonitor
 	clock        atomic.Pointer[causal.Clock]
-	hlcBound     monotonicValue // durable upper bound of clock
+	hlcBound     monotonicValue // durable upper bound on the clock's timestamps
 
-	// boot is this process's random ID. A record stores it with its actor, so that a later process
-	// knows not to reuse that actor. See Actors.choose.
+	// boot is this process's random ID. A record stores it next to its actor (version vector ID),
+	// so that a later process knows not to reuse that actor. See Actors.assignActor.
 	boot        uint64
 	randMu      sync.Mutex
 	stripes     *stripes

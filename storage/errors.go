@@ -167,8 +167,9 @@ func (e *LimitError) Error() string {
 		e.Value, e.What, e.Limit)
 }
 
-// ErrEvicted rejects a request id that may have been evicted from the causal history of a
-// frequently overwritten item, so that a retry cannot be told from a first attempt.
+// ErrEvicted is returned for a request ID that may have been evicted from the causal history of a
+// frequently overwritten item. The store cannot determine whether such a request was already
+// applied.
 var ErrEvicted = fmt.Errorf(
 	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
 	ErrTooOld)
@@ -190,8 +191,9 @@ func (e *TooOldError) Error() string {
 func (e *TooOldError) Is(target error) bool { return target == ErrTooOld }
 
 // LateWriteError indicates that a new write was rejected because its timestamp is at or below
-// Cutoff, usually the replica's closed timestamp. The coordinator's clock is far behind, or the
-// write was delayed. The coordinator must create the version again with a timestamp above Cutoff.
+// Cutoff. The cutoff is usually the replica's closed timestamp (see WatermarkStore.CloseTimestamp).
+// The coordinator's clock is far behind, or the write was delayed. The coordinator must create the
+// version again with a timestamp above Cutoff.
 type LateWriteError struct{ HLC, Cutoff causal.HLC }
 
 func (e *LateWriteError) Error() string {

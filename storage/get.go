@@ -25,7 +25,7 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 
 // Read is like Get, but does not wait: the caller must not expose the state until c is durable.
 // Read returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no limit.
-// In a linearizable bucket, late reports that this node stored the state without accepting it in
+// In a linearizable bucket, unvoted reports that this node stored the state without accepting it in
 // Paxos, so it does not count as a vote.
 func (s *Store) Read(k Key, maxBytes int) (state causal.State, late bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
@@ -69,9 +69,9 @@ func (s *Store) Cached(k Key, digestOnly bool) (state causal.State, digest causa
 	return r.state, ent.digest, s.engine.pendingCommit(k), err == nil
 }
 
-// pendingCommit returns the last commit on k's lock stripe. A commit is registered before it
-// becomes visible, so once the result is durable, so is everything that an earlier read of k
-// returned.
+// pendingCommit returns the last commit on k's lock stripe. Call it after reading k, and wait for
+// the commit before exposing the data. A commit is registered before its writes become visible, so
+// the wait covers every synced write that the read saw.
 func (e *engine) pendingCommit(k Key) Commit {
 	return Commit{engine: e, c: e.stripes[stripeIndex(k.Token)].pending.Load()}
 }

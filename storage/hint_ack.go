@@ -6,7 +6,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// HintAck records that a hint's target has durably stored the state with the digest Sent.
+// HintAck records that a hint's target has durably stored the state with the digest SentDigest.
 type HintAck struct {
 	Hint Hint
 	Sent causal.Digest
@@ -56,7 +56,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, e
 			return true, nil
 		}
 		if it.old.damaged {
-			// The record's original hint targets are unknown.
+			// The record is quarantined, so its original hint targets are unknown. Keep the hint.
 			return false, &CorruptError{Key: it.dbKey, What: "item", Err: errQuarantined}
 		}
 		it.dirty = true

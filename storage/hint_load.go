@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// loadLedger rebuilds the hint ledger during Open. It restores an undecodable hint from the
-// item's record, which contains all of the hint's data.
+// loadLedger rebuilds the in-memory hint count and size of each target during Open. It restores an
+// undecodable hint from the item's record, which contains all of the hint's data.
 func (hs *HintStore) loadLedger() error {
 	return hs.engine.each([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, value []byte) (bool, error) {
 		h, err := decodeHint(key, value)

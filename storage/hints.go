@@ -149,8 +149,9 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 	}, stripe)
 }
 
-// UpTo calls found for each hint whose item has a version with a timestamp at or below h, or
-// is corrupt. It first calls want, and skips reading the item if want returns false.
+// UpTo finds the hints that may hold an undelivered write with a timestamp at or below h. It calls
+// found for each hint whose item has such a version or is corrupt. It first calls want, and skips
+// reading the item if want returns false.
 func (hs *HintStore) UpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {

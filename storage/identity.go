@@ -31,7 +31,8 @@ type Identity struct {
 	NodeID NodeID
 	// Name is the most recently configured node name. It may change between starts.
 	Name string
-	// ClusterID is zero until Adopt.
+	// ClusterID and Cluster are the ID and name of the node's cluster. They are unset until
+	// Store.Adopt binds the directory to a cluster.
 	ClusterID [16]byte
 	Cluster   string
 }

@@ -20,10 +20,11 @@ import (
 // leaves. Pebble ingests both atomically, and makes them durable before they become visible.
 //
 // Earlier writes may still be unsynced at that point, so a crash can keep the SSTables and lose
-// older data. A leaf may then count a lost item, which is harmless because leaves are recounted
-// after a crash. A record that has hints or is quarantined could permanently lose its hints or its
-// quarantine index entry, so such records always go through the log. Records other than items are
-// never ingested, so they follow the writes that they depend on in the write-ahead log.
+// older data. A Merkle leaf may then count a lost item, which is harmless because leaves are
+// recounted after a crash. A record that has hints or is quarantined could permanently lose its
+// hints or its quarantine index entry, so such records always go through the log. Records other
+// than items are never ingested, so they follow the writes that they depend on in the write-ahead
+// log.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10

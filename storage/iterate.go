@@ -16,7 +16,8 @@ func (e *engine) each(lower, upper []byte, visit visitor) error {
 	return e.eachIn(context.Background(), e.db, lower, upper, false, visit)
 }
 
-// eachIn is like each, but reads from src, the database or a snapshot, optionally in reverse.
+// eachIn is like forEachRecord, but reads from src, the database or a snapshot,
+// optionally in reverse.
 func (e *engine) eachIn(
 	ctx context.Context, src pebble.Reader, lower, upper []byte, reverse bool, visit visitor,
 ) error {

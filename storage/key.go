@@ -80,9 +80,9 @@ func DecodeKey(b []byte) (Key, error) {
 	return DecodeRangeKey(binary.BigEndian.Uint64(b[1:]), b[9:])
 }
 
-// AppendRangeKey appends the scan key of k to dst: the token, partition key and sort key, which is
-// the part of the database key that follows the bucket. Store.Range uses this form for bounds and
-// results, also on the wire. It is unrelated to Pebble's range keys.
+// AppendRangeKey appends the token, partition key and sort key of k to dst. This is the part of the
+// database key that follows the bucket. Store.Range uses this form for bounds and results, also on
+// the wire. It is unrelated to Pebble's range keys.
 func AppendRangeKey(dst []byte, k Key) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, k.Token)
 	dst = appendEscaped(dst, k.Partition)

@@ -29,9 +29,9 @@ var (
 	// closedTimestampKey holds the closed timestamp, at or below which new writes are rejected.
 	closedTimestampKey = []byte{systemPrefix, 'a', 't', 't', 'e', 's', 't'}
 	// positionOffsetKey holds LogPosition.offset, which is added to Pebble's sequence numbers to
-	// form log positions.
+	// form the write-ahead log positions that detect disk rollbacks.
 	positionOffsetKey = []byte{systemPrefix, 'l', 'o', 'g'}
-	// actorGenerationKey holds Actors.generation, the number of disk rollbacks detected.
+	// actorGenerationKey holds Actors.rollbackCount, the number of disk rollbacks detected.
 	actorGenerationKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
 	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime, the upper bound on the modification
 	// time of Merkle leaves that were stored without one.

@@ -27,8 +27,8 @@ type Metrics struct {
 	ReadAmplification int
 	// LevelZeroTables is the number of L0 SSTables. It grows when compactions fall behind.
 	LevelZeroTables int64
-	// LogWritten, Flushed and Compacted count the bytes written to the write-ahead log, by flushes,
-	// and by compactions. They include blob files, but not blob file rewrites.
+	// LogWritten, BytesFlushed and BytesCompacted count the bytes written to the write-ahead log,
+	// by flushes, and by compactions. They include blob files, but not blob file rewrites.
 	LogWritten, Flushed, Compacted uint64
 	// Fsync is the latency of the log's fsyncs.
 	Fsync Latency

@@ -6,14 +6,14 @@ import (
 	"sync/atomic"
 )
 
-// leavesPerBlock is the number of leaves that form a block: a run of consecutive Merkle leaves that
-// share one counter in leafOccupancy. Queries cover whole partitions, which usually span several
-// blocks.
+// leavesPerBlock is the number of consecutive Merkle leaves that share one counter in
+// leafOccupancy. Such a group of leaves is called a block. Queries cover whole partitions, which
+// usually span several blocks.
 const leavesPerBlock = 64
 
-// leafOccupancy counts nonempty Merkle leaves by bucket and block (a run of leavesPerBlock leaves).
-// During a rebalance, a node checks many times per second for data in partitions that it does not
-// own; checking each leaf would be hundreds of times slower.
+// leafOccupancy counts nonempty Merkle leaves by bucket and block (leavesPerBlock consecutive
+// leaves). During a rebalance, a node checks many times per second for data in partitions that it
+// does not own; checking each leaf would be hundreds of times slower.
 type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *blockCounts
 
 type blockCounts [LeafCount / leavesPerBlock]atomic.Int32

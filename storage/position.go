@@ -16,7 +16,7 @@ type LogPosition struct {
 	engine       *engine
 	openSeqNum   uint64 // Pebble's sequence number at Open
 	openPosition uint64
-	// offset is added to Pebble's sequence numbers to form positions. Advance raises it after a
+	// offset is added to Pebble's sequence numbers to form positions. AdvanceTo raises it after a
 	// disk rollback. Only its durable value is used.
 	offset monotonicValue
 	// syncedSeqNum is the sequence number after the last synced change to an item or a promise.
@@ -28,8 +28,8 @@ type LogPosition struct {
 func (p *LogPosition) OpenedAt() uint64 { return p.openPosition }
 
 // Acknowledged returns the log position after the last item write that this process made durable,
-// or 0 if there is none or the store has failed. Barring a rollback, a later process opens the
-// directory at or after this position.
+// or 0 if there is none or the store has failed. Barring a rollback, the log position will be at
+// least this high when the directory is next opened.
 func (p *LogPosition) Acknowledged() uint64 {
 	if synced := p.syncedSeqNum.Load(); synced > 0 && p.engine.Err() == nil {
 		return synced + p.offset.durable.Load()
@@ -37,9 +37,9 @@ func (p *LogPosition) Acknowledged() uint64 {
 	return 0
 }
 
-// Advance durably ensures that later processes open the directory at or after the given
-// position. A node calls it after detecting a disk rollback, because its peers still remember the
-// higher position.
+// Advance durably ensures that the log position is at least the given value whenever the directory
+// is opened again. A node calls it after detecting a disk rollback, because its peers still
+// remember the higher position.
 func (p *LogPosition) Advance(to uint64) error {
 	return p.engine.raiseMonotonic(context.Background(), &p.offset, max(to, p.openSeqNum)-p.openSeqNum)
 }
@@ -59,9 +59,9 @@ func (p *LogPosition) load() error {
 	return probe.Close()
 }
 
-// setEndSeqNum sets c.endSeqNum if the applied batch changes items or promises. Pebble takes over
-// the contents of a batch larger than half a memtable, including its sequence number. In that case,
-// setEndSeqNum applies an empty marker batch and uses that batch's number.
+// setEndSeqNum sets c.endSeqNum if the applied batch changes items or Paxos promises. Pebble takes
+// over the contents of a batch larger than half a memtable, including its sequence number. In that
+// case, setEndSeqNum applies an empty marker batch and uses that batch's number.
 func (e *engine) setEndSeqNum(c *commit) error {
 	switch seqNum := uint64(c.batch.SeqNum()); {
 	case len(c.batch.changes) == 0 && len(c.batch.promiseChanges) == 0:

@@ -25,10 +25,11 @@ const (
 type promise struct {
 	loaded bool
 	key    []byte // set by promiseTable.load
-	// exists is set if a promise is on disk. stored is its ballot, or zero if it is corrupt.
+	// exists is set if a promise is on disk. storedBallot is its ballot, or zero if it is corrupt.
 	exists bool
 	stored causal.Ballot
-	// ballot is the promise to store. It excludes the promise that the record implies.
+	// ballot is the promised ballot to store with the next batch. Accepting a version also implies
+	// a promise, which needs no storage (see record.impliedPromise).
 	ballot causal.Ballot
 }
 
@@ -36,8 +37,9 @@ type promise struct {
 type promiseTable struct {
 	engine     *engine
 	watermarks *WatermarkStore
-	// counts is a counting filter over the keys of stored promises, which saves a lookup for most
-	// items that have none. A count may be too high, but never too low.
+	// counts is a counting Bloom filter (with one hash function) over the keys of stored promises.
+	// It saves a database lookup for most items that have no stored promise. A count may be too
+	// high, but never too low.
 	counts [1 << 14]atomic.Int32
 }
 
@@ -45,7 +47,8 @@ func (pt *promiseTable) counter(key []byte) *atomic.Int32 {
 	return &pt.counts[maphash.Bytes(pt.engine.cache.seed, key)%uint64(len(pt.counts))]
 }
 
-// promiseChange is a batch's change to one counter in promiseTable.counts.
+// promiseChange is a batch's change to one counter of the filter of stored Paxos promises
+// (promiseTable.filterCounts).
 type promiseChange struct {
 	count *atomic.Int32
 	delta int32
@@ -90,8 +93,9 @@ func (pt *promiseTable) load(it *item) error {
 	return nil
 }
 
-// promiseAboveAllClocks promises a ballot higher than any that a node can have proposed so far. It
-// is used when the item's promises may have been lost.
+// promiseAboveAllClocks promises a ballot higher than any that a node can have proposed so far.
+// Ballot numbers are timestamps, so it uses the current time plus the maximum clock offset. It is
+// called when the item's promises may have been lost.
 func (pt *promiseTable) promiseAboveAllClocks(it *item) error {
 	clock := pt.engine.clock.Load()
 	if clock == nil {
@@ -116,8 +120,9 @@ func (pt *promiseTable) stage(b *batch, it *item) error {
 	}
 	p := &it.promise
 	p.ballot = maxBallot(p.ballot, it.old.impliedPromise())
-	// Use the durable closed timestamp. With the in-memory one, a crash could lose both the closed
-	// timestamp and the promise that it made redundant.
+	// The node rejects all ballots up to its closed timestamp, so a promise at or below it is
+	// redundant. Compare with the durable value: with the in-memory one, a crash could lose both
+	// the closed timestamp and the deleted promise.
 	if p.ballot.Number <= pt.watermarks.durableClosed.durable.Load() || p.ballot.Compare(it.new.impliedPromise()) <= 0 {
 		p.ballot = causal.Ballot{}
 	}
@@ -169,7 +174,7 @@ func decodePromise(key, value []byte) (causal.Ballot, error) {
 	return b, nil
 }
 
-// loadCounts initializes pt.counts during Open.
+// loadCounts builds the filter of stored promises (pt.filterCounts) during Open.
 func (pt *promiseTable) loadCounts() error {
 	return pt.engine.eachSize([]byte{promisePrefix}, []byte{promisePrefix + 1}, func(key []byte, _ int) (bool, error) {
 		pt.counter(key).Add(1)

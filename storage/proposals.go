@@ -8,12 +8,12 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A log segment contains the Paxos proposals of linearizable buckets whether or not they are
-// chosen, because a coordinator does not always learn the outcome. If it does learn within the
-// segment that a proposal was chosen, the segment follows that state with a commit record: an entry
-// with the same key whose state has no versions, and the HLC of the chosen version as its low
-// watermark. Readers that do not know commit records skip them, as they skip every state without
-// versions.
+// A backup log segment contains the Paxos proposals of linearizable buckets whether or not they are
+// chosen, because a coordinator does not always learn the outcome. If the coordinator learns that a
+// proposal was chosen while the segment is still open, the segment emits a commit record right
+// after the proposal. A commit record has the same key and a state without versions, whose low
+// watermark field holds the HLC of the chosen version. Readers that do not know commit records skip
+// them, as they skip every state without versions.
 
 // IsCommitRecord reports whether record, which directly follows proposal under the same key in a
 // log segment, confirms that proposal was chosen.
@@ -40,8 +40,8 @@ func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 			return n.extraState != nil && stateBallot(*n.extraState) == b && bytes.Equal(n.key, key)
 		})
 		sl.numEntries.Add(int64(len(sh.entries) - before))
-	// A segment that exceeds its entry limit sets needsScan. Recording nothing from then on also
-	// bounds the size of sh.chosenBallots.
+	// Record the chosen ballot only while the segment tracks individual changes. A segment stops
+	// doing so when it exceeds its entry limit, which also bounds sh.chosenBallots.
 	case !sl.open.needsScan.Load():
 		if sh.chosenBallots == nil {
 			sh.chosenBallots = make(map[string]causal.Ballot)

@@ -49,7 +49,8 @@ func (t *leafIndex) takeDuePurges(isDue func(treeKey, causal.HLC) bool) []treeKe
 	return out
 }
 
-// Purger garbage-collects the data that the watermarks have made obsolete.
+// Purger garbage-collects tombstones, causal histories and expired values once the tombstone GC
+// threshold has passed them.
 type Purger struct {
 	engine     *engine
 	items      *itemTable

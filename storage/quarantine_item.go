@@ -13,12 +13,13 @@ type Quarantine struct {
 	items    *itemTable
 	promises *promiseTable
 	trees    *MerkleTrees
-	// saved is guarded by the latch of recountStripe.
+	// saved tracks the copies of corrupt records that are kept for diagnosis. It is guarded by the
+	// latch of recountStripe.
 	saved quarantineLog
 }
 
 // Add isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
-// durable batch, it saves the corrupt bytes and replaces the record with one marked as damaged.
+// durable batch, it saves the corrupt bytes and replaces the record with one marked as quarantined.
 // Until Repair, reads return *CorruptError, merges are accepted, and the Merkle leaf excludes the
 // item.
 //

@@ -33,19 +33,19 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // record is the value stored under an item's key:
 //
-//	format(1) crc(4) boot(8) actor(8) count(varint) target* state
+//	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* state
 //	target = node(16) kind(1) since(8) epoch(varint)
 //
 // Targets are sorted by node ID. The format is recordFormat, unvotedFormat or damagedFormat. In a
-// damaged record, boot and actor are 0.
+// quarantined record, actorProcessID and actor are 0.
 type record struct {
 	// boot is the ID of the process that generated actor, or the value of Actors.durableProcessID
-	// if the actor may be reused after a restart. See Actors.choose.
+	// if the actor may be reused after a restart. See Actors.assignActor.
 	boot    uint64
 	actor   causal.Actor
 	targets []hintTarget
 	state   causal.State
-	// damaged is set if the previous record was quarantined, so state may lack acknowledged writes.
+	// damaged is set if this record replaces a corrupt one, so state may lack acknowledged writes.
 	// Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put rejects
 	// it.
 	damaged bool

@@ -14,7 +14,8 @@ const maxLoggedRequests = 1 << 18
 // attempt that was overtaken by newer writes would be indistinguishable from a retry, and would
 // have to be rejected.
 //
-// An item is identified by its actor. The zero value is ready, and safe for concurrent use.
+// An item is identified by its record's actor (version vector ID), which is generated randomly for
+// each item. The zero value is ready, and safe for concurrent use.
 type requestLog struct {
 	mu    sync.Mutex
 	items map[causal.Actor]*loggedItem
@@ -24,8 +25,8 @@ type requestLog struct {
 type loggedItem struct {
 	actor causal.Actor
 	ids   map[causal.RequestID]struct{}
-	// horizon is a Unix time in milliseconds. ids contains every later request ID that the actor
-	// applied.
+	// horizon is the Unix time in milliseconds up to which request IDs may be missing from ids.
+	// Every later request ID that this actor applied is in ids.
 	horizon int64
 }
 
@@ -51,8 +52,8 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 		}
 	}
 	if item != nil {
-		// The version vector may omit these versions, so log their request IDs as well; see
-		// causal.State.expiredHistory.
+		// Log the request IDs of the previous versions too. The new version may replace an expired
+		// one by request ID alone, without a version vector entry; see causal.State.expiredHistory.
 		for i := range before.Versions {
 			l.push(item, before.Versions[i].RequestID)
 		}
@@ -69,7 +70,7 @@ func (l *requestLog) push(item *loggedItem, id causal.RequestID) {
 }
 
 // trim evicts request ids while the log holds more than maxLoggedRequests, or the first queued ID
-// is older than expired, a Unix time in milliseconds.
+// is older than oldestRetryableMillis, a Unix time.
 func (l *requestLog) trim(expired int64) {
 	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < expired {
 		r := l.queue[0]

@@ -23,7 +23,7 @@ const (
 )
 
 // Scrub runs one step of a scrub pass. It verifies and decodes every record in a few Merkle leaves,
-// and corrects the leaves as Recount does. Undecodable records are counted as Corrupt and queued
+// and corrects the leaves as Recount does. Undecodable records are counted in the stats and queued
 // for TakeCorruptKeys. Scrub returns the position of the next step; more is false after the last
 // step. A corrupt Pebble block fails the store.
 func (mt *MerkleTrees) Scrub(
@@ -72,8 +72,8 @@ func (mt *MerkleTrees) scrubStepEnd(bucket uint64, first int) int {
 type ScrubProgress struct {
 	// Started is the start time of the current pass, or 0 if no pass is running.
 	Started int64
-	// Since and Ended are the start and end times of the last complete pass. Until a pass
-	// completes, Since is the start time of the first pass.
+	// LastStartMillis and LastEndMillis are the start and end times of the last complete pass.
+	// Until a pass completes, LastStartMillis is the start time of the first pass.
 	Since, Ended int64
 	At           ScrubPosition
 }

@@ -45,15 +45,16 @@ type SegmentLog struct {
 	engine *engine
 
 	mu sync.RWMutex
-	// lastBoundary is the latest one-second boundary (causal.HLC.Boundary) at which the open
-	// segment was finished or extended. It is 0 if segments are disabled.
+	// lastBoundary is the latest one-second boundary (causal.HLC.Boundary) that the log has passed.
+	// A write beyond the next boundary must call rotate first. It is 0 if segments are disabled.
 	lastBoundary atomic.Uint64
-	// maxUntimedLeafTime is an upper bound on the modification time of Merkle leaves that were
-	// stored without one, before log segments were enabled. It is 0 while leaves are stored without
-	// modification times.
+	// maxUntimedLeafTime is the modification time to assume for a Merkle leaf that has none. Leaves
+	// store their modification time only once log segments are enabled, so this is an upper bound
+	// on the time of enabling. It is 0 until then.
 	maxUntimedLeafTime atomic.Uint64
-	// archived and exitedProcesses hold the arguments of SetArchived. archived is NoArchive if
-	// there is no archive.
+	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
+	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
+	// changes. See SetArchived.
 	archived        atomic.Uint64
 	exitedProcesses atomic.Pointer[[]uint64]
 	open            *Segment   // guarded by mu
@@ -78,8 +79,8 @@ type Segment struct {
 	log      *SegmentLog
 	snapshot *pebble.Snapshot // the database at End
 	shards   [segmentShards]segmentShard
-	// needsScan is set if the entries are incomplete. Changes must then be found by scanning item
-	// timestamps, and cannot be attributed to a process.
+	// needsScan is set if the segment's entries do not list all of its changes. Changes must then
+	// be found by scanning item timestamps, and cannot be attributed to a process.
 	needsScan atomic.Bool
 	// readMu is held for reading while the segment is in use, to keep it from being closed.
 	readMu sync.RWMutex
@@ -248,14 +249,16 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 		return
 	}
 	if sl.open.NeedsScan() {
-		// The first segment of a process must span the whole downtime even if h is an old write's
-		// time. Restores rely on this to detect a loss that a disk rollback hides.
+		// The first segment after a restart must cover the node's whole downtime, even if h is the
+		// timestamp of an old write. Restores rely on this to detect data loss that a disk rollback
+		// would otherwise hide.
 		h = max(h, sl.engine.clock.Load().Latest())
 	}
 	end := h.Boundary()
 	sl.lastBoundary.Store(uint64(end))
-	// Observe can fail only for the future boundary of Finish, after which nothing is written. Any
-	// other boundary is behind the wall clock or a timestamp that the clock has seen.
+	// Observe fails only if end is too far in the future. That can happen only when Finish calls
+	// rotate at shutdown, and nothing is written afterward. Any other boundary is behind the wall
+	// clock or a timestamp that the clock has seen.
 	_ = sl.engine.clock.Load().Observe(end)
 	if len(sl.ready) == maxSegments {
 		return
@@ -318,8 +321,8 @@ func (sl *SegmentLog) record(ch *recordChange, own bool) {
 	}
 }
 
-// RecordState adds a state to the open segment. The state is one that this process wrote and
-// that other nodes may hold; it need not be stored locally.
+// RecordState adds an item's state to the open backup log segment, whether or not the state is
+// stored locally. Use it for a state that this process wrote and that other nodes may hold.
 func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 	if sl.engine.enter() != nil {
 		return // the process is exiting, so other nodes will archive its writes
@@ -343,8 +346,8 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 	}
 }
 
-// NeedsScan reports whether the segment yields every item newer than From, rather than the changes
-// of particular processes.
+// NeedsScan reports whether the segment lacks a complete list of its changes. Items then scans for
+// every item newer than From, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
 // Unchanged reports whether the segment is known to have no changes by processes that satisfy

@@ -65,7 +65,7 @@ func (r spaceThresholds) resumeThreshold(ballastMissing bool) uint64 {
 	return r.fullThreshold(ballastMissing) + r.reserve/8
 }
 
-// next returns the level that follows current, given the free space.
+// next returns the new spaceLevel, given the current one and the free space in bytes.
 func (r spaceThresholds) next(current spaceLevel, free uint64, ballastMissing bool) spaceLevel {
 	switch {
 	case free < r.criticalThreshold():

@@ -15,8 +15,9 @@ import (
 // cannot overshoot, but other programs can go unnoticed for this long.
 const spacePollInterval = time.Second
 
-// spaceMonitor applies a spaceThresholds to the store's disk. While free space cannot be
-// determined, it admits all writes, and a full disk then fails the store.
+// spaceMonitor tracks the free space on the store's disk, and rejects writes when it runs low (see
+// spaceLevel). While free space cannot be determined, it admits all writes, and a full disk then
+// fails the store.
 type spaceMonitor struct {
 	fs            vfs.FS
 	dir           string

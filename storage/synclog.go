@@ -18,9 +18,9 @@ import (
 
 // Pebble treats the first unreadable record of a write-ahead log or MANIFEST as the end of the
 // file, because a crash can tear the last write. Corruption looks the same, so Pebble silently
-// drops everything after it. Each log chunk does record the offset that was synced before it, but
-// that offset omits blocks that were written in one piece, and no later chunk records the sync of
-// the last block.
+// drops everything after it. Pebble's own check is not enough: each log chunk records the offset
+// that was synced before it, but that offset omits blocks that were written in one piece, and no
+// later chunk records the sync of the last block.
 //
 // The sync log, a small file next to Pebble's own, lets the store detect such losses. After each
 // sync, the store records the file's durable length and checksum. The sync log itself is rarely
@@ -74,7 +74,7 @@ func (logFile appendOnlyFile) sameFile(other appendOnlyFile) bool {
 	return logFile.kind == other.kind && logFile.number == other.number
 }
 
-// extend returns g updated for the appended bytes b.
+// extend returns logFile with its size and checksum updated for the appended bytes b.
 func (logFile appendOnlyFile) extend(b []byte) appendOnlyFile {
 	logFile.size += uint64(len(b))
 	logFile.crc = crc32.Update(logFile.crc, castagnoli, b)

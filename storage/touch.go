@@ -37,8 +37,9 @@ func (s *Store) touch(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 	return PutResult{State: next, Version: *v}, nil
 }
 
-// staleTouchAge is the request ID age above which an attempt to update a TTL may belong to a client
-// call that has already returned. Clients wait twice as long before they try another node.
+// staleTouchAge is the age of a request ID above which a TTL update counts as delayed: the client
+// may already have completed its call through another node. Clients wait twice this long before
+// they try another node.
 const staleTouchAge = 50 * time.Millisecond
 
 // isStaleTouch reports whether a TTL update that runs at h must be rejected: its request ID is

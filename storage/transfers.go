@@ -10,15 +10,16 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TransferLog stores the checkpoints and completion marks of range transfers.
+// TransferLog stores the progress of the token ranges that this node streams from other nodes:
+// checkpoints while a transfer runs, and a completion record when it has finished.
 type TransferLog struct {
 	engine *engine
 }
 
 // Transfer identifies a range that an owner streams during a rebalance: the items of one
 // replication group with tokens in [First, Last]. The range must consist of whole Merkle leaves.
-// Origin is the epoch that introduced the owner set (see ring.Epoch.Origin). The node may have been
-// an owner before that epoch.
+// Origin is the ring epoch since which the range has had its current set of owners (see
+// ring.Epoch.Origin). This node may also have owned the range before that epoch.
 type Transfer struct {
 	First, Last uint64
 	Group       int
@@ -89,9 +90,9 @@ func decodeTransferKey(key []byte) (Transfer, error) {
 	return m, m.Validate()
 }
 
-// Complete durably marks transfers as complete and deletes their checkpoints. The marks
-// follow all earlier merges in the write-ahead log, so a mark that survives a crash implies that
-// its items did too.
+// Complete durably marks transfers as complete and deletes their checkpoints. The completion
+// records follow all earlier merges in the write-ahead log, so if a record survives a crash, the
+// transfer's items do too.
 func (tl *TransferLog) Complete(ctx context.Context, marks ...CompletedTransfer) error {
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, c := range marks {
@@ -108,9 +109,9 @@ func (tl *TransferLog) Complete(ctx context.Context, marks ...CompletedTransfer)
 	})
 }
 
-// SetProgress stores a checkpoint without an fsync; after a crash, streaming resumes from
-// an earlier checkpoint. The checkpoint is durable no later than any subsequent record, such as the
-// transfer's completion mark.
+// SetProgress stores a checkpoint without an fsync; after a crash, streaming resumes from an
+// earlier checkpoint. The checkpoint is durable no later than any subsequent record, such as the
+// transfer's completion record.
 func (tl *TransferLog) SetProgress(ctx context.Context, p TransferProgress) error {
 	if err := p.Validate(); err != nil {
 		return err
@@ -127,7 +128,7 @@ func (tl *TransferLog) SetProgress(ctx context.Context, p TransferProgress) erro
 	})
 }
 
-// Delete durably deletes the completion marks and checkpoints of transfers.
+// Delete durably deletes the completion records and checkpoints of transfers.
 func (tl *TransferLog) Delete(ctx context.Context, transfers ...Transfer) error {
 	if len(transfers) == 0 {
 		return nil
@@ -152,8 +153,8 @@ func stageDeleteProgress(b *batch, m Transfer) error {
 	return b.DeleteRange(key, successor(key), nil)
 }
 
-// Completed returns the completion marks, sorted by replication group, origin and range.
-// It omits corrupt marks; streaming those ranges again costs only time.
+// Completed returns the completed transfers, sorted by replication group, origin epoch and range.
+// It omits corrupt records; streaming those ranges again costs only time.
 func (tl *TransferLog) Completed() ([]CompletedTransfer, error) {
 	var out []CompletedTransfer
 	err := tl.each([]byte{transferPrefix, completeKind}, func(m Transfer, key, body []byte) error {

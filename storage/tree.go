@@ -24,7 +24,7 @@ const LeafBits = 16
 // LeafCount is the number of Merkle leaves per bucket.
 const LeafCount = 1 << LeafBits
 
-// LeafOf returns the leaf of a token.
+// LeafOf returns the number of the Merkle leaf that contains a token.
 func LeafOf(token uint64) int { return int(token >> (64 - LeafBits)) }
 
 // Leaf is a Merkle tree leaf, which summarizes a bucket's items in one token range for
@@ -41,13 +41,13 @@ type Leaf struct {
 func (l Leaf) plus(o Leaf) Leaf  { return Leaf{l.Hash.Add(o.Hash), l.Items + o.Items} }
 func (l Leaf) minus(o Leaf) Leaf { return Leaf{l.Hash.Sub(o.Hash), l.Items - o.Items} }
 
-// itemContribution returns the amount that an item adds to its leaf.
+// itemContribution returns the amount that an item adds to its Merkle leaf's hash and item count.
 func itemContribution(dbKey []byte, digest causal.Digest) Leaf {
 	return Leaf{ItemHash(dbKey[1:], digest), 1}
 }
 
-// ItemHash returns an item's contribution to its leaf's hash. key is the bucket ID followed by the
-// output of AppendRangeKey.
+// ItemHash returns an item's contribution to its Merkle leaf's hash. key is the bucket ID followed
+// by the output of AppendRangeKey.
 func ItemHash(key []byte, digest causal.Digest) merkle.Hash { return merkle.HashItem(key, digest[:]) }
 
 // treeKey identifies a Merkle leaf.
@@ -66,7 +66,7 @@ func (k treeKey) appendTo(dst []byte) []byte {
 	return binary.BigEndian.AppendUint16(dst, k.leaf)
 }
 
-// treeKeyForItem returns the leaf that contains the item with the given database key.
+// treeKeyForItem returns the Merkle leaf that contains the item with the given database key.
 func treeKeyForItem(dbKey []byte) treeKey {
 	return treeKey{binary.BigEndian.Uint64(dbKey[1:]), binary.BigEndian.Uint16(dbKey[9:])}
 }
@@ -116,8 +116,8 @@ func (t *leafIndex) get(k treeKey) Leaf {
 	return sh.leaves[k.bucket][uint32(k.leaf)]
 }
 
-// addTo adds len(dst) of a bucket's leaves, starting at first, to dst. The leaves must be in one
-// block of leavesPerBlock leaves.
+// addTo adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves must be
+// in one block of leavesPerBlock leaves.
 func (t *leafIndex) addTo(dst []Leaf, bucket uint64, first int) {
 	sh := t.shard(treeKey{bucket, uint16(first)})
 	sh.mu.RLock()
@@ -167,13 +167,13 @@ func (t *leafIndex) drop(bucket uint64) {
 	t.occupancy.drop(bucket)
 }
 
-// leafChange is a batch's change to one leaf.
+// leafChange is a batch's change to one Merkle leaf.
 type leafChange struct {
 	treeKey
 	delta, result Leaf // result is set when the batch is applied
 }
 
-// addLeafDelta adds delta to the batch's change to leaf k.
+// addLeafDelta adds delta to the batch's change to Merkle leaf k.
 func (b *batch) addLeafDelta(k treeKey, delta Leaf) {
 	// Search backward, because sorted items usually match the last leaf.
 	for i := len(b.leaves) - 1; i >= 0; i-- {
@@ -188,7 +188,8 @@ func (b *batch) addLeafDelta(k treeKey, delta Leaf) {
 	b.leaves = append(b.leaves, leafChange{treeKey: k, delta: delta})
 }
 
-// stageLeaves adds the updated leaves to the batch. The caller must hold the batch's latches.
+// stageLeaves adds the updated Merkle leaves to the batch. The caller must hold the batch's
+// latches.
 func (e *engine) stageLeaves(b *batch) error {
 	written := causal.HLC(0)
 	if clock := e.clock.Load(); clock != nil && e.segments.maxUntimedLeafTime.Load() != 0 {
@@ -204,8 +205,9 @@ func (e *engine) stageLeaves(b *batch) error {
 	return nil
 }
 
-// putLeaf stages a leaf. written is its modification time, which is nonzero only if log segments
-// are enabled. Older releases treat a leaf with a timestamp as corrupt, and recount it.
+// putLeaf adds a Merkle leaf to the batch. modifiedAt is its modification time, which is nonzero
+// only if backup log segments are enabled. Older releases treat a leaf with a timestamp as corrupt,
+// and recount it.
 func putLeaf(b *batch, k treeKey, l Leaf, written causal.HLC) error {
 	if l == (Leaf{}) {
 		return b.Delete(k.dbKey(), nil)
@@ -226,7 +228,7 @@ func putLeaf(b *batch, k treeKey, l Leaf, written causal.HLC) error {
 	return op.Finish()
 }
 
-// publishLeaves updates the in-memory leaves after b has been applied.
+// publishLeaves updates the in-memory Merkle leaves after b has been applied.
 func (e *engine) publishLeaves(b *batch) {
 	if b.droppedBucket != nil {
 		e.leaves.drop(*b.droppedBucket)
@@ -249,8 +251,8 @@ type MerkleTrees struct {
 	suspect atomic.Bool
 }
 
-// load loads the leaves during Open. It skips an undecodable leaf, which then differs from the
-// other replicas' leaves and is recounted when anti-entropy examines it.
+// load loads the Merkle leaves during Open. It skips an undecodable leaf, which then differs from
+// the other replicas' leaves and is recounted when anti-entropy examines it.
 func (mt *MerkleTrees) load() error {
 	err := mt.engine.each([]byte{treePrefix}, []byte{treePrefix + 1}, func(key, value []byte) (bool, error) {
 		k, l, _, err := decodeLeaf(key, value)
@@ -285,8 +287,8 @@ func (mt *MerkleTrees) load() error {
 	})
 }
 
-// decodeLeaf is the inverse of putLeaf. written, the leaf's modification time, is 0 if the leaf has
-// no timestamp.
+// decodeLeaf is the inverse of putLeaf. modifiedAt, the leaf's modification time, is 0 if the leaf
+// has no timestamp.
 func decodeLeaf(key, value []byte) (k treeKey, l Leaf, written causal.HLC, err error) {
 	if len(key) != treeKeySize {
 		return k, l, 0, fmt.Errorf("invalid key length: %d bytes", len(key))
@@ -328,8 +330,8 @@ func (mt *MerkleTrees) markClean() error {
 // leaves.
 func (mt *MerkleTrees) Suspect() bool { return mt.suspect.Load() }
 
-// Leaves appends the leaves first through last to dst, each summed over the given buckets. Each
-// leaf is read atomically, but the range as a whole is not.
+// Leaves appends the Merkle leaves first through last to dst, each summed over the given buckets.
+// Each leaf is read atomically, but the range as a whole is not.
 func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []Leaf {
 	at := len(dst)
 	dst = append(dst, make([]Leaf, max(last-first+1, 0))...)
@@ -342,7 +344,7 @@ func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []L
 	return dst
 }
 
-// HasItems reports whether any of the buckets has an item in the leaves first through last.
+// HasItems reports whether any of the buckets has an item in the Merkle leaves first through last.
 func (mt *MerkleTrees) HasItems(buckets []uint64, first, last int) bool {
 	for _, bucket := range buckets {
 		if mt.engine.leaves.occupancy.anyOccupied(bucket, first, last, func(leaf int) bool {
@@ -477,6 +479,8 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 	return found, nil
 }
 
+// subtractItems reads the items of r from a snapshot, and subtracts each item's contribution from
+// its Merkle leaf's entry in drift.
 func (mt *MerkleTrees) count(
 	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[treeKey]Leaf, throttle func(int) error,
 ) (found RecountStats, err error) {
@@ -504,8 +508,8 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k treeKey, drift Leaf) e
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
-	// Open schedules purges only for nonempty leaves, so it missed this leaf if the leaf was
-	// wrongly empty.
+	// Schedule tombstone GC for the leaf. Open does that only for nonempty leaves, so it skipped
+	// this one if the leaf was wrongly empty.
 	mt.engine.leaves.schedulePurge(k, 1)
 	b := mt.engine.newBatch()
 	b.addLeafDelta(k, Leaf{}.minus(drift))

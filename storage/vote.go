@@ -34,9 +34,9 @@ type Vote struct {
 }
 
 // StartVote applies a Paxos message to the item's register and returns before the fsync. The caller
-// must not send the answer until the Commit is durable. The answer treats the closed timestamp as a
-// promised ballot. StartVote has no effect if it fails with *NoVoteError (the node may have lost
-// its promises) or *DiskFullError.
+// must not send the answer until the Commit is durable. The node rejects all ballots up to its
+// closed timestamp, and the answer reports that limit as a promise. StartVote has no effect if it
+// fails with *NoVoteError (the node may have lost its promises) or *DiskFullError.
 func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[causal.State], Commit, error) {
 	var none register.Answer[causal.State]
 	if err := errors.Join(v.Key.Validate(), v.check()); err != nil {
@@ -115,8 +115,8 @@ func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State],
 	} else {
 		c, err = acc.storeRegister(it, &a.Register, cmp.Or(v.From, acc.engine.boot))
 	}
-	// Report the write cutoff as a promised ballot, so that a coordinator with a slow clock learns
-	// of it.
+	// Ballots at or below cutoff are rejected. Report that as a promise, so that a coordinator with
+	// a slow clock learns how high its next ballot must be.
 	if cutoff > 0 {
 		a.Promised = maxBallot(a.Promised, causal.Ballot{Number: cutoff + 1})
 	}
@@ -162,7 +162,7 @@ func (acc *Acceptor) storeRegister(it *item, r *register.Register[causal.State],
 }
 
 // learnMergedState reports whether the state that a merge produced must be stored without counting
-// as this node's Paxos vote (see record.late).
+// as this node's Paxos vote (see record.unvoted).
 func (acc *Acceptor) learnMergedState(it *item, m *Merge) (late bool, err error) {
 	r, err := acc.loadRegister(it)
 	if err != nil {

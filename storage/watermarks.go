@@ -16,16 +16,18 @@ import (
 // Watermarks describes which writes this replica of one partition has received, and which it may
 // have purged. The zero values guarantee nothing.
 type Watermarks struct {
-	// Group is the replication group: the buckets' replication factor N, or the number that the
-	// ring assigns to a single bucket. It is at most 255.
+	// Group identifies the replication group, a set of buckets that share the same owners. It is
+	// their replication factor N, or a higher number that the ring assigns to a single bucket, and
+	// is at most 255. Partition is the ring partition.
 	Group, Partition int
 	// LowWatermark is the time up to which every write is stored here or was superseded. It is zero
 	// while Rebuilding.
 	LowWatermark causal.HLC
-	// GCThreshold is the time up to which the tombstones and causal history that supersede a write
-	// may have been purged. While Rebuilding is set, or if the threshold exceeds LowWatermark, only
-	// other replicas have purged up to it. The threshold then keeps this replica from accepting old
-	// versions from peers that are unaware of the purge.
+	// GCThreshold is the tombstone GC threshold: if a write up to this time was deleted or
+	// overwritten, the tombstone or causal history that shows it may have been purged. While
+	// Rebuilding is set, or if the threshold exceeds LowWatermark, only other replicas have purged
+	// that far. The threshold then keeps this replica from accepting old versions from peers that
+	// are unaware of the purge.
 	GCThreshold causal.HLC
 	// Rebuilding is set if the replica may lack any write. It is then excluded from quorums.
 	Rebuilding bool
@@ -69,7 +71,8 @@ func (t *watermarkTable) list() []Watermarks {
 	})
 }
 
-// WatermarkStore holds the store's watermarks and its closed timestamp. Reading them takes no lock.
+// WatermarkStore holds the watermarks of each partition, and the store's closed timestamp, at or
+// below which new writes are rejected. Reading them takes no lock.
 type WatermarkStore struct {
 	engine          *engine
 	table           atomic.Pointer[watermarkTable]
@@ -94,9 +97,10 @@ func (ws *WatermarkStore) AllAt(bits int) []Watermarks {
 	return ws.table.Load().repartition(bits).list()
 }
 
-// WithWatermarks returns s with the watermarks that are valid for it, given those sampled before
-// and after s was read. The state is at least as new as the earlier low watermark, and nothing
-// newer than the later GC threshold has been purged from it.
+// WithWatermarks attaches watermarks to s, a state that was read while they could change. The
+// caller samples them before and after the read. The result uses the low watermark from before,
+// because s has every write up to it. It uses the GC threshold from after, capped at that low
+// watermark, because nothing newer has been purged from s.
 func WithWatermarks(before, after Watermarks, s causal.State) causal.State {
 	if before.Rebuilding || after.Rebuilding {
 		return s.WithoutWatermarks()
@@ -229,7 +233,8 @@ func (ws *WatermarkStore) load() error {
 	return err
 }
 
-// ClosedTimestamp returns the highest timestamp passed to CloseTimestamp.
+// ClosedTimestamp returns the timestamp at or below which the store rejects new writes. It is the
+// highest value passed to CloseTimestamp.
 func (ws *WatermarkStore) ClosedTimestamp() causal.HLC { return causal.HLC(ws.closedTimestamp.Load()) }
 
 // CloseTimestamp makes the store reject new writes with timestamps at or below h, even after a
@@ -268,8 +273,9 @@ func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC 
 	return max(ws.ClosedTimestamp(), ws.engine.segments.archiveCutoff(from), ws.For(group, token).GCThreshold)
 }
 
-// purgeCutoff returns the purge cutoff for a partition: causal.PurgeBefore, capped at the timestamp
-// up to which the backup archive is complete. It returns zero while the partition is rebuilding.
+// purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. That is
+// causal.PurgeBefore, capped at the timestamp up to which the backup archive is complete. It
+// returns zero while the partition is rebuilding.
 func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	clock := ws.engine.clock.Load()
 	if clock == nil || c.Rebuilding {

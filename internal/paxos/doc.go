@@ -19,7 +19,7 @@
 //   - Write records in the order in which the Acceptor returned them, and send a reply only after
 //     its record is synced. Stop using the acceptor if a write fails, because the state on disk is
 //     then unknown.
-//   - Sync a decision before calling [Acceptor.Decided].
+//   - Sync a decision before calling [Acceptor.RecordDecision].
 //   - Run a proposer only on an acceptor's node, and handle its local requests like remote ones.
 //     Its first message goes only to the local acceptor, whose durable promise prevents ballot
 //     reuse after a restart.

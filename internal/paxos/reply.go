@@ -5,7 +5,7 @@ type Kind uint8
 
 // Reply kinds. The comments refer to the fields of [Reply].
 const (
-	// Promised means that the acceptor will reject ballots below Ballot. Accepted and Value
+	// Promised means that the acceptor will reject ballots below Ballot. AcceptedBallot and Value
 	// describe its previously accepted proposal, if any.
 	Promised Kind = iota + 1
 	// Accepted means that the acceptor accepted the value proposed at Ballot.
@@ -17,7 +17,7 @@ const (
 	Decided
 	// Obsolete means that the instance was decided, but the acceptor no longer has its value.
 	Obsolete
-	// Behind means that the acceptor is still at instance Open, and must learn the decisions before
+	// Behind means that the acceptor is still at OpenInstance, and must learn the decisions before
 	// the requested instance.
 	Behind
 )
@@ -39,8 +39,8 @@ type Reply struct {
 	// Accepted is set in a promise to the highest previously accepted ballot, or zero if there is
 	// none.
 	Accepted Ballot
-	// Value is the value accepted at Accepted, or the chosen value. It is shared with the acceptor
-	// and must not be modified.
+	// Value is the value accepted at AcceptedBallot, or the chosen value. It is shared with the
+	// acceptor and must not be modified.
 	Value []byte
 	// Open is the number of the instance in which the acceptor currently votes. It is set in
 	// Decided, Obsolete and Behind replies.

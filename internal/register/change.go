@@ -14,8 +14,8 @@ const (
 	RecordRefusal
 	// Apply means that the returned value must be committed.
 	Apply
-	// Applied and Refused mean that the current value records that an earlier attempt of this
-	// request was already applied or refused, respectively.
+	// AlreadyApplied and AlreadyRefused mean that an earlier attempt of this request was applied or
+	// refused, according to the request IDs recorded in the current value.
 	Applied
 	Refused
 )
@@ -25,8 +25,8 @@ const (
 // false condition must yield RecordRefusal instead of Refuse.
 type Evaluator[V any] func(base V, empty, isRetry bool) (Decision, V)
 
-// Quorum reports whether the owners for which counted returns true form a majority, in both layouts
-// during a rebalance.
+// Quorum reports whether the owners for which counted returns true form a majority. During a
+// rebalance, they must form a majority of both the old and the new owners.
 type Quorum func(counted func(replica int) bool) bool
 
 // Message is a request that the coordinator broadcasts to all owners.
@@ -171,11 +171,12 @@ func (c *Change[V]) applyDecision(decision Decision, value, base V, empty, agree
 			Prepared: &PreparedBallot[V]{Epoch: c.epoch, Ballot: c.ballot, Value: base, Empty: empty},
 		}
 	}
-	// base may not be chosen yet, so it must be committed before a client observes it.
+	// No quorum is known to have accepted base, the value that was read. Write it back before a
+	// client observes it.
 	return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: base})
 }
 
-// newest returns the answer with the highest accepted ballot among the owners for which counts
+// newest returns the answer with the highest accepted ballot among the owners for which counted
 // returns true, and whether a quorum has voted for exactly that ballot. A value whose tombstone was
 // purged counts as no value (see dropObsolete).
 func newest[V any](answers map[int]Answer[V], counts func(int) bool, quorum Quorum) (best Answer[V], agreed bool) {

@@ -9,7 +9,7 @@ package register
 // that owner's GC threshold covers it, and the holder's low watermark is below the threshold, so
 // the holder may have missed the delete.
 //
-// Every quorum includes an owner that has fetched all of its data. That owner has either the
+// Every quorum includes an owner that has finished streaming the range. That owner has either the
 // tombstone or a GC threshold that covers it.
 func dropObsolete[V any](a Answer[V], answers map[int]Answer[V]) Answer[V] {
 	for _, other := range answers {

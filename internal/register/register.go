@@ -19,8 +19,8 @@ type Register[V any] struct {
 }
 
 // Prepare tries to promise ballot b and reports whether it did. Ballots whose number is at or below
-// closedTS, the owner's closed timestamp, are rejected, because the owner may have discarded its
-// promises for such ballots.
+// closedTS (the timestamp up to which the owner accepts no new writes) are rejected, because the
+// owner may have discarded its promises for such ballots.
 func (r *Register[V]) Prepare(b Ballot, closedTS uint64) bool {
 	if b.Number <= closedTS || b.Compare(r.Promised) <= 0 {
 		return false

@@ -27,7 +27,7 @@ type Process struct {
 	// Prepare, if set, may change each run's command before it starts.
 	Prepare func(*exec.Cmd) error
 	// OnUnexpectedExit, if set, is called when the process exits without having been signaled to
-	// stop. It runs before the Ended channel is closed.
+	// stop. It runs before the Exited channel is closed.
 	OnUnexpectedExit func(how *os.ProcessState)
 
 	mu            sync.Mutex

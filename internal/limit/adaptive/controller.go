@@ -30,8 +30,9 @@ const (
 	minWindowDuration = 100 * time.Millisecond
 	minWindowSamples  = 10
 	maxWindowDuration = time.Second
-	// baselineFactor times the unloaded latency replaces targetLatency as the threshold for a slow
-	// request if it is higher, because distant nodes have high latency even without queuing.
+	// A request is slow if its latency exceeds both targetLatency and baselineFactor times the
+	// unloaded latency. The second condition allows for distant nodes, which have high latency even
+	// without queuing.
 	baselineFactor = 3
 	// Requests that outlived their permits do not lower the limit as long as at least
 	// 1/fastShareDivisor of the window's requests were fast.
@@ -89,11 +90,11 @@ const (
 	Failed
 	// Shed means that the server was overloaded. The request counts as slow.
 	Shed
-	// Expired means that the request outlived its permit. It may be slow or blocked on a hung peer,
-	// so it counts only if few other requests completed in time.
+	// Expired means that the request outlived its permit. It may be blocked on a hung peer rather
+	// than slowed by load, so it lowers the limit only if few other requests completed in time.
 	Expired
 	// Brief is like Done, for a kind of request that is always much faster than the rest. It does
-	// not contribute to the baseline.
+	// not contribute to the estimate of the unloaded latency.
 	Brief
 )
 
@@ -110,7 +111,7 @@ func (c *Controller) Acquire(now time.Time) (position int) {
 	return c.inFlight
 }
 
-// Release records the end of a request. position is the value that Acquire returned.
+// Release records the end of a request. inFlightAtStart is the value that Acquire returned.
 func (c *Controller) Release(now time.Time, latency time.Duration, position int, outcome Outcome) {
 	slow := latency > max(targetLatency, min(baselineFactor*c.baseline, maxSlowThreshold))
 	switch {

@@ -48,7 +48,8 @@ type Limiter struct {
 	expiryTimer    *time.Timer // nil when no timer is pending
 }
 
-// waiter is a blocked Acquire call. It receives a permit on grant, or nil if it is evicted.
+// waiter is a blocked Acquire call. permitCh receives its permit, or nil if the call is evicted
+// from a full queue.
 type waiter struct {
 	enqueuedAt time.Time
 	permitCh   chan *Permit
@@ -59,7 +60,8 @@ type Permit struct {
 	l               *Limiter
 	inFlightAtStart int
 	start           time.Time
-	// expiresAt uses the monotonic clock of package time, because the limiter's clock may be wrong.
+	// expiresAt uses the monotonic clock of package time, because the clock passed to NewLimiter
+	// may be wrong.
 	expiresAt time.Time
 
 	// The following fields are guarded by Limiter.mu.

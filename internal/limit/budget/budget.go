@@ -43,14 +43,15 @@ type Budget struct {
 
 	latencyCounts [numBuckets]atomic.Uint32 // client latency histogram since the last tick
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
-	// remoteSlow is set if a peer reported slow clients.
+	// remoteSlow is set if a peer reported that repair is slowing down its clients.
 	repairRan, remoteSlow atomic.Bool
 	// clientsSlow is whether client latency was too high in the last sample. recentRequests is the
 	// number of requests in the last tick.
 	clientsSlow    atomic.Bool
 	recentRequests atomic.Int64
-	// adaptiveRate enforces the rate chosen by throttle. It imposes no limit while the throttle is
-	// at its maximum rate, because the jobs already enforce that rate themselves.
+	// adaptiveRate enforces the rate that the latency throttle has chosen. It imposes no limit
+	// while the throttle is at its maximum rate, because the jobs already enforce that rate
+	// themselves.
 	adaptiveRate Rate
 
 	mu       sync.Mutex
@@ -146,9 +147,9 @@ func (t *SessionSlot) Release() {
 	}
 }
 
-// Yield is called by a background session before each step. It releases the slot so that a session
-// that a caller is waiting for can run, waits until the throttle admits cost bytes, and reacquires
-// the slot. cost is the size of the previous step.
+// Yield is called by a background anti-entropy session before each step. It releases the slot,
+// waits until the latency throttle admits cost bytes, and reacquires the slot. Meanwhile, a session
+// that a caller is waiting for can run. cost is the size of the previous step.
 func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
 	began := t.b.settings.Now()

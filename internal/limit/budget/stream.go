@@ -11,16 +11,17 @@ import (
 // While clients are active, range streaming uses slow start: its rate doubles every rampInterval up
 // to the configured limit, and halves while client latency is too high. Latency feedback lags by
 // seconds, so at full speed a short rebalance would hurt clients and finish before the throttle
-// could react. Steps, which measure the cost of requests to a source node, are limited as well as
-// bytes, because two nodes that already share most items read a lot but send little.
+// could react. Besides bytes, the limiter also limits requests to source nodes, whose cost is
+// counted in units called steps. Bytes alone would not suffice, because two nodes that already
+// share most items read a lot but send little.
 const (
 	initialByteRate = 1 << 20 // bytes per second
 	initialStepRate = 8       // steps per second
 	rampInterval    = 10 * time.Second
 	maxRampLevel    = 21
-	// CompareSteps and PageSteps are the request costs to pass to StreamLimiter.Step. Fetching a
-	// page of items costs as much as two hash comparisons, because the source reads it and the
-	// receiver merges it.
+	// CompareSteps and PageSteps are the request costs to pass to StreamLimiter.WaitForRequest.
+	// Fetching a page of items costs as much as two hash comparisons, because the source reads it
+	// and the receiver merges it.
 	CompareSteps = 1
 	PageSteps    = 2
 	// sourceClientsTTL is how long a source's report of active clients remains valid. A source node
@@ -37,15 +38,15 @@ type StreamLimiter struct {
 
 	mu       sync.Mutex
 	ramp     ramp
-	lastUsed time.Time // time of the last call to adjust
+	lastUsed time.Time // time of the last call to updateRatesLocked
 	// sourceReplied is set once any source has replied. sourceClientsAt is when a source last
 	// reported active clients.
 	sourceReplied   bool
 	sourceClientsAt time.Time
 }
 
-// ramp is the slow-start state: level is the number of times the initial rate has been doubled. It
-// does no I/O and reads no clock.
+// ramp tracks how many times the initial streaming rate has been doubled. It does no I/O and reads
+// no clock.
 type ramp struct {
 	level         int
 	intervalStart time.Time
@@ -61,9 +62,9 @@ func (g *ramp) observe(slow bool) {
 	}
 }
 
-// maybeAdjust updates the level once per rampInterval. It lowers the level if more than half of the
-// reports were slow, which means that latency is at its limit (see throttle.isSlow), and raises it
-// if at most a third were.
+// maybeAdjust updates the streaming rate once per rampInterval. It halves the rate if more than
+// half of the reports were slow, which means that latency is at its limit (see throttle.isSlow). It
+// doubles the rate if at most a third were slow.
 func (g *ramp) maybeAdjust(now time.Time) {
 	if now.Sub(g.intervalStart) < rampInterval {
 		return
@@ -78,9 +79,9 @@ func (g *ramp) maybeAdjust(now time.Time) {
 	*g = ramp{level: n, intervalStart: now}
 }
 
-// Begin marks the start of streaming. It restarts slow start unless streaming was active within
-// rampInterval. The exception keeps the rate of an owner that is still streaming when a new epoch
-// is committed: the commit ends its streaming, and it resumes at once with the remaining ranges.
+// Begin marks the start of streaming. It resets the rate to its initial value, unless streaming was
+// active within rampInterval. Committing a new ring epoch interrupts streaming, which resumes at
+// once with the remaining ranges; the exception lets it keep its rate.
 func (p *StreamLimiter) Begin() {
 	now := p.b.settings.Now()
 	p.mu.Lock()

@@ -82,9 +82,9 @@ func (t *throttle) updateBaseline(s sample) {
 	t.hasIdleSample = t.hasIdleSample || s.repairIdle
 }
 
-// isSlow reports whether p99 exceeds the threshold. The threshold is halfway between the baseline
-// and the allowed slowdown, because about half of the samples exceed it once the rate has
-// converged.
+// isSlow reports whether p99 is too high. The threshold is only halfway between the baseline and
+// the maximum allowed latency. Once the rate has converged, about half of the samples exceed the
+// threshold, so it must leave a margin.
 func (t *throttle) isSlow(p99 time.Duration) bool {
 	return t.baseline > 0 && p99 > negligibleLatency && float64(p99) > (1+t.maxSlowdown)/2*float64(t.baseline)
 }

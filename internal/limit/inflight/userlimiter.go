@@ -34,8 +34,9 @@ type stripe struct {
 // Kind is a class of requests that is limited separately.
 type Kind uint8
 
-// Request kinds. Streaming and the kinds after it are long-lived and never yield their slots to
-// other users, so the per-user limit always applies to them.
+// Request kinds. Short is a small single-item request, Streaming is a scan, and Long is any request
+// without a kind of its own. Streaming and the kinds after it are long-lived and never yield their
+// slots to other users, so the per-user limit always applies to them.
 const (
 	Short Kind = iota
 	Long
