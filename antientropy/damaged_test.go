@@ -122,7 +122,7 @@ func TestCorruptAfterListing(t *testing.T) {
 		t.Errorf("asking: %+v", report)
 	}
 	leaf := uint32(storage.LeafOf(k.Token))
-	answer, err := Responder{Store: torn, Plan: p.plan}.Items(t.Context(), &pb.CompareItems{
+	answer, err := Responder{Store: torn, Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
 		N: 3, Partition: uint32(k.Token >> (64 - partitionBits)), FirstLeaf: leaf, LastLeaf: leaf,
 	})
 	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 {

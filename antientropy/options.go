@@ -33,9 +33,9 @@ import (
 
 // Per-message limits. A Responder rejects requests that exceed the exported ones.
 const (
-	MaxRoots = 4096 // partitions per request
-	MaxNodes = 1024 // Merkle tree nodes per request
-	MaxPage  = 1024 // item hashes per request
+	MaxRootsPerRequest     = 4096 // partitions per request
+	MaxTreeNodesPerRequest = 1024 // Merkle tree nodes per request
+	MaxHashesPerPage       = 1024 // item hashes per request
 	// Batches of states are kept small so that they do not noticeably delay client requests.
 	maxBatchBytes = 256 << 10 // a larger state is still sent
 	maxBatchItems = 32        // states per batch
@@ -113,11 +113,11 @@ type StaleHandler interface {
 
 // Options configures a Runner.
 type Options struct {
-	Store   Store
-	Peer    Peer
-	Planner Planner
-	Members Members
-	Stale   StaleHandler
+	Store        Store
+	Peer         Peer
+	Planner      Planner
+	Members      Members
+	StaleHandler StaleHandler
 	// Interval is the time between scheduled sessions with a peer, with 5% jitter. Zero disables
 	// scheduled sessions.
 	Interval time.Duration

@@ -9,8 +9,8 @@ import (
 // synced with every other owner. It does no I/O and is not persisted.
 type Rebuild struct {
 	gcThreshold causal.HLC
-	// synced holds the owners whose data has been fully merged.
-	synced map[ring.NodeID]rebuildSource
+	// syncedOwners holds the owners whose data has been fully merged.
+	syncedOwners map[ring.NodeID]rebuildSource
 }
 
 // rebuildSource describes another owner that the replica has synced with. The owner is trusted
@@ -22,7 +22,7 @@ type rebuildSource struct {
 
 // NewRebuild starts a rebuild at the highest GC threshold known to this owner.
 func NewRebuild(gcThreshold causal.HLC) *Rebuild {
-	return &Rebuild{gcThreshold: gcThreshold, synced: make(map[ring.NodeID]rebuildSource)}
+	return &Rebuild{gcThreshold: gcThreshold, syncedOwners: make(map[ring.NodeID]rebuildSource)}
 }
 
 // GCThreshold returns the tombstone GC threshold at which the rebuild started. The caller must
@@ -31,7 +31,7 @@ func (r *Rebuild) GCThreshold() causal.HLC { return r.gcThreshold }
 
 // NeedsSync reports whether the replica has yet to sync with the given owner.
 func (r *Rebuild) NeedsSync(id ring.NodeID) bool {
-	_, done := r.synced[id]
+	_, done := r.syncedOwners[id]
 	return !done
 }
 
@@ -39,7 +39,7 @@ func (r *Rebuild) NeedsSync(id ring.NodeID) bool {
 // watermark from before the sync. trusted is false if that owner is also rebuilding, in which case
 // it contributes data but no watermark.
 func (r *Rebuild) MarkSynced(id ring.NodeID, lowWatermark causal.HLC, trusted bool) {
-	r.synced[id] = rebuildSource{lowWatermark, trusted}
+	r.syncedOwners[id] = rebuildSource{lowWatermark, trusted}
 }
 
 // Result reports whether the replica has synced with all other owners and, if so, returns its new
@@ -48,7 +48,7 @@ func (r *Rebuild) MarkSynced(id ring.NodeID, lowWatermark causal.HLC, trusted bo
 func (r *Rebuild) Result(others []ring.NodeID) (lowWatermark, gcThreshold causal.HLC, finished bool) {
 	anyTrusted := false
 	for _, id := range others {
-		s, done := r.synced[id]
+		s, done := r.syncedOwners[id]
 		if !done {
 			return 0, 0, false
 		}

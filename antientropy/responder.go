@@ -21,8 +21,8 @@ var ErrInvalidMessage = errors.New("antientropy: invalid message")
 type Responder struct {
 	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
-	Plan  Plan
-	Stale StaleHandler
+	Plan         Plan
+	StaleHandler StaleHandler
 }
 
 // findGroup returns the replication group that req refers to. It fails unless both nodes own all
@@ -47,18 +47,18 @@ func (a Responder) findGroup(req interface {
 	return groups[i], nil
 }
 
-// Roots returns the requested partitions whose local Merkle root differs from the initiator's.
-func (a Responder) Roots(req *pb.CompareRoots) (*pb.CompareRootsReply, error) {
+// CompareRoots returns the requested partitions whose local Merkle root differs from the initiator's.
+func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, error) {
 	partitions := req.GetPartitions()
 	shared, err := a.findGroup(req, partitions...)
 	if err != nil {
 		return nil, err
 	}
 	hashes, err := merkle.DecodeHashes(req.GetSums())
-	if err != nil || len(partitions) != len(hashes) || len(partitions) > MaxRoots {
+	if err != nil || len(partitions) != len(hashes) || len(partitions) > MaxRootsPerRequest {
 		return nil, fmt.Errorf(
 			"%w: got %d partitions and %d Merkle hashes, expected one hash per partition and at most %d partitions",
-			ErrInvalidMessage, len(partitions), len(hashes), MaxRoots)
+			ErrInvalidMessage, len(partitions), len(hashes), MaxRootsPerRequest)
 	}
 	reply := new(pb.CompareRootsReply)
 	for i, p := range partitions {
@@ -72,15 +72,15 @@ func (a Responder) Roots(req *pb.CompareRoots) (*pb.CompareRootsReply, error) {
 	return reply, nil
 }
 
-// Nodes returns the hashes below the requested nodes of a partition's Merkle tree.
-func (a Responder) Nodes(req *pb.CompareNodes) (*pb.CompareNodesReply, error) {
+// DescendantHashes returns the hashes below the requested nodes of a partition's Merkle tree.
+func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
 		return nil, err
 	}
-	if len(req.GetNodes()) > MaxNodes {
+	if len(req.GetNodes()) > MaxTreeNodesPerRequest {
 		return nil, fmt.Errorf("%w: too many Merkle tree nodes: %d (maximum %d)",
-			ErrInvalidMessage, len(req.GetNodes()), MaxNodes)
+			ErrInvalidMessage, len(req.GetNodes()), MaxTreeNodesPerRequest)
 	}
 	hashes, err := merkle.DescendantHashes(buildTree(a.Store, a.Plan, shared, int(req.GetPartition())),
 		int(req.GetDepth()),
@@ -91,10 +91,10 @@ func (a Responder) Nodes(req *pb.CompareNodes) (*pb.CompareNodesReply, error) {
 	return &pb.CompareNodesReply{Sums: merkle.AppendHashes(nil, hashes...)}, nil
 }
 
-// Items compares one page of item hashes from a range of Merkle tree leaves. The reply holds the
+// CompareItems compares one page of item hashes from a range of Merkle tree leaves. The reply holds the
 // local items that the initiator lacks and the initiator's hashes that have no local match. If req
 // sets Recount, Items only recomputes the leaf hashes.
-func (a Responder) Items(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
+func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (a Responder) Items(ctx context.Context, req *pb.CompareItems) (*pb.Compare
 	part := GroupPartition{shared.Group, int(req.GetPartition())}
 	local := a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
 	if gcThreshold := decodeWatermarks(req).PurgeLevel; gcThreshold > local.LowWatermark && !local.Rebuilding {
-		a.Stale.OnStale(part, gcThreshold)
+		a.StaleHandler.OnStale(part, gcThreshold)
 		local = a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
 	}
 	peerHashes := make(map[uint64]bool, len(req.GetHashes())) // true if a local item has the hash
@@ -120,15 +120,15 @@ func (a Responder) Items(ctx context.Context, req *pb.CompareItems) (*pb.Compare
 	reply := &pb.CompareItemsReply{
 		Floor: uint64(outgoingWatermarks(local).Floor), PurgeLevel: uint64(outgoingWatermarks(local).PurgeLevel),
 	}
-	if reply.Damaged, err = a.Store.MerkleTrees().LeafDamaged(shared.Buckets, first, last); err != nil {
+	if reply.Damaged, err = a.Store.MerkleTrees().HasQuarantinedItems(shared.Buckets, first, last); err != nil {
 		return nil, err
 	}
 	size, maxItems := 0, maxBatchItems
 	if req.GetKeysOnly() {
-		maxItems = MaxPage
+		maxItems = MaxHashesPerPage
 	}
 	for after := req.After; ; {
-		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxPage)
+		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxHashesPerPage)
 		if err != nil {
 			return nil, err
 		}
@@ -193,8 +193,8 @@ func validatePage(plan Plan, req *pb.CompareItems) error {
 	case from < first || to < from || to >= first+count:
 		return fmt.Errorf("%w: Merkle tree leaves %d to %d are not in partition %d",
 			ErrInvalidMessage, from, to, req.GetPartition())
-	case len(req.GetHashes()) > MaxPage:
-		return fmt.Errorf("%w: too many items: %d (maximum %d)", ErrInvalidMessage, len(req.GetHashes()), MaxPage)
+	case len(req.GetHashes()) > MaxHashesPerPage:
+		return fmt.Errorf("%w: too many items: %d (maximum %d)", ErrInvalidMessage, len(req.GetHashes()), MaxHashesPerPage)
 	case req.After != nil && req.Through != nil && bytes.Compare(req.After, req.Through) >= 0:
 		return fmt.Errorf("%w: invalid key range: the end key must be greater than the start key", ErrInvalidMessage)
 	}
@@ -288,7 +288,7 @@ func rehashLeaves(ctx context.Context, s Store, shared SharedGroup, first, last 
 		if err != nil {
 			return numWrong, err
 		}
-		numWrong += result.Corrected
+		numWrong += result.CorrectedLeaves
 	}
 	return numWrong, nil
 }

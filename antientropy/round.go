@@ -20,9 +20,9 @@ type Participants struct {
 	Owners, Coordinators []ring.NodeID
 }
 
-// Pair is two owners and the partitions of one replication group that they must sync during a
+// OwnerPair is two owners and the partitions of one replication group that they must sync during a
 // watermark round.
-type Pair struct {
+type OwnerPair struct {
 	A, B       ring.NodeID // A has the lower ID
 	Group      int
 	Partitions []int // ascending
@@ -47,9 +47,9 @@ type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
 	parts        []*partitionState
-	// requested holds the partitions that PartitionsToClose last returned for each coordinator.
-	requested  map[ring.NodeID][]*partitionState
-	processIDs map[ring.NodeID]uint64 // recorded by OnClosed, to detect restarts
+	// requestedPartitions holds the partitions that PartitionsToClose last returned for each coordinator.
+	requestedPartitions map[ring.NodeID][]*partitionState
+	processIDs          map[ring.NodeID]uint64 // recorded by OnTimestampClosed, to detect restarts
 }
 
 // partitionState is the progress of a watermark round for one partition.
@@ -64,7 +64,7 @@ type partitionState struct {
 // be listed as a coordinator.
 func NewRound(lowWatermark causal.HLC, parts []Participants) *Round {
 	r := &Round{
-		LowWatermark: lowWatermark, requested: make(map[ring.NodeID][]*partitionState),
+		LowWatermark: lowWatermark, requestedPartitions: make(map[ring.NodeID][]*partitionState),
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
@@ -104,14 +104,14 @@ func (r *Round) Coordinators() []ring.NodeID {
 }
 
 // PartitionsToClose returns the partitions for which a coordinator must close the round's timestamp
-// to new writes, omitting those that have already failed. OnClosed interprets the reply in the same
+// to new writes, omitting those that have already failed. OnTimestampClosed interprets the reply in the same
 // order.
 func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	var out []GroupPartition
-	r.requested[id] = nil
+	r.requestedPartitions[id] = nil
 	for _, p := range r.coordinatedBy(id) {
 		if p.failure == "" {
-			r.requested[id] = append(r.requested[id], p)
+			r.requestedPartitions[id] = append(r.requestedPartitions[id], p)
 			out = append(out, p.GroupPartition)
 		}
 	}
@@ -134,10 +134,10 @@ func (p *partitionState) failf(format string, args ...any) {
 	}
 }
 
-// OnClosed records a coordinator's reply to the request to close the round's timestamp to new
+// OnTimestampClosed records a coordinator's reply to the request to close the round's timestamp to new
 // writes. name is the node's display name, used in failure reasons.
-func (r *Round) OnClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
-	parts := r.requested[id]
+func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
+	parts := r.requestedPartitions[id]
 	if err != nil {
 		parts = r.coordinatedBy(id)
 	} else if len(reply.GetFloors()) != len(parts) || reply.GetProcess() == 0 {
@@ -174,7 +174,7 @@ func toSet(list []uint32) map[int]bool {
 }
 
 // Pairs returns the anti-entropy sessions to run. Call it after all coordinators have replied.
-func (r *Round) Pairs() []Pair {
+func (r *Round) Pairs() []OwnerPair {
 	type pairKey struct {
 		pair [2]ring.NodeID
 		n    int
@@ -189,12 +189,12 @@ func (r *Round) Pairs() []Pair {
 			byPair[pairKey{pair, p.Group}] = append(byPair[pairKey{pair, p.Group}], p.Partition)
 		}
 	}
-	var out []Pair
+	var out []OwnerPair
 	for key, partitions := range byPair {
 		slices.Sort(partitions)
-		out = append(out, Pair{key.pair[0], key.pair[1], key.n, partitions})
+		out = append(out, OwnerPair{key.pair[0], key.pair[1], key.n, partitions})
 	}
-	slices.SortFunc(out, func(x, y Pair) int {
+	slices.SortFunc(out, func(x, y OwnerPair) int {
 		if c := slices.Compare(x.A[:], y.A[:]); c != 0 {
 			return c
 		}
@@ -218,7 +218,7 @@ func (r *Round) checkAllClosed(p *partitionState) {
 
 // OnSynced records the result of a pair's session, which must have started after the call to Pairs.
 // unresolved lists the partitions in which an item could not be repaired.
-func (r *Round) OnSynced(pair Pair, unresolved []uint32, err error) {
+func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	isUnresolved := toSet(unresolved)
 	for _, p := range r.parts {
 		if _, ok := slices.BinarySearch(pair.Partitions, p.Partition); !ok || p.Group != pair.Group {
@@ -235,9 +235,9 @@ func (r *Round) OnSynced(pair Pair, unresolved []uint32, err error) {
 	}
 }
 
-// OnConfirmed records a coordinator's process ID after all sessions have finished. If the
+// OnProcessID records a coordinator's process ID after all sessions have finished. If the
 // coordinator restarted or is unreachable, its partitions fail.
-func (r *Round) OnConfirmed(id ring.NodeID, name string, process uint64, err error) {
+func (r *Round) OnProcessID(id ring.NodeID, name string, process uint64, err error) {
 	for _, p := range r.coordinatedBy(id) {
 		switch {
 		case err != nil:
@@ -248,7 +248,7 @@ func (r *Round) OnConfirmed(id ring.NodeID, name string, process uint64, err err
 	}
 }
 
-// Updates returns the watermark updates to send to the owners. Call it after OnConfirmed has been
+// Updates returns the watermark updates to send to the owners. Call it after OnProcessID has been
 // called for every coordinator.
 func (r *Round) Updates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)

@@ -38,7 +38,7 @@ type RoundPeer interface {
 	ProcessID(ctx context.Context, id ring.NodeID) (uint64, error)
 	// Sync runs anti-entropy between a pair of owners. It returns the partitions in which an item
 	// could not be repaired.
-	Sync(ctx context.Context, pair Pair) (unresolved []uint32, err error)
+	Sync(ctx context.Context, pair OwnerPair) (unresolved []uint32, err error)
 	// Advance sends the round's result to an owner.
 	Advance(ctx context.Context, epoch uint64, lowWatermark causal.HLC, update WatermarkUpdate) error
 }
@@ -81,11 +81,11 @@ type RoundLeader struct {
 
 	mu      sync.Mutex
 	nextDue map[GroupPartition]time.Time // time of each led partition's next round
-	// requestedAt is the time last passed to ScheduleAllAt. Every partition needs a round that
+	// requestedRoundTime is the time last passed to ScheduleAllAt. Every partition needs a round that
 	// starts at or after that time.
-	requestedAt time.Time
-	failures    map[GroupPartition]RoundFailure
-	stats       RoundStats
+	requestedRoundTime time.Time
+	failures           map[GroupPartition]RoundFailure
+	stats              RoundStats
 	// wake signals Run to check for due partitions. It has capacity 1.
 	wake chan struct{}
 }
@@ -98,7 +98,7 @@ type RoundFailure struct {
 
 // RoundStats counts the rounds led since startup, and the partitions for which they advanced the
 // watermarks or failed.
-type RoundStats struct{ Rounds, Advanced, Failed uint64 }
+type RoundStats struct{ Rounds, PartitionsAdvanced, PartitionsFailed uint64 }
 
 // NewRoundLeader returns a RoundLeader that is idle until Run is called.
 func NewRoundLeader(o RoundOptions) *RoundLeader {
@@ -127,7 +127,7 @@ func (r *RoundLeader) Wake() {
 func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.requestedAt = at
+	r.requestedRoundTime = at
 	for p, next := range r.nextDue {
 		if next.After(at) {
 			r.nextDue[p] = at
@@ -156,7 +156,7 @@ func (r *RoundLeader) Failures() map[GroupPartition]RoundFailure {
 // Run leads rounds for partitions as they become due, until ctx is done.
 func (r *RoundLeader) Run(ctx context.Context) {
 	for r.opts.Interval > 0 && workers.Wait(ctx, pollInterval, r.wake) {
-		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Parts) > 0 && r.opts.Budget.InWindow() {
+		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Parts) > 0 && r.opts.Budget.InRepairWindow() {
 			r.runRound(ctx, due)
 		}
 	}
@@ -203,7 +203,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
 	coordinators := slices.DeleteFunc(round.Coordinators(), func(id ring.NodeID) bool {
 		up := r.opts.Cluster.MayBeUp(id)
 		if !up {
-			round.OnClosed(id, r.opts.Cluster.Name(id), nil, errDown)
+			round.OnTimestampClosed(id, r.opts.Cluster.Name(id), nil, errDown)
 		}
 		return !up
 	})
@@ -214,7 +214,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
 	})
 	fanOut(coordinators, func(id ring.NodeID) func() {
 		a, err := r.opts.Peer.CloseTimestamp(ctx, id, assignment.Epoch, now, round.LowWatermark, requested[id])
-		return func() { round.OnClosed(id, r.opts.Cluster.Name(id), a, err) }
+		return func() { round.OnTimestampClosed(id, r.opts.Cluster.Name(id), a, err) }
 	})
 	for _, pair := range round.Pairs() {
 		unresolved, err := r.opts.Peer.Sync(ctx, pair)
@@ -222,7 +222,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
 	}
 	fanOut(coordinators, func(id ring.NodeID) func() {
 		process, err := r.opts.Peer.ProcessID(ctx, id)
-		return func() { round.OnConfirmed(id, r.opts.Cluster.Name(id), process, err) }
+		return func() { round.OnProcessID(id, r.opts.Cluster.Name(id), process, err) }
 	})
 	updates := round.Updates()
 	for _, update := range updates {
@@ -269,15 +269,15 @@ func (r *RoundLeader) reschedule(assignment Assignment, start time.Time, failed 
 	for _, s := range assignment.Parts {
 		reason, isFailed := failed[s.GroupPartition]
 		if !isFailed {
-			r.stats.Advanced++
+			r.stats.PartitionsAdvanced++
 			delete(r.failures, s.GroupPartition)
 			r.nextDue[s.GroupPartition] = now.Add(interval - interval/10 + jitter)
-			if start.Before(r.requestedAt) {
-				r.nextDue[s.GroupPartition] = r.requestedAt
+			if start.Before(r.requestedRoundTime) {
+				r.nextDue[s.GroupPartition] = r.requestedRoundTime
 			}
 			continue
 		}
-		r.stats.Failed++
+		r.stats.PartitionsFailed++
 		count := r.failures[s.GroupPartition].Count + 1
 		r.failures[s.GroupPartition] = RoundFailure{count, reason}
 		retry := backoff.Policy{Min: retryDelay, Max: min(max(interval, retryDelay), retryDelay<<10)}

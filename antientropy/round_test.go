@@ -86,7 +86,7 @@ func TestRound(t *testing.T) {
 				a.Floors = append(a.Floors, 1)
 				spoil(id)
 			}
-			r.OnClosed(id, id.String(), a, err)
+			r.OnTimestampClosed(id, id.String(), a, err)
 		}
 		before := maps.Clone(wrong)
 		for _, pair := range r.Pairs() {
@@ -127,7 +127,7 @@ func TestRound(t *testing.T) {
 				err = errors.New("away")
 				spoil(id)
 			}
-			r.OnConfirmed(id, id.String(), process, err)
+			r.OnProcessID(id, id.String(), process, err)
 		}
 		told := map[GroupPartition]int{}
 		for _, raise := range r.Updates() {
@@ -233,7 +233,7 @@ func (c *roundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, err
 	return 7, c.note("confirm", id)
 }
 
-func (c *roundCluster) Sync(_ context.Context, pair Pair) ([]uint32, error) {
+func (c *roundCluster) Sync(_ context.Context, pair OwnerPair) ([]uint32, error) {
 	return nil, c.note("compare", pair.A)
 }
 

@@ -42,10 +42,10 @@ type peerSchedule struct {
 // Stats holds cumulative counters since startup. Most are sums of the per-session results in
 // pb.CompareResponse.
 type Stats struct {
-	Sessions, Failed                    uint64
-	Partitions, Differed, Leaves, Items uint64
-	Fetched, Pushed, Rejected, Bytes    uint64
-	Rehashed                            uint64 // local Merkle leaf hashes corrected
+	Sessions, FailedSessions                       uint64
+	Partitions, DifferingPartitions, Leaves, Items uint64
+	Fetched, Pushed, Rejected, Bytes               uint64
+	CorrectedLeaves                                uint64 // local Merkle leaf hashes corrected
 }
 
 // New returns a Runner that schedules no sessions until Run is called.
@@ -79,7 +79,7 @@ func (r *Runner) Stats() Stats {
 func (r *Runner) Run(ctx context.Context) {
 	for r.opts.Interval > 0 && workers.Wait(ctx, pollInterval, r.wake) {
 		for _, id := range r.duePeers() {
-			if ctx.Err() != nil || !r.opts.Budget.InWindow() {
+			if ctx.Err() != nil || !r.opts.Budget.InRepairWindow() {
 				break
 			}
 			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errWindowClosed) && ctx.Err() == nil {
@@ -241,16 +241,16 @@ func (r *Runner) recordStats(sess *session, failed bool) {
 	t := &r.stats
 	t.Sessions++
 	t.Partitions += sess.Partitions
-	t.Differed += sess.PartitionsDiffered
+	t.DifferingPartitions += sess.PartitionsDiffered
 	t.Leaves += sess.Leaves
 	t.Items += sess.Items
 	t.Fetched += sess.Fetched
 	t.Pushed += sess.Pushed
 	t.Rejected += sess.Refused
 	t.Bytes += sess.Bytes
-	t.Rehashed += uint64(sess.numCorrectedLeaves)
+	t.CorrectedLeaves += uint64(sess.numCorrectedLeaves)
 	if failed {
-		t.Failed++
+		t.FailedSessions++
 	}
 }
 

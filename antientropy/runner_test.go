@@ -27,7 +27,7 @@ func TestRunner(t *testing.T) {
 			synctest.Wait()
 			return r.Stats()
 		}
-		if got := pass(32 * time.Second); got.Sessions != 1 || got.Failed != 0 {
+		if got := pass(32 * time.Second); got.Sessions != 1 || got.FailedSessions != 0 {
 			t.Errorf("after the start: %+v", got)
 		}
 		if got := pass(60 * time.Minute); got.Sessions < 6 || got.Sessions > 8 {
@@ -36,11 +36,11 @@ func TestRunner(t *testing.T) {
 		broken := errors.New("broken")
 		p.fail(func() error { return broken })
 		before := pass(12 * time.Minute)
-		if before.Failed == 0 || !errors.Is(r.peers[asked].lastErr, broken) {
+		if before.FailedSessions == 0 || !errors.Is(r.peers[asked].lastErr, broken) {
 			t.Errorf("%+v, %+v", before, r.peers[asked])
 		}
-		if got := pass(2 * time.Minute); got.Failed < before.Failed+2 {
-			t.Errorf("%d and then %d failed: not tried again", before.Failed, got.Failed)
+		if got := pass(2 * time.Minute); got.FailedSessions < before.FailedSessions+2 {
+			t.Errorf("%d and then %d failed: not tried again", before.FailedSessions, got.FailedSessions)
 		}
 		p.fail(func() error { return nil })
 		p.down.Store(true)
@@ -119,7 +119,7 @@ func TestWindow(t *testing.T) {
 		}
 		open.Store(true)
 		got := pass(time.Minute)
-		if open.Load() || got.Sessions != 2 || got.Failed != 0 || got.Fetched+got.Pushed == 0 || got.Fetched+got.Pushed == 20 {
+		if open.Load() || got.Sessions != 2 || got.FailedSessions != 0 || got.Fetched+got.Pushed == 0 || got.Fetched+got.Pushed == 20 {
 			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
 		}
 		if oldest, _ := r.OldestSync(); time.Since(oldest) < time.Minute || r.peers[asked].lastErr != nil {

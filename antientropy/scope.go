@@ -60,7 +60,7 @@ func (sess *session) yield(ctx context.Context) error {
 	if err := sess.slot.Yield(ctx, cost); err != nil {
 		return err
 	}
-	if sess.scheduled && !sess.opts.Budget.InWindow() {
+	if sess.scheduled && !sess.opts.Budget.InRepairWindow() {
 		return errWindowClosed
 	}
 	return nil

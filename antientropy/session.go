@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// MaxKeys is the maximum number of differing keys that a dry run reports.
-const MaxKeys = 100
+// MaxDryRunKeys is the maximum number of differing keys that a dry run reports.
+const MaxDryRunKeys = 100
 
 // Scope selects the data that a session compares. The zero value selects all shared data.
 type Scope struct {
@@ -88,7 +88,7 @@ type session struct {
 func (sess *session) run(ctx context.Context) error {
 	for _, shared := range sess.plan.ForBucket(sess.scope.Bucket).Groups {
 		for remaining := sess.scope.selectPartitions(shared); len(remaining) > 0; {
-			n := min(len(remaining), MaxRoots)
+			n := min(len(remaining), MaxRootsPerRequest)
 			if err := sess.syncPartitions(ctx, shared, remaining[:n]); err != nil {
 				return err
 			}
@@ -151,7 +151,7 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 			break
 		}
 		var remote []merkle.Hash
-		for chunk := range slices.Chunk(nodes, MaxNodes) {
+		for chunk := range slices.Chunk(nodes, MaxTreeNodesPerRequest) {
 			req := &pb.CompareNodes{
 				N: uint32(shared.Group), Partition: uint32(sess.partition), Depth: uint32(depth),
 				Nodes: Uint32s(chunk), BucketId: sess.scope.Bucket,
@@ -172,9 +172,9 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 			return err
 		}
 	}
-	first, counter := leafRange(sess.plan, sess.partition)
-	local := sess.opts.Store.MerkleTrees().Leaves(make([]storage.Leaf, 0, counter), shared.Buckets, first,
-		first+counter-1)
+	first, numLeaves := leafRange(sess.plan, sess.partition)
+	local := sess.opts.Store.MerkleTrees().Leaves(make([]storage.Leaf, 0, numLeaves), shared.Buckets, first,
+		first+numLeaves-1)
 	isEmpty := func(leaf int) bool { return local[leaf] == storage.Leaf{} }
 	for _, run := range coalesceLeaves(walk.Leaves(), isEmpty) {
 		sess.Leaves += uint64(run.numDiffering)
@@ -185,13 +185,13 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 	return nil
 }
 
-// leafRun is an inclusive range of adjacent Merkle tree leaves, of which numDiffering differ.
-type leafRun struct{ first, last, numDiffering int }
+// leafSpan is an inclusive range of adjacent Merkle tree leaves, of which numDiffering differ.
+type leafSpan struct{ first, last, numDiffering int }
 
 // coalesceLeaves groups the sorted indexes of differing Merkle tree leaves into ranges. It joins
 // two ranges if all leaves between them are empty. Filling an empty replica then costs one request
 // and one fsync per page rather than per item.
-func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafRun) {
+func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 	for _, leaf := range leaves {
 		if n := len(runs); n > 0 {
 			next := runs[n-1].last + 1
@@ -204,7 +204,7 @@ func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafRun) {
 				continue
 			}
 		}
-		runs = append(runs, leafRun{leaf, leaf, 1})
+		runs = append(runs, leafSpan{leaf, leaf, 1})
 	}
 	return runs
 }
@@ -218,7 +218,7 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, 
 		if err := sess.yield(ctx); err != nil {
 			return err
 		}
-		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxPage)
+		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxHashesPerPage)
 		if err != nil {
 			return err
 		}
@@ -265,7 +265,7 @@ func (sess *session) newItemsRequest(shared SharedGroup, first, last int) *pb.Co
 	}
 }
 
-// recordDifferences counts a page's differing items for a dry run and records up to MaxKeys keys.
+// recordDifferences counts a page's differing items for a dry run and records up to MaxDryRunKeys keys.
 func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.CompareItemsReply, items []remoteItem) {
 	seen := make(map[string]bool, len(items))
 	record := func(key []byte) {
@@ -273,7 +273,7 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 			return
 		}
 		seen[string(key)] = true
-		if sess.Unlike++; len(sess.Keys) < MaxKeys {
+		if sess.Unlike++; len(sess.Keys) < MaxDryRunKeys {
 			k, _ := decodeKey(key) // already validated; see newMerge
 			sess.Keys = append(sess.Keys, &pb.ItemAddress{
 				BucketId: k.Bucket, PartitionKey: k.Partition, SortKey: k.Sort,
@@ -327,7 +327,7 @@ func (sess *session) fetchItems(
 		return nil, nil, errReplyMismatch
 	}
 	if resp.GetSlow() {
-		sess.opts.Budget.ReportRemoteSlow()
+		sess.opts.Budget.ReportPeerClientsSlow()
 	}
 	if resp.GetDamaged() && !sess.scope.DryRun {
 		sess.markUnresolved()
@@ -403,7 +403,7 @@ func (sess *session) reconcile(
 	missing, peerWatermarks := keysMissingOnPeer(local, resp), decodeWatermarks(resp)
 	if peerWatermarks.PurgeLevel > watermarks.LowWatermark {
 		if !watermarks.Rebuilding {
-			sess.opts.Stale.OnStale(GroupPartition{shared.Group, sess.partition}, peerWatermarks.PurgeLevel)
+			sess.opts.StaleHandler.OnStale(GroupPartition{shared.Group, sess.partition}, peerWatermarks.PurgeLevel)
 		}
 		// Merging an empty state with the peer's watermarks drops versions whose tombstones the
 		// peer has purged.

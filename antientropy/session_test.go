@@ -70,7 +70,7 @@ func newPair(t *testing.T, change ...func(*Options)) *pair {
 	}
 	p.plan = Plan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedGroup{share}}
 	p.o = Options{
-		Store: p.stores[0], Peer: p, Planner: p, Members: p, Stale: p, Interval: 10 * time.Minute,
+		Store: p.stores[0], Peer: p, Planner: p, Members: p, StaleHandler: p, Interval: 10 * time.Minute,
 		Budget: budget.New(budget.Settings{Now: time.Now}), Now: time.Now, Rand: rand.New(rand.NewPCG(1, 1)),
 		Logger: slog.New(slog.DiscardHandler),
 	}
@@ -110,7 +110,7 @@ func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.Pe
 	if epoch != p.plan.Epoch {
 		p.t.Errorf("a question of epoch %d", epoch)
 	}
-	reply, err := respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, Stale: p}, req)
+	reply, err := respond(ctx, Responder{Store: p.stores[1], Plan: p.plan, StaleHandler: p}, req)
 	if items := reply.GetCompareItems(); items != nil && p.meddle != nil {
 		p.meddle(items)
 	}
@@ -132,13 +132,13 @@ func (p *pair) Push(ctx context.Context, _ ring.NodeID, items []storage.Merge) [
 func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	switch body := req.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
-		reply, err := a.Roots(body.CompareRoots)
+		reply, err := a.CompareRoots(body.CompareRoots)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
 	case *pb.PeerRequest_CompareNodes:
-		reply, err := a.Nodes(body.CompareNodes)
+		reply, err := a.DescendantHashes(body.CompareNodes)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
 	default:
-		reply, err := a.Items(ctx, req.GetCompareItems())
+		reply, err := a.CompareItems(ctx, req.GetCompareItems())
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err
 	}
 }
@@ -281,12 +281,12 @@ func TestSessionSendsOnlyDifferences(t *testing.T) {
 // A leaf may hold any number of items: those of one partition key are all in one. It is compared page by page.
 func TestSessionWithLargeLeaf(t *testing.T) {
 	p := newPair(t)
-	for i := range 2*MaxPage + 500 {
+	for i := range 2*MaxHashesPerPage + 500 {
 		s, k := p.version(fmt.Sprint(i)), itemKey(bucketA, "p", fmt.Sprintf("%05d", i))
 		switch {
 		case i%100 == 0:
 			p.put(k, s, 0)
-		case i%100 == 1 || i > MaxPage && i < MaxPage+300: // more at once than an answer holds
+		case i%100 == 1 || i > MaxHashesPerPage && i < MaxHashesPerPage+300: // more at once than an answer holds
 			p.put(k, s, 1)
 		default:
 			p.put(k, s, 0, 1)
@@ -323,7 +323,7 @@ func TestSessionRehashesLeaves(t *testing.T) {
 		corruptLeaf(t, p.stores[wrong], itemKey(bucketA, "3", ""))
 		r := New(p.o)
 		_, err := r.Sync(t.Context(), asked, Scope{})
-		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 || got.Rehashed != uint64(1-wrong) {
+		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 || got.CorrectedLeaves != uint64(1-wrong) {
 			t.Errorf("side %d: %+v, %v", wrong, got, err)
 		}
 		p.requireEqual()
@@ -355,7 +355,7 @@ func TestInterruptedSession(t *testing.T) {
 		}
 	}
 	p.requireEqual()
-	if totals := runner.Stats(); totals.Failed == 0 || totals.Sessions != totals.Failed+1 || totals.Fetched != 150 || totals.Pushed != 150 {
+	if totals := runner.Stats(); totals.FailedSessions == 0 || totals.Sessions != totals.FailedSessions+1 || totals.Fetched != 150 || totals.Pushed != 150 {
 		t.Errorf("%+v", totals)
 	}
 }
@@ -413,17 +413,17 @@ func TestInvalidRequests(t *testing.T) {
 	p := newPair(t)
 	a := Responder{Store: p.stores[1], Plan: p.plan}
 	sum := make([]byte, merkle.HashSize)
-	_, column := a.Roots(&pb.CompareRoots{N: 2})
-	_, bucket := a.Roots(&pb.CompareRoots{N: 3, BucketId: 99})
-	_, roots := a.Roots(&pb.CompareRoots{N: 3, Partitions: []uint32{1 << partitionBits}, Sums: sum})
-	_, uneven := a.Roots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 2}, Sums: sum})
-	_, half := a.Roots(&pb.CompareRoots{N: 3, Partitions: []uint32{1}, Sums: sum[1:]})
-	_, twice := a.Roots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 1}, Sums: slices.Concat(sum, sum)})
-	_, depth := a.Nodes(&pb.CompareNodes{N: 3, Depth: 99, Nodes: []uint32{0}})
-	_, many := a.Nodes(&pb.CompareNodes{N: 3, Nodes: make([]uint32, MaxNodes+1)})
-	_, leaf := a.Items(t.Context(), &pb.CompareItems{N: 3, Partition: 1, FirstLeaf: 1, LastLeaf: 1})
-	_, hashes := a.Items(t.Context(), &pb.CompareItems{N: 3, Hashes: make([]uint64, MaxPage+1)})
-	_, page := a.Items(t.Context(), &pb.CompareItems{N: 3, After: []byte("b"), Through: []byte("a")})
+	_, column := a.CompareRoots(&pb.CompareRoots{N: 2})
+	_, bucket := a.CompareRoots(&pb.CompareRoots{N: 3, BucketId: 99})
+	_, roots := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1 << partitionBits}, Sums: sum})
+	_, uneven := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 2}, Sums: sum})
+	_, half := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1}, Sums: sum[1:]})
+	_, twice := a.CompareRoots(&pb.CompareRoots{N: 3, Partitions: []uint32{1, 1}, Sums: slices.Concat(sum, sum)})
+	_, depth := a.DescendantHashes(&pb.CompareNodes{N: 3, Depth: 99, Nodes: []uint32{0}})
+	_, many := a.DescendantHashes(&pb.CompareNodes{N: 3, Nodes: make([]uint32, MaxTreeNodesPerRequest+1)})
+	_, leaf := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, Partition: 1, FirstLeaf: 1, LastLeaf: 1})
+	_, hashes := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, Hashes: make([]uint64, MaxHashesPerPage+1)})
+	_, page := a.CompareItems(t.Context(), &pb.CompareItems{N: 3, After: []byte("b"), Through: []byte("a")})
 	for i, err := range []error{column, bucket, roots, uneven, half, twice, depth, many, leaf, hashes, page} {
 		if !errors.Is(err, ErrInvalidMessage) {
 			t.Errorf("%d: %v", i, err)
@@ -459,7 +459,7 @@ func TestDryRun(t *testing.T) {
 	r := New(p.o)
 	for range 2 {
 		report, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
-		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) || report.Fetched+report.Pushed+r.Stats().Rehashed != 0 {
+		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) || report.Fetched+report.Pushed+r.Stats().CorrectedLeaves != 0 {
 			t.Fatalf("%+v, %v", report, err)
 		}
 		for _, key := range report.Keys {

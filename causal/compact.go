@@ -13,14 +13,14 @@ import (
 // is the correct merge rule for each of these entries, and older releases preserve them as ordinary
 // entries.
 const (
-	// horizonActor is the reserved actor whose vector entry holds the timestamp of the newest
+	// evictionHorizonActor is the reserved actor whose vector entry holds the timestamp of the newest
 	// request ID that was evicted from the history while it could still be retried.
-	horizonActor Actor = math.MaxUint64 - iota
-	// The vector entries of checkpointActor and replacedActor hold a compaction checkpoint: a time
+	evictionHorizonActor Actor = math.MaxUint64 - iota
+	// The vector entries of checkpointTimeActor and checkpointCutoffActor hold a compaction checkpoint: a time
 	// T and a cutoff X, respectively. The checkpoint asserts that every write up to X was replaced
 	// no later than T.
-	checkpointActor
-	replacedActor
+	checkpointTimeActor
+	checkpointCutoffActor
 )
 
 const (
@@ -36,10 +36,10 @@ const (
 
 // Reserved reports whether a is one of the pseudo-actors whose version vector entries hold
 // compaction state. No version may be created with such an actor.
-func (a Actor) Reserved() bool { return a >= replacedActor }
+func (a Actor) Reserved() bool { return a >= checkpointCutoffActor }
 
-// entry returns the vector's HLC for a, or zero.
-func (p Past) entry(a Actor) HLC {
+// vectorEntry returns the vector's HLC for a, or zero.
+func (p Past) vectorEntry(a Actor) HLC {
 	if i, found := slices.BinarySearchFunc(p.vector, a, compareActor); found {
 		return p.vector[i].HLC
 	}
@@ -49,7 +49,7 @@ func (p Past) entry(a Actor) HLC {
 // withVectorEntry returns p with the vector's HLC for a set to h. Zero removes the entry.
 func (p Past) withVectorEntry(a Actor, h HLC) Past {
 	switch i, found := slices.BinarySearchFunc(p.vector, a, compareActor); {
-	case p.entry(a) == h:
+	case p.vectorEntry(a) == h:
 	case h == 0:
 		p.vector = slices.Concat(p.vector[:i], p.vector[i+1:])
 	case found:
@@ -60,16 +60,16 @@ func (p Past) withVectorEntry(a Actor, h HLC) Past {
 	return p
 }
 
-// Horizon returns the time, in Unix milliseconds, up to which request IDs may have been evicted
+// EvictionHorizon returns the time, in Unix milliseconds, up to which request IDs may have been evicted
 // from p within their retry window. It returns zero if none was evicted.
-func (p Past) Horizon() int64 { return p.entry(horizonActor).Millis() }
+func (p Past) EvictionHorizon() int64 { return p.vectorEntry(evictionHorizonActor).Millis() }
 
-// Horizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
+// EvictionHorizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
 // [State.FindRequest] may miss a request ID from that time or earlier, because the ID may have been
 // evicted.
-func (s State) Horizon() (ms int64) {
+func (s State) EvictionHorizon() (ms int64) {
 	for i := range s.Versions {
-		ms = max(ms, s.Versions[i].Past.Horizon())
+		ms = max(ms, s.Versions[i].Past.EvictionHorizon())
 	}
 	return ms
 }
@@ -94,14 +94,14 @@ func (s State) BoundedContext() Past {
 
 // compact bounds the size of p, the history of a new version with timestamp h that is written to s.
 func (p Past) compact(s State, h HLC) Past {
-	p = p.prune(s).checkpoint(s, h)
+	p = p.pruneByCheckpoint(s).addCheckpoint(s, h)
 	// Expired versions and duplicates of a retried write may be covered only by request ID. Such an
 	// ID is the only evidence that the stored version was replaced, so it is never evicted.
 	p = p.evictRequestIDs(func(id RequestID) bool {
 		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id && !p.Covers(v.Dot) })
 	})
-	if p.Horizon() < retryWindowStart(h) {
-		p = p.withVectorEntry(horizonActor, 0) // the evicted IDs can no longer be retried
+	if p.EvictionHorizon() < retryWindowStart(h) {
+		p = p.withVectorEntry(evictionHorizonActor, 0) // the evicted IDs can no longer be retried
 	}
 	return p
 }
@@ -111,52 +111,52 @@ func (p Past) compact(s State, h HLC) Past {
 // removed ID.
 func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	numEntries := len(p.vector)
-	if p.entry(horizonActor) == 0 {
+	if p.vectorEntry(evictionHorizonActor) == 0 {
 		numEntries++
 	}
-	excess := len(p.replaced) - max(maxHistoryEntries-numEntries, minRequestIDs)
+	excess := len(p.requestIDs) - max(maxHistoryEntries-numEntries, minRequestIDs)
 	if excess <= 0 {
 		return p
 	}
 	var retained []RequestID
-	horizon := p.Horizon()
-	for _, id := range p.replaced[:excess] {
+	horizon := p.EvictionHorizon()
+	for _, id := range p.requestIDs[:excess] {
 		if pinned(id) {
 			retained = append(retained, id)
 		} else {
 			horizon = max(horizon, id.Millis())
 		}
 	}
-	p.replaced = slices.Concat(retained, p.replaced[excess:])
-	return p.withVectorEntry(horizonActor, NewHLC(horizon, 0))
+	p.requestIDs = slices.Concat(retained, p.requestIDs[excess:])
+	return p.withVectorEntry(evictionHorizonActor, NewHLC(horizon, 0))
 }
 
-// prune removes p's compaction checkpoint (see checkpointActor) and the version vector entries up
+// pruneByCheckpoint removes p's compaction checkpoint (see checkpointTimeActor) and the version vector entries up
 // to the checkpoint's cutoff. It does so only once the tombstone GC threshold of s has passed the
 // checkpoint, which proves that every owner has seen the replacing writes.
-func (p Past) prune(s State) Past {
-	checkpoint := p.entry(checkpointActor)
+func (p Past) pruneByCheckpoint(s State) Past {
+	checkpoint := p.vectorEntry(checkpointTimeActor)
 	if checkpoint == 0 || checkpoint > PurgeBefore(s.PurgeLevel, 0) {
 		return p
 	}
-	replaced := p.entry(replacedActor)
+	replaced := p.vectorEntry(checkpointCutoffActor)
 	if len(s.Versions) > 0 {
 		// Keep the entries at or after the oldest stored version. A crash can lose the version that
 		// recorded the checkpoint, but keep the versions that it replaced.
 		replaced = min(replaced, s.Versions[0].Dot.HLC-1)
 	}
 	p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {
-		return d.Actor == checkpointActor || d.Actor == replacedActor || !d.Actor.Reserved() && d.HLC <= replaced
+		return d.Actor == checkpointTimeActor || d.Actor == checkpointCutoffActor || !d.Actor.Reserved() && d.HLC <= replaced
 	})
 	return p
 }
 
-// checkpoint adds a compaction checkpoint (see checkpointActor) at h, so that pruneByCheckpoint can
+// addCheckpoint adds a compaction checkpoint (see checkpointTimeActor) at h, so that pruneByCheckpoint can
 // later remove old vector entries. It does so only if the vector is long and has no checkpoint yet.
 // Every write up to the low watermark of s is either in s or already replaced. The checkpoint's
 // cutoff is therefore that watermark, lowered to stay below any version of s that p does not cover.
-func (p Past) checkpoint(s State, h HLC) Past {
-	if len(p.vector) < checkpointMinActors || p.entry(checkpointActor) != 0 {
+func (p Past) addCheckpoint(s State, h HLC) Past {
+	if len(p.vector) < checkpointMinActors || p.vectorEntry(checkpointTimeActor) != 0 {
 		return p
 	}
 	replaced := s.Floor
@@ -168,5 +168,5 @@ func (p Past) checkpoint(s State, h HLC) Past {
 	if replaced == 0 {
 		return p
 	}
-	return p.withVectorEntry(replacedActor, replaced).withVectorEntry(checkpointActor, h)
+	return p.withVectorEntry(checkpointCutoffActor, replaced).withVectorEntry(checkpointTimeActor, h)
 }

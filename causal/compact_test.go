@@ -37,9 +37,9 @@ func TestHistoryIsBounded(t *testing.T) {
 			t.Fatalf("history has %d bytes after %d writes, and had %d after 200", got, i, size)
 		}
 		for n := 1; n <= i; n++ {
-			_, known := it.Known(rid(n))
-			if known == (int64(n) <= it.Horizon()) || !known && i-n <= minRequestIDs {
-				t.Fatalf("after %d writes: request %d known = %t, horizon %d", i, n, known, it.Horizon())
+			_, known := it.FindRequest(rid(n))
+			if known == (int64(n) <= it.EvictionHorizon()) || !known && i-n <= minRequestIDs {
+				t.Fatalf("after %d writes: request %d known = %t, horizon %d", i, n, known, it.EvictionHorizon())
 			}
 		}
 	}
@@ -51,15 +51,15 @@ func TestHorizonEndsWithRetryWindow(t *testing.T) {
 		it.overwrite(1)
 	}
 	it.ms += int(RetryWindow.Milliseconds())
-	if it.overwrite(1); it.Horizon() != 0 {
-		t.Errorf("horizon is %d, want none", it.Horizon())
+	if it.overwrite(1); it.EvictionHorizon() != 0 {
+		t.Errorf("horizon is %d, want none", it.EvictionHorizon())
 	}
 }
 
 func TestLargeHistoryShrinks(t *testing.T) {
 	var it hotItem
 	for range 1000 {
-		it.write(1, Write{Context: it.Context(), Unbounded: true})
+		it.write(1, Write{Context: it.Context(), KeepFullHistory: true})
 	}
 	old := it.Context()
 	if n := len(old.Replaced()); n != 1000 {

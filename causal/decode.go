@@ -151,7 +151,7 @@ func (d *decoder) requestID() (r RequestID) {
 
 // past decodes a causal history.
 func (d *decoder) past() Past {
-	return Past{vector: d.vector(), replaced: d.requestIDs()}
+	return Past{vector: d.vector(), requestIDs: d.requestIDs()}
 }
 
 func (d *decoder) vector() []Dot {
@@ -196,15 +196,15 @@ func (d *decoder) requestIDs() []RequestID {
 	return ids
 }
 
-func (d *decoder) order() *Order {
-	o := &Order{
-		Ballot:    Ballot{d.uint64(), d.uint64()},
-		Fence:     HLC(d.uint64()),
-		Forgotten: int64(d.uint64()),
-		Retried:   int64(d.uint64()),
+func (d *decoder) paxosMeta() *PaxosMeta {
+	o := &PaxosMeta{
+		Ballot:              Ballot{d.uint64(), d.uint64()},
+		FencingToken:        HLC(d.uint64()),
+		NewestEvictedMillis: int64(d.uint64()),
+		NewestRetriedMillis: int64(d.uint64()),
 	}
-	o.Refused = d.requestIDs()
-	if d.err == nil && (o.Ballot.Number == 0 || o.Forgotten < 0 || o.Retried < 0) {
+	o.RejectedIDs = d.requestIDs()
+	if d.err == nil && (o.Ballot.Number == 0 || o.NewestEvictedMillis < 0 || o.NewestRetriedMillis < 0) {
 		d.fail("linearizable version has no ballot or has a negative timestamp")
 	}
 	return o
@@ -231,7 +231,7 @@ func (d *decoder) versions() []Version {
 	if !allConcurrent(vs) {
 		d.fail("siblings must be concurrent, but one supersedes another")
 	}
-	if n > 1 && slices.ContainsFunc(vs, func(v Version) bool { return v.Order != nil }) {
+	if n > 1 && slices.ContainsFunc(vs, func(v Version) bool { return v.Paxos != nil }) {
 		d.fail("linearizable item has more than one version")
 	}
 	return vs
@@ -239,7 +239,7 @@ func (d *decoder) versions() []Version {
 
 func (d *decoder) version(v *Version) {
 	flags := d.byte()
-	if flags&^flagsKnown != 0 {
+	if flags&^allFlags != 0 {
 		d.fail(fmt.Sprintf("unknown flags %#x", flags))
 	}
 	v.Dot = d.dot()
@@ -259,15 +259,15 @@ func (d *decoder) version(v *Version) {
 		case d.err != nil:
 		case v.Touched <= v.Dot.HLC:
 			d.fail("a TTL update must have a later timestamp than the write that it applies to")
-		case flags&(flagTombstone|flagOrder) != 0:
+		case flags&(flagTombstone|flagPaxosMeta) != 0:
 			d.fail("a tombstone or a linearizable item cannot have a TTL update")
 		}
 	}
 	if flags&flagPast != 0 {
 		v.Past = d.past()
 	}
-	if flags&flagOrder != 0 {
-		v.Order = d.order()
+	if flags&flagPaxosMeta != 0 {
+		v.Paxos = d.paxosMeta()
 	}
 	if d.err == nil && v.flags() != flags {
 		d.fail("the flags of an item version mark a field as present, but the field is empty")

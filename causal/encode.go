@@ -28,7 +28,7 @@ const (
 	dotSize           = 16
 	requestIDSize     = 16
 	hlcSize           = 8
-	orderSize         = 16 + 8 + 8 + 8 // bytes of a PaxosMeta without its RejectedIDs
+	paxosMetaSize     = 16 + 8 + 8 + 8 // bytes of a PaxosMeta without its RejectedIDs
 	// minVersionSize is the size of a tombstone without optional fields.
 	minVersionSize = 1 + dotSize
 )
@@ -43,9 +43,9 @@ const (
 	flagRequestID
 	flagExpires
 	flagPast
-	flagOrder
+	flagPaxosMeta
 	flagTouched
-	flagsKnown = 1<<iota - 1
+	allFlags = 1<<iota - 1
 )
 
 func (v *Version) flags() byte {
@@ -65,8 +65,8 @@ func (v *Version) flags() byte {
 	if !v.Past.IsZero() {
 		f |= flagPast
 	}
-	if v.Order != nil {
-		f |= flagOrder
+	if v.Paxos != nil {
+		f |= flagPaxosMeta
 	}
 	return f
 }
@@ -74,7 +74,7 @@ func (v *Version) flags() byte {
 // Size returns the encoded size of p in bytes.
 func (p Past) Size() int {
 	return uvarintSize(uint64(len(p.vector))) + dotSize*len(p.vector) +
-		uvarintSize(uint64(len(p.replaced))) + requestIDSize*len(p.replaced)
+		uvarintSize(uint64(len(p.requestIDs))) + requestIDSize*len(p.requestIDs)
 }
 
 // Size returns the encoded size of s in bytes.
@@ -103,8 +103,8 @@ func (v *Version) size() int {
 	if !v.Past.IsZero() {
 		n += v.Past.Size()
 	}
-	if v.Order != nil {
-		n += orderSize + uvarintSize(uint64(len(v.Order.Refused))) + requestIDSize*len(v.Order.Refused)
+	if v.Paxos != nil {
+		n += paxosMetaSize + uvarintSize(uint64(len(v.Paxos.RejectedIDs))) + requestIDSize*len(v.Paxos.RejectedIDs)
 	}
 	if !v.Tombstone {
 		n += uvarintSize(uint64(len(v.Value))) + len(v.Value)
@@ -122,9 +122,9 @@ func AppendPast(dst []byte, p Past) []byte {
 	for _, d := range p.vector {
 		dst = appendDot(dst, d)
 	}
-	dst = binary.AppendUvarint(dst, uint64(len(p.replaced)))
-	for i := range p.replaced {
-		dst = append(dst, p.replaced[i][:]...)
+	dst = binary.AppendUvarint(dst, uint64(len(p.requestIDs)))
+	for i := range p.requestIDs {
+		dst = append(dst, p.requestIDs[i][:]...)
 	}
 	return dst
 }
@@ -160,8 +160,8 @@ func appendVersion(dst []byte, v *Version) []byte {
 	if !v.Past.IsZero() {
 		dst = AppendPast(dst, v.Past)
 	}
-	if v.Order != nil {
-		dst = appendOrder(dst, v.Order)
+	if v.Paxos != nil {
+		dst = appendPaxosMeta(dst, v.Paxos)
 	}
 	if !v.Tombstone {
 		dst = binary.AppendUvarint(dst, uint64(len(v.Value)))
@@ -170,14 +170,14 @@ func appendVersion(dst []byte, v *Version) []byte {
 	return dst
 }
 
-func appendOrder(dst []byte, o *Order) []byte {
+func appendPaxosMeta(dst []byte, o *PaxosMeta) []byte {
 	dst = appendBallot(dst, o.Ballot)
-	dst = binary.BigEndian.AppendUint64(dst, uint64(o.Fence))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(o.Forgotten))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(o.Retried))
-	dst = binary.AppendUvarint(dst, uint64(len(o.Refused)))
-	for i := range o.Refused {
-		dst = append(dst, o.Refused[i][:]...)
+	dst = binary.BigEndian.AppendUint64(dst, uint64(o.FencingToken))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(o.NewestEvictedMillis))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(o.NewestRetriedMillis))
+	dst = binary.AppendUvarint(dst, uint64(len(o.RejectedIDs)))
+	for i := range o.RejectedIDs {
+		dst = append(dst, o.RejectedIDs[i][:]...)
 	}
 	return dst
 }

@@ -77,7 +77,7 @@ func randomRealState(rng *rand.Rand) State {
 
 // TestGoldenOrder pins the place of a version in a line of writes.
 func TestGoldenOrder(t *testing.T) {
-	v := Version{Dot: Dot{1, 2}, Value: []byte("v"), Order: &Order{Ballot: Ballot{3, 4}, Fence: 5, Forgotten: 6, Retried: 7, Refused: []RequestID{rid(1)}}}
+	v := Version{Dot: Dot{1, 2}, Value: []byte("v"), Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{rid(1)}}}
 	raw, _ := hex.DecodeString("01" + "00" + "01" + "10" + "00000000000000010000000000000002" +
 		"00000000000000030000000000000004" + "0000000000000005" + "0000000000000006" + "0000000000000007" + "01" + "00000000000170008000000000000000" + "0176")
 	s := state(v)
@@ -85,13 +85,13 @@ func TestGoldenOrder(t *testing.T) {
 		t.Fatalf("got %x of size %d, want %x", got, s.Size(), raw)
 	}
 	back, err := DecodeState(raw)
-	if err != nil || !reflect.DeepEqual(back.Versions[0].Order, v.Order) {
-		t.Fatalf("%+v, %v", back.Versions[0].Order, err)
+	if err != nil || !reflect.DeepEqual(back.Versions[0].Paxos, v.Paxos) {
+		t.Fatalf("%+v, %v", back.Versions[0].Paxos, err)
 	}
 	later := v
 	later.Dot.HLC++
 	none := v
-	none.Order = &Order{}
+	none.Paxos = &PaxosMeta{}
 	for _, wrong := range []State{state(v, later), state(none)} {
 		if _, err := DecodeState(AppendState(nil, wrong)); err == nil {
 			t.Errorf("%+v was taken", wrong.Versions)
@@ -169,9 +169,9 @@ func TestNonCanonicalIsRejected(t *testing.T) {
 		"vector unordered":     withPast(Past{vector: []Dot{{2, 1}, {1, 1}}}),
 		"vector repeats":       withPast(Past{vector: []Dot{{2, 1}, {2, 2}}}),
 		"vector without HLC":   withPast(Past{vector: []Dot{{2, 0}}}),
-		"ids unordered":        withPast(Past{replaced: []RequestID{rid(2), rid(1)}}),
-		"ids repeat":           withPast(Past{replaced: []RequestID{rid(2), rid(2)}}),
-		"zero id in past":      withPast(Past{replaced: []RequestID{{}}}),
+		"ids unordered":        withPast(Past{requestIDs: []RequestID{rid(2), rid(1)}}),
+		"ids repeat":           withPast(Past{requestIDs: []RequestID{rid(2), rid(2)}}),
+		"zero id in past":      withPast(Past{requestIDs: []RequestID{{}}}),
 		"unknown flag":         {1, 0, 1, 0x21, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1},
 		"flag and no expiry":   append([]byte{1, 0, 1, 0x05, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1}, make([]byte, 8)...),
 		"flag and no id":       append([]byte{1, 0, 1, 0x03, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1}, make([]byte, 16)...),

@@ -26,7 +26,7 @@ func expirationTime(h HLC, ttl time.Duration) HLC {
 	if ttl%time.Millisecond > 0 {
 		ms++
 	}
-	if ms > maxMillis-h.Millis() {
+	if ms > maxHLCMillis-h.Millis() {
 		return MaxHLC
 	}
 	return NewHLC(h.Millis()+ms, 0)
@@ -38,11 +38,11 @@ func (v *Version) Expired(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone
 }
 
-// expiredHistory returns a causal history that replaces only the versions that have expired at now.
+// historyReplacingExpired returns a causal history that replaces only the versions that have expired at now.
 // It normally includes an expired version's dot, because dots, unlike request IDs, are never
 // evicted. If the dot would also cover an earlier sibling from the same actor that must survive, it
 // includes only the request ID. A version without a request ID is not covered.
-func (s State) expiredHistory(now HLC) Past {
+func (s State) historyReplacingExpired(now HLC) Past {
 	var history Past
 	for i := range s.Versions {
 		v := &s.Versions[i]

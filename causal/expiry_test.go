@@ -29,9 +29,9 @@ func TestExpiryIsCountedFromTheDot(t *testing.T) {
 		{NewHLC(1000, 7), time.Minute, NewHLC(61_000, 0)},
 		{NewHLC(1000, 0), time.Nanosecond, NewHLC(1001, 0)},
 		{NewHLC(1000, 0), time.Millisecond + 1, NewHLC(1002, 0)},
-		{NewHLC(maxMillis-5, 3), 5 * time.Millisecond, NewHLC(maxMillis, 0)},
-		{NewHLC(maxMillis-5, 3), 6 * time.Millisecond, MaxHLC},
-		{NewHLC(maxMillis, 3), math.MaxInt64, MaxHLC},
+		{NewHLC(maxHLCMillis-5, 3), 5 * time.Millisecond, NewHLC(maxHLCMillis, 0)},
+		{NewHLC(maxHLCMillis-5, 3), 6 * time.Millisecond, MaxHLC},
+		{NewHLC(maxHLCMillis, 3), math.MaxInt64, MaxHLC},
 	} {
 		for _, p := range []Policy{Siblings, LastWriteWins} {
 			_, v := Mint(p, State{}, 1, c.minted, Write{RequestID: rid(1), Value: []byte("v"), TTL: c.ttl})
@@ -92,7 +92,7 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 	next, _ := Mint(Siblings, both, 3, now, Write{Context: both.Context(), RequestID: rid(3), Value: []byte("new")})
 	wantRequests(t, next, 3)
 	// A retry of the expired write is still known.
-	if v, known := both.Known(rid(1)); !known || v.ExpiresAt != 20 {
+	if v, known := both.FindRequest(rid(1)); !known || v.ExpiresAt != 20 {
 		t.Errorf("the expired write is known: %t (%+v)", known, v)
 	}
 	if got := both.OverwriteContext(rid(4)); !got.Covers(expired.Dot) {
@@ -117,7 +117,7 @@ func TestWritesReplaceExpiredVersions(t *testing.T) {
 			t.Errorf("after %d writes: %s, want %d versions", i+1, show(s), want)
 		}
 	}
-	if _, known := s.Known(rid(1)); !known {
+	if _, known := s.FindRequest(rid(1)); !known {
 		t.Error("a retry of the first write would count as new")
 	}
 }
@@ -155,7 +155,7 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 			want := 0
 			for id, at := range expires {
 				lives := at == 0 || at > now
-				if there, known := s.Known(id); !known || lives != (there != nil) {
+				if there, known := s.FindRequest(id); !known || lives != (there != nil) {
 					t.Fatalf("write %d, which lives: %t, is there: %t, known: %t, in %s", ridNumber(id), lives, there != nil, known, show(s))
 				}
 				if lives {
@@ -191,7 +191,7 @@ func TestNoReplicaReplacesLiveVersions(t *testing.T) {
 			}
 			all := mergeAll(Siblings, replicas[:]...)
 			for id, end := range expires {
-				if there, _ := all.Known(id); there == nil && (end == 0 || end > now) {
+				if there, _ := all.FindRequest(id); there == nil && (end == 0 || end > now) {
 					t.Fatalf("write %d lives and is nowhere: %s", ridNumber(id), show(all))
 				}
 			}

@@ -6,8 +6,8 @@ import (
 )
 
 const (
-	counterBits = 16
-	maxMillis   = 1<<48 - 1
+	counterBits  = 16
+	maxHLCMillis = 1<<48 - 1
 )
 
 // HLC is a hybrid logical clock timestamp. The upper 48 bits hold Unix milliseconds, and the lower
@@ -21,7 +21,7 @@ const MaxHLC = HLC(1<<64 - 1)
 // NewHLC returns the timestamp with the given Unix milliseconds and counter. It clamps ms to the
 // unsigned 48-bit range.
 func NewHLC(ms int64, counter uint16) HLC {
-	ms = min(max(ms, 0), maxMillis)
+	ms = min(max(ms, 0), maxHLCMillis)
 	return HLC(ms)<<counterBits | HLC(counter)
 }
 

@@ -17,8 +17,8 @@ func TestHLCParts(t *testing.T) {
 		{0, 0, 0},
 		{1_700_000_000_123, 7, 1_700_000_000_123},
 		{-5, 3, 0},
-		{math.MaxInt64, 65535, maxMillis},
-		{maxMillis + 1, 0, maxMillis},
+		{math.MaxInt64, 65535, maxHLCMillis},
+		{maxHLCMillis + 1, 0, maxHLCMillis},
 	} {
 		h := NewHLC(c.ms, c.counter)
 		if h.Millis() != c.wantMS || h.Counter() != c.counter || h.Time().UnixMilli() != c.wantMS {

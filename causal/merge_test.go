@@ -246,7 +246,7 @@ func TestPurge(t *testing.T) {
 func TestMergeLinearizable(t *testing.T) {
 	at := func(number, hlc uint64, n int) State {
 		v := ver(1, hlc, n, Past{})
-		v.Order = &Order{Ballot: Ballot{number, 7}}
+		v.Paxos = &PaxosMeta{Ballot: Ballot{number, 7}}
 		return state(v)
 	}
 	older, newer := at(5, 90, 1), at(6, 80, 2)
@@ -257,8 +257,8 @@ func TestMergeLinearizable(t *testing.T) {
 	if again.Digest() == newer.Digest() {
 		t.Error("a write that was proposed twice has one digest")
 	}
-	if got := Merge(Linear, newer, again); got.Versions[0].Order.Ballot.Number != 7 {
-		t.Errorf("the ballot is %v", got.Versions[0].Order.Ballot)
+	if got := Merge(Linear, newer, again); got.Versions[0].Paxos.Ballot.Number != 7 {
+		t.Errorf("the ballot is %v", got.Versions[0].Paxos.Ballot)
 	}
 }
 
@@ -316,7 +316,7 @@ func TestZeroRequestIDsAreDifferentWrites(t *testing.T) {
 	if len(s.Versions) != 2 {
 		t.Fatal(show(s))
 	}
-	if _, known := s.Known(RequestID{}); known {
+	if _, known := s.FindRequest(RequestID{}); known {
 		t.Fatal("the zero id is known")
 	}
 }

@@ -17,10 +17,10 @@ type Write struct {
 	// TTL is the version's lifetime, counted from its timestamp. It is 0 for no expiration, or a
 	// value accepted by [CheckTTL]. It is ignored for a tombstone.
 	TTL time.Duration
-	// Unbounded keeps all of Context in the version's causal history. Set it while any coordinator
+	// KeepFullHistory keeps all of Context in the version's causal history. Set it while any coordinator
 	// of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry whose request
 	// ID was evicted.
-	Unbounded bool
+	KeepFullHistory bool
 }
 
 // Mint creates a version from w with the dot (a, h). It returns s merged with that version, and the
@@ -58,8 +58,8 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 	if p == LastWriteWins {
 		v.Past = lwwHistory(s, w.Context, h, v.RequestID)
 	} else {
-		v.Past = w.Context.Join(s.expiredHistory(h)).excluding(v.Dot, v.RequestID)
-		if !w.Unbounded {
+		v.Past = w.Context.Join(s.historyReplacingExpired(h)).excluding(v.Dot, v.RequestID)
+		if !w.KeepFullHistory {
 			v.Past = v.Past.compact(s, h)
 		}
 	}
@@ -87,7 +87,7 @@ func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 		}
 	}
 	addAll := func(p Past) {
-		for _, r := range p.replaced[max(0, len(p.replaced)-maxLWWRequestIDs):] {
+		for _, r := range p.requestIDs[max(0, len(p.requestIDs)-maxLWWRequestIDs):] {
 			add(r)
 		}
 	}
@@ -97,7 +97,7 @@ func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 		addAll(s.Versions[i].Past)
 	}
 	p := normalizePast(nil, ids)
-	p.replaced = p.replaced[max(0, len(p.replaced)-maxLWWRequestIDs):] // IDs are sorted by time
+	p.requestIDs = p.requestIDs[max(0, len(p.requestIDs)-maxLWWRequestIDs):] // IDs are sorted by time
 	return p
 }
 
@@ -111,8 +111,8 @@ func (p Past) excluding(d Dot, id RequestID) Past {
 			p.vector = slices.Delete(p.vector, i, i+1)
 		}
 	}
-	if i, found := slices.BinarySearchFunc(p.replaced, id, RequestID.Compare); found {
-		p.replaced = slices.Delete(slices.Clone(p.replaced), i, i+1)
+	if i, found := slices.BinarySearchFunc(p.requestIDs, id, RequestID.Compare); found {
+		p.requestIDs = slices.Delete(slices.Clone(p.requestIDs), i, i+1)
 	}
 	return p
 }

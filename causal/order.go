@@ -17,24 +17,24 @@ func (b Ballot) Next() Ballot { return Ballot{b.Number + 1, b.Actor} }
 // IsZero reports whether b is the zero ballot, which no proposal uses.
 func (b Ballot) IsZero() bool { return b == Ballot{} }
 
-// Order holds the CASPaxos metadata of a version. Only versions of linearizable items have it, and
+// PaxosMeta holds the CASPaxos metadata of a version. Only versions of linearizable items have it, and
 // such an item has at most one version. It is immutable.
-type Order struct {
+type PaxosMeta struct {
 	// Ballot is the ballot at which the version was proposed. A merge keeps the version with the
 	// higher ballot, regardless of dots.
 	Ballot Ballot
-	// Fence is the highest fencing token with which the item was written, or 0.
-	Fence HLC
-	// Forgotten is the timestamp, in Unix milliseconds, of the newest request ID that was evicted
+	// FencingToken is the highest fencing token with which the item was written, or 0.
+	FencingToken HLC
+	// NewestEvictedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was evicted
 	// from the version while it could still be retried (see RetryWindow). It is 0 if there is none.
-	Forgotten int64
-	// Retried is the timestamp, in Unix milliseconds, of the newest request ID that was applied or
+	NewestEvictedMillis int64
+	// NewestRetriedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was applied or
 	// rejected on a retry rather than on its first attempt, or 0. The first attempt of that request
 	// may still arrive.
-	Retried int64
-	// Refused lists the request IDs of the conditional writes whose rejection was recorded, in
+	NewestRetriedMillis int64
+	// RejectedIDs lists the request IDs of the conditional writes whose rejection was recorded, in
 	// ascending order.
-	Refused []RequestID
+	RejectedIDs []RequestID
 }
 
 // Ballot returns the ballot of a linearizable item's version. It returns zero for an empty state or
@@ -48,10 +48,10 @@ func (s State) Ballot() Ballot {
 
 // ballot returns the ballot of v, or zero if the item is not linearizable.
 func (v *Version) ballot() Ballot {
-	if v.Order == nil {
+	if v.Paxos == nil {
 		return Ballot{}
 	}
-	return v.Order.Ballot
+	return v.Paxos.Ballot
 }
 
 // gcTimestamp returns the timestamp that garbage collection uses for v: the later of the dot's and
@@ -61,14 +61,14 @@ func (v *Version) gcTimestamp() HLC { return max(v.Dot.HLC, HLC(v.ballot().Numbe
 
 // withoutRequestIDs returns o without its retry deduplication state, for use after the retry window
 // has passed.
-func (o *Order) withoutRequestIDs() *Order {
+func (o *PaxosMeta) withoutRequestIDs() *PaxosMeta {
 	if !o.hasRequestIDs() {
 		return o
 	}
-	return &Order{Ballot: o.Ballot, Fence: o.Fence}
+	return &PaxosMeta{Ballot: o.Ballot, FencingToken: o.FencingToken}
 }
 
 // hasRequestIDs reports whether o has any retry deduplication state. o may be nil.
-func (o *Order) hasRequestIDs() bool {
-	return o != nil && (o.Forgotten != 0 || o.Retried != 0 || len(o.Refused) > 0)
+func (o *PaxosMeta) hasRequestIDs() bool {
+	return o != nil && (o.NewestEvictedMillis != 0 || o.NewestRetriedMillis != 0 || len(o.RejectedIDs) > 0)
 }

@@ -12,8 +12,8 @@ import (
 //
 // A Past is immutable. The zero value is the empty history.
 type Past struct {
-	vector   []Dot       // sorted by actor; no duplicate actors or zero timestamps
-	replaced []RequestID // sorted; no duplicates or zero IDs
+	vector     []Dot       // sorted by actor; no duplicate actors or zero timestamps
+	requestIDs []RequestID // sorted; no duplicates or zero IDs
 }
 
 // NewPast returns the history of the given dots and request IDs, which may be in any order. It
@@ -35,7 +35,7 @@ func normalizePast(vector []Dot, replaced []RequestID) Past {
 	if len(replaced) > 0 && replaced[0].IsZero() {
 		replaced = replaced[1:]
 	}
-	return Past{vector: vector, replaced: replaced}
+	return Past{vector: vector, requestIDs: replaced}
 }
 
 // Covers reports whether p includes the write d, that is, whether the version vector has an entry
@@ -49,12 +49,12 @@ func compareActor(d Dot, a Actor) int { return cmp.Compare(d.Actor, a) }
 
 // HasRequestID reports whether p contains id. It returns false for the zero ID.
 func (p Past) HasRequestID(id RequestID) bool {
-	_, found := slices.BinarySearchFunc(p.replaced, id, RequestID.Compare)
+	_, found := slices.BinarySearchFunc(p.requestIDs, id, RequestID.Compare)
 	return found
 }
 
 // IsZero reports whether p is empty.
-func (p Past) IsZero() bool { return len(p.vector) == 0 && len(p.replaced) == 0 }
+func (p Past) IsZero() bool { return len(p.vector) == 0 && len(p.requestIDs) == 0 }
 
 // MaxHLC returns the highest timestamp in the vector, or zero if it is empty. A write with context
 // p must have a higher timestamp.
@@ -71,11 +71,11 @@ func (p Past) Vector() []Dot { return p.vector }
 
 // Replaced returns the sorted request IDs of the replaced writes. The caller must not modify the
 // slice.
-func (p Past) Replaced() []RequestID { return p.replaced }
+func (p Past) Replaced() []RequestID { return p.requestIDs }
 
 // Equal reports whether p and o have the same vector and request IDs.
 func (p Past) Equal(o Past) bool {
-	return slices.Equal(p.vector, o.vector) && slices.Equal(p.replaced, o.replaced)
+	return slices.Equal(p.vector, o.vector) && slices.Equal(p.requestIDs, o.requestIDs)
 }
 
 // Join returns the union of p and o. If one includes the other, the result shares its memory.
@@ -88,18 +88,18 @@ func (p Past) Join(o Past) Past {
 		p.vector = normalizePast(slices.Concat(p.vector, o.vector), nil).vector
 	}
 	switch {
-	case requestIDsInclude(p.replaced, o.replaced):
-	case requestIDsInclude(o.replaced, p.replaced):
-		p.replaced = o.replaced
+	case requestIDsInclude(p.requestIDs, o.requestIDs):
+	case requestIDsInclude(o.requestIDs, p.requestIDs):
+		p.requestIDs = o.requestIDs
 	default:
-		p.replaced = normalizePast(nil, slices.Concat(p.replaced, o.replaced)).replaced
+		p.requestIDs = normalizePast(nil, slices.Concat(p.requestIDs, o.requestIDs)).requestIDs
 	}
 	return p
 }
 
 // includes reports whether p covers every dot and request ID in o.
 func (p Past) includes(o Past) bool {
-	return vectorIncludes(p.vector, o.vector) && requestIDsInclude(p.replaced, o.replaced)
+	return vectorIncludes(p.vector, o.vector) && requestIDsInclude(p.requestIDs, o.requestIDs)
 }
 
 // vectorIncludes reports whether vector a covers every entry of b. It takes linear time, or

@@ -130,10 +130,10 @@ func TestStateLiveAndKnown(t *testing.T) {
 	if !s.Live() {
 		t.Fatal("a sibling is live")
 	}
-	if v, known := s.Known(rid(2)); !known || v != &s.Versions[1] {
+	if v, known := s.FindRequest(rid(2)); !known || v != &s.Versions[1] {
 		t.Fatal(v, known)
 	}
-	if v, known := s.Known(rid(4)); !known || v != nil {
+	if v, known := s.FindRequest(rid(4)); !known || v != nil {
 		t.Fatal(v, known)
 	}
 }

@@ -35,7 +35,7 @@ func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 			if v.removable(gcThreshold, cutoff) {
 				continue
 			}
-			v.Past, v.Order = Past{}, v.Order.withoutRequestIDs()
+			v.Past, v.Paxos = Past{}, v.Paxos.withoutRequestIDs()
 		}
 		retained = append(retained, v)
 	}
@@ -48,7 +48,7 @@ func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 
 func (v *Version) purgeable(gcThreshold, cutoff HLC) bool {
 	return v.gcTimestamp() <= cutoff &&
-		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Order.hasRequestIDs())
+		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())
 }
 
 // removable reports whether v can be removed entirely. That requires a tombstone or an expired
@@ -66,7 +66,7 @@ func (s State) PurgeableAt() HLC {
 		v := &s.Versions[i]
 		at := v.gcTimestamp()
 		switch {
-		case v.Tombstone || !v.Past.IsZero() || v.Order.hasRequestIDs():
+		case v.Tombstone || !v.Past.IsZero() || v.Paxos.hasRequestIDs():
 		case v.ExpiresAt != 0:
 			at = max(at, v.ExpiresAt)
 		default:

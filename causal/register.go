@@ -44,12 +44,12 @@ func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus 
 		if v.RequestID == id || v.Past.HasRequestID(id) {
 			return RequestApplied
 		}
-		if v.Order != nil {
-			if _, found := slices.BinarySearchFunc(v.Order.Refused, id, RequestID.Compare); found {
+		if v.Paxos != nil {
+			if _, found := slices.BinarySearchFunc(v.Paxos.RejectedIDs, id, RequestID.Compare); found {
 				return RequestRejected
 			}
-			if evictedUpTo = v.Order.Forgotten; !isRetry {
-				evictedUpTo = min(evictedUpTo, v.Order.Retried)
+			if evictedUpTo = v.Paxos.NewestEvictedMillis; !isRetry {
+				evictedUpTo = min(evictedUpTo, v.Paxos.NewestRetriedMillis)
 			}
 		}
 		now = max(now, v.Dot.HLC) // the writer evicted IDs as of v.Dot.HLC
@@ -84,18 +84,18 @@ func retryWindowStart(now HLC) int64 { return now.Millis() - RetryWindow.Millise
 // The caller must meet the preconditions of [Mint], using [State.LookupRequest] instead of
 // FindRequest, and must assign a ballot with [State.WithBallot].
 func ApplyRegisterWrite(s State, d Dot, w Write, fence HLC) State {
-	v := Version{Dot: d, RequestID: w.RequestID, Tombstone: w.Tombstone, Order: &Order{Fence: fence}}
+	v := Version{Dot: d, RequestID: w.RequestID, Tombstone: w.Tombstone, Paxos: &PaxosMeta{FencingToken: fence}}
 	if !w.Tombstone {
 		v.Value, v.ExpiresAt = w.Value, expirationTime(d.HLC, w.TTL)
 	}
 	if len(s.Versions) > 0 {
 		last := &s.Versions[0]
-		var order Order
-		if last.Order != nil {
-			order = *last.Order
+		var order PaxosMeta
+		if last.Paxos != nil {
+			order = *last.Paxos
 		}
-		v.Order.Fence, v.Order.Forgotten, v.Order.Retried = max(fence, order.Fence), order.Forgotten, order.Retried
-		v.retainRequestIDs(insertRequestID(last.Past.replaced, last.RequestID), order.Refused, d.HLC)
+		v.Paxos.FencingToken, v.Paxos.NewestEvictedMillis, v.Paxos.NewestRetriedMillis = max(fence, order.FencingToken), order.NewestEvictedMillis, order.NewestRetriedMillis
+		v.retainRequestIDs(insertRequestID(last.Past.requestIDs, last.RequestID), order.RejectedIDs, d.HLC)
 	}
 	return State{Versions: []Version{v}}
 }
@@ -113,12 +113,12 @@ func RecordRejection(s State, d Dot, id RequestID) State {
 	if v.Expired(d.HLC) {
 		v.Tombstone, v.Value, v.ExpiresAt = true, nil, 0
 	}
-	var order Order
-	if v.Order != nil {
-		order = *v.Order
+	var order PaxosMeta
+	if v.Paxos != nil {
+		order = *v.Paxos
 	}
-	v.Order = &order
-	v.retainRequestIDs(v.Past.replaced, insertRequestID(order.Refused, id), d.HLC)
+	v.Paxos = &order
+	v.retainRequestIDs(v.Past.requestIDs, insertRequestID(order.RejectedIDs, id), d.HLC)
 	return State{Versions: []Version{v}}
 }
 
@@ -126,14 +126,14 @@ func RecordRejection(s State, d Dot, id RequestID) State {
 // that a delayed first attempt is not evaluated again. s must be the result of [ApplyRegisterWrite]
 // or [RecordRejection] for that retry.
 func (s State) MarkRetried(id RequestID) State {
-	return s.updateOrder(func(o *Order) { o.Retried = max(o.Retried, id.Millis()) })
+	return s.updatePaxosMeta(func(o *PaxosMeta) { o.NewestRetriedMillis = max(o.NewestRetriedMillis, id.Millis()) })
 }
 
 // MaybeRetried reports whether a retry, rather than the first attempt, may have applied or rejected
 // a request ID that s retains. An item records only the time of the newest such ID, so the result
 // is also true for older IDs.
 func (s State) MaybeRetried(id RequestID) bool {
-	return len(s.Versions) > 0 && s.Versions[0].Order != nil && s.Versions[0].Order.Retried >= id.Millis()
+	return len(s.Versions) > 0 && s.Versions[0].Paxos != nil && s.Versions[0].Paxos.NewestRetriedMillis >= id.Millis()
 }
 
 // WithBallot returns the linearizable item s with its version's ballot set to b.
@@ -141,49 +141,49 @@ func (s State) WithBallot(b Ballot) State {
 	if s.Ballot() == b {
 		return s
 	}
-	return s.updateOrder(func(o *Order) { o.Ballot = b })
+	return s.updatePaxosMeta(func(o *PaxosMeta) { o.Ballot = b })
 }
 
-// updateOrder returns s with update applied to a copy of its version's PaxosMeta.
-func (s State) updateOrder(update func(*Order)) State {
+// updatePaxosMeta returns s with update applied to a copy of its version's PaxosMeta.
+func (s State) updatePaxosMeta(update func(*PaxosMeta)) State {
 	if len(s.Versions) == 0 {
 		return s
 	}
 	v := s.Versions[0]
-	var order Order
-	if v.Order != nil {
-		order = *v.Order
+	var order PaxosMeta
+	if v.Paxos != nil {
+		order = *v.Paxos
 	}
 	update(&order)
-	v.Order = &order
+	v.Paxos = &order
 	s.Versions = []Version{v}
 	return s
 }
 
 // retainRequestIDs stores the newest request IDs from applied and rejected in v, evicting those
 // outside the retry window or the size limits. Both lists must be sorted.
-func (v *Version) retainRequestIDs(applied, refused []RequestID, now HLC) {
-	o := v.Order
-	for len(applied)+len(refused) > 0 {
+func (v *Version) retainRequestIDs(applied, rejected []RequestID, now HLC) {
+	o := v.Paxos
+	for len(applied)+len(rejected) > 0 {
 		oldest := &applied
-		if len(applied) == 0 || len(refused) > 0 && refused[0].Compare(applied[0]) < 0 {
-			oldest = &refused
+		if len(applied) == 0 || len(rejected) > 0 && rejected[0].Compare(applied[0]) < 0 {
+			oldest = &rejected
 		}
 		oldestMillis := (*oldest)[0].Millis()
-		n := len(applied) + len(refused)
+		n := len(applied) + len(rejected)
 		if oldestMillis >= retryWindowStart(now) &&
 			(n <= minRetainedIDs || n <= maxRetainedIDs && oldestMillis >= now.Millis()-burstRetention.Milliseconds()) {
 			break
 		}
-		*oldest, o.Forgotten = (*oldest)[1:], max(o.Forgotten, oldestMillis)
+		*oldest, o.NewestEvictedMillis = (*oldest)[1:], max(o.NewestEvictedMillis, oldestMillis)
 	}
-	if o.Forgotten < retryWindowStart(v.Dot.HLC) {
-		o.Forgotten = 0 // the evicted IDs can no longer be retried
+	if o.NewestEvictedMillis < retryWindowStart(v.Dot.HLC) {
+		o.NewestEvictedMillis = 0 // the evicted IDs can no longer be retried
 	}
-	if o.Retried < retryWindowStart(v.Dot.HLC) {
-		o.Retried = 0
+	if o.NewestRetriedMillis < retryWindowStart(v.Dot.HLC) {
+		o.NewestRetriedMillis = 0
 	}
-	v.Past, o.Refused = Past{replaced: applied}, refused
+	v.Past, o.RejectedIDs = Past{requestIDs: applied}, rejected
 }
 
 // insertRequestID returns the sorted list ids with id added, without modifying ids. It ignores

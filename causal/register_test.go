@@ -59,7 +59,7 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 			s, retried[id] = s.MarkRetried(id), true
 		}
 		v := &s.Versions[0]
-		if n := len(v.Past.Replaced()) + len(v.Order.Refused); n > maxRetainedIDs || len(v.Past.Vector()) > 0 {
+		if n := len(v.Past.Replaced()) + len(v.Paxos.RejectedIDs); n > maxRetainedIDs || len(v.Past.Vector()) > 0 {
 			t.Fatalf("step %d: %d request ids and %d dots are remembered", i, n, len(v.Past.Vector()))
 		}
 		s = s.WithBallot(Ballot{Number: uint64(h), Actor: 1})
@@ -79,17 +79,17 @@ func TestNoteKeepsContent(t *testing.T) {
 	w := Write{RequestID: asked(1_000_000, 1), Value: []byte("v"), TTL: time.Second}
 	s := ApplyRegisterWrite(State{}, at(1_000_000), w, 9)
 	live := RecordRejection(s, at(1_000_500), asked(1_000_500, 2)).Versions[0]
-	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone || live.Order.Fence != 9 || live.RequestID != w.RequestID {
+	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone || live.Paxos.FencingToken != 9 || live.RequestID != w.RequestID {
 		t.Errorf("a value that a refusal was noted upon is %+v", live)
 	}
 	gone := RecordRejection(s, at(1_001_000), asked(1_000_500, 2)).Versions[0]
 	if gone.Dot != at(1_000_000) || !gone.Tombstone || gone.Value != nil || gone.ExpiresAt != 0 {
 		t.Errorf("an expired value that a refusal was noted upon is %+v", gone)
 	}
-	if s.Versions[0].Tombstone || len(s.Versions[0].Order.Refused) != 0 {
+	if s.Versions[0].Tombstone || len(s.Versions[0].Paxos.RejectedIDs) != 0 {
 		t.Error("the state before was changed")
 	}
-	if none := RecordRejection(State{}, at(5), asked(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone || !slices.Equal(none.Order.Refused, []RequestID{asked(5, 2)}) {
+	if none := RecordRejection(State{}, at(5), asked(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone || !slices.Equal(none.Paxos.RejectedIDs, []RequestID{asked(5, 2)}) {
 		t.Errorf("a refusal of a change of nothing left %+v", none)
 	}
 }

@@ -34,7 +34,7 @@ func NewRequestID(ms int64, rand io.Reader) (RequestID, error) {
 		return RequestID{}, fmt.Errorf("causal: failed to generate request id: %w", err)
 	}
 	var t [8]byte
-	binary.BigEndian.PutUint64(t[:], uint64(min(max(ms, 0), maxMillis)))
+	binary.BigEndian.PutUint64(t[:], uint64(min(max(ms, 0), maxHLCMillis)))
 	copy(r[:6], t[2:])
 	r[6] = r[6]&0x0f | 0x70
 	r[8] = r[8]&0x3f | 0x80

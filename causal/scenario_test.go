@@ -94,10 +94,10 @@ func TestRetryWhoseTwinWasReplaced(t *testing.T) {
 	if s.Live() {
 		t.Fatalf("the deleted value is back: %s", show(s))
 	}
-	if v, known := s.Known(rid(1)); v != nil || !known {
+	if v, known := s.FindRequest(rid(1)); v != nil || !known {
 		t.Fatalf("a replaced request should be known: %v, %t", v, known)
 	}
-	if _, known := s.Known(rid(9)); known {
+	if _, known := s.FindRequest(rid(9)); known {
 		t.Fatal("a foreign request should not be known")
 	}
 }
@@ -238,7 +238,7 @@ func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 			t.Fatalf("%d ids after %d writes", n, ms+1)
 		}
 	}
-	if _, known := s.Known(id(99_950)); !known {
+	if _, known := s.FindRequest(id(99_950)); !known {
 		t.Error("a write that was replaced a moment ago is not known any more")
 	}
 	s, _ = Mint(LastWriteWins, s, 1, NewHLC(100_000+RetryWindow.Milliseconds()+1, 0), Write{RequestID: id(200_000)})
@@ -249,7 +249,7 @@ func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 		t.Error("a vector under last-write-wins")
 	}
 	s, _ = Mint(LastWriteWins, s, 1, NewHLC(200_000+RetryWindow.Milliseconds(), 0), Write{RequestID: id(200_001)})
-	if _, known := s.Known(id(200_000)); !known {
+	if _, known := s.FindRequest(id(200_000)); !known {
 		t.Error("a write is not known any more in the last moment in which a retry of it may come")
 	}
 }

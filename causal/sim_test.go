@@ -175,7 +175,7 @@ func (w *sim) retry(i int) {
 
 func (w *sim) put(i, n int) {
 	r, wr := w.replicas[i], w.writes[n].write
-	_, known := r.state.Known(wr.RequestID)
+	_, known := r.state.FindRequest(wr.RequestID)
 	if w.sound() && known != w.oracleKnows(r.known, n) {
 		w.fail("replica %d: request %d known is %t in %s", i, n, known, show(r.state))
 	}

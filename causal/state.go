@@ -22,8 +22,8 @@ type Version struct {
 	Touched HLC
 	// Value is shared between all copies of the version and never modified.
 	Value []byte
-	// Order holds the CASPaxos metadata. It is set only for versions of linearizable items.
-	Order *Order
+	// Paxos holds the CASPaxos metadata. It is set only for versions of linearizable items.
+	Paxos *PaxosMeta
 }
 
 // supersedes is like Replaces, but does not break ties between two versions whose causal histories
@@ -80,7 +80,7 @@ func (s State) WithWatermarksFrom(src State) State {
 // Context returns the causal context for a client that has read the values of all versions. It is
 // the join of their dots, histories and request IDs.
 func (s State) Context() Past {
-	if len(s.Versions) == 1 && s.Versions[0].Order != nil { // linearizable: only the last write matters
+	if len(s.Versions) == 1 && s.Versions[0].Paxos != nil { // linearizable: only the last write matters
 		v := &s.Versions[0]
 		if v.Tombstone {
 			return NewPast([]Dot{noValueDot, v.Dot}, []RequestID{v.RequestID})
@@ -90,10 +90,10 @@ func (s State) Context() Past {
 	return joinPasts(s.Versions, true)
 }
 
-// joinPasts returns the join of the histories of vs. If withSelf is true, it includes their own
+// joinPasts returns the join of the histories of vs. If includeOwnWrites is true, it includes their own
 // dots and request IDs. Siblings usually share most of their history, so it avoids sorting
 // histories that the first one includes.
-func joinPasts(vs []Version, withSelf bool) Past {
+func joinPasts(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
 		return Past{}
 	}
@@ -103,9 +103,9 @@ func joinPasts(vs []Version, withSelf bool) Past {
 	for i := range vs {
 		if p := vs[i].Past; !first.includes(p) {
 			vector = append(vector, p.vector...)
-			replaced = append(replaced, p.replaced...)
+			replaced = append(replaced, p.requestIDs...)
 		}
-		if withSelf {
+		if includeOwnWrites {
 			vector = append(vector, vs[i].Dot)
 			replaced = append(replaced, vs[i].RequestID)
 		}
@@ -113,9 +113,9 @@ func joinPasts(vs []Version, withSelf bool) Past {
 	return first.Join(normalizePast(vector, replaced))
 }
 
-// Known reports whether s has a record of the write with the given request ID. v is the write's
+// FindRequest reports whether s has a record of the write with the given request ID. v is the write's
 // version, or nil if the write has been replaced or is unknown. The zero ID is never known.
-func (s State) Known(id RequestID) (v *Version, known bool) {
+func (s State) FindRequest(id RequestID) (v *Version, known bool) {
 	if id.IsZero() {
 		return nil, false
 	}
@@ -138,7 +138,7 @@ func (s State) Known(id RequestID) (v *Version, known bool) {
 // cannot replace later writes, even if its coordinator missed the original and creates the version
 // again.
 func (s State) OverwriteContext(id RequestID) Past {
-	v, known := s.Known(id)
+	v, known := s.FindRequest(id)
 	switch {
 	case !known:
 		return s.Context()
@@ -203,7 +203,7 @@ func (s State) Digest() Digest {
 	b := make([]byte, 0, (len(s.Versions)+1)*dotSize) // a ballot has the size of a dot
 	for i := range s.Versions {
 		b = appendDot(b, s.Versions[i].Dot)
-		if o := s.Versions[i].Order; o != nil {
+		if o := s.Versions[i].Paxos; o != nil {
 			b = appendBallot(b, o.Ballot) // distinguishes proposals of the same write
 		}
 		if v := &s.Versions[i]; v.Touched != 0 {

@@ -17,19 +17,19 @@ import (
 // TTLUpdate describes a write that depends on the item's current values: a touch (which changes
 // only their expiration time), or a put that keeps their expiration time.
 type TTLUpdate struct {
-	// Read is the state that the coordinator read from the replicas, because its own copy may be
+	// ReadState is the state that the coordinator read from the replicas, because its own copy may be
 	// stale.
-	Read State
+	ReadState State
 	// If Touch is true, the write only applies its TTL to the live versions; a nonempty OnlyDots
 	// limits it to the versions with those dots. If Touch is false, the write is a put whose TTL
-	// comes from [State.KeptTTL].
-	Touch bool
-	Only  []Dot
+	// comes from [State.RemainingTTL].
+	Touch    bool
+	OnlyDots []Dot
 }
 
-// Touches reports whether r, which may be nil, describes a touch: a write that changes only the
+// IsTouch reports whether r, which may be nil, describes a touch: a write that changes only the
 // expiration time.
-func (r *TTLUpdate) Touches() bool { return r != nil && r.Touch }
+func (r *TTLUpdate) IsTouch() bool { return r != nil && r.Touch }
 
 // Touch returns s with the versions that are live at h set to expire ttl after h, or never if ttl
 // is 0. If only is not empty, it touches only the versions with these dots. It also returns the last
@@ -91,9 +91,9 @@ func (s State) LastTouched() (h HLC) {
 	return h
 }
 
-// KeptTTL returns the TTL that makes a write at h expire with the longest-lived value of s, or 0 if
+// RemainingTTL returns the TTL that makes a write at h expire with the longest-lived value of s, or 0 if
 // that value never expires. It returns initial if s has no live value at h.
-func (s State) KeptTTL(h HLC, initial time.Duration) time.Duration {
+func (s State) RemainingTTL(h HLC, initial time.Duration) time.Duration {
 	var latestExpiry HLC
 	for i := range s.Versions {
 		switch v := &s.Versions[i]; {

@@ -109,7 +109,7 @@ func TestTouchEncoding(t *testing.T) {
 	for name, v := range map[string]Version{
 		"before the write": {Dot: Dot{1, 5}, Touched: 5},
 		"tombstone":        {Dot: Dot{1, 5}, Touched: 6, Tombstone: true},
-		"linear":           {Dot: Dot{1, 5}, Touched: 6, Order: &Order{Ballot: Ballot{1, 1}}},
+		"linear":           {Dot: Dot{1, 5}, Touched: 6, Paxos: &PaxosMeta{Ballot: Ballot{1, 1}}},
 	} {
 		if _, err := DecodeState(AppendState(nil, state(v))); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
@@ -130,7 +130,7 @@ func TestKeptTTL(t *testing.T) {
 		"siblings":           {state(until(17), until(15), Version{Tombstone: true}), 7 * time.Second},
 		"one never expiring": {state(until(15), Version{}), 0},
 	} {
-		if got := c.s.KeptTTL(second(10), time.Hour); got != c.want {
+		if got := c.s.RemainingTTL(second(10), time.Hour); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

@@ -55,7 +55,7 @@ type RecoveryWish struct {
 	Bucket string
 	// RPO and RTO are the recovery point and recovery time objectives; see [Bucket].
 	RPO, RTO time.Duration
-	// Loss is the current data loss window; see [Archive.Loss]. Restore is an upper estimate of the
+	// Loss is the current data loss window; see [Archive.DataLossWindow]. Restore is an upper estimate of the
 	// restore time, based on the last drill, or zero if no drill has run.
 	Loss, Restore time.Duration
 }
@@ -231,7 +231,7 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 		request.AtMs = max(r.At.UnixMilli(), 1) // 0 would select the latest second
 	}
 	// Do not retry: the duration depends on the archive's size, and another node would start over.
-	op := adminCall("restore bucket", kindOnce, opts)
+	op := adminCall("restore bucket", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreBucket, request)
 	if err != nil {
@@ -239,7 +239,7 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 	}
 	if r.AllowPartial && !reply.AllowPartial {
 		return nil, &Error{
-			Op: "restore bucket", Code: codes.Unimplemented, Tries: 1, matches: []error{ErrUnsupported},
+			Op: "restore bucket", Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
 			Message: "the node's Starling version does not support partial restores: upgrade all nodes",
 		}
 	}

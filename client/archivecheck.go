@@ -76,7 +76,7 @@ func (c *Client) StartFullBackup(ctx context.Context, opts ...CallOption) (time.
 	if e, ok := errors.AsType[*Error](err); ok &&
 		(e.Code == codes.Unimplemented || strings.Contains(e.Message, unknownCallMessage)) {
 		e.Message = "the node's Starling version cannot start a full backup on request: upgrade all nodes"
-		e.matches = []error{ErrUnsupported}
+		e.sentinels = []error{ErrUnsupported}
 	}
 	return timeFromProto(reply.GetRequestedMs()), err
 }

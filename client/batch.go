@@ -43,10 +43,10 @@ type PutItem struct {
 	TTL time.Duration
 }
 
-// timeToLive returns the item's TTL if set, or else the call's.
-func (i *PutItem) timeToLive(o *callOptions) *pb.TimeToLive {
+// ttlProto returns the item's TTL if set, or else the call's.
+func (i *PutItem) effectiveTTL(o *callOptions) *pb.TimeToLive {
 	if i.TTL != 0 {
-		return o.withTTL(timeToLive(i.TTL))
+		return o.combineWithKeepTTL(ttlProto(i.TTL))
 	}
 	return o.ttl
 }
@@ -78,12 +78,12 @@ type GetOutcome struct {
 // request per item.
 func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
 	o := batchPutOptions.parse(opts)
-	if o.isConditional() && o.invalid == nil {
-		return c.putEach(ctx, bucket, items, &o)
+	if o.isConditional() && o.optionErr == nil {
+		return c.putEachConditionally(ctx, bucket, items, &o)
 	}
 	op := call{
-		op: "batch put", kind: kindWrite, to: target{bucket: bucket}, timeout: o.timeout, items: len(items),
-		invalid: o.validateWrite(),
+		opName: "batch put", kind: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(items),
+		optionErr: o.validateWrite(),
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
 	outcomes := make([]PutOutcome, len(items))
@@ -91,21 +91,21 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 	ids := make([]RequestID, len(items))
 	work := make([]batchItem, 0, len(items))
 	for i := range items {
-		id, err := c.ids.forCall(&callOptions{requestID: items[i].RequestID})
+		id, err := c.requestIDs.forCall(&callOptions{requestID: items[i].RequestID})
 		if err != nil {
 			outcomes[i].Err = err
 			continue
 		}
 		if invalid := cmp.Or(validateRequestID(items[i].RequestID),
-			validateTTL(items[i].timeToLive(&o))); invalid != nil {
-			outcomes[i].Err = withRequestID(invalid.withOp(op.op), id)
+			validateTTL(items[i].effectiveTTL(&o))); invalid != nil {
+			outcomes[i].Err = withRequestID(invalid.withOp(op.opName), id)
 			continue
 		}
 		ids[i] = id
 		key := items[i].Key
 		work = append(work, batchItem{
-			index: i, partition: key.Partition,
-			bytes: len(key.Partition) + len(key.Sort) + len(items[i].Value) +
+			index: i, partitionKey: key.Partition,
+			requestBytes: len(key.Partition) + len(key.Sort) + len(items[i].Value) +
 				len(items[i].Context.token) + 64,
 			callerSuppliedID: !items[i].RequestID.IsZero(),
 		})
@@ -119,11 +119,11 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 			item := &items[w.index]
 			request.Items[i] = &pb.BatchPutItem{
 				Key: item.Key.proto(), Value: item.Value, Context: item.Context.Bytes(), RequestId: ids[w.index][:],
-				Ttl: item.timeToLive(&o),
+				Ttl: item.effectiveTTL(&o),
 			}
 		}
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
-		return batchReplies(reply.GetResults(), (*pb.BatchPutResult).GetOk, (*pb.BatchPutResult).GetError), err
+		return toBatchReplies(reply.GetResults(), (*pb.BatchPutResult).GetOk, (*pb.BatchPutResult).GetError), err
 	}
 	done := func(i int, reply *pb.PutResponse, err error) {
 		if err != nil {
@@ -137,7 +137,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 	defer cancel()
 	for numIDs := 0; len(work) > 0 && numIDs < c.opts.maxTries; numIDs++ {
 		runBatch(batchCtx, c, op, work, send, done)
-		work = c.ids.regenerateIDs(work, ids, outcomes)
+		work = c.requestIDs.regenerateIDs(work, ids, outcomes)
 	}
 	return outcomes
 }
@@ -146,7 +146,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 // order as keys. It supports the options of [Client.Delete]. All options, including [Timeout],
 // apply to each item separately.
 func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
-	return writeEach(len(keys), func(i int) (*Written, error) { return c.Delete(ctx, bucket, keys[i], opts...) })
+	return writeConcurrently(len(keys), func(i int) (*Written, error) { return c.Delete(ctx, bucket, keys[i], opts...) })
 }
 
 // BatchGet reads any number of items and returns their outcomes in the same order as keys. A node
@@ -159,15 +159,15 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
 	o := getOptions.parse(opts)
 	op := call{
-		op: "batch get", to: target{bucket: bucket}, timeout: o.timeout, items: len(keys),
-		invalid: o.validateRead(),
+		opName: "batch get", target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(keys),
+		optionErr: o.validateRead(),
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
 	outcomes := make([]GetOutcome, len(keys))
 	defer func() { w.end(ctx, firstFailure(outcomes, func(o GetOutcome) error { return o.Err })) }()
 	work := make([]batchItem, len(keys))
 	for i, key := range keys {
-		work[i] = batchItem{index: i, partition: key.Partition, bytes: len(key.Partition) + len(key.Sort) + 16}
+		work[i] = batchItem{index: i, partitionKey: key.Partition, requestBytes: len(key.Partition) + len(key.Sort) + 16}
 	}
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.GetResponse], error) {
@@ -178,7 +178,7 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 			request.Keys[i] = keys[w.index].proto()
 		}
 		reply, err := e.kv.BatchGet(ctx, request, opts...)
-		return batchReplies(reply.GetResults(), (*pb.BatchGetResult).GetOk, (*pb.BatchGetResult).GetError), err
+		return toBatchReplies(reply.GetResults(), (*pb.BatchGetResult).GetOk, (*pb.BatchGetResult).GetError), err
 	}
 	resolver := c.opts.resolverFor(bucket, &o)
 	runBatch(ctx, c, op, work, send, func(i int, reply *pb.GetResponse, err error) {
@@ -186,7 +186,7 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 			outcomes[i].Err = err
 			return
 		}
-		outcomes[i].Result, outcomes[i].Err = resolver.resolveResult(op.op, keys[i], resultFromProto(reply))
+		outcomes[i].Result, outcomes[i].Err = resolver.resolveResult(op.opName, keys[i], resultFromProto(reply))
 	})
 	return outcomes
 }
@@ -204,23 +204,23 @@ func firstFailure[O any](outcomes []O, failure func(O) error) error {
 // batchItem holds the fields needed to assign an item of a batch call to a per-node request: its
 // position in the caller's slice, its partition key, and its approximate size in the request.
 type batchItem struct {
-	index     int
-	partition []byte
-	bytes     int
+	index        int
+	partitionKey []byte
+	requestBytes int
 	// callerSuppliedID is true if the caller supplied the request ID.
 	callerSuppliedID bool
 }
 
 // batchReply is the reply for one item. Exactly one field is set.
 type batchReply[R any] struct {
-	ok  R
-	err *status.Status
+	response R
+	err      *status.Status
 }
 
-func batchReplies[T, R any](results []T, ok func(T) R, failure func(T) *status.Status) []batchReply[R] {
+func toBatchReplies[T, R any](results []T, ok func(T) R, failure func(T) *status.Status) []batchReply[R] {
 	replies := make([]batchReply[R], len(results))
 	for i, r := range results {
-		replies[i] = batchReply[R]{ok: ok(r), err: failure(r)}
+		replies[i] = batchReply[R]{response: ok(r), err: failure(r)}
 	}
 	return replies
 }
@@ -231,10 +231,10 @@ func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
-	if op.invalid != nil {
+	if op.optionErr != nil {
 		var zero R
 		for _, item := range items {
-			done(item.index, zero, op.invalid.withOp(op.op))
+			done(item.index, zero, op.optionErr.withOp(op.opName))
 		}
 		return
 	}
@@ -243,48 +243,48 @@ func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
 	op.timeout = 0
 	slots := make(chan struct{}, maxParallelBatches)
 	var wg sync.WaitGroup
-	for _, group := range c.discovery.batchGroups(op, items) {
+	for _, group := range c.discovery.groupByNode(op, items) {
 		slots <- struct{}{}
 		wg.Go(func() {
-			runGroup(ctx, c, op, group, send, done)
+			sendGroupWithRetries(ctx, c, op, group, send, done)
 			<-slots
 		})
 	}
 	wg.Wait()
 }
 
-// batchGroups groups items by the node that each would be sent to first. Each group becomes one
+// groupByNode groups items by the node that each would be sent to first. Each group becomes one
 // request, so a node gets several groups if its items exceed the size limits of a request.
-func (d *discovery) batchGroups(op call, items []batchItem) [][]batchItem {
+func (d *discovery) groupByNode(op call, items []batchItem) [][]batchItem {
 	var groups [][]batchItem
 	type open struct{ group, bytes int }
 	openByAddr := make(map[string]open)
 	for _, item := range items {
-		to := op.to
-		to.partition = item.partition
+		to := op.target
+		to.partitionKey = item.partitionKey
 		addr := d.route(to)[0]
 		o, ok := openByAddr[addr]
-		if !ok || len(groups[o.group]) >= maxBatchItems || o.bytes+item.bytes > maxBatchBytes {
+		if !ok || len(groups[o.group]) >= maxBatchItems || o.bytes+item.requestBytes > maxBatchBytes {
 			groups = append(groups, nil)
 			o = open{group: len(groups) - 1}
 		}
 		groups[o.group] = append(groups[o.group], item)
-		o.bytes += item.bytes
+		o.bytes += item.requestBytes
 		openByAddr[addr] = o
 	}
 	return groups
 }
 
-// runGroup sends a group of items as one request, retrying until every item has succeeded or failed
+// sendGroupWithRetries sends a group of items as one request, retrying until every item has succeeded or failed
 // permanently. Items with retryable errors are resent together, with the same request IDs.
-func runGroup[R any](ctx context.Context, c *Client, op call, group []batchItem,
+func sendGroupWithRetries[R any](ctx context.Context, c *Client, op call, group []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
-	op.to.partition = group[0].partition
-	g := batchGroup[R]{retry: newRetryState(c, op), pending: group, uncertain: make(map[int]bool), done: done}
+	op.target.partitionKey = group[0].partitionKey
+	g := batchGroup[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool), onItemDone: done}
 	for {
-		sent := g.pending
+		sent := g.pendingItems
 		replies, failed := sendAttempt(ctx, g.retry,
 			func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) ([]batchReply[R], error) {
 				replies, err := send(ctx, e, sent, opts...)
@@ -299,7 +299,7 @@ func runGroup[R any](ctx context.Context, c *Client, op call, group []batchItem,
 			failed = g.handleReplies(replies)
 		} else if g.retry.mayHaveTakenEffect(*failed) {
 			for _, item := range sent {
-				g.uncertain[item.index] = true
+				g.maybeApplied[item.index] = true
 			}
 		}
 		if failed == nil {
@@ -315,47 +315,47 @@ func runGroup[R any](ctx context.Context, c *Client, op call, group []batchItem,
 // batchGroup holds the retry state of a group: the items of a batch call that are sent to one node
 // in a single request.
 type batchGroup[R any] struct {
-	retry   *retryState
-	addr    string
-	pending []batchItem
-	// uncertain holds the items, by index in the caller's slice, for which a failed attempt may
+	retry        *retryState
+	addr         string
+	pendingItems []batchItem
+	// maybeApplied holds the items, by index in the caller's slice, for which a failed attempt may
 	// have taken effect.
-	uncertain map[int]bool
-	done      func(index int, reply R, err error)
+	maybeApplied map[int]bool
+	onItemDone   func(index int, reply R, err error)
 }
 
 // handleReplies delivers the final replies and leaves the other items pending. It returns the
 // failure of one pending item, which determines how the whole group is retried, or nil if no item
-// is pending. It prefers a failure classified as retryOneOtherNode, because that retry is immediate
+// is pending. It prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate
 // and happens only once.
-func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *attempt {
+func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
-	var failed *attempt
+	var failed *failedAttempt
 	var retry []batchItem
 	for i, r := range replies {
-		item := g.pending[i]
+		item := g.pendingItems[i]
 		if r.err == nil {
-			g.done(item.index, r.ok, nil)
+			g.onItemDone(item.index, r.response, nil)
 			continue
 		}
-		a := attempt{err: newError(g.retry.call.op, g.addr, grpcstatus.FromProto(r.err)), sent: true}
+		a := failedAttempt{err: newError(g.retry.call.opName, g.addr, grpcstatus.FromProto(r.err)), maybeSent: true}
 		if g.retry.mayHaveTakenEffect(a) {
-			g.uncertain[item.index] = true
+			g.maybeApplied[item.index] = true
 		}
 		verdict := g.retry.classify(a)
 		if verdict == noRetry {
-			g.done(item.index, zero, g.failure(item, a.err))
+			g.onItemDone(item.index, zero, g.itemError(item, a.err))
 			continue
 		}
 		retry = append(retry, item)
-		if verdict == retryOneOtherNode || failed == nil || g.retry.classify(*failed) != retryOneOtherNode {
+		if verdict == retryOnceOnOtherNode || failed == nil || g.retry.classify(*failed) != retryOnceOnOtherNode {
 			failed = &a
 		}
 	}
-	if len(retry) < len(g.pending) {
-		g.retry.resetBackoff()
+	if len(retry) < len(g.pendingItems) {
+		g.retry.recordBatchProgress()
 	}
-	g.pending = retry
+	g.pendingItems = retry
 	return failed
 }
 
@@ -364,16 +364,16 @@ func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *attempt {
 func (g *batchGroup[R]) failPending(ctx context.Context, last *Error) {
 	var zero R
 	last = g.retry.finalError(ctx, last, false)
-	for _, item := range g.pending {
-		g.done(item.index, zero, g.failure(item, last))
+	for _, item := range g.pendingItems {
+		g.onItemDone(item.index, zero, g.itemError(item, last))
 	}
 }
 
-// failure returns the error to report for an item: e itself, or an unknown-outcome error if an
+// itemError returns the error to report for an item: e itself, or an unknown-outcome error if an
 // earlier attempt may have taken effect.
-func (g *batchGroup[R]) failure(item batchItem, e *Error) error {
-	if g.uncertain[item.index] || item.callerSuppliedID && e.Reason == reasonRequestTooOld {
-		return e.unknownOutcome()
+func (g *batchGroup[R]) itemError(item batchItem, e *Error) error {
+	if g.maybeApplied[item.index] || item.callerSuppliedID && e.Reason == reasonRequestTooOld {
+		return e.asOutcomeUnknown()
 	}
 	return e
 }

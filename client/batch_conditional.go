@@ -5,20 +5,20 @@ import (
 	"sync"
 )
 
-// putEach implements a BatchPut with a condition or a fencing token. The batch request can carry
+// putEachConditionally implements a BatchPut with a condition or a fencing token. The batch request can carry
 // neither, so each item is a conditional write of its own. The timeout applies to the whole call.
-func (c *Client) putEach(ctx context.Context, bucket string, items []PutItem, o *callOptions) []PutOutcome {
+func (c *Client) putEachConditionally(ctx context.Context, bucket string, items []PutItem, o *callOptions) []PutOutcome {
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	return writeEach(len(items), func(i int) (*Written, error) {
+	return writeConcurrently(len(items), func(i int) (*Written, error) {
 		item, single := &items[i], *o
-		single.context, single.requestID, single.ttl = item.Context, item.RequestID, item.timeToLive(o)
+		single.causalContext, single.requestID, single.ttl = item.Context, item.RequestID, item.effectiveTTL(o)
 		return c.put(ctx, "put", bucket, item.Key, item.Value, &single)
 	})
 }
 
-// writeEach runs n independent writes, at most maxParallelWrites at a time.
-func writeEach(n int, write func(i int) (*Written, error)) []PutOutcome {
+// writeConcurrently runs n independent writes, at most maxParallelWrites at a time.
+func writeConcurrently(n int, write func(i int) (*Written, error)) []PutOutcome {
 	outcomes := make([]PutOutcome, n)
 	slots := make(chan struct{}, maxParallelWrites)
 	var wg sync.WaitGroup

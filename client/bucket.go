@@ -84,8 +84,8 @@ func (c *Client) CreateBucket(
 	reply, err := invokeCluster(ctx, c, bucketCall("create bucket", kindWrite, opts), pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
-			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: timeToLive(b.TTL).GetMs(),
-			RpoMs: timeToLive(b.RPO).GetMs(), RtoMs: timeToLive(b.RTO).GetMs(),
+			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
+			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(),
 		}})
 	if err != nil {
 		return Bucket{}, false, err
@@ -105,13 +105,13 @@ func (c *Client) AlterBucket(
 ) (Bucket, error) {
 	request := &pb.AlterBucketRequest{
 		Name: name, R: change.R.proto(), W: change.W.proto(), Durability: change.Durability.proto(),
-		RpoMs: objectiveUpdate(change.RPO, change.NoRPO), RtoMs: objectiveUpdate(change.RTO, change.NoRTO),
+		RpoMs: recoveryObjectiveProto(change.RPO, change.NoRPO), RtoMs: recoveryObjectiveProto(change.RTO, change.NoRTO),
 	}
 	switch {
 	case change.NoTTL:
-		request.Ttl = noTimeToLive()
+		request.Ttl = noTTLProto()
 	case change.TTL != 0:
-		request.Ttl = timeToLive(change.TTL)
+		request.Ttl = ttlProto(change.TTL)
 	}
 	reply, err := invokeCluster(ctx, c, bucketCall("alter bucket", kindWrite, opts),
 		pb.ClusterClient.AlterBucket, request)
@@ -121,16 +121,16 @@ func (c *Client) AlterBucket(
 	return bucketFromProto(reply.GetBucket()), nil
 }
 
-// objectiveUpdate encodes a change to a recovery objective. It returns nil if the objective is
+// recoveryObjectiveProto encodes a change to a recovery objective. It returns nil if the objective is
 // unchanged.
-func objectiveUpdate(objective time.Duration, none bool) *int64 {
+func recoveryObjectiveProto(objective time.Duration, none bool) *int64 {
 	switch {
 	case none:
 		return new(int64)
 	case objective == 0:
 		return nil
 	}
-	ms := timeToLive(objective).GetMs()
+	ms := ttlProto(objective).GetMs()
 	return &ms
 }
 
@@ -138,7 +138,7 @@ func objectiveUpdate(objective time.Duration, none bool) *int64 {
 //
 // Supported options: [Timeout] and [WithUsage].
 func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket, error) {
-	req := &pb.ListBucketsRequest{Usage: newCallOptions(opts).usage}
+	req := &pb.ListBucketsRequest{Usage: newCallOptions(opts).includeUsage}
 	reply, err := invokeCluster(ctx, c, bucketCall("list buckets", kindRead, opts, optUsage),
 		pb.ClusterClient.ListBuckets, req)
 	if err != nil {
@@ -153,7 +153,7 @@ func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket,
 //
 // Supported options: [Timeout].
 func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption) error {
-	op := bucketCall("drop bucket", kindOnce, opts)
+	op := bucketCall("drop bucket", kindNonIdempotent, opts)
 	_, err := invokeCluster(ctx, c, op, pb.ClusterClient.DropBucket, &pb.DropBucketRequest{Name: name})
 	c.discovery.requestRefresh()
 	return err
@@ -161,9 +161,9 @@ func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption
 
 // bucketCall describes a bucket management call, which any node can serve. It supports Timeout and
 // the options in extra.
-func bucketCall(op string, kind kind, opts []CallOption, extra ...optionSet) call {
+func bucketCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
-	return call{op: op, kind: kind, timeout: o.timeout, invalid: o.invalid}
+	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr}
 }
 
 func bucketFromProto(b *pb.Bucket) Bucket {

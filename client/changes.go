@@ -46,7 +46,7 @@ type Event struct {
 
 // Value returns the item's value. It returns [ErrNotFound] if the item was deleted or has expired,
 // and [ErrSiblings] if it has more than one value.
-func (e Event) Value() ([]byte, error) { return oneValue(e.Versions) }
+func (e Event) Value() ([]byte, error) { return singleValue(e.Versions) }
 
 // Last returns the Dot of the newest version. In a last-write-wins bucket, it orders the events for
 // an item: the event with the lower Last is older.
@@ -92,7 +92,7 @@ func (c *Client) Watch(
 	}
 	o := supported.parse(opts)
 	return func(yield func(Changes, error) bool) {
-		s := changeStream{client: c, bucket: bucket, options: w, call: &o, opts: opts, backoff: newBackoff()}
+		s := changeStream{client: c, bucket: bucket, options: w, callOpts: &o, rawCallOpts: opts, backoff: newBackoff()}
 		defer s.close()
 		if err := s.run(ctx, yield); err != nil {
 			yield(Changes{}, err)
@@ -106,8 +106,8 @@ type changeStream struct {
 	client          *Client
 	bucket          string
 	options         WatchOptions
-	call            *callOptions
-	opts            []CallOption
+	callOpts        *callOptions
+	rawCallOpts     []CallOption
 	backoff         retryBackoff
 	stream          grpc.ServerStreamingClient[pb.WatchResponse]
 	addr            string             // the node that serves the stream
@@ -126,7 +126,7 @@ const maxQuorumFailures = 3
 // run yields changes until the caller stops iterating or an error ends the feed.
 func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool) error {
 	if s.options.Beginning {
-		if proceed, err := s.scan(ctx, yield); !proceed || err != nil {
+		if proceed, err := s.yieldExistingItems(ctx, yield); !proceed || err != nil {
 			return err
 		}
 	}
@@ -148,8 +148,8 @@ func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool)
 	}
 }
 
-// scan yields all items in the bucket, and sets the feed to start at a time before the scan.
-func (s *changeStream) scan(ctx context.Context, yield func(Changes, error) bool) (proceed bool, err error) {
+// yieldExistingItems yields all items in the bucket, and sets the feed to start at a time before the scan.
+func (s *changeStream) yieldExistingItems(ctx context.Context, yield func(Changes, error) bool) (proceed bool, err error) {
 	first, err := s.open(ctx)
 	s.close()
 	if err != nil {
@@ -157,7 +157,7 @@ func (s *changeStream) scan(ctx context.Context, yield func(Changes, error) bool
 	}
 	// A quorum read sees all writes that precede the feed, regardless of the bucket's default
 	// level.
-	opts := append(append([]CallOption{R(Quorum)}, s.opts...), WithResolver(nil))
+	opts := append(append([]CallOption{R(Quorum)}, s.rawCallOpts...), WithResolver(nil))
 	for page, err := range s.client.Scan(ctx, s.bucket, ScanOptions{}, opts...) {
 		if err != nil {
 			return false, err
@@ -194,12 +194,12 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 		if errors.Is(err, io.EOF) {
 			err = status.Error(codes.Unavailable, "the node closed the stream")
 		}
-		failed := attempt{err: newError("watch", s.addr, status.Convert(err)), sent: true}
-		renewed := failed.err.Reason == reasonUnauthenticated && s.client.opts.credential.tryReplace(s.tokenGeneration)
+		failed := failedAttempt{err: newError("watch", s.addr, status.Convert(err)), maybeSent: true}
+		hasNewToken := failed.err.Reason == reasonUnauthenticated && s.client.opts.credential.invalidateTokenForRetry(s.tokenGeneration)
 		if failed.err.Is(ErrQuorum) || failed.err.Reason == reasonDiskFull {
 			s.quorumFailures++
 		}
-		if failed.classify(kindRead) == noRetry && !renewed || s.quorumFailures == maxQuorumFailures {
+		if failed.classify(kindRead) == noRetry && !hasNewToken || s.quorumFailures == maxQuorumFailures {
 			return nil, failed.err
 		}
 		select {
@@ -216,7 +216,7 @@ func (s *changeStream) open(ctx context.Context) (*pb.WatchResponse, error) {
 	if !s.options.From.IsZero() {
 		request.FromMs = s.options.From.UnixMilli()
 	}
-	op := call{op: "watch", to: target{bucket: s.bucket}, timeout: s.call.timeout, invalid: s.call.validateRead()}
+	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: s.callOpts.timeout, optionErr: s.callOpts.validateRead()}
 	return invoke(ctx, s.client, op, func(tryCtx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (*pb.WatchResponse, error) {
 		s.close()

@@ -41,7 +41,7 @@ func (s *serverClock) addSample(serverMillis int64, sent, received time.Time) {
 // observeWrite records the timestamp assigned to a write.
 func (s *serverClock) observeWrite(at *pb.Dot) {
 	millis := causal.HLC(at.GetHlc()).Millis()
-	if millis-s.estimate() > maxAheadMillis {
+	if millis-s.estimateMillis() > maxTimestampAheadMillis {
 		return
 	}
 	for have := s.lastWriteMillis.Load(); millis > have && !s.lastWriteMillis.CompareAndSwap(have, millis); {
@@ -49,16 +49,16 @@ func (s *serverClock) observeWrite(at *pb.Dot) {
 	}
 }
 
-// maxAheadMillis is how far, in milliseconds, a write's timestamp may be ahead of the estimated
+// maxTimestampAheadMillis is how far, in milliseconds, a write's timestamp may be ahead of the estimated
 // server time. Later timestamps come from a faulty clock and are ignored.
-const maxAheadMillis = 1000
+const maxTimestampAheadMillis = 1000
 
 // nowMillis returns the estimated server time in Unix milliseconds, but never less than the
 // timestamp of an earlier write.
-func (s *serverClock) nowMillis() int64 { return max(s.estimate(), s.lastWriteMillis.Load()) }
+func (s *serverClock) nowMillis() int64 { return max(s.estimateMillis(), s.lastWriteMillis.Load()) }
 
-// estimate returns the estimated server time, or the local time if there is no sample yet.
-func (s *serverClock) estimate() int64 {
+// estimateMillis returns the estimated server time, or the local time if there is no sample yet.
+func (s *serverClock) estimateMillis() int64 {
 	now := s.now()
 	s.mu.Lock()
 	defer s.mu.Unlock()

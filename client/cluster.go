@@ -211,8 +211,8 @@ type HintStatus struct {
 // Supported options: [Timeout], [LocalOnly] and [PartitionLags].
 func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error) {
 	o := newCallOptions(opts)
-	req := &pb.StatusRequest{Local: o.local, Partitions: o.partitionLags}
-	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocal, optLags),
+	req := &pb.StatusRequest{Local: o.localOnly, Partitions: o.partitionLags}
+	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocal, optPartitionLags),
 		pb.ClusterClient.Status, req)
 	if err != nil {
 		return nil, err
@@ -299,7 +299,7 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 //
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Hints(ctx context.Context, opts ...CallOption) (*Hints, error) {
-	req := &pb.HintsRequest{Local: newCallOptions(opts).local}
+	req := &pb.HintsRequest{Local: newCallOptions(opts).localOnly}
 	reply, err := invokeCluster(ctx, c, adminCall("hints", kindRead, opts, optLocal), pb.ClusterClient.Hints, req)
 	if err != nil {
 		return nil, err
@@ -358,7 +358,7 @@ func (c *Client) Compare(
 	ctx context.Context, node, with NodeID, scope CompareScope, opts ...CallOption,
 ) (*Comparison, error) {
 	// Do not retry: the duration depends on the amount of data, and another node would start over.
-	op := adminCall("compare", kindOnce, opts)
+	op := adminCall("compare", kindNonIdempotent, opts)
 	op.dryRun = scope.Look
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Compare, &pb.CompareRequest{
 		NodeId: node[:], WithId: with[:], Look: scope.Look, BucketId: scope.Bucket,
@@ -388,9 +388,9 @@ func partitionsProto(partitions []int) []uint32 {
 
 // adminCall describes an administrative call, which tries the addresses passed to Open first. It
 // supports Timeout and the options in extra.
-func adminCall(op string, kind kind, opts []CallOption, extra ...optionSet) call {
+func adminCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
-	return call{op: op, kind: kind, timeout: o.timeout, invalid: o.invalid, to: target{seedsFirst: true}}
+	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr, target: routeTarget{seedsFirst: true}}
 }
 
 // invokeCluster calls a method of the Cluster service.

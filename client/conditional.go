@@ -57,7 +57,7 @@ func IfAtLeast(n int64) CallOption {
 func withCondition(c *pb.Condition) CallOption {
 	return func(o *callOptions) {
 		if o.condition != nil {
-			o.invalid = invalidError(reasonInvalidArgument, "a write can have only one condition")
+			o.optionErr = invalidOptionError(reasonInvalidArgument, "a write can have only one condition")
 		}
 		o.condition = c
 	}
@@ -71,7 +71,7 @@ func withCondition(c *pb.Condition) CallOption {
 // A deleted or expired item loses its token when its tombstone is purged, after about 20 minutes by
 // default. To keep rejecting previous holders, overwrite the item without a TTL instead of deleting
 // it.
-func WithFence(token uint64) CallOption { return func(o *callOptions) { o.fence = token } }
+func WithFence(token uint64) CallOption { return func(o *callOptions) { o.fencingToken = token } }
 
 // Added is the result of [Client.Add].
 type Added struct {
@@ -101,7 +101,7 @@ func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts 
 
 // isConditional reports whether the write has a condition or fencing token, and therefore requires
 // a linearizable bucket.
-func (o *callOptions) isConditional() bool { return o.condition != nil || o.fence != 0 }
+func (o *callOptions) isConditional() bool { return o.condition != nil || o.fencingToken != 0 }
 
 // conditionalWrite sends a conditional write for one item in a linearizable bucket. The caller sets
 // the action in request.
@@ -109,25 +109,25 @@ func (c *Client) conditionalWrite(
 	ctx context.Context, name, bucket string, key Key, o *callOptions, request *pb.ChangeRequest,
 ) (*pb.ChangeResponse, *Written, error) {
 	op := writeCall(name, bucket, key, len(request.GetPut()), o)
-	if !o.context.IsZero() && o.context != overwriteAllContext {
+	if !o.causalContext.IsZero() && o.causalContext != overwriteAllContext {
 		if o.condition != nil {
-			op.invalid = invalidError(reasonInvalidArgument, "WithContext cannot be combined with a write "+
+			op.optionErr = invalidOptionError(reasonInvalidArgument, "WithContext cannot be combined with a write "+
 				"condition, because the causal context already makes the write conditional")
 		}
-		o.condition = &pb.Condition{Is: &pb.Condition_Context{Context: o.context.Bytes()}}
+		o.condition = &pb.Condition{Is: &pb.Condition_Context{Context: o.causalContext.Bytes()}}
 	}
-	op.invalid = cmp.Or(op.invalid, validateTTL(o.ttl))
-	id, err := c.ids.forCall(o)
+	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
+	id, err := c.requestIDs.forCall(o)
 	if err != nil {
 		return nil, nil, err
 	}
 	op.requestID = id
-	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), o.condition, o.fence
+	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), o.condition, o.fencingToken
 	request.RequestId, request.Options, request.Again = id[:], o.writeProto(c.opts.datacenter), op.callerSuppliedID
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
 		defer func() { request.Again = true }() // this attempt may have taken effect
-		return send(ctx, e, fieldChange, request, (*pb.SessionReply).GetChange, e.kv.Change, opts)
+		return sendSessionOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange, e.kv.Change, opts)
 	})
 	if err != nil {
 		return nil, nil, translateUnsupported(err)
@@ -155,7 +155,7 @@ func translateUnsupported(err error) error {
 	if ok && (e.Code == codes.Unimplemented ||
 		e.Reason == reasonInvalidArgument && strings.Contains(e.Message, unknownCallMessage)) {
 		e.Message = "the node's Starling version does not support conditional writes: upgrade the node"
-		e.matches = []error{ErrUnsupported}
+		e.sentinels = []error{ErrUnsupported}
 	}
 	return err
 }
@@ -165,7 +165,7 @@ func conditionError(name string, id RequestID, reply *pb.ChangeResponse) *Error 
 	reason := reply.GetRefused().String()[len("REASON_"):]
 	e := &Error{
 		Op: name, Reason: reason, Code: codes.FailedPrecondition, Message: reply.GetMessage(), RequestID: id,
-		Tries: 1, matches: sentinels[reason],
+		Tries: 1, sentinels: sentinelsByReason[reason],
 	}
 	if reply.GetRepeated() {
 		e.Metadata = map[string]string{"repeated": "true"}

@@ -11,9 +11,9 @@ func dotFromProto(d *pb.Dot) Dot {
 	return Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())}
 }
 
-// timeToLive converts d to whole milliseconds, rounding away from zero. It does not validate the
+// ttlProto converts d to whole milliseconds, rounding away from zero. It does not validate the
 // result.
-func timeToLive(d time.Duration) *pb.TimeToLive {
+func ttlProto(d time.Duration) *pb.TimeToLive {
 	ms := d.Milliseconds()
 	switch part := d % time.Millisecond; {
 	case part > 0:
@@ -24,7 +24,7 @@ func timeToLive(d time.Duration) *pb.TimeToLive {
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: ms}}
 }
 
-func noTimeToLive() *pb.TimeToLive {
+func noTTLProto() *pb.TimeToLive {
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}}
 }
 

@@ -26,9 +26,9 @@ const (
 	// is not resent with every call. While the previous token is valid, the delay is
 	// tokenRefreshInterval instead.
 	renewRetryDelay = time.Second
-	// minTokenAge is how old a bearer token must be for the Client to fetch a new one when a node
+	// minTokenAgeToReplace is how old a bearer token must be for the Client to fetch a new one when a node
 	// rejects it. If a token that was just fetched is rejected, fetching again would not help.
-	minTokenAge = 10 * time.Second
+	minTokenAgeToReplace = 10 * time.Second
 )
 
 // WithToken authenticates the Client with a bearer token instead of a certificate. Create tokens
@@ -98,12 +98,12 @@ func toStatusError(err error) error {
 type credential struct {
 	fetchToken func(context.Context, *Client) (cachedToken, error)
 
-	mu        sync.Mutex
-	cached    cachedToken
-	renewDone chan struct{} // closed when the renewal in flight ends; nil if there is none
-	err       error         // error of the last renewal
-	failedAt  time.Time
-	closed    bool
+	mu           sync.Mutex
+	cached       cachedToken
+	renewDone    chan struct{} // closed when the renewal in flight ends; nil if there is none
+	lastRenewErr error         // error of the last renewal
+	failedAt     time.Time
+	closed       bool
 	// generation is a counter that increases whenever the token changes or is marked as rejected.
 	// Calls and streams record it, so that they can tell later whether their token is still
 	// current.
@@ -134,14 +134,14 @@ func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64,
 		}
 		if k.closed {
 			k.mu.Unlock()
-			return secret.Text{}, 0, errClosing.Err()
+			return secret.Text{}, 0, statusClosing.Err()
 		}
 		if k.renewDone == nil && !k.failedRecently(now, pause) && (!usable || !now.Before(k.cached.renewAt)) {
 			done := make(chan struct{})
 			k.renewDone = done
 			c.wg.Go(func() { k.renew(c, done) })
 		}
-		token, generation, renewDone, err := k.cached.token, k.generation.Load(), k.renewDone, k.err
+		token, generation, renewDone, err := k.cached.token, k.generation.Load(), k.renewDone, k.lastRenewErr
 		k.mu.Unlock()
 		switch {
 		case usable:
@@ -160,7 +160,7 @@ func (k *credential) token(ctx context.Context, c *Client) (secret.Text, uint64,
 // failedRecently reports whether the last token renewal failed less than pause ago. The caller must
 // hold mu.
 func (k *credential) failedRecently(now time.Time, pause time.Duration) bool {
-	return k.err != nil && now.Sub(k.failedAt) < pause
+	return k.lastRenewErr != nil && now.Sub(k.failedAt) < pause
 }
 
 // close prevents further renewals.
@@ -180,7 +180,7 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	next, err := k.fetchToken(ctx, c)
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.err = err; err != nil {
+	if k.lastRenewErr = err; err != nil {
 		k.failedAt = time.Now()
 	} else {
 		next.fetchedAt = time.Now()
@@ -193,10 +193,10 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	close(done)
 }
 
-// tryReplace handles a node's rejection of the bearer token with the given generation. It reports
+// invalidateTokenForRetry handles a node's rejection of the bearer token with the given generation. It reports
 // whether the call should be retried with a new token. If so, and the rejected token is still the
 // cached one, it marks that token as rejected, so that the next call fetches a new one.
-func (k *credential) tryReplace(generation uint64) bool {
+func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 	if k == nil {
 		return false
 	}
@@ -208,7 +208,7 @@ func (k *credential) tryReplace(generation uint64) bool {
 		return false
 	case k.generation.Load() != generation || k.cached.rejected:
 		return true
-	case now.Sub(k.cached.fetchedAt) < minTokenAge:
+	case now.Sub(k.cached.fetchedAt) < minTokenAgeToReplace:
 		return false
 	}
 	k.cached.rejected = true
@@ -225,8 +225,8 @@ func (k *credential) currentGeneration() uint64 {
 	return k.generation.Load()
 }
 
-// attach adds the token to the outgoing metadata of ctx.
-func (k *credential) attach(ctx context.Context, c *Client) (context.Context, uint64, error) {
+// attachToken adds the token to the outgoing metadata of ctx.
+func (k *credential) attachToken(ctx context.Context, c *Client) (context.Context, uint64, error) {
 	if k == nil {
 		return ctx, 0, nil
 	}
@@ -250,7 +250,7 @@ func (k *credential) dialOptions(c *Client) []grpc.DialOption {
 		) error {
 			if method != pb.Cluster_Login_FullMethodName {
 				var err error
-				if ctx, _, err = k.attach(ctx, c); err != nil {
+				if ctx, _, err = k.attachToken(ctx, c); err != nil {
 					return err
 				}
 			}
@@ -262,7 +262,7 @@ func (k *credential) dialOptions(c *Client) []grpc.DialOption {
 		) (grpc.ClientStream, error) {
 			if method != pb.KV_Session_FullMethodName {
 				var err error
-				if ctx, _, err = k.attach(ctx, c); err != nil {
+				if ctx, _, err = k.attachToken(ctx, c); err != nil {
 					return nil, err
 				}
 			}

@@ -72,33 +72,33 @@ func TestRejectedTokens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newIssuer(t, 12*time.Hour)
 		i.want(t, "first", "1")
-		if i.tryReplace(1) {
+		if i.invalidateTokenForRetry(1) {
 			t.Error("a token that was just made is replaced")
 		}
-		time.Sleep(minTokenAge)
+		time.Sleep(minTokenAgeToReplace)
 		for range 2 { // calls
-			if !i.tryReplace(1) {
+			if !i.invalidateTokenForRetry(1) {
 				t.Error("a rejected token stays")
 			}
 		}
 		i.want(t, "after it was rejected", "2")
-		if !i.tryReplace(1) {
+		if !i.invalidateTokenForRetry(1) {
 			t.Error("a call with the old token is not tried again")
 		}
 		i.want(t, "after a late rejection of the old one", "2")
 
-		time.Sleep(minTokenAge)
+		time.Sleep(minTokenAgeToReplace)
 		i.err = errors.New("wrong password")
 		if i.currentGeneration() == 1 {
 			t.Error("sessions do not learn of a rejection")
 		}
-		if !i.tryReplace(i.currentGeneration()) {
+		if !i.invalidateTokenForRetry(i.currentGeneration()) {
 			t.Error("a rejected token stays")
 		}
 		for range 10 {
 			i.want(t, "there is none", "")
 		}
-		if i.tryReplace(i.currentGeneration()) || i.made != 3 {
+		if i.invalidateTokenForRetry(i.currentGeneration()) || i.made != 3 {
 			t.Errorf("%d tokens were asked for", i.made)
 		}
 		time.Sleep(renewRetryDelay)

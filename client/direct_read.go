@@ -22,9 +22,9 @@ import (
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
 
-// defaultDirectReadDelay is how long a client-coordinated read waits before it considers an owner
+// defaultOwnerLateAfter is how long a client-coordinated read waits before it considers an owner
 // late. It applies until the Client has measured the typical latency.
-const defaultDirectReadDelay = 100 * time.Millisecond
+const defaultOwnerLateAfter = 100 * time.Millisecond
 
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
 // while too many fail.
@@ -42,21 +42,21 @@ type directRead struct {
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
 	group       callGroup
-	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateAddr is the
+	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateOwnerAddr is the
 	// address of an owner that did not respond in time, which the fallback get tries last.
-	outcome  adaptive.Outcome
-	lateAddr string
+	limiterOutcome adaptive.Outcome
+	lateOwnerAddr  string
 }
 
 // directReadCall is the request to one owner.
 type directReadCall struct {
 	sessionCall
-	to         *endpoint
+	endpoint   *endpoint
 	digestOnly bool
 }
 
-// owner is a candidate replica for a client-coordinated read.
-type owner struct {
+// ownerCandidate is a candidate replica for a client-coordinated read.
+type ownerCandidate struct {
 	id ring.NodeID
 	nodeRoute
 	endpoint *endpoint
@@ -69,10 +69,10 @@ type owner struct {
 func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callOptions, op *call) *pb.GetResponse {
 	c := d.client
 	start := time.Now()
-	if op.invalid != nil || ctx.Err() != nil {
+	if op.optionErr != nil || ctx.Err() != nil {
 		return nil
 	}
-	r := d.plan(bucket, key, o, start)
+	r := d.prepareRead(bucket, key, o, start)
 	if r == nil {
 		return nil
 	}
@@ -86,43 +86,43 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 	}
 	if err == nil {
 		reply := r.run(ctx, start, deadline)
-		slot.End(r.outcome)
+		slot.End(r.limiterOutcome)
 		if reply != nil {
-			c.budget.deposit()
+			c.retryBudget.deposit()
 			c.hedges.deposit()
 			d.breaker.onSuccess()
 			c.counters.directReads.Add(1)
 			if onAttempt := c.opts.tracer.Attempt; onAttempt != nil {
-				onAttempt(ctx, TracedAttempt{Addr: r.calls[0].to.addr, Began: start, Took: time.Since(start)})
+				onAttempt(ctx, TracedAttempt{Addr: r.calls[0].endpoint.addr, Began: start, Took: time.Since(start)})
 			}
 			return reply
 		}
 		d.breaker.onFailure(time.Now())
 	}
-	op.to.avoidAddr, op.timeout = r.lateAddr, max(time.Until(deadline), 1)
+	op.target.avoidAddr, op.timeout = r.lateOwnerAddr, max(time.Until(deadline), 1)
 	return nil
 }
 
-// plan prepares a client-coordinated read. It returns nil if the get must be coordinated
+// prepareRead prepares a client-coordinated read. It returns nil if the get must be coordinated
 // by a server.
-func (d *directReader) plan(bucket string, key Key, o *callOptions, now time.Time) *directRead {
+func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now time.Time) *directRead {
 	c := d.client
 	t := c.discovery.topology.Load()
 	b, known := t.buckets[bucket]
 	if !known || t.epoch == nil || o.explain || !d.breaker.allow(now) {
 		return nil
 	}
-	group, p := t.epoch.Column(b.id, b.n), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
+	group, p := t.epoch.Column(b.id, b.replicationFactor), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
 	ids := t.epoch.Owners(p, group)
-	need := o.r.requiredOwners(b.r, len(ids))
+	need := o.r.requiredOwners(b.defaultReadLevel, len(ids))
 	if need == 0 || t.epoch.Moves(p, group) {
 		return nil
 	}
-	var buf [ring.MaxReplicas]owner
+	var buf [ring.MaxReplicas]ownerCandidate
 	owners, numLocal := buf[:0], 0
 	for _, id := range ids {
-		if row, known := t.byID[id]; known && row.rank == rankAlive {
-			owners = append(owners, owner{id: id, nodeRoute: row})
+		if row, known := t.nodesByID[id]; known && row.liveness == rankAlive {
+			owners = append(owners, ownerCandidate{id: id, nodeRoute: row})
 			if c.opts.datacenter == "" || c.opts.datacenter == row.datacenter {
 				numLocal++
 			}
@@ -141,7 +141,7 @@ func (d *directReader) plan(bucket string, key Key, o *callOptions, now time.Tim
 	}
 	for i := range owners[:need] {
 		request.NodeId, request.DigestOnly = owners[i].id[:], i > 0
-		r.calls = append(r.calls, directReadCall{to: owners[i].endpoint, digestOnly: i > 0})
+		r.calls = append(r.calls, directReadCall{endpoint: owners[i].endpoint, digestOnly: i > 0})
 		r.calls[i].encode(fieldDirectRead, &request, wire.Size(&request))
 	}
 	for i := range r.calls {
@@ -155,7 +155,7 @@ func (d *directReader) plan(bucket string, key Key, o *callOptions, now time.Tim
 // always returns the item, which leaves more cache space on the others. That is the second of the
 // nearest owners, because the first already coordinates the item's writes. If an owner is unhealthy
 // or only one is needed, the choice is round-robin, so that a hot key does not load a single node.
-func (d *directReader) orderOwners(owners []owner, need, numLocal int) {
+func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) {
 	c := d.client
 	slices.SortStableFunc(owners, byProximity(c.opts.datacenter))
 	numTied := 1
@@ -174,8 +174,8 @@ func (d *directReader) orderOwners(owners []owner, need, numLocal int) {
 
 // byProximity returns a comparison function that orders owners in the given datacenter first, then
 // remote owners, then slow ones. If datacenter is empty, all owners count as local.
-func byProximity(datacenter string) func(a, b owner) int {
-	distance := func(o *owner) int {
+func byProximity(datacenter string) func(a, b ownerCandidate) int {
+	distance := func(o *ownerCandidate) int {
 		switch {
 		case o.slow:
 			return 2
@@ -184,7 +184,7 @@ func byProximity(datacenter string) func(a, b owner) int {
 		}
 		return 0
 	}
-	return func(a, b owner) int { return distance(&a) - distance(&b) }
+	return func(a, b ownerCandidate) int { return distance(&a) - distance(&b) }
 }
 
 // requiredOwners returns the number of owners that a read at level l must contact, given the

@@ -10,36 +10,36 @@ const (
 	// example because the ring changed or the node is rebuilding.
 	rejectionCooldown = time.Second
 	// A node counts as unresponsive if a response is overdue and the node has answered no
-	// client-coordinated read for silenceThreshold. Such reads then skip it for silenceCooldown.
+	// client-coordinated read for unresponsiveAfter. Such reads then skip it for unresponsiveCooldown.
 	// One late response alone is not enough, because that is normal under load.
-	silenceThreshold = 100 * time.Millisecond
-	silenceCooldown  = 250 * time.Millisecond
+	unresponsiveAfter    = 100 * time.Millisecond
+	unresponsiveCooldown = 250 * time.Millisecond
 	// When failed client-coordinated reads outnumber successful ones by breakerThreshold, the
 	// Client suspends them for breakerCooldown, because a failure costs about as much as a success
-	// saves. It then allows breakerTrialReads more failures before suspending them again.
-	breakerThreshold  = 256
-	breakerCooldown   = time.Second
-	breakerTrialReads = 32
+	// saves. It then allows breakerTrialFailures more failures before suspending them again.
+	breakerThreshold     = 256
+	breakerCooldown      = time.Second
+	breakerTrialFailures = 32
 )
 
 // directReadCooldown tracks whether a node is temporarily excluded from client-coordinated reads.
 // It is safe for concurrent use.
 type directReadCooldown struct {
-	until     atomic.Int64 // end of the exclusion, in Unix nanoseconds
-	lastReply atomic.Int64 // time of the last response, in Unix nanoseconds
+	untilNanos     atomic.Int64 // end of the exclusion, in Unix nanoseconds
+	lastReplyNanos atomic.Int64 // time of the last response, in Unix nanoseconds
 }
 
 func (r *directReadCooldown) start(now time.Time, d time.Duration) {
-	r.until.Store(now.Add(d).UnixNano())
+	r.untilNanos.Store(now.Add(d).UnixNano())
 }
 
-func (r *directReadCooldown) active(now time.Time) bool { return now.UnixNano() < r.until.Load() }
+func (r *directReadCooldown) active(now time.Time) bool { return now.UnixNano() < r.untilNanos.Load() }
 
-// checkSilent is called when a response from the node is overdue. It reports whether the node has
-// sent no response for silenceThreshold, and if so, starts a cooldown.
-func (r *directReadCooldown) checkSilent(now time.Time) (silent bool) {
-	if silent = now.UnixNano()-r.lastReply.Load() > int64(silenceThreshold); silent {
-		r.start(now, silenceCooldown)
+// startIfUnresponsive is called when a response from the node is overdue. It reports whether the node has
+// sent no response for unresponsiveAfter, and if so, starts a cooldown.
+func (r *directReadCooldown) startIfUnresponsive(now time.Time) (silent bool) {
+	if silent = now.UnixNano()-r.lastReplyNanos.Load() > int64(unresponsiveAfter); silent {
+		r.start(now, unresponsiveCooldown)
 	}
 	return silent
 }
@@ -47,46 +47,48 @@ func (r *directReadCooldown) checkSilent(now time.Time) (silent bool) {
 // directReadBreaker is a circuit breaker that suspends client-coordinated reads when they mostly
 // fail.
 type directReadBreaker struct {
-	failures atomic.Int32
-	until    atomic.Int64 // end of the suspension, in Unix nanoseconds
+	netFailures         atomic.Int32
+	suspendedUntilNanos atomic.Int64 // end of the suspension, in Unix nanoseconds
 }
 
-func (p *directReadBreaker) allow(now time.Time) bool { return now.UnixNano() >= p.until.Load() }
+func (p *directReadBreaker) allow(now time.Time) bool {
+	return now.UnixNano() >= p.suspendedUntilNanos.Load()
+}
 
 func (p *directReadBreaker) onSuccess() {
-	if p.failures.Load() > 0 {
-		p.failures.Add(-1)
+	if p.netFailures.Load() > 0 {
+		p.netFailures.Add(-1)
 	}
 }
 
 func (p *directReadBreaker) onFailure(now time.Time) {
-	if p.failures.Add(1) >= breakerThreshold {
-		p.failures.Store(breakerThreshold - breakerTrialReads)
-		p.until.Store(now.Add(breakerCooldown).UnixNano())
+	if p.netFailures.Add(1) >= breakerThreshold {
+		p.netFailures.Store(breakerThreshold - breakerTrialFailures)
+		p.suspendedUntilNanos.Store(now.Add(breakerCooldown).UnixNano())
 	}
 }
 
 // servesDirectReads reports whether the node can serve a client-coordinated read over a session
 // that is already open.
 func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
-	return !e.directCooldown.active(now) && e.session.hasStream() && e.session.accepts(0) &&
+	return !e.directReadCooldown.active(now) && e.session.hasStream() && e.session.canCarry(0) &&
 		!e.session.hasLargeValues(bucket)
 }
 
 // directReadOwners filters owners to those that can serve a client-coordinated read, and sets their
 // endpoints. It returns nil if an owner in the client's datacenter has no session stream yet. The
 // caller then falls back to a server-coordinated get, which opens a session.
-func (p *pool) directReadOwners(owners []owner, datacenter, bucket string, now time.Time) []owner {
+func (p *pool) directReadOwners(owners []ownerCandidate, datacenter, bucket string, now time.Time) []ownerCandidate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	usable := owners[:0]
 	for _, o := range owners {
 		e := p.endpoints[o.addr]
 		if e != nil && e.servesDirectReads(bucket, now) {
-			o.endpoint, o.slow = e, e.avoided(now)
+			o.endpoint, o.slow = e, e.shouldAvoid(now)
 			usable = append(usable, o)
 		} else if local := datacenter == "" || o.datacenter == datacenter; local && (e == nil ||
-			!e.session.hasStream() && e.session.accepts(0) && !e.avoided(now)) {
+			!e.session.hasStream() && e.session.canCarry(0) && !e.shouldAvoid(now)) {
 			return nil
 		}
 	}

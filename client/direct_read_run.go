@@ -17,55 +17,55 @@ import (
 // run queries the owners and compares their digests. It returns nil if the caller must fall back to
 // a server-coordinated get.
 func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.GetResponse {
-	r.outcome = adaptive.Failed
+	r.limiterOutcome = adaptive.Failed
 	deadline = earliest(deadline, start.Add(baseAttemptTimeout)) // fall back no later than this
 	for i := range r.calls {
 		c := &r.calls[i]
 		c.deadline = deadline
-		c.to.session.addTraceparent(ctx, &c.sessionCall)
-		if c.to.session.submit(&c.sessionCall) != nil {
-			r.abandon()
+		c.endpoint.session.addTraceparent(ctx, &c.sessionCall)
+		if c.endpoint.session.submit(&c.sessionCall) != nil {
+			r.cancelCalls()
 			return nil
 		}
 	}
 	late := !r.wait(ctx, start, deadline)
 	var item *pb.GetResponse
 	var digest []byte
-	var latest causal.HLC
-	agreed := true
+	var latestOwnerClock causal.HLC
+	digestsMatch := true
 	for i := range r.calls {
 		c := &r.calls[i]
 		if !c.completed.Load() {
-			if agreed = false; late && ctx.Err() == nil {
-				r.lateAddr = c.to.addr
-				c.to.recordRead(time.Since(start), r.client.pool) // a lower bound on the latency
+			if digestsMatch = false; late && ctx.Err() == nil {
+				r.lateOwnerAddr = c.endpoint.addr
+				c.endpoint.recordDirectReadLatency(time.Since(start), r.client.pool) // a lower bound on the latency
 			}
 			continue
 		}
 		direct := c.parseReply(r)
 		if direct == nil {
-			agreed = false
+			digestsMatch = false
 			continue
 		}
-		c.to.recordRead(c.endedAt.Sub(start), r.client.pool)
+		c.endpoint.recordDirectReadLatency(c.endedAt.Sub(start), r.client.pool)
 		if i == 0 {
 			item, digest = direct.GetItem(), direct.GetDigest()
 		}
-		agreed = agreed && bytes.Equal(direct.GetDigest(), digest)
-		latest = max(latest, causal.HLC(direct.GetHlc()))
+		digestsMatch = digestsMatch && bytes.Equal(direct.GetDigest(), digest)
+		latestOwnerClock = max(latestOwnerClock, causal.HLC(direct.GetHlc()))
 	}
-	if !agreed || expired(item, latest) {
-		r.abandon()
+	if !digestsMatch || hasExpiredVersion(item, latestOwnerClock) {
+		r.cancelCalls()
 		return nil
 	}
-	r.outcome = adaptive.Done
+	r.limiterOutcome = adaptive.Done
 	return item
 }
 
-// abandon cancels the requests in flight.
-func (r *directRead) abandon() {
+// cancelCalls cancels the requests in flight.
+func (r *directRead) cancelCalls() {
 	for i := range r.calls {
-		r.calls[i].to.session.abandon(&r.calls[i].sessionCall) // a no-op for completed calls
+		r.calls[i].endpoint.session.abandon(&r.calls[i].sessionCall) // a no-op for completed calls
 	}
 }
 
@@ -76,7 +76,7 @@ func (r *directRead) abandon() {
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
-		delay = defaultDirectReadDelay
+		delay = defaultOwnerLateAfter
 	}
 	late := time.NewTimer(delay)
 	defer late.Stop()
@@ -91,12 +91,12 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 		now, silent := time.Now(), !time.Now().Before(deadline)
 		for i := range r.calls {
 			c := &r.calls[i]
-			silent = !c.completed.Load() && c.to.directCooldown.checkSilent(now) || silent
+			silent = !c.completed.Load() && c.endpoint.directReadCooldown.startIfUnresponsive(now) || silent
 		}
-		if r.group.remaining.Load() > 0 && (silent || r.client.budget.hasHeadroom() && r.client.hedges.tryWithdraw()) {
+		if r.group.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() && r.client.hedges.tryWithdraw()) {
 			return false
 		}
-		late.Reset(min(silenceThreshold, deadline.Sub(now)))
+		late.Reset(min(unresponsiveAfter, deadline.Sub(now)))
 	}
 }
 
@@ -107,9 +107,9 @@ func earliest(a, b time.Time) time.Time {
 	return b
 }
 
-// expired reports whether a returned version has expired according to latest, the most advanced
+// hasExpiredVersion reports whether a returned version has expired according to latest, the most advanced
 // clock among the owners. A server-side coordinator applies the same rule.
-func expired(item *pb.GetResponse, latest causal.HLC) bool {
+func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 	for _, v := range item.GetVersions() {
 		if v.GetExpiresAtMs() > 0 && v.GetExpiresAtMs() <= latest.Millis() {
 			return true
@@ -122,32 +122,32 @@ func expired(item *pb.GetResponse, latest causal.HLC) bool {
 // returns nil. Depending on the error, it then also makes client-coordinated reads skip that node
 // for a while.
 func (c *directReadCall) parseReply(r *directRead) *pb.OwnReply {
-	reply, err := c.outcome()
+	reply, err := c.result()
 	direct := reply.GetOwn()
 	if err == nil && len(direct.GetDigest()) == len(causal.Digest{}) && (c.digestOnly || direct.GetItem() != nil) {
-		c.to.directCooldown.lastReply.Store(c.endedAt.UnixNano())
+		c.endpoint.directReadCooldown.lastReplyNanos.Store(c.endedAt.UnixNano())
 		return direct
 	}
 	now, failure := time.Now(), newError("", "", status.Convert(err))
-	if errors.Is(err, errLargeReply) {
+	if errors.Is(err, errRetryAsUnaryGet) {
 		failure = newError("", "", status.FromProto(c.reply.GetError()))
 	}
 	switch {
 	case errors.Is(err, errUseUnary):
 	case failure.Reason == reasonValueTooLarge:
-		c.to.session.largeUntil.Store(r.bucket, now.Add(largeReplyDuration))
-	case errors.Is(err, errLargeReply):
+		c.endpoint.session.largeValuesUntil.Store(r.bucket, now.Add(largeValuesBypassDuration))
+	case errors.Is(err, errRetryAsUnaryGet):
 		if failure.Code != codes.DeadlineExceeded {
-			c.to.directCooldown.start(now, rejectionCooldown)
+			c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 			r.client.discovery.requestRefresh()
 		}
 	case err == nil, failure.Code == codes.InvalidArgument: // an older node that lacks this call
-		c.to.directCooldown.start(now, unaryFallbackDuration)
+		c.endpoint.directReadCooldown.start(now, unaryFallbackDuration)
 	case failure.Reason == reasonOverloaded: // other owners may be less loaded
-		c.to.directCooldown.start(now, rejectionCooldown)
-		r.outcome = adaptive.Shed
-	case attempt{err: failure, sent: true}.classify(kindRead) == retryNextNode:
-		c.to.markFailed(now)
+		c.endpoint.directReadCooldown.start(now, rejectionCooldown)
+		r.limiterOutcome = adaptive.Shed
+	case failedAttempt{err: failure, maybeSent: true}.classify(kindRead) == retryNextNode:
+		c.endpoint.markFailed(now)
 	}
 	return nil
 }

@@ -291,7 +291,7 @@ func TestDirectReadBreakerOpens(t *testing.T) {
 
 // TestDirectReads reads what real nodes hold, while it changes.
 func TestDirectReads(t *testing.T) {
-	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, Foreign: true})
+	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true})
 	c := cluster.Client()
 	key := client.NewKey("k", "")
 	for i := range 100 {

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// refreshTimeout limits a ring request to a single node.
-const refreshTimeout = 3 * time.Second
+// ringFetchTimeout limits a ring request to a single node.
+const ringFetchTimeout = 3 * time.Second
 
 // discovery maintains a Client's view of the ring and routes calls by it. It is safe for concurrent
 // use.
@@ -66,9 +66,9 @@ func (d *discovery) refreshLoop(ctx context.Context, interval time.Duration) {
 const (
 	// probeInterval is the interval between checks for slow nodes that are due for a probe.
 	probeInterval = 250 * time.Millisecond
-	// probeCount is the number of consecutive fast responses required to reinstate a slow node. A
+	// probesToReadmit is the number of consecutive fast responses required to reinstate a slow node. A
 	// single one could be chance.
-	probeCount = 3
+	probesToReadmit = 3
 )
 
 // probeLoop periodically probes the nodes that were marked slow, to find out when they have
@@ -91,11 +91,11 @@ func (d *discovery) probeLoop(ctx context.Context) {
 	}
 }
 
-// probe reports whether a node responds to probeCount consecutive probes with normal latency.
+// probe reports whether a node responds to probesToReadmit consecutive probes with normal latency.
 func (d *discovery) probe(ctx context.Context, e *endpoint) bool {
-	for range probeCount {
+	for range probesToReadmit {
 		ctx, cancel := context.WithTimeout(ctx, slowThreshold(d.pool.medianLatency(time.Now())))
-		_, err := e.check.ring(ctx, d.topology.Load().knownEpoch())
+		_, err := e.clusterCheck.fetchRingAndVerify(ctx, d.topology.Load().knownEpoch())
 		cancel()
 		if err != nil {
 			return false
@@ -117,7 +117,7 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 	var best *topology
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	for _, addr := range d.route(target{}) {
+	for _, addr := range d.route(routeTarget{}) {
 		if ctx.Err() != nil {
 			break
 		}
@@ -130,18 +130,18 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 		}
 		if best == nil {
 			// One node has answered. The remaining nodes may be down, so they share one timeout.
-			defer time.AfterFunc(refreshTimeout, cancel).Stop()
+			defer time.AfterFunc(ringFetchTimeout, cancel).Stop()
 		}
 		if best == nil || t.numAlive() > best.numAlive() {
 			best = t
 		}
-		if opening := len(d.topology.Load().nodes) == 0; opening || 2*best.numAlive() > len(best.nodes) {
+		if firstFetch := len(d.topology.Load().nodes) == 0; firstFetch || 2*best.numAlive() > len(best.nodes) {
 			break
 		}
 	}
 	if best != nil {
 		d.topology.Store(best)
-		d.pool.retain(d.addresses(best))
+		d.pool.closeAllExcept(d.addresses(best))
 		return nil
 	}
 	if last == nil {
@@ -156,11 +156,11 @@ func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, erro
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ringFetchTimeout)
 	defer cancel()
 	previous := d.topology.Load()
 	sent := time.Now()
-	reply, err := e.check.ring(ctx, previous.knownEpoch())
+	reply, err := e.clusterCheck.fetchRingAndVerify(ctx, previous.knownEpoch())
 	if err != nil {
 		failure := newError("open", addr, status.Convert(err))
 		if failure.fromOtherCluster() {

@@ -66,7 +66,7 @@ type FailoverDrill struct {
 func (c *Client) Disturb(
 	ctx context.Context, node string, how Disturbance, length time.Duration, opts ...CallOption,
 ) error {
-	_, err := invokeCluster(ctx, c, adminCall("disturb", kindOnce, opts), pb.ClusterClient.Disturb,
+	_, err := invokeCluster(ctx, c, adminCall("disturb", kindNonIdempotent, opts), pb.ClusterClient.Disturb,
 		&pb.DisturbRequest{Node: node, How: pb.Disturbance(how), Ms: length.Milliseconds()})
 	return err
 }

@@ -127,8 +127,8 @@ const (
 	reasonUnauthenticated    = "UNAUTHENTICATED"
 )
 
-// sentinels maps each error reason sent by a server to the sentinel errors that it matches.
-var sentinels = map[string][]error{
+// sentinelsByReason maps each error reason sent by a server to the sentinel errors that it matches.
+var sentinelsByReason = map[string][]error{
 	reasonInvalidArgument:    {ErrInvalidArgument},
 	reasonValueTooLarge:      {ErrValueTooLarge, ErrInvalidArgument},
 	reasonInvalidConsistency: {ErrInvalidConsistency, ErrInvalidArgument},
@@ -203,8 +203,8 @@ type Error struct {
 	// latest attempt.
 	Present *Version
 
-	// matches lists the sentinel errors that Is accepts.
-	matches []error
+	// sentinels lists the sentinel errors that Is accepts.
+	sentinels []error
 	// cause is the error of the context or caller-supplied function that ended the call.
 	cause error
 }
@@ -218,9 +218,9 @@ type ReplicaFailure struct {
 	Message string
 }
 
-// opLabels holds the names that error messages use for some operations. Error.Op keeps the original
+// opDisplayNames holds the names that error messages use for some operations. Error.Op keeps the original
 // names, because programs may compare them.
-var opLabels = map[string]string{
+var opDisplayNames = map[string]string{
 	"abort move":    "abort rebalance",
 	"change keys":   "rotate keys",
 	"disturb":       "inject fault",
@@ -231,7 +231,7 @@ var opLabels = map[string]string{
 // Error returns the operation, the node address, the message and the reason as one line.
 func (e *Error) Error() string {
 	var b strings.Builder
-	b.WriteString(cmp.Or(opLabels[e.Op], e.Op))
+	b.WriteString(cmp.Or(opDisplayNames[e.Op], e.Op))
 	if e.Addr != "" {
 		b.WriteString(" at ")
 		b.WriteString(e.Addr)
@@ -252,9 +252,9 @@ func (e *Error) Error() string {
 
 // Is reports whether the error matches the sentinel error target.
 func (e *Error) Is(target error) bool {
-	matches := e.matches
+	matches := e.sentinels
 	if matches == nil {
-		matches = sentinels[e.Reason] // constructed outside this package, such as in a test
+		matches = sentinelsByReason[e.Reason] // constructed outside this package, such as in a test
 	}
 	return slices.Contains(matches, target)
 }
@@ -279,11 +279,11 @@ func newError(op, addr string, st *status.Status) *Error {
 		e.Failures = parseFailures(e.Metadata)
 		break
 	}
-	e.matches = sentinels[e.Reason]
+	e.sentinels = sentinelsByReason[e.Reason]
 	if e.Reason == "" && (st.Code() == codes.PermissionDenied || st.Code() == codes.Unauthenticated) {
-		e.matches = []error{ErrPermission}
+		e.sentinels = []error{ErrPermission}
 	}
-	explainKeepTTL(e)
+	translateKeepTTLUnsupported(e)
 	return e
 }
 
@@ -312,20 +312,20 @@ func parseFailures(metadata map[string]string) (failures []ReplicaFailure) {
 	return failures
 }
 
-// unknownOutcome converts the last error of a write to ErrOutcomeUnknown, for use when an earlier
+// asOutcomeUnknown converts the last error of a write to ErrOutcomeUnknown, for use when an earlier
 // attempt may have taken effect. The result must not match sentinel errors that describe only the
 // last attempt, especially ErrUnavailable, which promises that nothing was written. A failed
 // precondition is returned unchanged because it holds for all attempts.
-func (e *Error) unknownOutcome() *Error {
+func (e *Error) asOutcomeUnknown() *Error {
 	if e.Is(ErrOutcomeUnknown) || e.Is(ErrPrecondition) {
 		return e
 	}
 	u := *e
 	u.Reason = reasonOutcomeUnknown
-	u.matches = []error{ErrOutcomeUnknown}
+	u.sentinels = []error{ErrOutcomeUnknown}
 	for _, sentinel := range []error{ErrQuorum, ErrTooOld} {
 		if e.Is(sentinel) {
-			u.matches = append(u.matches, sentinel)
+			u.sentinels = append(u.sentinels, sentinel)
 		}
 	}
 	u.Message = "the write may or may not have taken effect: " + e.Message
@@ -350,7 +350,7 @@ const handshakeErrPrefix = "transport: authentication handshake failed: "
 // markConnectFailure marks e as ErrConnect. It rewrites the message to state the cause and, for a
 // misconfigured address, the remedy.
 func (e *Error) markConnectFailure() {
-	e.matches = []error{ErrConnect}
+	e.sentinels = []error{ErrConnect}
 	reason := e.Message
 	for _, wrapper := range []string{"transport: Error while dialing: ", handshakeErrPrefix} {
 		if _, inner, ok := strings.Cut(reason, wrapper); ok {

@@ -17,55 +17,55 @@ import (
 // it. All polls to a node share the pings.
 const (
 	heartbeatInterval = 500 * time.Millisecond
-	// initialMaxSilence is how long a node may leave pings unanswered before a long poll fails over
+	// initialPingTimeout is how long a node may leave pings unanswered before a long poll fails over
 	// to another node. WaitChange doubles the limit after each such failover.
-	initialMaxSilence = 1200 * time.Millisecond
+	initialPingTimeout = 1200 * time.Millisecond
 )
 
-// errSilent ends a long poll whose node does not answer pings.
-var errSilent = errors.New("the node is not responding")
+// errNodeUnresponsive ends a long poll whose node does not answer pings.
+var errNodeUnresponsive = errors.New("the node is not responding")
 
 // heartbeat holds the times of the last ping to a node and of the last reply, in Unix nanoseconds.
-type heartbeat struct{ sent, received atomic.Int64 }
+type heartbeat struct{ lastPingNanos, lastReplyNanos atomic.Int64 }
 
-// whileResponsive runs a long poll. If the node does not respond for maxSilence, it cancels the
-// poll and returns errSilent.
-func (e *endpoint) whileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
+// pollWhileResponsive runs a long poll. If the node does not respond for maxSilence, it cancels the
+// poll and returns errNodeUnresponsive.
+func (e *endpoint) pollWhileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
 ) error {
 	if e.conn == nil { // an in-process Client (see Through) has no connection to ping
 		return poll(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	var monitor sync.WaitGroup
-	monitor.Go(func() { cancel(e.awaitSilence(ctx, maxSilence)) })
+	monitor.Go(func() { cancel(e.pingUntilUnresponsive(ctx, maxSilence)) })
 	err := poll(ctx)
 	cancel(nil)
 	monitor.Wait()
-	if err != nil && errors.Is(context.Cause(ctx), errSilent) {
-		return errSilent
+	if err != nil && errors.Is(context.Cause(ctx), errNodeUnresponsive) {
+		return errNodeUnresponsive
 	}
 	return err
 }
 
-// awaitSilence returns errSilent when the node has not responded for maxSilence, or nil when ctx
+// pingUntilUnresponsive returns errNodeUnresponsive when the node has not responded for maxSilence, or nil when ctx
 // ends.
-func (e *endpoint) awaitSilence(ctx context.Context, maxSilence time.Duration) error {
+func (e *endpoint) pingUntilUnresponsive(ctx context.Context, maxSilence time.Duration) error {
 	start := time.Now().UnixNano()
 	for {
-		now, sent := time.Now(), e.heartbeat.sent.Load()
-		deadline := time.Unix(0, max(start, e.heartbeat.received.Load())).Add(maxSilence)
+		now, sent := time.Now(), e.heartbeat.lastPingNanos.Load()
+		deadline := time.Unix(0, max(start, e.heartbeat.lastReplyNanos.Load())).Add(maxSilence)
 		nextPing := time.Unix(0, max(start, sent)).Add(heartbeatInterval)
 		switch {
 		case ctx.Err() != nil:
 			return nil
 		case !now.Before(deadline):
-			return errSilent
+			return errNodeUnresponsive
 		case now.Before(nextPing):
 			select {
 			case <-ctx.Done():
 			case <-time.After(earliest(nextPing, deadline).Sub(now)):
 			}
-		case e.heartbeat.sent.CompareAndSwap(sent, now.UnixNano()):
+		case e.heartbeat.lastPingNanos.CompareAndSwap(sent, now.UnixNano()):
 			e.ping(ctx, deadline)
 		}
 	}
@@ -78,6 +78,6 @@ func (e *endpoint) ping(ctx context.Context, deadline time.Time) {
 	defer cancel()
 	_, err := healthpb.NewHealthClient(e.conn).Check(ctx, &healthpb.HealthCheckRequest{})
 	if code := status.Code(err); code != codes.DeadlineExceeded && code != codes.Canceled {
-		e.heartbeat.received.Store(time.Now().UnixNano())
+		e.heartbeat.lastReplyNanos.Store(time.Now().UnixNano())
 	}
 }

@@ -17,12 +17,12 @@ const (
 	DefaultHedgeShare = 0.05
 	// hedgeBurst is the maximum burst of hedged reads.
 	hedgeBurst = 10
-	// A read is hedged after hedgeFactor times the recent p95 latency, but no sooner than
+	// A read is hedged after hedgeDelayFactor times the recent p95 latency, but no sooner than
 	// minHedgeDelay. In a healthy cluster, this affects about 1% of reads.
-	hedgeFactor   = 2
-	minHedgeDelay = 2 * time.Millisecond
-	// hedgeSamples is the number of reads needed before a node's latency estimate is used.
-	hedgeSamples = 20
+	hedgeDelayFactor = 2
+	minHedgeDelay    = 2 * time.Millisecond
+	// minLatencySamples is the number of reads needed before a node's latency estimate is used.
+	minLatencySamples = 20
 )
 
 // HedgeShare sets the maximum fraction of gets, from 0 to 1, that are also sent to a second node
@@ -34,7 +34,7 @@ func HedgeShare(share float64) Option {
 
 // hedgeState holds a Client's hedging budget and delay.
 type hedgeState struct {
-	share float64 // see HedgeShare
+	maxHedgeFraction float64 // see HedgeShare
 
 	mu     sync.Mutex
 	tokens float64        // remaining budget
@@ -45,7 +45,7 @@ type hedgeState struct {
 // fraction of a token (see HedgeShare), and each hedged read costs a whole one.
 func (h *hedgeState) deposit() {
 	h.mu.Lock()
-	h.tokens = min(h.tokens+h.share, hedgeBurst)
+	h.tokens = min(h.tokens+h.maxHedgeFraction, hedgeBurst)
 	h.mu.Unlock()
 }
 
@@ -71,36 +71,36 @@ func (h *hedgeState) hedgeDelay(p *pool, now time.Time) time.Duration {
 // computeHedgeDelay computes the hedge delay from each node's p95 latency. It uses the median, so
 // that one slow node does not raise the delay for all reads.
 func computeHedgeDelay(times []time.Duration) time.Duration {
-	if median := medianTime(times, 2); median > 0 {
-		return max(hedgeFactor*median, minHedgeDelay)
+	if median := medianDuration(times, 2); median > 0 {
+		return max(hedgeDelayFactor*median, minHedgeDelay)
 	}
 	return 0
 }
 
-// quantile is a streaming estimator of the p95 latency. The estimate starts as the p95 of the first
-// hedgeSamples samples. After that, each sample above the estimate raises it by 19 steps, and any
+// p95Estimator is a streaming estimator of the p95 latency. The estimate starts as the p95 of the first
+// minLatencySamples samples. After that, each sample above the estimate raises it by 19 steps, and any
 // other sample lowers it by one step. The two cancel out when 1 in 20 samples is above the
 // estimate, which is the p95. The endpoint's mutex guards it.
-type quantile struct {
-	value time.Duration // 0 until there are hedgeSamples samples
-	n     int           // number of entries in initialSamples
-	first [hedgeSamples]time.Duration
+type p95Estimator struct {
+	value             time.Duration // 0 until there are minLatencySamples samples
+	numInitialSamples int           // number of entries in initialSamples
+	initialSamples    [minLatencySamples]time.Duration
 }
 
-// quantileSteps sets the step size to 1/quantileSteps of the estimate. The step is small enough for
+// p95StepDivisor sets the step size to 1/p95StepDivisor of the estimate. The step is small enough for
 // a stable estimate, and large enough to track a change within 100 samples.
-const quantileSteps = 80
+const p95StepDivisor = 80
 
-func (q *quantile) add(d time.Duration) {
-	if q.n < hedgeSamples {
-		q.first[q.n] = d
-		if q.n++; q.n == hedgeSamples {
-			slices.Sort(q.first[:])
-			q.value = q.first[hedgeSamples-2]
+func (q *p95Estimator) add(d time.Duration) {
+	if q.numInitialSamples < minLatencySamples {
+		q.initialSamples[q.numInitialSamples] = d
+		if q.numInitialSamples++; q.numInitialSamples == minLatencySamples {
+			slices.Sort(q.initialSamples[:])
+			q.value = q.initialSamples[minLatencySamples-2]
 		}
 		return
 	}
-	step := max(q.value/quantileSteps, 1)
+	step := max(q.value/p95StepDivisor, 1)
 	if d > q.value {
 		q.value = min(q.value+19*step, d)
 	} else {
@@ -108,8 +108,8 @@ func (q *quantile) add(d time.Duration) {
 	}
 }
 
-// sampleRead records the latency of a read, or a lower bound on it.
-func (e *endpoint) sampleRead(d time.Duration) {
+// recordReadLatency records the latency of a read, or a lower bound on it.
+func (e *endpoint) recordReadLatency(d time.Duration) {
 	e.mu.Lock()
 	e.readLatency.add(d)
 	e.mu.Unlock()
@@ -127,7 +127,7 @@ func sendHedged[T any](
 	opts ...grpc.CallOption,
 ) (reply T, responder *endpoint, err error) {
 	c := p.client
-	if !p.call.hedge || c.hedges.share == 0 {
+	if !p.call.allowHedge || c.hedges.maxHedgeFraction == 0 {
 		reply, err = send(ctx, e, opts...)
 		return reply, e, err
 	}
@@ -135,10 +135,10 @@ func sendHedged[T any](
 	delay := c.hedges.hedgeDelay(c.pool, start)
 	if delay == 0 || len(p.route) == 1 {
 		reply, err = send(ctx, e, opts...)
-		c.hedges.readDone(e, time.Since(start), err)
+		c.hedges.recordCompletedRead(e, time.Since(start), err)
 		return reply, e, err
 	}
-	h := hedge[T]{client: c, addr: p.route[p.next]}
+	h := hedgedRequest[T]{client: c, addr: p.route[p.routeIndex]}
 	h.running.Add(1)
 	timer := time.AfterFunc(delay, func() { h.run(ctx, cancel, send) })
 	reply, err = send(ctx, e, opts...)
@@ -150,56 +150,56 @@ func sendHedged[T any](
 		h.running.Wait()
 	}
 	if h.sent {
-		p.next = (p.next + 1) % len(p.route)
-		p.tries++
+		p.routeIndex = (p.routeIndex + 1) % len(p.route)
+		p.numAttempts++
 	}
-	if err == nil || !h.won {
-		c.hedges.readDone(e, took, err)
+	if err == nil || !h.succeeded {
+		c.hedges.recordCompletedRead(e, took, err)
 		return reply, e, err
 	}
 	c.counters.hedgesWon.Add(1)
-	e.sampleRead(took) // a lower bound on the latency
+	e.recordReadLatency(took) // a lower bound on the latency
 	p.recordLatency(e, took, time.Now())
-	p.recordLatency(h.endpoint, h.took, time.Now())
-	c.hedges.readDone(h.endpoint, h.took, nil)
+	p.recordLatency(h.endpoint, h.latency, time.Now())
+	c.hedges.recordCompletedRead(h.endpoint, h.latency, nil)
 	return h.reply, h.endpoint, nil
 }
 
-// readDone records a completed read that was eligible for hedging.
-func (h *hedgeState) readDone(responder *endpoint, took time.Duration, err error) {
+// recordCompletedRead records a completed read that was eligible for hedging.
+func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration, err error) {
 	if err == nil {
-		responder.sampleRead(took)
+		responder.recordReadLatency(took)
 		h.deposit()
 	}
 }
 
-// hedge is the second request of a hedged read, sent to another node because the first is slow.
-type hedge[T any] struct {
+// hedgedRequest is the second request of a hedged read, sent to another node because the first is slow.
+type hedgedRequest[T any] struct {
 	client *Client
 	addr   string
 	// running is done when run returns. Wait for it before reading the fields below.
-	running  sync.WaitGroup
-	sent     bool
-	won      bool
-	endpoint *endpoint
-	reply    T
-	took     time.Duration
+	running   sync.WaitGroup
+	sent      bool
+	succeeded bool
+	endpoint  *endpoint
+	reply     T
+	latency   time.Duration
 }
 
 // run sends the hedged request if the node is healthy and the budgets allow it. If that request
 // succeeds, run cancels the original one.
-func (h *hedge[T]) run(ctx context.Context, cancel context.CancelFunc, send sender[T]) {
+func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send sender[T]) {
 	defer h.running.Done()
 	start := time.Now()
 	e, err := h.client.pool.get(h.addr)
-	if err != nil || e.avoided(start) || ctx.Err() != nil || !h.client.budget.hasHeadroom() ||
+	if err != nil || e.shouldAvoid(start) || ctx.Err() != nil || !h.client.retryBudget.hasHeadroom() ||
 		!h.client.hedges.tryWithdraw() {
 		return
 	}
 	h.sent, h.endpoint = true, e
 	h.client.counters.hedges.Add(1)
 	if h.reply, err = send(ctx, e); err == nil {
-		h.won, h.took = true, time.Since(start)
+		h.succeeded, h.latency = true, time.Since(start)
 		cancel()
 	}
 }

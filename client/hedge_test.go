@@ -37,8 +37,8 @@ func newHedgeRig(t *testing.T) *hedgeRig {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for range hedgeSamples {
-			e.sampleRead(5 * time.Millisecond)
+		for range minLatencySamples {
+			e.recordReadLatency(5 * time.Millisecond)
 		}
 	}
 	c.hedges.tokens = hedgeBurst
@@ -62,8 +62,8 @@ func (r *hedgeRig) call(t *testing.T, op call) (string, error) {
 }
 
 var hedgedGet = call{
-	op: "get", hedge: true, attemptTimeout: baseAttemptTimeout, timeout: 10 * time.Second,
-	to: target{seedsFirst: true},
+	opName: "get", allowHedge: true, attemptTimeout: baseAttemptTimeout, timeout: 10 * time.Second,
+	target: routeTarget{seedsFirst: true},
 }
 
 // after answers after a while, unless the call ends before.
@@ -200,20 +200,20 @@ func TestHedgeBudget(t *testing.T) {
 			t.Errorf("%d hedges of %d reads", n, reads)
 		}
 		write, once := hedgedGet, hedgedGet
-		write.kind, write.hedge = kindWrite, false
-		once.kind, once.hedge = kindOnce, false
+		write.kind, write.allowHedge = kindWrite, false
+		once.kind, once.allowHedge = kindNonIdempotent, false
 		r.hedges.tokens = hedgeBurst
 		for _, op := range []call{write, once} {
 			if n := count(op, 20); n != 0 {
 				t.Errorf("%d hedges of kind %d", n, op.kind)
 			}
 		}
-		r.hedges.share = 0
+		r.hedges.maxHedgeFraction = 0
 		if n := count(hedgedGet, 20); n != 0 {
 			t.Errorf("%d hedges with a share of 0", n)
 		}
 		// Who has many retries to make has no calls to spare.
-		r.hedges.share, r.budget.spent = DefaultHedgeShare, maxRetryBurst
+		r.hedges.maxHedgeFraction, r.retryBudget.tokensSpent = DefaultHedgeShare, maxRetryBurst
 		if n := count(hedgedGet, 5); n != 0 {
 			t.Errorf("%d hedges while tries fail", n)
 		}
@@ -269,7 +269,7 @@ func TestHedgeDelay(t *testing.T) {
 // The estimate stays near the truth, and follows it when it changes.
 func TestQuantile(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	var q quantile
+	var q p95Estimator
 	for _, mean := range []time.Duration{time.Millisecond, 10 * time.Millisecond, time.Millisecond} {
 		var sum time.Duration
 		for i := range 3000 {
@@ -283,7 +283,7 @@ func TestQuantile(t *testing.T) {
 			t.Errorf("on average %v where the mean is %v", got, mean)
 		}
 	}
-	var none quantile
+	var none p95Estimator
 	for range 100 {
 		none.add(0)
 	}

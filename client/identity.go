@@ -52,9 +52,9 @@ func (ci *clusterIdentity) matches(r *pb.RingResponse) bool {
 		slices.ContainsFunc(r.GetNodes(), func(n *pb.NodeAddress) bool { return ci.members[string(n.GetId())] })
 }
 
-// updated returns a copy of the identity with the cluster ID and members learned from r, which must
+// withRing returns a copy of the identity with the cluster ID and members learned from r, which must
 // belong to this cluster.
-func (ci *clusterIdentity) updated(r *pb.RingResponse) *clusterIdentity {
+func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	var next clusterIdentity
 	if ci != nil {
 		next = *ci
@@ -72,9 +72,9 @@ func (ci *clusterIdentity) updated(r *pb.RingResponse) *clusterIdentity {
 	return &next
 }
 
-// acceptRing returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise it
+// checkRingCluster returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise it
 // updates the Client's identity.
-func (d *discovery) acceptRing(r *pb.RingResponse) error {
+func (d *discovery) checkRingCluster(r *pb.RingResponse) error {
 	for {
 		known := d.identity.Load()
 		if !known.matches(r) {
@@ -84,7 +84,7 @@ func (d *discovery) acceptRing(r *pb.RingResponse) error {
 				Metadata: map[string]string{frames.ExpectedClusterKey: hex.EncodeToString(known.id)},
 			})
 		}
-		if d.identity.CompareAndSwap(known, known.updated(r)) {
+		if d.identity.CompareAndSwap(known, known.withRing(r)) {
 			return nil
 		}
 	}
@@ -109,13 +109,13 @@ type clusterCheck struct {
 	// verifiedDial is the number of the last connection that was confirmed to reach the right
 	// cluster. The current connection is verified if the two are equal.
 	numDials, verifiedDial atomic.Uint64
-	// probeSem is a semaphore with one slot: concurrent calls share one verification.
-	probeSem chan struct{}
+	// verifySem is a semaphore with one slot: concurrent calls share one verification.
+	verifySem chan struct{}
 }
 
-// probeKey is the context key that marks the Ring call that verifies a connection. Its value is a
+// verifyCallKey is the context key that marks the Ring call that verifies a connection. Its value is a
 // *uint64 in which GetRequestMetadata stores the connection's sequence number.
-type probeKey struct{}
+type verifyCallKey struct{}
 
 // countDials wraps a dial function so that every new connection starts unverified.
 func (k *clusterCheck) countDials(dial func(context.Context, string) (net.Conn, error),
@@ -131,7 +131,7 @@ func (*clusterCheck) RequireTransportSecurity() bool { return false }
 
 // GetRequestMetadata implements credentials.PerRPCCredentials. If it fails, the call is not sent.
 func (k *clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	if conn, probe := ctx.Value(probeKey{}).(*uint64); probe {
+	if conn, probe := ctx.Value(verifyCallKey{}).(*uint64); probe {
 		*conn = k.numDials.Load()
 	} else if k.verifiedDial.Load() != k.numDials.Load() {
 		if err := k.verify(ctx); err != nil {
@@ -151,18 +151,18 @@ func (k *clusterCheck) verify(ctx context.Context) error {
 	if call.Method == pb.Cluster_Login_FullMethodName {
 		return nil // verifying needs a bearer token, which this Login call has yet to fetch
 	}
-	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, nil), refreshTimeout)
+	ctx, cancel := context.WithTimeout(metadata.NewOutgoingContext(ctx, nil), ringFetchTimeout)
 	defer cancel()
 	select {
-	case k.probeSem <- struct{}{}:
-		defer func() { <-k.probeSem }()
+	case k.verifySem <- struct{}{}:
+		defer func() { <-k.verifySem }()
 	case <-ctx.Done():
 		return status.FromContextError(ctx.Err()).Err()
 	}
 	if k.verifiedDial.Load() == k.numDials.Load() {
 		return nil
 	}
-	_, err := k.ring(ctx, k.client.discovery.topology.Load().knownEpoch())
+	_, err := k.fetchRingAndVerify(ctx, k.client.discovery.topology.Load().knownEpoch())
 	if err == nil {
 		return nil
 	}
@@ -190,15 +190,15 @@ func (k *clusterCheck) verify(ctx context.Context) error {
 	return status.Error(codes.Unavailable, failure.Message)
 }
 
-// ring fetches the node's ring, and thereby verifies the connection. It never returns the ring of
+// fetchRingAndVerify fetches the node's ring, and thereby verifies the connection. It never returns the ring of
 // another cluster. Its error is a gRPC status.
-func (k *clusterCheck) ring(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
+func (k *clusterCheck) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
 	var conn uint64
-	reply, err := k.cluster.Ring(context.WithValue(ctx, probeKey{}, &conn), &pb.RingRequest{KnownEpoch: knownEpoch})
+	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallKey{}, &conn), &pb.RingRequest{KnownEpoch: knownEpoch})
 	if err != nil {
 		return nil, err
 	}
-	if err := k.client.discovery.acceptRing(reply); err != nil {
+	if err := k.client.discovery.checkRingCluster(reply); err != nil {
 		return nil, err
 	}
 	k.verifiedDial.Store(conn)

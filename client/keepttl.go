@@ -25,9 +25,9 @@ func KeepTTL() CallOption {
 	}
 }
 
-// withTTL returns the TTL to send if the caller asks for t. That is t itself, unless the call uses
+// combineWithKeepTTL returns the TTL to send if the caller asks for t. That is t itself, unless the call uses
 // KeepTTL, in which case t applies only if the item has no value yet.
-func (o *callOptions) withTTL(t *pb.TimeToLive) *pb.TimeToLive {
+func (o *callOptions) combineWithKeepTTL(t *pb.TimeToLive) *pb.TimeToLive {
 	if o.ttl.GetKeep() != nil {
 		return keepTTLProto(t)
 	}
@@ -47,12 +47,12 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep} // older nodes reject None: false
 }
 
-// explainKeepTTL rewrites the error with which older nodes reject KeepTTL. For KeepTTL, and only
+// translateKeepTTLUnsupported rewrites the error with which older nodes reject KeepTTL. For KeepTTL, and only
 // then, this package sends a TTL with None set to false, which older nodes reject as invalid.
-func explainKeepTTL(e *Error) {
+func translateKeepTTLUnsupported(e *Error) {
 	if e.Reason == reasonInvalidArgument && (strings.Contains(e.Message, "must be a time or none") ||
 		strings.Contains(e.Message, "neither a time nor none")) {
 		e.Message = "the node's Starling version does not support preserving a TTL: upgrade all nodes"
-		e.matches = []error{ErrUnsupported}
+		e.sentinels = []error{ErrUnsupported}
 	}
 }

@@ -20,8 +20,8 @@ import (
 // returns [ErrUnsupported] if the server version does not support it.
 func (c *Client) Set(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
 	o := setOptions.parse(opts)
-	if o.context.IsZero() {
-		o.context = overwriteAllContext
+	if o.causalContext.IsZero() {
+		o.causalContext = overwriteAllContext
 	}
 	return c.put(ctx, "set", bucket, key, value, &o)
 }
@@ -52,12 +52,12 @@ func (c *Client) put(
 		return written, err
 	}
 	op := writeCall(name, bucket, key, len(value), o)
-	op.overwritesAll = o.context == overwriteAllContext
-	op.invalid = cmp.Or(op.invalid, validateTTL(o.ttl))
+	op.overwritesAll = o.causalContext == overwriteAllContext
+	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
 	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) sender[*pb.PutResponse] {
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
-			Context: o.context.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,
+			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 			return e.sendPut(ctx, request, opts...)
@@ -87,7 +87,7 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) sender[*pb.DeleteResponse] {
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
-			Context: o.context.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter),
+			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter),
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
 			return e.sendDelete(ctx, request, opts...)
@@ -107,14 +107,14 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // [WithExplain].
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
 	o := getOptions.parse(opts)
-	to := target{bucket: bucket, partition: key.Partition, spread: true}
+	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true}
 	op := call{
-		op: "get", to: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), hedge: true,
-		invalid: o.validateRead(),
+		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,
+		optionErr: o.validateRead(),
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
-	reply := c.direct.get(ctx, bucket, key, &o, &op)
+	reply := c.directReader.get(ctx, bucket, key, &o, &op)
 	if reply == nil {
 		request := &pb.GetRequest{Bucket: bucket, Key: key.proto(), Options: o.readProto(c.opts.datacenter)}
 		reply, err = invokeWithRetries(ctx, c, op, func(ctx context.Context, e *endpoint,
@@ -132,9 +132,9 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 // writes to an item are routed to the same live owner, which applies them one at a time.
 func writeCall(op, bucket string, key Key, bytes int, o *callOptions) call {
 	return call{
-		op: op, kind: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
+		opName: op, kind: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
 		callerSuppliedID: !o.requestID.IsZero(),
-		to:               target{bucket: bucket, partition: key.Partition},
-		invalid:          cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),
+		target:           routeTarget{bucket: bucket, partitionKey: key.Partition},
+		optionErr:        cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),
 	}
 }

@@ -9,21 +9,21 @@ import (
 )
 
 // Bounds of the adaptive concurrency limit, which applies to single-item calls with values of at
-// most maxLimitedBytes bytes. The limit adapts to the observed latency, and calls beyond it wait.
+// most maxThrottledValueBytes bytes. The limit adapts to the observed latency, and calls beyond it wait.
 // Limiting on the client matters because shedding a request costs a node a large fraction of the
 // work of serving it.
 const (
-	minConcurrency     = 2
-	initialConcurrency = 16
-	maxConcurrency     = 4096
-	maxLimitedBytes    = 64 << 10
+	minConcurrency         = 2
+	initialConcurrency     = 16
+	maxConcurrency         = 4096
+	maxThrottledValueBytes = 64 << 10
 )
 
-// acquireSlot acquires a concurrency slot for an attempt. Multi-item calls and large values are
+// acquireConcurrencySlot acquires a concurrency slot for an attempt. Multi-item calls and large values are
 // exempt because they are rare and slow.
-func (p *retryState) acquireSlot(ctx context.Context, e *endpoint) (*adaptive.Permit, error) {
-	if p.call.attemptTimeout == 0 || p.call.attemptTimeout > attemptTimeout(maxLimitedBytes) ||
-		p.call.kind == kindRead && e.session.hasLargeValues(p.call.to.bucket) {
+func (p *retryState) acquireConcurrencySlot(ctx context.Context, e *endpoint) (*adaptive.Permit, error) {
+	if p.call.attemptTimeout == 0 || p.call.attemptTimeout > attemptTimeout(maxThrottledValueBytes) ||
+		p.call.kind == kindRead && e.session.hasLargeValues(p.call.target.bucket) {
 		return nil, nil
 	}
 	return p.client.limiter.Acquire(ctx)
@@ -36,6 +36,6 @@ func throttledError(ctx context.Context, op string, cause error) *Error {
 	}
 	return &Error{
 		Op: op, Code: codes.ResourceExhausted, Message: "throttled by the client: " + cause.Error(),
-		matches: []error{ErrOverloaded},
+		sentinels: []error{ErrOverloaded},
 	}
 }

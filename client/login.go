@@ -69,16 +69,16 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
 // login. The present argument is the current password of the authenticated user.
 func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, c.opts.secretCall("set a password", kindOnce, opts), pb.ClusterClient.SetPassword,
+	_, err := invokeCluster(ctx, c, c.opts.secretCall("set a password", kindNonIdempotent, opts), pb.ClusterClient.SetPassword,
 		&pb.SetPasswordRequest{User: user, Password: password, Present: present})
 	return err
 }
 
 // secretCall describes a call that sends or returns a secret, and therefore requires TLS.
-func (o *options) secretCall(op string, kind kind, opts []CallOption) call {
+func (o *options) secretCall(op string, kind retrySafety, opts []CallOption) call {
 	out := adminCall(op, kind, opts)
-	if o.tls == nil && out.invalid == nil {
-		out.invalid = invalidError(reasonInvalidArgument,
+	if o.tls == nil && out.optionErr == nil {
+		out.optionErr = invalidOptionError(reasonInvalidArgument,
 			"passwords and tokens are sent over TLS only: open the client with WithTLS")
 	}
 	return out

@@ -8,9 +8,9 @@ import (
 	"time"
 )
 
-// callKinds lists the operations for which Stats keeps separate metrics. All remaining operations
+// statsOpNames lists the operations for which Stats keeps separate metrics. All remaining operations
 // are counted under the last entry, "other".
-var callKinds = [...]string{"get", "put", "set", "delete", "batch get", "batch put", "query", "scan", "other"}
+var statsOpNames = [...]string{"get", "put", "set", "delete", "batch get", "batch put", "query", "scan", "other"}
 
 // Call outcomes, in order of precedence. outcomeNames holds their names in Stats.
 const (
@@ -59,7 +59,7 @@ var latencyBounds = [...]time.Duration{
 
 // counters holds a Client's metrics. All are monotonic except the in-flight gauges.
 type counters struct {
-	calls                                   [len(callKinds)]callCounters
+	calls                                   [len(statsOpNames)]callCounters
 	retries, hedges, hedgesWon, directReads atomic.Uint64
 }
 
@@ -72,28 +72,28 @@ type callCounters struct {
 
 // callObserver tracks a call in flight for Stats and the Tracer.
 type callObserver struct {
-	counters *callCounters
-	tracer   *Tracer
-	began    time.Time
+	counters  *callCounters
+	tracer    *Tracer
+	startTime time.Time
 }
 
 // observeCall records the start of a call. The call must use the returned context.
 func (c *counters) observeCall(ctx context.Context, op *call, tracer *Tracer) (context.Context, callObserver) {
-	kind := slices.Index(callKinds[:], op.op)
+	kind := slices.Index(statsOpNames[:], op.opName)
 	if kind < 0 {
-		kind = len(callKinds) - 1
+		kind = len(statsOpNames) - 1
 	}
-	w := callObserver{counters: &c.calls[kind], tracer: tracer, began: time.Now()}
+	w := callObserver{counters: &c.calls[kind], tracer: tracer, startTime: time.Now()}
 	w.counters.inFlight.Add(1)
 	if w.tracer.Begin != nil {
-		ctx = w.tracer.Begin(ctx, TracedCall{Op: op.op, Bucket: op.to.bucket, Items: op.items})
+		ctx = w.tracer.Begin(ctx, TracedCall{Op: op.opName, Bucket: op.target.bucket, Items: op.batchSize})
 	}
 	return ctx, w
 }
 
 // end records the end of the call and the error returned to its caller.
 func (w *callObserver) end(ctx context.Context, err error) {
-	took := time.Since(w.began)
+	took := time.Since(w.startTime)
 	bucket, _ := slices.BinarySearch(latencyBounds[:], took)
 	w.counters.latency[bucket].Add(1)
 	w.counters.totalNanos.Add(int64(took))

@@ -12,7 +12,7 @@ type optionSet uint32
 const (
 	optR optionSet = 1 << iota
 	optW
-	optLevels
+	optConsistency
 	optMode
 	optDurability
 	optTTL
@@ -25,13 +25,13 @@ const (
 	optResolver
 	optLocal
 	optUsage
-	optLags
+	optPartitionLags
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
 const (
-	readOptions  = optR | optLevels | optMode | optTimeout
-	writeOptions = optW | optLevels | optMode | optDurability | optTimeout | optFence | optExplain
+	readOptions  = optR | optConsistency | optMode | optTimeout
+	writeOptions = optW | optConsistency | optMode | optDurability | optTimeout | optFence | optExplain
 
 	getOptions      = readOptions | optResolver | optExplain
 	scanOptions     = readOptions | optResolver
@@ -65,21 +65,21 @@ var optionKinds = []struct {
 	// only W to a read, or only R to a write, is a mistake and is rejected.
 	{optR, "R", func(o *callOptions) bool { return o.r != 0 && o.w == 0 }},
 	{optW, "W", func(o *callOptions) bool { return o.w != 0 && o.r == 0 }},
-	{optLevels, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
+	{optConsistency, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
 	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.mode != 0 }},
 	{optDurability, "WithDurability", func(o *callOptions) bool { return o.durability != 0 }},
 	{optTTL, "TTL, NoTTL, KeepTTL", func(o *callOptions) bool { return o.ttl != nil }},
 	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
-	{optContext, "WithContext", func(o *callOptions) bool { return !o.context.IsZero() }},
+	{optContext, "WithContext", func(o *callOptions) bool { return !o.causalContext.IsZero() }},
 	{optRequestID, "WithRequestID", func(o *callOptions) bool { return !o.requestID.IsZero() }},
 	{optCondition, "IfAbsent, IfPresent, IfVersion, IfValue, IfAtLeast",
 		func(o *callOptions) bool { return o.condition != nil }},
-	{optFence, "WithFence", func(o *callOptions) bool { return o.fence != 0 }},
+	{optFence, "WithFence", func(o *callOptions) bool { return o.fencingToken != 0 }},
 	{optExplain, "WithExplain", func(o *callOptions) bool { return o.explain }},
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
-	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.local }},
-	{optUsage, "WithUsage", func(o *callOptions) bool { return o.usage }},
-	{optLags, "PartitionLags", func(o *callOptions) bool { return o.partitionLags }},
+	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
+	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
+	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.partitionLags }},
 }
 
 // parse applies the options of a call that supports the set s. If any other option is present, the
@@ -87,12 +87,12 @@ var optionKinds = []struct {
 func (s optionSet) parse(opts []CallOption) callOptions {
 	var o callOptions
 	o.apply(opts)
-	if len(opts) == 0 || o.validated || o.invalid != nil {
+	if len(opts) == 0 || o.validated || o.optionErr != nil {
 		return o
 	}
 	for _, k := range optionKinds {
 		if s&k.kind == 0 && k.given(&o) {
-			o.invalid = invalidError(reasonInvalidArgument,
+			o.optionErr = invalidOptionError(reasonInvalidArgument,
 				"unsupported option (%s): this call supports %v", k.names, s)
 			break
 		}
@@ -111,7 +111,7 @@ func (s optionSet) String() string {
 	return strings.Join(names, ", ")
 }
 
-// validated is the CallOption that a composite call, such as Update, adds when it forwards options
+// markValidated is the CallOption that a composite call, such as Update, adds when it forwards options
 // that it has validated. The underlying reads and writes then ignore the options that they do not
 // support.
-func validated(o *callOptions) { o.validated = true }
+func markValidated(o *callOptions) { o.validated = true }

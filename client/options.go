@@ -128,13 +128,13 @@ type callOptions struct {
 	durability    Durability
 	ttl           *pb.TimeToLive
 	timeout       time.Duration
-	context       Context
+	causalContext Context
 	requestID     RequestID
 	condition     *pb.Condition
-	fence         uint64
+	fencingToken  uint64
 	explain       bool
-	local         bool
-	usage         bool
+	localOnly     bool
+	includeUsage  bool
 	partitionLags bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
 	// Resolver, even if it is nil.
@@ -143,8 +143,8 @@ type callOptions struct {
 	// validated is set if a composite call, such as Update, has already checked the options and is
 	// forwarding them to one of its reads or writes.
 	validated bool
-	// invalid is the error that any call with these options returns.
-	invalid *Error
+	// optionErr is the error that any call with these options returns.
+	optionErr *Error
 }
 
 // newCallOptions applies options without checking them. Calls use optionSet.parse.
@@ -157,7 +157,7 @@ func newCallOptions(opts []CallOption) callOptions {
 func (o *callOptions) apply(opts []CallOption) {
 	for i, opt := range opts {
 		if opt == nil {
-			o.invalid = invalidError(reasonInvalidArgument, "call option %d of %d is nil", i+1, len(opts))
+			o.optionErr = invalidOptionError(reasonInvalidArgument, "call option %d of %d is nil", i+1, len(opts))
 			continue
 		}
 		opt(o)
@@ -194,12 +194,12 @@ func WithDurability(d Durability) CallOption { return func(o *callOptions) { o.d
 // A new value does not inherit the TTL of the value that it replaces unless the write uses
 // [KeepTTL].
 func TTL(d time.Duration) CallOption {
-	return func(o *callOptions) { o.ttl = o.withTTL(timeToLive(d)) }
+	return func(o *callOptions) { o.ttl = o.combineWithKeepTTL(ttlProto(d)) }
 }
 
 // NoTTL writes a value that never expires, even if the bucket has a default TTL.
 func NoTTL() CallOption {
-	return func(o *callOptions) { o.ttl = o.withTTL(noTimeToLive()) }
+	return func(o *callOptions) { o.ttl = o.combineWithKeepTTL(noTTLProto()) }
 }
 
 // Timeout sets the time limit of a call, including all retries. The context's deadline still
@@ -210,7 +210,7 @@ func Timeout(d time.Duration) CallOption { return func(o *callOptions) { o.timeo
 // WithContext attaches a causal context to a put or delete. The write replaces the versions that c
 // covers, which are those seen by the call that returned c. In a linearizable bucket, the context
 // acts as a condition: the write fails with [ErrPrecondition] if the item has been written since.
-func WithContext(c Context) CallOption { return func(o *callOptions) { o.context = c } }
+func WithContext(c Context) CallOption { return func(o *callOptions) { o.causalContext = c } }
 
 // WithRequestID sets the request ID of a put or delete. Pass the ID of an earlier call to repeat
 // that call idempotently, or generate a new ID with [Client.NewRequestID]. The ID must be a UUIDv7.
@@ -222,10 +222,10 @@ func WithExplain() CallOption { return func(o *callOptions) { o.explain = true }
 
 // LocalOnly restricts [Client.Status], [Client.Hints], [Client.Tasks] and [Client.SlowRequests] to
 // the responding node's own information, without contacting other nodes.
-func LocalOnly() CallOption { return func(o *callOptions) { o.local = true } }
+func LocalOnly() CallOption { return func(o *callOptions) { o.localOnly = true } }
 
 // WithUsage makes [Client.ListBuckets] include the estimated item count and size of each bucket.
-func WithUsage() CallOption { return func(o *callOptions) { o.usage = true } }
+func WithUsage() CallOption { return func(o *callOptions) { o.includeUsage = true } }
 
 // PartitionLags makes [Client.Status] include the repair lag of each partition that the
 // responding node owns.

@@ -7,24 +7,24 @@ import (
 )
 
 const (
-	// A response is slow if it takes longer than both minSlowThreshold and slowFactor times the
+	// A response is slow if it takes longer than both minSlowThreshold and slowLatencyFactor times the
 	// typical latency across nodes.
-	slowFactor       = 4
-	minSlowThreshold = 50 * time.Millisecond
+	slowLatencyFactor = 4
+	minSlowThreshold  = 50 * time.Millisecond
 	// maxConsecutiveSlow is the number of consecutive slow responses after which a node is marked
 	// slow.
 	maxConsecutiveSlow = 2
-	// A pause on a node delays all calls in flight. If the pause lasts at most shortPause, all of
+	// A pause on a node delays all calls in flight. If the pause lasts at most maxToleratedPause, all of
 	// those calls together count as one slow response, so the node is not marked slow. Avoiding the
 	// node would cost more than the pause did. That is especially true in linearizable buckets,
 	// where switching coordinators costs extra round trips per item.
-	shortPause = 250 * time.Millisecond
-	// A slow node is probed after minEjection. The interval doubles, up to maxEjection, each time
+	maxToleratedPause = 250 * time.Millisecond
+	// A slow node is probed after minProbeDelay. The interval doubles, up to maxProbeDelay, each time
 	// the node is found slow again. It resets once the node has been healthy for
-	// ejectionResetWindow.
-	minEjection         = time.Second
-	maxEjection         = 30 * time.Second
-	ejectionResetWindow = 30 * time.Second
+	// probeDelayResetWindow.
+	minProbeDelay         = time.Second
+	maxProbeDelay         = 30 * time.Second
+	probeDelayResetWindow = 30 * time.Second
 )
 
 // outlierState tracks whether a node is much slower than the others. Such a node is marked slow
@@ -34,10 +34,10 @@ type outlierState struct {
 	consecutiveSlow int           // consecutive slow responses
 	lastSlowAt      time.Time     // time of the last slow response counted
 	ejected         bool
-	// While the node is marked slow, nextProbe is the time of the next probe and probeDelay is the
+	// While the node is marked slow, nextProbeAt is the time of the next probe and probeDelay is the
 	// interval between probes.
-	nextProbe  time.Time
-	probeDelay time.Duration
+	nextProbeAt time.Time
+	probeDelay  time.Duration
 	// readmittedAt is when the node last passed a probe and stopped being marked slow.
 	readmittedAt time.Time
 }
@@ -45,7 +45,7 @@ type outlierState struct {
 // slowThreshold returns the latency above which a response is slow, given the typical latency
 // across nodes (0 if unknown).
 func slowThreshold(typical time.Duration) time.Duration {
-	return max(slowFactor*typical, minSlowThreshold)
+	return max(slowLatencyFactor*typical, minSlowThreshold)
 }
 
 // recordLatency records the latency of a response or the duration of a timeout.
@@ -58,7 +58,7 @@ func (s *outlierState) recordLatency(d, typical time.Duration, now time.Time) {
 		s.consecutiveSlow = 0
 		return
 	}
-	if s.consecutiveSlow > 0 && d <= shortPause && now.Add(-d).Before(s.lastSlowAt) {
+	if s.consecutiveSlow > 0 && d <= maxToleratedPause && now.Add(-d).Before(s.lastSlowAt) {
 		return
 	}
 	s.lastSlowAt = now
@@ -72,12 +72,12 @@ func (s *outlierState) eject(now time.Time) {
 	if s.ejected {
 		return
 	}
-	if s.probeDelay == 0 || now.Sub(s.readmittedAt) > ejectionResetWindow {
-		s.probeDelay = minEjection
+	if s.probeDelay == 0 || now.Sub(s.readmittedAt) > probeDelayResetWindow {
+		s.probeDelay = minProbeDelay
 	} else {
-		s.probeDelay = min(2*s.probeDelay, maxEjection)
+		s.probeDelay = min(2*s.probeDelay, maxProbeDelay)
 	}
-	s.ejected, s.consecutiveSlow, s.nextProbe = true, 0, now.Add(s.probeDelay)
+	s.ejected, s.consecutiveSlow, s.nextProbeAt = true, 0, now.Add(s.probeDelay)
 }
 
 // onProbe records the result of probing a slow node.
@@ -86,8 +86,8 @@ func (s *outlierState) onProbe(healthy bool, now time.Time) {
 		return
 	}
 	if !healthy {
-		s.probeDelay = min(2*s.probeDelay, maxEjection)
-		s.nextProbe = now.Add(s.probeDelay)
+		s.probeDelay = min(2*s.probeDelay, maxProbeDelay)
+		s.nextProbeAt = now.Add(s.probeDelay)
 		return
 	}
 	s.ejected, s.readmittedAt, s.latency, s.consecutiveSlow = false, now, 0, 0
@@ -114,13 +114,13 @@ func (t *cachedDuration) get(now time.Time, compute func() time.Duration) time.D
 // medianLatency returns the median latency across nodes. It returns 0 until three nodes have
 // responded, because an outlier cannot be identified among fewer.
 func (p *pool) medianLatency(now time.Time) time.Duration {
-	return p.cachedLatency.get(now, func() time.Duration {
-		return medianTime(p.latencies(func(e *endpoint) time.Duration { return e.outlier.latency }), 3)
+	return p.cachedMedianLatency.get(now, func() time.Duration {
+		return medianDuration(p.latencies(func(e *endpoint) time.Duration { return e.outlier.latency }), 3)
 	})
 }
 
-// medianTime returns the median of times, or 0 if there are fewer than minSamples.
-func medianTime(times []time.Duration, minSamples int) time.Duration {
+// medianDuration returns the median of times, or 0 if there are fewer than minSamples.
+func medianDuration(times []time.Duration, minSamples int) time.Duration {
 	if len(times) < minSamples {
 		return 0
 	}

@@ -19,38 +19,38 @@ func TestSlowNodeIsEjected(t *testing.T) {
 	}
 	now = now.Add(slowThreshold(usual) + 1) // the next call has begun after that answer
 	s.recordLatency(slowThreshold(usual)+1, usual, now)
-	if !s.ejected || s.nextProbe != now.Add(minEjection) {
+	if !s.ejected || s.nextProbeAt != now.Add(minProbeDelay) {
 		t.Fatalf("%+v", s)
 	}
 
 	// It stays aside while trying it out shows it slow, ever longer.
 	for _, pause := range []time.Duration{2, 4, 8, 16, 30, 30} {
-		now = s.nextProbe
-		if s.onProbe(false, now); !s.ejected || s.nextProbe != now.Add(pause*time.Second) {
-			t.Fatalf("due after %v, want %v s", s.nextProbe.Sub(now), int(pause))
+		now = s.nextProbeAt
+		if s.onProbe(false, now); !s.ejected || s.nextProbeAt != now.Add(pause*time.Second) {
+			t.Fatalf("due after %v, want %v s", s.nextProbeAt.Sub(now), int(pause))
 		}
 	}
-	now = s.nextProbe
+	now = s.nextProbeAt
 	if s.onProbe(true, now); s.ejected || s.latency != 0 {
 		t.Fatalf("%+v", s)
 	}
 
 	// A relapse goes on where it was, a new trouble later begins anew.
-	now = now.Add(ejectionResetWindow)
+	now = now.Add(probeDelayResetWindow)
 	slowly(&s, now)
-	if s.nextProbe != now.Add(maxEjection) {
-		t.Errorf("aside for %v after a relapse", s.nextProbe.Sub(now))
+	if s.nextProbeAt != now.Add(maxProbeDelay) {
+		t.Errorf("aside for %v after a relapse", s.nextProbeAt.Sub(now))
 	}
 	s.onProbe(true, now)
-	now = now.Add(ejectionResetWindow + 1)
+	now = now.Add(probeDelayResetWindow + 1)
 	slowly(&s, now)
-	if s.nextProbe != now.Add(minEjection) {
-		t.Errorf("aside for %v long after the last time", s.nextProbe.Sub(now))
+	if s.nextProbeAt != now.Add(minProbeDelay) {
+		t.Errorf("aside for %v long after the last time", s.nextProbeAt.Sub(now))
 	}
 }
 
 func TestShortPauseCountsOnce(t *testing.T) {
-	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, shortPause: false, shortPause +
+	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, maxToleratedPause: false, maxToleratedPause +
 		1: true} {
 		now := time.Unix(1000, 0)
 		var s outlierState
@@ -93,13 +93,13 @@ func TestUniformLatencyEjectsNoNode(t *testing.T) {
 }
 
 func TestMedianTime(t *testing.T) {
-	if got := medianTime([]time.Duration{1, 1000}, 3); got != 0 {
+	if got := medianDuration([]time.Duration{1, 1000}, 3); got != 0 {
 		t.Errorf("of two: %v", got)
 	}
-	if got := medianTime([]time.Duration{900, 3, 800, 1, 2}, 3); got != 3 {
+	if got := medianDuration([]time.Duration{900, 3, 800, 1, 2}, 3); got != 3 {
 		t.Errorf("of five: %v", got)
 	}
-	if got := medianTime([]time.Duration{900, 3, 800, 1}, 3); got != 3 {
+	if got := medianDuration([]time.Duration{900, 3, 800, 1}, 3); got != 3 {
 		t.Errorf("of four: %v", got)
 	}
 }
@@ -109,7 +109,7 @@ func TestTimeoutReduction(t *testing.T) {
 		0: baseAttemptTimeout, time.Millisecond: minAttemptTimeout,
 		30 * time.Millisecond: 150 * time.Millisecond, time.Second: baseAttemptTimeout,
 	} {
-		if got := baseAttemptTimeout - timeoutReduction(typical); got != want {
+		if got := baseAttemptTimeout - attemptTimeoutReduction(typical); got != want {
 			t.Errorf("patience of %v where %v is typical, want %v", got, typical, want)
 		}
 	}

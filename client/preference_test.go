@@ -12,11 +12,11 @@ import (
 // first those of both. A map from before the move names the old ones.
 func TestRoutesDuringRebalance(t *testing.T) {
 	var members []ring.Member
-	known := &topology{byID: map[ring.NodeID]nodeRoute{}, buckets: map[string]bucketRoute{"b": {id: 7, n: 3}}}
+	known := &topology{nodesByID: map[ring.NodeID]nodeRoute{}, buckets: map[string]bucketRoute{"b": {id: 7, replicationFactor: 3}}}
 	for i := range 7 {
 		id := ring.NodeID{byte(i + 1)}
 		members = append(members, ring.Member{ID: id, Weight: 1})
-		known.byID[id] = nodeRoute{addr: fmt.Sprint(id)}
+		known.nodesByID[id] = nodeRoute{addr: fmt.Sprint(id)}
 	}
 	plan := func(members []ring.Member, version uint64, previous *ring.Layout, partitions int) *ring.Layout {
 		t.Helper()
@@ -45,15 +45,15 @@ func TestRoutesDuringRebalance(t *testing.T) {
 			base, next := from.Owners(from.PartitionOf(token), 3), to.Owners(to.PartitionOf(token), 3)
 			inBoth := func(r nodeRoute) bool {
 				in := func(ids []ring.NodeID) bool {
-					return slices.ContainsFunc(ids, func(id ring.NodeID) bool { return known.byID[id].addr == r.addr })
+					return slices.ContainsFunc(ids, func(id ring.NodeID) bool { return known.nodesByID[id].addr == r.addr })
 				}
 				return in(base) && in(next)
 			}
 			known.epoch = joint
-			rows, owners := known.preference("b", key)
+			rows, owners := known.preferenceList("b", key)
 			var want []string
 			for _, id := range append(slices.Clone(base), next...) {
-				want = append(want, known.byID[id].addr)
+				want = append(want, known.nodesByID[id].addr)
 			}
 			var got []string
 			both := 0
@@ -70,7 +70,7 @@ func TestRoutesDuringRebalance(t *testing.T) {
 				t.Fatalf("%s, key %d: %d rows, owners %v, want %v", name, i, len(rows), got, want)
 			}
 			known.epoch = ring.Genesis(from)
-			if rows, owners := known.preference("b", key); owners != 3 || rows[0].addr != known.byID[base[0]].addr {
+			if rows, owners := known.preferenceList("b", key); owners != 3 || rows[0].addr != known.nodesByID[base[0]].addr {
 				t.Fatalf("key %d by the map from before: %v", i, rows)
 			}
 		}

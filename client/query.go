@@ -103,9 +103,9 @@ func (r *Range) narrowToPrefix() {
 // matching items, including any that a Resolver dropped from the page.
 func (c *Client) queryPage(
 	ctx context.Context, request *pb.QueryRequest, prefix []byte, o *callOptions,
-) (page Page, sent int, err error) {
-	to := target{bucket: request.GetBucket(), partition: request.GetPartitionKey(), spread: true}
-	reply, err := invoke(ctx, c, call{op: "query", to: to, timeout: o.timeout, invalid: o.validateRead()},
+) (page Page, numMatched int, err error) {
+	to := routeTarget{bucket: request.GetBucket(), partitionKey: request.GetPartitionKey(), roundRobin: true}
+	reply, err := invoke(ctx, c, call{opName: "query", target: to, timeout: o.timeout, optionErr: o.validateRead()},
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.QueryResponse, error) {
 			return e.kv.Query(ctx, request, opts...)
 		})

@@ -47,7 +47,7 @@ type Recovery struct {
 func (c *Client) Recover(
 	ctx context.Context, survivors []string, document []byte, opts ...CallOption,
 ) (*Recovery, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("recover", kindOnce, opts), pb.ClusterClient.Recover,
+	reply, err := invokeCluster(ctx, c, adminCall("recover", kindNonIdempotent, opts), pb.ClusterClient.Recover,
 		&pb.RecoverRequest{Survivors: survivors, Document: document})
 	if err != nil {
 		return nil, err

@@ -20,7 +20,7 @@ type idGenerator struct {
 
 func (g *idGenerator) generate() (RequestID, error) {
 	if g.rand == nil {
-		return RequestID{}, invalidError(reasonInvalidArgument,
+		return RequestID{}, invalidOptionError(reasonInvalidArgument,
 			"cannot generate a request ID because the client was opened with RandomFrom(nil): "+
 				"omit that option, or pass WithRequestID to each write").withOp("request id")
 	}
@@ -72,7 +72,7 @@ func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes 
 func invokeWrite[T any](
 	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) sender[T],
 ) (reply T, id RequestID, err error) {
-	if op.requestID, err = c.ids.forCall(o); err != nil {
+	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)

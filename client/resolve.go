@@ -124,7 +124,7 @@ func (r Resolver) resolve(op string, key Key, versions []Version) (one, resolved
 		return nil, versions, nil
 	case err != nil:
 		return nil, nil, &Error{
-			Op: op, Code: codes.FailedPrecondition, cause: err, matches: []error{ErrSiblings},
+			Op: op, Code: codes.FailedPrecondition, cause: err, sentinels: []error{ErrSiblings},
 			Message: fmt.Sprintf("failed to resolve the %d siblings of %v: %v", len(versions), key, err),
 		}
 	}

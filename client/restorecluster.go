@@ -69,11 +69,11 @@ func (c *Client) RestoreCluster(
 	if !r.At.IsZero() {
 		request.AtMs = max(r.At.UnixMilli(), 1) // 0 would select the latest second
 	}
-	op := adminCall("restore cluster", kindOnce, opts)
+	op := adminCall("restore cluster", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreCluster, request)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == codes.Unimplemented {
-		e.Message, e.matches = "the node's Starling version cannot restore a whole cluster: upgrade all nodes",
+		e.Message, e.sentinels = "the node's Starling version cannot restore a whole cluster: upgrade all nodes",
 			[]error{ErrUnsupported}
 	}
 	if err != nil {

@@ -10,17 +10,17 @@ import (
 	"github.com/starling-db/starling/internal/backoff"
 )
 
-// kind classifies a call by whether it is safe to retry.
-type kind uint8
+// retrySafety classifies a call by whether it is safe to retry.
+type retrySafety uint8
 
 const (
 	// kindRead marks a call that has no side effects.
-	kindRead kind = iota
+	kindRead retrySafety = iota
 	// kindWrite marks a call that is idempotent, either inherently or through its request ID.
 	kindWrite
-	// kindOnce marks a call that is not idempotent. It may be resent only if the previous attempt
+	// kindNonIdempotent marks a call that is not idempotent. It may be resent only if the previous attempt
 	// is known to have had no effect.
-	kindOnce
+	kindNonIdempotent
 )
 
 // retryAction is the retry decision after a failed attempt.
@@ -31,24 +31,24 @@ const (
 	noRetry retryAction = iota
 	// retryNextNode means retry immediately on another node.
 	retryNextNode
-	// retryOneOtherNode means retry once on another node, whose view of the cluster may differ.
-	retryOneOtherNode
+	// retryOnceOnOtherNode means retry once on another node, whose view of the cluster may differ.
+	retryOnceOnOtherNode
 	// retryAfterBackoff means retry after a backoff.
 	retryAfterBackoff
 )
 
-// attempt describes a failed attempt.
-type attempt struct {
+// failedAttempt describes a failed attempt.
+type failedAttempt struct {
 	err *Error
-	// sent is true if the request may have reached a node.
-	sent bool
+	// maybeSent is true if the request may have reached a node.
+	maybeSent bool
 }
 
 // hadNoEffect reports whether the attempt is known to have had no effect.
-func (a attempt) hadNoEffect() bool {
+func (a failedAttempt) hadNoEffect() bool {
 	switch a.err.Reason {
 	case "":
-		return !a.sent
+		return !a.maybeSent
 	case reasonOutcomeUnknown, reasonInternal:
 		return false
 	}
@@ -58,13 +58,13 @@ func (a attempt) hadNoEffect() bool {
 // exemptFromBudget reports whether the next attempt is exempt from the retry budget. It is exempt
 // if the failed attempt put no load on the client's cluster, either because it was never sent or
 // because it reached a node of another cluster.
-func (a attempt) exemptFromBudget() bool {
-	return !a.sent && a.err.Reason == "" || a.err.fromOtherCluster()
+func (a failedAttempt) exemptFromBudget() bool {
+	return !a.maybeSent && a.err.Reason == "" || a.err.fromOtherCluster()
 }
 
 // classify decides how to proceed after a failed attempt.
-func (a attempt) classify(k kind) retryAction {
-	if k == kindOnce && !a.hadNoEffect() || a.err.Is(ErrClosed) {
+func (a failedAttempt) classify(k retrySafety) retryAction {
+	if k == kindNonIdempotent && !a.hadNoEffect() || a.err.Is(ErrClosed) {
 		return noRetry
 	}
 	switch a.err.Reason {
@@ -79,7 +79,7 @@ func (a attempt) classify(k kind) retryAction {
 			return retryNextNode
 		}
 	case reasonQuorumUnavailable, reasonDiskFull:
-		return retryOneOtherNode
+		return retryOnceOnOtherNode
 	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch:
 		return retryAfterBackoff
 	case "":
@@ -122,9 +122,9 @@ func attemptTimeout(bytes int) time.Duration {
 	return baseAttemptTimeout + time.Duration(bytes)*time.Second/minBytesPerSecond
 }
 
-// timeoutReduction returns the amount by which to shorten the attempt timeout, given the typical
+// attemptTimeoutReduction returns the amount by which to shorten the attempt timeout, given the typical
 // latency (0 if unknown).
-func timeoutReduction(typical time.Duration) time.Duration {
+func attemptTimeoutReduction(typical time.Duration) time.Duration {
 	if typical == 0 {
 		return 0
 	}
@@ -143,14 +143,14 @@ const (
 // retryBudget is a token bucket that limits retries to a fraction of a Client's calls, which
 // prevents retry storms.
 type retryBudget struct {
-	mu    sync.Mutex
-	spent float64
+	mu          sync.Mutex
+	tokensSpent float64
 }
 
 // deposit credits the budget for a successful call.
 func (b *retryBudget) deposit() {
 	b.mu.Lock()
-	b.spent = max(b.spent-retriesPerSuccess, 0)
+	b.tokensSpent = max(b.tokensSpent-retriesPerSuccess, 0)
 	b.mu.Unlock()
 }
 
@@ -158,16 +158,16 @@ func (b *retryBudget) deposit() {
 func (b *retryBudget) hasHeadroom() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.spent < maxRetryBurst/2
+	return b.tokensSpent < maxRetryBurst/2
 }
 
 // tryWithdraw spends one retry. It returns false if the budget is exhausted.
 func (b *retryBudget) tryWithdraw() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.spent+1 > maxRetryBurst {
+	if b.tokensSpent+1 > maxRetryBurst {
 		return false
 	}
-	b.spent++
+	b.tokensSpent++
 	return true
 }

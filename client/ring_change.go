@@ -201,7 +201,7 @@ func plannedFromProto(by *pb.PlannedN) PlannedN {
 func (c *Client) ApplyChanges(
 	ctx context.Context, plan string, opts ...CallOption,
 ) (epoch uint64, task string, err error) {
-	op := adminCall("apply changes", kindOnce, opts)
+	op := adminCall("apply changes", kindNonIdempotent, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.ApplyChanges, &pb.ApplyChangesRequest{Plan: plan})
 	return reply.GetEpoch(), reply.GetTask(), err
 }
@@ -211,7 +211,7 @@ func (c *Client) ApplyChanges(
 //
 // Supported options: [Timeout].
 func (c *Client) AbortMove(ctx context.Context, opts ...CallOption) (epoch uint64, err error) {
-	reply, err := invokeCluster(ctx, c, adminCall("abort move", kindOnce, opts),
+	reply, err := invokeCluster(ctx, c, adminCall("abort move", kindNonIdempotent, opts),
 		pb.ClusterClient.AbortMove, &pb.AbortMoveRequest{})
 	return reply.GetEpoch(), err
 }

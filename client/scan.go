@@ -36,7 +36,7 @@ func (c *Client) Scan(ctx context.Context, bucket string, s ScanOptions, opts ..
 		o.timeout = c.opts.timeout
 	}
 	return func(yield func(Page, error) bool) {
-		r := scan{client: c, bucket: bucket, options: s, call: &o}
+		r := scanStream{client: c, bucket: bucket, options: s, callOpts: &o}
 		defer r.close()
 		for {
 			page, err := r.next(ctx)
@@ -54,12 +54,12 @@ func (c *Client) Scan(ctx context.Context, bucket string, s ScanOptions, opts ..
 	}
 }
 
-// scan holds the stream of a running scan and the position at which to resume if the stream breaks.
-type scan struct {
-	client  *Client
-	bucket  string
-	options ScanOptions
-	call    *callOptions
+// scanStream holds the stream of a running scan and the position at which to resume if the stream breaks.
+type scanStream struct {
+	client   *Client
+	bucket   string
+	options  ScanOptions
+	callOpts *callOptions
 
 	// stream is nil before the first page and after a failure.
 	stream grpc.ServerStreamingClient[pb.ScanResponse]
@@ -70,11 +70,11 @@ type scan struct {
 }
 
 // next returns the next page, io.EOF after the last, or the error that ended the scan.
-func (r *scan) next(ctx context.Context) (Page, error) {
+func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if r.finished {
 		return Page{}, io.EOF
 	}
-	op := call{op: "scan", to: target{bucket: r.bucket}, timeout: r.call.timeout, invalid: r.call.validateRead()}
+	op := call{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout, optionErr: r.callOpts.validateRead()}
 	reply, err := invoke(ctx, r.client, op,
 		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.ScanResponse, error) {
 			return r.receive(valuesContext{ctx, tryCtx}, tryCtx, e)
@@ -89,7 +89,7 @@ func (r *scan) next(ctx context.Context) (Page, error) {
 	items := itemsFromProto(reply.GetItems())
 	page := Page{Items: items, Resume: reply.GetResumeToken(), Progress: reply.GetProgress()}
 	if !r.options.KeysOnly {
-		page.Items = r.client.opts.resolverFor(r.bucket, r.call).resolveItems(op.op, items)
+		page.Items = r.client.opts.resolverFor(r.bucket, r.callOpts).resolveItems(op.opName, items)
 	}
 	r.options.Resume = page.Resume
 	if r.options.Limit > 0 {
@@ -112,13 +112,13 @@ func (c valuesContext) Value(key any) any { return c.values.Value(key) }
 // receive reads one reply, first opening a stream to e if necessary. It returns a nil reply at the
 // end of the stream. scanCtx bounds the stream's lifetime, and tryCtx bounds the wait for this
 // reply.
-func (r *scan) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.ScanResponse, error) {
+func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.ScanResponse, error) {
 	if r.stream == nil {
 		var ctx context.Context
 		ctx, r.cancel = context.WithCancel(scanCtx)
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
 			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(max(r.options.Limit, 0)),
-			KeysOnly: r.options.KeysOnly, Options: r.call.readProto(r.client.opts.datacenter),
+			KeysOnly: r.options.KeysOnly, Options: r.callOpts.readProto(r.client.opts.datacenter),
 		})
 		if err != nil {
 			r.close()
@@ -140,7 +140,7 @@ func (r *scan) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.ScanRe
 	return reply, nil
 }
 
-func (r *scan) close() {
+func (r *scanStream) close() {
 	if r.cancel != nil {
 		r.cancel()
 	}

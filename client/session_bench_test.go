@@ -40,7 +40,7 @@ func benchmark(b *testing.B, call func(b *testing.B, c *client.Client, key clien
 	var keys atomic.Int64
 	for _, mode := range []string{"session", "unary"} {
 		b.Run(mode, func(b *testing.B) {
-			c := cluster.In(b).Client()
+			c := cluster.ForSubtest(b).Client()
 			if mode == "unary" {
 				c.WithoutSessions()
 			}

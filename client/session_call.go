@@ -41,9 +41,9 @@ type callGroup struct {
 	done      chan struct{} // has capacity for one signal per call
 }
 
-// headerBytes is the maximum protobuf overhead per call in a frame: the request's tag and length,
+// maxCallOverheadBytes is the maximum protobuf overhead per call in a frame: the request's tag and length,
 // plus a tag and a varint each for its ID and its timeout.
-const headerBytes = 1 + 5 + 2*(1+10)
+const maxCallOverheadBytes = 1 + 5 + 2*(1+10)
 
 func newSessionCall(kind protowire.Number, request proto.Message, size int) *sessionCall {
 	c := &sessionCall{done: make(chan struct{}, 1)}
@@ -60,7 +60,7 @@ func (c *sessionCall) encode(kind protowire.Number, request proto.Message, size 
 		c.err = errUseUnary // invalid UTF-8: let a unary RPC report the error
 	}
 	c.body = b[:len(b)+size]
-	c.size = len(c.body) + headerBytes
+	c.size = len(c.body) + maxCallOverheadBytes
 }
 
 // fieldTraceparent is the field number of SessionRequest.traceparent.
@@ -78,8 +78,8 @@ func (s *session) addTraceparent(ctx context.Context, c *sessionCall) {
 	}
 }
 
-// end signals the caller that the call is complete. Either reply or err must be set.
-func (c *sessionCall) end(now time.Time) {
+// complete signals the caller that the call is complete. Either reply or err must be set.
+func (c *sessionCall) complete(now time.Time) {
 	c.endedAt = now
 	failed := c.err != nil || c.reply.GetError() != nil
 	c.completed.Store(true) // ownership passes to the caller
@@ -90,8 +90,8 @@ func (c *sessionCall) end(now time.Time) {
 	}
 }
 
-// outcome returns the result of a completed call.
-func (c *sessionCall) outcome() (*pb.SessionReply, error) {
+// result returns the result of a completed call.
+func (c *sessionCall) result() (*pb.SessionReply, error) {
 	if c.err != nil {
 		return nil, c.err
 	}
@@ -100,10 +100,10 @@ func (c *sessionCall) outcome() (*pb.SessionReply, error) {
 	}
 	st := status.FromProto(c.reply.GetError())
 	if newError("", "", st).Metadata["ask_again_by"] != "" {
-		return nil, errLargeReply
+		return nil, errRetryAsUnaryGet
 	}
 	if st.Code() == codes.OK {
 		st = status.New(codes.Internal, "the node returned an error without a status code")
 	}
-	return nil, &sessionError{status: st, sent: true}
+	return nil, &sessionError{status: st, maybeSent: true}
 }

@@ -130,8 +130,8 @@ func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
 		t.Fatal(err)
 	}
 	e.kv = pb.NewKVClient(conn)
-	e.session.running = &r.all
-	e.session.open = func(ctx context.Context) (sessionClient, error) {
+	e.session.goroutines = &r.all
+	e.session.openStream = func(ctx context.Context) (sessionClient, error) {
 		if r.gate != nil {
 			select {
 			case <-r.gate:
@@ -178,9 +178,9 @@ func (r *rig) wantGet(key string) {
 func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bool) {
 	t.Helper()
 	if got := newError("", "", status.Convert(err)); err == nil || got.Code != code || got.Reason != reason ||
-		sentInSession(err) != sent {
+		maybeSentInSession(err) != sent {
 		t.Errorf("error %v with reason %q, sent %v; want %v, %q, %v", err, got.Reason,
-			sentInSession(err), code, reason, sent)
+			maybeSentInSession(err), code, reason, sent)
 	}
 }
 
@@ -188,7 +188,7 @@ func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bo
 func (r *rig) sizes() (queued, pending int) {
 	r.session.mu.Lock()
 	defer r.session.mu.Unlock()
-	return len(r.queue), len(r.pending)
+	return len(r.queue), len(r.inFlight)
 }
 
 func (r *rig) eventually(what string, cond func() bool) {

@@ -24,15 +24,15 @@ func (s *session) submit(c *sessionCall) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		return &sessionError{status: errClosing}
+		return &sessionError{status: statusClosing}
 	}
 	if len(s.queue) >= maxQueuedCalls || s.queuedBytes > 0 && s.queuedBytes+c.size > maxQueuedBytes {
 		return &sessionError{status: status.New(codes.Unavailable, "too many calls are queued for this node")}
 	}
 	if s.cancel == nil {
 		ctx, cancel := context.WithCancel(context.Background())
-		s.cancel, s.pending, s.wake = cancel, make(map[uint64]*sessionCall), make(chan struct{}, 1)
-		s.running.Go(func() { s.run(ctx, cancel) })
+		s.cancel, s.inFlight, s.wakeWriterCh = cancel, make(map[uint64]*sessionCall), make(chan struct{}, 1)
+		s.goroutines.Go(func() { s.run(ctx, cancel) })
 	}
 	s.lastID++
 	c.id = s.lastID
@@ -45,11 +45,11 @@ func (s *session) submit(c *sessionCall) error {
 // abandon removes a call from the session. The first result is true if the request may have reached
 // the node. The second is false if there was nothing to remove because the call had already
 // completed.
-func (s *session) abandon(c *sessionCall) (sent, open bool) {
+func (s *session) abandon(c *sessionCall) (sent, removed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pending[c.id] == c {
-		delete(s.pending, c.id)
+	if s.inFlight[c.id] == c {
+		delete(s.inFlight, c.id)
 		s.wakeWriter()
 		return true, true
 	}
@@ -63,20 +63,20 @@ func (s *session) abandon(c *sessionCall) (sent, open bool) {
 }
 
 func (s *session) wakeWriter() {
-	workers.Notify(s.wake)
+	workers.Notify(s.wakeWriterCh)
 }
 
-// sessionFailure converts the final status of a stream to the error for one of its calls. A node
+// callErrorFromStreamStatus converts the final status of a stream to the error for one of its calls. A node
 // that is shutting down reports NOT_READY, which guarantees that it has not executed any unanswered
 // call. After any other failure, the outcome of a sent call is unknown.
-func sessionFailure(end *status.Status, sent bool) error {
+func callErrorFromStreamStatus(end *status.Status, sent bool) error {
 	if end.Code() == codes.Unimplemented { // gRPC reports this before any request is read
 		return errUseUnary
 	}
 	if cause := newError("", "", end); sent && cause.Reason != reasonNotReady && !cause.fromOtherCluster() {
 		end = status.New(end.Code(), end.Message()) // drop the session's reason, which does not apply to the call
 	}
-	return &sessionError{status: end, sent: sent}
+	return &sessionError{status: end, maybeSent: sent}
 }
 
 // run serves a stream until it breaks, then fails all remaining calls.
@@ -89,33 +89,33 @@ func (s *session) run(ctx context.Context, cancel context.CancelFunc) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		end = errClosing
+		end = statusClosing
 	}
 	now := time.Now()
 	for _, c := range s.queue {
-		c.err = sessionFailure(end, false)
-		c.end(now)
+		c.err = callErrorFromStreamStatus(end, false)
+		c.complete(now)
 	}
-	for _, c := range s.pending {
-		c.err = sessionFailure(end, true)
-		c.end(now)
+	for _, c := range s.inFlight {
+		c.err = callErrorFromStreamStatus(end, true)
+		c.complete(now)
 	}
-	s.cancel, s.queue, s.pending, s.queuedBytes = nil, nil, nil, 0
+	s.cancel, s.queue, s.inFlight, s.queuedBytes = nil, nil, nil, 0
 }
 
 // runStream opens a stream, runs its reader and writer, and returns its final status.
 func (s *session) runStream(ctx context.Context, cancel context.CancelFunc) *status.Status {
-	st, err := s.open(ctx)
+	st, err := s.openStream(ctx)
 	if err != nil {
 		return streamEndStatus(err)
 	}
 	ended := make(chan error, 1)
 	go func() {
-		err := s.read(st)
+		err := s.readLoop(st)
 		cancel() // unblock the writer
 		ended <- err
 	}()
-	s.write(ctx, st)
+	s.writeLoop(ctx, st)
 	cancel()
 	return streamEndStatus(<-ended) // only the reader receives the stream's status
 }
@@ -135,13 +135,13 @@ func streamEndStatus(err error) *status.Status {
 	return status.New(codes.Unavailable, "the session failed: "+st.Code().String()+": "+st.Message())
 }
 
-// write sends queued calls, one frame at a time, until the stream ends.
-func (s *session) write(ctx context.Context, st sessionClient) {
+// writeLoop sends queued calls, one frame at a time, until the stream ends.
+func (s *session) writeLoop(ctx context.Context, st sessionClient) {
 	for ctx.Err() == nil {
 		frame := s.nextFrame()
 		if frame == nil {
 			select {
-			case <-s.wake:
+			case <-s.wakeWriterCh:
 				runtime.Gosched() // let runnable callers add their calls to this frame
 			case <-ctx.Done():
 			}
@@ -160,7 +160,7 @@ func (s *session) write(ctx context.Context, st sessionClient) {
 func (s *session) nextFrame() *pb.SessionRequests {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	count, bytes := frames.BatchSize(s.queue, maxSessionCalls-len(s.pending), maxFrameBytes, func(c *sessionCall) int {
+	count, bytes := frames.BatchSize(s.queue, maxSessionCalls-len(s.inFlight), maxFrameBytes, func(c *sessionCall) int {
 		return c.size
 	})
 	if count == 0 {
@@ -177,15 +177,15 @@ func (s *session) nextFrame() *pb.SessionRequests {
 		r.ProtoReflect().SetUnknown(c.body)
 		c.body = nil // release the request while waiting for the reply
 		frame.Requests[i] = r
-		s.pending[c.id] = c
+		s.inFlight[c.id] = c
 	}
 	s.queue = slices.Delete(s.queue, 0, count)
 	s.queuedBytes -= bytes
 	return frame
 }
 
-// read delivers replies to their callers until the stream ends.
-func (s *session) read(st sessionClient) error {
+// readLoop delivers replies to their callers until the stream ends.
+func (s *session) readLoop(st sessionClient) error {
 	var done []*sessionCall
 	for {
 		frame, err := st.Recv()
@@ -195,7 +195,7 @@ func (s *session) read(st sessionClient) error {
 		done = s.matchReplies(frame.GetReplies(), done[:0])
 		now := time.Now()
 		for _, c := range done {
-			c.end(now)
+			c.complete(now)
 		}
 		clear(done)
 	}
@@ -205,12 +205,12 @@ func (s *session) read(st sessionClient) error {
 func (s *session) matchReplies(replies []*pb.SessionReply, done []*sessionCall) []*sessionCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.queue) > 0 && len(s.pending) >= maxSessionCalls {
+	if len(s.queue) > 0 && len(s.inFlight) >= maxSessionCalls {
 		s.wakeWriter()
 	}
 	for _, r := range replies {
-		if c := s.pending[r.GetId()]; c != nil {
-			delete(s.pending, r.GetId())
+		if c := s.inFlight[r.GetId()]; c != nil {
+			delete(s.inFlight, r.GetId())
 			c.reply = r
 			done = append(done, c)
 		}

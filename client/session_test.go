@@ -107,7 +107,7 @@ func testSessionFrameIsProtobuf(t *testing.T) {
 				Body: &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{Bucket: "b"}},
 			}},
 	}
-	s := session{pending: make(map[uint64]*sessionCall)}
+	s := session{inFlight: make(map[uint64]*sessionCall)}
 	want := &pb.SessionRequests{}
 	size := 0
 	for _, q := range requests {
@@ -243,8 +243,8 @@ func TestSessionBreaks(t *testing.T) {
 // A session that can't be opened fails its calls, which were never sent.
 func TestSessionDoesNotOpen(t *testing.T) {
 	r := newRig(t)
-	works := r.open
-	r.open = func(context.Context) (sessionClient, error) {
+	works := r.openStream
+	r.openStream = func(context.Context) (sessionClient, error) {
 		return nil, status.Error(codes.Unavailable, "connection refused")
 	}
 	for range 3 {
@@ -252,7 +252,7 @@ func TestSessionDoesNotOpen(t *testing.T) {
 		wantFailed(t, err, codes.Unavailable, "", false)
 	}
 	r.eventually("the last attempt is over", func() bool { return !r.hasStream() })
-	r.open = works
+	r.openStream = works
 	r.wantGet("k")
 }
 
@@ -262,11 +262,11 @@ func TestSessionUnknownToTheNode(t *testing.T) {
 	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
 		t.Error(err)
 	}
-	if r.accepts(1) {
+	if r.canCarry(1) {
 		t.Error("the next call tries a session again")
 	}
 	r.unaryUntil.Store(time.Now().UnixNano())
-	if !r.accepts(1) || !r.accepts(maxSessionRequestBytes) || r.accepts(maxSessionRequestBytes+1) {
+	if !r.canCarry(1) || !r.canCarry(maxSessionRequestBytes) || r.canCarry(maxSessionRequestBytes+1) {
 		t.Error("which calls go over the session is decided wrongly")
 	}
 }
@@ -460,7 +460,7 @@ func TestSessionLargeReply(t *testing.T) {
 			t.Errorf("%v, %v; %d gets by themselves, want %d", got, err, alone, step.alone)
 		}
 	}
-	r.largeUntil.Store("b", time.Now())
+	r.largeValuesUntil.Store("b", time.Now())
 	if _, err := r.sendGet(t.Context(), getOf("k")); err != nil || r.node.alone.Load() != 2 {
 		t.Errorf("%v; the bucket is remembered for longer than it should", err)
 	}

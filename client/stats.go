@@ -98,7 +98,7 @@ func (c *Client) Stats() Stats {
 		Compared: c.counters.directReads.Load(),
 		Nodes:    c.discovery.nodeStats(time.Now()),
 	}
-	for i, name := range callKinds {
+	for i, name := range statsOpNames {
 		if calls := c.counters.calls[i].stats(); calls.InFlight > 0 || len(calls.Outcomes) > 0 {
 			s.Calls[name] = calls
 			s.InFlight += calls.InFlight
@@ -139,9 +139,9 @@ func (d *discovery) nodeStats(now time.Time) []NodeStats {
 	t := d.topology.Load()
 	ranks := make(map[string]livenessRank, len(t.nodes))
 	for _, row := range t.nodes {
-		ranks[row.addr] = row.rank
+		ranks[row.addr] = row.liveness
 	}
-	endpoints := d.pool.all()
+	endpoints := d.pool.allEndpoints()
 	nodes := make([]NodeStats, 0, len(ranks)+len(d.seeds))
 	for addr := range d.addresses(t) {
 		n := NodeStats{Addr: addr}

@@ -137,7 +137,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 		req.NodeId = scope.Node[:]
 	}
 	// Do not retry, because a second task would duplicate the work.
-	reply, err := invokeCluster(ctx, c, adminCall("start repair", kindOnce, opts), pb.ClusterClient.StartRepair, req)
+	reply, err := invokeCluster(ctx, c, adminCall("start repair", kindNonIdempotent, opts), pb.ClusterClient.StartRepair, req)
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +148,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 //
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) {
-	req := &pb.ListTasksRequest{Local: newCallOptions(opts).local}
+	req := &pb.ListTasksRequest{Local: newCallOptions(opts).localOnly}
 	reply, err := invokeCluster(ctx, c, adminCall("tasks", kindRead, opts, optLocal), pb.ClusterClient.ListTasks, req)
 	if err != nil {
 		return nil, err

@@ -35,18 +35,18 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	if err != nil {
 		return nil, fmt.Errorf("failed to load certificates from %s: %w", dir, err)
 	}
-	var last atomic.Pointer[clientFiles]
+	var last atomic.Pointer[tlsFiles]
 	last.Store(first)
-	reload := func() *clientFiles {
+	reload := func() *tlsFiles {
 		if next, err := readTLS(dir); err == nil {
 			last.Store(next)
 		}
 		return last.Load()
 	}
-	config := identity.ClientTLSConfig(func() identity.Trust { return reload().trust })
+	config := identity.ClientTLSConfig(func() identity.TrustPolicy { return reload().trust })
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		files := last.Load() // loaded when the node's certificate was verified
-		if err := files.check(); err != nil {
+		if err := files.verifyClientCert(); err != nil {
 			return nil, fmt.Errorf("invalid client certificate: %w", err)
 		}
 		return &files.cert, nil
@@ -54,13 +54,13 @@ func LoadTLS(dir string) (*tls.Config, error) {
 	return config, nil
 }
 
-// clientFiles holds the parsed contents of a certificate directory.
-type clientFiles struct {
-	trust identity.Trust
+// tlsFiles holds the parsed contents of a certificate directory.
+type tlsFiles struct {
+	trust identity.TrustPolicy
 	cert  tls.Certificate // empty if there is no client certificate
 }
 
-func readTLS(dir string) (*clientFiles, error) {
+func readTLS(dir string) (*tlsFiles, error) {
 	text, err := os.ReadFile(filepath.Join(dir, caFile))
 	if err != nil {
 		return nil, err
@@ -69,8 +69,8 @@ func readTLS(dir string) (*clientFiles, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", caFile, err)
 	}
-	f := &clientFiles{
-		trust: identity.Trust{Roots: x509.NewCertPool(), Cluster: identity.ClusterName(roots), Now: time.Now},
+	f := &tlsFiles{
+		trust: identity.TrustPolicy{Roots: x509.NewCertPool(), Cluster: identity.ClusterName(roots), Now: time.Now},
 	}
 	for _, root := range roots {
 		f.trust.Roots.AddCert(root)
@@ -95,15 +95,15 @@ func readTLS(dir string) (*clientFiles, error) {
 		return nil, fmt.Errorf("%s: %w", user+certSuffix, err)
 	}
 	f.trust.Cluster = name.Cluster
-	if err := f.check(); err != nil {
+	if err := f.verifyClientCert(); err != nil {
 		return nil, fmt.Errorf("%s: %w", user+certSuffix, err)
 	}
 	return f, nil
 }
 
-// check validates the client certificate as a node would, because a node cannot report why it
+// verifyClientCert validates the client certificate as a node would, because a node cannot report why it
 // rejects one.
-func (f *clientFiles) check() error {
+func (f *tlsFiles) verifyClientCert() error {
 	if f.cert.Leaf == nil {
 		return nil
 	}

@@ -11,24 +11,24 @@ import (
 type topology struct {
 	epoch *ring.Epoch
 	// nodes lists the nodes in the order of the Ring reply.
-	nodes   []nodeRoute
-	byID    map[ring.NodeID]nodeRoute
-	buckets map[string]bucketRoute
+	nodes     []nodeRoute
+	nodesByID map[ring.NodeID]nodeRoute
+	buckets   map[string]bucketRoute
 }
 
 // nodeRoute holds the routing information for a node.
 type nodeRoute struct {
 	addr       string
 	datacenter string
-	rank       livenessRank
+	liveness   livenessRank
 }
 
 // bucketRoute holds the routing information for a bucket: its ID, replication factor and default
 // read level.
 type bucketRoute struct {
-	id uint64
-	n  int
-	r  Level
+	id                uint64
+	replicationFactor int
+	defaultReadLevel  Level
 }
 
 // livenessRank ranks nodes for routing; lower is better.
@@ -56,9 +56,9 @@ func rankLiveness(l pb.Liveness) livenessRank {
 // that has not joined a cluster has no epoch, in which case calls go to any node.
 func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) {
 	t := &topology{
-		nodes:   make([]nodeRoute, 0, len(reply.GetNodes())),
-		byID:    make(map[ring.NodeID]nodeRoute, len(reply.GetNodes())),
-		buckets: make(map[string]bucketRoute, len(reply.GetBuckets())),
+		nodes:     make([]nodeRoute, 0, len(reply.GetNodes())),
+		nodesByID: make(map[ring.NodeID]nodeRoute, len(reply.GetNodes())),
+		buckets:   make(map[string]bucketRoute, len(reply.GetBuckets())),
 	}
 	switch {
 	case len(reply.GetEpoch()) > 0:
@@ -74,25 +74,25 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 		if n.GetClientAddr() == "" {
 			continue
 		}
-		row := nodeRoute{
+		node := nodeRoute{
 			addr: n.GetClientAddr(), datacenter: ring.Datacenter(n.GetZone()),
-			rank: rankLiveness(n.GetLiveness()),
+			liveness: rankLiveness(n.GetLiveness()),
 		}
 		known := len(n.GetId()) == len(ring.NodeID{})
 		if known && t.epoch != nil {
 			// Consistency levels use the zone recorded in the ring, even if the node has since
 			// restarted in another zone.
 			if name, member := t.epoch.DatacenterOf(ring.NodeID(n.GetId())); member {
-				row.datacenter = name
+				node.datacenter = name
 			}
 		}
-		t.nodes = append(t.nodes, row)
+		t.nodes = append(t.nodes, node)
 		if known {
-			t.byID[ring.NodeID(n.GetId())] = row
+			t.nodesByID[ring.NodeID(n.GetId())] = node
 		}
 	}
 	for _, b := range reply.GetBuckets() {
-		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), n: int(b.GetN()), r: levelFromProto(b.GetR())}
+		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()), defaultReadLevel: levelFromProto(b.GetR())}
 	}
 	return t, nil
 }
@@ -100,7 +100,7 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 // numAlive returns the number of nodes that the responding node considers alive.
 func (t *topology) numAlive() (n int) {
 	for _, row := range t.nodes {
-		if row.rank == rankAlive {
+		if row.liveness == rankAlive {
 			n++
 		}
 	}
@@ -125,39 +125,39 @@ func (t *topology) knownEpoch() *uint64 {
 	return &t.epoch.Number
 }
 
-// preference returns the preference list for a partition key, and the number of owners at its
+// preferenceList returns the preference list for a partition key, and the number of owners at its
 // start. During a rebalance, the owners include both the old and the new owners, and nodes that are
 // both come first. It returns nil if the ring or bucket is unknown.
-func (t *topology) preference(bucket string, partition []byte) (rows []nodeRoute, owners int) {
+func (t *topology) preferenceList(bucket string, partition []byte) (nodes []nodeRoute, owners int) {
 	b, ok := t.buckets[bucket]
 	if !ok || t.epoch == nil {
 		return nil, 0
 	}
 	p := t.epoch.PartitionOf(ring.TokenOf(b.id, partition))
-	group := t.epoch.Column(b.id, b.n)
+	group := t.epoch.Column(b.id, b.replicationFactor)
 	active := len(t.epoch.ActiveOwners(p, group))
 	ids := t.epoch.Preference(p, group)
-	rows = make([]nodeRoute, 0, len(ids))
+	nodes = make([]nodeRoute, 0, len(ids))
 	for i, id := range ids {
-		row, ok := t.byID[id]
+		row, ok := t.nodesByID[id]
 		if !ok {
 			continue
 		}
-		rows = append(rows, row)
+		nodes = append(nodes, row)
 		if i < active {
 			owners++
 		}
 	}
-	return rows, owners
+	return nodes, owners
 }
 
-// target holds the properties of a call that determine its route. A nil partition means any node.
-type target struct {
-	bucket    string
-	partition []byte
-	// spread selects round-robin among the owners. Otherwise the first live owner is used, so that
+// routeTarget holds the properties of a call that determine its route. A nil partition means any node.
+type routeTarget struct {
+	bucket       string
+	partitionKey []byte
+	// roundRobin selects round-robin among the owners. Otherwise the first live owner is used, so that
 	// all writes to an item have the same coordinator.
-	spread bool
+	roundRobin bool
 	// avoidAddr is the address of a node to try last.
 	avoidAddr string
 	// seedsFirst tries the addresses passed to Open first, in order, because a user who inspects
@@ -169,22 +169,22 @@ type target struct {
 // owners, other live nodes, suspect nodes, seed addresses and dead nodes. Within each liveness
 // rank, nodes in the client's datacenter come first. Nodes that the Client is avoiding move to the
 // end. The result is never empty.
-func (d *discovery) route(to target) []string {
+func (d *discovery) route(to routeTarget) []string {
 	t := d.topology.Load()
-	var rows []nodeRoute
+	var nodes []nodeRoute
 	owners := 0
-	if to.partition != nil {
-		rows, owners = t.preference(to.bucket, to.partition)
+	if to.partitionKey != nil {
+		nodes, owners = t.preferenceList(to.bucket, to.partitionKey)
 	}
-	if len(rows) == 0 {
-		rows, owners, to.spread = t.nodes, len(t.nodes), true
+	if len(nodes) == 0 {
+		nodes, owners, to.roundRobin = t.nodes, len(t.nodes), true
 	}
 	offset := 0
-	if to.spread && owners > 0 {
+	if to.roundRobin && owners > 0 {
 		offset = int(d.roundRobin.Add(1) % uint64(owners))
 	}
-	r := router{
-		now: time.Now(), pool: d.pool, lastAddr: to.avoidAddr, seen: make(map[string]bool, len(rows)+len(d.seeds)),
+	r := routeBuilder{
+		now: time.Now(), pool: d.pool, avoidAddr: to.avoidAddr, seen: make(map[string]bool, len(nodes)+len(d.seeds)),
 	}
 	if to.seedsFirst {
 		r.addAll(d.seeds)
@@ -194,30 +194,30 @@ func (d *discovery) route(to target) []string {
 			r.addAll(d.seeds)
 		}
 		if d.datacenter != "" {
-			r.addNodes(rows, owners, offset, func(row *nodeRoute) bool {
-				return row.rank == g && row.datacenter == d.datacenter
+			r.addNodes(nodes, owners, offset, func(row *nodeRoute) bool {
+				return row.liveness == g && row.datacenter == d.datacenter
 			})
 		}
-		r.addNodes(rows, owners, offset, func(row *nodeRoute) bool { return row.rank == g })
+		r.addNodes(nodes, owners, offset, func(row *nodeRoute) bool { return row.liveness == g })
 	}
 	return append(r.preferred, r.avoided...)
 }
 
-// router builds a route, the ordered list of distinct node addresses that a call tries.
-type router struct {
+// routeBuilder builds a route, the ordered list of distinct node addresses that a call tries.
+type routeBuilder struct {
 	now                time.Time
 	pool               *pool
-	lastAddr           string // address of a node to try last
+	avoidAddr          string // address of a node to try last
 	seen               map[string]bool
 	preferred, avoided []string
 }
 
-func (r *router) add(addr string) {
+func (r *routeBuilder) add(addr string) {
 	if r.seen[addr] {
 		return
 	}
 	r.seen[addr] = true
-	if addr == r.lastAddr || r.pool.avoided(addr, r.now) {
+	if addr == r.avoidAddr || r.pool.shouldAvoid(addr, r.now) {
 		r.avoided = append(r.avoided, addr)
 		return
 	}
@@ -226,19 +226,19 @@ func (r *router) add(addr string) {
 
 // addNodes appends to the route the address of each node for which match returns true. The owners
 // come first, rotated by offset.
-func (r *router) addNodes(rows []nodeRoute, owners, offset int, match func(*nodeRoute) bool) {
-	for i := range rows {
+func (r *routeBuilder) addNodes(nodes []nodeRoute, owners, offset int, match func(*nodeRoute) bool) {
+	for i := range nodes {
 		at := i
 		if i < owners {
 			at = (i + offset) % owners
 		}
-		if match(&rows[at]) {
-			r.add(rows[at].addr)
+		if match(&nodes[at]) {
+			r.add(nodes[at].addr)
 		}
 	}
 }
 
-func (r *router) addAll(addrs []string) {
+func (r *routeBuilder) addAll(addrs []string) {
 	for _, addr := range addrs {
 		r.add(addr)
 	}

@@ -31,20 +31,20 @@ import (
 func (c *Client) Touch(
 	ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption,
 ) (*Updated, error) {
-	return toucher{client: c, name: "touch", bucket: bucket, key: key}.run(ctx, TTL(ttl), opts)
+	return toucher{client: c, opName: "touch", bucket: bucket, key: key}.run(ctx, TTL(ttl), opts)
 }
 
 // Persist removes the time to live from an item's value, so that it never expires. It otherwise
 // behaves like [Client.Touch].
 func (c *Client) Persist(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Updated, error) {
-	return toucher{client: c, name: "persist", bucket: bucket, key: key}.run(ctx, NoTTL(), opts)
+	return toucher{client: c, opName: "persist", bucket: bucket, key: key}.run(ctx, NoTTL(), opts)
 }
 
 // toucher performs one Touch or Persist.
 type toucher struct {
 	client *Client
-	// name is the operation name in errors.
-	name   string
+	// opName is the operation name in errors.
+	opName string
 	bucket string
 	key    Key
 }
@@ -53,22 +53,22 @@ type toucher struct {
 func (t toucher) run(ctx context.Context, ttl CallOption, opts []CallOption) (_ *Updated, err error) {
 	o := touchOptions.parse(opts)
 	ttl(&o)
-	if invalid := cmp.Or(o.invalid, validateTTL(o.ttl)); invalid != nil {
-		return nil, invalid.withOp(t.name)
+	if invalid := cmp.Or(o.optionErr, validateTTL(o.ttl)); invalid != nil {
+		return nil, invalid.withOp(t.opName)
 	}
 	ctx, cancel := t.client.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	opts, o.timeout = append(slices.Clone(opts), ttl, Timeout(0), validated), 0
+	opts, o.timeout = append(slices.Clone(opts), ttl, Timeout(0), markValidated), 0
 
 	// The request lists the versions that were read, so that a delayed attempt cannot touch a newer
 	// value. The last attempt omits the list and touches whichever versions are current, so that
 	// writes to a hot key cannot starve the call.
-	backoff, uncertain := newBackoff(), false
+	backoff, maybeApplied := newBackoff(), false
 	// If an earlier attempt may have taken effect, report an unknown outcome. The failure of the
 	// last attempt does not rule that out, because only linearizable buckets deduplicate touches.
 	defer func() {
-		if e, ok := errors.AsType[*Error](err); ok && uncertain && !e.Is(ErrOutcomeUnknown) && !e.Is(ErrStaleToken) {
-			err = (&Error{Op: t.name, Code: e.Code, Message: e.Message}).unknownOutcome()
+		if e, ok := errors.AsType[*Error](err); ok && maybeApplied && !e.Is(ErrOutcomeUnknown) && !e.Is(ErrStaleToken) {
+			err = (&Error{Op: t.opName, Code: e.Code, Message: e.Message}).asOutcomeUnknown()
 		}
 	}()
 	for try := 1; ; try++ {
@@ -78,18 +78,18 @@ func (t toucher) run(ctx context.Context, ttl CallOption, opts []CallOption) (_ 
 		}
 		value, err := current.Value()
 		if err != nil {
-			return nil, &Error{Op: t.name, Code: codes.Aborted, Message: err.Error(), cause: err}
+			return nil, &Error{Op: t.opName, Code: codes.Aborted, Message: err.Error(), cause: err}
 		}
 		var versions []*pb.Dot
 		if try < maxTouchTries {
 			versions = liveDots(current)
 		}
-		w, err := t.send(ctx, versions, &o, &uncertain)
+		w, err := t.send(ctx, versions, &o, &maybeApplied)
 		switch {
 		case err == nil:
 			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
 		case errors.Is(err, ErrUnsupported):
-			return t.byUpdate(ctx, opts)
+			return t.touchViaUpdate(ctx, opts)
 		case !isWriteConflict(err) || try == maxTouchTries || !workers.Sleep(ctx, backoff.next()):
 			return nil, err
 		}
@@ -118,14 +118,14 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 // which case no attempt has taken effect, regardless of earlier errors. It sets *uncertain if a
 // failed attempt may have taken effect.
 func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, uncertain *bool) (*Written, error) {
-	op := writeCall(t.name, t.bucket, t.key, 0, o)
-	id, err := t.client.ids.forCall(o)
+	op := writeCall(t.opName, t.bucket, t.key, 0, o)
+	id, err := t.client.requestIDs.forCall(o)
 	if err != nil {
 		return nil, err
 	}
 	op.requestID = id
 	request := &pb.TouchRequest{
-		Bucket: t.bucket, Key: t.key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fence,
+		Bucket: t.bucket, Key: t.key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fencingToken,
 		RequestId: id[:], Again: op.callerSuppliedID, Options: o.writeProto(t.client.opts.datacenter),
 	}
 	request.Options.R = o.r.proto() // the coordinator also reads the item
@@ -134,7 +134,7 @@ func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, u
 		reply, err := e.kv.Touch(ctx, request, opts...)
 		request.Again, unsupported = true, status.Code(err) == codes.Unimplemented
 		if err != nil && !unsupported &&
-			!(attempt{err: newError(t.name, e.addr, status.Convert(err)), sent: true}).hadNoEffect() {
+			!(failedAttempt{err: newError(t.opName, e.addr, status.Convert(err)), maybeSent: true}).hadNoEffect() {
 			*uncertain = true
 		}
 		return reply, err
@@ -150,12 +150,12 @@ func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, u
 	return writtenFromPut(id, reply), nil
 }
 
-// byUpdate changes the TTL by rewriting the value with Update, for clusters with nodes that do not
+// touchViaUpdate changes the TTL by rewriting the value with Update, for clusters with nodes that do not
 // support Touch. opts include the new TTL.
-func (t toucher) byUpdate(ctx context.Context, opts []CallOption) (*Updated, error) {
+func (t toucher) touchViaUpdate(ctx context.Context, opts []CallOption) (*Updated, error) {
 	done, err := t.client.Update(ctx, t.bucket, t.key, (*Result).Value, opts...)
 	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {
-		err = e.withOp(t.name)
+		err = e.withOp(t.opName)
 	}
 	return done, err
 }

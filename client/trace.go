@@ -67,8 +67,8 @@ func Trace(t Tracer) Option {
 // traceparent is the name of the W3C Trace Context header.
 const traceparent = "traceparent"
 
-// withParent is an interceptor that adds the traceparent header to unary RPCs.
-func (t *Tracer) withParent(
+// traceparentInterceptor is an interceptor that adds the traceparent header to unary RPCs.
+func (t *Tracer) traceparentInterceptor(
 	ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker,
 	opts ...grpc.CallOption,
 ) error {
@@ -78,9 +78,9 @@ func (t *Tracer) withParent(
 	return invoke(ctx, method, req, reply, conn, opts...)
 }
 
-// traced wraps send so that each request is reported to the Tracer. ctx is the call's context. A
+// withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's context. A
 // request to any node other than first is a hedge.
-func traced[T any](ctx context.Context, p *retryState, first *endpoint, send sender[T]) sender[T] {
+func withAttemptTracing[T any](ctx context.Context, p *retryState, first *endpoint, send sender[T]) sender[T] {
 	onAttempt := p.client.opts.tracer.Attempt
 	if onAttempt == nil {
 		return send
@@ -90,7 +90,7 @@ func traced[T any](ctx context.Context, p *retryState, first *endpoint, send sen
 		reply, err := send(tryCtx, e, opts...)
 		a.Took = time.Since(a.Began)
 		if err != nil {
-			a.Err = newError(p.call.op, e.addr, status.Convert(err))
+			a.Err = newError(p.call.opName, e.addr, status.Convert(err))
 		}
 		onAttempt(ctx, a)
 		return reply, err

@@ -164,9 +164,9 @@ func (r *Result) Siblings() bool { return len(r.Versions) > 1 }
 // Value returns the item's value. It returns [ErrNotFound] if the item has no value and
 // [ErrSiblings] if it has more than one. Tombstones are ignored, so a write takes precedence over a
 // concurrent delete.
-func (r *Result) Value() ([]byte, error) { return oneValue(r.Versions) }
+func (r *Result) Value() ([]byte, error) { return singleValue(r.Versions) }
 
-func oneValue(versions []Version) ([]byte, error) {
+func singleValue(versions []Version) ([]byte, error) {
 	var one *Version
 	for i := range versions {
 		if versions[i].Tombstone {
@@ -210,7 +210,7 @@ func (i *Item) Value() ([]byte, error) {
 	if i.Unresolved != nil {
 		return nil, i.Unresolved
 	}
-	return oneValue(i.Versions)
+	return singleValue(i.Versions)
 }
 
 // Written is the result of a write.

@@ -83,7 +83,7 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 		Apply: r.Apply,
 	}
 	// Do not retry: the duration depends on the archive's size, and another node would start over.
-	op := adminCall("start undo", kindOnce, opts)
+	op := adminCall("start undo", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)
 	if err != nil {

@@ -67,18 +67,18 @@ func (c *Client) Update(ctx context.Context, bucket string, key Key,
 	change func(current *Result) ([]byte, error), opts ...CallOption,
 ) (*Updated, error) {
 	o := updateOptions.parse(opts)
-	if o.invalid != nil {
-		return nil, o.invalid.withOp("update")
+	if o.optionErr != nil {
+		return nil, o.optionErr.withOp("update")
 	}
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	u := update{
+	u := updateCall{
 		client: c, bucket: bucket, key: key, requestID: o.requestID, readsLeft: maxUpdateReads,
-		opts: append(append([]CallOption(nil), opts...), Timeout(0), validated),
+		opts: append(append([]CallOption(nil), opts...), Timeout(0), markValidated),
 	}
-	done, err := u.change(ctx, change)
+	done, err := u.readModifyWrite(ctx, change)
 	for backoff := newBackoff(); isWriteConflict(err) && o.requestID.IsZero() && workers.Sleep(ctx, backoff.next()); {
-		done, err = u.change(ctx, change)
+		done, err = u.readModifyWrite(ctx, change)
 	}
 	if err != nil {
 		return nil, err
@@ -95,8 +95,8 @@ func isWriteConflict(err error) bool {
 	return errors.Is(err, ErrPrecondition) && !errors.Is(err, ErrStaleToken)
 }
 
-// update holds the state of an Update call.
-type update struct {
+// updateCall holds the state of an Update call.
+type updateCall struct {
 	client    *Client
 	bucket    string
 	key       Key
@@ -107,8 +107,8 @@ type update struct {
 	readsLeft int
 }
 
-// change reads the item, applies f and writes the result.
-func (u *update) change(ctx context.Context, f func(*Result) ([]byte, error)) (*Updated, error) {
+// readModifyWrite reads the item, applies f and writes the result.
+func (u *updateCall) readModifyWrite(ctx context.Context, f func(*Result) ([]byte, error)) (*Updated, error) {
 	current, err := u.read(ctx)
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (u *update) change(ctx context.Context, f func(*Result) ([]byte, error)) (*
 // resolveSiblings writes back the resolved value until no siblings remain or the reads are
 // exhausted, and updates done. It ignores errors because the change itself is already written, and
 // the next reader resolves any remaining siblings.
-func (u *update) resolveSiblings(ctx context.Context, done *Updated) {
+func (u *updateCall) resolveSiblings(ctx context.Context, done *Updated) {
 	backoff := newBackoff()
 	for done.Versions > 1 && u.readsLeft > 0 {
 		// Every client that wrote one of the siblings runs this loop. The random delay lets one of
@@ -169,13 +169,13 @@ func (u *update) resolveSiblings(ctx context.Context, done *Updated) {
 	}
 }
 
-func (u *update) read(ctx context.Context) (*Result, error) {
+func (u *updateCall) read(ctx context.Context) (*Result, error) {
 	u.readsLeft--
 	return u.client.Get(ctx, u.bucket, u.key, u.opts...)
 }
 
 // write writes a value or tombstone that replaces the versions covered by seen.
-func (u *update) write(ctx context.Context, seen Context, value []byte, remove bool, id RequestID) (*Updated, error) {
+func (u *updateCall) write(ctx context.Context, seen Context, value []byte, remove bool, id RequestID) (*Updated, error) {
 	opts := append(append([]CallOption(nil), u.opts...), WithContext(seen), WithRequestID(id))
 	if remove {
 		w, err := u.client.Delete(ctx, u.bucket, u.key, opts...)

@@ -14,11 +14,11 @@ import (
 // This file validates the values passed to options. The client rejects a value only if every node
 // would reject it too. option_set.go decides which options a call supports.
 
-// invalidError returns the error for an invalid option. reason is the one that a node would return.
-func invalidError(reason, format string, args ...any) *Error {
+// invalidOptionError returns the error for an invalid option. reason is the one that a node would return.
+func invalidOptionError(reason, format string, args ...any) *Error {
 	return &Error{
 		Code: codes.InvalidArgument, Reason: reason, Message: fmt.Sprintf(format, args...),
-		matches: sentinels[reason],
+		sentinels: sentinelsByReason[reason],
 	}
 }
 
@@ -48,16 +48,16 @@ func (o *options) validate() error {
 
 // validateRead validates the options for a read.
 func (o *callOptions) validateRead() *Error {
-	if o.invalid != nil {
-		return o.invalid
+	if o.optionErr != nil {
+		return o.optionErr
 	}
 	return validateLevel("R", o.r)
 }
 
 // validateWrite validates the options for a put or delete.
 func (o *callOptions) validateWrite() *Error {
-	if o.invalid != nil {
-		return o.invalid
+	if o.optionErr != nil {
+		return o.optionErr
 	}
 	return cmp.Or(validateLevel("W", o.w), validateLevel("R", o.r))
 }
@@ -67,7 +67,7 @@ func validateLevel(name string, l Level) *Error {
 	if l <= ring.MaxReplicas && l > invalidLevel {
 		return nil
 	}
-	return invalidError(reasonInvalidConsistency,
+	return invalidOptionError(reasonInvalidConsistency,
 		"invalid consistency level (%s = %v): must be a replica count from 1 to %d or a named level", name, l,
 		ring.MaxReplicas)
 }
@@ -81,7 +81,7 @@ func validateTTL(t *pb.TimeToLive) *Error {
 	if !ok || causal.CheckTTL(ms.Ms) {
 		return nil
 	}
-	return invalidError(reasonInvalidArgument, "invalid TTL of %d ms: must be from 1 ms to 36,500 days", ms.Ms)
+	return invalidOptionError(reasonInvalidArgument, "invalid TTL of %d ms: must be from 1 ms to 36,500 days", ms.Ms)
 }
 
 // validateRequestID rejects an ID that is not a UUIDv7. The zero ID means that none was set.
@@ -90,7 +90,7 @@ func validateRequestID(id RequestID) *Error {
 		return nil
 	}
 	if _, err := causal.ParseRequestID(id[:]); err != nil {
-		return invalidError(reasonInvalidArgument, "WithRequestID: %v is not a UUIDv7: use an ID from NewRequestID", id)
+		return invalidOptionError(reasonInvalidArgument, "WithRequestID: %v is not a UUIDv7: use an ID from NewRequestID", id)
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ import (
 // The client refuses exactly what nodes refuse for a bucket with as many replicas as there can be.
 func TestClientValidationMatchesServer(t *testing.T) {
 	for l := Level(-10); l <= 300; l++ {
-		_, ok := metadata.Resolve(l.proto(), ring.MaxReplicas)
+		_, ok := metadata.ResolveConsistency(l.proto(), ring.MaxReplicas)
 		if l == Default {
 			ok = true // nothing is sent, and the bucket's own holds
 		}
@@ -22,12 +22,12 @@ func TestClientValidationMatchesServer(t *testing.T) {
 	const longest = 36_500 * 24 * time.Hour
 	for _, d := range []time.Duration{-longest, -time.Millisecond, -1, 0, 1, time.Millisecond, longest, longest + 1,
 		1<<63 - 1, -1 << 63} {
-		_, ok := metadata.ResolveTTL(timeToLive(d), 0)
-		if refused := validateTTL(timeToLive(d)) != nil; refused == ok {
+		_, ok := metadata.ResolveTTL(ttlProto(d), 0)
+		if refused := validateTTL(ttlProto(d)) != nil; refused == ok {
 			t.Errorf("TTL %v: refused by the client %v, taken by nodes %v", d, refused, ok)
 		}
 	}
-	if validateTTL(nil) != nil || validateTTL(noTimeToLive()) != nil {
+	if validateTTL(nil) != nil || validateTTL(noTTLProto()) != nil {
 		t.Error("a put that says nothing, or that its value never expires, is refused")
 	}
 }

@@ -87,8 +87,8 @@ func FuzzTopology(f *testing.F) {
 		if err != nil {
 			return
 		}
-		topology.preference("b", []byte("k"))
-		topology.preference("other", nil)
+		topology.preferenceList("b", []byte("k"))
+		topology.preferenceList("other", nil)
 	})
 }
 

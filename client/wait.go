@@ -10,12 +10,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// pollTimeout limits one long poll of WaitChange. The first node gets half of this time before
+// longPollTimeout limits one long poll of WaitChange. The first node gets half of this time before
 // another node is tried.
-const pollTimeout = 30 * time.Second
+const longPollTimeout = 30 * time.Second
 
-// A node answers a long poll shortly before the call's deadline, at most replyMargin before it.
-const replyMargin = 100 * time.Millisecond
+// A node answers a long poll shortly before the call's deadline, at most longPollReplyMargin before it.
+const longPollReplyMargin = 100 * time.Millisecond
 
 // WaitChange blocks until the current version of an item in a linearizable bucket differs from
 // known, and returns that version. It returns nil if the item was deleted or has expired. Obtain
@@ -44,18 +44,18 @@ func (c *Client) WaitChange(
 		request.Known = &pb.Dot{Actor: uint64(known.Actor), Hlc: uint64(known.HLC)}
 	}
 	op := call{
-		op: "wait for a change", to: target{bucket: bucket, partition: key.Partition, spread: true},
-		timeout: pollTimeout, invalid: o.invalid,
+		opName: "wait for a change", target: routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true},
+		timeout: longPollTimeout, optionErr: o.optionErr,
 	}
-	maxSilence := initialMaxSilence
+	maxSilence := initialPingTimeout
 	for {
-		reply, silent, err := c.pollChange(ctx, op, request, maxSilence)
-		if silent != nil { // fail over, and double maxSilence in case all nodes are merely slow
-			silent.markFailed(time.Now())
-			op.to.avoidAddr, maxSilence = silent.addr, 2*maxSilence
+		reply, unresponsiveNode, err := c.pollChange(ctx, op, request, maxSilence)
+		if unresponsiveNode != nil { // fail over, and double maxSilence in case all nodes are merely slow
+			unresponsiveNode.markFailed(time.Now())
+			op.target.avoidAddr, maxSilence = unresponsiveNode.addr, 2*maxSilence
 			continue
 		}
-		maxSilence = initialMaxSilence
+		maxSilence = initialPingTimeout
 		switch {
 		case err != nil:
 			return nil, translateUnsupported(err)
@@ -68,9 +68,9 @@ func (c *Client) WaitChange(
 		case reply.GetChanged():
 			return nil, nil
 		}
-		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < replyMargin {
+		if deadline, ok := ctx.Deadline(); ok && time.Until(deadline) < longPollReplyMargin {
 			<-ctx.Done() // nodes reply shortly before the deadline, so another poll is pointless
-			return nil, contextError(ctx, op.op)
+			return nil, contextError(ctx, op.opName)
 		}
 	}
 }
@@ -82,11 +82,11 @@ func (c *Client) pollChange(ctx context.Context, op call, request *pb.WaitChange
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (reply *pb.WaitChangeResponse, err error) {
-			err = e.whileResponsive(ctx, maxSilence, func(ctx context.Context) (err error) {
+			err = e.pollWhileResponsive(ctx, maxSilence, func(ctx context.Context) (err error) {
 				reply, err = e.kv.WaitChange(ctx, request, opts...)
 				return err
 			})
-			if errors.Is(err, errSilent) {
+			if errors.Is(err, errNodeUnresponsive) {
 				silent, err = e, nil
 			}
 			return reply, err

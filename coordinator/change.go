@@ -23,12 +23,12 @@ type ChangeRequest struct {
 
 // ChangeResult is the outcome of a write to a linearizable item.
 type ChangeResult struct {
-	// Refused is the reason for a refusal, or NotRefused if the change took effect.
-	Refused Refusal
+	// RefusalReason is the reason for a refusal, or NotRefused if the change took effect.
+	RefusalReason Refusal
 	// IsDuplicate reports that the item had already recorded the request ID, so the result is that
 	// of an earlier attempt. That attempt may belong to this same call, if a competing coordinator
 	// completed the call's proposal.
-	Repeated bool
+	IsDuplicate bool
 	// Dot identifies the version that the change created. It is zero if no version was created or
 	// if the version has been overwritten.
 	Dot causal.Dot
@@ -46,7 +46,7 @@ type ChangeResult struct {
 // Change commits a write to a linearizable item through CASPaxos. This node must own the item.
 // Changes to one item are queued and take effect in the order in which they reach this node.
 //
-// A *QuorumError of kind ErrUnknown means that no majority of the owners answered in time and that
+// A *QuorumError of kind ErrOutcomeUnknown means that no majority of the owners answered in time and that
 // the change may still take effect. A retry with the same request ID and IsRetry set returns the
 // true outcome. Any other error means that this call did not apply the change.
 func (c *Coordinator) Change(ctx context.Context, req ChangeRequest) (ChangeResult, error) {
@@ -60,8 +60,8 @@ func (c *Coordinator) StartChange(ctx context.Context, req ChangeRequest, done f
 		done(ChangeResult{}, err)
 		return
 	}
-	w := &waiter{ctx: ctx, req: req, done: func(result ChangeResult, err error) {
-		defer c.running.Done()
+	w := &changeWaiter{ctx: ctx, req: req, done: func(result ChangeResult, err error) {
+		defer c.runningWork.Done()
 		done(result, err)
 	}}
 	key := queueKey(req.Item)

@@ -19,9 +19,9 @@ const (
 	maxBatchBytes   = 1 << 20
 )
 
-// waiter is a linearizable write (see ChangeRequest) that is queued or is part of a running Paxos
+// changeWaiter is a linearizable write (see ChangeRequest) that is queued or is part of a running Paxos
 // round.
-type waiter struct {
+type changeWaiter struct {
 	ctx  context.Context
 	req  ChangeRequest
 	done func(ChangeResult, error)
@@ -33,9 +33,9 @@ type waiter struct {
 	// numProposals counts the proposals that included the change. Owners may have accepted any of
 	// them. proposedEvaluation and proposedBallot are the change's evaluation and the ballot in the
 	// last of these proposals.
-	numProposals   int
-	proposed       evaluation
-	proposedBallot causal.Ballot
+	numProposals       int
+	proposedEvaluation evaluation
+	proposedBallot     causal.Ballot
 }
 
 // changeQueues holds a queue for each item with changes in flight on this node. One goroutine
@@ -47,7 +47,7 @@ type changeQueues struct {
 
 // changeQueue holds an item's changes that await the next Paxos round, oldest first. It is guarded
 // by changeQueues.mu.
-type changeQueue struct{ waiting []*waiter }
+type changeQueue struct{ waiting []*changeWaiter }
 
 // queueKey encodes an item key for use as a map key.
 func queueKey(item causal.ItemKey) string {
@@ -59,7 +59,7 @@ func queueKey(item causal.ItemKey) string {
 
 // enqueue adds a change to its item's queue. ok is false if the queue is full. If first is true,
 // the queue is new and the caller must start draining it.
-func (ls *changeQueues) enqueue(key string, w *waiter) (l *changeQueue, first, ok bool) {
+func (ls *changeQueues) enqueue(key string, w *changeWaiter) (l *changeQueue, first, ok bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	l, exists := ls.byKey[key]
@@ -79,7 +79,7 @@ func (ls *changeQueues) enqueue(key string, w *waiter) (l *changeQueue, first, o
 
 // nextBatch dequeues the changes for the next Paxos round. If the queue is empty, nextBatch deletes
 // it and returns nil.
-func (ls *changeQueues) nextBatch(key string, l *changeQueue) []*waiter {
+func (ls *changeQueues) nextBatch(key string, l *changeQueue) []*changeWaiter {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	n, bytes := 0, 0
@@ -100,16 +100,16 @@ func (ls *changeQueues) nextBatch(key string, l *changeQueue) []*waiter {
 }
 
 // removeOverdue dequeues the changes whose context has ended and returns when to check again.
-func (ls *changeQueues) removeOverdue(l *changeQueue, now time.Time) (ended []*waiter, next time.Time) {
+func (ls *changeQueues) removeOverdue(l *changeQueue, now time.Time) (ended []*changeWaiter, next time.Time) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	ended, next = overdueWaiters(l.waiting, now)
-	l.waiting = without(l.waiting, ended)
+	l.waiting = withoutWaiters(l.waiting, ended)
 	return ended, next
 }
 
 // overdueWaiters returns the waiters whose context has ended, and the time of the next check.
-func overdueWaiters(all []*waiter, now time.Time) (ended []*waiter, next time.Time) {
+func overdueWaiters(all []*changeWaiter, now time.Time) (ended []*changeWaiter, next time.Time) {
 	next = now.Add(cancelPollInterval)
 	for _, w := range all {
 		if contextErr(w.ctx, now) != nil {
@@ -121,10 +121,10 @@ func overdueWaiters(all []*waiter, now time.Time) (ended []*waiter, next time.Ti
 	return ended, next
 }
 
-// without returns the waiters in all that are not in ended. It does not modify all.
-func without(all, ended []*waiter) []*waiter {
+// withoutWaiters returns the waiters in all that are not in ended. It does not modify all.
+func withoutWaiters(all, ended []*changeWaiter) []*changeWaiter {
 	if len(ended) == 0 {
 		return all
 	}
-	return slices.DeleteFunc(slices.Clone(all), func(w *waiter) bool { return slices.Contains(ended, w) })
+	return slices.DeleteFunc(slices.Clone(all), func(w *changeWaiter) bool { return slices.Contains(ended, w) })
 }

@@ -29,7 +29,7 @@ func TestQueueIsBounded(t *testing.T) {
 			if late {
 				ctx = impatient
 			}
-			places[0].coord.StartChange(ctx, request(item, i, Change{Adds: true, Add: 1}), func(res ChangeResult, err error) {
+			places[0].coord.StartChange(ctx, request(item, i, Change{IsIncrement: true, Delta: 1}), func(res ChangeResult, err error) {
 				switch {
 				case errors.Is(err, ErrQueueFull):
 					crowded++
@@ -79,8 +79,8 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 // TestLargeChangesAreNotBatched: values beyond what may go together wait for the next round.
 func TestLargeChangesAreNotBatched(t *testing.T) {
 	var ls changeQueues
-	value := func(size int) *waiter {
-		return &waiter{req: ChangeRequest{Change: Change{Write: causal.Write{Value: make([]byte, size)}}}}
+	value := func(size int) *changeWaiter {
+		return &changeWaiter{req: ChangeRequest{Change: Change{Write: causal.Write{Value: make([]byte, size)}}}}
 	}
 	var l *changeQueue
 	for _, size := range []int{2 * maxBatchBytes, 1, maxBatchBytes - 1, 1, 0} {
@@ -109,7 +109,7 @@ func TestCloseEndsChanges(t *testing.T) {
 			}
 		}
 		places[0].coord.Close()
-		if len(got) != 100 || !errors.Is(got[0], ErrUnknown) || !errors.Is(got[0], ErrClosed) {
+		if len(got) != 100 || !errors.Is(got[0], ErrOutcomeUnknown) || !errors.Is(got[0], ErrClosed) {
 			t.Fatalf("%d answers, the first is %v", len(got), got[0])
 		}
 		for _, err := range got[1:] {
@@ -150,7 +150,7 @@ func TestPreparedCache(t *testing.T) {
 			kept++
 		}
 	}
-	if kept == 0 || kept > maxPreparedBytes>>20 || ls.bytes < 0 {
+	if kept == 0 || kept > maxPreparedBytes>>20 || ls.youngBytes < 0 {
 		t.Errorf("%d leads of 1 MiB are kept", kept)
 	}
 }

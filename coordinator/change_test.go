@@ -45,8 +45,8 @@ func valueOf(s causal.State) string {
 
 func wantValue(t *testing.T, res ChangeResult, refused Refusal, value string) {
 	t.Helper()
-	if res.Refused != refused || valueOf(res.State) != value {
-		t.Fatalf("refused for reason %d with value %q, want reason %d and %q", res.Refused, valueOf(res.State), refused, value)
+	if res.RefusalReason != refused || valueOf(res.State) != value {
+		t.Fatalf("refused for reason %d with value %q, want reason %d and %q", res.RefusalReason, valueOf(res.State), refused, value)
 	}
 }
 
@@ -76,7 +76,7 @@ func TestChangeRoundTrips(t *testing.T) {
 			if trips := time.Since(begun) / (10 * time.Millisecond); trips != step.trips {
 				t.Errorf("change %d took %d round trips, want %d", i, trips, step.trips)
 			}
-			if applied := !res.Dot.HLC.Time().IsZero() && res.Dot.HLC != 0; applied != (step.refused == 0) || res.Repeated {
+			if applied := !res.Dot.HLC.Time().IsZero() && res.Dot.HLC != 0; applied != (step.refused == 0) || res.IsDuplicate {
 				t.Errorf("change %d: %+v", i, res)
 			}
 		}
@@ -99,7 +99,7 @@ func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 			prepares  int
 		}{{0, 1}, {1, 1}, {0, 2}, {1, 2}} {
 			attested = lead - step.belowLead
-			res, err := coord.Change(t.Context(), request(item, i, Change{Adds: true, Add: 1}))
+			res, err := coord.Change(t.Context(), request(item, i, Change{IsIncrement: true, Delta: 1}))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -128,7 +128,7 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 					places[lost].set(away.delay, away.down, away.silent)
 					begun := time.Now()
 					for i := range 5 {
-						wantValue(t, change(t, places[0], request(item, i, Change{Adds: true, Add: 1})), 0, fmt.Sprint(i+1))
+						wantValue(t, change(t, places[0], request(item, i, Change{IsIncrement: true, Delta: 1})), 0, fmt.Sprint(i+1))
 					}
 					if took := time.Since(begun); took != 0 {
 						t.Errorf("took %v", took)
@@ -178,7 +178,7 @@ func TestChangeInAnyOrderOfAnswers(t *testing.T) {
 					})
 				}
 				for i := range 4 { // by two coordinators in turn
-					wantValue(t, change(t, places[i%2], request(item, i, Change{Adds: true, Add: 1})), 0, fmt.Sprint(i+1))
+					wantValue(t, change(t, places[i%2], request(item, i, Change{IsIncrement: true, Delta: 1})), 0, fmt.Sprint(i+1))
 				}
 				synctest.Wait()
 			})
@@ -202,7 +202,7 @@ func TestConcurrentAdds(t *testing.T) {
 		for caller := range callers {
 			all.Go(func() {
 				for i := range each {
-					req := request(item, caller*each+i, Change{Adds: true, Add: 1})
+					req := request(item, caller*each+i, Change{IsIncrement: true, Delta: 1})
 					for try := range 1 + i%3 {
 						at := places[0]
 						if caller%16 == 0 {
@@ -210,14 +210,14 @@ func TestConcurrentAdds(t *testing.T) {
 						}
 						req.IsRetry = try > 0
 						res, err := at.coord.Change(t.Context(), req)
-						if err != nil || res.Refused != 0 || !res.Repeated && try > 0 {
-							t.Errorf("caller %d, request %d, try %d: refused for reason %d, repeated %t, %v", caller, i, try, res.Refused, res.Repeated, err)
+						if err != nil || res.RefusalReason != 0 || !res.IsDuplicate && try > 0 {
+							t.Errorf("caller %d, request %d, try %d: refused for reason %d, repeated %t, %v", caller, i, try, res.RefusalReason, res.IsDuplicate, err)
 							return
 						}
 						mu.Lock()
 						switch {
 						case try > 0:
-						case res.Repeated:
+						case res.IsDuplicate:
 							untold++ // a rival kept it from noticing, twice
 						default:
 							told[valueOf(res.State)]++
@@ -251,16 +251,16 @@ func TestRepeatedChange(t *testing.T) {
 		refused := request(item, 2, putting("b", Condition{Kind: IfAbsent}))
 		refused.IsRetry = true // an earlier try may yet take effect
 		dot := change(t, places[0], applied).Dot
-		if again := change(t, places[1], applied); !again.Repeated || again.Refused != 0 || again.Dot != dot {
+		if again := change(t, places[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
 			t.Errorf("%+v, want dot %v", again, dot)
 		}
 		wantValue(t, change(t, places[0], refused), ConditionFalse, "a")
 		change(t, places[0], request(item, 3, Change{Write: causal.Write{Tombstone: true}}))
 		for _, n := range places {
-			if again := change(t, n, refused); !again.Repeated || again.Refused != RefusedBefore {
+			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != RefusedBefore {
 				t.Errorf("a refused change that comes once more: %+v", again)
 			}
-			if again := change(t, n, applied); !again.Repeated || again.Refused != 0 || again.Dot != (causal.Dot{}) {
+			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != (causal.Dot{}) {
 				t.Errorf("an applied change that comes once more: %+v", again)
 			}
 		}
@@ -277,7 +277,7 @@ func TestDelayedFirstAttempt(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		add := Change{Adds: true, Add: 1}
+		add := Change{IsIncrement: true, Delta: 1}
 		stopped := request(item, 1, add) // on its way to a node that does not run
 		again := stopped
 		again.IsRetry = true
@@ -331,10 +331,10 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				begun := time.Now()
-				req := request(item, 2, Change{Adds: true, Add: 1})
+				req := request(item, 2, Change{IsIncrement: true, Delta: 1})
 				_, err := places[0].coord.Change(ctx, req)
 				q, ok := errors.AsType[*QuorumError](err)
-				if !ok || !errors.Is(err, ErrUnknown) || !errors.Is(err, context.DeadlineExceeded) || q.Required != 2 || q.Received != 1 || len(q.Causes) == 0 {
+				if !ok || !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) || q.Required != 2 || q.Received != 1 || len(q.Causes) == 0 {
 					t.Errorf("without a majority: %v", err)
 				}
 				if took := time.Since(begun); took != time.Second {
@@ -346,11 +346,11 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				places[2].set(0, false, false)
 				req.IsRetry = true
 				res := change(t, places[2], req)
-				if wantValue(t, res, 0, "1"); res.Repeated != taken {
+				if wantValue(t, res, 0, "1"); res.IsDuplicate != taken {
 					t.Errorf("asked again: %+v", res)
 				}
 				places[0].set(0, false, false)
-				wantValue(t, change(t, places[0], request(item, 3, Change{Adds: true, Add: 1})), 0, "2")
+				wantValue(t, change(t, places[0], request(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
 			})
 		})
 	}
@@ -398,14 +398,14 @@ func TestCompetingProposers(t *testing.T) {
 			both.Go(func() {
 				for i := range each {
 					for try := 0; ; try++ { // compare and set
-						now := change(t, places[rival], request(item, rival<<14|i<<7|try, Change{Adds: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
+						now := change(t, places[rival], request(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
 						value := valueOf(now.State)
 						condition := Condition{Kind: IfValue, Value: []byte(value)}
 						if value == "" {
 							condition = Condition{Kind: IfAbsent}
 						}
 						res := change(t, places[rival], request(item, rival<<14|1<<13|i<<7|try, putting(value+"x", condition)))
-						if res.Refused == 0 {
+						if res.RefusalReason == 0 {
 							break
 						}
 					}
@@ -436,17 +436,17 @@ func TestOvertakenChange(t *testing.T) {
 			return time.Hour
 		})
 		var first ChangeResult
-		places[0].coord.StartChange(t.Context(), request(item, 1, Change{Adds: true, Add: 1}), func(res ChangeResult, err error) {
+		places[0].coord.StartChange(t.Context(), request(item, 1, Change{IsIncrement: true, Delta: 1}), func(res ChangeResult, err error) {
 			if first = res; err != nil {
 				t.Error(err)
 			}
 		})
 		time.Sleep(time.Millisecond)
-		wantValue(t, change(t, places[1], request(item, 2, Change{Adds: true, Add: 1})), 0, "2")
+		wantValue(t, change(t, places[1], request(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		time.Sleep(time.Second)
 		synctest.Wait()
 		wantValue(t, first, 0, "1")
-		if first.Repeated || first.Dot == (causal.Dot{}) {
+		if first.IsDuplicate || first.Dot == (causal.Dot{}) {
 			t.Errorf("%+v", first)
 		}
 	})
@@ -504,8 +504,8 @@ func TestReportedStateIsChosen(t *testing.T) {
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
 		defer coord.Close()
 		res, err := coord.Change(t.Context(), request(item, 1, putting("mine", Condition{Kind: IfAbsent})))
-		if err != nil || res.Refused == 0 || valueOf(res.State) != "old" || len(proposals) != 4 {
-			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.Refused, valueOf(res.State), len(proposals), err)
+		if err != nil || res.RefusalReason == 0 || valueOf(res.State) != "old" || len(proposals) != 4 {
+			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.RefusalReason, valueOf(res.State), len(proposals), err)
 		}
 		if got := latestOf(t, places[1], item); got != "old" {
 			t.Errorf("%q is there", got)
@@ -535,7 +535,7 @@ func TestChangeReevaluationFails(t *testing.T) {
 			return max(h, wallClock()).Next(), nil
 		}})
 		defer coord.Close()
-		if _, err := coord.Change(t.Context(), request(item, 1, putting("a", Condition{}))); !errors.Is(err, ErrUnknown) || !errors.Is(err, broken) {
+		if _, err := coord.Change(t.Context(), request(item, 1, putting("a", Condition{}))); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, broken) {
 			t.Errorf("%v", err)
 		}
 		if _, err := coord.Change(t.Context(), request(item, 2, putting("b", Condition{}))); err != broken {
@@ -561,7 +561,7 @@ func TestChangeByASlowClock(t *testing.T) {
 		before := change(t, places[0], request(item, 1, putting("a", Condition{}))).Dot
 		begun := time.Now()
 		res, err := slow.Change(t.Context(), request(item, 2, putting("b", Condition{Kind: IfValue, Value: []byte("a")})))
-		if err != nil || res.Refused != 0 || res.Dot.HLC <= before.HLC || time.Since(begun) > 10*time.Millisecond {
+		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC || time.Since(begun) > 10*time.Millisecond {
 			t.Errorf("%+v, %v after %v", res, err, time.Since(begun))
 		}
 	})
@@ -608,10 +608,10 @@ func TestFence(t *testing.T) {
 		for i, step := range []struct {
 			fence   causal.HLC
 			refused Refusal
-		}{{5, 0}, {7, 0}, {6, StaleToken}, {0, 0}, {6, StaleToken}, {7, 0}} {
+		}{{5, 0}, {7, 0}, {6, StaleFencingToken}, {0, 0}, {6, StaleFencingToken}, {7, 0}} {
 			ch := putting(fmt.Sprint(i), Condition{})
-			ch.Fence = step.fence
-			if res := change(t, places[i%3], request(item, i, ch)); res.Refused != step.refused {
+			ch.FencingToken = step.fence
+			if res := change(t, places[i%3], request(item, i, ch)); res.RefusalReason != step.refused {
 				t.Errorf("change %d with token %d: %+v", i, step.fence, res)
 			}
 		}
@@ -632,7 +632,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 			}
 		}
 		begun := time.Now()
-		wantValue(t, change(t, at, request(m.item, 2, Change{Adds: true, Add: 1})), 0, "2")
+		wantValue(t, change(t, at, request(m.item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		if at.learnt == 0 || at.ring() != m.joint || time.Since(begun) != 0 {
 			t.Errorf("asked for an epoch %d times, and took %v", at.learnt, time.Since(begun))
 		}
@@ -642,7 +642,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 				n.set(0, true, false)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			if res, err := at.coord.Change(ctx, request(m.item, 3+i, Change{Adds: true, Add: 1})); !errors.Is(err, ErrQuorum) {
+			if res, err := at.coord.Change(ctx, request(m.item, 3+i, Change{IsIncrement: true, Delta: 1})); !errors.Is(err, ErrQuorum) {
 				t.Errorf("with one layout alone: %+v, %v", res, err)
 			}
 			cancel()
@@ -662,7 +662,7 @@ func TestChangeDuringRebalance(t *testing.T) {
 		}
 		// The outcome of the other two changes is unknown to the caller. The acknowledged write
 		// must be present.
-		if n, _ := parseNumber(&change(t, only(m.next, m.base)[0], request(m.item, 6, Change{Adds: true, Add: 1})).State.Versions[0], true); n < 3 || n > 5 {
+		if n, _ := parseNumber(&change(t, only(m.next, m.base)[0], request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
 			t.Errorf("the number is %d after the move", n)
 		}
 	})

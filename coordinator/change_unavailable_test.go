@@ -20,7 +20,7 @@ var errFull = errors.New("the disk is full")
 // only if an owner may have accepted the change, which can happen when a prepared ballot skips the
 // prepare phase.
 func TestChangeWithUnableOwners(t *testing.T) {
-	full, noVote := error(&UnableError{Err: errFull}), errors.New("the copy is being rebuilt")
+	full, noVote := error(&CannotAcceptError{Err: errFull}), errors.New("the copy is being rebuilt")
 	for _, test := range []struct {
 		fail   []error // by place
 		first  error   // of the first change after the owners have failed
@@ -30,8 +30,8 @@ func TestChangeWithUnableOwners(t *testing.T) {
 		{[]error{nil, full, nil}, nil, nil},
 		{[]error{noVote, nil, nil}, nil, nil},
 		{[]error{nil, nil, noVote}, nil, nil},
-		{[]error{nil, full, full}, ErrUnknown, errFull},
-		{[]error{full, nil, full}, ErrUnknown, errFull},
+		{[]error{nil, full, full}, ErrOutcomeUnknown, errFull},
+		{[]error{full, nil, full}, ErrOutcomeUnknown, errFull},
 		{[]error{full, full, full}, errFull, errFull},
 	} {
 		t.Run(fmt.Sprint(test.fail), func(t *testing.T) {

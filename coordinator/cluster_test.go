@@ -106,8 +106,8 @@ func (n *fakeNode) replicas() *fakeReplicas {
 		vote:          n.vote,
 		write: n.messages.write(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
 			to := n.c.nodes[id]
-			if !req.Via.IsZero() {
-				if err := n.c.nodes[req.Via].reach(ctx); err != nil {
+			if !req.RelayVia.IsZero() {
+				if err := n.c.nodes[req.RelayVia].reach(ctx); err != nil {
 					return err
 				}
 			}
@@ -130,7 +130,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 			}
 			s := to.state(req.Item)
 			reply := ReadReply{Digest: s.Digest()}
-			if !req.Digest {
+			if !req.DigestOnly {
 				reply.State = s
 			}
 			return reply, nil
@@ -192,7 +192,7 @@ func (n *fakeNode) fenceAt(planned, bucket uint64, token ring.Token, replicas in
 	e := n.ring()
 	switch e.FenceBucket(planned, e.PartitionOf(token), bucket, replicas) {
 	case ring.Stale:
-		return &StaleError{Node: n.id, Epoch: e.Number, Err: errStale}
+		return &StaleEpochError{Node: n.id, Epoch: e.Number, Err: errStale}
 	case ring.Learn:
 		return errors.New("not learnt")
 	}
@@ -236,8 +236,8 @@ func (n *fakeNode) mint(_ context.Context, req CreateVersionRequest) (CreatedVer
 	defer n.mu.Unlock()
 	key := encodeItem(req.Item)
 	s := n.items[key]
-	if v, known := s.Known(req.Write.RequestID); known {
-		m := CreatedVersion{State: s, Repeated: true, Durable: n.durable}
+	if v, known := s.FindRequest(req.Write.RequestID); known {
+		m := CreatedVersion{State: s, IsDuplicate: true, NotifyWhenDurable: n.durable}
 		if v != nil {
 			m.Version = *v
 		}
@@ -251,7 +251,7 @@ func (n *fakeNode) mint(_ context.Context, req CreateVersionRequest) (CreatedVer
 	for _, owner := range req.HintTargets {
 		n.hintLocked(key, owner)
 	}
-	return CreatedVersion{State: s, Version: v, Durable: n.durable}, nil
+	return CreatedVersion{State: s, Version: v, NotifyWhenDurable: n.durable}, nil
 }
 
 func (n *fakeNode) durable(_ context.Context, done func(error)) { done(n.syncErr) }

@@ -133,7 +133,7 @@ func TestFailedStrictWriteIsUnknownAndStoresHints(t *testing.T) {
 		item, places := c.item("k", 3)
 		places[1].down, places[2].down = true, true
 		_, err := places[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: write(1, "v", causal.Past{})})
-		if !errors.Is(err, ErrUnknown) {
+		if !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatalf("error %v, want unknown", err)
 		}
 		synctest.Wait()
@@ -151,7 +151,7 @@ func TestPutOutcomeUnknownAfterDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := places[0].coord.Put(ctx, PutRequest{Item: item, Group: 3, W: 2, Write: write(1, "v", causal.Past{})})
-		if !errors.Is(err, ErrUnknown) || !errors.Is(err, context.DeadlineExceeded) {
+		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("error %v, want unknown by the deadline", err)
 		}
 	})
@@ -172,7 +172,7 @@ func TestOnlyEligibleNodesCoordinate(t *testing.T) {
 			t.Errorf("error %v, want ErrNotCoordinator", err)
 		}
 		route := outsider.coord.Route(item, 1, false)
-		if route.Owner || route.LocalFallback || !slices.Equal(route.Others, []ring.NodeID{places[0].id, places[1].id}) {
+		if route.IsOwner || route.LocalFallback || !slices.Equal(route.HealthyNodes, []ring.NodeID{places[0].id, places[1].id}) {
 			t.Errorf("route %+v, want owner then fallback", route)
 		}
 		c.see(places[0].id, Down)
@@ -192,7 +192,7 @@ func TestGetRepairsDivergentReplicas(t *testing.T) {
 		_, err := places[0].coord.Put(t.Context(), PutRequest{
 			Item: item, Group: 3, W: 2, Strict: true, Write: write(2, "new", places[0].state(item).Context()),
 		})
-		if !errors.Is(err, ErrUnknown) {
+		if !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -225,7 +225,7 @@ func TestAReadThatCantBeMadeStableFails(t *testing.T) {
 		coord := newTestCoordinator(testOptions{Cluster: writable.cluster(), Replicas: r})
 		defer coord.Close()
 		_, err := coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true})
-		if !errors.Is(err, ErrUnstable) {
+		if !errors.Is(err, ErrWriteBackFailed) {
 			t.Errorf("error %v, want unstable", err)
 		}
 	})
@@ -251,7 +251,7 @@ func TestALateAnswerIsRepairedAfterTheReply(t *testing.T) {
 			t.Fatalf("got %v, %v", got.State, err)
 		}
 		for _, m := range got.Trace.Messages {
-			if m.Answered > 0 && len(m.Versions) != 1 {
+			if m.AnsweredAfter > 0 && len(m.Versions) != 1 {
 				t.Errorf("the trace says that %v answered with %v", m.Node, m.Versions)
 			}
 		}
@@ -308,7 +308,7 @@ func TestARetryMakesNoSecondVersion(t *testing.T) {
 		req := PutRequest{Item: item, Group: 3, W: 2, Write: write(1, "v", causal.Past{})}
 		put(t, places[0], req)
 		synctest.Wait()
-		if res := put(t, places[0], req); !res.Repeated {
+		if res := put(t, places[0], req); !res.IsDuplicate {
 			t.Error("the same coordinator minted again")
 		}
 		put(t, places[1], req) // another coordinator
@@ -353,16 +353,16 @@ func TestSlowNodesAreTriedLast(t *testing.T) {
 		}
 		c.see(places[0].id, Slow)
 		route := outsider.coord.Route(item, 1, false)
-		if !slices.Equal(route.Others, []ring.NodeID{places[1].id}) || !slices.Equal(route.Slow, []ring.NodeID{places[0].id}) {
+		if !slices.Equal(route.HealthyNodes, []ring.NodeID{places[1].id}) || !slices.Equal(route.SlowNodes, []ring.NodeID{places[0].id}) {
 			t.Errorf("route %+v, want the fallback first and the slow owner last", route)
 		}
 		c.see(places[1].id, Slow)
 		route = outsider.coord.Route(item, 1, false)
-		if len(route.Others) != 0 || len(route.Slow) != 2 {
+		if len(route.HealthyNodes) != 0 || len(route.SlowNodes) != 2 {
 			t.Errorf("route %+v, want both as the last resort", route)
 		}
 		route = outsider.coord.Route(item, 1, true)
-		if !slices.Equal(route.Slow, []ring.NodeID{places[0].id}) {
+		if !slices.Equal(route.SlowNodes, []ring.NodeID{places[0].id}) {
 			t.Errorf("strict route %+v, want the slow owner alone", route)
 		}
 	})
@@ -455,7 +455,7 @@ func TestStalledLocalDisk(t *testing.T) {
 		}
 		replicas.createVersion = func(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {
 			m, err := mint(ctx, req)
-			m.Durable = func(context.Context, func(error)) {}
+			m.NotifyWhenDurable = func(context.Context, func(error)) {}
 			return m, err
 		}
 		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})

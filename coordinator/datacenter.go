@@ -22,7 +22,7 @@ type datacenterQuorum struct {
 // for other levels. Each datacenter that the level covers needs its own quorum, in both layouts
 // during a rebalance. A local level is rejected if the local datacenter has no owner.
 func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeID) error {
-	if !ring.ByDatacenter(level) {
+	if !ring.IsPerDatacenter(level) {
 		return nil
 	}
 	selfDC, _ := pl.epoch.DatacenterOf(self)
@@ -45,11 +45,11 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 				continue
 			}
 			set := pl.ownerSet(g.Owners)
-			set.Need = ring.NeedOf(level, set.N)
+			set.QuorumSize = ring.RequiredResponses(level, set.N)
 			// By default, a read writes its result back to just enough owners to intersect every
 			// quorum. Here it must write to a full quorum, because rebalancing relies on a full
 			// quorum holding the result.
-			set.MinHolders = set.Need
+			set.MinHolders = set.QuorumSize
 			pl.dcQuorums = append(pl.dcQuorums, datacenterQuorum{set, g.Datacenter, layout})
 		}
 		if len(pl.dcQuorums) == numBefore {
@@ -83,9 +83,9 @@ func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 	}
 	if pl.dcQuorums == nil {
 		for layout, set := range pl.layouts {
-			set.Need = pl.required(level)
+			set.QuorumSize = pl.requiredResponses(level)
 			if next := pl.epoch.NextReplicas(pl.group); layout == 1 && next != pl.epoch.Replicas(pl.group) {
-				set.Need = ring.NeedOf(level, next)
+				set.QuorumSize = ring.RequiredResponses(level, next)
 			}
 			sets = append(sets, set)
 		}
@@ -156,8 +156,8 @@ func (pl *placement) datacenterIDs() []int {
 	return out
 }
 
-// distance returns a function that maps nodes in the local datacenter to 0 and all others to 1.
-func (c *Coordinator) distance(epoch *ring.Epoch) func(ring.NodeID) int {
+// datacenterDistanceFunc returns a function that maps nodes in the local datacenter to 0 and all others to 1.
+func (c *Coordinator) datacenterDistanceFunc(epoch *ring.Epoch) func(ring.NodeID) int {
 	if !isMultiDatacenter(epoch) {
 		return func(ring.NodeID) int { return 0 }
 	}
@@ -177,7 +177,7 @@ const maxLatencyAllowance = time.Second
 // considered slow: its recent round-trip time. Without the allowance, every write would use
 // fallbacks for healthy remote owners.
 func (c *Coordinator) latencyAllowance(epoch *ring.Epoch, id ring.NodeID) time.Duration {
-	if c.distance(epoch)(id) == 0 {
+	if c.datacenterDistanceFunc(epoch)(id) == 0 {
 		return 0
 	}
 	return min(c.cluster.Latency(id), maxLatencyAllowance)
@@ -187,7 +187,7 @@ func (c *Coordinator) latencyAllowance(epoch *ring.Epoch, id ring.NodeID) time.D
 // coordinate such a write, and at a local level only those in this node's datacenter. It returns an
 // error if too few owners are live.
 func (c *Coordinator) RouteByDatacenter(req PutRequest) (Route, error) {
-	pl := c.placeItem(req.Item, req.Group, nil)
+	pl := c.itemPlacement(req.Item, req.Group, nil)
 	_, plan, err := c.planRead(req.Op(), pl, req.W, true)
 	if err != nil {
 		return Route{}, err
@@ -200,7 +200,7 @@ func (c *Coordinator) RouteByDatacenter(req PutRequest) (Route, error) {
 		}
 	}
 	r := c.route(pl, allowed, true)
-	count, _ := plan.Refusal()
-	r.Required, r.Live, r.Datacenter = count.Required, count.Live, pl.datacenter(plan.WorstSet())
+	count, _ := plan.ShouldReject()
+	r.Required, r.NumLive, r.Datacenter = count.Required, count.Live, pl.datacenter(plan.WorstSet())
 	return r, nil
 }

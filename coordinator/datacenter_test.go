@@ -90,11 +90,11 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 		lose(c.us...)
 		for _, level := range []int{ring.LocalOne, ring.LocalQuorum} {
 			res := put(t, c.eu[0], c.put(byte(3-level), level))
-			if want := ring.NeedOf(level, 3); res.Required != want || res.Received < want || res.Fallbacks > 0 || res.Trace.Duration > 0 {
+			if want := ring.RequiredResponses(level, 3); res.Required != want || res.Received < want || res.Fallbacks > 0 || res.Trace.Duration > 0 {
 				t.Errorf("level %d: %+v after %v, want %d", level, res.Count, res.Trace.Duration, want)
 			}
 			got, err := c.eu[1].coord.Get(t.Context(), c.get(level))
-			if err != nil || got.Required != ring.NeedOf(level, 3) {
+			if err != nil || got.Required != ring.RequiredResponses(level, 3) {
 				t.Errorf("level %d: %+v, %v", level, got.Count, err)
 			}
 			for _, m := range got.Trace.Messages {
@@ -104,7 +104,7 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 			}
 		}
 		_, err := c.eu[0].coord.Put(t.Context(), c.put(9, ring.EachQuorum))
-		wantQuorum(t, err, ErrUnknown, "us", 2, 0, 1) // two have failed: that is enough to tell
+		wantQuorum(t, err, ErrOutcomeUnknown, "us", 2, 0, 1) // two have failed: that is enough to tell
 	})
 }
 
@@ -123,7 +123,7 @@ func TestDatacenterLevelsReportShortfall(t *testing.T) {
 		}
 		_, err := c.us[1].coord.Put(t.Context(), c.put(1, ring.LocalQuorum))
 		wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
-		_, err = c.us[1].coord.Range(t.Context(), ReadRange{Bucket: 1, Group: 6, R: ring.LocalQuorum, LimitItems: 1})
+		_, err = c.us[1].coord.Range(t.Context(), PageRequest{Bucket: 1, Group: 6, R: ring.LocalQuorum, LimitItems: 1})
 		wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
 		if got := holders(append(c.eu, c.us...), c.item, "b"); got > 0 {
 			t.Errorf("%d owners hold what was refused", got)
@@ -162,15 +162,15 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 		c := newFakeDatacenters(t)
 		near := func(id ring.NodeID) bool { return slices.Contains(c.eu, c.nodes[id]) }
 		local, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.LocalQuorum})
-		if err != nil || local.Owner || local.LocalFallback || len(local.Others) != 3 || !near(local.Others[0]) || !near(local.Others[2]) {
+		if err != nil || local.IsOwner || local.LocalFallback || len(local.HealthyNodes) != 3 || !near(local.HealthyNodes[0]) || !near(local.HealthyNodes[2]) {
 			t.Errorf("local: %+v, %v", local, err)
 		}
 		each, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.EachQuorum})
-		if err != nil || each.Required != 2 || each.Live != 3 {
+		if err != nil || each.Required != 2 || each.NumLive != 3 {
 			t.Errorf("each: %+v, %v", each, err)
 		}
 		for _, r := range []Route{each, c.idle.coord.Route(c.item, 6, true)} {
-			if len(r.Others) != 6 || !near(r.Others[0]) || !near(r.Others[2]) || near(r.Others[3]) {
+			if len(r.HealthyNodes) != 6 || !near(r.HealthyNodes[0]) || !near(r.HealthyNodes[2]) || near(r.HealthyNodes[3]) {
 				t.Errorf("want the near ones first: %+v", r)
 			}
 		}
@@ -274,7 +274,7 @@ func TestRestoreByDatacenter(t *testing.T) {
 			t.Error(err)
 		}
 		c.seeDown(c.us[1])
-		if err := c.eu[0].coord.Restore(t.Context(), req); !errors.Is(err, ErrUnknown) {
+		if err := c.eu[0].coord.Restore(t.Context(), req); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("with one of three owners in us: %v", err)
 		}
 	})

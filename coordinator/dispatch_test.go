@@ -27,7 +27,7 @@ func (f *fakeForwarder) Forward(_ context.Context, _ ring.NodeID, _ time.Duratio
 }
 
 func (f *fakeForwarder) Classify(err error) Failure {
-	return Failure{Retryable: errors.Is(err, errDown), MayHaveApplied: errors.Is(err, ErrUnknown)}
+	return Failure{Retryable: errors.Is(err, errDown), MayHaveApplied: errors.Is(err, ErrOutcomeUnknown)}
 }
 
 func (f *fakeForwarder) RecordTrace(_ context.Context, t *Trace) { f.traces = append(f.traces, t) }
@@ -62,7 +62,7 @@ func TestDispatchReportsTraceOfEveryLocalAttempt(t *testing.T) {
 		item, places := newFakeCluster(t, 3).item("k", 3)
 		f := &timeoutForwarder{fakeForwarder{errs: []error{errDown, errDown}}}
 		last, err := workers.Await(func(done func(*Trace, error)) {
-			d := &dispatchRun[*Trace]{
+			d := &inflightDispatch[*Trace]{
 				ctx: t.Context(), c: places[0].coord, forwarder: f, done: done,
 				op:  &scriptedOperation{errs: []error{ErrNotCoordinator, nil}},
 				req: PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority},
@@ -89,7 +89,7 @@ func TestDispatchReportsDiskFailureAsUnknown(t *testing.T) {
 			req := PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority}
 			coord.DispatchPut(t.Context(), req, &fakeForwarder{}, done)
 		})
-		if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrUnknown) || q.Required != 2 {
+		if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrOutcomeUnknown) || q.Required != 2 {
 			t.Errorf("got %v, want an unknown outcome with 2 required acknowledgments", err)
 		}
 	})

@@ -14,16 +14,16 @@ var (
 	ErrQuorum = errors.New("quorum not reached")
 	// ErrRefused means that too few replicas are live. Nothing was written.
 	ErrRefused = errors.New("rejected: too few replicas are live")
-	// ErrUnknown means that too few replicas acknowledged a write. The write may still take effect.
-	ErrUnknown = errors.New("outcome unknown: too few replicas acknowledged the write")
-	// ErrUnstable means that a read could not write its result back to enough owners, so a later
+	// ErrOutcomeUnknown means that too few replicas acknowledged a write. The write may still take effect.
+	ErrOutcomeUnknown = errors.New("outcome unknown: too few replicas acknowledged the write")
+	// ErrWriteBackFailed means that a read could not write its result back to enough owners, so a later
 	// read might miss it.
-	ErrUnstable = errors.New("read repair could not write the item's newest version to enough replicas")
-	// ErrTooFew means that too few replicas answered a read.
-	ErrTooFew = errors.New("too few replicas responded")
-	// ErrNoOwner means that only fallbacks, or owners still receiving their data, answered a read
+	ErrWriteBackFailed = errors.New("read repair could not write the item's newest version to enough replicas")
+	// ErrTooFewResponses means that too few replicas answered a read.
+	ErrTooFewResponses = errors.New("too few replicas responded")
+	// ErrAbsenceUnconfirmed means that only fallbacks, or owners still receiving their data, answered a read
 	// and none has the item, so its existence is unknown.
-	ErrNoOwner = errors.New(
+	ErrAbsenceUnconfirmed = errors.New(
 		"cannot confirm that the data does not exist, because no fully synchronized owner responded",
 	)
 	// ErrNotCoordinator means that this node may not coordinate writes to the item. Route returns
@@ -40,29 +40,29 @@ var (
 	ErrQueueFull = errors.New("too many writes are queued for this item")
 )
 
-// TooLateError is a replica's rejection of a version at or below its closed timestamp, up to which
+// ClosedTimestampError is a replica's rejection of a version at or below its closed timestamp, up to which
 // it has promised to reject new writes. The coordinator must create the version again with a
 // timestamp above ClosedTimestamp.
-type TooLateError struct {
+type ClosedTimestampError struct {
 	ClosedTimestamp causal.HLC
 	Err             error
 }
 
 // Error returns the replica's message.
-func (e *TooLateError) Error() string { return e.Err.Error() }
+func (e *ClosedTimestampError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the replica's error.
-func (e *TooLateError) Unwrap() error { return e.Err }
+func (e *ClosedTimestampError) Unwrap() error { return e.Err }
 
-// UnableError is returned by Replicas.Vote if an owner cannot accept a proposal from any
+// CannotAcceptError is returned by Replicas.Vote if an owner cannot accept a proposal from any
 // coordinator, for example because its disk is full.
-type UnableError struct{ Err error }
+type CannotAcceptError struct{ Err error }
 
 // Error returns the owner's message.
-func (e *UnableError) Error() string { return e.Err.Error() }
+func (e *CannotAcceptError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the owner's error.
-func (e *UnableError) Unwrap() error { return e.Err }
+func (e *CannotAcceptError) Unwrap() error { return e.Err }
 
 // AbortError is returned by Replicas.Read or Replicas.Range to fail the whole request, regardless
 // of the other replicas' answers. The request returns Err immediately.
@@ -83,7 +83,7 @@ type Cause struct {
 // QuorumError reports a failed quorum, with the counts and the replicas' errors.
 type QuorumError struct {
 	Op   string // "put", "delete", "change", "get", "range", "restore"
-	Kind error  // ErrRefused, ErrUnknown, ErrUnstable, ErrNoOwner or ErrTooFew
+	Kind error  // ErrRefused, ErrOutcomeUnknown, ErrWriteBackFailed, ErrAbsenceUnconfirmed or ErrTooFewResponses
 	quorum.Count
 	// Datacenter is the datacenter that Count refers to, at per-datacenter levels.
 	Datacenter string

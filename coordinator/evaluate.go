@@ -11,22 +11,22 @@ import (
 
 // Change describes a write to an item in a linearizable bucket.
 type Change struct {
-	// Write is the new value or tombstone. Its Context is used only by IfSeen.
+	// Write is the new value or tombstone. Its Context is used only by IfLatestSeen.
 	Write causal.Write
 	If    Condition
-	// Adds makes the change an increment: Delta is added to the current number, and Write.Value is
+	// IsIncrement makes the change an increment: Delta is added to the current number, and Write.Value is
 	// ignored. Numbers are stored as decimal text. An absent item counts as 0.
-	Adds bool
-	Add  int64
-	// Touches makes the change a touch, which rewrites the current value with a new TTL and ignores
+	IsIncrement bool
+	Delta       int64
+	// IsTouch makes the change a touch, which rewrites the current value with a new TTL and ignores
 	// Write.Value. The item must be present.
-	Touches bool
+	IsTouch bool
 	// KeepsTTL preserves the expiration time of a present value. If the item is absent, Write.TTL
 	// applies.
 	KeepsTTL bool
-	// Fence is the fencing token of the writer's lease, or 0 for none. An item rejects tokens below
+	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects tokens below
 	// the highest token that it was written with.
-	Fence causal.HLC
+	FencingToken causal.HLC
 }
 
 // Condition is the precondition of a change. A deleted or expired value counts as absent.
@@ -49,10 +49,10 @@ const (
 	IfVersion
 	// IfValue holds if the item is present and its value equals Condition.Value.
 	IfValue
-	// IfSeen holds if the write's causal context includes the item's latest version, even if that
+	// IfLatestSeen holds if the write's causal context includes the item's latest version, even if that
 	// is a tombstone. If the item has no version, it holds if the read that produced the context
 	// found no value.
-	IfSeen
+	IfLatestSeen
 	// IfAtLeast holds if the current number, before any increment, is at least Condition.Min. An
 	// absent item counts as 0.
 	IfAtLeast
@@ -69,8 +69,8 @@ const (
 	NotRefused Refusal = iota
 	// ConditionFalse means that the condition was not met.
 	ConditionFalse
-	// StaleToken means that the item was written with a higher fencing token.
-	StaleToken
+	// StaleFencingToken means that the item was written with a higher fencing token.
+	StaleFencingToken
 	// NotANumber means that the current value is not a decimal 64-bit integer.
 	NotANumber
 	// NumberTooLarge means that the sum overflows a 64-bit integer.
@@ -96,29 +96,29 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	last, present := lastVersion(base, dot.HLC)
 	switch base.LookupRequest(ch.Write.RequestID, dot.HLC, isRetry) {
 	case causal.RequestApplied:
-		return evaluation{decision: register.Applied, state: base}
+		return evaluation{decision: register.AlreadyApplied, state: base}
 	case causal.RequestRejected:
 		// A lease holder must learn that it lost the lease, whichever attempt is answered.
-		if ch.checkCondition(last, present) == StaleToken {
-			return evaluation{decision: register.Refused, reason: StaleToken, state: base}
+		if ch.checkCondition(last, present) == StaleFencingToken {
+			return evaluation{decision: register.AlreadyRefused, reason: StaleFencingToken, state: base}
 		}
-		return evaluation{decision: register.Refused, reason: RefusedBefore, state: base}
+		return evaluation{decision: register.AlreadyRefused, reason: RefusedBefore, state: base}
 	case causal.RequestEvicted:
 		return evaluation{decision: register.Refuse, requestIDExpired: true, state: base}
 	}
 	write, reason := ch.Write, ch.checkCondition(last, present)
-	if reason == NotRefused && ch.Adds {
-		write.Value, reason = ch.sum(last, present)
+	if reason == NotRefused && ch.IsIncrement {
+		write.Value, reason = ch.incrementedValue(last, present)
 	}
-	if reason == NotRefused && ch.Touches {
+	if reason == NotRefused && ch.IsTouch {
 		write.Value = last.Value
 	}
 	if ch.KeepsTTL {
-		write.TTL = base.KeptTTL(dot.HLC, write.TTL)
+		write.TTL = base.RemainingTTL(dot.HLC, write.TTL)
 	}
 	switch {
 	case reason == NotRefused:
-		return evaluation{decision: register.Apply, state: causal.ApplyRegisterWrite(base, dot, write, ch.Fence)}
+		return evaluation{decision: register.Apply, state: causal.ApplyRegisterWrite(base, dot, write, ch.FencingToken)}
 	case isRetry || last != nil && last.Expired(dot.HLC):
 		// Commit the refusal, so that no earlier attempt can apply later and no node with a slower
 		// clock can return a value that was reported as expired.
@@ -140,8 +140,8 @@ func lastVersion(s causal.State, now causal.HLC) (last *causal.Version, present 
 }
 
 func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
-	if last != nil && last.Order != nil && ch.Fence != 0 && ch.Fence < last.Order.Fence {
-		return StaleToken
+	if last != nil && last.Paxos != nil && ch.FencingToken != 0 && ch.FencingToken < last.Paxos.FencingToken {
+		return StaleFencingToken
 	}
 	holds := true
 	switch ch.If.Kind {
@@ -154,7 +154,7 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 		holds = present && last.Dot == ch.If.Version
 	case IfValue:
 		holds = present && bytes.Equal(last.Value, ch.If.Value)
-	case IfSeen:
+	case IfLatestSeen:
 		if seen := ch.Write.Context; last == nil {
 			holds = !seen.SawValue()
 		} else {
@@ -169,22 +169,22 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	default: // alwaysFalse
 		holds = false
 	}
-	if !holds || ch.Touches && !present {
+	if !holds || ch.IsTouch && !present {
 		return ConditionFalse
 	}
 	return NotRefused
 }
 
-// sum returns the current number plus ch.Add, as decimal text.
-func (ch *Change) sum(last *causal.Version, present bool) ([]byte, Refusal) {
+// incrementedValue returns the current number plus ch.Add, as decimal text.
+func (ch *Change) incrementedValue(last *causal.Version, present bool) ([]byte, Refusal) {
 	n, ok := parseNumber(last, present)
 	switch {
 	case !ok:
 		return nil, NotANumber
-	case ch.Add > 0 && n > math.MaxInt64-ch.Add, ch.Add < 0 && n < math.MinInt64-ch.Add:
+	case ch.Delta > 0 && n > math.MaxInt64-ch.Delta, ch.Delta < 0 && n < math.MinInt64-ch.Delta:
 		return nil, NumberTooLarge
 	}
-	return strconv.AppendInt(nil, n+ch.Add, 10), NotRefused
+	return strconv.AppendInt(nil, n+ch.Delta, 10), NotRefused
 }
 
 // parseNumber parses the current value as a decimal integer. An absent item counts as 0.

@@ -104,7 +104,7 @@ func TestALimitCountsNoExpiredItems(t *testing.T) {
 		}
 		time.Sleep(2 * time.Minute)
 		prefix := []byte(encodeItem(item))
-		page, err := places[0].coord.Range(t.Context(), ReadRange{
+		page, err := places[0].coord.Range(t.Context(), PageRequest{
 			Bucket: 1, Group: 3, R: 2, Token: ring.TokenOf(1, item.Partition),
 			Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 2,
 		})
@@ -135,8 +135,8 @@ func TestARetryKeepsTheExpiry(t *testing.T) {
 		time.Sleep(30 * time.Second)
 		w.TTL = time.Hour
 		again := put(t, places[1], PutRequest{Item: item, Group: 3, W: 3, Write: w})
-		if !again.Repeated || again.Version.ExpiresAt != first.Version.ExpiresAt {
-			t.Errorf("repeated is %t, expires at %v, before at %v", again.Repeated, again.Version.ExpiresAt, first.Version.ExpiresAt)
+		if !again.IsDuplicate || again.Version.ExpiresAt != first.Version.ExpiresAt {
+			t.Errorf("repeated is %t, expires at %v, before at %v", again.IsDuplicate, again.Version.ExpiresAt, first.Version.ExpiresAt)
 		}
 	})
 }

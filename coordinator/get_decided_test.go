@@ -27,7 +27,7 @@ func TestProposalsAreResolved(t *testing.T) {
 			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error),
 		) {
 			if full {
-				done(register.Answer[causal.State]{}, &UnableError{Err: errFull})
+				done(register.Answer[causal.State]{}, &CannotAcceptError{Err: errFull})
 				return
 			}
 			vote(ctx, to, req, done)

@@ -20,13 +20,13 @@ import (
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
 // refuse. An expired value is replaced by a tombstone before the read returns.
 //
-// The error is ErrClosed or a *QuorumError of kind ErrRefused, ErrTooFew or ErrUnstable.
+// The error is ErrClosed or a *QuorumError of kind ErrRefused, ErrTooFewResponses or ErrWriteBackFailed.
 func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult, error) {
 	if err := c.beginRequest(); err != nil {
 		return GetResult{}, err
 	}
-	defer c.running.Done()
-	l := &linearRead{c: c, ctx: ctx, req: req, timer: time.NewTimer(0), recorder: newVoteRecorder()}
+	defer c.runningWork.Done()
+	l := &linearizableRead{c: c, ctx: ctx, req: req, timer: time.NewTimer(0), recorder: newVoteRecorder()}
 	defer l.timer.Stop()
 	pause := backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start()
 	timeout := backoff.Policy{Min: initialAttemptTimeout, Max: maxAttemptTimeout}.Start()
@@ -34,20 +34,20 @@ func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult,
 	for {
 		state, outcome, err := l.attempt(timeout.Next())
 		switch {
-		case outcome == found:
+		case outcome == foundChosenState:
 			return l.result(state)
 		case err != nil:
 			return GetResult{}, err
 		case outcome == ringChanged:
 			continue
-		case !prevBallot.IsZero() && state.Ballot() == prevBallot && l.pl.isMajority(l.answered.Has):
+		case !prevBallot.IsZero() && state.Ballot() == prevBallot && l.pl.isMajority(l.answeredOwners.Has):
 			// Two attempts in a row found the same unfinished proposal, so no coordinator is
 			// completing it. Owners have promised a higher ballot, so a new Paxos round is needed.
 			return l.recommit()
 		}
 		prevBallot = state.Ballot()
 		l.votes = nil
-		if _, _, err := l.await(time.Now().Add(backoff.FullJitter(pause.Next(), rand.Uint64()))); err != nil {
+		if _, _, err := l.awaitVote(time.Now().Add(backoff.FullJitter(pause.Next(), rand.Uint64()))); err != nil {
 			return GetResult{}, err
 		}
 	}
@@ -55,24 +55,24 @@ func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult,
 
 // result builds the reply for a state that Paxos has chosen. If the value has expired, it first
 // commits a tombstone, so that a node with a slower clock cannot return the value later.
-func (l *linearRead) result(state causal.State) (GetResult, error) {
+func (l *linearizableRead) result(state causal.State) (GetResult, error) {
 	result := GetResult{State: state, AsOf: l.c.clock.Current(), Count: l.count()}
 	result.Trace = l.recorder.trace(l.ctx, l.c, l.pl, result.Count, l.req.Explain)
-	if !expired(state, result.AsOf) {
+	if !hasExpiredValue(state, result.AsOf) {
 		return result, nil
 	}
 	return l.recommit()
 }
 
-// expired reports whether the item holds an expired value. A tombstone must replace the value
+// hasExpiredValue reports whether the item holds an expired value. A tombstone must replace the value
 // before a client may observe the expiration.
-func expired(s causal.State, now causal.HLC) bool {
+func hasExpiredValue(s causal.State, now causal.HLC) bool {
 	last, _ := lastVersion(s, 0)
 	return last != nil && last.Expired(now)
 }
 
 // recommit runs a Paxos round that commits the current state, or a tombstone if it has expired.
-func (l *linearRead) recommit() (GetResult, error) {
+func (l *linearizableRead) recommit() (GetResult, error) {
 	change, err := l.c.Change(l.ctx, ChangeRequest{
 		Item: l.req.Item, Group: l.req.Group, Change: Change{If: Condition{Kind: alwaysFalse}},
 		allowNonOwner: true, Explain: l.req.Explain,
@@ -81,40 +81,40 @@ func (l *linearRead) recommit() (GetResult, error) {
 	case errors.Is(err, ErrClosed):
 		return GetResult{}, ErrClosed
 	case err != nil:
-		return GetResult{}, l.quorumError(ErrUnstable, err)
+		return GetResult{}, l.quorumError(ErrWriteBackFailed, err)
 	}
 	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.count(), Trace: change.Trace}, nil
 }
 
-// linearRead is the state of an in-flight GetLatest call.
-type linearRead struct {
+// linearizableRead is the state of an in-flight GetLatest call.
+type linearizableRead struct {
 	c     *Coordinator
 	ctx   context.Context
 	req   GetRequest
 	timer *time.Timer
 
-	pl       *placement
-	votes    chan vote
-	answered quorum.ReplicaSet
-	stale    quorum.ReplicaSet // owners that reported a newer epoch
-	causes   []Cause
-	recorder voteRecorder
+	pl               *placement
+	votes            chan vote
+	answeredOwners   quorum.ReplicaSet
+	newerEpochOwners quorum.ReplicaSet // owners that reported a newer epoch
+	causes           []Cause
+	recorder         voteRecorder
 }
 
-// attemptOutcome is the result of one attempt of a linearRead.
+// attemptOutcome is the result of one attempt of a linearizableRead.
 type attemptOutcome uint8
 
 const (
 	noAgreement attemptOutcome = iota
-	// found means that the attempt read a state that Paxos has chosen.
-	found
+	// foundChosenState means that the attempt read a state that Paxos has chosen.
+	foundChosenState
 	ringChanged
 )
 
 // attempt queries all owners and, if they disagree, helps to complete the in-flight proposal. If
 // the outcome is noAgreement, state is the newest state found.
-func (l *linearRead) attempt(timeout time.Duration) (state causal.State, outcome attemptOutcome, err error) {
-	l.pl, l.answered, l.stale, l.causes = l.c.placeItem(l.req.Item, l.req.Group, nil), 0, 0, nil
+func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, outcome attemptOutcome, err error) {
+	l.pl, l.answeredOwners, l.newerEpochOwners, l.causes = l.c.itemPlacement(l.req.Item, l.req.Group, nil), 0, 0, nil
 	if up := l.pl.usable(true); !l.pl.isMajority(func(replica int) bool { return up[replica] }) {
 		return state, noAgreement, l.quorumError(ErrRefused, nil)
 	}
@@ -125,7 +125,7 @@ func (l *linearRead) attempt(timeout time.Duration) (state causal.State, outcome
 	for {
 		switch {
 		case step.Done:
-			return step.Value, found, nil
+			return step.Value, foundChosenState, nil
 		case step.Retry:
 			return step.Value, noAgreement, nil
 		case step.Send.Kind != register.NoMessage:
@@ -134,49 +134,49 @@ func (l *linearRead) attempt(timeout time.Duration) (state causal.State, outcome
 			l.c.broadcast(l.ctx, l.req.Item, l.pl, step.Send, l.votes, nil)
 		}
 		step = register.Step[causal.State]{}
-		v, ok, err := l.await(deadline)
+		v, ok, err := l.awaitVote(deadline)
 		switch {
 		case err != nil:
 			return state, noAgreement, err
 		case v.newEpoch:
 			return state, ringChanged, nil
-		case ok && newestStaleError(v.err) != nil && !l.stale.Has(v.replica):
-			l.stale = l.stale.With(v.replica)
-			l.c.learnEpoch(l.ctx, l.pl, v, l.votes) // sends v to l.votes again when done
+		case ok && newestStaleEpochError(v.err) != nil && !l.newerEpochOwners.Has(v.replica):
+			l.newerEpochOwners = l.newerEpochOwners.With(v.replica)
+			l.c.fetchEpochAndResendVote(l.ctx, l.pl, v, l.votes) // sends v to l.votes again when done
 			continue
-		case !ok && deadline.Before(attemptDeadline) && !l.pl.isMajority(l.answered.Has):
+		case !ok && deadline.Before(attemptDeadline) && !l.pl.isMajority(l.answeredOwners.Has):
 			deadline = attemptDeadline // wait for a majority before completing a proposal
 			continue
 		case ok:
 			numPending--
 			l.recorder.recordVote(v)
 			if v.err == nil {
-				l.answered = l.answered.With(v.replica)
+				l.answeredOwners = l.answeredOwners.With(v.replica)
 				step = read.OnAnswer(v.replica, v.answer)
 			} else {
 				l.causes = append(l.causes, Cause{l.pl.nodes[v.replica].String(), v.err})
 			}
 		}
 		if !step.Done && (!ok || numPending == 0) {
-			step, deadline = read.Help(), time.Now().Add(timeout)
+			step, deadline = read.WriteBack(), time.Now().Add(timeout)
 		}
 	}
 }
 
 // expectedLatency returns the time within which all owners usually answer.
-func (l *linearRead) expectedLatency() (d time.Duration) {
+func (l *linearizableRead) expectedLatency() (d time.Duration) {
 	for _, id := range l.pl.nodes[:l.pl.numOwners] {
 		d = max(d, l.c.cluster.HedgeDelay(id)+l.c.latencyAllowance(l.pl.epoch, id))
 	}
 	return d
 }
 
-// await returns the next vote. ok is false if the deadline passes first. An error ends the read.
-func (l *linearRead) await(deadline time.Time) (v vote, ok bool, err error) {
+// awaitVote returns the next vote. ok is false if the deadline passes first. An error ends the read.
+func (l *linearizableRead) awaitVote(deadline time.Time) (v vote, ok bool, err error) {
 	for {
 		now := time.Now()
 		if err := contextErr(l.ctx, now); err != nil {
-			return v, false, l.quorumError(ErrTooFew, err)
+			return v, false, l.quorumError(ErrTooFewResponses, err)
 		}
 		if !now.Before(deadline) {
 			return v, false, nil
@@ -191,20 +191,20 @@ func (l *linearRead) await(deadline time.Time) (v vote, ok bool, err error) {
 			return v, true, nil
 		case <-l.timer.C:
 		case <-l.ctx.Done():
-		case <-l.c.closing.Done():
+		case <-l.c.closeCtx.Done():
 			return v, false, ErrClosed
 		}
 	}
 }
 
-func (l *linearRead) count() quorum.Count {
+func (l *linearizableRead) count() quorum.Count {
 	return quorum.Count{Required: l.pl.majoritySize(), Received: l.pl.majoritySize(), Live: l.pl.numLive(true)}
 }
 
-func (l *linearRead) quorumError(kind, cause error) error {
+func (l *linearizableRead) quorumError(kind, cause error) error {
 	failed := &QuorumError{Op: "get", Kind: kind, Causes: l.causes, Err: cause}
 	failed.Live, failed.Required = l.pl.numLive(true), l.pl.majoritySize()
-	if shortfalls := l.pl.majorityShortfalls(l.answered.Has); len(shortfalls) > 0 {
+	if shortfalls := l.pl.majorityShortfalls(l.answeredOwners.Has); len(shortfalls) > 0 {
 		failed.Required, failed.Received = shortfalls[0][0], shortfalls[0][1]
 	}
 	return failed

@@ -66,10 +66,10 @@ func TestGetLatestHelps(t *testing.T) {
 		places[2].set(0, true, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if _, err := places[0].coord.Change(ctx, request(item, 2, putting("b", Condition{}))); !errors.Is(err, ErrUnknown) {
+		if _, err := places[0].coord.Change(ctx, request(item, 2, putting("b", Condition{}))); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
-		if _, err := places[0].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err, ErrTooFew) {
+		if _, err := places[0].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err, ErrTooFewResponses) {
 			t.Errorf("without a majority: %v", err)
 		}
 		places[1].set(0, false, false)
@@ -157,14 +157,14 @@ func TestExpiredStaysGone(t *testing.T) {
 							n.items[encodeItem(item)] = now.Value
 							n.mu.Unlock()
 						}
-						page, err := places[0].coord.Range(t.Context(), ReadRange{
+						page, err := places[0].coord.Range(t.Context(), PageRequest{
 							Bucket: item.Bucket, Group: 3, R: ring.Majority, Policy: causal.Linear, Token: ring.TokenOf(item.Bucket, item.Partition), LimitItems: 5,
 						})
 						if err != nil || len(page.Items) > 0 {
 							t.Errorf("a page has %+v, %v", page.Items, err)
 						}
 					case "change":
-						if res := change(t, places[0], request(item, 2+i, putting("b", Condition{Kind: IfPresent}))); res.Refused != ConditionFalse {
+						if res := change(t, places[0], request(item, 2+i, putting("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
 							t.Errorf("%+v", res)
 						}
 					}
@@ -265,7 +265,7 @@ func TestCounterUnderFaults(t *testing.T) {
 				all.Go(func() {
 					seen := int64(0)
 					for i := range 12 {
-						ch := Change{Adds: true, Add: 1}
+						ch := Change{IsIncrement: true, Delta: 1}
 						if i%3 == 0 {
 							ch.If = Condition{Kind: IfAtLeast, Min: seen + int64(own.IntN(4))}
 						}
@@ -275,13 +275,13 @@ func TestCounterUnderFaults(t *testing.T) {
 							ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+own.IntN(80))*time.Millisecond)
 							res, err := places[own.IntN(3)].coord.Change(ctx, req)
 							if err == nil {
-								if res.Refused == 0 {
+								if res.RefusalReason == 0 {
 									made.Add(1)
 								}
 								cancel()
 								break
 							}
-							if errors.Is(err, ErrUnknown) {
+							if errors.Is(err, ErrOutcomeUnknown) {
 								unknown.Add(1)
 								req.IsRetry = true
 							} else if !errors.Is(err, ErrRefused) {

@@ -48,20 +48,20 @@ func TestRetryOvertakesFirstAttempt(t *testing.T) {
 			bubble(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
 				item, places := c.item("k", 3)
-				req := request(item, 1, Change{Adds: true, Add: 1})
+				req := request(item, 1, Change{IsIncrement: true, Delta: 1})
 				var retried ChangeResult
 				got := overtaken(t, places, req, func(n *fakeNode) {
-					change(t, n, request(item, 2, Change{Adds: true, Add: 10}))
+					change(t, n, request(item, 2, Change{IsIncrement: true, Delta: 10}))
 					retry := req
 					retry.IsRetry = true
 					retried = change(t, n, retry)
 					if writtenSince {
-						change(t, n, request(item, 3, Change{Adds: true, Add: 100}))
+						change(t, n, request(item, 3, Change{IsIncrement: true, Delta: 100}))
 					}
 				})
 				wantValue(t, retried, NotRefused, "11")
 				if writtenSince {
-					if got.Refused != NotRefused || !got.Repeated || got.Dot != (causal.Dot{}) {
+					if got.RefusalReason != NotRefused || !got.IsDuplicate || got.Dot != (causal.Dot{}) {
 						t.Errorf("first attempt: sum %s, %+v; want a repeat without a dot", valueOf(got.State), got)
 					}
 					return
@@ -80,14 +80,14 @@ func TestRetryOfExpiredAddHasNoSum(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, places := c.item("k", 3)
-		req := request(item, 1, Change{Adds: true, Add: 5, Write: causal.Write{TTL: time.Second}})
+		req := request(item, 1, Change{IsIncrement: true, Delta: 5, Write: causal.Write{TTL: time.Second}})
 		wantValue(t, change(t, places[0], req), NotRefused, "5")
 		time.Sleep(2 * time.Second)
 		if got := latestOf(t, places[0], item); got != "" {
 			t.Fatalf("read %q after the TTL", got)
 		}
 		req.IsRetry = true
-		if got := change(t, places[1], req); got.Refused != NotRefused || !got.Repeated || got.Dot != (causal.Dot{}) {
+		if got := change(t, places[1], req); got.RefusalReason != NotRefused || !got.IsDuplicate || got.Dot != (causal.Dot{}) {
 			t.Errorf("retry: %+v; want a repeated write without a dot", got)
 		}
 	})

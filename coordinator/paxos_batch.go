@@ -18,19 +18,19 @@ import (
 // It ignores the retry flag that package register passes, because each change tracks its own
 // earlier attempts.
 func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decision, causal.State) {
-	state, batchDecision := base.WithoutWatermarks(), register.Applied
+	state, batchDecision := base.WithoutWatermarks(), register.AlreadyApplied
 	for _, w := range r.waiters {
 		var now causal.HLC
 		after := max(state.MaxHLC(), causal.NewHLC(w.req.Write.RequestID.Millis(), 0))
 		if now, w.err = r.c.clock.NowAfter(after); w.err != nil {
-			w.evaluation = evaluation{decision: register.Applied, state: state}
+			w.evaluation = evaluation{decision: register.AlreadyApplied, state: state}
 			continue
 		}
-		w.dot = causal.Dot{Actor: causal.Actor(r.c.ballots.actor), HLC: now}
+		w.dot = causal.Dot{Actor: causal.Actor(r.c.ballots.proposerID), HLC: now}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
 		if w.decision == register.Apply {
 			if w.err = r.c.local.CheckSize(state, w.state); w.err != nil {
-				w.evaluation = evaluation{decision: register.Applied, state: state}
+				w.evaluation = evaluation{decision: register.AlreadyApplied, state: state}
 				continue
 			}
 		}
@@ -50,25 +50,25 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 // and Refused, the decisions for duplicate requests, need neither.
 func decisionRank(r register.Decision) int {
 	return [...]int{
-		register.Applied: 0, register.Refused: 1, register.Refuse: 2, register.RecordRefusal: 3, register.Apply: 4,
+		register.AlreadyApplied: 0, register.AlreadyRefused: 1, register.Refuse: 2, register.RecordRefusal: 3, register.Apply: 4,
 	}[r]
 }
 
 // complete reports the result to the caller of every change in the batch after a successful
 // attempt.
 func (r *paxosRound) complete(step register.Step[causal.State]) {
-	accepted := r.sent.Kind == register.Accept
+	accepted := r.lastMessage.Kind == register.Accept
 	if accepted {
 		r.hints.markChosen()
-		r.c.local.ResolveProposal(r.hints.item, r.sent.Ballot, true)
+		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, true)
 		r.c.metrics.PaxosRound(r.numBroadcasts == 1)
 	}
 	if l := step.Prepared; l != nil {
 		if accepted {
-			l.Value = r.sent.Value
+			l.Value = r.lastMessage.Value
 		}
 		r.c.ballots.observe(l.Ballot.Number)
-		r.c.prepared.put(r.key, l)
+		r.c.preparedBallots.put(r.key, l)
 	}
 	agreed := quorum.Count{
 		Required: r.pl.majoritySize(), Received: bits.OnesCount(uint(r.granted)), Live: r.pl.numLive(true),
@@ -80,13 +80,13 @@ func (r *paxosRound) complete(step register.Step[causal.State]) {
 		switch {
 		case w.err == nil:
 			if accepted {
-				w.state = w.state.WithBallot(r.sent.Ballot)
+				w.state = w.state.WithBallot(r.lastMessage.Ballot)
 			}
 			result := w.result()
 			result.Trace = r.recorder.trace(w.ctx, r.c, r.pl, agreed, w.req.Explain)
 			w.done(result, nil)
 		case w.numProposals > 0: // an earlier proposal may still take effect
-			w.done(ChangeResult{}, r.failure(w, w.err))
+			w.done(ChangeResult{}, r.errorFor(w, w.err))
 		default:
 			w.done(ChangeResult{}, w.err)
 		}
@@ -94,38 +94,38 @@ func (r *paxosRound) complete(step register.Step[causal.State]) {
 	r.waiters = nil
 }
 
-// recoverProposal handles a change that looks like a duplicate of itself: a competing coordinator
+// restoreProposedResult handles a change that looks like a duplicate of itself: a competing coordinator
 // completed the change's proposal, so the next attempt found the request ID already recorded. If
-// exactly that proposal is known to have taken effect, recoverProposal restores the result that was
+// exactly that proposal is known to have taken effect, restoreProposedResult restores the result that was
 // computed for it.
 //
 // That is not known if the change was proposed several times, if it is a retry, or if a retry may
 // have overtaken this first attempt. The write may then have been applied to a different value than
 // the one in the proposal, so the result reports the stored version.
-func (w *waiter) recoverProposal() {
-	asProposed := w.decision == register.Refused && w.proposed.decision == register.RecordRefusal ||
-		w.decision == register.Applied && w.proposed.decision == register.Apply
+func (w *changeWaiter) restoreProposedResult() {
+	asProposed := w.decision == register.AlreadyRefused && w.proposedEvaluation.decision == register.RecordRefusal ||
+		w.decision == register.AlreadyApplied && w.proposedEvaluation.decision == register.Apply
 	switch {
 	case w.numProposals == 0 || w.req.IsRetry:
 	case w.numProposals == 1 && asProposed && !w.state.MaybeRetried(w.req.Write.RequestID):
-		w.evaluation = w.proposed
+		w.evaluation = w.proposedEvaluation
 		w.state = w.state.WithBallot(w.proposedBallot)
-	case w.decision == register.Applied && w.wroteLatestVersion():
+	case w.decision == register.AlreadyApplied && w.wroteLatestVersion():
 		w.decision = register.Apply
 	}
 }
 
 // wroteLatestVersion reports whether the item's latest version is the one that w's request wrote.
 // The tombstone that replaces an expired value keeps the request id, but not the value.
-func (w *waiter) wroteLatestVersion() bool {
+func (w *changeWaiter) wroteLatestVersion() bool {
 	vs := w.state.Versions
 	return len(vs) > 0 && vs[0].RequestID == w.req.Write.RequestID && vs[0].Tombstone == w.req.Write.Tombstone
 }
 
-func (w *waiter) result() ChangeResult {
-	w.recoverProposal()
+func (w *changeWaiter) result() ChangeResult {
+	w.restoreProposedResult()
 	out := ChangeResult{
-		Refused: w.reason, Repeated: w.decision == register.Applied || w.decision == register.Refused,
+		RefusalReason: w.reason, IsDuplicate: w.decision == register.AlreadyApplied || w.decision == register.AlreadyRefused,
 		State: w.state, AsOf: w.dot.HLC,
 	}
 	if w.reason == NotRefused && w.wroteLatestVersion() {
@@ -135,37 +135,37 @@ func (w *waiter) result() ChangeResult {
 }
 
 // fail answers the given waiters with an error and removes them from the round. cause may be nil.
-func (r *paxosRound) fail(waiters []*waiter, cause error) {
+func (r *paxosRound) fail(waiters []*changeWaiter, cause error) {
 	for _, w := range waiters {
-		w.done(ChangeResult{}, r.failure(w, cause))
+		w.done(ChangeResult{}, r.errorFor(w, cause))
 	}
-	r.waiters = without(r.waiters, waiters)
+	r.waiters = withoutWaiters(r.waiters, waiters)
 }
 
-// failIfUnable fails the round and returns true if err is an UnableError and the remaining owners
+// failIfMajorityCannotAccept fails the round and returns true if err is an CannotAcceptError and the remaining owners
 // cannot form a majority. It first waits for outstanding votes on a proposal: if no owner could
 // store a change's only proposal, the change definitely had no effect.
-func (r *paxosRound) failIfUnable(err error, deadline time.Time) bool {
-	able := func(replica int) bool { return !r.unable.Has(replica) }
-	unable, isUnable := errors.AsType[*UnableError](err)
+func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) bool {
+	able := func(replica int) bool { return !r.cannotAcceptOwners.Has(replica) }
+	unable, isUnable := errors.AsType[*CannotAcceptError](err)
 	if !isUnable || r.pl.isMajority(able) {
 		return false
 	}
-	allUnable := func() bool { return r.unable == 1<<r.pl.numOwners-1 }
-	for r.sent.Kind == register.Accept && r.granted == 0 && !allUnable() {
-		v, ok := r.await(r.votes, deadline)
+	allUnable := func() bool { return r.cannotAcceptOwners == 1<<r.pl.numOwners-1 }
+	for r.lastMessage.Kind == register.Accept && r.granted == 0 && !allUnable() {
+		v, ok := r.awaitVote(r.votes, deadline)
 		if !ok {
 			break
 		}
-		if r.recordVote(v); !r.unable.Has(v.replica) {
+		if r.recordVote(v); !r.cannotAcceptOwners.Has(v.replica) {
 			break
 		}
 	}
-	if r.sent.Kind == register.Accept && allUnable() {
-		r.c.local.ResolveProposal(r.hints.item, r.sent.Ballot, false)
+	if r.lastMessage.Kind == register.Accept && allUnable() {
+		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, false)
 	}
 	for _, w := range r.waiters {
-		if w.numProposals == 1 && r.sent.Kind == register.Accept && allUnable() {
+		if w.numProposals == 1 && r.lastMessage.Kind == register.Accept && allUnable() {
 			w.numProposals = 0
 		}
 	}
@@ -173,18 +173,18 @@ func (r *paxosRound) failIfUnable(err error, deadline time.Time) bool {
 	return true
 }
 
-// failure returns the error for a change that failed with cause. The outcome is unknown if the
+// errorFor returns the error for a change that failed with cause. The outcome is unknown if the
 // change was ever proposed.
-func (r *paxosRound) failure(w *waiter, cause error) error {
+func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	if w.numProposals == 0 && (errors.Is(cause, ErrClosed) || errors.Is(cause, ErrNotCoordinator)) {
 		return cause
 	}
-	if unable, isUnable := errors.AsType[*UnableError](cause); isUnable && w.numProposals == 0 {
+	if unable, isUnable := errors.AsType[*CannotAcceptError](cause); isUnable && w.numProposals == 0 {
 		return unable.Err
 	}
 	failed := &QuorumError{Op: "change", Kind: ErrRefused, Count: r.count(), Causes: slices.Clone(r.causes), Err: cause}
 	if w.numProposals > 0 {
-		failed.Kind = ErrUnknown
+		failed.Kind = ErrOutcomeUnknown
 	}
 	return failed
 }
@@ -209,16 +209,16 @@ func (r *paxosRound) recordVote(v vote) {
 	if v.answer.Granted {
 		r.granted = r.granted.With(v.replica)
 	}
-	if _, unable := errors.AsType[*UnableError](v.err); unable {
-		r.unable = r.unable.With(v.replica)
+	if _, unable := errors.AsType[*CannotAcceptError](v.err); unable {
+		r.cannotAcceptOwners = r.cannotAcceptOwners.With(v.replica)
 	}
 	id := r.pl.nodes[v.replica]
-	if r.highestBallot[id] == unresponsive {
+	if r.highestBallot[id] == unresponsiveBallot {
 		r.highestBallot[id] = 0
 	}
 	if r.highestBallot[id] = max(r.highestBallot[id], v.answer.Promised.Number,
 		v.answer.Accepted.Number); v.err != nil {
-		r.highestBallot[id] = unresponsive
+		r.highestBallot[id] = unresponsiveBallot
 	}
 	if v.err == nil && len(r.causes) == 0 {
 		return

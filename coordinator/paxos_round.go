@@ -27,36 +27,36 @@ const (
 // paxosRound commits a batch of changes to one item through CASPaxos. Only the goroutine that
 // drains the item's queue may use it.
 type paxosRound struct {
-	c         *Coordinator
-	key       string
-	queue     *changeQueue
-	waiters   []*waiter // changes that have not been answered yet
-	change    *register.Change[causal.State]
-	backoff   backoff.Sequence
-	timeout   backoff.Sequence
-	timer     *time.Timer
-	nextCheck time.Time // when to next check for timed-out or canceled changes
+	c                *Coordinator
+	key              string
+	queue            *changeQueue
+	waiters          []*changeWaiter // changes that have not been answered yet
+	change           *register.Change[causal.State]
+	backoff          backoff.Sequence
+	timeout          backoff.Sequence
+	timer            *time.Timer
+	nextOverdueCheck time.Time // when to next check for timed-out or canceled changes
 
 	pl *placement // placement of the current attempt
-	// sent is the last message that was broadcast to the owners.
-	sent    register.Message[causal.State]
-	votes   chan vote         // responses to the last message sent
-	hints   *proposalHints    // owners that did not accept the last proposal
-	granted quorum.ReplicaSet // owners that granted the last message
+	// lastMessage is the last message that was broadcast to the owners.
+	lastMessage register.Message[causal.State]
+	votes       chan vote         // responses to the last message sent
+	hints       *proposalHints    // owners that did not accept the last proposal
+	granted     quorum.ReplicaSet // owners that granted the last message
 	// prevGranted is the last nonempty value of granted. Errors report it when the current message
 	// has no grants yet.
-	prevGranted   quorum.ReplicaSet
-	stale         quorum.ReplicaSet // owners that reported a newer epoch
-	causes        []Cause           // latest error of each owner
-	recorder      voteRecorder
-	numBroadcasts int
-	unable        quorum.ReplicaSet // owners that returned an UnableError
+	prevGranted        quorum.ReplicaSet
+	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
+	causes             []Cause           // latest error of each owner
+	recorder           voteRecorder
+	numBroadcasts      int
+	cannotAcceptOwners quorum.ReplicaSet // owners that returned an CannotAcceptError
 	// highestBallot holds the highest ballot number that each owner has reported, or
 	// unresponsiveBallot if its last vote was an error.
 	highestBallot map[ring.NodeID]uint64
 }
 
-func newPaxosRound(c *Coordinator, key string, l *changeQueue, waiters []*waiter) *paxosRound {
+func newPaxosRound(c *Coordinator, key string, l *changeQueue, waiters []*changeWaiter) *paxosRound {
 	r := &paxosRound{
 		c: c, key: key, queue: l, waiters: waiters, timer: time.NewTimer(cancelPollInterval),
 		recorder: newVoteRecorder(), highestBallot: make(map[ring.NodeID]uint64),
@@ -70,7 +70,7 @@ func newPaxosRound(c *Coordinator, key string, l *changeQueue, waiters []*waiter
 // run makes attempts until every change in the batch has succeeded or failed.
 func (r *paxosRound) run() {
 	defer r.timer.Stop()
-	prepared := r.c.prepared.take(r.key)
+	prepared := r.c.preparedBallots.take(r.key)
 	if prepared != nil && causal.HLC(prepared.Ballot.Number) <= r.c.local.ClosedTimestamp() {
 		prepared = nil // all owners have about the same closed timestamp and would reject it
 	}
@@ -78,7 +78,7 @@ func (r *paxosRound) run() {
 		newEpoch := r.attempt(prepared)
 		if prepared = nil; !newEpoch && len(r.waiters) > 0 {
 			pause := backoff.FullJitter(r.backoff.Next(), rand.Uint64())
-			r.await(nil, time.Now().Add(pause))
+			r.awaitVote(nil, time.Now().Add(pause))
 		}
 	}
 }
@@ -86,7 +86,7 @@ func (r *paxosRound) run() {
 // attempt runs the protocol once, until the waiters are answered or the attempt fails. It returns
 // true if the ring has changed, in which case the caller should retry without backoff.
 func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
-	if !r.plan() {
+	if !r.prepareAttempt() {
 		return false
 	}
 	deadline := time.Now().Add(r.timeout.Next())
@@ -101,19 +101,19 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 		case step.Send.Kind != register.NoMessage:
 			r.send(step.Send)
 		}
-		v, ok := r.await(r.votes, deadline)
+		v, ok := r.awaitVote(r.votes, deadline)
 		switch {
 		case !ok:
 			return false
 		case v.newEpoch:
 			return true
-		case newestStaleError(v.err) != nil && !r.stale.Has(v.replica):
-			r.stale = r.stale.With(v.replica) // learnEpoch redelivers the vote when done
-			r.c.learnEpoch(r.waiters[0].ctx, r.pl, v, r.votes)
+		case newestStaleEpochError(v.err) != nil && !r.newerEpochOwners.Has(v.replica):
+			r.newerEpochOwners = r.newerEpochOwners.With(v.replica) // fetchEpochAndResendVote redelivers the vote when done
+			r.c.fetchEpochAndResendVote(r.waiters[0].ctx, r.pl, v, r.votes)
 			step = register.Step[causal.State]{}
 		default:
 			r.recordVote(v)
-			if r.failIfUnable(v.err, deadline) {
+			if r.failIfMajorityCannotAccept(v.err, deadline) {
 				return false
 			}
 			step = r.change.OnAnswer(v.replica, v.answer)
@@ -121,9 +121,9 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 	}
 }
 
-// unresponsive is the value in highestBallot for an owner whose last vote was an error. It sorts
+// unresponsiveBallot is the value in highestBallot for an owner whose last vote was an error. It sorts
 // above all ballot numbers.
-const unresponsive = math.MaxUint64
+const unresponsiveBallot = math.MaxUint64
 
 // nextBallot returns a ballot above those reported by a majority of the owners. It does not use the
 // overall maximum, because one owner may have promised a ballot that is ahead of all clocks, which
@@ -131,7 +131,7 @@ const unresponsive = math.MaxUint64
 func (r *paxosRound) nextBallot() register.Ballot {
 	var ballotNum uint64
 	for _, n := range slices.Sorted(maps.Values(r.highestBallot)) {
-		if n == unresponsive {
+		if n == unresponsiveBallot {
 			break
 		}
 		ballotNum = n
@@ -143,33 +143,33 @@ func (r *paxosRound) nextBallot() register.Ballot {
 	return r.c.ballots.next(max(r.c.clock.Current(), causal.HLC(ballotNum).Next()))
 }
 
-// plan recomputes the placement and reports whether any waiters remain. It fails timed-out and
+// prepareAttempt recomputes the placement and reports whether any waiters remain. It fails timed-out and
 // canceled waiters, so that nothing is proposed for them. If this node no longer owns the item, it
 // fails the waiters that only an owner may coordinate. If too few owners are up, it fails the
 // waiters that were never proposed.
-func (r *paxosRound) plan() bool {
+func (r *paxosRound) prepareAttempt() bool {
 	item := &r.waiters[0].req
 	old := r.pl
-	r.pl, r.sent = r.c.placeItem(item.Item, item.Group, nil), register.Message[causal.State]{}
+	r.pl, r.lastMessage = r.c.itemPlacement(item.Item, item.Group, nil), register.Message[causal.State]{}
 	if r.resetGranted(); old != nil && old.epoch != r.pl.epoch {
 		r.prevGranted = 0 // its indexes refer to the old ring
 	}
 	r.failOverdue(time.Now())
 	switch {
-	case r.c.closing.Err() != nil:
+	case r.c.closeCtx.Err() != nil:
 		r.fail(r.waiters, ErrClosed)
 		return false
 	case r.pl.self < 0 || r.pl.self >= r.pl.numOwners:
-		r.fail(r.filterWaiters(func(w *waiter) bool { return !w.req.allowNonOwner }), ErrNotCoordinator)
+		r.fail(r.filterWaiters(func(w *changeWaiter) bool { return !w.req.allowNonOwner }), ErrNotCoordinator)
 	}
 	if up := r.pl.usable(true); !r.pl.isMajority(func(replica int) bool { return up[replica] }) {
-		r.fail(r.filterWaiters(func(w *waiter) bool { return w.numProposals == 0 }), nil)
+		r.fail(r.filterWaiters(func(w *changeWaiter) bool { return w.numProposals == 0 }), nil)
 	}
 	return len(r.waiters) > 0
 }
 
-func (r *paxosRound) filterWaiters(match func(*waiter) bool) []*waiter {
-	return slices.DeleteFunc(slices.Clone(r.waiters), func(w *waiter) bool { return !match(w) })
+func (r *paxosRound) filterWaiters(match func(*changeWaiter) bool) []*changeWaiter {
+	return slices.DeleteFunc(slices.Clone(r.waiters), func(w *changeWaiter) bool { return !match(w) })
 }
 
 // resetGranted clears r.granted. If the set was not empty, it is first saved in r.prevGranted.
@@ -185,13 +185,13 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 		m.Value = m.Value.WithBallot(m.Ballot)
 		for _, w := range r.waiters {
 			if w.decision == register.Apply || w.decision == register.RecordRefusal {
-				w.numProposals, w.proposed = w.numProposals+1, w.evaluation
+				w.numProposals, w.proposedEvaluation = w.numProposals+1, w.evaluation
 				w.proposedBallot = m.Ballot
 			}
 		}
 	}
 	r.resetGranted()
-	r.sent, r.stale, r.unable = m, 0, 0
+	r.lastMessage, r.newerEpochOwners, r.cannotAcceptOwners = m, 0, 0
 	r.votes = make(chan vote, 2*r.pl.numOwners) // a new channel discards votes on earlier messages
 	item := r.waiters[0].req.Item
 	if r.hints = nil; m.Kind == register.Accept {
@@ -202,26 +202,26 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 	r.c.broadcast(r.waiters[0].ctx, item, r.pl, m, r.votes, r.hints)
 }
 
-// await returns the next vote. ok is false if the deadline passes or no waiters remain.
-func (r *paxosRound) await(votes <-chan vote, deadline time.Time) (v vote, ok bool) {
+// awaitVote returns the next vote. ok is false if the deadline passes or no waiters remain.
+func (r *paxosRound) awaitVote(votes <-chan vote, deadline time.Time) (v vote, ok bool) {
 	for {
 		now := time.Now()
-		if !now.Before(r.nextCheck) {
+		if !now.Before(r.nextOverdueCheck) {
 			r.failOverdue(now)
 		}
 		if len(r.waiters) == 0 || !now.Before(deadline) {
 			return vote{}, false
 		}
 		next := deadline
-		if r.nextCheck.Before(next) {
-			next = r.nextCheck
+		if r.nextOverdueCheck.Before(next) {
+			next = r.nextOverdueCheck
 		}
 		r.timer.Reset(next.Sub(now))
 		select {
 		case v := <-votes:
 			return v, true
 		case <-r.timer.C:
-		case <-r.c.closing.Done():
+		case <-r.c.closeCtx.Done():
 			r.fail(r.waiters, ErrClosed)
 		}
 	}
@@ -231,10 +231,10 @@ func (r *paxosRound) await(votes <-chan vote, deadline time.Time) (v vote, ok bo
 func (r *paxosRound) failOverdue(now time.Time) {
 	waiting, next := r.c.queues.removeOverdue(r.queue, now)
 	overdueInRound, nextWaiter := overdueWaiters(r.waiters, now)
-	if r.nextCheck = next; nextWaiter.Before(next) {
-		r.nextCheck = nextWaiter
+	if r.nextOverdueCheck = next; nextWaiter.Before(next) {
+		r.nextOverdueCheck = nextWaiter
 	}
 	for _, w := range append(overdueInRound, waiting...) {
-		r.fail([]*waiter{w}, contextErr(w.ctx, now))
+		r.fail([]*changeWaiter{w}, contextErr(w.ctx, now))
 	}
 }

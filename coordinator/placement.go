@@ -31,21 +31,21 @@ type placement struct {
 	self      int // index of this node in nodes, or -1
 }
 
-// placeItem computes an item's placement. Nodes in avoid are treated as down.
-func (c *Coordinator) placeItem(item causal.ItemKey, group int, avoid []ring.NodeID) *placement {
-	return c.placeToken(item.Bucket, ring.TokenOf(item.Bucket, item.Partition), group, avoid)
+// itemPlacement computes an item's placement. Nodes in avoid are treated as down.
+func (c *Coordinator) itemPlacement(item causal.ItemKey, group int, avoid []ring.NodeID) *placement {
+	return c.tokenPlacement(item.Bucket, ring.TokenOf(item.Bucket, item.Partition), group, avoid)
 }
 
-// placeToken computes a token's placement. It resolves the replication group again, because the
+// tokenPlacement computes a token's placement. It resolves the replication group again, because the
 // bucket's N may have started to change since the caller resolved it.
-func (c *Coordinator) placeToken(bucket uint64, token ring.Token, group int, avoid []ring.NodeID) *placement {
+func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int, avoid []ring.NodeID) *placement {
 	epoch := c.cluster.Epoch()
 	pl := &placement{
 		token: token, partition: epoch.PartitionOf(token), group: epoch.Column(bucket, group), epoch: epoch,
 		self: -1,
 	}
 	if epoch.Joint() {
-		pl.initJoint()
+		pl.initForRebalance()
 	} else {
 		pl.nodes = epoch.Guardians(pl.partition, pl.group)
 		pl.n = len(epoch.Owners(pl.partition, pl.group))
@@ -107,16 +107,16 @@ func (pl *placement) numLive(strict bool) int {
 
 // Route lists the nodes that may coordinate a write.
 type Route struct {
-	// Owner reports that this node owns the item and should coordinate. HealthyNodes and SlowNodes
+	// IsOwner reports that this node owns the item and should coordinate. HealthyNodes and SlowNodes
 	// are then used only if the local attempt fails, for example on a full disk.
-	Owner bool
-	// Others are the healthy nodes to forward the write to, best first. If none is reachable and
+	IsOwner bool
+	// HealthyNodes are the healthy nodes to forward the write to, best first. If none is reachable and
 	// LocalFallback is set, this node may coordinate as a fallback.
-	Others        []ring.NodeID
+	HealthyNodes  []ring.NodeID
 	LocalFallback bool
-	// Slow lists the nodes that have been responding late. They are tried last.
-	Slow []ring.NodeID
-	Live int
+	// SlowNodes lists the nodes that have been responding late. They are tried last.
+	SlowNodes []ring.NodeID
+	NumLive   int
 	// Required and Datacenter are set by RouteByDatacenter. They describe the datacenter quorum
 	// that is hardest to reach.
 	Required   int
@@ -130,7 +130,7 @@ type Route struct {
 // rebalance, owners of either layout qualify, and owners of both come first. A sloppy write goes to
 // a fallback only if no owner is reachable.
 func (c *Coordinator) Route(item causal.ItemKey, group int, strict bool) Route {
-	pl := c.placeItem(item, group, nil)
+	pl := c.itemPlacement(item, group, nil)
 	r := c.route(pl, ^quorum.ReplicaSet(0), strict)
 	r.cachedPlacement = pl
 	return r
@@ -139,14 +139,14 @@ func (c *Coordinator) Route(item causal.ItemKey, group int, strict bool) Route {
 // route builds a Route from the owners in the allowed set, followed by the fallbacks.
 func (c *Coordinator) route(pl *placement, allowed quorum.ReplicaSet, strict bool) Route {
 	owner := pl.self >= 0 && pl.self < pl.numOwners
-	r := Route{Owner: owner, LocalFallback: pl.self >= 0 && !owner && !strict, Live: pl.numLive(strict)}
+	r := Route{IsOwner: owner, LocalFallback: pl.self >= 0 && !owner && !strict, NumLive: pl.numLive(strict)}
 	for _, id := range pl.sortSharedOwnersFirst(c.sortByLatency(pl, pl.nodes[:pl.numOwners])) {
 		switch {
 		case id == c.self, !allowed.Has(slices.Index(pl.nodes, id)):
 		case pl.nodeHealth(id) == Up:
-			r.Others = append(r.Others, id)
+			r.HealthyNodes = append(r.HealthyNodes, id)
 		case pl.nodeHealth(id) == Slow:
-			r.Slow = append(r.Slow, id)
+			r.SlowNodes = append(r.SlowNodes, id)
 		}
 	}
 	if strict || r.LocalFallback {
@@ -155,9 +155,9 @@ func (c *Coordinator) route(pl *placement, allowed quorum.ReplicaSet, strict boo
 	for i := pl.numOwners; i < len(pl.nodes); i++ {
 		switch pl.health[i] {
 		case Up:
-			r.Others = append(r.Others, pl.nodes[i])
+			r.HealthyNodes = append(r.HealthyNodes, pl.nodes[i])
 		case Slow:
-			r.Slow = append(r.Slow, pl.nodes[i])
+			r.SlowNodes = append(r.SlowNodes, pl.nodes[i])
 		}
 	}
 	return r
@@ -178,7 +178,7 @@ func (c *Coordinator) sortByLatency(pl *placement, nodes []ring.NodeID) []ring.N
 		}
 		return c.cluster.Latency(id)
 	}
-	distance := c.distance(pl.epoch)
+	distance := c.datacenterDistanceFunc(pl.epoch)
 	slices.SortStableFunc(out, func(a, b ring.NodeID) int {
 		return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(latency(a), latency(b)))
 	})

@@ -23,7 +23,7 @@ type preparedBallot = register.PreparedBallot[causal.State]
 type preparedCache struct {
 	mu         sync.Mutex
 	young, old map[string]*preparedBallot
-	bytes      int // size of the states in young
+	youngBytes int // size of the states in young
 }
 
 // take removes and returns an item's prepared ballot, or nil. A ballot must never be used twice.
@@ -32,7 +32,7 @@ func (ls *preparedCache) take(key string) *preparedBallot {
 	defer ls.mu.Unlock()
 	l, young := ls.young[key]
 	if young {
-		ls.bytes -= l.Value.Size()
+		ls.youngBytes -= l.Value.Size()
 	} else {
 		l = ls.old[key]
 	}
@@ -48,17 +48,17 @@ func (ls *preparedCache) put(key string, l *preparedBallot) {
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.young == nil || len(ls.young) >= maxPreparedBallots/2 || ls.bytes+size > maxPreparedBytes/2 {
-		ls.old, ls.young, ls.bytes = ls.young, make(map[string]*preparedBallot), 0
+	if ls.young == nil || len(ls.young) >= maxPreparedBallots/2 || ls.youngBytes+size > maxPreparedBytes/2 {
+		ls.old, ls.young, ls.youngBytes = ls.young, make(map[string]*preparedBallot), 0
 	}
 	ls.young[key] = l
-	ls.bytes += size
+	ls.youngBytes += size
 }
 
 // ballotGenerator generates ballots above all ballots that this coordinator has generated or held
 // as prepared ballots.
 type ballotGenerator struct {
-	actor uint64
+	proposerID uint64
 
 	mu      sync.Mutex
 	highest uint64
@@ -68,7 +68,7 @@ func (b *ballotGenerator) next(now causal.HLC) register.Ballot {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.highest = max(b.highest+1, uint64(now))
-	return register.Ballot{Number: b.highest, Actor: b.actor}
+	return register.Ballot{Number: b.highest, Actor: b.proposerID}
 }
 
 func (b *ballotGenerator) observe(number uint64) {

@@ -17,7 +17,7 @@ import (
 // The quorum state machine for gets enforces the same rule when an item is absent. To reuse it,
 // collect reports every response with the digest of an absent item. Differences between the
 // responses are resolved later, per item.
-func (r *rangeRun) collect(ctx context.Context) ([]rangeAnswer, error) {
+func (r *inflightRange) collect(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.sendCtx, r.answers = ctx, make(chan rangeAnswer, len(r.candidates))
@@ -28,7 +28,7 @@ func (r *rangeRun) collect(ctx context.Context) ([]rangeAnswer, error) {
 		switch r.tally.Verdict() {
 		case quorum.Agreed:
 			return r.replies, nil
-		case quorum.ReadLost:
+		case quorum.ReadFailed:
 			return nil, r.quorumError(ctx.Err())
 		}
 		if r.abortErr != nil {
@@ -51,21 +51,21 @@ func (r *rangeRun) collect(ctx context.Context) ([]rangeAnswer, error) {
 			}
 		case <-ctx.Done():
 			return nil, r.quorumError(ctx.Err())
-		case <-r.c.closing.Done():
+		case <-r.c.closeCtx.Done():
 			return nil, ErrClosed
 		}
 	}
 }
 
 // hedgeDelay returns how long a replica may take before it is considered slow.
-func (r *rangeRun) hedgeDelay(replica int) time.Duration {
+func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 	id := r.candidates[replica].node
 	return r.c.cluster.HedgeDelay(id) + r.c.latencyAllowance(r.pl.epoch, id)
 }
 
 // send sends the range request to the replica of each action. It always requests full states,
 // regardless of the action's kind.
-func (r *rangeRun) send(actions []quorum.Action, hedged bool) {
+func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
 	for _, a := range actions {
 		to := r.candidates[a.Replica]
 		handle := r.recorder.recordSend(traceEntry{replica: uint8(a.Replica), action: actionRange, hedged: hedged})
@@ -78,36 +78,36 @@ func (r *rangeRun) send(actions []quorum.Action, hedged bool) {
 }
 
 // onAnswer reports an answer to the quorum state machine and returns the reads to send next.
-func (r *rangeRun) onAnswer(a rangeAnswer) []quorum.Action {
+func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	if a.err == nil && !a.reply.Exhausted && len(a.reply.Items) == 0 {
 		a.err = errEmptyPage
 	}
 	r.waiting = slices.DeleteFunc(r.waiting, func(replica int) bool { return replica == a.replica })
 	if a.err != nil {
 		r.causes = append(r.causes, Cause{r.candidates[a.replica].node.String(), a.err})
-		r.recorder.recordAnswer(a.handle, len(r.causes))
+		r.recorder.recordAnswer(a.traceIndex, len(r.causes))
 		if abort, ok := errors.AsType[*AbortError](a.err); ok {
 			r.abortErr = abort.Err
 			return nil
 		}
-		return r.tally.Fail(a.replica)
+		return r.tally.MarkReadFailed(a.replica)
 	}
-	r.recorder.recordAnswer(a.handle, 0)
+	r.recorder.recordAnswer(a.traceIndex, 0)
 	r.replies = append(r.replies, a)
 	if a.reply.Incomplete {
-		r.tally.Incomplete(a.replica)
+		r.tally.MarkIncomplete(a.replica)
 	}
-	return r.tally.Replied(a.replica, true, causal.Digest{})
+	return r.tally.RecordReply(a.replica, true, causal.Digest{})
 }
 
 // hedge marks waiting replicas as slow, oldest first, until the quorum state machine returns
 // additional reads, and sends those reads. It returns the last replica contacted, or -1 if no
 // candidate is left.
-func (r *rangeRun) hedge() int {
+func (r *inflightRange) hedge() int {
 	for len(r.waiting) > 0 {
 		replica := r.waiting[0]
 		r.waiting = r.waiting[1:]
-		if actions := r.tally.Slow(replica); len(actions) > 0 {
+		if actions := r.tally.MarkSlow(replica); len(actions) > 0 {
 			r.c.metrics.Hedge()
 			r.send(actions, true)
 			return actions[len(actions)-1].Replica
@@ -116,13 +116,13 @@ func (r *rangeRun) hedge() int {
 	return -1
 }
 
-func (r *rangeRun) quorumError(cause error) error {
+func (r *inflightRange) quorumError(cause error) error {
 	if r.abortErr != nil {
 		return r.abortErr
 	}
-	kind := ErrTooFew
+	kind := ErrTooFewResponses
 	if r.tally.AbsenceUnconfirmed() {
-		kind = ErrNoOwner
+		kind = ErrAbsenceUnconfirmed
 	}
 	return r.pl.quorumError("range", kind, r.tally, r.causes, cause)
 }

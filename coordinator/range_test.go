@@ -75,7 +75,7 @@ func join(places []*fakeNode, item causal.ItemKey) causal.State {
 
 func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse bool) []string {
 	prefix := []byte(encodeItem(item))
-	req := ReadRange{
+	req := PageRequest{
 		Bucket: item.Bucket, Group: 3, R: 2, Strict: true, Token: ring.TokenOf(item.Bucket, item.Partition),
 		Start: prefix, End: append(bytes.Clone(prefix), 0xff), Reverse: reverse, LimitItems: limit,
 	}
@@ -98,9 +98,9 @@ func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse 
 			return out
 		}
 		if reverse {
-			req.End = page.Last
+			req.End = page.LastKey
 		} else {
-			req.Start = append(bytes.Clone(page.Last), 0)
+			req.Start = append(bytes.Clone(page.LastKey), 0)
 		}
 	}
 }
@@ -114,9 +114,9 @@ func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
 }
 
 // pageAround asks r replicas for the first items with the partition key of an item.
-func pageAround(item causal.ItemKey, r int) ReadRange {
+func pageAround(item causal.ItemKey, r int) PageRequest {
 	prefix := []byte(encodeItem(causal.ItemKey{Bucket: item.Bucket, Partition: item.Partition}))
-	return ReadRange{
+	return PageRequest{
 		Bucket: item.Bucket, Group: 3, R: r, Token: ring.TokenOf(item.Bucket, item.Partition),
 		Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
 	}
@@ -155,13 +155,13 @@ func TestRangeRequiresOwner(t *testing.T) {
 			t.Errorf("a late owner: %d items, %d fallbacks, %v", len(page.Items), page.Fallbacks, err)
 		}
 		places[0].down = true
-		if page, err := places[4].coord.Range(t.Context(), req); !errors.Is(err, ErrNoOwner) {
-			t.Errorf("no owner: %d items, %v, want %v", len(page.Items), err, ErrNoOwner)
+		if page, err := places[4].coord.Range(t.Context(), req); !errors.Is(err, ErrAbsenceUnconfirmed) {
+			t.Errorf("no owner: %d items, %v, want %v", len(page.Items), err, ErrAbsenceUnconfirmed)
 		}
 		places[0].down, places[0].silent = false, true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if page, err := places[4].coord.Range(ctx, req); !errors.Is(err, ErrNoOwner) || !errors.Is(err, context.DeadlineExceeded) {
+		if page, err := places[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a silent owner: %d items, %v", len(page.Items), err)
 		}
 	})

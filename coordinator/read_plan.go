@@ -14,8 +14,8 @@ func (c *Coordinator) planRead(op string, pl *placement, level int, strict bool)
 		return nil, quorum.GetPlan{}, err
 	}
 	candidates, owners := c.readCandidates(pl, strict)
-	plan := pl.getPlan(candidates, owners, level)
-	if count, refused := plan.Refusal(); refused {
+	plan := pl.readQuorumPlan(candidates, owners, level)
+	if count, refused := plan.ShouldReject(); refused {
 		return nil, plan, &QuorumError{
 			Op: op, Kind: ErrRefused, Count: count, Datacenter: pl.datacenter(plan.WorstSet()),
 		}
@@ -117,10 +117,10 @@ func (pl *placement) appendFallbacks(candidates []candidate, usable []bool) []ca
 	return candidates
 }
 
-// getPlan returns the quorum plan for a read. The owners argument is the number of leading
+// readQuorumPlan returns the quorum plan for a read. The owners argument is the number of leading
 // candidates that are owners rather than fallbacks.
-func (pl *placement) getPlan(candidates []candidate, owners, r int) quorum.GetPlan {
-	plan := quorum.GetPlan{N: pl.n, R: pl.required(r), Candidates: len(candidates), Owners: owners}
+func (pl *placement) readQuorumPlan(candidates []candidate, owners, r int) quorum.GetPlan {
+	plan := quorum.GetPlan{N: pl.n, R: pl.requiredResponses(r), NumCandidates: len(candidates), NumOwners: owners}
 	for _, set := range pl.ownerSets(r) {
 		var members quorum.ReplicaSet
 		for i, t := range candidates {

@@ -7,14 +7,14 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// initJoint fills in the placement during a rebalance, when both the current and the next ring
+// initForRebalance fills in the placement during a rebalance, when both the current and the next ring
 // layout need a quorum. It lists the owners in both layouts first, then those only in the current
 // layout, which hold the item, then those only in the next layout, which may not have received it
 // yet. The fallbacks of both layouts follow.
 //
 // If the next layout has more partitions, the epoch uses its partitions. Each of them lies within
 // one partition of the current layout, so it has exactly one owner set per layout.
-func (pl *placement) initJoint() {
+func (pl *placement) initForRebalance() {
 	base, next := pl.epoch.Owners(pl.partition, pl.group), pl.epoch.NextOwners(pl.partition, pl.group)
 	pl.n = max(len(base), len(next))
 	pl.nodes = pl.epoch.ActiveOwners(pl.partition, pl.group)
@@ -41,20 +41,20 @@ func (pl *placement) ownerSet(owners []ring.NodeID) quorum.OwnerSet {
 	return set
 }
 
-// required returns how many owners of the current layout must answer at a consistency level. A
+// requiredResponses returns how many owners of the current layout must answer at a consistency level. A
 // numeric level is not capped at N, so the request is rejected if the bucket's N has dropped below
 // it since the request was admitted.
-func (pl *placement) required(level int) int {
+func (pl *placement) requiredResponses(level int) int {
 	if level > 0 {
 		return level
 	}
-	return ring.NeedOf(level, pl.epoch.Replicas(pl.group))
+	return ring.RequiredResponses(level, pl.epoch.Replicas(pl.group))
 }
 
 // putPlan returns the quorum plan for a write.
 func (pl *placement) putPlan(w int, strict bool) quorum.PutPlan {
 	return quorum.PutPlan{
-		N: pl.numOwners, W: pl.required(w), OwnerSets: pl.ownerSets(w), Strict: strict,
+		N: pl.numOwners, W: pl.requiredResponses(w), OwnerSets: pl.ownerSets(w), Strict: strict,
 		Up: pl.usable(strict), Self: pl.self, Datacenters: pl.datacenterIDs(),
 	}
 }

@@ -109,7 +109,7 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 					n.down = true
 				}
 				_, err := m.both[0].coord.Put(t.Context(), m.write(2))
-				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrUnknown) || q.Required != 2 || q.Received != 1 {
+				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrOutcomeUnknown) || q.Required != 2 || q.Received != 1 {
 					t.Errorf("%s owners lost: %v", side, err)
 				}
 				synctest.Wait()
@@ -123,7 +123,7 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrRefused) || q.Required != 2 || q.Live != 1 {
 					t.Errorf("%s owners known to be lost: %v", side, err)
 				}
-				if live := m.both[0].coord.Route(m.item, 3, true).Live; live != 1 {
+				if live := m.both[0].coord.Route(m.item, 3, true).NumLive; live != 1 {
 					t.Errorf("%d live, want 1", live)
 				}
 			})
@@ -259,11 +259,11 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 		}
 		read := m.read()
 		read.Strict = false
-		if got, err := m.next[0].coord.Get(t.Context(), read); !errors.Is(err, ErrNoOwner) {
-			t.Errorf("get: %q, %v, want %v", values(got.State), err, ErrNoOwner)
+		if got, err := m.next[0].coord.Get(t.Context(), read); !errors.Is(err, ErrAbsenceUnconfirmed) {
+			t.Errorf("get: %q, %v, want %v", values(got.State), err, ErrAbsenceUnconfirmed)
 		}
-		if page, err := m.next[0].coord.Range(t.Context(), m.page(false)); !errors.Is(err, ErrNoOwner) {
-			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrNoOwner)
+		if page, err := m.next[0].coord.Range(t.Context(), m.page(false)); !errors.Is(err, ErrAbsenceUnconfirmed) {
+			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrAbsenceUnconfirmed)
 		}
 		m.see(m.base[1].id, Slow)
 		m.base[1].down, m.base[1].delay = false, time.Second
@@ -274,9 +274,9 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 	})
 }
 
-func (m *fakeRebalance) page(strict bool) ReadRange {
+func (m *fakeRebalance) page(strict bool) PageRequest {
 	prefix := []byte(encodeItem(m.item))
-	return ReadRange{
+	return PageRequest{
 		Bucket: m.item.Bucket, Group: 3, R: 2, Strict: strict, Token: ring.TokenOf(m.item.Bucket, m.item.Partition),
 		Start: prefix, End: append(bytes.Clone(prefix), 0xff), LimitItems: 5,
 	}
@@ -303,7 +303,7 @@ func TestRangeDuringRebalance(t *testing.T) {
 			t.Errorf("%d and %d hold what was shown, want all that could be reached", base, next)
 		}
 		m.next[1].down = true
-		if _, err := m.base[0].coord.Range(t.Context(), m.page(true)); !errors.Is(err, ErrTooFew) {
+		if _, err := m.base[0].coord.Range(t.Context(), m.page(true)); !errors.Is(err, ErrTooFewResponses) {
 			t.Errorf("one owner of the next layout left: %v", err)
 		}
 	})
@@ -317,11 +317,11 @@ func TestRouteDuringRebalance(t *testing.T) {
 		for _, n := range m.nodes {
 			route := n.coord.Route(m.item, 3, true)
 			want := slices.Clone(owners)
-			if route.Owner != slices.Contains(want, n) {
-				t.Errorf("%v coordinates: %v", n.id, route.Owner)
+			if route.IsOwner != slices.Contains(want, n) {
+				t.Errorf("%v coordinates: %v", n.id, route.IsOwner)
 			}
-			if got := m.named(route.Others); !slices.Equal(got, only(want, []*fakeNode{n})) || route.Live != 3 {
-				t.Errorf("by %v: %v, live %d", n.id, route.Others, route.Live)
+			if got := m.named(route.HealthyNodes); !slices.Equal(got, only(want, []*fakeNode{n})) || route.NumLive != 3 {
+				t.Errorf("by %v: %v, live %d", n.id, route.HealthyNodes, route.NumLive)
 			}
 		}
 	})
@@ -386,7 +386,7 @@ func TestAPageEndsWithItsPartition(t *testing.T) {
 		read.Token, read.Start, read.End = 0, nil, binary.BigEndian.AppendUint64(nil, uint64(whole)+1)
 		for _, n := range m.nodes {
 			page, err := n.coord.Range(t.Context(), read)
-			if err != nil || len(page.Items) != 1 || !page.Done || page.Through != part {
+			if err != nil || len(page.Items) != 1 || !page.Done || page.PartitionEndToken != part {
 				t.Errorf("by %v: %+v, %v; want one item, done through %x", n.id, page, err, part)
 			}
 		}

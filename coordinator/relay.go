@@ -13,11 +13,11 @@ import (
 // relayed replica to its relay, the owner with the lowest latency in the same datacenter. Writes
 // within the local datacenter are sent directly. So are small states, for which a relay message
 // would save little.
-func (r *putRun) planRelays(sends []quorum.Send) map[int]int {
+func (r *inflightPut) planRelays(sends []quorum.Send) map[int]int {
 	if !isMultiDatacenter(r.pl.epoch) || r.created.State.Size() < minRelayBytes {
 		return nil
 	}
-	distance := r.c.distance(r.pl.epoch)
+	distance := r.c.datacenterDistanceFunc(r.pl.epoch)
 	relayByDC := make(map[string]int) // by datacenter
 	var remote []int
 	for _, s := range sends {
@@ -88,7 +88,7 @@ func (w *relayedWrite) sendDirect() {
 		return
 	}
 	req := w.req
-	req.Via = ring.NodeID{}
+	req.RelayVia = ring.NodeID{}
 	w.c.replicas.Write(w.ctx, w.to, req, w.finish)
 }
 

@@ -26,8 +26,8 @@ func newFakeRelay(t *testing.T) *fakeRelay {
 	send := coord.replicas.(*fakeReplicas).write
 	coord.replicas.(*fakeReplicas).write = func(ctx context.Context, to ring.NodeID, req WriteRequest, done func(error)) {
 		r.mu.Lock()
-		r.via[to] = append(r.via[to], req.Via)
-		r.expected += req.Relays
+		r.via[to] = append(r.via[to], req.RelayVia)
+		r.expected += req.NumRelayTargets
 		r.mu.Unlock()
 		send(ctx, to, req, done)
 	}

@@ -7,10 +7,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// StaleError is a replica's rejection of a request whose epoch predates a change of the item's
+// StaleEpochError is a replica's rejection of a request whose epoch predates a change of the item's
 // owners. If the replica answered instead, the request could succeed with a quorum of former
 // owners.
-type StaleError struct {
+type StaleEpochError struct {
 	// Node is the rejecting replica, and Epoch is its current epoch.
 	Node  ring.NodeID
 	Epoch uint64
@@ -18,17 +18,17 @@ type StaleError struct {
 }
 
 // Error returns the replica's message.
-func (e *StaleError) Error() string { return e.Err.Error() }
+func (e *StaleEpochError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the replica's error.
-func (e *StaleError) Unwrap() error { return e.Err }
+func (e *StaleEpochError) Unwrap() error { return e.Err }
 
-// newestStaleError returns the StaleError with the highest epoch in err or its causes, or nil.
-func newestStaleError(err error) (newest *StaleError) {
-	newest, _ = errors.AsType[*StaleError](err)
+// newestStaleEpochError returns the StaleEpochError with the highest epoch in err or its causes, or nil.
+func newestStaleEpochError(err error) (newest *StaleEpochError) {
+	newest, _ = errors.AsType[*StaleEpochError](err)
 	if q, ok := errors.AsType[*QuorumError](err); ok {
 		for _, c := range q.Causes {
-			if stale, ok := errors.AsType[*StaleError](c.Err); ok && (newest == nil || stale.Epoch > newest.Epoch) {
+			if stale, ok := errors.AsType[*StaleEpochError](c.Err); ok && (newest == nil || stale.Epoch > newest.Epoch) {
 				newest = stale
 			}
 		}
@@ -36,7 +36,7 @@ func newestStaleError(err error) (newest *StaleError) {
 	return newest
 }
 
-// replan calls attempt, and repeats it after a StaleError or TooLateError for as long as
+// replan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long as
 // shouldRetry returns true. It passes the final result to done. The caller must have called
 // beginRequest.
 func replan[Result any](
@@ -45,7 +45,7 @@ func replan[Result any](
 ) {
 	plannedEpoch := c.cluster.Epoch().Number
 	attempt(func(result Result, err error) {
-		if newestStaleError(err) == nil && highestTooLateError(err) == nil {
+		if newestStaleEpochError(err) == nil && highestClosedTimestampError(err) == nil {
 			done(result, err)
 			return
 		}
@@ -66,7 +66,7 @@ func replanSync[Result any](
 	if err := c.beginRequest(); err != nil {
 		return result, err
 	}
-	defer c.running.Done()
+	defer c.runningWork.Done()
 	for {
 		plannedEpoch := c.cluster.Epoch().Number
 		result, err := attempt()
@@ -80,7 +80,7 @@ func replanSync[Result any](
 // as stale, and this node now has an epoch newer than plannedEpoch, fetching it if necessary. Each
 // replan requires a newer epoch, so replanning terminates.
 func (c *Coordinator) shouldReplan(ctx context.Context, plannedEpoch uint64, err error) bool {
-	stale := newestStaleError(err)
+	stale := newestStaleEpochError(err)
 	if stale == nil || ctx.Err() != nil {
 		return false
 	}
@@ -120,8 +120,8 @@ func (c *Coordinator) Restore(ctx context.Context, req RestoreRequest) error {
 
 // restore makes one attempt, planned at one epoch.
 func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
-	pl := c.placeItem(req.Item, req.Group, nil)
-	if ring.ByDatacenter(req.W) {
+	pl := c.itemPlacement(req.Item, req.Group, nil)
+	if ring.IsPerDatacenter(req.W) {
 		if err := pl.initDatacenterQuorums("restore", ring.EachQuorum, c.self); err != nil {
 			return err
 		}
@@ -129,7 +129,7 @@ func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
 	write := req.WriteRequest
 	write.Group = pl.group
 	write.HintFor, write.NewVersionHLC, write.Epoch, write.Sync = ring.NodeID{}, 0, pl.epoch.Number, true
-	failed := &QuorumError{Op: "restore", Kind: ErrUnknown}
+	failed := &QuorumError{Op: "restore", Kind: ErrOutcomeUnknown}
 	answers := make(chan writeResult, pl.numOwners)
 	sent := 0
 	for replica, id := range pl.nodes[:pl.numOwners] {
@@ -149,7 +149,7 @@ func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
 			}
 		case <-ctx.Done():
 			sent = 1 // stop waiting
-		case <-c.closing.Done():
+		case <-c.closeCtx.Done():
 			return ErrClosed
 		}
 	}
@@ -176,10 +176,10 @@ func (pl *placement) quorumShortfalls(acked []bool, w int) (shortfalls [][2]int)
 	}
 	sets := pl.ownerSets(w)
 	if sets == nil {
-		count(pl.numOwners, pl.required(w), func(int) bool { return true })
+		count(pl.numOwners, pl.requiredResponses(w), func(int) bool { return true })
 	}
 	for _, set := range sets {
-		count(set.N, set.Need, set.Replicas.Has)
+		count(set.N, set.QuorumSize, set.Replicas.Has)
 	}
 	return shortfalls
 }

@@ -121,7 +121,7 @@ func TestReplanningEnds(t *testing.T) {
 		m.epoch = committed
 		by := only(m.base, m.next)[0]
 		_, err = by.coord.Put(t.Context(), m.write(1))
-		if !errors.Is(err, ErrUnknown) || !errors.Is(err, ErrNotCoordinator) {
+		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("put by one that is no owner any more: %v", err)
 		}
 	})
@@ -130,12 +130,12 @@ func TestReplanningEnds(t *testing.T) {
 		by := m.both[0]
 		unlearnt := 0
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return errDown }
-		if _, err := by.coord.Put(t.Context(), m.write(1)); !errors.Is(err, ErrUnknown) || unlearnt != 1 {
+		if _, err := by.coord.Put(t.Context(), m.write(1)); !errors.Is(err, ErrOutcomeUnknown) || unlearnt != 1 {
 			t.Errorf("put that can't learn: %v, after %d tries", err, unlearnt)
 		}
 		// Whoever claims to have told, and has not, is not believed twice.
 		by.coord.cluster.(*fakeView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { unlearnt++; return nil }
-		if _, err := by.coord.Get(t.Context(), m.read()); !errors.Is(err, ErrTooFew) || unlearnt != 2 {
+		if _, err := by.coord.Get(t.Context(), m.read()); !errors.Is(err, ErrTooFewResponses) || unlearnt != 2 {
 			t.Errorf("get that learns nothing: %v, after %d tries", err, unlearnt)
 		}
 	})
@@ -172,7 +172,7 @@ func TestRestore(t *testing.T) {
 					}
 					holder := m.nodes[m.ids[0]]
 					err := holder.coord.Restore(t.Context(), request(m))
-					if c.want != (err == nil) || err != nil && !errors.Is(err, ErrUnknown) {
+					if c.want != (err == nil) || err != nil && !errors.Is(err, ErrOutcomeUnknown) {
 						t.Errorf("%v, want success %v", err, c.want)
 					}
 					stays := holders(m.base, m.item, "v") >= 2 && holders(m.next, m.item, "v") >= 2
@@ -201,7 +201,7 @@ func TestRestore(t *testing.T) {
 			defer cancel()
 			begun := time.Now()
 			err := m.base[0].coord.Restore(ctx, request(m))
-			if took := time.Since(begun); !errors.Is(err, ErrUnknown) || took != time.Second {
+			if took := time.Since(begun); !errors.Is(err, ErrOutcomeUnknown) || took != time.Second {
 				t.Errorf("%v, after %v", err, took)
 			}
 		})

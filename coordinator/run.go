@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// run is the event loop of one put or get. It has no goroutine of its own. A goroutine that posts
+// requestLoop is the event loop of one put or get. It has no goroutine of its own. A goroutine that posts
 // an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
 // events until the queue is empty. At most one goroutine owns the loop at a time.
-type run struct {
+type requestLoop struct {
 	c       *Coordinator
 	handler requestHandler
 	// ctx is the caller's context. msgCtx is the context of the messages. msgCtx lasts until
@@ -50,15 +50,15 @@ type requestHandler interface {
 	onSlow(replica int)
 	// stalledLocally reports whether the request is waiting for this node rather than for replicas.
 	stalledLocally() bool
-	// decided reports whether the outcome is known, and returns the error if the request failed.
-	decided() (bool, error)
+	// checkOutcome reports whether the outcome is known, and returns the error if the request failed.
+	checkOutcome() (bool, error)
 	// quorumError returns the error for a request that ended before reaching its quorum because of
 	// cause.
 	quorumError(cause error) error
 	// reply answers the caller.
 	reply(error)
-	// unanswered returns a failure event for each message in flight.
-	unanswered() []event
+	// failureEventsForInFlight returns a failure event for each message in flight.
+	failureEventsForInFlight() []event
 	// finish starts any remaining repairs or hints once no more answers are awaited.
 	finish()
 }
@@ -67,11 +67,11 @@ type requestHandler interface {
 type event struct {
 	typ     eventType
 	replica int
-	// handle is the index of the message's entry in the traceRecorder.
-	handle int
-	kind   quorum.Kind // the message kind, for gets
-	reply  ReadReply
-	err    error
+	// traceIndex is the index of the message's entry in the traceRecorder.
+	traceIndex int
+	kind       quorum.Kind // the message kind, for gets
+	reply      ReadReply
+	err        error
 }
 
 type eventType uint8
@@ -90,15 +90,15 @@ type slowTimer struct {
 }
 
 // begin initializes the event loop. The calling goroutine owns it and must call processEvents.
-func (r *run) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
+func (r *requestLoop) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
 	r.c, r.handler, r.ctx, r.msgCtx, r.busy, r.events = c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
 	r.msgDeadline, _ = r.msgCtx.Deadline()
-	c.running.Add(1)
+	c.runningWork.Add(1)
 }
 
 // post queues an event and, if the event loop is idle, processes it on the calling goroutine. Any
 // goroutine may call it.
-func (r *run) post(ev event) {
+func (r *requestLoop) post(ev event) {
 	r.mu.Lock()
 	if r.finished {
 		r.mu.Unlock()
@@ -116,10 +116,10 @@ func (r *run) post(ev event) {
 
 // processEvents handles events until the queue is empty or the request ends. The caller must own
 // the event loop.
-func (r *run) processEvents() {
+func (r *requestLoop) processEvents() {
 	for {
 		if !r.replied {
-			if decided, err := r.handler.decided(); decided {
+			if decided, err := r.handler.checkOutcome(); decided {
 				r.respond(err)
 			}
 		}
@@ -145,7 +145,7 @@ func (r *run) processEvents() {
 
 // nextEvent returns the oldest queued event. If there is none, it schedules the next timeout,
 // releases ownership of the event loop and returns false.
-func (r *run) nextEvent() (event, bool) {
+func (r *requestLoop) nextEvent() (event, bool) {
 	for {
 		r.mu.Lock()
 		if r.numConsumed < len(r.events) {
@@ -172,7 +172,7 @@ func (r *run) nextEvent() (event, bool) {
 const cancelPollInterval = 50 * time.Millisecond
 
 // nextTimeout returns the request's earliest pending deadline.
-func (r *run) nextTimeout() time.Time {
+func (r *requestLoop) nextTimeout() time.Time {
 	if r.replied {
 		return r.msgDeadline
 	}
@@ -187,7 +187,7 @@ func (r *run) nextTimeout() time.Time {
 }
 
 // onTimeout handles all deadlines that have passed at now.
-func (r *run) onTimeout(now time.Time) {
+func (r *requestLoop) onTimeout(now time.Time) {
 	r.timeoutAt = time.Time{}
 	if r.replied {
 		// The transport fails remote messages at their deadline, but a message to the local replica
@@ -229,7 +229,7 @@ func contextErr(ctx context.Context, now time.Time) error {
 
 // startSlowTimer schedules a call of onSlow for the replica after d. It does nothing once the
 // caller has its reply.
-func (r *run) startSlowTimer(replica int, d time.Duration) {
+func (r *requestLoop) startSlowTimer(replica int, d time.Duration) {
 	if r.replied {
 		return
 	}
@@ -241,29 +241,29 @@ func (r *run) startSlowTimer(replica int, d time.Duration) {
 	r.slowTimers = slices.Insert(r.slowTimers, at, timer)
 }
 
-func (r *run) respond(err error) {
+func (r *requestLoop) respond(err error) {
 	r.replied, r.slowTimers = true, nil
 	r.handler.reply(err)
 }
 
 // abandon fails the request if the caller has no reply yet, and treats every message in flight as
 // failed.
-func (r *run) abandon() {
+func (r *requestLoop) abandon() {
 	if !r.replied {
 		r.respond(r.handler.quorumError(ErrClosed))
 	}
 	r.abandoned = true
-	for _, lost := range r.handler.unanswered() {
+	for _, lost := range r.handler.failureEventsForInFlight() {
 		r.handler.onAnswer(lost)
 	}
 	r.inFlight = 0
 }
 
-func (r *run) end() {
+func (r *requestLoop) end() {
 	r.mu.Lock()
 	r.finished, r.events = true, nil
 	r.mu.Unlock()
 	r.c.cancelTimeout(r)
 	r.handler.finish()
-	r.c.running.Done()
+	r.c.runningWork.Done()
 }

@@ -15,7 +15,7 @@ import (
 
 // fakeHandler is a run that counts what it takes. Nothing guards its fields but the run: the race detector would tell.
 type fakeHandler struct {
-	run
+	requestLoop
 	due, taken, lost, late int
 	enough                 int // answers for a reply
 	outcome                error
@@ -40,12 +40,12 @@ func (l *fakeHandler) onAnswer(ev event) {
 
 func (l *fakeHandler) onSlow(int)                    { l.late++ }
 func (l *fakeHandler) stalledLocally() bool          { return false }
-func (l *fakeHandler) decided() (bool, error)        { return l.taken >= l.enough, nil }
+func (l *fakeHandler) checkOutcome() (bool, error)   { return l.taken >= l.enough, nil }
 func (l *fakeHandler) quorumError(cause error) error { return cause }
 func (l *fakeHandler) reply(err error)               { l.answers, l.outcome = l.answers+1, err }
 func (l *fakeHandler) finish()                       { close(l.ended) }
 
-func (l *fakeHandler) unanswered() []event {
+func (l *fakeHandler) failureEventsForInFlight() []event {
 	out := make([]event, l.due)
 	for i := range out {
 		out[i].err = ErrClosed
@@ -89,7 +89,7 @@ func TestRunOfACoordinatorThatCloses(t *testing.T) {
 			t.Fatal(err)
 		}
 		l := newFakeHandler(t.Context(), c, 3, 1+round%3)
-		c.running.Done()
+		c.runningWork.Done()
 		var others sync.WaitGroup
 		others.Go(func() { l.post(event{}) })
 		others.Go(c.Close)

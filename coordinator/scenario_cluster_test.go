@@ -316,7 +316,7 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 	if err != nil {
 		return CreatedVersion{}, err
 	}
-	if !res.Repeated {
+	if !res.AlreadyApplied {
 		p.node.s.christen(res.Version.Dot, p.node)
 	}
 	durable := p.messages.wait(func(ctx context.Context) error {
@@ -325,7 +325,7 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 		}
 		return p.acked(ctx)
 	})
-	return CreatedVersion{State: res.State, Version: res.Version, Repeated: res.Repeated, Durable: durable}, nil
+	return CreatedVersion{State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable}, nil
 }
 
 func (p *process) write(ctx context.Context, req WriteRequest) error {
@@ -347,7 +347,7 @@ func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) 
 	}
 	state, err := p.store.Get(ctx, storageKey(req.Item))
 	reply := ReadReply{Digest: state.Digest()}
-	if !req.Digest {
+	if !req.DigestOnly {
 		reply.State = state
 	}
 	return reply, err
@@ -381,9 +381,9 @@ type hintSender struct {
 	note func(target *stageNode, state causal.State, err error)
 }
 
-func (h hintSender) Up(id ring.NodeID) bool     { return !h.p.node.s.node(id).isDown() }
-func (h hintSender) Name(id ring.NodeID) string { return id.String() }
-func (h hintSender) Moved(storage.Hint) bool    { return false }
+func (h hintSender) Up(id ring.NodeID) bool          { return !h.p.node.s.node(id).isDown() }
+func (h hintSender) Name(id ring.NodeID) string      { return id.String() }
+func (h hintSender) OwnersChanged(storage.Hint) bool { return false }
 
 func (h hintSender) Owns(storage.Key) bool {
 	n := h.p.node

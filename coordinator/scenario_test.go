@@ -126,7 +126,7 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 	switch {
 	case err != nil:
 		b.WriteString(fault(err))
-	case !res.Repeated:
+	case !res.IsDuplicate:
 		fmt.Fprintf(&b, "done: %s", s.nameOf(res.Version.Dot))
 	case res.Version.Dot == causal.Dot{}:
 		b.WriteString("done: written before, and replaced since")
@@ -199,8 +199,8 @@ func (s *scenario) tell(b *strings.Builder, trace *Trace, fallbacks int) string 
 		if m.Hedged {
 			b.WriteString(", hedged")
 		}
-		switch took := (m.Answered - m.Asked).Truncate(time.Millisecond); {
-		case m.Answered == 0:
+		switch took := (m.AnsweredAfter - m.SentAfter).Truncate(time.Millisecond); {
+		case m.AnsweredAfter == 0:
 			b.WriteString(": no answer yet")
 		case m.Err != nil:
 			fmt.Fprintf(b, ": %v", m.Err)

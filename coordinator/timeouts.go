@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// maxLingeringRuns limits the requests that keep waiting for replicas after replying to their
+// maxLingeringRequests limits the requests that keep waiting for replicas after replying to their
 // caller. When timeoutHeap reaches this size, such requests are abandoned.
-const maxLingeringRuns = 1 << 16
+const maxLingeringRequests = 1 << 16
 
 // timeoutHeap is a min-heap of the requests (see requestLoop) that are waiting for replicas,
 // ordered by their next timeout. All requests share one timer.
-type timeoutHeap []*run
+type timeoutHeap []*requestLoop
 
 func (d timeoutHeap) Len() int           { return len(d) }
 func (d timeoutHeap) Less(i, j int) bool { return d[i].heapDeadline.Before(d[j].heapDeadline) }
@@ -22,7 +22,7 @@ func (d timeoutHeap) Swap(i, j int) {
 
 // Push implements heap.Interface.
 func (d *timeoutHeap) Push(x any) {
-	r := x.(*run)
+	r := x.(*requestLoop)
 	*d = append(*d, r)
 	r.heapPos = len(*d)
 }
@@ -39,10 +39,10 @@ func (d *timeoutHeap) Pop() any {
 
 // scheduleTimeout schedules a timeout event for r. It returns false if the request must end
 // instead, because the coordinator is closed or too many requests await late answers.
-func (c *Coordinator) scheduleTimeout(r *run, at time.Time, late bool) bool {
+func (c *Coordinator) scheduleTimeout(r *requestLoop, at time.Time, replied bool) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.closed || late && len(c.timeouts) >= maxLingeringRuns {
+	if c.closed || replied && len(c.timeouts) >= maxLingeringRequests {
 		return false
 	}
 	r.heapDeadline = at
@@ -55,7 +55,7 @@ func (c *Coordinator) scheduleTimeout(r *run, at time.Time, late bool) bool {
 	return true
 }
 
-func (c *Coordinator) cancelTimeout(r *run) {
+func (c *Coordinator) cancelTimeout(r *requestLoop) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if r.heapPos > 0 {
@@ -66,11 +66,11 @@ func (c *Coordinator) cancelTimeout(r *run) {
 // setTimer arms the timer for the earliest timeout. c.mu must be held. The timer is not reset when
 // a request ends, because most requests end long before their timeout.
 func (c *Coordinator) setTimer() {
-	if len(c.timeouts) == 0 || !c.timerAt.IsZero() && !c.timeouts[0].heapDeadline.Before(c.timerAt) {
+	if len(c.timeouts) == 0 || !c.timerDeadline.IsZero() && !c.timeouts[0].heapDeadline.Before(c.timerDeadline) {
 		return
 	}
-	c.timerAt = c.timeouts[0].heapDeadline
-	wait := max(time.Until(c.timerAt), time.Millisecond)
+	c.timerDeadline = c.timeouts[0].heapDeadline
+	wait := max(time.Until(c.timerDeadline), time.Millisecond)
 	if c.timer == nil {
 		c.timer = time.AfterFunc(wait, c.onTimer)
 	} else {
@@ -81,11 +81,11 @@ func (c *Coordinator) setTimer() {
 // onTimer posts a timeout event to every request whose timeout has passed.
 func (c *Coordinator) onTimer() {
 	now := time.Now()
-	var runs []*run
+	var runs []*requestLoop
 	c.mu.Lock()
-	c.timerAt = time.Time{}
+	c.timerDeadline = time.Time{}
 	for len(c.timeouts) > 0 && !c.timeouts[0].heapDeadline.After(now) {
-		runs = append(runs, heap.Pop(&c.timeouts).(*run))
+		runs = append(runs, heap.Pop(&c.timeouts).(*requestLoop))
 	}
 	if !c.closed {
 		c.setTimer()

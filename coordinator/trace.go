@@ -24,16 +24,16 @@ type Trace struct {
 
 // Message describes one message to a replica and its outcome.
 type Message struct {
-	Node     ring.NodeID
-	Fallback bool
-	HintFor  ring.NodeID
-	Hedged   bool
-	Action   string // "read", "digest", "range", "write", "relay", "write-back", "prepare", "accept"
-	Asked    time.Duration
-	Answered time.Duration // zero if no answer arrived before the reply
-	Err      error
-	Versions []causal.Dot // set only if the request had Explain set
-	Repaired bool
+	Node          ring.NodeID
+	Fallback      bool
+	HintFor       ring.NodeID
+	Hedged        bool
+	Action        string // "read", "digest", "range", "write", "relay", "write-back", "prepare", "accept"
+	SentAfter     time.Duration
+	AnsweredAfter time.Duration // zero if no answer arrived before the reply
+	Err           error
+	Versions      []causal.Dot // set only if the request had Explain set
+	Repaired      bool
 }
 
 // traceRecorder records a request's messages until the reply. Every request records them, because
@@ -150,7 +150,7 @@ func (r *traceRecorder) finish(
 		out := &t.Messages[i]
 		out.Node, out.HintFor, out.Fallback = to(m)
 		out.Action, out.Hedged, out.Repaired = actionNames[m.action], m.hedged, m.repaired
-		out.Asked, out.Answered = time.Duration(m.sentMicros)*time.Microsecond, time.Duration(
+		out.SentAfter, out.AnsweredAfter = time.Duration(m.sentMicros)*time.Microsecond, time.Duration(
 			m.answeredMicros,
 		)*time.Microsecond
 		if m.cause > 0 {

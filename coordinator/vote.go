@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// vote is an owner's response to a Paxos message. A vote with a StaleError is delivered a second
-// time, after learnEpoch has tried to fetch the newer epoch.
+// vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a second
+// time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
 type vote struct {
 	replica  int
 	answer   register.Answer[causal.State]
@@ -43,7 +43,7 @@ func (pl *placement) majoritySize() (need int) {
 }
 
 // broadcast sends a Paxos message to all owners and delivers their responses to votes, which must
-// have capacity for two votes per owner (see learnEpoch). If hints is not nil, owners that do not
+// have capacity for two votes per owner (see fetchEpochAndResendVote). If hints is not nil, owners that do not
 // grant the message are added to it, even after the caller has stopped reading votes.
 //
 // An accept message goes to this node first, because this node passes the proposal to the backup
@@ -89,9 +89,9 @@ func (c *Coordinator) broadcast(
 	}
 }
 
-// learnEpoch fetches the epoch that an owner reported, in the background, and then sends the vote
+// fetchEpochAndResendVote fetches the epoch that an owner reported, in the background, and then sends the vote
 // to votes again, with newEpoch set if this node now has a newer epoch.
-func (c *Coordinator) learnEpoch(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
+func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {
 		stale.newEpoch = c.shouldReplan(msgCtx, pl.epoch.Number, stale.err)
@@ -114,7 +114,7 @@ type proposalHints struct {
 // add records an owner that needs a hint. It ignores this node, and nodes that reported a newer
 // epoch, because they may no longer be owners. m may be nil.
 func (m *proposalHints) add(owner ring.NodeID, err error) {
-	if m == nil || owner == m.c.self || newestStaleError(err) != nil {
+	if m == nil || owner == m.c.self || newestStaleEpochError(err) != nil {
 		return
 	}
 	m.mu.Lock()
@@ -140,7 +140,7 @@ func (m *proposalHints) storeHintsLocked() {
 	owners := m.owners
 	m.owners = nil
 	go func() {
-		defer m.c.running.Done()
+		defer m.c.runningWork.Done()
 		for _, owner := range owners {
 			m.c.storeHint(m.item, owner, m.epoch)
 		}

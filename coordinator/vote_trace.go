@@ -13,8 +13,8 @@ import (
 // voteRecorder records the Paxos messages and votes of a request for its trace.
 type voteRecorder struct {
 	traceRecorder
-	handles [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
-	causes  []Cause
+	traceIndexes [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
+	causes       []Cause
 	// nodes lists the recipients of the messages, and traceEntry.replica is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.
 	nodes    []ring.NodeID
@@ -40,7 +40,7 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
 			at = len(p.nodes)
 			p.nodes = append(p.nodes, id)
 		}
-		p.handles[replica] = p.recordSend(traceEntry{replica: uint8(at), action: actionByKind[kind]})
+		p.traceIndexes[replica] = p.recordSend(traceEntry{replica: uint8(at), action: actionByKind[kind]})
 	}
 }
 
@@ -50,7 +50,7 @@ func (p *voteRecorder) recordVote(v vote) {
 		p.causes = append(p.causes, Cause{Err: v.err})
 		cause = len(p.causes)
 	}
-	p.recordAnswer(p.handles[v.replica], cause)
+	p.recordAnswer(p.traceIndexes[v.replica], cause)
 }
 
 // trace returns the trace for one request, or nil if none is wanted. All requests in a Paxos batch

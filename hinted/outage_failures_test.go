@@ -24,7 +24,7 @@ func TestHintsOutliveAnyOutage(t *testing.T) {
 			if len(stats) != 1 || stats[0].Target != storage.NodeID(peer) || stats[0].Items != 20 {
 				t.Fatalf("after %v: %+v", time.Since(first), stats)
 			}
-			if oldest := time.UnixMilli(int64(stats[0].Oldest.Millis())); oldest.Sub(first).Abs() > time.Second {
+			if oldest := time.UnixMilli(int64(stats[0].OldestCreatedAt.Millis())); oldest.Sub(first).Abs() > time.Second {
 				t.Errorf("after %v the oldest hint is said to be of %v, want %v", time.Since(first), oldest, first)
 			}
 			g.stop()

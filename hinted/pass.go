@@ -21,26 +21,26 @@ type passResult struct {
 	// numDelivered counts the hints that were delivered and deleted. numChanged counts those that
 	// were acknowledged but kept, because their item had changed. numFailed counts those that could
 	// not be delivered.
-	delivered, changed, failed int
-	corrupt                    int64
-	complete                   bool  // the pass ran from the oldest hint to the end
-	err                        error // nil if the pass reached the end without failures
+	numDelivered, numChanged, numFailed int
+	numCorrupt                          int64
+	complete                            bool  // the pass ran from the oldest hint to the end
+	err                                 error // nil if the pass reached the end without failures
 }
 
 // progress is the state carried from one pass to the next for the same target.
 type progress struct {
-	resumeAfter *storage.Hint // nil to start at the oldest hint
-	failedHead  storage.Hint  // first hint of the batch that failed numFailures times in a row
-	numFailures int
+	resumeAfter          *storage.Hint // nil to start at the oldest hint
+	failedBatchFirstHint storage.Hint  // first hint of the batch that failed numBatchFailures times in a row
+	numBatchFailures     int
 }
 
 // pass is one iteration over a target's hints, oldest first. It sends each hint once. Items that
 // change in the meantime are left to the next pass.
 type pass struct {
 	*Replayer
-	target    ring.NodeID
-	ringGen   uint64 // Replayer.ringGen at the start of the pass
-	movedOnly bool   // the target is down, so only hints whose owners changed are sent
+	target            ring.NodeID
+	ringGen           uint64 // Replayer.ringGen at the start of the pass
+	changedOwnersOnly bool   // the target is down, so only hints whose owners changed are sent
 	progress
 	passResult
 }
@@ -56,18 +56,18 @@ func (p *pass) run(ctx context.Context) {
 			return
 		}
 		if len(hints) == 0 {
-			if !fromStart && p.delivered+p.changed+p.failed == 0 {
+			if !fromStart && p.numDelivered+p.numChanged+p.numFailed == 0 {
 				after, fromStart = nil, true // no hints follow the skipped batch, so start over
 				continue
 			}
 			p.complete = fromStart
-			if p.failed > 0 {
-				p.err = fmt.Errorf("failed to replay %d hints", p.failed)
+			if p.numFailed > 0 {
+				p.err = fmt.Errorf("failed to replay %d hints", p.numFailed)
 			}
 			return
 		}
 		var batch []Handoff
-		if batch, after, p.err = p.load(ctx, hints); p.err != nil {
+		if batch, after, p.err = p.loadBatch(ctx, hints); p.err != nil {
 			return
 		}
 		if p.err = p.deliver(ctx, batch, after); p.err != nil {
@@ -89,7 +89,7 @@ func (p *pass) deliver(ctx context.Context, batch []Handoff, last *storage.Hint)
 		p.recordFailure(batch[0].Hint, last)
 		return err
 	}
-	p.numFailures = 0
+	p.numBatchFailures = 0
 	return p.deleteDelivered(ctx, acked)
 }
 
@@ -109,19 +109,19 @@ func (p *pass) skipCorrupt(err error) error {
 	if corrupt := (*storage.CorruptError)(nil); !errors.As(err, &corrupt) {
 		return fmt.Errorf("failed to read hints: %w", err)
 	}
-	p.corrupt++
+	p.numCorrupt++
 	p.o.Logger.Debug("failed to read hint", "target", p.o.Members.Name(p.target), "error", err)
 	return nil
 }
 
-// load builds a batch from the current states of a prefix of hints, up to maxBatchBytes. It
+// loadBatch builds a batch from the current states of a prefix of hints, up to maxBatchBytes. It
 // processes at least one hint and returns the last one processed. It skips unreadable hints and
 // hints that can only be sent once their target is up again, and deletes obsolete hints.
-func (p *pass) load(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
+func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
 	var bytes int64
 	var obsolete []storage.HintAck
 	for i := range hints {
-		if p.movedOnly && !p.o.Sender.Moved(hints[i]) {
+		if p.changedOwnersOnly && !p.o.Sender.OwnersChanged(hints[i]) {
 			last = &hints[i]
 			continue
 		}
@@ -134,18 +134,18 @@ func (p *pass) load(ctx context.Context, hints []storage.Hint) (batch []Handoff,
 		case !pending:
 			obsolete = append(obsolete, storage.HintAck{Hint: hints[i]})
 		case len(batch) > 0 && bytes+size > maxBatchBytes:
-			return batch, last, p.discard(ctx, obsolete)
+			return batch, last, p.deleteObsolete(ctx, obsolete)
 		default:
 			bytes += size
 			batch = append(batch, Handoff{Hint: hints[i], State: state})
 		}
 		last = &hints[i]
 	}
-	return batch, last, p.discard(ctx, obsolete)
+	return batch, last, p.deleteObsolete(ctx, obsolete)
 }
 
-// discard deletes hints that were delivered, or whose bucket was dropped, since they were listed.
-func (p *pass) discard(ctx context.Context, obsolete []storage.HintAck) error {
+// deleteObsolete deletes hints that were delivered, or whose bucket was dropped, since they were listed.
+func (p *pass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
 	_, errs := p.o.Store.Ack(ctx, obsolete)
 	return p.skipCorrupt(errors.Join(errs...))
 }
@@ -163,7 +163,7 @@ func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 		if err := p.o.Budget.Hints.Spend(ctx, min(size, chunk)); err != nil {
 			return err
 		}
-		if !p.movedOnly && !p.o.Members.Up(p.target) {
+		if !p.changedOwnersOnly && !p.o.Members.Up(p.target) {
 			return errDown
 		}
 	}
@@ -181,7 +181,7 @@ func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err 
 			acked = append(acked, h)
 			continue
 		}
-		p.failed++
+		p.numFailed++
 		p.counters.failed.Add(1)
 		if err == nil {
 			err = fmt.Errorf("the target node accepted none of the %d hints: %w", len(batch), errs[i])
@@ -194,18 +194,18 @@ func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err 
 func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	acks := make([]storage.HintAck, len(acked))
 	for i, h := range acked {
-		acks[i] = storage.HintAck{Hint: h.Hint, Sent: h.State.Digest(), Drop: !p.o.Sender.Owns(h.Hint.Key)}
+		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(), Drop: !p.o.Sender.Owns(h.Hint.Key)}
 	}
 	deleted, errs := p.o.Store.Ack(ctx, acks)
 	for i, h := range acked {
 		switch {
 		case errs[i] != nil:
 		case deleted[i]:
-			p.delivered++
+			p.numDelivered++
 			p.counters.delivered.Add(1)
 			p.counters.bytes.Add(uint64(h.State.Size()))
 		default:
-			p.changed++
+			p.numChanged++
 			p.counters.changed.Add(1)
 		}
 	}
@@ -215,15 +215,15 @@ func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 // recordFailure records that a whole batch failed. After maxBatchFailures consecutive failures, the
 // next pass resumes after that batch.
 func (p *progress) recordFailure(head storage.Hint, last *storage.Hint) {
-	if !sameHint(p.failedHead, head) {
-		p.failedHead, p.numFailures = head, 0
+	if !sameHint(p.failedBatchFirstHint, head) {
+		p.failedBatchFirstHint, p.numBatchFailures = head, 0
 	}
-	if p.numFailures++; p.numFailures >= maxBatchFailures {
-		p.resumeAfter, p.numFailures = last, 0
+	if p.numBatchFailures++; p.numBatchFailures >= maxBatchFailures {
+		p.resumeAfter, p.numBatchFailures = last, 0
 	}
 }
 
 func sameHint(a, b storage.Hint) bool {
-	return a.Since == b.Since && a.Key.Bucket == b.Key.Bucket &&
+	return a.CreatedAt == b.CreatedAt && a.Key.Bucket == b.Key.Bucket &&
 		string(a.Key.Partition) == string(b.Key.Partition) && string(a.Key.Sort) == string(b.Key.Sort)
 }

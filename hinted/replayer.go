@@ -29,11 +29,11 @@ type Replayer struct {
 
 // target is the scheduler's state for a node that has hints. Only Run's goroutine accesses it.
 type target struct {
-	active   bool
-	failures int       // consecutive passes without progress
-	retryAt  time.Time // earliest start of the next pass
-	corrupt  int64     // unreadable hints found by the last complete pass
-	progress progress  // copied to the running pass and back
+	passRunning     bool
+	numFailedPasses int       // consecutive passes without progress
+	retryAt         time.Time // earliest start of the next pass
+	numCorruptHints int64     // unreadable hints found by the last complete pass
+	progress        progress  // copied to the running pass and back
 	// scannedRingGen is the value of the ring change counter (Replayer.ringGen) when all of the
 	// target's hints were last checked for changed owners.
 	scannedRingGen uint64
@@ -78,7 +78,7 @@ func (r *Replayer) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case done := <-results:
-			r.finish(targets[done.target], done)
+			r.finishPass(targets[done.target], done)
 		case <-r.wake:
 			r.resetBackoffs(targets)
 		case <-time.After(r.schedule(ctx, targets, results, &passes)):
@@ -105,16 +105,16 @@ func (r *Replayer) schedule(
 		}
 		up := r.o.Members.Up(id)
 		switch wait := t.retryAt.Sub(now); {
-		case t.active || s.Items == 0 || !up && t.scannedRingGen == ringGen:
+		case t.passRunning || s.Items == 0 || !up && t.scannedRingGen == ringGen:
 		case wait > 0:
 			next = min(next, wait)
-		case r.counters.active.Load() < maxConcurrentTargets:
-			t.active = true
-			r.counters.active.Add(1)
-			p := &pass{Replayer: r, target: id, progress: t.progress, ringGen: ringGen, movedOnly: !up}
+		case r.counters.activeTargets.Load() < maxConcurrentTargets:
+			t.passRunning = true
+			r.counters.activeTargets.Add(1)
+			p := &pass{Replayer: r, target: id, progress: t.progress, ringGen: ringGen, changedOwnersOnly: !up}
 			passes.Go(func() {
 				p.run(ctx)
-				r.counters.active.Add(-1)
+				r.counters.activeTargets.Add(-1)
 				select {
 				case results <- p:
 				case <-ctx.Done():
@@ -123,41 +123,41 @@ func (r *Replayer) schedule(
 		}
 	}
 	for id, t := range targets {
-		if !listed[id] && !t.active {
-			r.counters.corrupt.Add(-t.corrupt)
+		if !listed[id] && !t.passRunning {
+			r.counters.corrupt.Add(-t.numCorruptHints)
 			delete(targets, id)
 		}
 	}
 	return next
 }
 
-// finish records the result of a pass and decides when the next may start.
-func (r *Replayer) finish(t *target, done *pass) {
-	t.active, t.progress = false, done.progress
-	if done.complete && done.corrupt != t.corrupt {
-		r.counters.corrupt.Add(done.corrupt - t.corrupt)
-		t.corrupt = done.corrupt
-		r.o.Logger.Error("skipping corrupt hints", "target", r.o.Members.Name(done.target), "hints", done.corrupt)
+// finishPass records the result of a pass and decides when the next may start.
+func (r *Replayer) finishPass(t *target, done *pass) {
+	t.passRunning, t.progress = false, done.progress
+	if done.complete && done.numCorrupt != t.numCorruptHints {
+		r.counters.corrupt.Add(done.numCorrupt - t.numCorruptHints)
+		t.numCorruptHints = done.numCorrupt
+		r.o.Logger.Error("skipping corrupt hints", "target", r.o.Members.Name(done.target), "hints", done.numCorrupt)
 	}
-	if done.delivered > 0 {
-		t.failures = 0
+	if done.numDelivered > 0 {
+		t.numFailedPasses = 0
 	}
-	if done.complete && done.failed == 0 && done.err == nil {
+	if done.complete && done.numFailed == 0 && done.err == nil {
 		t.scannedRingGen = done.ringGen
 	}
 	if done.err == nil {
-		t.failures, t.retryAt = 0, time.Time{}
-		if done.delivered+done.changed == 0 {
+		t.numFailedPasses, t.retryAt = 0, time.Time{}
+		if done.numDelivered+done.numChanged == 0 {
 			t.retryAt = r.o.Now().Add(pollInterval) // nothing is deliverable, so do not spin
 		}
 		return
 	}
-	delay := backoff.EqualJitter(backoff.Policy{Min: backoffMin, Max: backoffMax}.Delay(t.failures), r.o.Rand.Uint64())
-	t.failures++
+	delay := backoff.EqualJitter(backoff.Policy{Min: backoffMin, Max: backoffMax}.Delay(t.numFailedPasses), r.o.Rand.Uint64())
+	t.numFailedPasses++
 	t.retryAt = r.o.Now().Add(delay)
 	if !errors.Is(done.err, context.Canceled) {
 		r.o.Logger.Warn("hinted handoff failed; will retry", "target", r.o.Members.Name(done.target), "settled",
-			done.delivered, "failed", done.failed,
+			done.numDelivered, "failed", done.numFailed,
 			"error", done.err, "next_try_in", delay)
 	}
 }
@@ -168,7 +168,7 @@ func (r *Replayer) resetBackoffs(targets map[ring.NodeID]*target) {
 	defer r.pendingWakes.Unlock()
 	for id := range r.pendingWakes.targets {
 		if t := targets[id]; t != nil {
-			t.failures, t.retryAt = 0, time.Time{}
+			t.numFailedPasses, t.retryAt = 0, time.Time{}
 		}
 	}
 	clear(r.pendingWakes.targets)

@@ -60,9 +60,9 @@ func (g *rig) Up(id ring.NodeID) bool {
 	return !g.down[id]
 }
 
-func (g *rig) Name(id ring.NodeID) string { return id.String() }
-func (g *rig) Owns(storage.Key) bool      { return g.owner }
-func (g *rig) Moved(h storage.Hint) bool  { return g.moved != nil && g.moved(h) }
+func (g *rig) Name(id ring.NodeID) string        { return id.String() }
+func (g *rig) Owns(storage.Key) bool             { return g.owner }
+func (g *rig) OwnersChanged(h storage.Hint) bool { return g.moved != nil && g.moved(h) }
 
 func newRig(t *testing.T, tune func(*Options)) *rig {
 	g := &rig{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), taken: make(map[ring.NodeID][]string)}

@@ -21,7 +21,7 @@ type Stats struct {
 
 type counters struct {
 	delivered, bytes, changed, failed atomic.Uint64
-	corrupt, active                   atomic.Int64
+	corrupt, activeTargets            atomic.Int64
 }
 
 // Stats returns a snapshot of the metrics.
@@ -32,6 +32,6 @@ func (r *Replayer) Stats() Stats {
 		Changed:   r.counters.changed.Load(),
 		Failed:    r.counters.failed.Load(),
 		Corrupt:   r.counters.corrupt.Load(),
-		Active:    int(r.counters.active.Load()),
+		Active:    int(r.counters.activeTargets.Load()),
 	}
 }

@@ -75,9 +75,9 @@ func describeHolder(i *Info) string {
 	return text
 }
 
-// invalidError reports an invalid option. It matches client.ErrInvalidArgument.
-type invalidError struct{ message string }
+// invalidArgumentError reports an invalid option. It matches client.ErrInvalidArgument.
+type invalidArgumentError struct{ message string }
 
-func (e *invalidError) Error() string { return e.message }
+func (e *invalidArgumentError) Error() string { return e.message }
 
-func (e *invalidError) Is(target error) bool { return target == client.ErrInvalidArgument }
+func (e *invalidArgumentError) Is(target error) bool { return target == client.ErrInvalidArgument }

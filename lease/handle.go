@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// defaultClockOffset is the assumed maximum clock offset between nodes, unless they report a
+	// defaultMaxClockOffset is the assumed maximum clock offset between nodes, unless they report a
 	// larger one.
-	defaultClockOffset = 500 * time.Millisecond
+	defaultMaxClockOffset = 500 * time.Millisecond
 	// retryDelay is the delay before retrying a call that failed despite the client's own retries.
 	retryDelay = 500 * time.Millisecond
 )
@@ -31,10 +31,10 @@ func newHandle(c *client.Client, name string, opts []Option) (*handle, error) {
 
 func (s *handle) key() client.Key { return client.NewKey(s.name, "") }
 
-// writeUntilKnown performs a write and repeats it with the same request ID until its outcome is
+// writeUntilOutcomeKnown performs a write and repeats it with the same request ID until its outcome is
 // known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The write
 // cannot have taken effect earlier, so it is safe to measure the lease's TTL from then.
-func writeUntilKnown(
+func writeUntilOutcomeKnown(
 	ctx context.Context, write func(...client.CallOption) (*client.Written, error), opts ...client.CallOption,
 ) (w *client.Written, sent time.Time, err error) {
 	sent = time.Now()
@@ -52,8 +52,8 @@ func writeUntilKnown(
 // does, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL by
 // that margin.
 func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
-	margin := 2 * defaultClockOffset
-	w, sent, err := writeUntilKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
+	margin := 2 * defaultMaxClockOffset
+	w, sent, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 		return s.client.Put(ctx, s.bucket, s.key(), i.encode(), opts...)
 	}, condition, client.TTL(i.TTL+margin))
 	if err != nil {
@@ -71,10 +71,10 @@ func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (
 	return i, nil
 }
 
-// currentHolder extracts the lease's holder from the error of a conditional write. conflict is true
+// holderFromConflict extracts the lease's holder from the error of a conditional write. conflict is true
 // if the write's condition was not met. i is then the holder at that time, or nil if the lease was
 // free.
-func (s *handle) currentHolder(err error) (i *Info, conflict bool) {
+func (s *handle) holderFromConflict(err error) (i *Info, conflict bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrPrecondition) {
 		return nil, false

@@ -32,8 +32,8 @@ type Info struct {
 	dot client.Dot // identifies the last write
 }
 
-// record is the stored value of a lease. It is JSON so that operators can read it.
-type record struct {
+// storedLease is the stored value of a lease. It is JSON so that operators can read it.
+type storedLease struct {
 	Holder string `json:"holder"`
 	Label  string `json:"label,omitempty"`
 	TTL    string `json:"ttl"`
@@ -45,7 +45,7 @@ type record struct {
 
 // encode encodes the lease's record. It omits the token if none has been assigned yet.
 func (i *Info) encode() []byte {
-	r := record{Holder: i.Holder, Label: i.Label, TTL: i.TTL.String()}
+	r := storedLease{Holder: i.Holder, Label: i.Label, TTL: i.TTL.String()}
 	if i.Token != 0 {
 		r.Token = formatToken(i.Token)
 	}
@@ -65,7 +65,7 @@ func formatToken(token uint64) string {
 // decodeInfo decodes a lease. A value that this package did not write counts as a lease with an
 // anonymous holder.
 func decodeInfo(name string, v *client.Version) *Info {
-	var r record
+	var r storedLease
 	_ = json.Unmarshal(v.Value, &r)
 	i := &Info{Name: name, Holder: r.Holder, Label: r.Label, Token: uint64(v.Dot.HLC), Expires: v.Expires, dot: v.Dot}
 	i.TTL, _ = time.ParseDuration(r.TTL)

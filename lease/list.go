@@ -36,22 +36,22 @@ func (s *handle) get(ctx context.Context) (*Info, error) {
 	}
 	i := decodeInfo(s.name, &res.Versions[0])
 	if i.Holder == "" { // this package did not write the value
-		if err := s.checkBucket(ctx); err != nil {
+		if err := s.checkBucketLinearizable(ctx); err != nil {
 			return nil, err
 		}
 	}
 	return i, nil
 }
 
-// checkBucket returns an error if the bucket is known not to be linearizable. Nodes reject lease
+// checkBucketLinearizable returns an error if the bucket is known not to be linearizable. Nodes reject lease
 // writes to such a bucket, but reads succeed and would report ordinary items as leases. A failure
 // to list the buckets is ignored. Listing the buckets can block on a paused node, because it is not
-// a hedged read, so checkBucket is called only after finding a value that is not a lease.
-func (s *handle) checkBucket(ctx context.Context) error {
+// a hedged read, so checkBucketLinearizable is called only after finding a value that is not a lease.
+func (s *handle) checkBucketLinearizable(ctx context.Context) error {
 	buckets, _ := s.client.ListBuckets(ctx)
 	for _, b := range buckets {
 		if b.Name == s.bucket && b.Conflict != client.ConflictLinearizable {
-			return &invalidError{fmt.Sprintf(
+			return &invalidArgumentError{fmt.Sprintf(
 				"bucket %q is not linearizable; leases require a bucket created with --conflict linearizable",
 				b.Name)}
 		}
@@ -72,7 +72,7 @@ func List(ctx context.Context, c *client.Client, opts ...Option) (list []Info, e
 	if err != nil {
 		return nil, err
 	}
-	foreign := false // the bucket has a value that this package did not write
+	sawNonLease := false // the bucket has a value that this package did not write
 	for page, err := range c.Scan(ctx, s.bucket, client.ScanOptions{}) {
 		if errors.Is(err, client.ErrUnknownBucket) {
 			return nil, nil
@@ -83,12 +83,12 @@ func List(ctx context.Context, c *client.Client, opts ...Option) (list []Info, e
 		for _, item := range page.Items {
 			if len(item.Key.Sort) == 0 && len(item.Versions) > 0 {
 				list = append(list, *decodeInfo(string(item.Key.Partition), &item.Versions[0]))
-				foreign = foreign || list[len(list)-1].Holder == ""
+				sawNonLease = sawNonLease || list[len(list)-1].Holder == ""
 			}
 		}
 	}
-	if foreign {
-		if err := s.checkBucket(ctx); err != nil {
+	if sawNonLease {
+		if err := s.checkBucketLinearizable(ctx); err != nil {
 			return nil, err
 		}
 	}

@@ -56,15 +56,15 @@ func newOptions(opts []Option) (options, error) {
 	o := options{ttl: DefaultTTL, bucket: DefaultBucket}
 	for _, opt := range opts {
 		if opt == nil {
-			return o, &invalidError{"an option is nil"}
+			return o, &invalidArgumentError{"an option is nil"}
 		}
 		opt(&o)
 	}
 	switch {
 	case o.ttl < MinTTL, o.ttl > MaxTTL:
-		return o, &invalidError{fmt.Sprintf("invalid TTL %v: must be between %v and %v", o.ttl, MinTTL, MaxTTL)}
+		return o, &invalidArgumentError{fmt.Sprintf("invalid TTL %v: must be between %v and %v", o.ttl, MinTTL, MaxTTL)}
 	case len(o.label) > maxLabelBytes:
-		return o, &invalidError{fmt.Sprintf("label is %d bytes long: must be at most %d", len(o.label), maxLabelBytes)}
+		return o, &invalidArgumentError{fmt.Sprintf("label is %d bytes long: must be at most %d", len(o.label), maxLabelBytes)}
 	}
 	return o, nil
 }
@@ -90,5 +90,5 @@ func (o *options) rejectHolderOptions(function string) error {
 	default:
 		return nil
 	}
-	return &invalidError{fmt.Sprintf("unsupported option (%s): %s supports Bucket and NoWait", name, function)}
+	return &invalidArgumentError{fmt.Sprintf("unsupported option (%s): %s supports Bucket and NoWait", name, function)}
 }

@@ -34,12 +34,12 @@ func (s *handle) acquire(ctx context.Context) (Info, error) {
 		return Info{}, err
 	}
 	wanted, created := Info{Name: s.name, Holder: id.String(), Label: s.label, TTL: s.ttl}, false
-	var last *Info // the most recently observed holder
+	var lastHolder *Info // the most recently observed holder
 	for {
 		got, err := s.put(ctx, wanted, client.IfAbsent())
-		holder, conflict := s.currentHolder(err)
+		holder, conflict := s.holderFromConflict(err)
 		if conflict {
-			last = holder
+			lastHolder = holder
 		}
 		switch {
 		case err == nil:
@@ -59,8 +59,8 @@ func (s *handle) acquire(ctx context.Context) (Info, error) {
 			err = s.createBucket(ctx)
 		}
 		if err != nil && (s.noWait || !isTransient(err) || !workers.Sleep(ctx, retryDelay)) {
-			if ctx.Err() != nil && last != nil {
-				err = &HeldError{Info: *last, Err: ctx.Err()}
+			if ctx.Err() != nil && lastHolder != nil {
+				err = &HeldError{Info: *lastHolder, Err: ctx.Err()}
 			}
 			return Info{}, err
 		}
@@ -88,7 +88,7 @@ func Renew(ctx context.Context, c *client.Client, name string, token uint64, opt
 	if err != nil {
 		return Info{}, err
 	}
-	i, err := s.getWithToken(ctx, token)
+	i, err := s.getIfTokenMatches(ctx, token)
 	if err != nil {
 		return Info{}, err
 	}
@@ -108,7 +108,7 @@ func Renew(ctx context.Context, c *client.Client, name string, token uint64, opt
 func (s *handle) renew(ctx context.Context, i Info) (Info, error) {
 	for {
 		renewed, err := s.put(ctx, i, client.IfVersion(i.dot))
-		current, conflict := s.currentHolder(err)
+		current, conflict := s.holderFromConflict(err)
 		switch {
 		case !conflict:
 			return renewed, err
@@ -131,7 +131,7 @@ func Release(ctx context.Context, c *client.Client, name string, token uint64, o
 	if err != nil {
 		return err
 	}
-	i, err := s.getWithToken(ctx, token)
+	i, err := s.getIfTokenMatches(ctx, token)
 	if err != nil {
 		return err
 	}
@@ -140,10 +140,10 @@ func Release(ctx context.Context, c *client.Client, name string, token uint64, o
 
 func (s *handle) release(ctx context.Context, i Info) error {
 	for {
-		_, _, err := writeUntilKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
+		_, _, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 			return s.client.Delete(ctx, s.bucket, s.key(), opts...)
 		}, client.IfVersion(i.dot))
-		current, conflict := s.currentHolder(err)
+		current, conflict := s.holderFromConflict(err)
 		switch {
 		case !conflict:
 			return err
@@ -154,8 +154,8 @@ func (s *handle) release(ctx context.Context, i Info) error {
 	}
 }
 
-// getWithToken returns the lease if it is held with the given token, and a LostError otherwise.
-func (s *handle) getWithToken(ctx context.Context, token uint64) (*Info, error) {
+// getIfTokenMatches returns the lease if it is held with the given token, and a LostError otherwise.
+func (s *handle) getIfTokenMatches(ctx context.Context, token uint64) (*Info, error) {
 	i, err := s.get(ctx)
 	if err == nil && (i == nil || i.Token != token) {
 		err = &LostError{Name: s.name, Now: i}

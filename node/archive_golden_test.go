@@ -40,7 +40,7 @@ func TestRestoreOldArchive(t *testing.T) {
 	var want oldArchive
 	must(t, json.Unmarshal(text, &want))
 
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Foreign: true, Configure: func(_ int, c *config.Config) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) {
 		c.Archive, c.ArchiveKey = filepath.Join(dir, "archive"), filepath.Join(dir, "key")
 	}})
 	c.restored(0, &pb.RestoreBucketRequest{Bucket: "carts", To: "then", AtMs: want.At.UnixMilli()})

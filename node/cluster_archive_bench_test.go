@@ -40,7 +40,7 @@ const restoreItemSize = 1024
 func archiveAndStop(b *testing.B, configure func(int, *config.Config)) testcluster.Options {
 	const size = restoreItemSize
 	items, copies := *restoreItems, min(*restoreNodes, 3)
-	options := testcluster.Options{Nodes: *restoreNodes, RealDisk: true, Foreign: true, Configure: func(i int, c *config.Config) {
+	options := testcluster.Options{Nodes: *restoreNodes, RealDisk: true, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
 		configure(i, c)
 		c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
 	}}

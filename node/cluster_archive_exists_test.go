@@ -91,7 +91,7 @@ func loggedKeys(t *testing.T, place *memarchive.Backend, key archive.Key) string
 	var keys strings.Builder
 	for _, path := range place.Names() {
 		folder, name, _ := strings.Cut(path, "/")
-		if n, ok := archive.ParseName(name); !ok || n.Kind != archive.KindLog || n.NumEarlier > 0 {
+		if n, ok := archive.ParseName(name); !ok || n.Kind != archive.KindLog || n.NumEarlierMerged > 0 {
 			continue
 		}
 		o, err := archived.Open(t.Context(), place.Store().Sub(folder), key, name)

@@ -50,7 +50,7 @@ func (s *soloWrites) restoreAfterLoss() {
 	for i := range s.Size() {
 		s.Crash(i)
 	}
-	after := newCluster(s.test, testcluster.Options{Nodes: 1, Foreign: true, Configure: s.configure})
+	after := newCluster(s.test, testcluster.Options{Nodes: 1, IgnoreUnrelatedGoroutines: true, Configure: s.configure})
 	after.restored(0, &pb.RestoreBucketRequest{Bucket: "solo", To: "solo"})
 	after.wantContents(0, "solo", s.want)
 	after.Stop(0)

@@ -419,7 +419,7 @@ func TestArchiveProxyBulkObjects(t *testing.T) {
 			_, name, _ := strings.Cut(full, "/")
 			if n, ok := archive.ParseName(name); ok && n.Kind == archive.KindFullBackup {
 				bases[n.Node] = true
-			} else if ok && n.NumEarlier > 0 {
+			} else if ok && n.NumEarlierMerged > 0 {
 				packs[n.Node] = true
 			}
 		}

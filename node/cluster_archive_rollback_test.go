@@ -30,7 +30,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 	c.archived(0)
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.Stop(1)
-	putBack := c.Image(1)
+	putBack := c.SnapshotDisk(1)
 	processes := func() []string {
 		folders, err := filepath.Glob(filepath.Join(cfg.Archive, "*", "log", "*", "*"))
 		must(t, err)
@@ -77,7 +77,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 		h, err := archivehistory.Read(t.Context(), place.Sub(clusters[0]), secret)
 		must(t, err)
 		end := archive.BoundaryBefore(at)
-		_, err = h.Between(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
+		_, err = h.CutBetween(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
 		return err
 	}
 	if err := replay(); err != nil || verifyNamesLog() {

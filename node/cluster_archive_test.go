@@ -207,7 +207,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		before.Crash(i)
 	}
 
-	after := newCluster(t, testcluster.Options{Nodes: 3, Foreign: true, Configure: func(i int, c *config.Config) {
+	after := newCluster(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
 		configure(i, c)
 		c.Partitions = 16
 	}})

@@ -15,7 +15,7 @@ import (
 // shows the cost of archiving; see docs/reference/benchmarks.md.
 func BenchmarkArchivedPut(b *testing.B) {
 	configure := newArchive(b)
-	c := &cluster{testcluster.New(b, testcluster.Options{Nodes: 3, RealDisk: true, Foreign: true, Configure: func(i int, c *config.Config) {
+	c := &cluster{testcluster.New(b, testcluster.Options{Nodes: 3, RealDisk: true, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
 		configure(i, c)
 		c.ArchiveInterval = config.Default().ArchiveInterval
 		c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes

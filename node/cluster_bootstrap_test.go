@@ -32,7 +32,7 @@ func (c *cluster) clusterIDs() (ids []string) {
 // Nodes that start at different times wait for the founder, say so, and found one cluster, which outlives a crash of
 // all of them.
 func TestBootstrap(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Configure: steady, Later: []int{0, 3}, NoWait: true})
+	c := besideOthers(t, testcluster.Options{Configure: steady, DeferredNodes: []int{0, 3}, NoWait: true})
 	for _, i := range []int{1, 2, 4} {
 		c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
 		_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})
@@ -107,7 +107,7 @@ func TestRestartAlone(t *testing.T) {
 	c.stopAll()
 	const alone = 2
 	c.Start(alone)
-	took := c.Within(testcluster.DefaultTimeout, "the node serves alone", func() bool { return c.reasonNotReady(alone) == "" })
+	took := c.EventuallyWithin(testcluster.DefaultTimeout, "the node serves alone", func() bool { return c.reasonNotReady(alone) == "" })
 	t.Logf("served after %v", took.Round(time.Millisecond))
 	var keys []*pb.ItemKey
 	for n := range 20 {

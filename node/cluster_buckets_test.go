@@ -113,7 +113,7 @@ func dropWhileAway(ctx context.Context, c *cluster, first *pb.Bucket) {
 
 // holdsNothing reports whether a store has no item of a bucket.
 func holdsNothing(s *storage.Store, bucket uint64) bool {
-	start, end := storage.PartitionBounds(0, 1<<64-1)
+	start, end := storage.TokenRangeBounds(0, 1<<64-1)
 	items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 10, LimitBytes: 1 << 20})
 	return err == nil && len(items) == 0
 }

@@ -64,7 +64,7 @@ func TestEpochsAreDecided(t *testing.T) {
 	if lost != nil {
 		won, lost, other = theirs, other, lost
 	}
-	var l *consensus.LostError
+	var l *consensus.ProposalLostError
 	if lost != nil || !errors.As(other, &l) || l.Number != 1 || !bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
 		t.Fatalf("of two rivals one won with %v, the other lost with %v", lost, other)
 	}

@@ -72,7 +72,7 @@ func newCluster(t *testing.T, o testcluster.Options) *cluster {
 func besideOthers(t *testing.T, o testcluster.Options) *cluster {
 	t.Helper()
 	t.Parallel()
-	o.Foreign = true
+	o.IgnoreUnrelatedGoroutines = true
 	return newCluster(t, o)
 }
 
@@ -81,7 +81,7 @@ func besideOthers(t *testing.T, o testcluster.Options) *cluster {
 func steady(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
 
 // in is the cluster for a subtest.
-func (c *cluster) in(t *testing.T) *cluster { return &cluster{c.In(t), t} }
+func (c *cluster) in(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }
 
 func (c *cluster) tryPut(at int, req *pb.PutRequest) (*pb.PutResponse, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)

@@ -84,7 +84,7 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	c.Stop(late)
 	c.Configure(late, func(cfg *config.Config) { cfg.TransferRate = 0 })
 	c.bring(late)
-	c.Within(time.Minute, "the new owner says that it is complete", func() bool {
+	c.EventuallyWithin(time.Minute, "the new owner says that it is complete", func() bool {
 		read, scan, err := c.Node(0).ToldIncomplete(t.Context(), c.ID(late), item)
 		return err == nil && !read && !scan
 	})

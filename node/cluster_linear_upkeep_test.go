@@ -66,7 +66,7 @@ func (c *tally) held() (n int) {
 // and every item remains writable.
 func TestUpkeepOfALinearBucket(t *testing.T) {
 	long.Test(t)
-	base := besideOthers(t, testcluster.Options{Nodes: 3, Spare: 2, Configure: func(_ int, cfg *config.Config) {
+	base := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 2, Configure: func(_ int, cfg *config.Config) {
 		cfg.RepairInterval, cfg.ScrubInterval, cfg.ScrubRate = time.Second, time.Second, 1<<30
 	}})
 	c := &tally{cluster: base}

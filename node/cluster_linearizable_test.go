@@ -44,10 +44,10 @@ func TestLinearizableWrites(t *testing.T) {
 				}
 				mu.Lock()
 				number := string(got.State.Versions[0].Value)
-				if !got.Repeated && left[number] {
+				if !got.IsDuplicate && left[number] {
 					t.Errorf("two additions have left %s", number)
 				}
-				left[number] = left[number] || !got.Repeated
+				left[number] = left[number] || !got.IsDuplicate
 				added++
 				mu.Unlock()
 			}
@@ -91,7 +91,7 @@ func (c *cluster) add(item causal.ItemKey, id causal.RequestID, at int) (coordin
 		if n := c.Node((at + try) % 3); n != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			got, err := n.Change(ctx, coordinator.ChangeRequest{
-				Item: item, Group: 3, IsRetry: try > 0, Change: coordinator.Change{Write: causal.Write{RequestID: id}, Adds: true, Add: 1},
+				Item: item, Group: 3, IsRetry: try > 0, Change: coordinator.Change{Write: causal.Write{RequestID: id}, IsIncrement: true, Delta: 1},
 			})
 			cancel()
 			if err == nil {

@@ -86,7 +86,7 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	}
 	put("old")
 	c.Stop(1)
-	putBack := c.Image(1)
+	putBack := c.SnapshotDisk(1)
 	c.bring(1)
 	put("new")
 	c.Eventually("the others have heard of n2's clock", func() bool {

@@ -81,7 +81,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	if len(lost) < 20 {
 		t.Fatalf("only %d copies were lost", len(lost))
 	}
-	c.Within(3*time.Minute, "what was lost is mended", func() bool { // by rounds, which a busy machine puts off
+	c.EventuallyWithin(3*time.Minute, "what was lost is mended", func() bool { // by rounds, which a busy machine puts off
 		return !slices.ContainsFunc(lost, func(l copied) bool {
 			state, err := c.Node(l.on).Store().Get(context.Background(), l.key)
 			return err != nil || len(state.Versions) == 0

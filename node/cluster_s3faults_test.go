@@ -41,7 +41,7 @@ func (c *cluster) restoreWithoutRestart() {
 	c.t.Helper()
 	_, err := c.Admin(0).RestoreBucket(c.t.Context(), &pb.RestoreBucketRequest{Bucket: "carts", To: "restored", Apply: true})
 	must(c.t, err)
-	c.Within(10*testcluster.DefaultTimeout, "the bucket is restored", func() bool {
+	c.EventuallyWithin(10*testcluster.DefaultTimeout, "the bucket is restored", func() bool {
 		for _, r := range c.archive(0).GetRestores() {
 			if r.GetProblem() != "" {
 				c.t.Fatalf("the restore failed: %s", r.GetProblem())
@@ -83,7 +83,7 @@ func TestS3OutageIsReported(t *testing.T) {
 	server.Inject(func(*http.Request) faultys3.Fault { return faultys3.SlowDown })
 	defer server.Inject(nil)
 	c.put(0, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
-	c.Within(25*time.Second, "the node reports the outage", func() bool {
+	c.EventuallyWithin(25*time.Second, "the node reports the outage", func() bool {
 		return strings.Contains(c.archive(0).GetNodes()[0].GetProblem(), "SlowDown")
 	})
 }

@@ -61,7 +61,7 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 // moved waits until all nodes that run know an epoch, or a later one.
 func (c *cluster) moved(at int, epoch uint64) {
 	c.t.Helper()
-	c.Within(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch), func() bool { return c.Node(at).Ring().Number >= epoch })
+	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch), func() bool { return c.Node(at).Ring().Number >= epoch })
 	for _, i := range c.alive() {
 		c.Eventually(c.Name(i)+" knows it", func() bool { return c.Node(i).Ring().Number >= epoch })
 	}
@@ -74,7 +74,7 @@ func (c *cluster) change(kind pb.RingChange_Kind, i int) *pb.RingChange {
 // onlyOnOwners waits until each item is on its owners, and nowhere else.
 func (c *cluster) onlyOnOwners(keys []storage.Key) {
 	c.t.Helper()
-	c.Within(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
+	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
 		e := c.Node(c.alive()[0]).Ring()
 		for _, k := range keys {
 			var held []ring.NodeID
@@ -128,7 +128,7 @@ func (c *cluster) aborted(at int, nodes ...int) {
 // and stop. Every item is on its owners after each step, and finally on no other node.
 func TestTopologyChanges(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Spare: 2})
+	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 2})
 	var keys []storage.Key
 	id := c.bucket(0, "default").GetId()
 	for i := range 200 {
@@ -312,10 +312,10 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 // Nodes with auto-join enabled join in one rebalance, unless a busy machine delays one of them (see
 // TestTogether).
 func TestAutoJoin(t *testing.T) {
-	c := besideOthers(t, testcluster.Options{Nodes: 1, Spare: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
+	c := besideOthers(t, testcluster.Options{Nodes: 1, SpareNodes: 2, Configure: func(_ int, c *config.Config) { c.AutoJoin = true }})
 	c.joined(1, 2)
 	for i := range c.Size() {
-		c.Within(3*time.Minute, c.Name(i)+" knows three members", func() bool {
+		c.EventuallyWithin(3*time.Minute, c.Name(i)+" knows three members", func() bool {
 			e := c.Node(i).Ring()
 			return e != nil && !e.Joint() && len(e.Base.Members()) == 3
 		})
@@ -325,7 +325,7 @@ func TestAutoJoin(t *testing.T) {
 // What is taken back while an operator's apply waits for a node to be ready is not carried out.
 func TestUnstagedWhileApplying(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Spare: 1, ManualMoves: true})
+	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualMoves: true})
 	c.CutBoth(2, 3)
 	c.Start(3)
 	join := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.Name(3)}

@@ -151,7 +151,7 @@ func TestMove(t *testing.T) {
 	}
 	committed, err := joint.Commit()
 	c.teach(1, committed, err)
-	c.Within(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
+	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
 		for _, k := range keys {
 			owners := slices.Clone(committed.Owners(committed.PartitionOf(ring.Token(k.Token)), 3))
 			held := c.holders(k)

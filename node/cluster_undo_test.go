@@ -449,7 +449,7 @@ func TestUndoSeesPurgedDeletes(t *testing.T) {
 	r.To = nextSecond()
 	c.set("closed", "good")
 	c.remove("closed")
-	c.Within(3*time.Minute, "the tombstones are purged", func() bool {
+	c.EventuallyWithin(3*time.Minute, "the tombstones are purged", func() bool {
 		resp := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("closed", ""), Options: &pb.ReadOptions{R: all}})
 		return len(resp.GetContext()) == 0
 	})

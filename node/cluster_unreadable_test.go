@@ -25,7 +25,7 @@ func TestUnreadableDisk(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	c.BreakReads(1)
+	c.FailDiskReads(1)
 	for i := range items {
 		if _, err := cl.Set(ctx, "default", k(i), []byte("new")); err != nil {
 			t.Fatalf("write %d: %v", i, err)

@@ -174,7 +174,7 @@ func TestWatchAfterADiskRollback(t *testing.T) {
 	c.archiving(true)
 	c.archived(0)
 	c.Stop(1)
-	putBack := c.Image(1)
+	putBack := c.SnapshotDisk(1)
 	c.bring(1)
 	c.archived(0) // the first slices after a restart contain the writes of all nodes
 	start := nextSecond()

@@ -61,7 +61,7 @@ func (c *cluster) stays(i int, why string) {
 func TestRenewal(t *testing.T) {
 	long.Test(t)
 	archived := patient(newArchive(t))
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Spare: 1, Configure: func(i int, cfg *config.Config) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 		archived(i, cfg)
 		cfg.Renew = true
 	}})
@@ -99,7 +99,7 @@ func TestRenewal(t *testing.T) {
 // The same name and the same addresses, but not the cluster that the node has left.
 func TestNoWipeInAnotherCluster(t *testing.T) {
 	long.Test(t)
-	c := besideOthers(t, testcluster.Options{Nodes: 3, Spare: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
+	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
 	c.joined(3)
 	c.apply(0, c.change(pb.RingChange_KIND_ADD, 3))
 	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))

@@ -40,15 +40,15 @@ func (n *Node) newConsole() http.Handler {
 	if n.opts.Console == nil || !n.cfg.Console {
 		return nil
 	}
-	n.history = telemetry.NewHistory(n.metrics, metricSource{n})
+	n.metricsHistory = telemetry.NewHistory(n.metrics, metricSource{n})
 	return n.opts.Console(Inside{
-		History: n.history.Moments,
+		History: n.metricsHistory.Moments,
 		Conn: inprocess.NewConn(n.admission.Unary,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
 		Private: func(ctx context.Context) bool {
 			c := tlsconn.FromContext(ctx)
-			return c != nil && c.Secured
+			return c != nil && c.UsesTLS
 		},
 		User: func(ctx context.Context) string {
 			caller, err := n.admission.RequireUser(ctx)

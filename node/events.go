@@ -22,18 +22,18 @@ type eventRouter struct {
 	log *slog.Logger
 
 	// The sources of events.
-	state    *metadata.Manager
-	members  *membership.Membership
-	detector *membership.Detector
+	metadataManager *metadata.Manager
+	membership      *membership.Membership
+	detector        *membership.Detector
 
 	// The components that are notified of events.
 	view            *cluster.View
 	pool            *transport.Pool
 	metadataFetcher *propagation.Fetcher
-	hints           *hinted.Replayer
+	hintReplayer    *hinted.Replayer
 	topology        *topology.Manager
-	sessions        *repair.Sessions
-	rounds          *repair.Rounds
+	repairSessions  *repair.Sessions
+	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
 	scrubber        *scrub.Scrubber
 	archiver        *backup.Archiver
@@ -41,17 +41,17 @@ type eventRouter struct {
 
 func newEventRouter(n *Node) *eventRouter {
 	return &eventRouter{
-		log: n.log, state: n.state, members: n.members, detector: n.detector,
-		view: n.view, pool: n.pool, metadataFetcher: n.metadataFetcher, hints: n.hints, topology: n.topology,
-		sessions: n.sessions, rounds: n.rounds, watermarks: n.watermarks, scrubber: n.scrubber,
+		log: n.log, metadataManager: n.metadataManager, membership: n.membership, detector: n.failureDetector,
+		view: n.view, pool: n.peerPool, metadataFetcher: n.metadataFetcher, hintReplayer: n.hintReplayer, topology: n.topology,
+		repairSessions: n.repairSessions, watermarkRounds: n.watermarkRounds, watermarks: n.watermarks, scrubber: n.scrubber,
 		archiver: n.backup.Archiver,
 	}
 }
 
 // subscribe starts routing events, beginning with the peers that gossip already knows.
 func (r *eventRouter) subscribe() {
-	r.state.OnChange(r.onMetadataChange)
-	r.members.Subscribe(r.onGossipUpdate)
+	r.metadataManager.OnChange(r.onMetadataChange)
+	r.membership.Subscribe(r.onGossipUpdate)
 	for _, peer := range r.view.Nodes() {
 		r.onGossipUpdate(peer)
 	}
@@ -60,12 +60,12 @@ func (r *eventRouter) subscribe() {
 
 // onMetadataChange is called after every change to the cluster metadata.
 func (r *eventRouter) onMetadataChange() {
-	r.members.UpdateMeta()
+	r.membership.UpdateMeta()
 	r.topology.OnMetadataChange() // even in the same epoch: new buckets affect streaming
-	if r.rounds.ObserveEpoch() {
+	if r.watermarkRounds.ObserveEpoch() {
 		r.wakeBlockedWork()
-		r.members.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
-		r.hints.RingChanged()
+		r.membership.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
+		r.hintReplayer.RingChanged()
 	}
 }
 
@@ -78,9 +78,9 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	ready := peer.Meta.GetReady()
 	r.view.RecordGossipedReadiness(peer.ID, ready)
 	if ready {
-		r.hints.Wake(peer.ID)
+		r.hintReplayer.Wake(peer.ID)
 	}
-	if peer.Meta.GetDocument() != r.state.Fingerprint() {
+	if peer.Meta.GetDocument() != r.metadataManager.Fingerprint() {
 		r.metadataFetcher.Wake()
 	}
 }
@@ -88,10 +88,10 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 // onHealthChange is called when the failure detector changes a peer's state. It must not block.
 func (r *eventRouter) onHealthChange(c membership.Change) {
 	r.log.Info("peer state changed", "node", r.view.Name(c.Node), "from", c.From, "to", c.To, "why", c.Reason)
-	if c.Up() {
+	if c.BecameAlive() {
 		r.pool.ResetBackoff(transport.NodeID(c.Node))
-		r.hints.Wake(c.Node)
-		r.sessions.Wake(c.Node)
+		r.hintReplayer.Wake(c.Node)
+		r.repairSessions.Wake(c.Node)
 		r.wakeBlockedWork()
 	} else {
 		r.archiver.OnPeerDown()
@@ -101,7 +101,7 @@ func (r *eventRouter) onHealthChange(c membership.Change) {
 // wakeBlockedWork wakes the background jobs that may have been waiting for a peer or a ring change:
 // periodic repairs, replica rebuilds and the repair of corrupt records.
 func (r *eventRouter) wakeBlockedWork() {
-	r.rounds.Wake()
+	r.watermarkRounds.Wake()
 	r.watermarks.WakeRebuild()
 	r.scrubber.TriggerRepair()
 }

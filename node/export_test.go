@@ -26,17 +26,17 @@ import (
 
 // BucketID returns the ID of an existing bucket.
 func (n *Node) BucketID(name string) uint64 {
-	b, _ := n.state.Snapshot().Bucket(name)
+	b, _ := n.metadataManager.Snapshot().Bucket(name)
 	return b.ID
 }
 
 // Ring is the epoch that the node has.
-func (n *Node) Ring() *ring.Epoch { return n.state.Epoch() }
+func (n *Node) Ring() *ring.Epoch { return n.metadataManager.Epoch() }
 
 // Hear has the node hear of a decided epoch, as gossip would tell it.
 func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	doc := new(pb.ClusterDocument)
-	if err := proto.Unmarshal(n.state.Document(), doc); err != nil {
+	if err := proto.Unmarshal(n.metadataManager.Document(), doc); err != nil {
 		return err
 	}
 	doc.Epochs[e.Number] = ring.AppendEpoch(nil, e)
@@ -44,13 +44,13 @@ func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	if err != nil {
 		return err
 	}
-	_, err = n.state.MergeRemote(ctx, raw)
+	_, err = n.metadataManager.MergeRemote(ctx, raw)
 	return err
 }
 
 // Heard reports whether the present process of a member has told this node how far its clock has come.
 func (n *Node) Heard(other *Node) bool {
-	return n.rollback.PeerClockBound(other.id, other.store.Process()) >= other.store.HLCBound()
+	return n.rollbackDetector.PeerClockBound(other.id, other.store.ProcessID()) >= other.store.HLCBound()
 }
 
 // SendHint hands an item's state to a node as a hint, named with an epoch.
@@ -63,20 +63,20 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 
 // Blocked says what a commit of the move under way waits for, as this node hears from the others.
 func (n *Node) Blocked(ctx context.Context) []ring.Block {
-	return n.mover.CommitBlockers(ctx, transfer.NewTracker(n.state.Epoch(), n.state.Snapshot().Quorums()))
+	return n.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(), n.metadataManager.Snapshot().Quorums()))
 }
 
 // AskPage asks another node for the first page of a partition at N=3, as one that planned at an epoch.
 func (n *Node) AskPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
-	first, last := n.state.Epoch().PartitionRange(p)
-	_, err := n.mover.FetchPage(ctx, source, epoch, &pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
+	first, last := n.metadataManager.Epoch().PartitionRange(p)
+	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch, &pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
 	return err
 }
 
 // ToldIncomplete reads an item at N=3 from a peer and then scans its bucket. It reports which of
 // the replies mark the peer as incomplete.
 func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.ItemKey) (read, scan bool, err error) {
-	epoch := n.state.Epoch().Number
+	epoch := n.metadataManager.Epoch().Number
 	one, err := workers.Await(func(done func(coordinator.ReadReply, error)) {
 		n.replicas.Read(ctx, by, coordinator.ReadRequest{Item: item, Group: 3, Epoch: epoch}, done)
 	})
@@ -88,13 +88,13 @@ func (n *Node) ToldIncomplete(ctx context.Context, by ring.NodeID, item causal.I
 }
 
 // Pulling is how far the node's pull has come.
-func (n *Node) Pulling() transfer.Progress { return n.mover.StreamProgress() }
+func (n *Node) Pulling() transfer.Progress { return n.rangeStreamer.StreamProgress() }
 
 // Vouch asks the node to attest a time, as one that leads a round at the present epoch.
 func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
 	at, err := n.clockGuard.NowAfter(through)
 	if err == nil {
-		_, err = n.rounds.CloseTimestamp(ctx, n.peers.EpochNumber(), &pb.Attest{At: uint64(at), Through: uint64(through)})
+		_, err = n.watermarkRounds.CloseTimestamp(ctx, n.peers.EpochNumber(), &pb.Attest{At: uint64(at), Through: uint64(through)})
 	}
 	return err
 }
@@ -104,7 +104,7 @@ func (n *Node) Stamp() (causal.HLC, error) { return n.clockGuard.NowAfter(0) }
 
 // GiveUp has the node note that another one never comes back.
 func (n *Node) GiveUp(ctx context.Context, id ring.NodeID) error {
-	return n.state.DeclareDead(ctx, false, id)
+	return n.metadataManager.DeclareDead(ctx, false, id)
 }
 
 // HoldClaims keeps the node from changing what it claims, until release is called.
@@ -114,21 +114,21 @@ func (n *Node) HoldClaims() (release func()) {
 
 // RebuildAll has the node find that its disk is an old one.
 func (n *Node) RebuildAll() {
-	if n.rollback.CheckClockRollback(n.store.HLCBound()) {
-		n.rollback.HandleRollback()
+	if n.rollbackDetector.CheckClockRollback(n.store.HLCBound()) {
+		n.rollbackDetector.HandleRollback()
 	}
 }
 
 // VouchFor raises what the node claims of a partition at N=3 as when that has been pulled whole.
 func (n *Node) VouchFor(ctx context.Context, first, last ring.Token, floor causal.HLC) error {
 	w := transfer.Task{Transfer: storage.Transfer{First: uint64(first), Last: uint64(last), Group: 3}}
-	return n.watermarks.AdvanceStreamed(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: floor}})
+	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: floor}})
 }
 
 // DropPartition drops a partition at N=3 as was planned at an epoch.
 func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	first, last := e.PartitionRange(p)
-	return n.mover.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first), Last: uint64(last)})
+	return n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first), Last: uint64(last)})
 }
 
 // Floor is what the node claims at N=3 of the partition that a token is in.
@@ -143,14 +143,14 @@ func (n *Node) RebuildFurther(ctx context.Context, e *ring.Epoch, p int) bool {
 	for _, m := range e.Base.Members() {
 		r.MarkSynced(m.ID, 0, true)
 	}
-	n.rebuilder.Rebuild(ctx, &repair.RebuildState{Bits: watermark.PartitionBits(e), Parts: map[antientropy.GroupPartition]*antientropy.Rebuild{{Group: 3, Partition: p}: r}})
-	first, _ := n.state.Epoch().PartitionRange(p)
+	n.rebuilder.Rebuild(ctx, &repair.RebuildState{PartitionBits: watermark.PartitionBits(e), ByPartition: map[antientropy.GroupPartition]*antientropy.Rebuild{{Group: 3, Partition: p}: r}})
+	first, _ := n.metadataManager.Epoch().PartitionRange(p)
 	return n.store.WatermarksFor(3, uint64(first)).Rebuilding
 }
 
 // ProgressAtStart is what the node says of moves before it has found out what is to be pulled.
 func (n *Node) ProgressAtStart() *pb.MoveProgress {
-	return n.mover.ProgressAt(0, 0)
+	return n.rangeStreamer.ProgressAt(0, 0)
 }
 
 // TakeRoom takes all that large requests may have, until giveBack.
@@ -166,8 +166,8 @@ func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
 
 // Keys are how many secrets the node shares with others, and which of them seals its gossip: 1 is the first, 0 none.
 func (n *Node) Keys() (shared, inUse int) {
-	keys := n.security.List().Keys()
-	if k, used := keys.Active(n.opts.Now()); used && n.members.Stats().Sealed {
+	keys := n.security.Manager().Keys()
+	if k, used := keys.Active(n.opts.Now()); used && n.membership.Stats().Encrypted {
 		inUse = len(keys) - slices.Index(keys, k)
 	}
 	return len(keys), inUse

@@ -43,7 +43,7 @@ func startGuardedWith(t testing.TB, o Options, change func(*config.Config)) *gua
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	for name, text := range map[string][]byte{certs.AuthorityCert: ca.Cert, certs.AuthorityKey: ca.Key} {
+	for name, text := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
 		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -72,7 +72,7 @@ func (g *guarded) kv(name string) pb.KVClient {
 
 func (g *guarded) grant(all ...*pb.Grant) {
 	g.t.Helper()
-	if err := g.security.List().Change(all, false); err != nil {
+	if err := g.security.Manager().GrantOrRevoke(all, false); err != nil {
 		g.t.Fatal(err)
 	}
 }

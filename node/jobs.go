@@ -13,18 +13,18 @@ type job func(ctx context.Context)
 func (n *Node) jobs() []job {
 	jobs := []job{
 		n.clockGuard.Run,
-		func(ctx context.Context) { n.detector.Run(ctx, n.prober.Ping) },
+		func(ctx context.Context) { n.failureDetector.Run(ctx, n.prober.Ping) },
 		n.metadataFetcher.Run,
-		func(ctx context.Context) { n.prober.Run(ctx, n.members) },
+		func(ctx context.Context) { n.prober.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.VerifyReadinessLoop(ctx, n.prober) },
-		n.hints.Run,
+		n.hintReplayer.Run,
 		n.backup.Run,
 		func(ctx context.Context) { n.exposure.WarnLoop(ctx, n.status.Ready(), n.log) },
 		n.security.Run,
-		func(ctx context.Context) { n.keys.Run(ctx, n.members) },
+		func(ctx context.Context) { n.sharedKeys.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.ProbeJoinersLoop(ctx, n.prober) },
 		func(ctx context.Context) {
-			if err := n.state.Run(ctx); err != nil && ctx.Err() == nil {
+			if err := n.metadataManager.Run(ctx); err != nil && ctx.Err() == nil {
 				n.fail(fmt.Errorf("bootstrap: %w", err))
 			}
 		},
@@ -38,16 +38,16 @@ func (n *Node) jobs() []job {
 		},
 
 		// Maintenance that needs only local state.
-		n.budget.Watch,
-		n.purger.Run,
-		func(ctx context.Context) { n.reaper.DeleteData(ctx, n.state) },
-		func(ctx context.Context) { n.reaper.PurgeMetadata(ctx, n.state, n.view) },
-		n.rollback.SaveClockBounds,
-		n.rollback.SaveLogPositions,
+		n.backgroundBudget.RunThrottle,
+		n.tombstonePurger.Run,
+		func(ctx context.Context) { n.bucketReaper.DeleteData(ctx, n.metadataManager) },
+		func(ctx context.Context) { n.bucketReaper.PurgeMetadata(ctx, n.metadataManager, n.view) },
+		n.rollbackDetector.SaveClockBounds,
+		n.rollbackDetector.SaveLogPositions,
 
 		// Maintenance that repairs, streams or scrubs data. It starts once the node is ready.
-		n.afterReady(n.sessions.Run),
-		n.afterReady(n.rounds.Run),
+		n.afterReady(n.repairSessions.Run),
+		n.afterReady(n.watermarkRounds.Run),
 		n.afterReady(n.rebuilder.Run),
 		n.afterReady(n.scrubber.RepairDamaged),
 		n.afterReady(func(ctx context.Context) {
@@ -66,8 +66,8 @@ func (n *Node) jobs() []job {
 	if n.traceExporter != nil {
 		jobs = append(jobs, n.traceExporter.Run)
 	}
-	if n.history != nil {
-		jobs = append(jobs, func(ctx context.Context) { n.history.Run(ctx, n.opts.Now) })
+	if n.metricsHistory != nil {
+		jobs = append(jobs, func(ctx context.Context) { n.metricsHistory.Run(ctx, n.opts.Now) })
 	}
 	return jobs
 }

@@ -7,13 +7,13 @@ import (
 	"time"
 )
 
-// run starts the background jobs. shutDown cancels them and waits for them to exit.
-func (n *Node) run() {
+// startJobs starts the background jobs. shutDown cancels them and waits for them to exit.
+func (n *Node) startJobs() {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.cancel = cancel
+	n.cancelJobs = cancel
 	newEventRouter(n).subscribe()
 	for _, job := range n.jobs() {
-		n.loops.Go(func() { job(ctx) })
+		n.backgroundWG.Go(func() { job(ctx) })
 	}
 	go n.supervise()
 }
@@ -21,7 +21,7 @@ func (n *Node) run() {
 // supervise shuts the node down after a fatal error. It returns when the node has stopped.
 func (n *Node) supervise() {
 	select {
-	case err := <-n.failed:
+	case err := <-n.fatalErrCh:
 		level := slog.LevelError
 		if errors.Is(err, ErrDeparted) {
 			level = slog.LevelInfo
@@ -37,7 +37,7 @@ func (n *Node) supervise() {
 // fail triggers an asynchronous shutdown. Only the first error is kept.
 func (n *Node) fail(err error) {
 	select {
-	case n.failed <- err:
+	case n.fatalErrCh <- err:
 	default:
 	}
 }
@@ -50,7 +50,7 @@ func (n *Node) Close(ctx context.Context) error { return n.close(ctx, nil) }
 func (n *Node) close(ctx context.Context, cause error) error {
 	n.closeOnce.Do(func() {
 		n.err = cause
-		n.stop()
+		n.beginStopping()
 		go func() {
 			defer close(n.done)
 			n.shutDown(ctx)
@@ -63,29 +63,29 @@ func (n *Node) close(ctx context.Context, cause error) error {
 // shutDown stops the client port first, then the background jobs and the peer connections, and
 // finally closes the storage.
 func (n *Node) shutDown(ctx context.Context) {
-	n.status.SetPhase("stopping")
+	n.status.SetNotServing("stopping")
 	n.clientSrv.setServing(false)
-	if err := n.members.Leave(ctx); err != nil {
+	if err := n.membership.Leave(ctx); err != nil {
 		n.log.Debug("failed to notify other nodes of the shutdown", "error", err)
 	}
 	n.clientSrv.drain(ctx)
 	n.tasks.Close()
-	n.cancel()
+	n.cancelJobs()
 	n.coordinator.Close() // stores hints for in-flight writes
 	errs := []error{n.transportSrv.Close(ctx)}
 	n.peerSrv.Stop()
-	n.decider.Close()
-	n.pool.Close()
+	n.epochConsensus.Close()
+	n.peerPool.Close()
 	n.workers.Close()
-	n.loops.Wait()
+	n.backgroundWG.Wait()
 	n.flushArchive(ctx)
 	if n.wipe.eligible {
 		// Record whether other nodes still need the local data, which Renew checks before it wipes
 		// the directory. All writers have stopped, so the answer cannot change.
-		n.wipe.pending, n.wipe.checked = n.currentPendingHandoff(), true
+		n.wipe.pendingHandoff, n.wipe.handoffChecked = n.currentPendingHandoff(), true
 	}
-	n.state.Close()
-	errs = append(errs, n.members.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())
+	n.metadataManager.Close()
+	errs = append(errs, n.membership.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())
 	if err := errors.Join(errs...); err != nil && n.err == nil && n.store.Err() == nil {
 		n.log.Warn("stopped with errors", "error", err)
 	}

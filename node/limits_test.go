@@ -41,7 +41,7 @@ func TestSlowHandshakesEnd(t *testing.T) {
 	}
 	for _, r := range []*admission.RejectionCounter{g.rejections.client, g.rejections.http} {
 		stats := r.Stats()
-		got := stats[slices.IndexFunc(stats, func(s telemetry.Rejected) bool { return s.Reason == "handshake" })]
+		got := stats[slices.IndexFunc(stats, func(s telemetry.RejectedConnections) bool { return s.Reason == "handshake" })]
 		if got.Connections != 3 {
 			t.Errorf("%s port: %d handshakes were counted as too slow, want 3", got.Port, got.Connections)
 		}

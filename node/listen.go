@@ -23,8 +23,8 @@ type listeners struct {
 	clientAdvertise, peerAdvertise, gossipAdvertise string
 }
 
-// wrap wraps the listeners and the gossip transport so that faults can be injected into them.
-func (l *listeners) wrap(faults *fault.Injector) {
+// enableFaultInjection wraps the listeners and the gossip transport so that faults can be injected into them.
+func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 	l.client, l.http = faults.WrapClientListener(l.client), faults.WrapClientListener(l.http)
 	l.peer, l.gossip = faults.WrapPeerListener(l.peer), faults.WrapGossip(l.gossip)
 }
@@ -84,7 +84,7 @@ func (n *Node) listen(undo *cleanup) (*listeners, error) {
 		}
 	}
 	if n.cfg.Drills != config.DrillsOff {
-		l.wrap(n.faults)
+		l.enableFaultInjection(n.faults)
 		undo.add(l.gossip.Shutdown)
 		n.opts.Dial = n.faults.WrapDial(n.opts.Dial)
 	}

@@ -15,11 +15,11 @@ type metricSource struct{ n *Node }
 // Sample collects the component statistics for /metrics.
 func (m metricSource) Sample() telemetry.Sample {
 	n := m.n
-	replay, gossip := n.hints.Stats(), n.members.Stats()
+	replay, gossip := n.hintReplayer.Stats(), n.membership.Stats()
 	s := telemetry.Sample{
 		Info: []telemetry.Info{{Cluster: n.cfg.Cluster, Name: n.cfg.Name, Version: Version, Zone: n.cfg.Zone, One: 1}},
 		Node: m.nodeStats(), Peers: m.peerCounts(), Hints: m.hintStats(),
-		Replay: telemetry.Replay{
+		HintedHandoff: telemetry.HintedHandoff{
 			Delivered: replay.Delivered, Bytes: replay.Bytes, Failed: replay.Failed,
 			Corrupt: uint64(max(0, replay.Corrupt)),
 		},
@@ -27,13 +27,13 @@ func (m metricSource) Sample() telemetry.Sample {
 		Lag: m.LagStats(), Watermarks: m.Watermarks(),
 		Archive: telemetry.Archive(n.backup.Monitor.Stats()),
 		Gossip: telemetry.Gossip{
-			ForeignCluster: gossip.ForeignCluster, Garbage: gossip.Garbage, RefusedNodes: gossip.RefusedNodes,
-			AddressConflicts: gossip.AddressConflicts, Rejoins: gossip.Rejoins, Encrypted: gossip.Sealed,
-			Stalls: n.detector.Stalls(),
+			ForeignCluster: gossip.ForeignCluster, InvalidMessages: gossip.InvalidTraffic, RefusedNodes: gossip.RefusedNodes,
+			AddressConflicts: gossip.AddressConflicts, Rejoins: gossip.Rejoins, Encrypted: gossip.Encrypted,
+			Stalls: n.failureDetector.NumStalls(),
 		},
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
-		Sessions: n.kv.SessionStats(),
-		Rejected: slices.Concat(n.rejections.client.Stats(), n.rejections.http.Stats(), n.rejections.peer.Stats()),
+		Sessions:            n.kv.SessionStats(),
+		RejectedConnections: slices.Concat(n.rejections.client.Stats(), n.rejections.http.Stats(), n.rejections.peer.Stats()),
 	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()
@@ -47,11 +47,11 @@ func (m metricSource) nodeStats() telemetry.Node {
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
 	}
 	out.AuditDropped = m.n.audit.Dropped()
-	out.Requests, out.RequestBytes = m.n.admission.InFlight()
+	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()
 	if certManager := m.n.tls.certs; certManager != nil {
-		out.Certificate = certManager.Expires().Sub(m.n.opts.Now())
+		out.CertExpiresIn = certManager.Expires().Sub(m.n.opts.Now())
 	}
-	if e := m.n.state.Epoch(); e != nil {
+	if e := m.n.metadataManager.Epoch(); e != nil {
 		out.Epoch = e.Number
 	}
 	return out
@@ -59,9 +59,9 @@ func (m metricSource) nodeStats() telemetry.Node {
 
 func (m metricSource) peerCounts() (out []telemetry.Peers) {
 	counts := make(map[membership.State]int)
-	for _, member := range m.n.state.Snapshot().Members() {
+	for _, member := range m.n.metadataManager.Snapshot().Members() {
 		if member.ID != m.n.id {
-			counts[m.n.detector.State(member.ID)]++
+			counts[m.n.failureDetector.State(member.ID)]++
 		}
 	}
 	for _, state := range []membership.State{membership.Alive, membership.Suspect, membership.Dead, membership.Left} {
@@ -84,18 +84,18 @@ func (m metricSource) storageStats() telemetry.Storage {
 	s, space := m.n.store.Metrics(), m.n.store.Space()
 	return telemetry.Storage{
 		DiskBytes: s.DiskBytes, WALBytes: s.LogBytes, MemTableBytes: s.MemTableBytes, CacheBytes: s.CacheBytes,
-		WALWritten: s.LogWritten, FlushWritten: s.Flushed, CompactionWritten: s.Compacted,
+		WALWritten: s.LogWritten, FlushWritten: s.BytesFlushed, CompactionWritten: s.BytesCompacted,
 		Fsyncs: s.Fsync.Count, FsyncTime: s.Fsync.Sum,
 		CacheHits: s.CacheHits, CacheMisses: s.CacheMisses, Flushes: s.Flushes, Compactions: s.Compactions,
-		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, DebtBytes: s.CompactionDebtBytes,
+		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, CompactionDebtBytes: s.CompactionDebtBytes,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,
-		DiskFree: space.Free, DiskFull: space.Full, DiskRefusals: space.Refused,
+		DiskFree: space.Free, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
 		Failed: m.n.store.Err() != nil,
 	}
 }
 
 func (m metricSource) transportStats() telemetry.Transport {
-	requests, bulk, served := m.n.pool.Stats(false), m.n.pool.Stats(true), m.n.transportSrv.Stats()
+	requests, bulk, served := m.n.peerPool.Stats(false), m.n.peerPool.Stats(true), m.n.transportSrv.Stats()
 	return telemetry.Transport{
 		InFlight: requests.InFlight + bulk.InFlight, Queued: requests.Queued + bulk.Queued,
 		Frames: requests.Frames + bulk.Frames, Requests: requests.Requests + bulk.Requests,
@@ -106,7 +106,7 @@ func (m metricSource) transportStats() telemetry.Transport {
 }
 
 func (m metricSource) streamStats() []telemetry.Stream {
-	requests, bulk := m.n.pool.Stats(false), m.n.pool.Stats(true)
+	requests, bulk := m.n.peerPool.Stats(false), m.n.peerPool.Stats(true)
 	return []telemetry.Stream{
 		{Stream: "requests", Sent: requests.BytesSent, Received: requests.BytesReceived},
 		{Stream: "bulk", Sent: bulk.BytesSent, Received: bulk.BytesReceived},

@@ -34,7 +34,7 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, undo.run())
 	}
-	n.run()
+	n.startJobs()
 	return n, nil
 }
 
@@ -52,17 +52,17 @@ func newNode(o Options, undo *cleanup) (*Node, error) {
 	o.Logger = log
 	n := &Node{
 		audit: audit, recentLogs: lines, opts: o, cfg: o.Config, log: o.Logger,
-		done:    make(chan struct{}),
-		failed:  make(chan error, 1),
-		metrics: telemetry.NewMetrics(Version),
-		workers: workers.New(maxIdleWorkers, workerIdleTimeout),
-		faults:  fault.NewInjector(o.Logger, o.Kill),
-		slowLog: slowlog.New(o.Logger),
+		done:       make(chan struct{}),
+		fatalErrCh: make(chan error, 1),
+		metrics:    telemetry.NewMetrics(Version),
+		workers:    workers.New(maxIdleWorkers, workerIdleTimeout),
+		faults:     fault.NewInjector(o.Logger, o.Kill),
+		slowLog:    slowlog.New(o.Logger),
 	}
 	if err := n.openTracing(); err != nil {
 		return nil, err
 	}
-	n.stopping, n.stop = context.WithCancel(context.Background())
+	n.stopping, n.beginStopping = context.WithCancel(context.Background())
 	undo.add(n.closeTracing)
 	undo.add(func() error { n.workers.Close(); return nil })
 	return n, nil
@@ -90,11 +90,11 @@ func (n *Node) open(ctx context.Context, undo *cleanup) error {
 	if err != nil {
 		return err
 	}
-	if err := n.state.SetSelf(ctx, n.selfAttributes(listeners)); err != nil {
+	if err := n.metadataManager.SetSelf(ctx, n.selfAttributes(listeners)); err != nil {
 		return err
 	}
 	// The node has not contacted any peer yet, so this uses only the metadata on disk.
-	n.wipe.eligible = n.cfg.Renew && leftPermanently(n.state.Snapshot(), n.id)
+	n.wipe.eligible = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
 	if err := n.openBackup(ctx); err != nil { // must precede the first write
 		return err
 	}
@@ -104,12 +104,12 @@ func (n *Node) open(ctx context.Context, undo *cleanup) error {
 	n.openScrubber()
 	n.openTopology()
 	n.openMetadataFetcher()
-	n.prober.Piggyback(n.backup.Archiver, n.security, n.rollback)
+	n.prober.SetPiggybackSources(n.backup.Archiver, n.security, n.rollbackDetector)
 	if err := n.openGossip(ctx, listeners, undo); err != nil {
 		return err
 	}
 	n.openAdmin()
-	n.serve(listeners)
+	n.startServers(listeners)
 	return nil
 }
 
@@ -138,13 +138,13 @@ func (n *Node) openLocal(ctx context.Context, undo *cleanup) (*listeners, error)
 	if err := n.openRollbackDetector(startClockBound); err != nil {
 		return nil, err
 	}
-	n.exposure = security.NewExposure(n.cfg, n.state, n.addrs.Client)
+	n.exposure = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client)
 	n.openPeers(undo)
 	n.openAntiEntropy()
-	n.openMover()
+	n.openRangeStreamer()
 	n.buckets = cluster.NewBuckets(n.view, n.peers)
 	n.openProber()
-	if err := n.openAccess(); err != nil {
+	if err := n.openAccessControl(); err != nil {
 		return nil, err
 	}
 	n.openAdmission()

@@ -14,10 +14,10 @@ import (
 // request, calls the subsystem that serves it and wraps the result. See peerRoutes.
 type peerHandlers struct{ n *Node }
 
-// forward coordinates a write that another node forwarded, and never forwards it again. It fails if
+// coordinateForwarded coordinates a write that another node forwarded, and never forwards it again. It fails if
 // this node may not coordinate writes to the item. If the sender's ring is outdated, that failure
 // is reported as a stale-epoch error.
-func (h peerHandlers) forward(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) coordinateForwarded(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.kv.CoordinateForwarded(ctx, m.GetForward())
 	_, started := errors.AsType[*coordinator.QuorumError](err)
 	if now := h.n.view.Epoch(); !started && errors.Is(err, coordinator.ErrNotCoordinator) && now.Number > m.GetEpoch() {
@@ -32,23 +32,23 @@ func (h peerHandlers) ping(_ context.Context, from ring.NodeID, m *pb.PeerReques
 
 func (h peerHandlers) pullMetadata(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 	return &pb.PeerReply{
-		Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{Document: h.n.state.Document()}},
+		Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{Document: h.n.metadataManager.Document()}},
 	}, nil
 }
 
 func (h peerHandlers) pushMetadata(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.state.PushState(ctx, from, m.GetPushState())
+	reply, err := h.n.metadataManager.HandlePushState(ctx, from, m.GetPushState())
 	return &pb.PeerReply{Body: &pb.PeerReply_PushState{PushState: reply}}, err
 }
 
 func (h peerHandlers) propose(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.state.Propose(ctx, from, m.GetPropose())
+	reply, err := h.n.metadataManager.HandleBootstrapRequest(ctx, from, m.GetPropose())
 	return &pb.PeerReply{Body: &pb.PeerReply_Propose{Propose: reply}}, err
 }
 
-// decide serves a Paxos request for a ring epoch.
-func (h peerHandlers) decide(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.decider.Handle(ctx, from, m.GetDecide())
+// serveEpochPaxos serves a Paxos request for a ring epoch.
+func (h peerHandlers) serveEpochPaxos(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.epochConsensus.Handle(ctx, from, m.GetDecide())
 	return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: reply}}, consensus.RPCError(err)
 }
 
@@ -56,7 +56,7 @@ func (h peerHandlers) decide(ctx context.Context, from ring.NodeID, m *pb.PeerRe
 func (h peerHandlers) proposeEpoch(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	ctx, cancel := h.n.admission.WithDeadline(ctx) // leaves time to send the reply
 	defer cancel()
-	reply, err := h.n.decider.HandlePropose(ctx, m.GetProposeEpoch())
+	reply, err := h.n.epochConsensus.HandlePropose(ctx, m.GetProposeEpoch())
 	return &pb.PeerReply{Body: &pb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, consensus.RPCError(err)
 }
 
@@ -65,40 +65,40 @@ func (h peerHandlers) reportRebalanceProgress(context.Context, ring.NodeID, *pb.
 }
 
 func (h peerHandlers) readWatermarks(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.sessions.ReadWatermarks(from, m.GetEpoch(), m.GetReadClaims())
+	reply, err := h.n.repairSessions.ReadWatermarks(from, m.GetEpoch(), m.GetReadClaims())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadClaims{ReadClaims: reply}}, err
 }
 
-// compare runs an anti-entropy session at another node's request.
-func (h peerHandlers) compare(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.sessions.Compare(ctx, m.GetCompare())
+// runAntiEntropy runs an anti-entropy session at another node's request.
+func (h peerHandlers) runAntiEntropy(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.repairSessions.Compare(ctx, m.GetCompare())
 	return &pb.PeerReply{Body: &pb.PeerReply_Compare{Compare: reply}}, err
 }
 
-// attest serves the first step of a watermark round (a periodic repair): this node durably promises
+// closeTimestamp serves the first step of a watermark round (a periodic repair): this node durably promises
 // to reject new writes at or below the requested timestamp.
-func (h peerHandlers) attest(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.rounds.CloseTimestamp(ctx, m.GetEpoch(), m.GetAttest())
+func (h peerHandlers) closeTimestamp(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.watermarkRounds.CloseTimestamp(ctx, m.GetEpoch(), m.GetAttest())
 	return &pb.PeerReply{Body: &pb.PeerReply_Attest{Attest: reply}}, err
 }
 
 func (h peerHandlers) advanceWatermarks(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	err := h.n.rounds.AdvanceWatermarks(ctx, m.GetEpoch(), m.GetRaiseFloors())
+	err := h.n.watermarkRounds.AdvanceWatermarks(ctx, m.GetEpoch(), m.GetRaiseFloors())
 	return &pb.PeerReply{Body: &pb.PeerReply_RaiseFloors{RaiseFloors: &pb.RaiseFloorsReply{}}}, err
 }
 
 func (h peerHandlers) pullRange(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.mover.HandlePullRange(ctx, from, m.GetEpoch(), m.GetPullRange())
+	reply, err := h.n.rangeStreamer.HandlePullRange(ctx, from, m.GetEpoch(), m.GetPullRange())
 	return &pb.PeerReply{Body: &pb.PeerReply_PullRange{PullRange: reply}}, err
 }
 
-// readMoves reports which of the requested ranges this node has finished streaming in a rebalance.
-func (h peerHandlers) readMoves(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.mover.HandleReadMoves(m.GetReadMoves())
+// readStreamedRanges reports which of the requested ranges this node has finished streaming in a rebalance.
+func (h peerHandlers) readStreamedRanges(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.rangeStreamer.HandleReadMoves(m.GetReadMoves())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadMoves{ReadMoves: reply}}, err
 }
 
-func (h peerHandlers) readChanges(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (h peerHandlers) readChangeFeed(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.backup.Feed.ReadChanges(ctx, m.GetReadChanges())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadChanges{ReadChanges: reply}}, err
 }
@@ -113,8 +113,8 @@ func (h peerHandlers) readObject(_ context.Context, from ring.NodeID, m *pb.Peer
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err
 }
 
-// pullAccess returns this node's copy of the access list (users and permissions).
-func (h peerHandlers) pullAccess(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
+// pullAccessList returns this node's copy of the access list (users and permissions).
+func (h peerHandlers) pullAccessList(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply := &pb.PullAccessReply{Document: h.n.security.SharedDocument()}
 	return &pb.PeerReply{Body: &pb.PeerReply_PullAccess{PullAccess: reply}}, nil
 }

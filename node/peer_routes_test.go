@@ -10,7 +10,7 @@ import (
 func TestEveryPeerRequestHasOneRoute(t *testing.T) {
 	routes := make(map[reflect.Type]int)
 	for _, route := range peerRoutes(&Node{}, nil) {
-		routes[route.body]++
+		routes[route.bodyType]++
 	}
 	fields := new(pb.PeerRequest).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
 	for i := range fields.Len() {

@@ -24,7 +24,7 @@ func TestSign(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, text := range map[string][]byte{certs.AuthorityCert: ca.Cert, certs.AuthorityKey: ca.Key} {
+	for name, text := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
 		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
 			t.Fatal(err)
 		}
@@ -45,7 +45,7 @@ func TestSign(t *testing.T) {
 		sign, get string        // parts of errors; empty: it works
 	}{
 		{"a node", identity.Name{Cluster: "starling", Kind: identity.Node, Name: "n4"}, "", "requires a user certificate"},
-		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.Any}, "only a certificate that names one specific node", "requires a user certificate"},
+		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.WildcardName}, "only a certificate that names one specific node", "requires a user certificate"},
 		{"a user", identity.Name{Cluster: "starling", Kind: identity.User, Name: "admin"}, "certificate renewal requires a valid node certificate", ""},
 		{"nobody", identity.Name{}, "certificate renewal requires a valid node certificate", "requires a user certificate"},
 	} {

@@ -11,10 +11,10 @@ import (
 // startupPollInterval is how often a starting node rechecks a condition that it waits for.
 const startupPollInterval = 50 * time.Millisecond
 
-// catchUpTimeout is how long a starting node tries to update its metadata from a peer. It then
+// metadataCatchUpTimeout is how long a starting node tries to update its metadata from a peer. It then
 // serves with its stored metadata, because an isolated node must still accept sloppy-quorum writes.
 // The same limit applies to the wait for the peers' clock readings.
-const catchUpTimeout = 5 * time.Second
+const metadataCatchUpTimeout = 5 * time.Second
 
 // peerWaitTimeout is how long a starting node waits for the other members to appear alive, and
 // later for them to become ready.
@@ -24,25 +24,25 @@ const peerWaitTimeout = 2 * time.Second
 // for a disk rollback, wait until the wall clock has caught up with the hybrid clock, and then
 // serve peers and finally clients.
 func (n *Node) becomeReady(ctx context.Context) {
-	n.status.SetPhase("waiting to join a cluster")
+	n.status.SetNotServing("waiting to join a cluster")
 	select {
 	case <-ctx.Done():
 		return
-	case <-n.state.Bootstrapped():
+	case <-n.metadataManager.Bootstrapped():
 	}
-	n.members.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
-	n.status.SetPhase("updating cluster metadata")
+	n.membership.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
+	n.status.SetNotServing("updating cluster metadata")
 	n.catchUpMetadata(ctx)
 	n.prober.ProbeLive(ctx)
-	n.status.SetPhase("comparing this node's clock with the clocks of other nodes")
+	n.status.SetNotServing("comparing this node's clock with the clocks of other nodes")
 	start := n.opts.Elapsed()
-	for !n.prober.ClocksKnown() && n.opts.Elapsed()-start < catchUpTimeout && workers.Sleep(ctx, startupPollInterval) {
+	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout && workers.Sleep(ctx, startupPollInterval) {
 		n.prober.ProbeLive(ctx)
 	}
-	n.status.SetPhase("querying other nodes to check whether this node's disk was rolled back")
-	n.rollback.CheckWithPeers(ctx, n.sessions)
-	for reason := n.skew.StartupProblem(); reason != ""; reason = n.skew.StartupProblem() {
-		n.status.SetPhase(reason)
+	n.status.SetNotServing("querying other nodes to check whether this node's disk was rolled back")
+	n.rollbackDetector.CheckWithPeers(ctx, n.repairSessions)
+	for reason := n.skew.StartupClockProblem(); reason != ""; reason = n.skew.StartupClockProblem() {
+		n.status.SetNotServing(reason)
 		if !workers.Sleep(ctx, startupPollInterval) {
 			return
 		}
@@ -52,10 +52,10 @@ func (n *Node) becomeReady(ctx context.Context) {
 		return
 	}
 	n.watermarks.MarkServing()
-	n.members.UpdateMeta()
+	n.membership.UpdateMeta()
 	n.prober.AwaitPeersReady(ctx, peerWaitTimeout)
-	n.security.CatchUp(ctx)
-	if err := n.keys.Apply(ctx, n.members); err != nil { // clients may hold contexts sealed with a newer key
+	n.security.SyncFromPeer(ctx)
+	if err := n.sharedKeys.Apply(ctx, n.membership); err != nil { // clients may hold contexts sealed with a newer key
 		n.log.Warn("failed to apply the cluster's shared keys", "error", err)
 	}
 	if !n.status.StartServingClients(func() { n.clientSrv.setServing(true) }) {
@@ -71,19 +71,19 @@ func (n *Node) catchUpMetadata(ctx context.Context) {
 	exchanged := false
 	for {
 		missing := 0
-		for _, m := range n.state.Snapshot().Members() {
+		for _, m := range n.metadataManager.Snapshot().Members() {
 			switch {
 			case m.ID == n.id:
-			case n.detector.State(m.ID) != membership.Alive:
+			case n.failureDetector.State(m.ID) != membership.Alive:
 				missing++
 			case !exchanged:
-				_, err := n.state.SyncWith(ctx, m.ID)
+				_, err := n.metadataManager.SyncWith(ctx, m.ID)
 				exchanged = err == nil
 			}
 		}
 		took := n.opts.Now().Sub(start)
-		alone := len(n.state.Snapshot().Members()) == 1
-		if alone || exchanged && (missing == 0 || took >= peerWaitTimeout) || took >= catchUpTimeout ||
+		alone := len(n.metadataManager.Snapshot().Members()) == 1
+		if alone || exchanged && (missing == 0 || took >= peerWaitTimeout) || took >= metadataCatchUpTimeout ||
 			!workers.Sleep(ctx, startupPollInterval) {
 			return
 		}

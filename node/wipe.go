@@ -16,11 +16,11 @@ type wipeState struct {
 	// eligible is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
 	eligible bool
-	// pending describes the local data that peers may still need, or is "" if there is none. It is
+	// pendingHandoff describes the local data that peers may still need, or is "" if there is none. It is
 	// valid only if handoffChecked is set, which happens during shutdown after all writers have
 	// stopped.
-	pending string
-	checked bool
+	pendingHandoff string
+	handoffChecked bool
 }
 
 // leftPermanently reports whether snap lists id as a former member that has handed off its data. It
@@ -34,7 +34,7 @@ func leftPermanently(snap *metadata.Snapshot, id ring.NodeID) bool {
 // epoch, or returns "" if there is none. If the node has no cluster or its storage has failed, it
 // reports that the handoff could not be verified.
 func (n *Node) currentPendingHandoff() string {
-	snap := n.state.Snapshot()
+	snap := n.metadataManager.Snapshot()
 	if !snap.Bootstrapped() || n.store.Err() != nil {
 		return "this node could not verify that other nodes have copies of the data"
 	}
@@ -45,18 +45,18 @@ func (n *Node) currentPendingHandoff() string {
 // enabled and the node had left the cluster before it was started. If Renew returns true, a new
 // node can start in the directory. An error explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
-	if !n.wipe.eligible || !errors.Is(n.Err(), ErrDeparted) || !leftPermanently(n.state.Snapshot(), n.id) {
+	if !n.wipe.eligible || !errors.Is(n.Err(), ErrDeparted) || !leftPermanently(n.metadataManager.Snapshot(), n.id) {
 		return false, nil
 	}
-	if !n.wipe.checked {
+	if !n.wipe.handoffChecked {
 		return false, fmt.Errorf(
 			"the data in %s was not wiped because the node did not shut down gracefully; start the node again",
 			n.cfg.Dir)
 	}
-	if n.wipe.pending != "" {
+	if n.wipe.pendingHandoff != "" {
 		return false, fmt.Errorf("the data in %s was not wiped because other nodes may still need it (%s); "+
 			"start the node again to finish the handoff",
-			n.cfg.Dir, n.wipe.pending)
+			n.cfg.Dir, n.wipe.pendingHandoff)
 	}
 	if err := backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir); err != nil {
 		return false, fmt.Errorf("failed to delete the archive spool in %s: %w", n.cfg.Dir, err)

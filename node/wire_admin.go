@@ -13,15 +13,15 @@ func (n *Node) openAdmin() {
 	n.undoItems.Items = n.kv
 	undoRunner := undo.New(undo.Options{
 		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoItems, Tasks: n.tasks,
-		State: n.state, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
+		State: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stopping,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
 		SlowLog: n.slowLog, Faults: n.faults,
-		State: n.state, View: n.view, Buckets: n.buckets, Gossip: n.members, Detector: n.detector,
-		Peers: n.peers, Decider: n.decider, Topology: n.topology, Mover: n.mover,
-		Sessions: n.sessions, Rounds: n.rounds, Watermarks: n.watermarks, Backup: n.backup, Undo: undoRunner,
-		Access: n.security, Keys: n.keys, Exposure: n.exposure, Certs: n.tls.certs,
+		State: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership, Detector: n.failureDetector,
+		Peers: n.peers, Decider: n.epochConsensus, Topology: n.topology, Mover: n.rangeStreamer,
+		Sessions: n.repairSessions, Rounds: n.watermarkRounds, Watermarks: n.watermarks, Backup: n.backup, Undo: undoRunner,
+		Access: n.security, Keys: n.sharedKeys, Exposure: n.exposure, Certs: n.tls.certs,
 	})
 }

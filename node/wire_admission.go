@@ -13,7 +13,7 @@ func (n *Node) openAdmission() {
 		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes),
 		MemoryPool:       inflight.NewMemoryPool(int64(n.cfg.MaxInFlightBytes)), Now: n.opts.Now, Metrics: n.metrics,
 		Log: n.log, Audit: n.audit.Logger,
-		Cluster: n.view, Status: n.status, Access: n.security, Exposure: n.exposure, Latency: n.budget,
+		Cluster: n.view, Status: n.status, Access: n.security, Exposure: n.exposure, Latency: n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),
 		Stopping: n.stopping, ReportOptions: n.reportOptions(),

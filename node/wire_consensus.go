@@ -13,7 +13,7 @@ import (
 func (n *Node) openConsensus(undo *cleanup) error {
 	var err error
 	n.paxosRollbackGuard, err = consensus.OpenRollbackGuard(consensus.RollbackGuardOptions{
-		Self: n.id, Store: n.store, Gossip: n.view, Rollback: n.rollback, Ready: n.status.Ready(),
+		Self: n.id, Store: n.store, Gossip: n.view, Rollback: n.rollbackDetector, Ready: n.status.Ready(),
 	})
 	if err != nil {
 		return err
@@ -22,14 +22,14 @@ func (n *Node) openConsensus(undo *cleanup) error {
 	if _, err := io.ReadFull(n.opts.Rand, seed[:]); err != nil {
 		return fmt.Errorf("failed to generate the backoff seed: %w", err)
 	}
-	n.decider, err = consensus.New(consensus.Options{
-		ID: n.id, Store: n.store, State: n.state, Logger: n.log, Abstainer: n.paxosRollbackGuard,
+	n.epochConsensus, err = consensus.New(consensus.Options{
+		ID: n.id, Store: n.store, State: n.metadataManager, Logger: n.log, Abstainer: n.paxosRollbackGuard,
 		Members: n.view, Peers: n.peers,
 		Rand: rand.New(rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))),
 	})
 	if err != nil {
 		return err
 	}
-	undo.add(func() error { n.decider.Close(); return nil })
+	undo.add(func() error { n.epochConsensus.Close(); return nil })
 	return nil
 }

@@ -10,15 +10,15 @@ import (
 func (n *Node) openGossip(ctx context.Context, l *listeners, undo *cleanup) error {
 	members, err := membership.New(ctx, membership.Options{
 		ID: n.id, Local: n.status, Cluster: n.cfg.Cluster, Advertise: l.gossipAdvertise,
-		Transport: l.gossip, Secure: n.tls.peers,
+		Transport: l.gossip, TLS: n.tls.peers,
 		AwaitKeys: true, Join: n.cfg.Join, Roster: n.view,
-		Table: n.gossip, Detector: n.detector, Logger: n.log, Now: n.opts.Now,
+		Table: n.gossipTable, Detector: n.failureDetector, Logger: n.log, Now: n.opts.Now,
 	})
 	if err != nil {
 		return err
 	}
 	undo.add(members.Close)
-	n.members = members
+	n.membership = members
 	if n.opts.GossipTransport != nil {
 		n.addrs.Gossip = members.Addr()
 	}

@@ -8,9 +8,9 @@ import (
 // openHints creates the hint replayer.
 func (n *Node) openHints() {
 	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.cfg.RequestTimeout)
-	n.hints = hinted.New(hinted.Options{
+	n.hintReplayer = hinted.New(hinted.Options{
 		Store: n.store.HintStore(), Members: n.view, Sender: sender,
-		Budget: n.budget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
+		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
 	})
-	n.replicas.SetHints(n.hints)
+	n.replicas.SetHints(n.hintReplayer)
 }

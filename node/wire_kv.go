@@ -5,8 +5,8 @@ import "github.com/starling-db/starling/node/kv"
 // openKV creates the key-value service.
 func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
-		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, State: n.state, Cluster: n.view, Buckets: n.buckets,
-		Keys: n.keys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
-		Backup: n.backup.Feed, Workers: n.workers, Waits: &n.waits, Ready: n.status.Ready(), Stopping: n.stopping,
+		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, State: n.metadataManager, Cluster: n.view, Buckets: n.buckets,
+		Keys: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
+		Backup: n.backup.Feed, Workers: n.workers, Waits: &n.changeWaiters, Ready: n.status.Ready(), Stopping: n.stopping,
 	})
 }

@@ -21,14 +21,14 @@ import (
 // prepareMaintenance creates the parts of background maintenance that do not depend on the cluster
 // metadata.
 func (n *Node) prepareMaintenance() {
-	n.budget = budget.New(budget.Settings{
+	n.backgroundBudget = budget.New(budget.Settings{
 		Repair: int64(n.cfg.RepairRate), Hints: int64(n.cfg.HintRate),
 		Stream: int64(n.cfg.TransferRate), Scrub: int64(n.cfg.ScrubRate), MaxSlowdown: n.cfg.RepairMaxSlowdown,
 		Window: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
 	})
 	n.jitterRand = rand.New(readerSource{n.opts.Rand})
 	n.watermarkGuard = watermark.NewGuard(n.stopping, n.store)
-	n.reaper = gc.NewBucketReaper(gc.ReaperOptions{
+	n.bucketReaper = gc.NewBucketReaper(gc.ReaperOptions{
 		Store: n.store, Clock: n.clock, RequestTimeout: n.cfg.RequestTimeout, Logger: n.log,
 	})
 }
@@ -37,12 +37,12 @@ func (n *Node) prepareMaintenance() {
 // before the first peer connection.
 func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 	n.watermarks = watermark.NewTable(watermark.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, Guard: n.watermarkGuard, Stopping: n.stopping,
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Guard: n.watermarkGuard, Stopping: n.stopping,
 		Logger: n.log,
 	})
-	n.rollback, err = rollback.Open(rollback.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, Members: n.view, Watermarks: n.watermarks,
-		Listener: rollbackListener{n}, Ready: n.status.Ready(), Stopping: n.stopping, Background: &n.loops,
+	n.rollbackDetector, err = rollback.Open(rollback.Options{
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Watermarks: n.watermarks,
+		Listener: rollbackListener{n}, Ready: n.status.Ready(), Stopping: n.stopping, Background: &n.backgroundWG,
 		Logger: n.log,
 	}, startClockBound)
 	return err
@@ -61,37 +61,37 @@ func (l rollbackListener) OnRollback() error {
 // openAntiEntropy creates the components that run anti-entropy sessions, periodic repairs
 // (watermark rounds), replica rebuilds and tombstone GC.
 func (n *Node) openAntiEntropy() {
-	n.purger = gc.NewPurger(n.store, n.state, n.log)
-	n.sessions = repair.NewSessions(repair.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, State: n.state, Detector: n.detector,
-		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, Rollback: n.rollback, Purger: n.purger,
-		Budget: n.budget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
+	n.tombstonePurger = gc.NewPurger(n.store, n.metadataManager, n.log)
+	n.repairSessions = repair.NewSessions(repair.Options{
+		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, State: n.metadataManager, Detector: n.failureDetector,
+		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, Rollback: n.rollbackDetector, Purger: n.tombstonePurger,
+		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stopping, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})
-	n.rounds, n.rebuilder = repair.NewRounds(n.sessions), repair.NewRebuilder(n.sessions)
+	n.watermarkRounds, n.rebuilder = repair.NewRounds(n.repairSessions), repair.NewRebuilder(n.repairSessions)
 }
 
-// openMover creates the component that streams ranges to their new owners during a rebalance.
-func (n *Node) openMover() {
-	n.mover = transfer.NewMover(transfer.MoverOptions{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, Members: n.view, Peers: n.peers,
-		Watermarks: n.watermarks, Budget: n.budget, RequestTimeout: n.cfg.RequestTimeout, Rand: n.jitterRand,
+// openRangeStreamer creates the component that streams ranges to their new owners during a rebalance.
+func (n *Node) openRangeStreamer() {
+	n.rangeStreamer = transfer.NewMover(transfer.MoverOptions{
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Peers: n.peers,
+		Watermarks: n.watermarks, Budget: n.backgroundBudget, RequestTimeout: n.cfg.RequestTimeout, Rand: n.jitterRand,
 		Logger: n.log,
 	})
 }
 
 func (n *Node) openScrubber() {
 	n.scrubber = scrub.New(scrub.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, Members: n.view, Replicas: n.replicas,
-		Budget: n.budget, Interval: n.cfg.ScrubInterval, Disabled: n.cfg.ScrubRate == 0,
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Replicas: n.replicas,
+		Budget: n.backgroundBudget, Interval: n.cfg.ScrubInterval, Disabled: n.cfg.ScrubRate == 0,
 		RequestTimeout: n.cfg.RequestTimeout, Logger: n.log,
 	})
 }
 
 func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.state, View: n.view, Peers: n.peers,
-		Decider: n.decider, Mover: n.mover, Archive: n.backup.Archiver, Manual: n.opts.ManualMoves,
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, View: n.view, Peers: n.peers,
+		Decider: n.epochConsensus, Mover: n.rangeStreamer, Archive: n.backup.Archiver, DisableAutomation: n.opts.ManualMoves,
 		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stopping, Logger: n.log,
 	})
 }

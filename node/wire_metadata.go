@@ -19,26 +19,26 @@ import (
 // openMetadata creates the failure detector, the cluster metadata manager and the view of the
 // cluster that combines them with gossip.
 func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanup) error {
-	n.detector = membership.NewDetector(membership.DetectorOptions{
-		Self: n.id, Now: n.opts.Now, SlowAfter: 4 * n.cfg.SlowReplica,
+	n.failureDetector = membership.NewDetector(membership.DetectorOptions{
+		Self: n.id, Now: n.opts.Now, SlowReplyThreshold: 4 * n.cfg.SlowReplica,
 	})
-	n.gossip = membership.NewTable()
+	n.gossipTable = membership.NewTable()
 	manager, err := metadata.New(metadata.Options{
 		ID: n.id, Cluster: n.cfg.Cluster, ClusterID: n.store.Identity().ClusterID,
-		Expect: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
+		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
 		HasSeeds:      len(n.cfg.Join) > 0,
 		BootstrapNode: metadata.IsBootstrapNode(ctx, n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise, lookupHost),
 		Partitions:    n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
-		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.reaper},
+		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},
 		CheckBootstrap: func(members []metadata.Candidate) error { return security.ValidateBootstrap(n.cfg, members) },
 	})
 	if err != nil {
 		return err
 	}
 	undo.add(func() error { manager.Close(); return nil })
-	n.state = manager
+	n.metadataManager = manager
 	n.view = cluster.NewView(cluster.Options{
-		Self: n.id, State: n.state, Gossip: n.gossip, Detector: n.detector, Hedge: n.cfg.Hedge, Elapsed: n.opts.Elapsed,
+		Self: n.id, State: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector, Hedge: n.cfg.Hedge, Elapsed: n.opts.Elapsed,
 	})
 	return nil
 }
@@ -64,7 +64,7 @@ func (p metadataPeers) Alive(id ring.NodeID) bool { return p.n.view.Alive(id) }
 // Candidates returns the nodes that are alive according to gossip.
 func (p metadataPeers) Candidates() []metadata.Candidate {
 	var out []metadata.Candidate
-	for _, peer := range p.n.gossip.Nodes() {
+	for _, peer := range p.n.gossipTable.Nodes() {
 		if peer.State == membership.Alive {
 			out = append(out, metadata.Candidate{
 				NodeAttributes: metadata.NodeAttributesFromProto(peer.Meta.GetAttributes()),
@@ -94,11 +94,11 @@ func (n *Node) openMetadataFetcher() {
 	n.peers.SetFetcher(n.metadataFetcher)
 }
 
-func (p metadataPeers) Fingerprint() uint64 { return p.n.state.Fingerprint() }
+func (p metadataPeers) Fingerprint() uint64 { return p.n.metadataManager.Fingerprint() }
 
 // Peers returns the metadata fingerprints that live nodes publish through gossip.
 func (p metadataPeers) Peers() []propagation.Peer {
-	nodes := p.n.gossip.Nodes()
+	nodes := p.n.gossipTable.Nodes()
 	peers := make([]propagation.Peer, 0, len(nodes))
 	for _, s := range nodes {
 		if s.State == membership.Alive {

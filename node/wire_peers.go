@@ -8,10 +8,10 @@ import (
 
 // openPeers creates the client side of the peer protocol.
 func (n *Node) openPeers(undo *cleanup) {
-	n.pool = transport.NewPool(n.transportOptions())
-	undo.add(func() error { n.pool.Close(); return nil })
+	n.peerPool = transport.NewPool(n.transportOptions())
+	undo.add(func() error { n.peerPool.Close(); return nil })
 	n.peers = peers.New(peers.Options{
-		View: n.view, State: n.state, Detector: n.detector, Pool: n.pool, Metrics: n.metrics, Now: n.opts.Now,
+		View: n.view, State: n.metadataManager, Detector: n.failureDetector, Pool: n.peerPool, Metrics: n.metrics, Now: n.opts.Now,
 		RequestTimeout: n.cfg.RequestTimeout,
 	})
 }
@@ -20,6 +20,6 @@ func (n *Node) openPeers(undo *cleanup) {
 func (n *Node) openReplicas() {
 	n.replicas = replica.New(replica.Options{
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,
-		Workers: n.workers, Metrics: n.metrics, Completeness: n.mover, Waiters: &n.waits,
+		Workers: n.workers, Metrics: n.metrics, Completeness: n.rangeStreamer, Waiters: &n.changeWaiters,
 	})
 }

@@ -64,10 +64,10 @@ func (c certIssuers) Dial(ctx context.Context, addr string) (net.Conn, error) {
 // is loaded.
 func (c certIssuers) Addrs() (addrs []string) {
 	n := c.n
-	if n.state == nil {
+	if n.metadataManager == nil {
 		return nil
 	}
-	snap := n.state.Snapshot()
+	snap := n.metadataManager.Snapshot()
 	for _, m := range snap.Members() {
 		if m.ID != n.id {
 			addrs = append(addrs, snap.Nodes[m.ID].ClientAddr)
@@ -79,23 +79,23 @@ func (c certIssuers) Addrs() (addrs []string) {
 // onCertsChanged reopens outgoing peer connections with the new certificates, and closes incoming
 // connections whose CA is no longer trusted.
 func (n *Node) onCertsChanged(ctx context.Context) {
-	n.pool.Reconnect(ctx)
+	n.peerPool.Reconnect(ctx)
 	for _, layer := range []*tlsconn.Layer{n.tls.peers, n.tls.client, n.tls.http} {
-		layer.Recheck()
+		layer.CloseUntrusted()
 	}
 }
 
-// openAccess loads the access list and the shared keys, and sets up their replication.
-func (n *Node) openAccess() (err error) {
+// openAccessControl loads the access list and the shared keys, and sets up their replication.
+func (n *Node) openAccessControl() (err error) {
 	n.security, err = security.OpenAccess(security.Options{
-		Config: n.cfg, PeersAuthenticated: n.tls.peers != nil && !n.tls.peers.Optional,
+		Config: n.cfg, PeersAuthenticated: n.tls.peers != nil && !n.tls.peers.AllowPlaintext,
 		Store: n.store, ClockGuard: n.clockGuard, View: n.view, Status: n.status,
-		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, Background: &n.loops, Stopping: n.stopping,
+		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, Background: &n.backgroundWG, ShutdownCtx: n.stopping,
 		Now: n.opts.Now, Rand: n.opts.Rand, Log: n.log,
 	})
 	if err != nil {
 		return err
 	}
-	n.keys, err = security.OpenKeys(n.security)
+	n.sharedKeys, err = security.OpenKeys(n.security)
 	return err
 }

@@ -10,7 +10,7 @@ import (
 func (n *Node) openStatus() {
 	n.skew = clockguard.NewSkew(n.clock, n.view)
 	n.status = cluster.NewStatus(cluster.StatusOptions{
-		Store: n.store, State: n.state, ClockGuard: n.clockGuard, Skew: n.skew, Stopping: n.stopping,
+		Store: n.store, State: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.skew, Stopping: n.stopping,
 		AutoJoin: n.cfg.AutoJoin,
 	})
 }
@@ -18,8 +18,8 @@ func (n *Node) openStatus() {
 // openProber creates the component that pings peers.
 func (n *Node) openProber() {
 	n.prober = heartbeat.New(heartbeat.Options{
-		Store: n.store, Clock: n.clock, Skew: n.skew, View: n.view, Status: n.status, Detector: n.detector,
-		Pool: n.pool, Peers: n.peers, Log: n.log, Now: n.opts.Now,
+		Store: n.store, Clock: n.clock, Skew: n.skew, View: n.view, Status: n.status, Detector: n.failureDetector,
+		Pool: n.peerPool, Peers: n.peers, Log: n.log, Now: n.opts.Now,
 	})
-	n.clockGuard.ConfirmWith(n.prober)
+	n.clockGuard.SetConfirmer(n.prober)
 }

@@ -14,7 +14,7 @@ func (n *Node) openTracing() error {
 		return err
 	}
 	n.traceExporter, err = tracing.New(tracing.Options{
-		Addr: addr, TLS: tls, Sample: n.cfg.TraceSample, Cluster: n.cfg.Cluster, Node: n.cfg.Name,
+		Addr: addr, TLS: tls, SampleRatio: n.cfg.TraceSample, Cluster: n.cfg.Cluster, Node: n.cfg.Name,
 		Version: Version, Log: n.log,
 	})
 	if err != nil {

@@ -16,11 +16,11 @@ import (
 // transportOptions returns the options that both ends of the peer transport share.
 func (n *Node) transportOptions() transport.Options {
 	return transport.Options{
-		Self:    localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id, state: n.state},
-		Clock:   peerClock{clock: n.clock, guard: n.clockGuard, skew: n.skew},
-		Logs:    logPositions{store: n.store, rollback: n.rollback},
-		Process: n.store.Process(),
-		Now:     n.opts.Now, Dial: n.opts.Dial, Secure: n.tls.peers, TLSPolicy: n.exposure,
+		Self:         localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id, state: n.metadataManager},
+		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.skew},
+		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
+		ProcessID:    n.store.ProcessID(),
+		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposure,
 		Rand: n.opts.Rand, Logger: n.log, Limits: transport.DefaultLimits,
 	}
 }
@@ -66,9 +66,9 @@ type logPositions struct {
 	rollback *rollback.Detector
 }
 
-func (l logPositions) Acknowledged() uint64 { return l.store.LogPosition().Acknowledged() }
+func (l logPositions) LocalPosition() uint64 { return l.store.LogPosition().Acknowledged() }
 
-func (l logPositions) OnAcknowledged(id transport.NodeID, process, position uint64) {
+func (l logPositions) OnPeerPosition(id transport.NodeID, process, position uint64) {
 	l.rollback.RecordLogPosition(id, process, position)
 }
 

@@ -86,7 +86,7 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 		if !e.Moves(p, q.N) {
 			continue
 		}
-		for _, d := range e.fenceRequirements(p, q) {
+		for _, d := range e.oldOwnerRequirements(p, q) {
 			blocked = appendBlock(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.need}, d.owners,
 				func(id NodeID) bool {
 					return facts.Epoch(id) >= e.Number

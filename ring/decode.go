@@ -18,10 +18,10 @@ import (
 func DecodeEpoch(b []byte) (*Epoch, error) {
 	d := decoder{strict.Reader{B: b, Kind: ErrEncoding}}
 	format := d.Byte("format")
-	if d.Err == nil && (format < epochFormat || format > centersFormat) {
+	if d.Err == nil && (format < epochFormat || format > datacenterReplicasFormat) {
 		d.FailAt(0,
 			"unsupported format %d (this version supports %d to %d); use the Starling version that wrote the data, or a newer version",
-			format, epochFormat, centersFormat)
+			format, epochFormat, datacenterReplicasFormat)
 	}
 	kind := d.Byte("kind")
 	if kind > kindJoint {
@@ -36,7 +36,7 @@ func DecodeEpoch(b []byte) (*Epoch, error) {
 		}
 	}
 	if d.Err == nil {
-		e.ownerHistory = d.history(e, e.numSharedCells())
+		e.ownerHistory = d.history(e, e.numHistoryCells())
 	}
 	if d.Err == nil && format != epochFormat {
 		d.dedicatedGroups(e, format)

@@ -62,13 +62,13 @@ func (d *decoder) dedicatedGroups(e *Epoch, format byte) {
 		e.dedicatedGroups = append(e.dedicatedGroups, c)
 	}
 	if d.Err == nil && e.format() != format {
-		d.Fail("an epoch without per-datacenter replica counts must use format %d", dedicatedFormat)
+		d.Fail("an epoch without per-datacenter replica counts must use format %d", dedicatedGroupsFormat)
 	}
 }
 
 // datacenterReplicas decodes the replica counts per datacenter. It returns nil if there are none.
 func (d *decoder) datacenterReplicas(format byte) Centers {
-	if format != centersFormat {
+	if format != datacenterReplicasFormat {
 		return nil
 	}
 	var centers Centers

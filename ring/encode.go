@@ -31,11 +31,11 @@ import (
 // requires that at least one names a datacenter. An epoch uses the lowest format that can represent
 // it, so that older releases can read it.
 const (
-	epochFormat     = 1
-	dedicatedFormat = 2
-	centersFormat   = 3
-	kindStable      = 0
-	kindJoint       = 1
+	epochFormat              = 1
+	dedicatedGroupsFormat    = 2
+	datacenterReplicasFormat = 3
+	kindStable               = 0
+	kindJoint                = 1
 )
 
 func (e *Epoch) format() byte {
@@ -43,9 +43,9 @@ func (e *Epoch) format() byte {
 	case slices.ContainsFunc(e.dedicatedGroups, func(c dedicatedGroup) bool {
 		return c.Centers != nil || c.NextCenters != nil
 	}):
-		return centersFormat
+		return datacenterReplicasFormat
 	case len(e.dedicatedGroups) > 0:
-		return dedicatedFormat
+		return dedicatedGroupsFormat
 	}
 	return epochFormat
 }
@@ -62,7 +62,7 @@ func AppendEpoch(dst []byte, e *Epoch) []byte {
 	if e.Joint() {
 		dst = appendLayout(dst, e.Next)
 	}
-	dst = appendHistory(dst, &e.ownerHistory, e.numSharedCells(), e.Joint())
+	dst = appendHistory(dst, &e.ownerHistory, e.numHistoryCells(), e.Joint())
 	if len(e.dedicatedGroups) == 0 {
 		return dst
 	}
@@ -81,7 +81,7 @@ func AppendEpoch(dst []byte, e *Epoch) []byte {
 
 func appendReplicas(dst []byte, n int, centers Centers, format byte) []byte {
 	dst = append(dst, byte(n))
-	if format != centersFormat {
+	if format != datacenterReplicasFormat {
 		return dst
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(centers)))

@@ -36,9 +36,9 @@ func Genesis(l *Layout) *Epoch { return &Epoch{Base: l} }
 // Joint reports whether a rebalance is in progress. Requests then need a quorum in both layouts.
 func (e *Epoch) Joint() bool { return e.Next != nil }
 
-// finestLayout returns the layout that defines the epoch's partitions: Next in a joint epoch,
+// partitioningLayout returns the layout that defines the epoch's partitions: Next in a joint epoch,
 // because it may have more partitions, and Base otherwise.
-func (e *Epoch) finestLayout() *Layout {
+func (e *Epoch) partitioningLayout() *Layout {
 	if e.Joint() {
 		return e.Next
 	}
@@ -46,17 +46,19 @@ func (e *Epoch) finestLayout() *Layout {
 }
 
 // Partitions returns the number of partitions. In a joint epoch, this is the count in Next.
-func (e *Epoch) Partitions() int { return e.finestLayout().Partitions() }
+func (e *Epoch) Partitions() int { return e.partitioningLayout().Partitions() }
 
 // PartitionOf returns the partition that contains t.
-func (e *Epoch) PartitionOf(t Token) int { return e.finestLayout().PartitionOf(t) }
+func (e *Epoch) PartitionOf(t Token) int { return e.partitioningLayout().PartitionOf(t) }
 
 // PartitionRange returns the first and last tokens of partition p, inclusive.
-func (e *Epoch) PartitionRange(p int) (first, last Token) { return e.finestLayout().PartitionRange(p) }
+func (e *Epoch) PartitionRange(p int) (first, last Token) {
+	return e.partitioningLayout().PartitionRange(p)
+}
 
 // basePartition returns the partition of Base that contains p.
 func (e *Epoch) basePartition(p int) int {
-	return p >> (e.Base.partitionShift - e.finestLayout().partitionShift)
+	return p >> (e.Base.partitionShift - e.partitioningLayout().partitionShift)
 }
 
 // Owners returns the owners of partition p in Base. It is like [Layout.Owners], but also honors a

@@ -18,16 +18,16 @@ const (
 	All
 )
 
-// ByDatacenter reports whether an R or W level is datacenter-aware.
-func ByDatacenter(level int) bool { return level < 0 && level >= EachQuorum }
+// IsPerDatacenter reports whether an R or W level is datacenter-aware.
+func IsPerDatacenter(level int) bool { return level < 0 && level >= EachQuorum }
 
 // IsLocal reports whether an R or W level applies only to the coordinator's datacenter.
 func IsLocal(level int) bool { return level == LocalOne || level == LocalQuorum }
 
-// NeedOf returns the number of responses that an R or W level requires. owners is the number of
+// RequiredResponses returns the number of responses that an R or W level requires. owners is the number of
 // owners in one datacenter for a datacenter-aware level, and the replication factor otherwise. A
 // count above owners, which can remain after the replication factor is lowered, means all owners.
-func NeedOf(level, owners int) int {
+func RequiredResponses(level, owners int) int {
 	switch {
 	case level >= 0:
 		return min(level, owners)
@@ -96,7 +96,7 @@ func (e *Epoch) NextGroups(p, group int) []Group { return e.nextPlacement(group)
 // DatacenterOf returns the datacenter of a node and reports whether the node is a member of an
 // active layout. If the node is in both layouts, Next takes precedence.
 func (e *Epoch) DatacenterOf(id NodeID) (name string, member bool) {
-	if name, member = e.finestLayout().DatacenterOf(id); member {
+	if name, member = e.partitioningLayout().DatacenterOf(id); member {
 		return name, true
 	}
 	return e.Base.DatacenterOf(id)

@@ -53,7 +53,7 @@ func Plan(in PlanInput) (*Layout, error) {
 	}
 	pl := newPlanner(members, in)
 	pl.plan()
-	if nonzero := func(n int) bool { return n != 0 }; !pl.hasPrevious && slices.ContainsFunc(pl.need, nonzero) {
+	if nonzero := func(n int) bool { return n != 0 }; !pl.hasPrevious && slices.ContainsFunc(pl.unmetQuota, nonzero) {
 		// Some nodes did not get their target number of partitions. Planning again from this result
 		// may fix that, and costs no data movement because the ring is new.
 		in.Previous = pl.layout(in.Version)

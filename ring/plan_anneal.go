@@ -42,16 +42,16 @@ const (
 type annealer struct {
 	*planner
 	*slotBounds
-	rng       splitMix
-	surplus   []int   // per column and node: partitions owned up to that column, minus minSlots
-	moveCost  [][]int // [column][previous column]: cost of moving a node between the two
-	rowCosts  []int   // indexed by row
-	totalCost int
+	rng          splitMix
+	surplusSlots []int   // per column and node: partitions owned up to that column, minus minSlots
+	moveCost     [][]int // [column][previous column]: cost of moving a node between the two
+	rowCosts     []int   // indexed by row
+	totalCost    int
 
-	costlyRows    rowSet  // rows whose data movement cost is not zero
-	expensiveRows rowSet  // rows that cost at least as much as a new owner at N = typicalReplicas
-	rowsByNode    [][]int // per column and node: the rows that have the node in the column
-	rowIndex      []int   // indexed like cells: the row's position in its rowsByNode list
+	nonzeroCostRows rowSet  // rows whose data movement cost is not zero
+	highCostRows    rowSet  // rows that cost at least as much as a new owner at N = typicalReplicas
+	rowsByNode      [][]int // per column and node: the rows that have the node in the column
+	rowIndex        []int   // indexed like cells: the row's position in its rowsByNode list
 
 	// pairCounts holds, for each node and zone, how often the node shares a row with a node of that
 	// zone. It is nil unless diversify is running.
@@ -73,7 +73,7 @@ func (pl *planner) anneal() {
 		a := newAnnealer(pl, pass)
 		budget := min(maxAttemptsPerPass, baseAttempts<<pass, totalBudget)
 		totalBudget -= budget
-		attempts := min(budget, attemptsPerRow*len(a.costlyRows.rows))
+		attempts := min(budget, attemptsPerRow*len(a.nonzeroCostRows.rows))
 		for ; attempts > 0 && attempts <= budget; attempts *= 2 {
 			if a.run(attempts); a.totalCost < bestCost {
 				copy(best, a.cells)
@@ -143,18 +143,18 @@ func (a *annealer) run(attempts int) {
 func newAnnealer(pl *planner, pass int) *annealer {
 	counts := pl.countColumns(pl.cells)
 	a := &annealer{
-		planner:       pl,
-		slotBounds:    pl.computeBounds(counts),
-		rng:           splitMix(hashInts(uint64(pl.partitions), uint64(len(pl.members)), uint64(pass))),
-		surplus:       pl.prefixCounts(counts),
-		rowCosts:      make([]int, pl.partitions),
-		costlyRows:    newRowSet(pl.partitions),
-		expensiveRows: newRowSet(pl.partitions),
-		rowsByNode:    make([][]int, len(counts)),
-		rowIndex:      make([]int, len(pl.cells)),
+		planner:         pl,
+		slotBounds:      pl.computeBounds(counts),
+		rng:             splitMix(hashInts(uint64(pl.partitions), uint64(len(pl.members)), uint64(pass))),
+		surplusSlots:    pl.prefixCounts(counts),
+		rowCosts:        make([]int, pl.partitions),
+		nonzeroCostRows: newRowSet(pl.partitions),
+		highCostRows:    newRowSet(pl.partitions),
+		rowsByNode:      make([][]int, len(counts)),
+		rowIndex:        make([]int, len(pl.cells)),
 	}
 	for idx, n := range counts {
-		a.surplus[idx] -= a.minSlots[idx]
+		a.surplusSlots[idx] -= a.minSlots[idx]
 		a.rowsByNode[idx] = make([]int, 0, n+1)
 	}
 	for m := range pl.replicas {
@@ -194,8 +194,8 @@ func (a *annealer) cellCost(p, m, node int) int {
 }
 
 func (a *annealer) setRowCost(p, cost int) {
-	a.costlyRows.set(p, cost > 0)
-	a.expensiveRows.set(p, cost >= newOwnerCost[typicalReplicas-1])
+	a.nonzeroCostRows.set(p, cost > 0)
+	a.highCostRows.set(p, cost >= newOwnerCost[typicalReplicas-1])
 	a.totalCost += cost - a.rowCosts[p]
 	a.rowCosts[p] = cost
 }
@@ -254,9 +254,9 @@ func (a *annealer) tryRandomMove() {
 		}
 		return
 	}
-	p := a.randomCostlyRow()
-	if len(a.expensiveRows.rows) > 0 && a.rng.intN(2) == 0 {
-		p = a.expensiveRows.rows[a.rng.intN(len(a.expensiveRows.rows))]
+	p := a.randomNonzeroCostRow()
+	if len(a.highCostRows.rows) > 0 && a.rng.intN(2) == 0 {
+		p = a.highCostRows.rows[a.rng.intN(len(a.highCostRows.rows))]
 	}
 	switch a.rng.intN(4) {
 	case 0:
@@ -266,7 +266,7 @@ func (a *annealer) tryRandomMove() {
 	case 1:
 		a.trySwapForNode(p, m, a.randomPreviousOwner(p))
 	case 2:
-		a.trySwap(p, a.randomCostlyRow(), m)
+		a.trySwap(p, a.randomNonzeroCostRow(), m)
 	default:
 		a.trySwap(p, a.rng.intN(a.partitions), m)
 	}
@@ -288,8 +288,8 @@ func (a *annealer) trySwapForNode(p, m, node int) {
 	}
 }
 
-func (a *annealer) randomCostlyRow() int {
-	return a.costlyRows.rows[a.rng.intN(len(a.costlyRows.rows))]
+func (a *annealer) randomNonzeroCostRow() int {
+	return a.nonzeroCostRows.rows[a.rng.intN(len(a.nonzeroCostRows.rows))]
 }
 
 // trySwap tries to swap column m between rows p and q, along with every other column that would
@@ -369,8 +369,8 @@ func (a *annealer) tryAssign(p, m, node int) {
 	}
 	for x := from; x < to; x++ {
 		gainer, loser := x*len(a.members)+in, x*len(a.members)+out
-		if a.pool[gainer] != a.pool[loser] || a.surplus[loser] <= 0 || a.surplus[gainer] >= 1 ||
-			a.surplus[gainer] == 0 && !a.allowExtra[gainer] {
+		if a.exchangePool[gainer] != a.exchangePool[loser] || a.surplusSlots[loser] <= 0 || a.surplusSlots[gainer] >= 1 ||
+			a.surplusSlots[gainer] == 0 && !a.allowExtra[gainer] {
 			return
 		}
 	}
@@ -392,8 +392,8 @@ func (a *annealer) tryAssign(p, m, node int) {
 	}
 	a.setRowCost(p, cost)
 	for x := from; x < to; x++ {
-		a.surplus[x*len(a.members)+in]++
-		a.surplus[x*len(a.members)+out]--
+		a.surplusSlots[x*len(a.members)+in]++
+		a.surplusSlots[x*len(a.members)+out]--
 	}
 	a.removeFromRowsByNode(p, m, other)
 	a.addToRowsByNode(p, m, node)

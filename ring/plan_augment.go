@@ -52,7 +52,7 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 		switch owner := pl.row(p)[m]; {
 		case steps[owner].row != hole:
 		case pl.fitsPrefix(p, m, next):
-			steps[owner] = pathStep{row: p, successor: next}
+			steps[owner] = pathStep{row: p, replacement: next}
 			queue = append(queue, owner)
 		case slices.Contains(pl.row(p)[:m], next):
 			remaining = append(remaining, p)
@@ -63,7 +63,7 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 
 // pathStep records, for a node on an augmenting path, the row in which it gives up its cell and the
 // node that takes the cell.
-type pathStep struct{ row, successor int }
+type pathStep struct{ row, replacement int }
 
 // applyPath applies an augmenting path from node to last. It moves last into row p, and each
 // earlier node into the cell that the following one vacates.
@@ -71,8 +71,8 @@ func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	pl.forceSetCell(p, m, last)
 	for last != node {
 		s := steps[last]
-		pl.forceSetCell(s.row, m, s.successor)
-		last = s.successor
+		pl.forceSetCell(s.row, m, s.replacement)
+		last = s.replacement
 	}
 }
 

@@ -10,9 +10,9 @@ import (
 // balanced assignments when nodes tie for a slot. All slices are indexed by
 // (N-1)*len(members)+node.
 type slotBounds struct {
-	minSlots   []int
-	allowExtra []bool // whether the node may have minSlots+1 slots
-	pool       []int  // nodes in the same pool may exchange slots
+	minSlots     []int
+	allowExtra   []bool // whether the node may have minSlots+1 slots
+	exchangePool []int  // nodes in the same pool may exchange slots
 }
 
 // computeBounds returns the balanced range of slot counts for each node, given the number of
@@ -26,7 +26,7 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 			total[i] += quota[m*members+i]
 		}
 		pool := pl.slotPools(m, total)
-		b.pool = append(b.pool, pool...)
+		b.exchangePool = append(b.exchangePool, pool...)
 		lastPriority, nextPriority := make([]float64, numPools), slices.Repeat([]float64{math.Inf(1)}, numPools)
 		for i, n := range total {
 			if n > 0 {
@@ -52,11 +52,11 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 
 // dcCapacity returns the maximum number of grid cells that one datacenter may hold in columns 0 to
 // m.
-func (pl *planner) dcCapacity(m int) int { return pl.partitions * (pl.dcRound[m] + 1) }
+func (pl *planner) dcCapacity(m int) int { return pl.partitions * (pl.dcPassByColumn[m] + 1) }
 
 // zoneCapacity returns the maximum number of grid cells that zone z may hold in columns 0 to m.
 func (pl *planner) zoneCapacity(m, z int) int {
-	return pl.partitions * (pl.zoneRound[pl.zoneDC[z]][pl.dcRound[m]] + 1)
+	return pl.partitions * (pl.zonePassByDC[pl.zoneDC[z]][pl.dcPassByColumn[m]] + 1)
 }
 
 // slotPools assigns each node to a pool of nodes that may exchange slots in columns 0 to m. A zone

@@ -4,8 +4,8 @@ package ring
 // are below their quota. It works round-robin, so that no node is left with only the cells that are
 // hard to fill. It changes no other cell, so a node may remain below its quota.
 func (pl *planner) assignOpenCells(m int) {
-	open := pl.groupByNewOwners(pl.reassignableRows(m))
-	lost := pl.lostRowsByNode()
+	open := pl.groupByNewOwnerCount(pl.reassignableRows(m))
+	lost := pl.formerRowsByNode()
 	pending := pl.nodesBelowQuota(m)
 	for pass := uint64(0); len(pending) > 0; pass++ {
 		unsatisfied := pending[:0]
@@ -15,7 +15,7 @@ func (pl *planner) assignOpenCells(m int) {
 				continue
 			}
 			pl.setCell(p, m, node)
-			if *pl.needAt(m, node) > 0 {
+			if *pl.unmetQuotaAt(m, node) > 0 {
 				unsatisfied = append(unsatisfied, node)
 			}
 		}
@@ -27,7 +27,7 @@ func (pl *planner) assignOpenCells(m int) {
 // owner is above its quota.
 func (pl *planner) isReassignable(p, m int) bool {
 	node := pl.row(p)[m]
-	return node == hole || *pl.needAt(m, node) < 0
+	return node == hole || *pl.unmetQuotaAt(m, node) < 0
 }
 
 func (pl *planner) reassignableRows(m int) []int {
@@ -44,16 +44,16 @@ func (pl *planner) reassignableRows(m int) []int {
 func (pl *planner) nodesBelowQuota(m int) []int {
 	var pending []int
 	for node := range pl.members {
-		if *pl.needAt(m, node) > 0 {
+		if *pl.unmetQuotaAt(m, node) > 0 {
 			pending = append(pending, node)
 		}
 	}
 	return pending
 }
 
-// lostRowsByNode returns, for each node, the rows that it owned in the previous layout but no
+// formerRowsByNode returns, for each node, the rows that it owned in the previous layout but no
 // longer appears in. Returning a node to such a row moves the least data.
-func (pl *planner) lostRowsByNode() [][]int {
+func (pl *planner) formerRowsByNode() [][]int {
 	lost := make([][]int, len(pl.members))
 	for i, node := range pl.previousCells {
 		if p := i / pl.replicas; node != hole && !pl.rowContains(p, node) {
@@ -72,10 +72,10 @@ func (pl *planner) rowContains(p, node int) bool {
 	return false
 }
 
-// groupByNewOwners groups rows by the number of their owners that must stream the partition.
+// groupByNewOwnerCount groups rows by the number of their owners that must stream the partition.
 // Filling the groups in order gives every row one new owner before any row gets a second. Each
 // partition thus keeps a quorum of owners that already have its data, where possible.
-func (pl *planner) groupByNewOwners(rows []int) [][]int {
+func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 	groups := make([][]int, pl.replicas+1)
 	for _, p := range rows {
 		n := 0
@@ -91,7 +91,7 @@ func (pl *planner) groupByNewOwners(rows []int) [][]int {
 
 // findOpenRow returns a row in which node can take column m. It prefers lost, the rows that node
 // owned in the previous layout. It then tries open, the reassignable rows as grouped by
-// groupByNewOwners, in order.
+// groupByNewOwnerCount, in order.
 func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint64) (p int, ok bool) {
 	for _, p := range lost {
 		if pl.isReassignable(p, m) && pl.fits(p, m, node) {
@@ -148,7 +148,7 @@ func hashInts(numbers ...uint64) uint64 {
 // cells that assignOpenCells could not reassign directly.
 func (pl *planner) releaseSurplus(m int) {
 	for p := range pl.partitions {
-		if node := pl.row(p)[m]; node != hole && *pl.needAt(m, node) < 0 {
+		if node := pl.row(p)[m]; node != hole && *pl.unmetQuotaAt(m, node) < 0 {
 			pl.setCell(p, m, hole)
 		}
 	}
@@ -163,7 +163,7 @@ func (pl *planner) fillColumn(m int) {
 	pl.releaseSurplus(m)
 	holes := pl.reassignableRows(m)
 	for _, node := range pl.nodesBelowQuota(m) {
-		for placed := true; placed && len(holes) > 0 && *pl.needAt(m, node) > 0; {
+		for placed := true; placed && len(holes) > 0 && *pl.unmetQuotaAt(m, node) > 0; {
 			if holes, placed = pl.placeBySwap(m, node, holes); !placed {
 				holes, placed = pl.placeByAugmenting(m, node, holes)
 			}
@@ -197,17 +197,17 @@ func (pl *planner) fillRemainingHoles(m int) {
 		return
 	}
 	for node := range pl.members {
-		unmetQuota := pl.needAt(m, node)
-		*pl.needAt(m+1, node) += *unmetQuota
-		*unmetQuota = 0
+		carryOver := pl.unmetQuotaAt(m, node)
+		*pl.unmetQuotaAt(m+1, node) += *carryOver
+		*carryOver = 0
 	}
 }
 
 // deficit returns the number of cells that node still needs in columns m and m+1.
 func (pl *planner) deficit(m, node int) int {
-	n := *pl.needAt(m, node)
+	n := *pl.unmetQuotaAt(m, node)
 	if m+1 < pl.replicas {
-		n += *pl.needAt(m+1, node)
+		n += *pl.unmetQuotaAt(m+1, node)
 	}
 	return n
 }

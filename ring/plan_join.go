@@ -13,30 +13,30 @@ const (
 	// These terms dominate the score of a candidate insertion (see displacementChain). Filling an
 	// empty cell ranks first, followed by rows with fewer new nodes, so that partitions keep a
 	// quorum of owners that already have the data where possible.
-	holeBonus, crowdingPenalty int64 = 1 << 54, -1 << 45
+	holeBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
 )
 
-// joiner inserts new nodes into the rows of the previous layout such that no existing node becomes
+// newNodeInserter inserts new nodes into the rows of the previous layout such that no existing node becomes
 // a new owner at any replication factor. A new node displaces an owner, which either displaces a
 // later owner or leaves the row, and so on; this sequence is a chain. At every replication factor
 // at which the new node is an owner, exactly one existing node therefore loses the partition. The
 // inserter prefers chains that take partitions from nodes that have more than their share.
-type joiner struct {
+type newNodeInserter struct {
 	*planner
 	*slotBounds
 	rowsExamined   int   // counts toward maxJoinWork
-	surplus        []int // per column and node: partitions owned up to that column, minus minSlots
+	surplusSlots   []int // per column and node: partitions owned up to that column, minus minSlots
 	remainingSlots []int // at index N-1: partitions that new nodes have yet to take at that N
 	insertedPerRow []int // new nodes inserted into each row
 	numCandidates  int   // rows to compare for each insertion
 
 	// State of the search for the best displacementChain.
 	firstRelaxedColumn int // first column in which a node may fall below minSlots
-	current, best      chain
+	current, best      displacementChain
 }
 
-// chain describes how a row changes when a new node is inserted.
-type chain struct {
+// displacementChain describes how a row changes when a new node is inserted.
+type displacementChain struct {
 	row       int // the row that changes, or hole if no chain has been found
 	oldRow    []int
 	newRow    [MaxReplicas]int
@@ -52,14 +52,14 @@ func (pl *planner) insertNewNodes() {
 		return
 	}
 	quota := pl.quotas()
-	j := newJoiner(pl, quota)
-	if slices.Min(j.surplus) < 0 {
+	j := newInserter(pl, quota)
+	if slices.Min(j.surplusSlots) < 0 {
 		return
 	}
 	j.insertAll(quota)
 	pl.initialCounts = pl.countColumns(pl.initialCells)
 	if j.isBalanced() && !slices.Contains(pl.initialCells, hole) {
-		pl.need = slices.Clone(pl.initialCounts)
+		pl.unmetQuota = slices.Clone(pl.initialCounts)
 	}
 }
 
@@ -79,18 +79,18 @@ func (pl *planner) initialCellsValid() bool {
 	return true
 }
 
-func newJoiner(pl *planner, quota []int) *joiner {
+func newInserter(pl *planner, quota []int) *newNodeInserter {
 	members := len(pl.members)
-	j := &joiner{
+	j := &newNodeInserter{
 		planner:        pl,
 		slotBounds:     pl.computeBounds(quota),
-		surplus:        make([]int, len(quota)),
+		surplusSlots:   make([]int, len(quota)),
 		remainingSlots: make([]int, pl.replicas),
 		insertedPerRow: make([]int, pl.partitions),
 	}
 	for idx, count := range pl.prefixCounts(pl.initialCounts) {
 		if !pl.isNew[idx%members] {
-			j.surplus[idx] = count - j.minSlots[idx]
+			j.surplusSlots[idx] = count - j.minSlots[idx]
 		}
 	}
 	for idx, slots := range pl.prefixCounts(quota) {
@@ -105,7 +105,7 @@ func newJoiner(pl *planner, quota []int) *joiner {
 // insertAll inserts the new nodes column by column. slots holds the number of cells that each node
 // should get in each column, and is decremented as they are assigned. If a node fits in no row, its
 // remaining cells in that column are left for fillColumn.
-func (j *joiner) insertAll(slots []int) {
+func (j *newNodeInserter) insertAll(slots []int) {
 	for m := range j.replicas {
 		for progress := true; progress; {
 			progress = false
@@ -123,8 +123,8 @@ func (j *joiner) insertAll(slots []int) {
 }
 
 // isBalanced reports whether all slots were assigned and every node is within its slot bounds.
-func (j *joiner) isBalanced() bool {
-	for idx, surplus := range j.surplus {
+func (j *newNodeInserter) isBalanced() bool {
+	for idx, surplus := range j.surplusSlots {
 		if surplus != 0 && !(surplus == 1 && j.allowExtra[idx]) {
 			return false
 		}
@@ -132,11 +132,13 @@ func (j *joiner) isBalanced() bool {
 	return slices.Max(j.remainingSlots) == 0
 }
 
-func (j *joiner) initialRow(p int) []int { return j.initialCells[p*j.replicas : (p+1)*j.replicas] }
+func (j *newNodeInserter) initialRow(p int) []int {
+	return j.initialCells[p*j.replicas : (p+1)*j.replicas]
+}
 
 // insert puts a new node into column m of the best of up to numCandidates rows, and reports whether
 // it found a row.
-func (j *joiner) insert(m, node, seed int) bool {
+func (j *newNodeInserter) insert(m, node, seed int) bool {
 	start := int(hashInts(uint64(m), uint64(node), uint64(seed)) % uint64(j.partitions))
 	for _, j.firstRelaxedColumn = range []int{j.replicas, typicalReplicas, 0} {
 		j.best.row = hole
@@ -156,7 +158,7 @@ func (j *joiner) insert(m, node, seed int) bool {
 
 // evaluateRow scores the displacement chains that put node in column m of row p, updating j.best.
 // It reports whether any chain is valid.
-func (j *joiner) evaluateRow(p, m, node int) bool {
+func (j *newNodeInserter) evaluateRow(p, m, node int) bool {
 	j.rowsExamined++
 	row := j.initialRow(p)
 	if slices.Contains(row, node) {
@@ -166,13 +168,13 @@ func (j *joiner) evaluateRow(p, m, node int) bool {
 	t.row, t.oldRow = p, row
 	copy(t.newRow[:], row)
 	t.newRow[m] = node
-	return j.extendChain(m, row[m], int64(j.insertedPerRow[p])*crowdingPenalty)
+	return j.extendChain(m, row[m], int64(j.insertedPerRow[p])*extraNewNodePenalty)
 }
 
 // extendChain recursively tries every way to continue the current displacement chain after column
 // m. displaced is the node that was pushed out of columns 0 to m. It updates j.best and reports
 // whether any continuation is valid.
-func (j *joiner) extendChain(m, displaced int, score int64) (fits bool) {
+func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool) {
 	t := &j.current
 	for x := range m {
 		if j.conflicts(m, t.newRow[m], x, t.newRow[x]) {
@@ -206,7 +208,7 @@ func (j *joiner) extendChain(m, displaced int, score int64) (fits bool) {
 
 // displacementScore returns the benefit of removing node from columns 0 to m of a row, and reports
 // whether that is allowed.
-func (j *joiner) displacementScore(m, node int) (gain int64, ok bool) {
+func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	if node == hole {
 		return holeBonus, true
 	}
@@ -214,27 +216,27 @@ func (j *joiner) displacementScore(m, node int) (gain int64, ok bool) {
 	// The gain is the decrease in the sum of squared surpluses, where a surplus is the number of
 	// partitions that a node owns above minSlots. If the node may own minSlots+1 partitions, its
 	// surplus is measured from halfway between the two.
-	gain = 2*int64(j.surplus[idx]) - 1
+	gain = 2*int64(j.surplusSlots[idx]) - 1
 	if j.allowExtra[idx] {
 		gain--
 	}
-	if j.surplus[idx] <= 0 {
+	if j.surplusSlots[idx] <= 0 {
 		gain *= int64(newOwnerCost[m]) * 64
 	}
 	// Scale the gain up when the new nodes have fewer partitions left to take in columns 0 to m.
-	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplus[idx] > 0
+	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplusSlots[idx] > 0
 }
 
 // applyBest applies j.best, the highest-scoring insertion of a new node at column m, to its row and
 // updates the slot counts.
-func (j *joiner) applyBest(m int) {
+func (j *newNodeInserter) applyBest(m int) {
 	b := &j.best
 	copy(b.oldRow, b.newRow[:])
 	j.insertedPerRow[b.row]++
 	for ; m < j.replicas; m++ {
 		j.remainingSlots[m]--
 		if lost := b.displaced[m]; lost != hole {
-			j.surplus[m*len(j.members)+lost]--
+			j.surplusSlots[m*len(j.members)+lost]--
 		}
 	}
 }

@@ -3,7 +3,7 @@ package ring
 import "container/heap"
 
 // quotas returns how many partitions each node should own in each column, indexed like
-// pl.unmetQuota.
+// pl.carryOver.
 //
 // For each column, it apportions one slot per partition by the Sainte-Laguë method, giving each
 // slot to the node that has the fewest relative to its weight. The method is proportional, is

@@ -9,8 +9,8 @@ func (pl *planner) reorderRows(m int) {
 		return
 	}
 	pending := pl.nodesBelowQuota(m)
-	demote := func(p, m, x int) bool { return pl.demote(p, m, x, pending) }
-	for _, move := range []func(p, m, x int) bool{pl.swapInRow, demote, pl.promote} {
+	demote := func(p, m, x int) bool { return pl.moveOwnerBack(p, m, x, pending) }
+	for _, move := range []func(p, m, x int) bool{pl.swapInRow, demote, pl.moveOwnerForward} {
 		for p := range pl.partitions {
 			for x := m + 1; x < pl.replicas && pl.isReassignable(p, m); x++ {
 				if move(p, m, x) {
@@ -22,10 +22,10 @@ func (pl *planner) reorderRows(m int) {
 }
 
 // aboveQuota reports whether node has more cells in column m than its quota.
-func (pl *planner) aboveQuota(m, node int) bool { return node != hole && *pl.needAt(m, node) < 0 }
+func (pl *planner) aboveQuota(m, node int) bool { return node != hole && *pl.unmetQuotaAt(m, node) < 0 }
 
 // belowQuota reports whether node has fewer cells in column m than its quota.
-func (pl *planner) belowQuota(m, node int) bool { return node != hole && *pl.needAt(m, node) > 0 }
+func (pl *planner) belowQuota(m, node int) bool { return node != hole && *pl.unmetQuotaAt(m, node) > 0 }
 
 // swapInRow swaps columns m and x of row p if the quotas call for it, and reports whether it did.
 func (pl *planner) swapInRow(p, m, x int) bool {
@@ -36,9 +36,9 @@ func (pl *planner) swapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// demote moves the owner of column m back to column x, whose owner leaves the row, and gives column
+// moveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and gives column
 // m to a node from pending. It reports whether it made the move.
-func (pl *planner) demote(p, m, x int, pending []int) bool {
+func (pl *planner) moveOwnerBack(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {
 		return false
@@ -51,9 +51,9 @@ func (pl *planner) demote(p, m, x int, pending []int) bool {
 	return false
 }
 
-// promote moves the owner of column x forward to column m and leaves column x empty. It reports
+// moveOwnerForward moves the owner of column x forward to column m and leaves column x empty. It reports
 // whether it made the move.
-func (pl *planner) promote(p, m, x int) bool {
+func (pl *planner) moveOwnerForward(p, m, x int) bool {
 	later := pl.row(p)[x]
 	return pl.belowQuota(m, later) && pl.aboveQuota(x, later) && pl.trySetCellPair(p, m, later, x, hole)
 }

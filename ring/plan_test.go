@@ -105,7 +105,7 @@ func TestPlanMeetsQuotas(t *testing.T) {
 			groups := make(map[int]int) // what those that may share otherwise have more than their quotas, all together
 			for i, m := range l.Members() {
 				at := (n-1)*len(l.Members()) + i
-				groups[bounds.pool[at]] += got[m.ID] - quota[at]
+				groups[bounds.exchangePool[at]] += got[m.ID] - quota[at]
 				if d := got[m.ID] - bounds.minSlots[at]; d == 0 || d == 1 && bounds.allowExtra[at] {
 					continue
 				}

@@ -19,10 +19,10 @@ const hole = -1
 type planner struct {
 	members []Member
 	topology
-	partitions int
-	replicas   int
-	dcRound    []int   // per column: its round-robin pass over datacenters; see assignRounds
-	zoneRound  [][]int // [datacenter][datacenter pass]: the round-robin pass over its zones
+	partitions     int
+	replicas       int
+	dcPassByColumn []int   // per column: its round-robin pass over datacenters; see assignPasses
+	zonePassByDC   [][]int // [datacenter][datacenter pass]: the round-robin pass over its zones
 
 	hasPrevious   bool   // whether there is a previous layout
 	onlyAddsNodes bool   // whether all previous members remain, unchanged
@@ -30,11 +30,11 @@ type planner struct {
 	isNew         []bool // per node: whether it is absent from previousCells
 	newNodes      []int  // the nodes for which isNew is true
 	initialCells  []int  // the initial grid: previousCells with new nodes inserted
-	initialCounts []int  // indexed like unmetQuota: how often each node occurs in each column of initialCells
+	initialCounts []int  // indexed like carryOver: how often each node occurs in each column of initialCells
 	cells         []int  // the grid, in row-major order
-	// unmetQuota[column*len(members)+node] is the number of cells that the node still needs in the
+	// carryOver[column*len(members)+node] is the number of cells that the node still needs in the
 	// column to meet its quota. It is negative if the node exceeds its quota.
-	need []int
+	unmetQuota []int
 }
 
 func newPlanner(members []Member, in PlanInput) *planner {
@@ -46,13 +46,13 @@ func newPlanner(members []Member, in PlanInput) *planner {
 		previousCells: slices.Repeat([]int{hole}, in.Partitions*in.Replicas),
 		cells:         slices.Repeat([]int{hole}, in.Partitions*in.Replicas),
 	}
-	pl.dcRound = assignRounds(pl.dcSize, in.Replicas)
+	pl.dcPassByColumn = assignPasses(pl.dcSize, in.Replicas)
 	for _, zones := range pl.dcZones {
 		sizes := make([]int, len(zones))
 		for i, z := range zones {
 			sizes[i] = pl.zoneSize[z]
 		}
-		pl.zoneRound = append(pl.zoneRound, assignRounds(sizes, in.Replicas))
+		pl.zonePassByDC = append(pl.zonePassByDC, assignPasses(sizes, in.Replicas))
 	}
 	if in.Previous != nil {
 		pl.hasPrevious = true
@@ -72,17 +72,17 @@ func newPlanner(members []Member, in PlanInput) *planner {
 	pl.initialCells = slices.Clone(pl.previousCells)
 	pl.initialCounts = pl.countColumns(pl.initialCells)
 	pl.insertNewNodes()
-	if pl.need == nil {
-		pl.need = pl.quotas()
+	if pl.unmetQuota == nil {
+		pl.unmetQuota = pl.quotas()
 	}
 	return pl
 }
 
-// assignRounds returns the number of the round-robin pass that each position in an owner list
+// assignPasses returns the number of the round-robin pass that each position in an owner list
 // belongs to, given the sizes of the datacenters or zones. Pass r has one position for each
 // datacenter or zone that has more than r members. Once all members are used, each further position
 // is its own pass.
-func assignRounds(sizes []int, positions int) []int {
+func assignPasses(sizes []int, positions int) []int {
 	round := make([]int, 0, positions)
 	for r := 0; len(round) < positions; r++ {
 		roundStart := len(round)
@@ -118,7 +118,7 @@ func (pl *planner) loadPrevious(prev *Layout) {
 }
 
 // countColumns returns how often each node occurs in each column of cells, indexed like
-// pl.unmetQuota.
+// pl.carryOver.
 func (pl *planner) countColumns(cells []int) []int {
 	counts := make([]int, pl.replicas*len(pl.members))
 	for i, node := range cells {
@@ -141,24 +141,24 @@ func (pl *planner) prefixCounts(counts []int) []int {
 
 func (pl *planner) row(p int) []int { return pl.cells[p*pl.replicas : (p+1)*pl.replicas] }
 
-// needAt returns a pointer to the number of cells that node still needs in column m.
-func (pl *planner) needAt(m, node int) *int { return &pl.need[m*len(pl.members)+node] }
+// unmetQuotaAt returns a pointer to the number of cells that node still needs in column m.
+func (pl *planner) unmetQuotaAt(m, node int) *int { return &pl.unmetQuota[m*len(pl.members)+node] }
 
 // setCell sets column m of row p to node and updates the unfilled quotas. The old and new values
 // may be hole.
 func (pl *planner) setCell(p, m, node int) {
 	cell := &pl.row(p)[m]
 	if *cell != hole {
-		*pl.needAt(m, *cell)++
+		*pl.unmetQuotaAt(m, *cell)++
 	}
 	if *cell = node; node != hole {
-		*pl.needAt(m, node)--
+		*pl.unmetQuotaAt(m, node)--
 	}
 }
 
 // conflicts reports whether node a in column x and node b in column y cannot be in the same row. A
 // row may contain each node once, each datacenter once per round-robin pass over the datacenters,
-// and each zone once per pass over its datacenter's zones (see assignRounds).
+// and each zone once per pass over its datacenter's zones (see assignPasses).
 func (pl *planner) conflicts(x, a, y, b int) bool {
 	if a == hole || b == hole || a == b {
 		return a == b && a != hole
@@ -168,26 +168,26 @@ func (pl *planner) conflicts(x, a, y, b int) bool {
 	if d != pl.zoneDC[zoneB] {
 		return false
 	}
-	roundX, roundY := pl.dcRound[x], pl.dcRound[y]
-	return roundX == roundY || zoneA == zoneB && pl.zoneRound[d][roundX] == pl.zoneRound[d][roundY]
+	roundX, roundY := pl.dcPassByColumn[x], pl.dcPassByColumn[y]
+	return roundX == roundY || zoneA == zoneB && pl.zonePassByDC[d][roundX] == pl.zonePassByDC[d][roundY]
 }
 
 // interchangeable reports whether nodes a and b are interchangeable for the constraints on column
 // m. Nodes are interchangeable if they are the same node, or if they share a datacenter or zone
-// whose current round-robin pass (see assignRounds) began before column m.
+// whose current round-robin pass (see assignPasses) began before column m.
 func (pl *planner) interchangeable(m, a, b int) bool {
 	if a == hole || b == hole || a == b {
 		return a == b
 	}
 	zoneA, zoneB := pl.memberZone[a], pl.memberZone[b]
-	d, r := pl.zoneDC[zoneA], pl.dcRound[m]
+	d, r := pl.zoneDC[zoneA], pl.dcPassByColumn[m]
 	switch {
 	case d != pl.zoneDC[zoneB]:
 		return false
-	case m > 0 && pl.dcRound[m-1] == r:
+	case m > 0 && pl.dcPassByColumn[m-1] == r:
 		return true
 	}
-	return zoneA == zoneB && r > 0 && pl.zoneRound[d][r-1] == pl.zoneRound[d][r]
+	return zoneA == zoneB && r > 0 && pl.zonePassByDC[d][r-1] == pl.zonePassByDC[d][r]
 }
 
 // fits reports whether node can replace the owner of column m in row p without violating the

@@ -165,7 +165,7 @@ func TestPreviewWarns(t *testing.T) {
 func TestPreviewRejectsInvalid(t *testing.T) {
 	r := rand.New(rand.NewPCG(92, 1))
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 3, 1), Partitions: 4, Replicas: 3})
-	if v, err := Genesis(l).Preview(l, []int{3}); v != nil || !errors.Is(err, ErrSuccession) {
+	if v, err := Genesis(l).Preview(l, []int{3}); v != nil || !errors.Is(err, ErrInvalidTransition) {
 		t.Errorf("of the layout in force: %v, %v", v, err)
 	}
 }

@@ -34,7 +34,7 @@ func newBucketOracle(h history, b Resize) (o bucketOracle) {
 		}
 		own, _ := e.Resized(c)
 		for i := range at {
-			at[i] = [2]sized{of(e.Base, i, e.Replicas(c), own.Centers), of(e.finestLayout(), i, e.NextReplicas(c), own.NextCenters)}
+			at[i] = [2]sized{of(e.Base, i, e.Replicas(c), own.Centers), of(e.partitioningLayout(), i, e.NextReplicas(c), own.NextCenters)}
 		}
 		o = append(o, at)
 	}
@@ -144,9 +144,9 @@ func checkColumn(t *testing.T, e *Epoch, p, c int, of bucketOracle, i int) {
 	}
 	own, _ := e.Resized(c)
 	if own.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
-		own.NextCenters == nil && !slices.Equal(e.NextOwners(p, c), e.finestLayout().Owners(p, e.NextReplicas(c))) ||
+		own.NextCenters == nil && !slices.Equal(e.NextOwners(p, c), e.partitioningLayout().Owners(p, e.NextReplicas(c))) ||
 		own.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), own.Centers, 1)) ||
-		own.NextCenters != nil && !sameSet(e.NextOwners(p, c), oraclePlacement(e.finestLayout(), p, own.NextCenters, 1)) {
+		own.NextCenters != nil && !sameSet(e.NextOwners(p, c), oraclePlacement(e.partitioningLayout(), p, own.NextCenters, 1)) {
 		t.Fatalf("epoch %d, partition %d, column %d: other owners than the layouts'", i, p, c)
 	}
 }
@@ -184,14 +184,14 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 				e := *decoded
 				e.dedicatedGroups = slices.Clone(decoded.dedicatedGroups)
 				forge(&e.dedicatedGroups[at])
-				if err := h[i].Follows(&e); !errors.Is(err, ErrSuccession) {
+				if err := h[i].Follows(&e); !errors.Is(err, ErrInvalidTransition) {
 					t.Fatalf("epoch %d with another %s of a bucket: %v", next.Number, name, err)
 				}
 				forged++
 			}
 			e := *decoded
 			e.dedicatedGroups = e.dedicatedGroups[:len(e.dedicatedGroups)-1]
-			if err := h[i].Follows(&e); !errors.Is(err, ErrSuccession) && (!next.Joint() || len(h[i].dedicatedGroups) == len(next.dedicatedGroups)) {
+			if err := h[i].Follows(&e); !errors.Is(err, ErrInvalidTransition) && (!next.Joint() || len(h[i].dedicatedGroups) == len(next.dedicatedGroups)) {
 				t.Fatalf("epoch %d without the column of a bucket: %v", next.Number, err)
 			}
 		}
@@ -224,7 +224,7 @@ func TestResizeRejectsInvalid(t *testing.T) {
 		"no datacenter":        {{Bucket: 8, Made: 3, To: 2, Centers: Centers{}}},
 		"twice":                {{Bucket: 8, Made: 3, To: 4}, {Bucket: 8, Made: 3, To: 5}},
 	} {
-		if e, err := h.last().Begin(plan(4, 2), resizes...); e != nil || !errors.Is(err, ErrSuccession) {
+		if e, err := h.last().Begin(plan(4, 2), resizes...); e != nil || !errors.Is(err, ErrInvalidTransition) {
 			t.Errorf("%s: %v, %v", name, e, err)
 		}
 	}
@@ -232,7 +232,7 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	for i := range many {
 		many[i] = Resize{Bucket: uint64(100 + i), Made: 3, To: 2}
 	}
-	if _, err := h.last().Begin(plan(4, 2), many...); !errors.Is(err, ErrSuccession) {
+	if _, err := h.last().Begin(plan(4, 2), many...); !errors.Is(err, ErrInvalidTransition) {
 		t.Errorf("%d columns of single buckets: %v", 1+len(many), err)
 	}
 	h.begin(plan(4, 2), many[1:]...)
@@ -240,7 +240,7 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	if got := h.last().Columns(); got != 255 {
 		t.Errorf("%d columns", got)
 	}
-	if _, err := h.last().Begin(plan(1024, 3)); !errors.Is(err, ErrSuccession) {
+	if _, err := h.last().Begin(plan(1024, 3)); !errors.Is(err, ErrInvalidTransition) {
 		t.Errorf("too many partitions for %d columns: %v", h.last().Columns(), err)
 	}
 }

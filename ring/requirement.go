@@ -2,15 +2,15 @@ package ring
 
 import "slices"
 
-// requirement is a set of owners and the number of them that must satisfy some condition.
-type requirement struct {
+// ownerRequirement is a set of owners and the number of them that must satisfy some condition.
+type ownerRequirement struct {
 	owners []NodeID
 	need   int
 }
 
 // addRequirement adds a requirement to reqs. If one already exists for the same owners, the
 // stricter of the two applies.
-func addRequirement(reqs []requirement, owners []NodeID, need int) []requirement {
+func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerRequirement {
 	need = clampQuorum(len(owners), need)
 	for i := range reqs {
 		if slices.Equal(reqs[i].owners, owners) {
@@ -18,25 +18,25 @@ func addRequirement(reqs []requirement, owners []NodeID, need int) []requirement
 			return reqs
 		}
 	}
-	return append(reqs, requirement{owners, need})
+	return append(reqs, ownerRequirement{owners, need})
 }
 
 // requirements returns the owner sets of partition p to which a consistency level applies, each
 // with its quorum size. A datacenter-aware level has one set per datacenter. Any other level has a
 // single set of all owners.
-func (s placement) requirements(p, level int) (reqs []requirement) {
-	if !ByDatacenter(level) {
-		return []requirement{{s.owners(p), NeedOf(level, s.n)}}
+func (s placement) requirements(p, level int) (reqs []ownerRequirement) {
+	if !IsPerDatacenter(level) {
+		return []ownerRequirement{{s.owners(p), RequiredResponses(level, s.n)}}
 	}
 	for _, g := range s.ownersByDC(p) {
-		reqs = append(reqs, requirement{g.Owners, NeedOf(level, len(g.Owners))})
+		reqs = append(reqs, ownerRequirement{g.Owners, RequiredResponses(level, len(g.Owners))})
 	}
 	return reqs
 }
 
-// fenceRequirements returns how many old owners must have learned of the rebalance (reached the
+// oldOwnerRequirements returns how many old owners must have learned of the rebalance (reached the
 // joint epoch) so that the remaining ones cannot form a read or write quorum.
-func (e *Epoch) fenceRequirements(p int, q Quorums) (reqs []requirement) {
+func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	for _, level := range []int{q.R, q.W} {
 		for _, req := range e.basePlacement(q.N).requirements(e.basePartition(p), level) {
 			reqs = addRequirement(reqs, req.owners, len(req.owners)-req.need+1)
@@ -48,12 +48,12 @@ func (e *Epoch) fenceRequirements(p int, q Quorums) (reqs []requirement) {
 // streamRequirements returns how many new owners must finish streaming before the commit. They must
 // form a write quorum for a coordinator in any datacenter. If reads use per-datacenter quorums,
 // they must also form those quorums, so that values already returned by a read remain visible.
-func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []requirement) {
+func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	next := e.nextPlacement(q.N)
 	for _, req := range next.requirements(p, q.W) {
 		reqs = addRequirement(reqs, req.owners, req.need)
 	}
-	if ByDatacenter(q.R) && q.R != LocalOne {
+	if IsPerDatacenter(q.R) && q.R != LocalOne {
 		for _, req := range next.requirements(p, q.R) {
 			reqs = addRequirement(reqs, req.owners, req.need)
 		}
@@ -68,8 +68,8 @@ func (e *Epoch) SourcesNeeded(p int, q Quorums) int {
 	owners := len(base.owners(p))
 	need := owners - base.minQuorum(p, q.W) + 1
 	switch {
-	case !ByDatacenter(q.R):
-		need = max(need, NeedOf(q.R, base.n))
+	case !IsPerDatacenter(q.R):
+		need = max(need, RequiredResponses(q.R, base.n))
 	case q.R != LocalOne:
 		need = max(need, owners-base.minQuorum(p, q.R)+1)
 	}
@@ -78,8 +78,8 @@ func (e *Epoch) SourcesNeeded(p int, q Quorums) int {
 
 // minQuorum returns the size of the smallest quorum that satisfies a consistency level.
 func (s placement) minQuorum(p, level int) int {
-	if !ByDatacenter(level) {
-		return NeedOf(level, s.n)
+	if !IsPerDatacenter(level) {
+		return RequiredResponses(level, s.n)
 	}
 	smallest, sum := s.n, 0
 	for _, req := range s.requirements(p, level) {

@@ -14,7 +14,7 @@ import (
 // partition inherit its ownership history, so a split alone moves no data.
 //
 // Begin does not consider bucket settings; use [Epoch.Preview] to see the effect on buckets. Errors
-// from Begin, Commit, Abort and Follows wrap [ErrSuccession].
+// from Begin, Commit, Abort and Follows wrap [ErrInvalidTransition].
 func (e *Epoch) Begin(next *Layout, resizes ...Resize) (*Epoch, error) {
 	switch {
 	case e.Joint():
@@ -33,7 +33,7 @@ func (e *Epoch) Begin(next *Layout, resizes ...Resize) (*Epoch, error) {
 	}
 	parts := next.Partitions() / e.Base.Partitions()
 	j := &Epoch{Number: e.Number + 1, Base: e.Base, Next: next}
-	j.ownerHistory = e.ownerHistory.begin(parts, MaxReplicas, j.numSharedCells())
+	j.ownerHistory = e.ownerHistory.begin(parts, MaxReplicas, j.numHistoryCells())
 	if err := j.beginDedicatedGroups(e, resizes); err != nil {
 		return nil, err
 	}
@@ -64,7 +64,7 @@ func (e *Epoch) Commit() (*Epoch, error) {
 		return nil, err
 	}
 	next := &Epoch{Number: e.Number + 1, Base: e.Next}
-	next.ownerHistory = e.ownerHistory.commit(e.numSharedCells(), next.Number)
+	next.ownerHistory = e.ownerHistory.commit(e.numHistoryCells(), next.Number)
 	for _, c := range e.dedicatedGroups {
 		c.N, c.Centers, c.base, c.next = c.Next, c.NextCenters, c.next, placement{}
 		c.ownerHistory = c.ownerHistory.commit(e.Partitions(), next.Number)
@@ -81,7 +81,7 @@ func (e *Epoch) Abort() (*Epoch, error) {
 		return nil, err
 	}
 	next, parts := &Epoch{Number: e.Number + 1, Base: e.Base}, e.Next.Partitions()/e.Base.Partitions()
-	next.ownerHistory = e.ownerHistory.abort(parts, MaxReplicas, e.numSharedCells(), next.Number)
+	next.ownerHistory = e.ownerHistory.abort(parts, MaxReplicas, e.numHistoryCells(), next.Number)
 	for _, c := range e.dedicatedGroups {
 		c.Next, c.NextCenters, c.next = c.N, c.Centers, placement{}
 		c.ownerHistory = c.ownerHistory.abort(parts, 1, e.Partitions(), next.Number)
@@ -100,9 +100,9 @@ func (e *Epoch) validateCommitOrAbort() error {
 	return nil
 }
 
-// numSharedCells returns the number of entries in each table of e.ownerHistory: one per partition
+// numHistoryCells returns the number of entries in each table of e.ownerHistory: one per partition
 // and replication factor.
-func (e *Epoch) numSharedCells() int { return e.Partitions() * MaxReplicas }
+func (e *Epoch) numHistoryCells() int { return e.Partitions() * MaxReplicas }
 
 // Follows returns an error unless next is a valid successor of e, meaning exactly the result of
 // [Epoch.Begin], [Epoch.Commit] or [Epoch.Abort]. Call it before accepting a decoded epoch. It does
@@ -140,5 +140,5 @@ func (e *Epoch) successor(next *Epoch) (*Epoch, error) {
 }
 
 func (e *Epoch) transitionErrorf(format string, args ...any) error {
-	return fmt.Errorf("%w from epoch %d: %s", ErrSuccession, e.Number, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w from epoch %d: %s", ErrInvalidTransition, e.Number, fmt.Sprintf(format, args...))
 }

@@ -58,7 +58,7 @@ func checkCell(t *testing.T, o *oracle, i, c int) {
 		}
 		base := e.Base
 		if !slices.Equal(e.Owners(p, n), base.Owners(base.PartitionOf(cellToken(c)), n)) ||
-			!slices.Equal(e.NextOwners(p, n), e.finestLayout().Owners(p, n)) {
+			!slices.Equal(e.NextOwners(p, n), e.partitioningLayout().Owners(p, n)) {
 			t.Fatalf("epoch %d, partition %d of %d, N=%d: other owners than the layouts'", i, p, e.Partitions(), n)
 		}
 	}
@@ -116,7 +116,7 @@ func TestFollows(t *testing.T) {
 				if k == i+1 && err != nil {
 					t.Fatalf("epoch %d does not follow %d: %v", k, i, err)
 				}
-				if k != i+1 && !errors.Is(err, ErrSuccession) {
+				if k != i+1 && !errors.Is(err, ErrInvalidTransition) {
 					t.Fatalf("epoch %d follows %d: %v", k, i, err)
 				}
 			}
@@ -132,8 +132,8 @@ func TestFollowsRejectsForgery(t *testing.T) {
 		for i, next := range h[1:] {
 			e := h[i]
 			forge := map[string]func(f *Epoch){
-				"changed":    func(f *Epoch) { corrupt(r, &f.lastChanged, f.numSharedCells()) },
-				"origin":     func(f *Epoch) { corrupt(r, &f.origin, f.numSharedCells()) },
+				"changed":    func(f *Epoch) { corrupt(r, &f.lastChanged, f.numHistoryCells()) },
+				"origin":     func(f *Epoch) { corrupt(r, &f.origin, f.numHistoryCells()) },
 				"number":     func(f *Epoch) { f.Number++ },
 				"old number": func(f *Epoch) { f.Number-- },
 				"base":       func(f *Epoch) { f.Base = corruptLayout(r, f.Base) },
@@ -142,7 +142,7 @@ func TestFollowsRejectsForgery(t *testing.T) {
 				},
 			}
 			if next.Joint() {
-				forge["next origin"] = func(f *Epoch) { corrupt(r, &f.nextOrigin, f.numSharedCells()) }
+				forge["next origin"] = func(f *Epoch) { corrupt(r, &f.nextOrigin, f.numHistoryCells()) }
 				forge["kind"] = func(f *Epoch) { f.Next = nil }
 				forge["old version"] = func(f *Epoch) {
 					f.Next = newLayout(f.Base.version, f.Next.members, f.Next.Partitions(), f.Next.replicas, f.Next.owners)
@@ -153,7 +153,7 @@ func TestFollowsRejectsForgery(t *testing.T) {
 			for name, f := range forge {
 				forged := *next
 				f(&forged)
-				if err := e.Follows(&forged); !errors.Is(err, ErrSuccession) {
+				if err := e.Follows(&forged); !errors.Is(err, ErrInvalidTransition) {
 					t.Fatalf("epoch %d with a forged %s: %v", next.Number, name, err)
 				}
 			}
@@ -231,11 +231,11 @@ func TestSuccessionRejectsInvalid(t *testing.T) {
 		"begin past the last":     begin(lastJoint, plan(4, 7)),
 		"begin the layout itself": begin(stable, stable.Base),
 	} {
-		if e, err := f(); e != nil || !errors.Is(err, ErrSuccession) {
+		if e, err := f(); e != nil || !errors.Is(err, ErrInvalidTransition) {
 			t.Errorf("%s: %v, %v, want ErrSuccession", name, e, err)
 		}
 	}
-	if err := last.Follows(Genesis(stable.Base)); !errors.Is(err, ErrSuccession) {
+	if err := last.Follows(Genesis(stable.Base)); !errors.Is(err, ErrInvalidTransition) {
 		t.Errorf("epoch 0 follows the last: %v", err)
 	}
 }

@@ -4,7 +4,7 @@ import "slices"
 
 // buildPreference computes the first size nodes of partition p's preference list.
 func (l *Layout) buildPreference(p, size int) []NodeID {
-	w := newWalker(l, size)
+	w := newPreferenceWalker(l, size)
 	w.walk(p, len(l.members), func() bool { return len(w.list) < size })
 	return l.nodeIDs(w.list[:size])
 }
@@ -21,7 +21,7 @@ func (l *Layout) nodeIDs(members []uint16) []NodeID {
 // preference list. Each datacenter must have at least that many nodes. numListed is the number of
 // members that appear in some owner list; the ring walk stops once it has visited them all.
 func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 {
-	w := newWalker(l, l.replicas)
+	w := newPreferenceWalker(l, l.replicas)
 	w.quota = quota
 	w.walk(p, numListed, w.belowQuota)
 	remaining := slices.Clone(quota)
@@ -32,17 +32,17 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 	})
 }
 
-// walker builds a preference list by walking the ring clockwise. It arranges the nodes that it
+// preferenceWalker builds a preference list by walking the ring clockwise. It arranges the nodes that it
 // visits in round-robin passes. Every datacenter with an unused node appears once per pass, and
 // rotates through its own zones in the same way. A node is deferred until both its datacenter and
 // its zone are eligible.
-type walker struct {
+type preferenceWalker struct {
 	layout     *Layout
-	visited    []bool  // indexed by member
-	zoneCounts []int   // nodes in list from each zone
-	dcCounts   []int   // nodes in list from each datacenter
-	zoneRounds []round // current round-robin pass over the zones of each datacenter
-	dcRound    round   // current round-robin pass over the datacenters
+	visited    []bool           // indexed by member
+	zoneCounts []int            // nodes in list from each zone
+	dcCounts   []int            // nodes in list from each datacenter
+	zonePasses []roundRobinPass // current round-robin pass over the zones of each datacenter
+	dcPass     roundRobinPass   // current round-robin pass over the datacenters
 	deferred   []uint16
 	list       []uint16
 	// quota, if not nil, is the number of nodes required from each datacenter. The walker then
@@ -50,13 +50,13 @@ type walker struct {
 	quota []int
 }
 
-func newWalker(l *Layout, size int) *walker {
-	return &walker{
+func newPreferenceWalker(l *Layout, size int) *preferenceWalker {
+	return &preferenceWalker{
 		layout:     l,
 		visited:    make([]bool, len(l.members)),
 		zoneCounts: make([]int, len(l.zoneSize)),
 		dcCounts:   make([]int, len(l.dcSize)),
-		zoneRounds: make([]round, len(l.dcSize)),
+		zonePasses: make([]roundRobinPass, len(l.dcSize)),
 		list:       make([]uint16, 0, max(size, l.replicas)),
 	}
 }
@@ -64,13 +64,13 @@ func newWalker(l *Layout, size int) *walker {
 // walk adds the owners of partition p to the list, and then visits the owners of the following
 // partitions. It stops when needMore returns false or all members have been visited. numListed is
 // the number of members that appear in some owner list.
-func (w *walker) walk(p, numListed int, needMore func() bool) {
+func (w *preferenceWalker) walk(p, numListed int, needMore func() bool) {
 	l := w.layout
 	for _, m := range l.ownerIndexes(p) {
 		w.visited[m] = true
 		w.add(m)
 	}
-	w.resetRounds()
+	w.resetPasses()
 	for i, numVisited := 1, l.replicas; i < len(l.prefixCache) && numVisited < numListed && needMore(); i++ {
 		for _, m := range l.ownerIndexes((p + i) % len(l.prefixCache)) {
 			if !w.visited[m] {
@@ -85,18 +85,18 @@ func (w *walker) walk(p, numListed int, needMore func() bool) {
 	}
 }
 
-// resetRounds recomputes the current round-robin passes from the node counts, so that they are
+// resetPasses recomputes the current round-robin passes from the node counts, so that they are
 // correct even if the owner list does not follow round-robin order.
-func (w *walker) resetRounds() {
+func (w *preferenceWalker) resetPasses() {
 	for d, zones := range w.layout.dcZones {
-		w.zoneRounds[d] = nextRound(zones, w.zoneCounts, w.layout.zoneSize)
+		w.zonePasses[d] = nextPass(zones, w.zoneCounts, w.layout.zoneSize)
 	}
-	w.dcRound = nextRound(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
+	w.dcPass = nextPass(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
 }
 
 // visit adds member m to w.deferred unless it was already visited, and then moves each deferred
 // node whose datacenter and zone are eligible to the preference list.
-func (w *walker) visit(m uint16) {
+func (w *preferenceWalker) visit(m uint16) {
 	if w.visited[m] {
 		return
 	}
@@ -110,14 +110,14 @@ func (w *walker) visit(m uint16) {
 
 // isEligible reports whether member m can be added to the preference list now, because its
 // datacenter and its zone have yet to contribute a node to their current round-robin passes.
-func (w *walker) isEligible(m uint16) bool {
+func (w *preferenceWalker) isEligible(m uint16) bool {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
-	return (w.quota != nil || w.dcCounts[d] == w.dcRound.uses) && w.zoneCounts[z] == w.zoneRounds[d].uses
+	return (w.quota != nil || w.dcCounts[d] == w.dcPass.startCount) && w.zoneCounts[z] == w.zonePasses[d].startCount
 }
 
 // belowQuota reports whether the list has fewer nodes from some datacenter than its quota.
-func (w *walker) belowQuota() bool {
+func (w *preferenceWalker) belowQuota() bool {
 	for d, n := range w.quota {
 		if w.dcCounts[d] < n {
 			return true
@@ -128,34 +128,34 @@ func (w *walker) belowQuota() bool {
 
 // add appends member m to the list, and starts the next round-robin pass over zones or datacenters
 // if m completes the current one.
-func (w *walker) add(m uint16) {
+func (w *preferenceWalker) add(m uint16) {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
 	w.zoneCounts[z]++
 	w.dcCounts[d]++
 	w.list = append(w.list, m)
-	if w.zoneRounds[d].remaining--; w.zoneRounds[d].remaining == 0 {
-		w.zoneRounds[d] = nextRound(w.layout.dcZones[d], w.zoneCounts, w.layout.zoneSize)
+	if w.zonePasses[d].remaining--; w.zonePasses[d].remaining == 0 {
+		w.zonePasses[d] = nextPass(w.layout.dcZones[d], w.zoneCounts, w.layout.zoneSize)
 	}
-	if w.dcRound.remaining--; w.dcRound.remaining == 0 {
-		w.dcRound = nextRound(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
+	if w.dcPass.remaining--; w.dcPass.remaining == 0 {
+		w.dcPass = nextPass(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
 	}
 }
 
-// round is one round-robin pass over datacenters or zones. Of those that still have unused nodes,
+// roundRobinPass is one round-robin pass over datacenters or zones. Of those that still have unused nodes,
 // the ones with the fewest nodes in the list take part. startCount is how many nodes each of them
 // had in the list when the pass began. remaining is how many of them have yet to contribute a node.
-type round struct{ uses, remaining int }
+type roundRobinPass struct{ startCount, remaining int }
 
-// nextRound returns the next round-robin pass over groups, which are datacenters or zones, given
+// nextPass returns the next round-robin pass over groups, which are datacenters or zones, given
 // the number of used nodes and the size of each.
-func nextRound(groups, used, sizes []int) (r round) {
+func nextPass(groups, used, sizes []int) (r roundRobinPass) {
 	for _, g := range groups {
 		switch {
 		case used[g] == sizes[g]:
-		case r.remaining == 0 || used[g] < r.uses:
-			r = round{used[g], 1}
-		case used[g] == r.uses:
+		case r.remaining == 0 || used[g] < r.startCount:
+			r = roundRobinPass{used[g], 1}
+		case used[g] == r.startCount:
 			r.remaining++
 		}
 	}

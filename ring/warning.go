@@ -114,7 +114,7 @@ func formatZoneCount(n int) string {
 // densestDatacenter returns the datacenter whose replica count most exceeds its number of zones.
 // The replica counts come from centers or, if that is nil, from spreading n replicas evenly.
 func (l *Layout) densestDatacenter(n int, centers Centers) (name string, replicas, zones int) {
-	maxPerDC := assignRounds(l.dcSize, n)[n-1] + 1
+	maxPerDC := assignPasses(l.dcSize, n)[n-1] + 1
 	for d, dcZones := range l.dcZones {
 		c := maxPerDC
 		if centers != nil {

@@ -5,7 +5,7 @@ import "testing"
 // worldCenters are the nodes of each datacenter, where quorums go by datacenter.
 var worldCenters = [2]uint{1<<(worldNodes/2) - 1, 1<<worldNodes - 1<<(worldNodes/2)}
 
-func (w *world) byCenter() bool { return ByDatacenter(w.q.R) || ByDatacenter(w.q.W) }
+func (w *world) byCenter() bool { return IsPerDatacenter(w.q.R) || IsPerDatacenter(w.q.W) }
 
 // center is the datacenter that a node is in.
 func (w *world) center(i int) int {
@@ -32,7 +32,7 @@ func (w *world) rules(e *Epoch) Quorums {
 
 // enough reports whether a set of nodes has a quorum of the owners, for a request that node by coordinates.
 func enough(set, owners uint, level, by int) bool {
-	if !ByDatacenter(level) {
+	if !IsPerDatacenter(level) {
 		return ones(set&owners) >= level
 	}
 	for _, center := range worldCenters {
@@ -40,7 +40,7 @@ func enough(set, owners uint, level, by int) bool {
 		case IsLocal(level) && center>>by&1 == 0:
 		case in == 0 && IsLocal(level):
 			return false
-		case in != 0 && ones(set&in) < NeedOf(level, ones(in)):
+		case in != 0 && ones(set&in) < RequiredResponses(level, ones(in)):
 			return false
 		}
 	}
@@ -58,8 +58,8 @@ func (w *world) held(copies, owners uint, level, by int) bool {
 
 // lasting is how many of so many owners have to hold what a read has returned, for no later one to miss it.
 func (w *world) lasting(owners int) int {
-	if w.byCenter() && !ByDatacenter(w.q.R) {
-		return max(1, owners-NeedOf(w.q.R, w.replicas(w.log.last())[0])+1) // a list may be shorter than N, and W no number that makes up for it
+	if w.byCenter() && !IsPerDatacenter(w.q.R) {
+		return max(1, owners-RequiredResponses(w.q.R, w.replicas(w.log.last())[0])+1) // a list may be shorter than N, and W no number that makes up for it
 	}
 	return min(w.stable(w.replicas(w.log.last())[0]), owners)
 }

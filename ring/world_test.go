@@ -230,7 +230,7 @@ func (w *world) deliver(at, i int) {
 		if op.want&^op.seen != 0 {
 			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses what was acknowledged, or shown", op.register, op.epoch)
 		}
-		if 2*needOf(w.q.R, n[0]) > n[0] && 2*needOf(w.q.R, n[1]) > n[1] || ByDatacenter(w.q.R) && w.q.R != LocalOne { // else reads may go back in time, moves or none
+		if 2*needOf(w.q.R, n[0]) > n[0] && 2*needOf(w.q.R, n[1]) > n[1] || IsPerDatacenter(w.q.R) && w.q.R != LocalOne { // else reads may go back in time, moves or none
 			w.shown[w.center(op.by)][op.register] |= op.seen
 		}
 	}
@@ -239,7 +239,7 @@ func (w *world) deliver(at, i int) {
 
 // stable is how many of n owners have to hold what a read returns.
 func (w *world) stable(n int) int {
-	if r := needOf(w.q.R, n); r != 1 && !ByDatacenter(r) {
+	if r := needOf(w.q.R, n); r != 1 && !IsPerDatacenter(r) {
 		return n - r + 1
 	}
 	return needOf(w.q.R, n)
@@ -247,10 +247,10 @@ func (w *world) stable(n int) int {
 
 // needOf is how many of n owners answer a request at a level, or the level if it goes by datacenter.
 func needOf(level, n int) int {
-	if ByDatacenter(level) {
+	if IsPerDatacenter(level) {
 		return level
 	}
-	return NeedOf(level, n)
+	return RequiredResponses(level, n)
 }
 
 // pull lets a node read a register from one more source.

@@ -6,10 +6,12 @@ import "slices"
 // partition p's owners in Base. If they do not, every write acknowledged at q.W is stored on an
 // owner outside that set.
 func (e *Epoch) HoldsWriteQuorum(p int, q Quorums, in func(NodeID) bool) bool {
-	hasQuorum := func(d requirement) bool { return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.need) }
+	hasQuorum := func(d ownerRequirement) bool {
+		return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.need)
+	}
 	reqs := e.basePlacement(q.N).requirements(e.basePartition(p), q.W)
 	if q.W == EachQuorum {
-		return !slices.ContainsFunc(reqs, func(d requirement) bool { return !hasQuorum(d) })
+		return !slices.ContainsFunc(reqs, func(d ownerRequirement) bool { return !hasQuorum(d) })
 	}
 	return slices.ContainsFunc(reqs, hasQuorum)
 }

@@ -18,9 +18,9 @@ import (
 // crash, because the versions of a durable actor are replicated only after the local fsync. See
 // docs/internals/causality.md.
 const (
-	// durableActorHighWater is the version vector length at which a record switches to a durable
+	// durableActorStartVectorLen is the version vector length at which a record switches to a durable
 	// actor, one that is reused after a restart.
-	durableActorHighWater = 48
+	durableActorStartVectorLen = 48
 	// durableActorStopVectorLen is the version vector length below which a record stops using its
 	// durable actor.
 	durableActorStopVectorLen = 24
@@ -30,42 +30,42 @@ const (
 // process may use the directory's durable actors, which are the actors that outlive a restart.
 type Actors struct {
 	engine *engine
-	// generation counts the disk rollbacks that were detected. Each one retires all durable actors.
-	generation monotonicValue
-	trusted    atomic.Bool
+	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable actors.
+	rollbackCount        monotonicValue
+	durableActorsAllowed atomic.Bool
 }
 
-// Trust allows this process to use durable actors, which are reused across restarts. Call it once
+// AllowDurableActors allows this process to use durable actors, which are reused across restarts. Call it once
 // another node has confirmed that the directory was not rolled back, or if there is no other node.
-func (a *Actors) Trust() { a.trusted.Store(true) }
+func (a *Actors) AllowDurableActors() { a.durableActorsAllowed.Store(true) }
 
-// Retire permanently stops the use of all existing durable actors, which are otherwise reused
+// RetireDurableActors permanently stops the use of all existing durable actors, which are otherwise reused
 // across restarts. Call it when the directory is found to have been rolled back: its records may
 // lack versions that their actors created.
-func (a *Actors) Retire() error {
-	return a.engine.raiseMonotonic(context.Background(), &a.generation, a.generation.durable.Load()+1)
+func (a *Actors) RetireDurableActors() error {
+	return a.engine.raiseMonotonic(context.Background(), &a.rollbackCount, a.rollbackCount.durable.Load()+1)
 }
 
 // durableProcessID returns the value that a record stores in place of a process ID if its actor is
 // reused across restarts. The value changes only when a disk rollback is detected.
 func (a *Actors) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
-	return max(binary.BigEndian.Uint64(id[8:])+a.generation.durable.Load(), 1)
+	return max(binary.BigEndian.Uint64(id[8:])+a.rollbackCount.durable.Load(), 1)
 }
 
-// choose sets the actor (version vector ID) under which the item's next version is created. It
+// assignActor sets the actor (version vector ID) under which the item's next version is created. It
 // keeps the record's actor if this process may still use it, and otherwise generates a new one. The
 // caller must hold the item's latch.
-func (a *Actors) choose(ctx context.Context, it *item) error {
-	if it.new.boot == a.engine.boot {
+func (a *Actors) assignActor(ctx context.Context, it *item) error {
+	if it.new.actorProcessID == a.engine.processID {
 		return nil
 	}
-	durable, trusted, actors := a.durableProcessID(), a.trusted.Load(), 0
+	durable, trusted, vectorLen := a.durableProcessID(), a.durableActorsAllowed.Load(), 0
 	for i := range it.old.state.Versions {
-		actors = max(actors, len(it.old.state.Versions[i].Past.Vector()))
+		vectorLen = max(vectorLen, len(it.old.state.Versions[i].Past.Vector()))
 	}
-	if it.new.boot == durable {
-		if trusted && actors >= durableActorStopVectorLen {
+	if it.new.actorProcessID == durable {
+		if trusted && vectorLen >= durableActorStopVectorLen {
 			return nil
 		}
 		// The record is about to switch to an actor whose writes are replicated before the local
@@ -79,9 +79,9 @@ func (a *Actors) choose(ctx context.Context, it *item) error {
 	if err != nil {
 		return err
 	}
-	it.new.boot, it.new.actor = a.engine.boot, actor
-	if trusted && actors >= durableActorHighWater {
-		it.new.boot = durable
+	it.new.actorProcessID, it.new.actor = a.engine.processID, actor
+	if trusted && vectorLen >= durableActorStartVectorLen {
+		it.new.actorProcessID = durable
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ const NoArchive = math.MaxUint64
 // The store also rejects a new write at or below h from an exited process; a live process archives
 // its own writes. Passing NoArchive with no exited processes lifts both restrictions.
 func (sl *SegmentLog) SetArchived(h causal.HLC, exited []uint64) {
-	sl.archived.Store(uint64(h))
+	sl.archivedUpTo.Store(uint64(h))
 	sl.exitedProcesses.Store(&exited)
 }
 
@@ -30,15 +30,15 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	if ended := sl.exitedProcesses.Load(); ended == nil || !slices.Contains(*ended, process) {
 		return 0
 	}
-	return causal.HLC(sl.archived.Load())
+	return causal.HLC(sl.archivedUpTo.Load())
 }
 
-// Copy calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each item
+// CopyItems calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each item
 // in the Merkle leaves r, read from a snapshot. It returns an upper bound on the timestamps of the
 // visited versions, after all of them are durable. An unreadable item fails the copy with
-// *CorruptError, because the copy would be incomplete. Copy periodically passes the number of bytes
+// *CorruptError, because the copy would be incomplete. CopyItems periodically passes the number of bytes
 // read to throttle, which may block.
-func (sl *SegmentLog) Copy(
+func (sl *SegmentLog) CopyItems(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {
 	if err := sl.engine.enter(); err != nil {
@@ -50,9 +50,9 @@ func (sl *SegmentLog) Copy(
 	until = sl.engine.clock.Load().Latest()
 	lower, upper := r.bounds(itemPrefix)
 	read := 0
-	err = sl.engine.eachIn(ctx, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
+	err = sl.engine.forEachRecordIn(ctx, snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
 		record, err := decodeRecord(key, value)
-		if err == nil && record.damaged {
+		if err == nil && record.quarantined {
 			err = errors.New("the item is quarantined and awaiting repair")
 		}
 		if err != nil {

@@ -16,10 +16,10 @@ const ballastFile = "ballast"
 
 // ballast manages the ballast file. Only release may run concurrently with other methods.
 type ballast struct {
-	fs      vfs.FS
-	dir     string
-	size    uint64 // in bytes; 0 disables the ballast
-	created bool   // this process created the file
+	fs                   vfs.FS
+	dir                  string
+	size                 uint64 // in bytes; 0 disables the ballast
+	createdByThisProcess bool   // this process created the file
 
 	exists atomic.Bool
 }
@@ -28,10 +28,10 @@ func newBallast(fs vfs.FS, dir string) *ballast { return &ballast{fs: fs, dir: d
 
 func (b *ballast) path() string { return b.fs.PathJoin(b.dir, ballastFile) }
 
-// detect sets the desired size and checks for a ballast left by an earlier process. That file may
+// detectExisting sets the desired size and checks for a ballast left by an earlier process. That file may
 // have another size, be incomplete, or be a copy that reserves no space. It is therefore used only
 // to start on a full disk, and is recreated once space is available.
-func (b *ballast) detect(size uint64) {
+func (b *ballast) detectExisting(size uint64) {
 	b.size = size
 	_, err := b.fs.Stat(b.path())
 	b.exists.Store(err == nil)
@@ -52,13 +52,13 @@ func (b *ballast) release() bool {
 // ensure creates the file, replacing one from an earlier process, unless the ballast is disabled or
 // already in place. It disables the ballast if the file system cannot preallocate space.
 func (b *ballast) ensure() error {
-	if b.size == 0 || b.created && b.exists.Load() {
+	if b.size == 0 || b.createdByThisProcess && b.exists.Load() {
 		return nil
 	}
 	b.release()
 	err := b.create()
 	if err == nil {
-		b.created = true
+		b.createdByThisProcess = true
 		b.exists.Store(true)
 		return nil
 	}

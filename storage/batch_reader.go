@@ -31,7 +31,7 @@ func (e *engine) newBatchReader(n int, key func(int) *Key) (read readFunc, done 
 		return binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, k.Bucket), k.Token)
 	}
 	it, err := e.db.NewIter(&pebble.IterOptions{
-		LowerBound: tokenPrefix(key(0)), UpperBound: successor(tokenPrefix(key(n - 1))),
+		LowerBound: tokenPrefix(key(0)), UpperBound: prefixEnd(tokenPrefix(key(n - 1))),
 	})
 	if err != nil {
 		return e.readForWrite, func() {} // readForWrite will report the error

@@ -13,7 +13,7 @@ const dropHintBatchSize = 10_000
 // all writes to the bucket. Writes to other buckets block while DropBucket scans the hints. An
 // error or a crash can leave the bucket partly removed; call DropBucket again in that case.
 func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
-	if err := s.engine.lock(ctx, recountStripe); err != nil {
+	if err := s.engine.lockStripes(ctx, recountStripe); err != nil {
 		return err
 	}
 	defer s.engine.stripes.unlock(recountStripe)
@@ -49,14 +49,14 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 // anything to remove.
 func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c *commit, hadItems bool, err error) {
 	b := s.engine.newBatch()
-	b.invalidateAll, b.droppedBucket = true, &bucket
+	b.invalidatesWholeCache, b.droppedBucket = true, &bucket
 	for _, start := range [][]byte{
-		bucketPrefix(itemPrefix, bucket), bucketPrefix(treePrefix, bucket), bucketPrefix(damagedPrefix, bucket),
+		bucketPrefix(itemPrefix, bucket), bucketPrefix(leafPrefix, bucket), bucketPrefix(quarantineIndexPrefix, bucket),
 		bucketPrefix(quarantinePrefix, bucket),
 	} {
-		exists, err := s.engine.hasKeys(start, successor(start))
+		exists, err := s.engine.hasKeys(start, prefixEnd(start))
 		if err == nil && exists {
-			hadItems, err = true, b.DeleteRange(start, successor(start), nil)
+			hadItems, err = true, b.DeleteRange(start, prefixEnd(start), nil)
 		}
 		if err != nil {
 			return nil, false, errors.Join(err, b.Close())
@@ -65,8 +65,8 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 	if err := s.promises.dropBucket(b, bucket); err != nil {
 		return nil, false, errors.Join(err, b.Close())
 	}
-	s.quarantine.saved.drop(bucket)
-	err = s.engine.each([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, value []byte) (bool, error) {
+	s.quarantine.savedRecords.drop(bucket)
+	err = s.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, value []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		// An undecodable key belongs to no bucket; HintStore.List reports it.
 		if err != nil || hint.Key.Bucket != bucket {
@@ -80,7 +80,7 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 			}
 		}
 		if h, err := decodeHint(key, value); err == nil {
-			s.items.ledger.apply(ledgerEntry{target: h.Target, items: -1, bytes: -h.Bytes})
+			s.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: -1, bytes: -h.QuotaBytes})
 		}
 		return true, b.Delete(key, nil)
 	})

@@ -37,7 +37,7 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 		}
 		for at := range sh.slots {
 			k := sh.slots[at].cacheEntry
-			if k.block == nil {
+			if k.keyAndRecord == nil {
 				continue
 			}
 			counted += k.size()
@@ -58,8 +58,8 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 			t.Errorf("shard %d: %d slots are taken, %d counted, %d free, of %d", i, taken, sh.count, free,
 				len(sh.slots))
 		}
-		if counted != sh.bytes || counted > s.engine.cache.limit {
-			t.Errorf("shard %d: %d bytes there, %d counted, %d allowed", i, counted, sh.bytes, s.engine.cache.limit)
+		if counted != sh.bytes || counted > s.engine.cache.shardCapacityBytes {
+			t.Errorf("shard %d: %d bytes there, %d counted, %d allowed", i, counted, sh.bytes, s.engine.cache.shardCapacityBytes)
 		}
 	}
 	if have := s.engine.cache.bytes.Load(); have != size {
@@ -268,7 +268,7 @@ func TestCacheReaderAmidWriter(t *testing.T) {
 	}
 	s.put(t, k, s.write("old"))
 	b := s.engine.newBatch()
-	b.changes = append(b.changes, recordChange{stripe: stripe,
+	b.recordChanges = append(b.recordChanges, recordChange{stripe: stripe,
 		cacheEntry: newCacheEntry(dbKey, []byte("whatever"), causal.Digest{})})
 	fails := errors.New("no")
 	err := s.engine.publish(b, func() error {
@@ -336,8 +336,8 @@ func TestCacheEviction(t *testing.T) {
 	if digests != 9 || items == 9 || items < 6 {
 		t.Errorf("%d items and %d digests, want fewer than 9 items and all digests", items, digests)
 	}
-	if c.bytes.Load() != c.shards[0].bytes || c.shards[0].bytes > c.limit {
-		t.Errorf("%d bytes counted, %d in the shard, %d allowed", c.bytes.Load(), c.shards[0].bytes, c.limit)
+	if c.bytes.Load() != c.shards[0].bytes || c.shards[0].bytes > c.shardCapacityBytes {
+		t.Errorf("%d bytes counted, %d in the shard, %d allowed", c.bytes.Load(), c.shards[0].bytes, c.shardCapacityBytes)
 	}
 }
 
@@ -350,7 +350,7 @@ func TestCacheDropsSmallItems(t *testing.T) {
 	}
 	sh := &c.shards[0]
 	for i := range sh.slots {
-		if s := &sh.slots[i]; s.block != nil && !s.hasRecord() {
+		if s := &sh.slots[i]; s.keyAndRecord != nil && !s.hasRecord() {
 			t.Errorf("only the digest of %x is kept", s.key())
 		}
 	}
@@ -365,7 +365,7 @@ func TestCacheCollision(t *testing.T) {
 	sh := &c.shards[0]
 	c.put(0, 0, newCacheEntry([]byte("a"), []byte("of a"), causal.Digest{1}))
 	hash := maphash.Bytes(c.seed, []byte("b"))
-	*sh.head(maphash.Bytes(c.seed, []byte("a"))), *sh.head(hash) = 0, 1 // as if both had it
+	*sh.chainHead(maphash.Bytes(c.seed, []byte("a"))), *sh.chainHead(hash) = 0, 1 // as if both had it
 	sh.slots[1].hash = hash
 	if k, _, found := c.get(0, []byte("b"), false); found {
 		t.Fatalf("b is shown %q", k.value())

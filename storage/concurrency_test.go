@@ -61,7 +61,7 @@ func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 		_, second, err := s.Put(ctx, Put{Key: k, Write: s.write("y"), Sync: true})
 		must(t, err)
 		repeated, third, err := s.Put(ctx, Put{Key: k, Write: w, Sync: true})
-		if err != nil || !repeated.Repeated {
+		if err != nil || !repeated.AlreadyApplied {
 			t.Fatalf("got %+v, %v", repeated, err)
 		}
 
@@ -202,7 +202,7 @@ func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.D
 		hints, err := s.HintStore().List(node(byte(1+r.IntN(3))), nil, 4)
 		var batch []HintAck
 		for _, h := range hints {
-			batch = append(batch, HintAck{Hint: h, Sent: s.peek(h.Key).Digest()})
+			batch = append(batch, HintAck{Hint: h, SentDigest: s.peek(h.Key).Digest()})
 		}
 		_, errs := s.HintStore().Ack(ctx, batch)
 		return causal.Dot{}, errors.Join(append(errs, err)...)

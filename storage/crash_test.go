@@ -58,7 +58,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			w := s.write("x")
 			_, _, err := s.Put(ctx, Put{Key: k, Write: w})
 			must(t, err)
-			if r := s.put(t, k, w); !r.Repeated {
+			if r := s.put(t, k, w); !r.AlreadyApplied {
 				t.Fatal("not repeated")
 			}
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }

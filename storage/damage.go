@@ -70,21 +70,21 @@ func (q *Quarantine) TakeCorruptKeys() [][]byte {
 	return keys
 }
 
-// damagedIndexFormat is the format of the index that lists quarantined items without a full scan.
+// quarantineIndexFormat is the format of the index that lists quarantined items without a full scan.
 // An index key is the item's key with the prefix 'x' instead of 'd'.
-const damagedIndexFormat = 1
+const quarantineIndexFormat = 1
 
-// stageDamagedIndex adds the item to the index of quarantined items, or removes it, if its
+// stageQuarantineIndex adds the item to the index of quarantined items, or removes it, if its
 // quarantined flag changed.
-func (it *item) stageDamagedIndex(b *batch) error {
-	if it.old.damaged == it.new.damaged {
+func (it *item) stageQuarantineIndex(b *batch) error {
+	if it.old.quarantined == it.new.quarantined {
 		return nil
 	}
-	key := append([]byte{damagedPrefix}, it.dbKey[1:]...)
-	if !it.new.damaged {
+	key := append([]byte{quarantineIndexPrefix}, it.dbKey[1:]...)
+	if !it.new.quarantined {
 		return b.Delete(key, nil)
 	}
-	return b.set(key, damagedIndexFormat, nil)
+	return b.set(key, quarantineIndexFormat, nil)
 }
 
 // List returns up to limit quarantined items in key order. It resumes after the given key, or
@@ -94,13 +94,13 @@ func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
 		return nil, err
 	}
 	defer q.engine.ops.exit()
-	lower := []byte{damagedPrefix}
+	lower := []byte{quarantineIndexPrefix}
 	if after != nil {
 		lower = append(lower, AppendKey(nil, *after)[1:]...)
 		lower = append(lower, 0)
 	}
 	var keys []Key
-	err := q.engine.each(lower, []byte{damagedPrefix + 1}, func(key, _ []byte) (bool, error) {
+	err := q.engine.forEachRecord(lower, []byte{quarantineIndexPrefix + 1}, func(key, _ []byte) (bool, error) {
 		// An index entry has no payload, so only its key is decoded. A wrong entry is harmless,
 		// because Repair checks the record itself.
 		k, err := DecodeKey(append([]byte{itemPrefix}, key[1:]...))
@@ -114,21 +114,21 @@ func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
 	return keys, err
 }
 
-// loadAllowDamaged is like load, but also accepts a quarantined item.
-func (t *itemTable) loadAllowDamaged(k Key, read readFunc) (*item, error) {
+// loadAllowQuarantined is like load, but also accepts a quarantined item.
+func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*item, error) {
 	it, err := t.load(k, read)
 	if !errors.Is(err, errQuarantined) {
 		return it, err
 	}
-	it = &item{key: k, dbKey: AppendKey(nil, k), found: true}
-	if it.old, err = t.damagedRecord(it.dbKey); err != nil {
+	it = &item{key: k, dbKey: AppendKey(nil, k), exists: true}
+	if it.old, err = t.readQuarantinedRecord(it.dbKey); err != nil {
 		return nil, err
 	}
 	it.new = it.old
 	return it, nil
 }
 
-// loadForBatch is loadAllowDamaged for a batch that may change an item more than once. seen holds
+// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen holds
 // the items that are already loaded, whose staged changes the database does not show yet. seen is
 // nil for a single-item batch.
 func (t *itemTable) loadForBatch(seen map[string]*item, k Key, read readFunc) (*item, error) {
@@ -136,22 +136,22 @@ func (t *itemTable) loadForBatch(seen map[string]*item, k Key, read readFunc) (*
 		return nil, err
 	}
 	if seen == nil {
-		return t.loadAllowDamaged(k, read)
+		return t.loadAllowQuarantined(k, read)
 	}
 	key := string(AppendKey(nil, k))
 	if it := seen[key]; it != nil {
 		return it, nil
 	}
-	it, err := t.loadAllowDamaged(k, read)
+	it, err := t.loadAllowQuarantined(k, read)
 	if err == nil {
 		seen[key] = it
 	}
 	return it, err
 }
 
-// damagedRecord reads a possibly quarantined record. It bypasses the cache, which holds no such
+// readQuarantinedRecord reads a possibly quarantined record. It bypasses the cache, which holds no such
 // records.
-func (t *itemTable) damagedRecord(dbKey []byte) (record, error) {
+func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
 	value, err := t.engine.read(dbKey)
 	if err != nil || value == nil {
 		return record{}, err
@@ -183,27 +183,27 @@ type Repair struct {
 // Call Repair only after all other owners have responded, or on an operator's decision. If Repair
 // is called earlier, a write that this node acknowledged might survive only on an owner that was
 // not asked, and quorum reads that include this node would miss it.
-func (q *Quarantine) Repair(ctx context.Context, m Repair) (mended bool, err error) {
+func (q *Quarantine) Repair(ctx context.Context, m Repair) (repaired bool, err error) {
 	if err := m.Key.Validate(); err != nil {
 		return false, err
 	}
 	err = q.engine.commitSync(ctx, func() (c *commit, err error) {
 		c, err = q.applyRepair(&m)
-		mended = c != nil
+		repaired = c != nil
 		return c, err
 	}, stripeIndex(m.Key.Token))
-	return mended, err
+	return repaired, err
 }
 
 func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
-	it, err := q.items.loadAllowDamaged(m.Key, q.engine.read)
-	if err != nil || !it.old.damaged {
+	it, err := q.items.loadAllowQuarantined(m.Key, q.engine.read)
+	if err != nil || !it.old.quarantined {
 		return nil, err
 	}
-	it.new.state, it.new.damaged = causal.Merge(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
-	it.process = q.engine.boot // backups omitted the item while it was quarantined
+	it.new.state, it.new.quarantined = causal.Merge(m.Policy, it.old.state, m.State).WithoutWatermarks(), false
+	it.processID = q.engine.processID // backups omitted the item while it was quarantined
 	if m.Policy == causal.Linear {
-		it.new.late = len(it.new.state.Versions) > 0
+		it.new.unvoted = len(it.new.state.Versions) > 0
 		err := errors.Join(q.engine.upgradeFormatForLinearizable(), q.promises.load(it),
 			q.promises.promiseAboveAllClocks(it))
 		if err != nil {
@@ -213,7 +213,7 @@ func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
 	if n := len(it.new.state.Versions); n > causal.MaxVersions {
 		return nil, &LimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
-	remove := len(it.new.targets) == 0 && (m.Drop || len(it.new.state.Versions) == 0)
+	remove := len(it.new.hintTargets) == 0 && (m.Drop || len(it.new.state.Versions) == 0)
 	if !remove {
 		if err := q.engine.space.admit(it.newSize()); err != nil {
 			return nil, err
@@ -222,15 +222,15 @@ func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
 	return q.items.writeItem(it, nil, remove, true)
 }
 
-// LeafDamaged reports whether the given buckets have a quarantined item in the Merkle leaves first
+// HasQuarantinedItems reports whether the given buckets have a quarantined item in the Merkle leaves first
 // through last.
-func (mt *MerkleTrees) LeafDamaged(buckets []uint64, first, last int) (found bool, err error) {
+func (mt *MerkleTrees) HasQuarantinedItems(buckets []uint64, first, last int) (found bool, err error) {
 	if err := mt.engine.enter(); err != nil {
 		return false, err
 	}
 	defer mt.engine.ops.exit()
 	for _, bucket := range buckets {
-		lower, upper := LeafRange{Bucket: bucket, First: first, Last: last}.bounds(damagedPrefix)
+		lower, upper := LeafRange{Bucket: bucket, First: first, Last: last}.bounds(quarantineIndexPrefix)
 		if found, err = mt.engine.hasKeys(lower, upper); found || err != nil {
 			return found, err
 		}

@@ -60,7 +60,7 @@ func (s *testStore) wantNoVote(t testing.TB, k Key) {
 func (s *testStore) wantCounted(t testing.TB, damaged int) {
 	t.Helper()
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
-	if err != nil || found.Corrected != 0 || found.Corrupt != 0 || found.Damaged != damaged {
+	if err != nil || found.CorrectedLeaves != 0 || found.CorruptItems != 0 || found.QuarantinedItems != damaged {
 		t.Fatalf("recount: %+v, %v; want %d damaged and nothing wrong", found, err, damaged)
 	}
 }
@@ -246,14 +246,14 @@ func TestQuarantineRestoresFromCache(t *testing.T) {
 	must(t, err)
 	found, _, _, err := s.MerkleTrees().Scrub(context.Background(),
 		ScrubPosition{Bucket: k.Bucket, Leaf: LeafOf(k.Token)}, noDelay)
-	if err != nil || found.Corrupt != 1 || found.Corrected != 1 {
+	if err != nil || found.CorruptItems != 1 || found.CorrectedLeaves != 1 {
 		t.Fatalf("%+v, %v", found, err)
 	}
 	if n := s.quarantineCorrupt(t); n != 0 {
 		t.Errorf("%d records damaged", n)
 	}
-	s.engine.cache.beginWrite(&batch{invalidateAll: true})
-	s.engine.cache.endWrite(&batch{invalidateAll: true}, false)
+	s.engine.cache.beginWrite(&batch{invalidatesWholeCache: true})
+	s.engine.cache.endWrite(&batch{invalidatesWholeCache: true}, false)
 	wantValues(t, s.get(t, k), "x")
 	s.checkTrees(t)
 	s.wantCounted(t, 0)
@@ -283,7 +283,7 @@ func TestQuarantineInvalidKey(t *testing.T) {
 func TestQuarantineIsBounded(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
-	s.quarantine.saved.limit = 8 << 10
+	s.quarantine.savedRecords.maxBytes = 8 << 10
 	ctx := context.Background()
 	damage := func(name string, size int) {
 		t.Helper()
@@ -314,7 +314,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 	}
 	mustClose(t, s)
 	s = open(t, fs)
-	s.quarantine.saved.limit = 8 << 10
+	s.quarantine.savedRecords.maxBytes = 8 << 10
 	damage("4", 1500)
 	if got := names(); !slices.Equal(got, []string{"2", "3", "4"}) {
 		t.Errorf("kept after a restart: %q", got)
@@ -372,21 +372,21 @@ func TestScrub(t *testing.T) {
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(7, "20", "")))
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(37, "21", "")))
 	must(t, s.engine.db.Flush())
-	miscounted := treeKeyForItem(AppendKey(nil, bucketKey(7, "40", "")))
-	s.engine.leaves.set(miscounted, s.engine.leaves.get(miscounted).plus(Leaf{Items: 1}))
+	miscounted := leafIDForItem(AppendKey(nil, bucketKey(7, "40", "")))
+	s.engine.merkleLeaves.set(miscounted, s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1}))
 	var all RecountStats
 	var read int
-	progress := ScrubProgress{Started: start, Since: start - 5, Ended: start - 1}
+	progress := ScrubProgress{CurrentStartMillis: start, LastStartMillis: start - 5, LastEndMillis: start - 1}
 	for steps := 0; ; steps++ {
-		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.At, func(n int) error { read += n; return nil })
+		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.Position, func(n int) error { read += n; return nil })
 		must(t, err)
 		all = all.plus(found)
 		if !more {
 			break
 		}
-		progress.At = next
+		progress.Position = next
 		if steps%100 == 0 {
-			must(t, s.MerkleTrees().SaveScrub(progress))
+			must(t, s.MerkleTrees().SaveScrubProgress(progress))
 			mustClose(t, s)
 			s = open(t, fs)
 			again, err := s.MerkleTrees().ScrubProgress()
@@ -399,7 +399,7 @@ func TestScrub(t *testing.T) {
 		}
 	}
 	// The two that are damaged leave their leaves wrong, beside the one that was.
-	if all.Items != items || all.Corrupt != 2 || read < items*50 {
+	if all.Items != items || all.CorruptItems != 2 || read < items*50 {
 		t.Errorf("%+v, %d bytes", all, read)
 	}
 	s.quarantineCorrupt(t)
@@ -461,7 +461,7 @@ type Quarantined struct{ Key, Value []byte }
 // quarantined visits the saved bytes of quarantined records, by bucket and then oldest first. visit
 // must not retain them.
 func (s *testStore) quarantined(visit func(Quarantined) error) error {
-	return s.engine.each([]byte{quarantinePrefix}, []byte{quarantinePrefix + 1}, func(key, value []byte) (bool, error) {
+	return s.engine.forEachRecord([]byte{quarantinePrefix}, []byte{quarantinePrefix + 1}, func(key, value []byte) (bool, error) {
 		q, err := decodeQuarantined(key, value)
 		if err != nil {
 			return false, &CorruptError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}

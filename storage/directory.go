@@ -92,7 +92,7 @@ func (d *directory) loadIdentity(o Options) error {
 	if err != nil {
 		return fmt.Errorf("storage: failed to generate a node id: %w", err)
 	}
-	return d.write(identityRecord{Identity: Identity{Format: plainFormat, NodeID: NodeID(id), Name: o.Name}})
+	return d.write(identityRecord{Identity: Identity{Format: initialDirFormat, NodeID: NodeID(id), Name: o.Name}})
 }
 
 // checkExists returns an error if the database directory was deleted or moved. Open files would

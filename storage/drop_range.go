@@ -12,11 +12,11 @@ const dropItemBatchSize = 128
 
 // DropStats is the result of DropRange.
 type DropStats struct {
-	Items int
-	// Skipped counts the items that were kept because they have hints or are unreadable. A later
+	DroppedItems int
+	// SkippedItems counts the items that were kept because they have hints or are unreadable. A later
 	// call drops them after handoff or repair.
-	Skipped int
-	Bytes   int64
+	SkippedItems int
+	BytesRead    int64
 }
 
 // DropRange removes the items of the given buckets in the Merkle leaves first through last, in
@@ -42,7 +42,7 @@ func (s *Store) DropRange(
 			if keys, lower, read, err = s.nextKeyBatch(lower, upper); err != nil {
 				return stats, err
 			}
-			stats.Bytes += int64(read)
+			stats.BytesRead += int64(read)
 			if err := s.dropKeys(ctx, keys, canDrop, &stats); err != nil {
 				return stats, err
 			}
@@ -60,7 +60,7 @@ var ErrDropCanceled = errors.New("storage: the token range is still needed and c
 // nextKeyBatch returns one batch of keys in [lower, upper), the key at which to resume (nil at the
 // end), and the total size of the records.
 func (s *Store) nextKeyBatch(lower, upper []byte) (keys [][]byte, next []byte, size int, err error) {
-	err = s.engine.eachSize(lower, upper, func(key []byte, value int) (bool, error) {
+	err = s.engine.forEachValueSize(lower, upper, func(key []byte, value int) (bool, error) {
 		if len(keys) == dropItemBatchSize {
 			next = slices.Clone(key)
 			return false, nil
@@ -78,7 +78,7 @@ func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool
 	for _, key := range keys {
 		k, err := DecodeKey(key)
 		if err != nil { // a scrub will quarantine the record
-			stats.Skipped++
+			stats.SkippedItems++
 			continue
 		}
 		itemKeys = append(itemKeys, k)
@@ -87,7 +87,7 @@ func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool
 		return nil
 	}
 	stripes := sortedStripes(len(itemKeys), func(i int) uint64 { return itemKeys[i].Token })
-	if err := s.engine.lock(ctx, stripes...); err != nil {
+	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
 		return err
 	}
 	defer s.engine.stripes.unlock(stripes...)
@@ -99,17 +99,17 @@ func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool
 	read, closeReader := s.engine.newBatchReader(len(itemKeys), func(i int) *Key { return &itemKeys[i] })
 	defer closeReader()
 	for _, k := range itemKeys {
-		it, err := s.items.loadAllowDamaged(k, read)
+		it, err := s.items.loadAllowQuarantined(k, read)
 		switch {
 		case errors.As(err, new(*CorruptError)):
-			stats.Skipped++
+			stats.SkippedItems++
 			continue
 		case err != nil:
 			return errors.Join(err, b.Close())
-		case !it.found:
+		case !it.exists:
 			continue
-		case it.old.damaged || len(it.old.targets) > 0:
-			stats.Skipped++
+		case it.old.quarantined || len(it.old.hintTargets) > 0:
+			stats.SkippedItems++
 			continue
 		}
 		if err := s.items.stage(b, it, nil, true); err != nil {
@@ -123,6 +123,6 @@ func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool
 	if _, err := s.engine.apply(b, false, stripes...); err != nil {
 		return err
 	}
-	stats.Items += dropped
+	stats.DroppedItems += dropped
 	return nil
 }

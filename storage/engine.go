@@ -29,18 +29,18 @@ type engine struct {
 	clock        atomic.Pointer[causal.Clock]
 	hlcBound     monotonicValue // durable upper bound on the clock's timestamps
 
-	// boot is this process's random ID. A record stores it next to its actor (version vector ID),
+	// processID is this process's random ID. A record stores it next to its actor (version vector ID),
 	// so that a later process knows not to reuse that actor. See Actors.assignActor.
-	boot        uint64
+	processID   uint64
 	randMu      sync.Mutex
 	stripes     *stripes
 	corruptKeys *corruptKeySet
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
-	cache    *itemCache
-	leaves   *leafIndex
-	segments *SegmentLog
-	position *LogPosition
+	cache        *itemCache
+	merkleLeaves *leafIndex
+	segments     *SegmentLog
+	logPosition  *LogPosition
 
 	ops            opTracker
 	commits        chan *commit
@@ -58,11 +58,11 @@ func openEngine(o Options) (*engine, error) {
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
 		stripes: newStripes(), corruptKeys: newCorruptKeySet(),
-		cache: newCache(o.ItemCacheBytes), leaves: newLeafIndex(),
+		cache: newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), commits: make(chan *commit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
 	}
-	e.segments, e.position = newSegmentLog(e), &LogPosition{engine: e}
+	e.segments, e.logPosition = newSegmentLog(e), &LogPosition{engine: e}
 	reportsDiskUsage := e.space.start()
 	err = e.openDatabase()
 	if err != nil && !dir.identity.Load().Ready {
@@ -188,11 +188,11 @@ func (e *engine) randomUint64() (uint64, error) {
 // item is stored. Older releases would treat such items as corrupt, so they must refuse the
 // directory instead.
 func (e *engine) upgradeFormatForLinearizable() error {
-	if e.dir.identity.Load().Format >= linearFormat {
+	if e.dir.identity.Load().Format >= linearizableDirFormat {
 		return nil
 	}
 	return e.dir.update(func(r *identityRecord) error {
-		r.Format = max(r.Format, linearFormat)
+		r.Format = max(r.Format, linearizableDirFormat)
 		return nil
 	})
 }
@@ -205,8 +205,8 @@ func (e *engine) enter() error {
 	return e.ops.enter()
 }
 
-// lock acquires the latches of the given stripes, unless ctx has ended or the store has failed.
-func (e *engine) lock(ctx context.Context, indexes ...int) error {
+// lockStripes acquires the latches of the given stripes, unless ctx has ended or the store has failed.
+func (e *engine) lockStripes(ctx context.Context, indexes ...int) error {
 	if err := ctx.Err(); err != nil {
 		return err // do not start an operation after its deadline
 	}
@@ -225,11 +225,11 @@ func (e *engine) lock(ctx context.Context, indexes ...int) error {
 // TTL update (causal.Touch) is stored. Older releases would treat such a record as corrupt, so they
 // must refuse the directory instead.
 func (e *engine) upgradeFormatForTTLUpdates(state causal.State) error {
-	if state.LastTouched() == 0 || e.dir.identity.Load().Format >= touchFormat {
+	if state.LastTouched() == 0 || e.dir.identity.Load().Format >= ttlUpdateDirFormat {
 		return nil
 	}
 	return e.dir.update(func(r *identityRecord) error {
-		r.Format = max(r.Format, touchFormat)
+		r.Format = max(r.Format, ttlUpdateDirFormat)
 		return nil
 	})
 }

@@ -15,14 +15,14 @@ var (
 	ErrFailed = errors.New("storage: the store has failed")
 	// ErrLocked matches every *LockedError.
 	ErrLocked = errors.New("storage: the data directory is in use by another process")
-	// ErrTooOld matches every *TooOldError and ErrEvicted.
+	// ErrTooOld matches every *TooOldError and ErrRequestIDEvicted.
 	ErrTooOld = errors.New("storage: the request id is too old")
 	// ErrLateWrite matches every *LateWriteError.
 	ErrLateWrite = errors.New("storage: the write arrived too late")
 	// ErrDiskFull matches every *DiskFullError.
 	ErrDiskFull = errors.New("storage: the disk is full")
-	// ErrNoVote matches every *NoVoteError.
-	ErrNoVote = errors.New("storage: the replica is excluded from quorums")
+	// ErrExcludedFromQuorum matches every *ExcludedFromQuorumError.
+	ErrExcludedFromQuorum = errors.New("storage: the replica is excluded from quorums")
 	// ErrNoClock is returned by a write that needs a clock before UseClock has been called.
 	ErrNoClock = errors.New("storage: no clock is set; call UseClock before the first write")
 )
@@ -64,15 +64,15 @@ func (e *LockedError) Is(target error) bool { return target == ErrLocked }
 
 // FormatError indicates that a directory has a newer format than this binary supports.
 type FormatError struct {
-	Path  string
-	Found uint64 // the directory's format
-	Known uint64 // the newest format that this binary reads
+	Path         string
+	Found        uint64 // the directory's format
+	MaxSupported uint64 // the newest format that this binary reads
 }
 
 func (e *FormatError) Error() string {
 	return fmt.Sprintf(
 		"storage: %s has format %d, but this version supports only formats up to %d; use the Starling version that wrote the data, or a newer version",
-		e.Path, e.Found, e.Known)
+		e.Path, e.Found, e.MaxSupported)
 }
 
 // IdentityError indicates that the identity file is corrupt or does not match the database.
@@ -167,10 +167,10 @@ func (e *LimitError) Error() string {
 		e.Value, e.What, e.Limit)
 }
 
-// ErrEvicted is returned for a request ID that may have been evicted from the causal history of a
+// ErrRequestIDEvicted is returned for a request ID that may have been evicted from the causal history of a
 // frequently overwritten item. The store cannot determine whether such a request was already
 // applied.
-var ErrEvicted = fmt.Errorf(
+var ErrRequestIDEvicted = fmt.Errorf(
 	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
 	ErrTooOld)
 
@@ -205,40 +205,40 @@ func (e *LateWriteError) Error() string {
 // Is reports true for ErrLateWrite.
 func (e *LateWriteError) Is(target error) bool { return target == ErrLateWrite }
 
-// NoVoteError indicates that this replica of a linearizable item is excluded from quorums, because
+// ExcludedFromQuorumError indicates that this replica of a linearizable item is excluded from quorums, because
 // it may have lost its Paxos promises.
-type NoVoteError struct{ Err error }
+type ExcludedFromQuorumError struct{ Err error }
 
-func (e *NoVoteError) Error() string {
+func (e *ExcludedFromQuorumError) Error() string {
 	return fmt.Sprintf("storage: this node's replica of the item is excluded from quorums: %v", e.Err)
 }
 
 // Unwrap returns the reason for the exclusion.
-func (e *NoVoteError) Unwrap() error { return e.Err }
+func (e *ExcludedFromQuorumError) Unwrap() error { return e.Err }
 
-// Is reports true for ErrNoVote.
-func (e *NoVoteError) Is(target error) bool { return target == ErrNoVote }
+// Is reports true for ErrExcludedFromQuorum.
+func (e *ExcludedFromQuorumError) Is(target error) bool { return target == ErrExcludedFromQuorum }
 
 var errRebuilding = errors.New("the partition is being rebuilt")
 
-// HintBudgetError indicates that storing an item on behalf of the unavailable owner Target would
+// HintQuotaError indicates that storing an item on behalf of the unavailable owner Target would
 // exceed a hint quota.
-type HintBudgetError struct {
-	Target NodeID
-	Need   int64 // bytes that the hint would add
-	Used   int64 // bytes already charged to the exceeded quota
-	Limit  int64
-	Total  bool // the node-wide quota was exceeded, rather than the target's
+type HintQuotaError struct {
+	Target      NodeID
+	NeededBytes int64 // bytes that the hint would add
+	UsedBytes   int64 // bytes already charged to the exceeded quota
+	Limit       int64
+	NodeWide    bool // the node-wide quota was exceeded, rather than the target's
 }
 
-func (e *HintBudgetError) Error() string {
+func (e *HintQuotaError) Error() string {
 	scope := fmt.Sprintf("for node %x", e.Target)
-	if e.Total {
+	if e.NodeWide {
 		scope = "on this node"
 	}
 	return fmt.Sprintf(
 		"storage: the hint quota %s is exhausted: %d more bytes are needed, and %d of %d bytes are in use",
-		scope, e.Need, e.Used, e.Limit)
+		scope, e.NeededBytes, e.UsedBytes, e.Limit)
 }
 
 // DiskFullError indicates that a write was rejected, without effect, because free disk space is

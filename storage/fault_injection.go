@@ -23,7 +23,7 @@ func (f *FaultInjector) InjectLoss(ctx context.Context, k Key, keepLeaf bool) er
 	stripe := stripeIndex(k.Token)
 	return f.engine.commitSync(ctx, func() (*commit, error) {
 		it, err := f.items.load(k, f.engine.read)
-		if err != nil || !it.found {
+		if err != nil || !it.exists {
 			return nil, err
 		}
 		b := f.engine.newBatch()
@@ -31,7 +31,7 @@ func (f *FaultInjector) InjectLoss(ctx context.Context, k Key, keepLeaf bool) er
 			return nil, errors.Join(err, b.Close())
 		}
 		if keepLeaf {
-			b.leaves = nil
+			b.leafChanges = nil
 		}
 		return f.engine.apply(b, true, stripe)
 	}, stripe)
@@ -40,20 +40,20 @@ func (f *FaultInjector) InjectLoss(ctx context.Context, k Key, keepLeaf bool) er
 // InjectCorruption flips a bit in an item's record, in a way that neither Pebble's block checksums
 // nor the item's Merkle leaf can detect. It is for tests and drills of corruption detection.
 func (f *FaultInjector) InjectCorruption(ctx context.Context, k Key) error {
-	_, err := f.damageIf(ctx, k, func([]byte) bool { return true })
+	_, err := f.corruptIf(ctx, k, func([]byte) bool { return true })
 	return err
 }
 
 // InjectCorruptionIf is like InjectCorruption, but acts only if the item's state has the digest
 // want, typically a state that other replicas are known to hold. It reports whether it did.
 func (f *FaultInjector) InjectCorruptionIf(ctx context.Context, k Key, want causal.Digest) (bool, error) {
-	return f.damageIf(ctx, k, func(value []byte) bool {
+	return f.corruptIf(ctx, k, func(value []byte) bool {
 		r, err := decodeRecord(AppendKey(nil, k), value)
-		return err == nil && !r.damaged && r.state.Digest() == want
+		return err == nil && !r.quarantined && r.state.Digest() == want
 	})
 }
 
-func (f *FaultInjector) damageIf(ctx context.Context, k Key, match func(value []byte) bool) (done bool, err error) {
+func (f *FaultInjector) corruptIf(ctx context.Context, k Key, match func(value []byte) bool) (done bool, err error) {
 	if err := k.Validate(); err != nil {
 		return false, err
 	}
@@ -66,8 +66,8 @@ func (f *FaultInjector) damageIf(ctx context.Context, k Key, match func(value []
 		done = true
 		value[len(value)-1] ^= 1
 		b := f.engine.newBatch()
-		b.changes = append(b.changes, recordChange{
-			stripe: stripe, skipCache: true, cacheEntry: cacheEntry{block: key, keySize: len(key)},
+		b.recordChanges = append(b.recordChanges, recordChange{
+			stripe: stripe, skipCache: true, cacheEntry: cacheEntry{keyAndRecord: key, keySize: len(key)},
 		})
 		if err := b.Set(key, value, nil); err != nil {
 			return nil, errors.Join(err, b.Close())
@@ -84,5 +84,5 @@ func (f *FaultInjector) InjectLeafError(ctx context.Context, bucket uint64, leaf
 		return err
 	}
 	defer f.engine.ops.exit()
-	return f.trees.correctLeaf(ctx, treeKey{bucket, uint16(leaf)}, Leaf{}.minus(delta))
+	return f.trees.correctLeaf(ctx, leafID{bucket, uint16(leaf)}, Leaf{}.minus(delta))
 }

@@ -23,12 +23,12 @@ func TestMiscount(t *testing.T) {
 	mustClose(t, s)
 	s = open(t, fs)
 	defer mustClose(t, s)
-	if got := s.storedLeaves()[treeKeyForItem(AppendKey(nil, k))]; got != right[treeKeyForItem(AppendKey(nil,
+	if got := s.storedLeaves()[leafIDForItem(AppendKey(nil, k))]; got != right[leafIDForItem(AppendKey(nil,
 		k))].plus(by) {
 		t.Errorf("the leaf is %+v", got)
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay)
-	if err != nil || found.Corrected != 2 {
+	if err != nil || found.CorrectedLeaves != 2 {
 		t.Errorf("recount: %+v, %v; want 2 wrong leaves", found, err)
 	}
 	s.checkTrees(t)

@@ -27,7 +27,7 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 // Read returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no limit.
 // In a linearizable bucket, unvoted reports that this node stored the state without accepting it in
 // Paxos, so it does not count as a vote.
-func (s *Store) Read(k Key, maxBytes int) (state causal.State, late bool, c Commit, err error) {
+func (s *Store) Read(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return state, false, c, err
 	}
@@ -36,11 +36,11 @@ func (s *Store) Read(k Key, maxBytes int) (state causal.State, late bool, c Comm
 	}
 	defer s.engine.ops.exit()
 	r, c, err := s.items.readRecord(k, func(key []byte) ([]byte, error) { return s.engine.readUpTo(key, maxBytes) })
-	return r.state, r.late, c, err
+	return r.state, r.unvoted, c, err
 }
 
 // Digest is like Read, but returns only the digest of the state.
-func (s *Store) Digest(k Key) (digest causal.Digest, late bool, c Commit, err error) {
+func (s *Store) Digest(k Key) (digest causal.Digest, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return digest, false, c, err
 	}
@@ -48,8 +48,8 @@ func (s *Store) Digest(k Key) (digest causal.Digest, late bool, c Commit, err er
 		return digest, false, c, err
 	}
 	defer s.engine.ops.exit()
-	digest, late, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), s.engine.view)
-	return digest, late, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
+	digest, unvoted, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), s.engine.viewValue)
+	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
 }
 
 // Cached is like Read, but uses only the item cache and also returns the digest. With digestOnly,
@@ -62,7 +62,7 @@ func (s *Store) Cached(k Key, digestOnly bool) (state causal.State, digest causa
 	defer s.engine.ops.exit()
 	key := AppendKey(make([]byte, 0, 128), k)
 	ent, _, ok := s.engine.cache.get(stripeIndex(k.Token), key, digestOnly)
-	if ok = ok && !ent.late(); !ok || digestOnly {
+	if ok = ok && !ent.unvoted(); !ok || digestOnly {
 		return state, ent.digest, s.engine.pendingCommit(k), ok
 	}
 	r, err := decodeItem(key, ent.value())
@@ -73,5 +73,5 @@ func (s *Store) Cached(k Key, digestOnly bool) (state causal.State, digest causa
 // the commit before exposing the data. A commit is registered before its writes become visible, so
 // the wait covers every synced write that the read saw.
 func (e *engine) pendingCommit(k Key) Commit {
-	return Commit{engine: e, c: e.stripes[stripeIndex(k.Token)].pending.Load()}
+	return Commit{engine: e, c: e.stripes[stripeIndex(k.Token)].lastSyncCommit.Load()}
 }

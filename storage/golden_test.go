@@ -12,14 +12,14 @@ import (
 // reads the old one.
 func TestGolden(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
-	r := record{boot: 1, actor: 2, targets: []hintTarget{{node: node(9), kind: kindReference, since: 3, epoch: 300}}}
+	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindReference, createdAt: 3, epoch: 300}}}
 	r.state = causal.State{Versions: []causal.Version{{
 		Dot:       causal.Dot{Actor: 2, HLC: 7},
 		RequestID: causal.RequestID{1},
 		Value:     []byte("value"),
 	}}}
-	late := record{late: true, state: causal.State{Versions: []causal.Version{{
-		Dot: causal.Dot{Actor: 2, HLC: 7}, Tombstone: true, Order: &causal.Order{Ballot: causal.Ballot{Number: 3,
+	late := record{unvoted: true, state: causal.State{Versions: []causal.Version{{
+		Dot: causal.Dot{Actor: 2, HLC: 7}, Tombstone: true, Paxos: &causal.PaxosMeta{Ballot: causal.Ballot{Number: 3,
 			Actor: 4}},
 	}}}}
 	dbKey, hint := AppendKey(nil, k), appendHintKey(nil, node(9), 3, k)
@@ -31,7 +31,7 @@ func TestGolden(t *testing.T) {
 		"record": {appendRecord(nil, dbKey, &r), "010d133bfe00000000000000010000000000000002" +
 			"0109000000000000000000000000000009020000000000000003ac02" +
 			"0100010200000000000000020000000000000007010000000000000000000000000000000576616c7565"},
-		"damaged record": {appendRecord(nil, dbKey, &record{damaged: true}),
+		"damaged record": {appendRecord(nil, dbKey, &record{quarantined: true}),
 			"02858ce67b0000000000000000000000000000000000010000"},
 		"late record": {appendRecord(nil, dbKey, &late), "03267445db000000000000000000000000000000000001000111000000000000000200000000000000070000000000000003" +
 			"000000000000000400000000000000000000000000000000000000000000000000"},

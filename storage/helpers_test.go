@@ -183,13 +183,13 @@ func node(b byte) NodeID { return NodeID{0: b, 15: b} }
 func (s *testStore) raw(t testing.TB, key, value []byte) {
 	t.Helper()
 	b := s.engine.newBatch()
-	b.invalidateAll = true
+	b.invalidatesWholeCache = true
 	if err := b.Set(key, value, nil); err != nil {
 		t.Fatal(err)
 	}
 	c, err := s.engine.apply(b, true, metaStripe)
 	if err == nil {
-		err = s.engine.await(context.Background(), c)
+		err = s.engine.awaitCommit(context.Background(), c)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -198,6 +198,6 @@ func (s *testStore) raw(t testing.TB, key, value []byte) {
 
 // SettleHint settles one hint.
 func (s *testStore) SettleHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
-	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, Sent: sent, Drop: drop}})
+	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, Drop: drop}})
 	return done[0], errs[0]
 }

@@ -8,8 +8,8 @@ import (
 
 // HintAck records that a hint's target has durably stored the state with the digest SentDigest.
 type HintAck struct {
-	Hint Hint
-	Sent causal.Digest
+	Hint       Hint
+	SentDigest causal.Digest
 	// Drop removes the item once no node is left to hand it off to. Set it if this node is not an
 	// owner.
 	Drop bool
@@ -55,19 +55,19 @@ func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, e
 			// This batch may already have deleted the hint, which the database does not show yet.
 			return true, nil
 		}
-		if it.old.damaged {
+		if it.old.quarantined {
 			// The record is quarantined, so its original hint targets are unknown. Keep the hint.
 			return false, &CorruptError{Key: it.dbKey, What: "item", Err: errQuarantined}
 		}
 		it.dirty = true
 		return true, hs.deleteOrphan(b, h)
 	}
-	if it.old.state.Digest() != ack.Sent {
+	if it.old.state.Digest() != ack.SentDigest {
 		return false, nil
 	}
 	before := it.new
 	it.removeHintTarget(h.Target)
-	drop := ack.Drop && len(it.new.targets) == 0 && !it.new.damaged
+	drop := ack.Drop && len(it.new.hintTargets) == 0 && !it.new.quarantined
 	if !drop { // dropping a record frees space, so skip the disk space check
 		if err := hs.engine.space.admitUsingReserve(it.newSize()); err != nil {
 			it.new = before
@@ -84,7 +84,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, e
 // deleteOrphan deletes a hint that no record refers to, if the hint exists. A crash during
 // DropBucket can leave such hints.
 func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
-	key := appendHintKey(nil, h.Target, h.Since, h.Key)
+	key := appendHintKey(nil, h.Target, h.CreatedAt, h.Key)
 	value, err := hs.engine.read(key)
 	if err != nil || value == nil {
 		return err
@@ -93,6 +93,6 @@ func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	if err != nil {
 		return &CorruptError{Key: key, What: "hint", Err: err}
 	}
-	hs.items.ledger.apply(ledgerEntry{target: h.Target, items: -1, bytes: -stored.Bytes})
+	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: -1, bytes: -stored.QuotaBytes})
 	return b.Delete(key, nil)
 }

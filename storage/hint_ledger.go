@@ -7,32 +7,32 @@ import (
 	"sync"
 )
 
-// hintLedger tracks the number of hints and their size against the hint quota for each target. It
+// hintUsage tracks the number of hints and their size against the hint quota for each target. It
 // is not persisted; Open rebuilds it from the stored hints.
-type hintLedger struct {
-	maxBytesPerTarget, limit int64
+type hintUsage struct {
+	maxBytesPerTarget, maxTotalBytes int64
 
-	mu      sync.Mutex // never held across I/O
-	targets map[NodeID]HintStats
-	total   int64
+	mu         sync.Mutex // never held across I/O
+	targets    map[NodeID]HintStats
+	totalBytes int64
 }
 
-// ledgerEntry is a change to the hint count and byte total of one target node. If enforceQuota is
+// hintUsageDelta is a change to the hint count and byte total of one target node. If enforceQuota is
 // set and the entry would exceed a quota, tryApply rejects it and all accompanying entries.
-type ledgerEntry struct {
+type hintUsageDelta struct {
 	target       NodeID
 	items        int64
 	bytes        int64
 	enforceQuota bool
 }
 
-func newHintLedger(perTarget, limit int64) *hintLedger {
-	return &hintLedger{maxBytesPerTarget: perTarget, limit: limit, targets: make(map[NodeID]HintStats)}
+func newHintUsage(perTarget, limit int64) *hintUsage {
+	return &hintUsage{maxBytesPerTarget: perTarget, maxTotalBytes: limit, targets: make(map[NodeID]HintStats)}
 }
 
 // tryApply applies all entries or none. The caller holds the latches of the affected records and
 // commits its batch next. A failed commit fails the store, so entries never need a rollback.
-func (l *hintLedger) tryApply(entries []ledgerEntry) error {
+func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	growth := int64(0)
@@ -42,10 +42,10 @@ func (l *hintLedger) tryApply(entries []ledgerEntry) error {
 		}
 		growth += e.bytes
 		if used := l.targets[e.target].Bytes; used+e.bytes > l.maxBytesPerTarget {
-			return &HintBudgetError{Target: e.target, Need: e.bytes, Used: used, Limit: l.maxBytesPerTarget}
+			return &HintQuotaError{Target: e.target, NeededBytes: e.bytes, UsedBytes: used, Limit: l.maxBytesPerTarget}
 		}
-		if l.total+growth > l.limit {
-			return &HintBudgetError{Target: e.target, Need: growth, Used: l.total, Limit: l.limit, Total: true}
+		if l.totalBytes+growth > l.maxTotalBytes {
+			return &HintQuotaError{Target: e.target, NeededBytes: growth, UsedBytes: l.totalBytes, Limit: l.maxTotalBytes, NodeWide: true}
 		}
 	}
 	for _, e := range entries {
@@ -55,24 +55,24 @@ func (l *hintLedger) tryApply(entries []ledgerEntry) error {
 }
 
 // apply applies an entry without checking the quotas.
-func (l *hintLedger) apply(e ledgerEntry) {
+func (l *hintUsage) apply(e hintUsageDelta) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.add(e)
 }
 
-func (l *hintLedger) add(e ledgerEntry) {
+func (l *hintUsage) add(e hintUsageDelta) {
 	a := l.targets[e.target]
 	a.Target, a.Items, a.Bytes = e.target, a.Items+e.items, a.Bytes+e.bytes
 	l.targets[e.target] = a
 	if a.Items == 0 {
 		delete(l.targets, e.target)
 	}
-	l.total += e.bytes
+	l.totalBytes += e.bytes
 }
 
 // snapshot returns the totals of each target, sorted by node ID.
-func (l *hintLedger) snapshot() []HintStats {
+func (l *hintUsage) snapshot() []HintStats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.SortedFunc(maps.Values(l.targets), func(a, b HintStats) int {

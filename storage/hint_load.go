@@ -5,23 +5,23 @@ import (
 	"slices"
 )
 
-// loadLedger rebuilds the in-memory hint count and size of each target during Open. It restores an
+// loadUsage rebuilds the in-memory hint count and size of each target during Open. It restores an
 // undecodable hint from the item's record, which contains all of the hint's data.
-func (hs *HintStore) loadLedger() error {
-	return hs.engine.each([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, value []byte) (bool, error) {
+func (hs *HintStore) loadUsage() error {
+	return hs.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, value []byte) (bool, error) {
 		h, err := decodeHint(key, value)
 		if err != nil {
 			hs.engine.logger.Warn("corrupt hint", "key", key, "error", err)
-			return true, hs.restore(slices.Clone(key))
+			return true, hs.restoreCorruptHint(slices.Clone(key))
 		}
-		hs.items.ledger.apply(ledgerEntry{target: h.Target, items: 1, bytes: h.Bytes})
+		hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: 1, bytes: h.QuotaBytes})
 		return true, nil
 	})
 }
 
-// restore rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch. It
+// restoreCorruptHint rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch. It
 // leaves an unrecoverable hint in place for List to report.
-func (hs *HintStore) restore(key []byte) error {
+func (hs *HintStore) restoreCorruptHint(key []byte) error {
 	h, err := decodeHintKey(key)
 	if err != nil {
 		return nil
@@ -36,9 +36,9 @@ func (hs *HintStore) restore(key []byte) error {
 		return err
 	}
 	b := hs.engine.newBatch()
-	if i, isTarget := it.old.findTarget(h.Target); isTarget && it.old.targets[i].since == h.Since {
-		t := it.old.targets[i]
-		hs.items.ledger.apply(ledgerEntry{
+	if i, isTarget := it.old.findTarget(h.Target); isTarget && it.old.hintTargets[i].createdAt == h.CreatedAt {
+		t := it.old.hintTargets[i]
+		hs.items.hintUsage.apply(hintUsageDelta{
 			target: t.node, items: 1, bytes: hintCharge(t.kind, it.dbKey, it.old.state.Size()),
 		})
 		err = b.Set(key, it.hintValue(key, t, it.old.state), nil)

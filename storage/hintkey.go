@@ -18,13 +18,13 @@ const hintOverheadBytes = 128
 // Hint records that Target lacks the current state of an item.
 type Hint struct {
 	Target NodeID
-	// Since is the time at which the hint was created. Hints are listed in this order.
-	Since causal.HLC
-	Key   Key
+	// CreatedAt is the time at which the hint was created. Hints are listed in this order.
+	CreatedAt causal.HLC
+	Key       Key
 	// Epoch is the oldest ring epoch in which Target missed a write.
 	Epoch uint64
-	// Bytes is the hint's charge against the hint quota.
-	Bytes int64
+	// QuotaBytes is the hint's charge against the hint quota.
+	QuotaBytes int64
 
 	kind hintKind
 }
@@ -46,7 +46,7 @@ func decodeHintKey(b []byte) (Hint, error) {
 	if len(b) < hintKeyPrefixSize+8 || b[0] != hintPrefix {
 		return Hint{}, errors.New("invalid hint key")
 	}
-	h := Hint{Target: NodeID(b[1:17]), Since: causal.HLC(binary.BigEndian.Uint64(b[17:]))}
+	h := Hint{Target: NodeID(b[1:17]), CreatedAt: causal.HLC(binary.BigEndian.Uint64(b[17:]))}
 	var err error
 	h.Key, err = DecodeRangeKey(binary.BigEndian.Uint64(b[hintKeyPrefixSize:]), b[hintKeyPrefixSize+8:])
 	return h, err
@@ -88,19 +88,19 @@ func decodeHint(key, value []byte) (Hint, error) {
 	if charge > 1<<50 || len(b) > 0 {
 		return Hint{}, errors.New("malformed size")
 	}
-	h.Bytes = int64(charge)
+	h.QuotaBytes = int64(charge)
 	return h, nil
 }
 
 // hintBounds returns the key range [start, end) of a target's hints.
 func hintBounds(node NodeID) (start, end []byte) {
 	start = append([]byte{hintPrefix}, node[:]...)
-	return start, successor(start)
+	return start, prefixEnd(start)
 }
 
-// successor returns the smallest key greater than all keys with the given prefix. The prefix must
+// prefixEnd returns the smallest key greater than all keys with the given prefix. The prefix must
 // not consist only of 0xFF bytes; no key in the store starts with 0xFF.
-func successor(prefix []byte) []byte {
+func prefixEnd(prefix []byte) []byte {
 	end := slices.Clone(prefix)
 	for end[len(end)-1] == 0xFF {
 		end = end[:len(end)-1]

@@ -22,8 +22,8 @@ type HintStats struct {
 	Items  int64
 	// Bytes is the total charge against the hint quota.
 	Bytes int64
-	// Oldest is the creation time of the oldest hint.
-	Oldest causal.HLC
+	// OldestCreatedAt is the creation time of the oldest hint.
+	OldestCreatedAt causal.HLC
 }
 
 // Stats returns statistics for each target that has hints, sorted by node ID. It returns nil if
@@ -33,12 +33,12 @@ func (hs *HintStore) Stats() []HintStats {
 		return nil
 	}
 	defer hs.engine.ops.exit()
-	stats := hs.items.ledger.snapshot()
+	stats := hs.items.hintUsage.snapshot()
 	for i := range stats {
 		// Querying the database avoids keeping a sorted list of each target's hints in memory.
-		_ = hs.each(stats[i].Target, nil, func(key, _ []byte) (bool, error) {
+		_ = hs.forEachHint(stats[i].Target, nil, func(key, _ []byte) (bool, error) {
 			h, err := decodeHintKey(key)
-			stats[i].Oldest = h.Since
+			stats[i].OldestCreatedAt = h.CreatedAt
 			return err != nil, nil
 		})
 	}
@@ -57,7 +57,7 @@ func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error)
 	defer hs.engine.ops.exit()
 	var hints []Hint
 	var corrupt []error
-	err := hs.each(target, after, func(key, value []byte) (bool, error) {
+	err := hs.forEachHint(target, after, func(key, value []byte) (bool, error) {
 		key = slices.Clone(key)
 		h, err := decodeHint(key, value)
 		if err != nil {
@@ -76,16 +76,16 @@ func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error)
 // maxCorruptHints is the number of corrupt hints after which List stops scanning.
 const maxCorruptHints = 1000
 
-// each visits the hints of a target, in order.
-func (hs *HintStore) each(target NodeID, after *Hint, visit visitor) error {
+// forEachHint visits the hints of a target, in order.
+func (hs *HintStore) forEachHint(target NodeID, after *Hint, visit visitor) error {
 	lower, upper := hintBounds(target)
 	if after != nil {
-		lower = append(appendHintKey(nil, after.Target, after.Since, after.Key), 0)
+		lower = append(appendHintKey(nil, after.Target, after.CreatedAt, after.Key), 0)
 		if bytes.Compare(lower, upper) >= 0 {
 			return nil
 		}
 	}
-	return hs.engine.each(lower, upper, visit)
+	return hs.engine.forEachRecord(lower, upper, visit)
 }
 
 // State returns the current state of a hint's item, and waits for durability as Store.Get does. It
@@ -99,7 +99,7 @@ func (hs *HintStore) State(ctx context.Context, h Hint) (causal.State, bool, err
 	readErr := err
 	// States that were merged after the item was quarantined must still be handed off.
 	if errors.Is(err, errQuarantined) {
-		r, err = hs.items.damagedRecord(AppendKey(nil, h.Key))
+		r, err = hs.items.readQuarantinedRecord(AppendKey(nil, h.Key))
 		c = hs.engine.pendingCommit(h.Key)
 	}
 	if err == nil {
@@ -111,7 +111,7 @@ func (hs *HintStore) State(ctx context.Context, h Hint) (causal.State, bool, err
 	if _, isTarget := r.findTarget(h.Target); isTarget {
 		return r.state, true, nil
 	}
-	if r.damaged { // the original hint targets are unknown, so keep the hint
+	if r.quarantined { // the original hint targets are unknown, so keep the hint
 		return causal.State{}, false, readErr
 	}
 	return causal.State{}, false, nil
@@ -132,7 +132,7 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 	stripe := stripeIndex(k.Token)
 	return hs.engine.commitSync(ctx, func() (*commit, error) {
 		it, err := hs.items.load(k, hs.engine.read)
-		if err != nil || !it.found {
+		if err != nil || !it.exists {
 			return nil, err
 		}
 		changed, err := it.addHintTarget(target, kindReference, clock.Latest(), epoch)
@@ -159,7 +159,7 @@ func (hs *HintStore) UpTo(
 		return err
 	}
 	defer hs.engine.ops.exit()
-	return hs.engine.each([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, _ []byte) (bool, error) {
+	return hs.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, _ []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		if err != nil {
 			return false, &CorruptError{Key: slices.Clone(key), What: "hint", Err: err}

@@ -36,7 +36,7 @@ func TestHintLifeCycle(t *testing.T) {
 	k := key("a", "1")
 	s.put(t, k, s.write("x"), node(1), node(2))
 	hints := s.hints(t, node(1))
-	if len(hints) != 1 || !reflect.DeepEqual(hints[0].Key, k) || hints[0].Epoch != 5 || hints[0].Bytes <= 0 {
+	if len(hints) != 1 || !reflect.DeepEqual(hints[0].Key, k) || hints[0].Epoch != 5 || hints[0].QuotaBytes <= 0 {
 		t.Fatalf("got %+v", hints)
 	}
 	h := hints[0]
@@ -49,7 +49,7 @@ func TestHintLifeCycle(t *testing.T) {
 	if s.mustAck(t, h, sent.Digest(), true) {
 		t.Fatal("settled with an older state")
 	}
-	if now := s.hints(t, node(1)); len(now) != 1 || now[0].Since != h.Since || now[0].Bytes <= h.Bytes {
+	if now := s.hints(t, node(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt || now[0].QuotaBytes <= h.QuotaBytes {
 		t.Fatalf("got %+v", now)
 	}
 	now := s.get(t, k).Digest()
@@ -83,12 +83,12 @@ func TestStoreHint(t *testing.T) {
 	}
 	s.put(t, k, s.write("x"))
 	must(t, s.HintStore().Add(ctx, k, node(1), 3))
-	since := s.hints(t, node(1))[0].Since
+	since := s.hints(t, node(1))[0].CreatedAt
 	s.put(t, k, s.write("y"))
 	must(t, s.HintStore().Add(ctx, k, node(1), 2))
 	must(t, s.HintStore().Add(ctx, k, node(1), 9))
 	hints := s.hints(t, node(1))
-	if len(hints) != 1 || hints[0].Since != since || hints[0].Epoch != 2 || hints[0].kind != kindReference {
+	if len(hints) != 1 || hints[0].CreatedAt != since || hints[0].Epoch != 2 || hints[0].kind != kindReference {
 		t.Fatalf("got %+v", hints)
 	}
 	if !s.mustAck(t, hints[0], s.get(t, k).Digest(), false) {
@@ -140,7 +140,7 @@ func TestHintsOldestFirstInPages(t *testing.T) {
 		}
 	}
 	stats := s.HintStore().Stats()
-	if len(stats) != 2 || stats[0].Items != n || stats[0].Oldest != all[0].Since {
+	if len(stats) != 2 || stats[0].Items != n || stats[0].OldestCreatedAt != all[0].CreatedAt {
 		t.Fatalf("got %+v", stats)
 	}
 }
@@ -154,8 +154,8 @@ func TestHintBudget(t *testing.T) {
 	}
 	must(t, merge("1", node(1)))
 	must(t, merge("2", node(1)))
-	var budget *HintBudgetError
-	if err := merge("3", node(1)); !errors.As(err, &budget) || budget.Total || budget.Target != node(1) {
+	var budget *HintQuotaError
+	if err := merge("3", node(1)); !errors.As(err, &budget) || budget.NodeWide || budget.Target != node(1) {
 		t.Fatalf("got %v", err)
 	}
 	if len(s.get(t, key("3", "")).Versions) != 0 {
@@ -166,7 +166,7 @@ func TestHintBudget(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	must(t, merge("4", node(2)))
-	if err := merge("5", node(2)); !errors.As(err, &budget) || !budget.Total {
+	if err := merge("5", node(2)); !errors.As(err, &budget) || !budget.NodeWide {
 		t.Fatalf("got %v", err)
 	}
 	_, _, err := s.Put(ctx, Put{Key: key("6", ""), Write: s.write(value), FallbackFor: []NodeID{node(3), node(1)}})
@@ -192,7 +192,7 @@ func (s *testStore) checkLedger(t testing.TB) {
 	for _, stat := range s.HintStore().Stats() {
 		var items, bytes int64
 		for _, h := range s.hints(t, stat.Target) {
-			items, bytes = items+1, bytes+h.Bytes
+			items, bytes = items+1, bytes+h.QuotaBytes
 			k := AppendKey(nil, h.Key)
 			value, err := s.engine.read(k)
 			must(t, err)
@@ -207,8 +207,8 @@ func (s *testStore) checkLedger(t testing.TB) {
 		}
 		total += bytes
 	}
-	if s.items.ledger.total != total {
-		t.Errorf("%d bytes in all; the ledger says %d", total, s.items.ledger.total)
+	if s.items.hintUsage.totalBytes != total {
+		t.Errorf("%d bytes in all; the ledger says %d", total, s.items.hintUsage.totalBytes)
 	}
 }
 
@@ -252,9 +252,9 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 	t.Helper()
 	var batch []HintAck
 	for _, h := range s.hints(t, target) {
-		st := HintAck{Hint: h, Sent: s.get(t, h.Key).Digest(), Drop: r.IntN(2) == 0}
+		st := HintAck{Hint: h, SentDigest: s.get(t, h.Key).Digest(), Drop: r.IntN(2) == 0}
 		if r.IntN(4) == 0 {
-			st.Sent[0]++
+			st.SentDigest[0]++
 		}
 		batch = append(batch, st)
 		if r.IntN(2) == 0 { // the same one twice
@@ -304,7 +304,7 @@ func TestDropManyHints(t *testing.T) {
 	}
 	_, err := s.engine.apply(b, false)
 	must(t, err)
-	must(t, s.HintStore().loadLedger())
+	must(t, s.HintStore().loadUsage())
 	must(t, s.DropBucket(context.Background(), 7))
 	if stats := s.HintStore().Stats(); len(stats) != 1 || stats[0].Items != n/2 || stats[0].Bytes != n/2*10 {
 		t.Fatalf("got %+v", stats)
@@ -323,7 +323,7 @@ func TestCorruptHint(t *testing.T) {
 		s.put(t, key(fmt.Sprint(i), ""), s.write("x"), node(1))
 	}
 	h := s.hints(t, node(1))[1]
-	s.raw(t, appendHintKey(nil, h.Target, h.Since, h.Key), []byte("damaged"))
+	s.raw(t, appendHintKey(nil, h.Target, h.CreatedAt, h.Key), []byte("damaged"))
 	nothing := appendHintKey(nil, node(1), 1, key("nothing", ""))
 	s.raw(t, nothing, []byte("damaged too, and of no record"))
 	hints, err := s.HintStore().List(node(1), nil, 10)
@@ -339,7 +339,7 @@ func TestCorruptHint(t *testing.T) {
 	s.checkLedger(t)
 	// A hint that lost its record is swept when somebody tries to settle it.
 	s.raw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
-	s.items.ledger.apply(ledgerEntry{target: node(1), items: 1, bytes: 500})
+	s.items.hintUsage.apply(hintUsageDelta{target: node(1), items: 1, bytes: 500})
 	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {
 		t.Error("not swept")
 	}

@@ -24,15 +24,15 @@ func TestEvictedRequestID(t *testing.T) {
 	applied, overtaken, other := s.write("applied"), s.write("overtaken"), s.write("other")
 	s.put(t, k, applied)
 	s.heat(t, k)
-	if _, known := s.get(t, k).Known(applied.RequestID); known {
+	if _, known := s.get(t, k).FindRequest(applied.RequestID); known {
 		t.Fatal("the item has not evicted the first request id")
 	}
 
 	// The only coordinator tells a retry from a first attempt that was overtaken.
-	if r := s.put(t, k, applied); !r.Repeated {
+	if r := s.put(t, k, applied); !r.AlreadyApplied {
 		t.Error("a retry created a second version")
 	}
-	if r := s.put(t, k, overtaken); r.Repeated {
+	if r := s.put(t, k, overtaken); r.AlreadyApplied {
 		t.Error("a first attempt was taken for a retry")
 	}
 	wantValues(t, s.get(t, k), "hot,overtaken")
@@ -40,7 +40,7 @@ func TestEvictedRequestID(t *testing.T) {
 	wantEvicted := func(s *testStore, w causal.Write, when string) {
 		t.Helper()
 		before := s.get(t, k).Digest()
-		if _, _, err := s.Put(t.Context(), Put{Key: k, Write: w}); !errors.Is(err, ErrEvicted) ||
+		if _, _, err := s.Put(t.Context(), Put{Key: k, Write: w}); !errors.Is(err, ErrRequestIDEvicted) ||
 			!errors.Is(err, ErrTooOld) {
 			t.Errorf("%s: got %v, want ErrEvicted", when, err)
 		}
@@ -100,17 +100,17 @@ func TestDurableActor(t *testing.T) {
 		fs, s = crashed, open(t, crashed)
 		s.time.ms.Store(now + 1)
 		if trusted {
-			s.Actors().Trust()
+			s.Actors().AllowDurableActors()
 		}
 	}
 	actor := func() causal.Actor { return s.overwrite(t, k, "v").Version.Dot.Actor }
 	actors := map[causal.Actor]bool{}
-	for range durableActorHighWater + 10 {
+	for range durableActorStartVectorLen + 10 {
 		actors[actor()] = true
 		crash(true)
 	}
-	if len(actors) != durableActorHighWater+2 {
-		t.Fatalf("the item has had %d actors, want %d", len(actors), durableActorHighWater+2)
+	if len(actors) != durableActorStartVectorLen+2 {
+		t.Fatalf("the item has had %d actors, want %d", len(actors), durableActorStartVectorLen+2)
 	}
 
 	unsynced, _, err := s.Put(t.Context(), Put{Key: k, Write: s.write("unsynced")})
@@ -125,7 +125,7 @@ func TestDurableActor(t *testing.T) {
 		t.Errorf("the actor after a crash is %v, want %v", got, durable)
 	}
 
-	if err := s.Actors().Retire(); err != nil {
+	if err := s.Actors().RetireDurableActors(); err != nil {
 		t.Fatal(err)
 	}
 	crash(true)

@@ -11,16 +11,16 @@ import (
 
 // Format is the newest data directory format that this package supports. Open rejects a directory
 // with a higher format.
-const Format = touchFormat
+const Format = ttlUpdateDirFormat
 
 const (
-	// plainFormat is the format of a directory that has never held a linearizable bucket.
-	plainFormat = 1
-	// linearFormat adds records stored without a Paxos vote (unvotedFormat), Paxos promises and
+	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
+	initialDirFormat = 1
+	// linearizableDirFormat adds records stored without a Paxos vote (unvotedFormat), Paxos promises and
 	// versions with ballots, for linearizable buckets.
-	linearFormat = 2
-	// touchFormat adds versions whose expiration time was changed by causal.Touch.
-	touchFormat = 3
+	linearizableDirFormat = 2
+	// ttlUpdateDirFormat adds versions whose expiration time was changed by causal.Touch.
+	ttlUpdateDirFormat = 3
 )
 
 // Identity identifies the node that owns a data directory.
@@ -75,7 +75,7 @@ func decodeIdentity(path string, b []byte) (identityRecord, error) {
 		return identityRecord{}, &IdentityError{Path: path, Detail: "not a starling identity file"}
 	}
 	if r.Format > Format {
-		return identityRecord{}, &FormatError{Path: path, Found: r.Format, Known: Format}
+		return identityRecord{}, &FormatError{Path: path, Found: r.Format, MaxSupported: Format}
 	}
 	var node, cluster string
 	_, err := fmt.Sscanf(fields, identityFields, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.Ready)

@@ -46,7 +46,7 @@ func TestIdentityNewerFormat(t *testing.T) {
 	b := []byte(identityTitle + "format: 4\nsomething: else\n")
 	_, err := decodeIdentity("file", b)
 	var format *FormatError
-	if !errors.As(err, &format) || format.Found != Format+1 || format.Known != Format {
+	if !errors.As(err, &format) || format.Found != Format+1 || format.MaxSupported != Format {
 		t.Fatalf("got %v", err)
 	}
 }

@@ -38,11 +38,11 @@ func isIngestFile(name string) bool { return strings.HasPrefix(name, ingestFileP
 // canIngest reports whether b can be ingested: it must be large enough, and contain only items with
 // strictly ascending keys.
 func (b *batch) canIngest() bool {
-	if b.Len() < minIngestBytes || b.hasIndexEntries || int(b.Count()) != len(b.changes) {
+	if b.Len() < minIngestBytes || b.hasIndexEntries || int(b.Count()) != len(b.recordChanges) {
 		return false
 	}
-	for i := 1; i < len(b.changes); i++ {
-		if bytes.Compare(b.changes[i-1].key(), b.changes[i].key()) >= 0 {
+	for i := 1; i < len(b.recordChanges); i++ {
+		if bytes.Compare(b.recordChanges[i-1].key(), b.recordChanges[i].key()) >= 0 {
 			return false
 		}
 	}
@@ -68,9 +68,9 @@ func (e *engine) ingest(b *batch) error {
 
 // ingestWriter holds the configuration and the file counter for creating SSTables to ingest.
 type ingestWriter struct {
-	fs         vfs.FS // the database's file system
-	options    sstable.WriterOptions
-	numCreated atomic.Uint64
+	fs              vfs.FS // the database's file system
+	options         sstable.WriterOptions
+	numFilesCreated atomic.Uint64
 }
 
 // writeTables writes one SSTable per key prefix in the batch. A single SSTable would overlap all
@@ -80,7 +80,7 @@ func (e *engine) writeTables(b *batch) (paths []string, err error) {
 	op, key, value, more, err := r.Next()
 	for more && err == nil {
 		path := e.opts.FS.PathJoin(e.opts.Dir, databaseDir,
-			fmt.Sprintf("%s%d.sst", ingestFilePrefix, e.ingestWriter.numCreated.Add(1)))
+			fmt.Sprintf("%s%d.sst", ingestFilePrefix, e.ingestWriter.numFilesCreated.Add(1)))
 		file, err := e.ingestWriter.fs.Create(path, vfs.WriteCategoryUnspecified)
 		if err != nil {
 			return nil, err

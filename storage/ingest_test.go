@@ -37,19 +37,19 @@ func bulkMerges(t testing.TB, s *testStore) []Merge {
 // mergeMany merges, waits, and says whether tables were made of it.
 func (s *testStore) mergeMany(t testing.TB, merges []Merge) (tables bool) {
 	t.Helper()
-	before := s.engine.ingestWriter.numCreated.Load()
+	before := s.engine.ingestWriter.numFilesCreated.Load()
 	errs, c := s.StartBulkMerge(context.Background(), merges)
 	if err := errors.Join(append(errs, c.Wait(context.Background()))...); err != nil || len(errs) != len(merges) {
 		t.Fatalf("%d of %d merges: %v", len(errs), len(merges), err)
 	}
-	return s.engine.ingestWriter.numCreated.Load() > before
+	return s.engine.ingestWriter.numFilesCreated.Load() > before
 }
 
 // records are all items as they are stored.
 func (s *testStore) records(t testing.TB) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
-	must(t, s.engine.each([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
+	must(t, s.engine.forEachRecord([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
 		all[string(key)] = string(value)
 		return true, nil
 	}))
@@ -264,7 +264,7 @@ func TestCrashBesideTables(t *testing.T) {
 		move := Transfer{First: 0, Last: 1<<64 - 1, Group: 3, Origin: 1}
 		must(t, s.TransferLog().SetProgress(context.Background(),
 			TransferProgress{Transfer: move, Source: node(1), Done: true}))
-		must(t, s.TransferLog().Complete(context.Background(), CompletedTransfer{Transfer: move, Sources: 1}))
+		must(t, s.TransferLog().Complete(context.Background(), CompletedTransfer{Transfer: move, NumSources: 1}))
 		tell(func() { on = false })
 		seen := make(map[bool]int)
 		for i, m := range moments {
@@ -280,7 +280,7 @@ func TestCrashBesideTables(t *testing.T) {
 				t.Fatalf("moment %d of %d: %d of %d items, acknowledged %t, %d marks", i, len(moments), len(all),
 					len(merges), m.acknowledged, len(marks))
 			}
-			if !re.MerkleTrees().Suspect() {
+			if !re.MerkleTrees().NeedsRecount() {
 				t.Fatal("the leaves are not suspect after a crash")
 			}
 			_, err = re.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
@@ -311,8 +311,8 @@ func TestLeftTables(t *testing.T) {
 	if slices.ContainsFunc(names, isIngestFile) {
 		t.Errorf("left are %v", names)
 	}
-	if n := len(s.records(t)); n != len(merges) || s.MerkleTrees().Suspect() {
-		t.Errorf("%d of %d items, leaves suspect %t", n, len(merges), s.MerkleTrees().Suspect())
+	if n := len(s.records(t)); n != len(merges) || s.MerkleTrees().NeedsRecount() {
+		t.Errorf("%d of %d items, leaves suspect %t", n, len(merges), s.MerkleTrees().NeedsRecount())
 	}
 }
 

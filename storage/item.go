@@ -11,9 +11,9 @@ import (
 // itemTable loads item records, and stages changes to them together with their hints, promises and
 // Merkle leaves. Every component that modifies an item does so through itemTable.
 type itemTable struct {
-	engine   *engine
-	promises *promiseTable
-	ledger   *hintLedger
+	engine    *engine
+	promises  *promiseTable
+	hintUsage *hintUsage
 }
 
 // item is a record under modification: old is the stored record and new is its replacement. The
@@ -23,12 +23,12 @@ type item struct {
 	dbKey     []byte
 	old       record
 	oldDigest causal.Digest
-	found     bool
+	exists    bool
 	dirty     bool // changed by the current batch
 	// skipCache keeps the new record out of the item cache.
 	skipCache     bool
 	segmentLocked bool   // the caller holds segments.mu
-	process       uint64 // process that made the change; 0 if no version was written or received
+	processID     uint64 // process that made the change; 0 if no version was written or received
 	new           record
 	promise       promise // used only in linearizable buckets
 }
@@ -37,7 +37,7 @@ type item struct {
 func (t *itemTable) load(k Key, read readFunc) (*item, error) {
 	it := &item{key: k, dbKey: AppendKey(nil, k)}
 	var err error
-	if it.old, it.oldDigest, it.found, err = t.loadRecord(stripeIndex(k.Token), it.dbKey, read); err != nil {
+	if it.old, it.oldDigest, it.exists, err = t.loadRecord(stripeIndex(k.Token), it.dbKey, read); err != nil {
 		return nil, err
 	}
 	it.new = it.old
@@ -50,20 +50,20 @@ func (t *itemTable) load(k Key, read readFunc) (*item, error) {
 func (it *item) addHintTarget(node NodeID, kind hintKind, since causal.HLC, epoch uint64) (bool, error) {
 	i, found := it.new.findTarget(node)
 	if !found {
-		if len(it.new.targets) == maxHintTargets {
+		if len(it.new.hintTargets) == maxHintTargets {
 			return false, &LimitError{What: "hint targets", Value: maxHintTargets + 1, Limit: maxHintTargets}
 		}
-		t := hintTarget{node: node, kind: kind, since: since, epoch: epoch}
-		it.new.targets = slices.Insert(slices.Clone(it.new.targets), i, t)
+		t := hintTarget{node: node, kind: kind, createdAt: since, epoch: epoch}
+		it.new.hintTargets = slices.Insert(slices.Clone(it.new.hintTargets), i, t)
 		return true, nil
 	}
-	t := it.new.targets[i]
+	t := it.new.hintTargets[i]
 	t.kind, t.epoch = min(t.kind, kind), min(t.epoch, epoch)
-	if t == it.new.targets[i] {
+	if t == it.new.hintTargets[i] {
 		return false, nil
 	}
-	it.new.targets = slices.Clone(it.new.targets)
-	it.new.targets[i] = t
+	it.new.hintTargets = slices.Clone(it.new.hintTargets)
+	it.new.hintTargets[i] = t
 	return true, nil
 }
 
@@ -73,13 +73,13 @@ func (it *item) newSize() int { return len(it.dbKey) + it.new.state.Size() }
 // removeHintTarget removes a hint target from the new record.
 func (it *item) removeHintTarget(node NodeID) {
 	if i, found := it.new.findTarget(node); found {
-		it.new.targets = slices.Delete(slices.Clone(it.new.targets), i, i+1)
+		it.new.hintTargets = slices.Delete(slices.Clone(it.new.hintTargets), i, i+1)
 	}
 }
 
 // stage adds the item's new record, or its removal, to the batch, along with the resulting changes
 // to hints, promises and the Merkle leaf. If storing the item on behalf of a node in quotaTargets
-// would exceed the hint quota, stage returns *HintBudgetError and leaves the batch unchanged.
+// would exceed the hint quota, stage returns *HintQuotaError and leaves the batch unchanged.
 func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool) error {
 	if remove {
 		it.new = record{}
@@ -87,18 +87,18 @@ func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool
 	if err := t.engine.upgradeFormatForTTLUpdates(it.new.state); err != nil {
 		return err
 	}
-	entries := it.ledgerEntries(quotaTargets)
-	if err := t.ledger.tryApply(entries); err != nil {
+	entries := it.hintUsageDeltas(quotaTargets)
+	if err := t.hintUsage.tryApply(entries); err != nil {
 		return err
 	}
-	if err := errors.Join(it.stageHints(b), it.stageDamagedIndex(b), t.promises.stage(b, it)); err != nil {
+	if err := errors.Join(it.stageHints(b), it.stageQuarantineIndex(b), t.promises.stage(b, it)); err != nil {
 		return err
 	}
 	ch := recordChange{
-		stripe: stripeIndex(it.key.Token), dbKey: it.dbKey, process: it.process,
-		skipCache:   remove || it.new.damaged || it.skipCache,
-		cacheEntry:  cacheEntry{block: it.dbKey, keySize: len(it.dbKey)},
-		purgeableAt: it.new.state.PurgeableAt(), existed: it.found,
+		stripe: stripeIndex(it.key.Token), dbKey: it.dbKey, processID: it.processID,
+		skipCache:   remove || it.new.quarantined || it.skipCache,
+		cacheEntry:  cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
+		purgeableAt: it.new.state.PurgeableAt(), existed: it.exists,
 	}
 	var err error
 	switch {
@@ -113,31 +113,31 @@ func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool
 		ch.digest = it.new.state.Digest()
 		err = b.Set(it.dbKey, b.encodeBuf, nil)
 	default:
-		ch.block = make([]byte, len(it.dbKey), len(it.dbKey)+recordSize(&it.new))
-		copy(ch.block, it.dbKey)
-		ch.block = appendRecord(ch.block, it.dbKey, &it.new)
+		ch.keyAndRecord = make([]byte, len(it.dbKey), len(it.dbKey)+recordSize(&it.new))
+		copy(ch.keyAndRecord, it.dbKey)
+		ch.keyAndRecord = appendRecord(ch.keyAndRecord, it.dbKey, &it.new)
 		ch.digest = it.new.state.Digest()
 		err = b.Set(ch.key(), ch.value(), nil)
 	}
 	if err != nil {
 		return err
 	}
-	b.changes = append(b.changes, ch)
-	b.hasIndexEntries = b.hasIndexEntries || len(it.new.targets) > 0 || it.new.damaged
+	b.recordChanges = append(b.recordChanges, ch)
+	b.hasIndexEntries = b.hasIndexEntries || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a
 	// difference.
 	var delta Leaf
-	if it.found && !it.old.damaged {
+	if it.exists && !it.old.quarantined {
 		delta = delta.minus(itemContribution(it.dbKey, it.oldDigest))
 	}
-	if !remove && !it.new.damaged {
+	if !remove && !it.new.quarantined {
 		delta = delta.plus(itemContribution(it.dbKey, ch.digest))
 	}
 	if delta != (Leaf{}) {
-		b.addLeafDelta(treeKeyForItem(it.dbKey), delta)
+		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
 	}
 	// A later change in the same batch starts from the staged record.
-	it.old, it.oldDigest, it.found = it.new, ch.digest, !remove
+	it.old, it.oldDigest, it.exists = it.new, ch.digest, !remove
 	return nil
 }
 
@@ -152,28 +152,28 @@ func (t *itemTable) writeItem(it *item, quotaTargets []NodeID, remove, sync bool
 	return t.engine.apply(b, sync, stripeIndex(it.key.Token))
 }
 
-// ledgerEntries returns the changes to the per-target hint totals that result from replacing it.old
+// hintUsageDeltas returns the changes to the per-target hint totals that result from replacing it.old
 // with it.new.
-func (it *item) ledgerEntries(quotaTargets []NodeID) []ledgerEntry {
-	if len(it.old.targets) == 0 && len(it.new.targets) == 0 {
+func (it *item) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
+	if len(it.old.hintTargets) == 0 && len(it.new.hintTargets) == 0 {
 		return nil
 	}
-	var entries []ledgerEntry
+	var entries []hintUsageDelta
 	before, after := it.old.state.Size(), it.new.state.Size()
-	for _, t := range it.new.targets {
-		e := ledgerEntry{
+	for _, t := range it.new.hintTargets {
+		e := hintUsageDelta{
 			target: t.node, items: 1, bytes: hintCharge(t.kind, it.dbKey, after),
 			enforceQuota: t.kind == kindFallbackCopy && slices.Contains(quotaTargets, t.node),
 		}
 		if i, found := it.old.findTarget(t.node); found {
 			e.items = 0
-			e.bytes -= hintCharge(it.old.targets[i].kind, it.dbKey, before)
+			e.bytes -= hintCharge(it.old.hintTargets[i].kind, it.dbKey, before)
 		}
 		entries = append(entries, e)
 	}
-	for _, t := range it.old.targets {
+	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
-			entries = append(entries, ledgerEntry{
+			entries = append(entries, hintUsageDelta{
 				target: t.node, items: -1, bytes: -hintCharge(t.kind, it.dbKey, before),
 			})
 		}
@@ -183,18 +183,18 @@ func (it *item) ledgerEntries(quotaTargets []NodeID) []ledgerEntry {
 
 // stageHints writes new and changed hints, and deletes the hints of removed targets.
 func (it *item) stageHints(b *batch) error {
-	for _, t := range it.old.targets {
+	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
-			if err := b.Delete(appendHintKey(nil, t.node, t.since, it.key), nil); err != nil {
+			if err := b.Delete(appendHintKey(nil, t.node, t.createdAt, it.key), nil); err != nil {
 				return err
 			}
 		}
 	}
-	for _, t := range it.new.targets {
-		key := appendHintKey(nil, t.node, t.since, it.key)
+	for _, t := range it.new.hintTargets {
+		key := appendHintKey(nil, t.node, t.createdAt, it.key)
 		value := it.hintValue(key, t, it.new.state)
 		if i, found := it.old.findTarget(t.node); found &&
-			bytes.Equal(value, it.hintValue(key, it.old.targets[i], it.old.state)) {
+			bytes.Equal(value, it.hintValue(key, it.old.hintTargets[i], it.old.state)) {
 			continue
 		}
 		if err := b.Set(key, value, nil); err != nil {

@@ -11,14 +11,14 @@ import (
 // are valid only during the call.
 type visitor func(key, value []byte) (more bool, err error)
 
-// each visits the keys in [lower, upper).
-func (e *engine) each(lower, upper []byte, visit visitor) error {
-	return e.eachIn(context.Background(), e.db, lower, upper, false, visit)
+// forEachRecord visits the keys in [lower, upper).
+func (e *engine) forEachRecord(lower, upper []byte, visit visitor) error {
+	return e.forEachRecordIn(context.Background(), e.db, lower, upper, false, visit)
 }
 
-// eachIn is like forEachRecord, but reads from src, the database or a snapshot,
+// forEachRecordIn is like forEachRecord, but reads from src, the database or a snapshot,
 // optionally in reverse.
-func (e *engine) eachIn(
+func (e *engine) forEachRecordIn(
 	ctx context.Context, src pebble.Reader, lower, upper []byte, reverse bool, visit visitor,
 ) error {
 	return e.walk(ctx, src, lower, upper, reverse, func(it *pebble.Iterator) (bool, error) {
@@ -60,8 +60,8 @@ func (e *engine) walk(
 	return ctx.Err()
 }
 
-// eachSize visits the keys in [lower, upper) with their value sizes, without reading blob files.
-func (e *engine) eachSize(lower, upper []byte, visit func(key []byte, size int) (more bool, err error)) (err error) {
+// forEachValueSize visits the keys in [lower, upper) with their value sizes, without reading blob files.
+func (e *engine) forEachValueSize(lower, upper []byte, visit func(key []byte, size int) (more bool, err error)) (err error) {
 	return e.walk(context.Background(), e.db, lower, upper, false, func(it *pebble.Iterator) (bool, error) {
 		value := it.LazyValue()
 		return visit(it.Key(), value.Len())
@@ -70,7 +70,7 @@ func (e *engine) eachSize(lower, upper []byte, visit func(key []byte, size int) 
 
 // hasKeys reports whether there is a key in [lower, upper).
 func (e *engine) hasKeys(lower, upper []byte) (found bool, err error) {
-	err = e.eachSize(lower, upper, func([]byte, int) (bool, error) {
+	err = e.forEachValueSize(lower, upper, func([]byte, int) (bool, error) {
 		found = true
 		return false, nil
 	})
@@ -81,15 +81,15 @@ func (e *engine) hasKeys(lower, upper []byte) (found bool, err error) {
 // function.
 const throttleIntervalBytes = 256 << 10
 
-// eachItem visits the items in the range r of Merkle leaves. It periodically calls throttle with
+// forEachItemInLeaves visits the items in the range r of Merkle leaves. It periodically calls throttle with
 // the number of bytes read since the previous call. throttle may block, and its error aborts the
 // scan.
-func (e *engine) eachItem(
+func (e *engine) forEachItemInLeaves(
 	ctx context.Context, src pebble.Reader, r LeafRange, throttle func(bytes int) error, visit func(key, value []byte),
 ) error {
 	lower, upper := r.bounds(itemPrefix)
 	read := 0
-	err := e.eachIn(ctx, src, lower, upper, false, func(key, value []byte) (bool, error) {
+	err := e.forEachRecordIn(ctx, src, lower, upper, false, func(key, value []byte) (bool, error) {
 		if read += len(key) + len(value); read >= throttleIntervalBytes {
 			if err := errors.Join(ctx.Err(), throttle(read)); err != nil {
 				return false, err

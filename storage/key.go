@@ -24,14 +24,14 @@ const (
 	hintPrefix      = 'h'
 	metaPrefix      = 'm'
 	systemPrefix    = 's'
-	treePrefix      = 't'
+	leafPrefix      = 't'
 	transferPrefix  = 'v'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
-	// quarantinePrefix marks the saved bytes of corrupt records, and damagedPrefix marks the index
+	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks the index
 	// of quarantined items.
-	quarantinePrefix = 'q'
-	damagedPrefix    = 'x'
+	quarantinePrefix      = 'q'
+	quarantineIndexPrefix = 'x'
 )
 
 // bucketPrefix returns the common prefix of a bucket's keys of the given kind.
@@ -120,9 +120,9 @@ func DecodeRangeKey(bucket uint64, b []byte) (Key, error) {
 	return k, k.Validate()
 }
 
-// PartitionBounds returns the Store.Range bounds that select the tokens first through last,
+// TokenRangeBounds returns the Store.Range bounds that select the tokens first through last,
 // inclusive. A nil end is the end of the bucket.
-func PartitionBounds(first, last uint64) (start, end []byte) {
+func TokenRangeBounds(first, last uint64) (start, end []byte) {
 	start = binary.BigEndian.AppendUint64(nil, first)
 	if last < math.MaxUint64 {
 		end = binary.BigEndian.AppendUint64(nil, last+1)

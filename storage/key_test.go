@@ -85,7 +85,7 @@ func TestPartitionBounds(t *testing.T) {
 		{0, 0, 0}, {0, 0, 1}, {5, 9, 4}, {5, 9, 5}, {5, 9, 9}, {5, 9, 10},
 		{1 << 63, math.MaxUint64, math.MaxUint64}, {1 << 63, math.MaxUint64, 1<<63 - 1},
 	} {
-		start, end := PartitionBounds(c.first, c.last)
+		start, end := TokenRangeBounds(c.first, c.last)
 		k := AppendRangeKey(nil, Key{Token: c.token, Partition: []byte{0xFF, 0xFF}})
 		got := bytes.Compare(k, start) >= 0 && (end == nil || bytes.Compare(k, end) < 0)
 		if want := c.token >= c.first && c.token <= c.last; got != want {

@@ -31,8 +31,8 @@ var (
 	// positionOffsetKey holds LogPosition.offset, which is added to Pebble's sequence numbers to
 	// form the write-ahead log positions that detect disk rollbacks.
 	positionOffsetKey = []byte{systemPrefix, 'l', 'o', 'g'}
-	// actorGenerationKey holds Actors.rollbackCount, the number of disk rollbacks detected.
-	actorGenerationKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
+	// rollbackCountKey holds Actors.rollbackCount, the number of disk rollbacks detected.
+	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
 	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime, the upper bound on the modification
 	// time of Merkle leaves that were stored without one.
 	untimedLeavesKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
@@ -81,7 +81,7 @@ func (e *engine) getMeta(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return value, e.await(context.Background(), e.stripes[metaStripe].pending.Load())
+	return value, e.awaitCommit(context.Background(), e.stripes[metaStripe].lastSyncCommit.Load())
 }
 
 // HLCBound returns the highest bound that SetHLCBound has persisted in this directory, or zero.
@@ -177,7 +177,7 @@ func (e *engine) read(key []byte) (b []byte, err error) { return e.readUpTo(key,
 // readUpTo is like read, but returns *TooLargeError for a value larger than maxBytes. Zero means no
 // limit.
 func (e *engine) readUpTo(key []byte, maxBytes int) (b []byte, err error) {
-	err = e.view(key, func(value []byte) error {
+	err = e.viewValue(key, func(value []byte) error {
 		if maxBytes > 0 && len(value) > maxBytes {
 			return &TooLargeError{Bytes: len(value)}
 		}
@@ -195,8 +195,8 @@ func cloneExact(value []byte) []byte {
 	return b
 }
 
-// view calls visit with the value under key, if there is one. visit must not retain the value.
-func (e *engine) view(key []byte, visit func([]byte) error) error {
+// viewValue calls visit with the value under key, if there is one. visit must not retain the value.
+func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 	value, closer, err := e.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
@@ -206,12 +206,12 @@ func (e *engine) view(key []byte, visit func([]byte) error) error {
 	}
 	// Every value has a header, so an empty value means that Pebble failed to read the blob file.
 	if len(value) == 0 {
-		return e.readError(key, cmp.Or(closer.Close(), errNoValue))
+		return e.readError(key, cmp.Or(closer.Close(), errEmptyValue))
 	}
 	return errors.Join(visit(value), closer.Close())
 }
 
-var errNoValue = errors.New("key not found")
+var errEmptyValue = errors.New("key not found")
 
 // readError wraps a read error and, unless it is transient, fails the store. Other replicas hold
 // the data, and a node with an unreadable file would otherwise keep failing requests. The message

@@ -29,7 +29,7 @@ type Metrics struct {
 	LevelZeroTables int64
 	// LogWritten, BytesFlushed and BytesCompacted count the bytes written to the write-ahead log,
 	// by flushes, and by compactions. They include blob files, but not blob file rewrites.
-	LogWritten, Flushed, Compacted uint64
+	LogWritten, BytesFlushed, BytesCompacted uint64
 	// Fsync is the latency of the log's fsyncs.
 	Fsync Latency
 }
@@ -64,7 +64,7 @@ func (s *Store) Metrics() Metrics {
 		Flushes:         m.Flush.Count, Compactions: m.Compact.Count,
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification:   m.ReadAmp(), LevelZeroTables: m.Levels[0].TablesCount,
-		LogWritten: m.WAL.BytesWritten, Flushed: flushed, Compacted: compacted,
+		LogWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,
 		Fsync: latencyFromHistogram(m.LogWriter.FsyncLatency),
 	}
 }

@@ -18,7 +18,7 @@ type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *blockCounts
 
 type blockCounts [LeafCount / leavesPerBlock]atomic.Int32
 
-func (f *leafOccupancy) add(k treeKey, n int32) {
+func (f *leafOccupancy) add(k leafID, n int32) {
 	b, ok := f.buckets.Load(k.bucket)
 	if !ok {
 		b, _ = f.buckets.LoadOrStore(k.bucket, new(blockCounts))
@@ -29,8 +29,8 @@ func (f *leafOccupancy) add(k treeKey, n int32) {
 // drop removes a bucket's counters. The bucket must not change concurrently.
 func (f *leafOccupancy) drop(bucket uint64) { f.buckets.Delete(bucket) }
 
-// list returns the sorted IDs of the buckets that have a nonempty leaf.
-func (f *leafOccupancy) list() (buckets []uint64) {
+// nonemptyBuckets returns the sorted IDs of the buckets that have a nonempty leaf.
+func (f *leafOccupancy) nonemptyBuckets() (buckets []uint64) {
 	f.buckets.Range(func(bucket, _ any) bool {
 		if f.anyOccupied(bucket.(uint64), 0, LeafCount-1, nil) {
 			buckets = append(buckets, bucket.(uint64))

@@ -7,16 +7,16 @@ import (
 
 func (t *leafIndex) holds(bucket uint64, first, last int) bool {
 	return t.occupancy.anyOccupied(bucket, first, last,
-		func(leaf int) bool { return t.get(treeKey{bucket, uint16(leaf)}) != (Leaf{}) })
+		func(leaf int) bool { return t.get(leafID{bucket, uint16(leaf)}) != (Leaf{}) })
 }
 
 // Whether there is anything in a range is what one would find by looking at each of its leaves.
 func TestHolds(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	trees, there := newLeafIndex(), make(map[treeKey]bool)
+	trees, there := newLeafIndex(), make(map[leafID]bool)
 	found := 0
 	for step := range 20_000 {
-		k := treeKey{uint64(rng.IntN(3)), uint16(rng.IntN(8 * leavesPerBlock))}
+		k := leafID{uint64(rng.IntN(3)), uint16(rng.IntN(8 * leavesPerBlock))}
 		switch {
 		case step%5000 == 4999:
 			trees.drop(k.bucket)
@@ -36,7 +36,7 @@ func TestHolds(t *testing.T) {
 		last := min(first+rng.IntN(3*leavesPerBlock), 8*leavesPerBlock-1)
 		want := false
 		for leaf := first; leaf <= last; leaf++ {
-			want = want || there[treeKey{k.bucket, uint16(leaf)}]
+			want = want || there[leafID{k.bucket, uint16(leaf)}]
 		}
 		if got := trees.holds(k.bucket, first, last); got != want {
 			t.Fatalf("step %d, bucket %d, leaves %d to %d: %v, want %v", step, k.bucket, first, last, got, want)
@@ -54,7 +54,7 @@ func TestHolds(t *testing.T) {
 func BenchmarkHolds(b *testing.B) {
 	trees := newLeafIndex()
 	for leaf := range 16 {
-		trees.set(treeKey{1, uint16(leaf * 256)}, Leaf{Items: 1})
+		trees.set(leafID{1, uint16(leaf * 256)}, Leaf{Items: 1})
 	}
 	for b.Loop() {
 		for first := 0; first < LeafCount; first += 256 {

@@ -24,8 +24,8 @@ type LogPosition struct {
 	syncedSeqNum atomic.Uint64
 }
 
-// OpenedAt is the position of the log when the directory was opened.
-func (p *LogPosition) OpenedAt() uint64 { return p.openPosition }
+// AtOpen is the position of the log when the directory was opened.
+func (p *LogPosition) AtOpen() uint64 { return p.openPosition }
 
 // Acknowledged returns the log position after the last item write that this process made durable,
 // or 0 if there is none or the store has failed. Barring a rollback, the log position will be at
@@ -37,10 +37,10 @@ func (p *LogPosition) Acknowledged() uint64 {
 	return 0
 }
 
-// Advance durably ensures that the log position is at least the given value whenever the directory
+// AdvanceTo durably ensures that the log position is at least the given value whenever the directory
 // is opened again. A node calls it after detecting a disk rollback, because its peers still
 // remember the higher position.
-func (p *LogPosition) Advance(to uint64) error {
+func (p *LogPosition) AdvanceTo(to uint64) error {
 	return p.engine.raiseMonotonic(context.Background(), &p.offset, max(to, p.openSeqNum)-p.openSeqNum)
 }
 
@@ -64,7 +64,7 @@ func (p *LogPosition) load() error {
 // case, setEndSeqNum applies an empty marker batch and uses that batch's number.
 func (e *engine) setEndSeqNum(c *commit) error {
 	switch seqNum := uint64(c.batch.SeqNum()); {
-	case len(c.batch.changes) == 0 && len(c.batch.promiseChanges) == 0:
+	case len(c.batch.recordChanges) == 0 && len(c.batch.promiseChanges) == 0:
 	case seqNum > 0:
 		c.endSeqNum = seqNum + uint64(c.batch.Count())
 	default:

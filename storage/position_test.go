@@ -17,8 +17,8 @@ func TestPositionDetectsRollback(t *testing.T) {
 	told := uint64(0)
 	for run := range 40 {
 		s := open(t, fs)
-		if s.LogPosition().OpenedAt() < told {
-			t.Fatalf("run %d: the log is at %d, and %d was acknowledged", run, s.LogPosition().OpenedAt(), told)
+		if s.LogPosition().AtOpen() < told {
+			t.Fatalf("run %d: the log is at %d, and %d was acknowledged", run, s.LogPosition().AtOpen(), told)
 		}
 		if s.LogPosition().Acknowledged() != 0 {
 			t.Fatalf("run %d has acknowledged %d before any write", run, s.LogPosition().Acknowledged())
@@ -42,9 +42,9 @@ func TestPositionDetectsRollback(t *testing.T) {
 			}
 		}
 		old := open(t, copied)
-		if old.LogPosition().OpenedAt() >= told {
+		if old.LogPosition().AtOpen() >= told {
 			t.Errorf("run %d: a copy without the last write opens at %d, and %d was acknowledged", run,
-				old.LogPosition().OpenedAt(), told)
+				old.LogPosition().AtOpen(), told)
 		}
 		mustClose(t, old)
 		switch rng.IntN(3) {
@@ -65,20 +65,20 @@ func TestAdvance(t *testing.T) {
 	s := open(t, fs)
 	s.overwrite(t, key("a", ""), "x")
 	before := s.LogPosition().Acknowledged()
-	must(t, s.LogPosition().Advance(before+1000))
-	must(t, s.LogPosition().Advance(before+500))
-	must(t, s.LogPosition().Advance(0))
+	must(t, s.LogPosition().AdvanceTo(before+1000))
+	must(t, s.LogPosition().AdvanceTo(before+500))
+	must(t, s.LogPosition().AdvanceTo(0))
 	if now := s.LogPosition().Acknowledged(); now < before+900 {
 		t.Errorf("the position is %d, after %d was asked for", now, before+1000)
 	}
 	afterCrash(t, fs, func(t *testing.T, again *testStore) {
-		if again.LogPosition().OpenedAt() < before+1000 {
-			t.Errorf("opened at %d, want %d or more", again.LogPosition().OpenedAt(), before+1000)
+		if again.LogPosition().AtOpen() < before+1000 {
+			t.Errorf("opened at %d, want %d or more", again.LogPosition().AtOpen(), before+1000)
 		}
 		again.overwrite(t, key("a", ""), "y")
-		if again.LogPosition().Acknowledged() <= again.LogPosition().OpenedAt() {
+		if again.LogPosition().Acknowledged() <= again.LogPosition().AtOpen() {
 			t.Errorf("acknowledged %d, opened at %d", again.LogPosition().Acknowledged(),
-				again.LogPosition().OpenedAt())
+				again.LogPosition().AtOpen())
 		}
 	})
 }

@@ -26,8 +26,8 @@ type promise struct {
 	loaded bool
 	key    []byte // set by promiseTable.load
 	// exists is set if a promise is on disk. storedBallot is its ballot, or zero if it is corrupt.
-	exists bool
-	stored causal.Ballot
+	exists       bool
+	storedBallot causal.Ballot
 	// ballot is the promised ballot to store with the next batch. Accepting a version also implies
 	// a promise, which needs no storage (see record.impliedPromise).
 	ballot causal.Ballot
@@ -37,21 +37,21 @@ type promise struct {
 type promiseTable struct {
 	engine     *engine
 	watermarks *WatermarkStore
-	// counts is a counting Bloom filter (with one hash function) over the keys of stored promises.
+	// filterCounts is a counting Bloom filter (with one hash function) over the keys of stored promises.
 	// It saves a database lookup for most items that have no stored promise. A count may be too
 	// high, but never too low.
-	counts [1 << 14]atomic.Int32
+	filterCounts [1 << 14]atomic.Int32
 }
 
-func (pt *promiseTable) counter(key []byte) *atomic.Int32 {
-	return &pt.counts[maphash.Bytes(pt.engine.cache.seed, key)%uint64(len(pt.counts))]
+func (pt *promiseTable) filterCounter(key []byte) *atomic.Int32 {
+	return &pt.filterCounts[maphash.Bytes(pt.engine.cache.seed, key)%uint64(len(pt.filterCounts))]
 }
 
 // promiseChange is a batch's change to one counter of the filter of stored Paxos promises
 // (promiseTable.filterCounts).
 type promiseChange struct {
-	count *atomic.Int32
-	delta int32
+	filterCounter *atomic.Int32
+	delta         int32
 }
 
 // promiseKey returns the key of an item's promise: the item key with the prefix 'p' instead of 'd'.
@@ -61,7 +61,7 @@ func promiseKey(dbKey []byte) []byte { return append([]byte{promisePrefix}, dbKe
 // record's version: the one after that version's ballot. It returns zero if the node accepted no
 // version.
 func (r *record) impliedPromise() causal.Ballot {
-	if b := stateBallot(r.state); !b.IsZero() && !r.late && !r.damaged {
+	if b := stateBallot(r.state); !b.IsZero() && !r.unvoted && !r.quarantined {
 		return b.Next()
 	}
 	return causal.Ballot{}
@@ -73,20 +73,20 @@ func (pt *promiseTable) load(it *item) error {
 		return nil
 	}
 	key := promiseKey(it.dbKey)
-	if pt.counter(key).Load() > 0 {
+	if pt.filterCounter(key).Load() > 0 {
 		value, err := pt.engine.read(key)
 		if err != nil {
 			return err
 		}
 		if it.promise.exists = value != nil; it.promise.exists {
-			if it.promise.stored, err = decodePromise(key, value); err != nil {
+			if it.promise.storedBallot, err = decodePromise(key, value); err != nil {
 				pt.engine.logger.Error("corrupt Paxos promise; replacing it with a promise for a higher ballot",
 					"key", key, "error", err)
 				if err := pt.promiseAboveAllClocks(it); err != nil {
 					return err
 				}
 			}
-			it.promise.ballot = maxBallot(it.promise.ballot, it.promise.stored)
+			it.promise.ballot = maxBallot(it.promise.ballot, it.promise.storedBallot)
 		}
 	}
 	it.promise.loaded, it.promise.key = true, key
@@ -123,12 +123,12 @@ func (pt *promiseTable) stage(b *batch, it *item) error {
 	// The node rejects all ballots up to its closed timestamp, so a promise at or below it is
 	// redundant. Compare with the durable value: with the in-memory one, a crash could lose both
 	// the closed timestamp and the deleted promise.
-	if p.ballot.Number <= pt.watermarks.durableClosed.durable.Load() || p.ballot.Compare(it.new.impliedPromise()) <= 0 {
+	if p.ballot.Number <= pt.watermarks.durableClosedTimestamp.durable.Load() || p.ballot.Compare(it.new.impliedPromise()) <= 0 {
 		p.ballot = causal.Ballot{}
 	}
 	key, existed := p.key, p.exists
 	switch {
-	case !p.exists && p.ballot.IsZero() || p.exists && p.ballot == p.stored && !p.stored.IsZero():
+	case !p.exists && p.ballot.IsZero() || p.exists && p.ballot == p.storedBallot && !p.storedBallot.IsZero():
 		return nil
 	case p.ballot.IsZero():
 		if err := b.Delete(key, nil); err != nil {
@@ -139,14 +139,14 @@ func (pt *promiseTable) stage(b *batch, it *item) error {
 			return err
 		}
 	}
-	p.exists, p.stored = !p.ballot.IsZero(), p.ballot
+	p.exists, p.storedBallot = !p.ballot.IsZero(), p.ballot
 	delta := int32(0)
 	if p.exists && !existed {
 		delta = 1
 	} else if existed && !p.exists {
 		delta = -1
 	}
-	b.promiseChanges = append(b.promiseChanges, promiseChange{pt.counter(key), delta})
+	b.promiseChanges = append(b.promiseChanges, promiseChange{pt.filterCounter(key), delta})
 	return nil
 }
 
@@ -176,8 +176,8 @@ func decodePromise(key, value []byte) (causal.Ballot, error) {
 
 // loadCounts builds the filter of stored promises (pt.filterCounts) during Open.
 func (pt *promiseTable) loadCounts() error {
-	return pt.engine.eachSize([]byte{promisePrefix}, []byte{promisePrefix + 1}, func(key []byte, _ int) (bool, error) {
-		pt.counter(key).Add(1)
+	return pt.engine.forEachValueSize([]byte{promisePrefix}, []byte{promisePrefix + 1}, func(key []byte, _ int) (bool, error) {
+		pt.filterCounter(key).Add(1)
 		return true, nil
 	})
 }
@@ -186,26 +186,26 @@ func (pt *promiseTable) loadCounts() error {
 func (pt *promiseTable) dropBucket(b *batch, bucket uint64) error {
 	start := bucketPrefix(promisePrefix, bucket)
 	found := false
-	err := pt.engine.eachSize(start, successor(start), func(key []byte, _ int) (bool, error) {
+	err := pt.engine.forEachValueSize(start, prefixEnd(start), func(key []byte, _ int) (bool, error) {
 		found = true
-		b.promiseChanges = append(b.promiseChanges, promiseChange{pt.counter(key), -1})
+		b.promiseChanges = append(b.promiseChanges, promiseChange{pt.filterCounter(key), -1})
 		return true, nil
 	})
 	if err != nil || !found {
 		return err
 	}
-	return b.DeleteRange(start, successor(start), nil)
+	return b.DeleteRange(start, prefixEnd(start), nil)
 }
 
 // purge removes the promises at or below the closed timestamp, which are redundant because the node
 // rejects all such ballots.
 func (pt *promiseTable) purge(ctx context.Context) error {
-	closed := pt.watermarks.durableClosed.durable.Load()
+	closed := pt.watermarks.durableClosedTimestamp.durable.Load()
 	for lower := []byte{promisePrefix}; lower != nil; {
 		var obsolete [][]byte
 		from := lower
 		lower = nil
-		err := pt.engine.each(from, []byte{promisePrefix + 1}, func(key, value []byte) (bool, error) {
+		err := pt.engine.forEachRecord(from, []byte{promisePrefix + 1}, func(key, value []byte) (bool, error) {
 			if p, err := decodePromise(key, value); err != nil || p.Number <= closed {
 				obsolete = append(obsolete, slices.Clone(key))
 			}
@@ -233,7 +233,7 @@ func (pt *promiseTable) purgeKey(ctx context.Context, key []byte) error {
 		return nil // an invalid key is never looked up
 	}
 	stripe := stripeIndex(it.key.Token)
-	if err := pt.engine.lock(ctx, stripe); err != nil {
+	if err := pt.engine.lockStripes(ctx, stripe); err != nil {
 		return err
 	}
 	defer pt.engine.stripes.unlock(stripe)

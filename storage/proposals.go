@@ -26,11 +26,11 @@ func IsCommitRecord(record, proposal causal.State) bool {
 func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
-	if sl.open == nil {
+	if sl.openSegment == nil {
 		return
 	}
 	key := AppendKey(nil, k)
-	sh := sl.open.shardFor(key)
+	sh := sl.openSegment.shardFor(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	switch {
@@ -42,7 +42,7 @@ func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 		sl.numEntries.Add(int64(len(sh.entries) - before))
 	// Record the chosen ballot only while the segment tracks individual changes. A segment stops
 	// doing so when it exceeds its entry limit, which also bounds sh.chosenBallots.
-	case !sl.open.needsScan.Load():
+	case !sl.openSegment.needsScan.Load():
 		if sh.chosenBallots == nil {
 			sh.chosenBallots = make(map[string]causal.Ballot)
 		}

@@ -30,7 +30,7 @@ func TestSliceRecordsOutcomesOfProposals(t *testing.T) {
 		s.SegmentLog().RecordState(key(name, ""), proposed(second, "y"))
 		s.SegmentLog().ResolveProposal(key(name, ""), second, chosen)
 	}
-	shown := s.segmentItems(t, s.nextSegment(t), s.Process())
+	shown := s.segmentItems(t, s.nextSegment(t), s.ProcessID())
 	for name, want := range map[string][]string{
 		"undecided": {"x"}, "chosen": {"x", "commit"}, "overwritten": {"x", "commit", "y"},
 		"both chosen": {"y", "commit"}, "discarded": {"x", "commit"}, "stored elsewhere": {"y", "commit"},

@@ -13,7 +13,7 @@ import (
 // schedulePurge records that Merkle leaf k may have data to garbage-collect once the purge cutoff
 // reaches the timestamp at. It does nothing if at is zero. The schedule lets Purge skip all other
 // leaves. It is not persisted, so every leaf is scanned once after a restart.
-func (t *leafIndex) schedulePurge(k treeKey, at causal.HLC) {
+func (t *leafIndex) schedulePurge(k leafID, at causal.HLC) {
 	if at == 0 {
 		return
 	}
@@ -28,14 +28,14 @@ func (t *leafIndex) schedulePurge(k treeKey, at causal.HLC) {
 // takeDuePurges removes the leaves that satisfy isDue from the purge schedule and returns them in
 // order. It locks one shard at a time, and evaluates isDue on a copy so that writers block only
 // briefly.
-func (t *leafIndex) takeDuePurges(isDue func(treeKey, causal.HLC) bool) []treeKey {
-	var out []treeKey
+func (t *leafIndex) takeDuePurges(isDue func(leafID, causal.HLC) bool) []leafID {
+	var out []leafID
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.RLock()
 		all := maps.Clone(sh.purgeableAt)
 		sh.mu.RUnlock()
-		maps.DeleteFunc(all, func(k treeKey, at causal.HLC) bool { return !isDue(k, at) })
+		maps.DeleteFunc(all, func(k leafID, at causal.HLC) bool { return !isDue(k, at) })
 		sh.mu.Lock()
 		for k := range all {
 			out = append(out, k)
@@ -43,7 +43,7 @@ func (t *leafIndex) takeDuePurges(isDue func(treeKey, causal.HLC) bool) []treeKe
 		}
 		sh.mu.Unlock()
 	}
-	slices.SortFunc(out, func(a, b treeKey) int {
+	slices.SortFunc(out, func(a, b leafID) int {
 		return cmp.Or(cmp.Compare(a.bucket, b.bucket), cmp.Compare(a.leaf, b.leaf))
 	})
 	return out
@@ -60,9 +60,9 @@ type Purger struct {
 
 // PurgeStats is the result of Purge.
 type PurgeStats struct {
-	Leaves  int // leaves scanned
-	Items   int // items rewritten or removed
-	Removed int // items removed entirely
+	LeavesScanned int // leaves scanned
+	Items         int // items rewritten or removed
+	RemovedItems  int // items removed entirely
 }
 
 // Purge removes the tombstones, causal history and expired values that the GC thresholds allow, one
@@ -84,35 +84,35 @@ func (p *Purger) Purge(
 	if len(p.watermarks.table.Load().byPartition) == 0 {
 		return PurgeStats{}, nil
 	}
-	due := func(k treeKey, at causal.HLC) bool {
+	due := func(k leafID, at causal.HLC) bool {
 		group := bucketGroup(k.bucket)
 		return group > 0 && at <= p.watermarks.purgeCutoff(p.watermarks.For(group, k.token()))
 	}
 	var stats PurgeStats
-	leaves := p.engine.leaves.takeDuePurges(due)
+	leaves := p.engine.merkleLeaves.takeDuePurges(due)
 	for i, k := range leaves {
 		if err := p.purgeLeaf(ctx, k, bucketGroup, &stats, throttle); err != nil {
 			for _, remaining := range leaves[i:] {
-				p.engine.leaves.schedulePurge(remaining, 1)
+				p.engine.merkleLeaves.schedulePurge(remaining, 1)
 			}
 			return stats, err
 		}
-		stats.Leaves++
+		stats.LeavesScanned++
 	}
 	return stats, nil
 }
 
-func (k treeKey) token() uint64 { return uint64(k.leaf) << (64 - LeafBits) }
+func (k leafID) token() uint64 { return uint64(k.leaf) << (64 - LeafBits) }
 
 // purgeLeaf purges the items of one Merkle leaf and schedules its next purge.
 func (p *Purger) purgeLeaf(
-	ctx context.Context, k treeKey, bucketGroup func(bucket uint64) int, stats *PurgeStats, throttle func(int) error,
+	ctx context.Context, k leafID, bucketGroup func(bucket uint64) int, stats *PurgeStats, throttle func(int) error,
 ) error {
 	keys, next, err := p.findPurgeableKeys(ctx, k, bucketGroup(k.bucket), throttle)
 	if err != nil {
 		return err
 	}
-	p.engine.leaves.schedulePurge(k, next)
+	p.engine.merkleLeaves.schedulePurge(k, next)
 	for _, key := range keys {
 		// Look up the replication group again, because scanning the leaf may have taken a long
 		// time.
@@ -126,12 +126,12 @@ func (p *Purger) purgeLeaf(
 // findPurgeableKeys returns the keys of a leaf's items that can be purged now, and the earliest
 // time at which more data becomes purgeable.
 func (p *Purger) findPurgeableKeys(
-	ctx context.Context, k treeKey, group int, throttle func(int) error,
+	ctx context.Context, k leafID, group int, throttle func(int) error,
 ) (keys [][]byte, next causal.HLC, err error) {
 	watermarks := p.watermarks.For(group, k.token())
 	before := p.watermarks.purgeCutoff(watermarks)
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
-	err = p.engine.eachItem(ctx, p.engine.db, r, throttle, func(key, value []byte) {
+	err = p.engine.forEachItemInLeaves(ctx, p.engine.db, r, throttle, func(key, value []byte) {
 		r, err := decodeRecord(key, value)
 		if err != nil {
 			return // reads of the item report the corruption
@@ -155,12 +155,12 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 		return nil
 	}
 	stripe := stripeIndex(key.Token)
-	if err := p.engine.lock(ctx, stripe); err != nil {
+	if err := p.engine.lockStripes(ctx, stripe); err != nil {
 		return err
 	}
 	defer p.engine.stripes.unlock(stripe)
 	it, err := p.items.load(key, p.engine.read)
-	if errors.As(err, new(*CorruptError)) || err == nil && !it.found {
+	if errors.As(err, new(*CorruptError)) || err == nil && !it.exists {
 		return nil
 	}
 	if err != nil {
@@ -168,8 +168,8 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 	}
 	watermarks := p.watermarks.For(group, key.Token)
 	remaining, changed := causal.Purge(it.old.state, watermarks.GCThreshold, p.watermarks.purgeCutoff(watermarks))
-	if watermarks.Rebuilding || len(it.old.targets) > 0 {
-		p.engine.leaves.schedulePurge(treeKeyForItem(dbKey), 1)
+	if watermarks.Rebuilding || len(it.old.hintTargets) > 0 {
+		p.engine.merkleLeaves.schedulePurge(leafIDForItem(dbKey), 1)
 		return nil
 	}
 	if !changed {
@@ -181,7 +181,7 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 	}
 	stats.Items++
 	if len(remaining.Versions) == 0 {
-		stats.Removed++
+		stats.RemovedItems++
 	}
 	return nil
 }
@@ -189,8 +189,8 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 // NumPurgeableLeaves returns the number of Merkle leaves that are scheduled for a purge, now or
 // later.
 func (p *Purger) NumPurgeableLeaves() (n int) {
-	for i := range p.engine.leaves.shards {
-		sh := &p.engine.leaves.shards[i]
+	for i := range p.engine.merkleLeaves.shards {
+		sh := &p.engine.merkleLeaves.shards[i]
 		sh.mu.RLock()
 		n += len(sh.purgeableAt)
 		sh.mu.RUnlock()

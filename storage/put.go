@@ -15,10 +15,10 @@ type Put struct {
 	// Write is the client's write. The result aliases its value, which must not be modified
 	// afterward.
 	Write causal.Write
-	// Retime is nil for an ordinary write. If set, it selects one of two kinds of write: a touch,
+	// TTLUpdate is nil for an ordinary write. If set, it selects one of two kinds of write: a touch,
 	// which changes only the item's expiration time and can fail with ErrNothingToTouch, or a put
 	// that keeps the current expiration time.
-	Retime *causal.TTLUpdate
+	TTLUpdate *causal.TTLUpdate
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -30,11 +30,11 @@ type Put struct {
 	HintTargets []NodeID
 	// Group is the bucket's replication group, which selects the watermarks attached to the result.
 	Group int
-	// Above is an exclusive lower bound for the new version's timestamp. The coordinator sets it
+	// TimestampAbove is an exclusive lower bound for the new version's timestamp. The coordinator sets it
 	// after a replica has rejected the write with *LateWriteError. If the request ID already has a
 	// version at or below this bound, Put creates a new version instead of treating the request as
 	// already applied.
-	Above causal.HLC
+	TimestampAbove causal.HLC
 	// Epoch is the ring epoch in which the request was routed. Hints record it.
 	Epoch uint64
 }
@@ -46,8 +46,8 @@ type PutResult struct {
 	// Version is the new version. For a repeated request, it is the original version, or zero if
 	// that has been superseded.
 	Version causal.Version
-	// Repeated is set if the request ID was already applied, so no version was created.
-	Repeated bool
+	// AlreadyApplied is set if the request ID was already applied, so no version was created.
+	AlreadyApplied bool
 
 	// syncBeforeReplicating is set if State must be durable before it leaves this node.
 	syncBeforeReplicating bool
@@ -60,7 +60,7 @@ type PutResult struct {
 //
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrTooOld or *causal.OffsetError (the request ID's time is out of bounds),
-// *causal.BoundError (the clock has reached its durable bound), *LimitError, *HintBudgetError or
+// *causal.BoundError (the clock has reached its durable bound), *LimitError, *HintQuotaError or
 // *DiskFullError.
 func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
@@ -92,7 +92,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 		return PutResult{}, Commit{}, ErrNoClock
 	}
 	stripe := stripeIndex(p.Key.Token)
-	if err := s.engine.lock(ctx, stripe); err != nil {
+	if err := s.engine.lockStripes(ctx, stripe); err != nil {
 		return PutResult{}, Commit{}, err
 	}
 	defer s.engine.stripes.unlock(stripe)
@@ -100,7 +100,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	if err := s.actors.choose(ctx, it); err != nil {
+	if err := s.actors.assignActor(ctx, it); err != nil {
 		return PutResult{}, Commit{}, err
 	}
 	// Keep the open backup log segment from being finished between choosing the timestamp and
@@ -113,13 +113,13 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	result.syncBeforeReplicating = it.new.boot != s.engine.boot
+	result.syncBeforeReplicating = it.new.actorProcessID != s.engine.processID
 	p.Sync = p.Sync || result.syncBeforeReplicating
-	c, err := s.applyPut(it, p, !result.Repeated, clock.Latest())
+	c, err := s.applyPut(it, p, !result.AlreadyApplied, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	if !result.Repeated && p.Policy == causal.Siblings && !p.Retime.Touches() {
+	if !result.AlreadyApplied && p.Policy == causal.Siblings && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
 	}
 	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forReport())
@@ -128,27 +128,27 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.
 func (s *Store) createVersion(clock *causal.Clock, it *item, p Put) (PutResult, error) {
-	if p.Retime.Touches() {
+	if p.TTLUpdate.IsTouch() {
 		return s.touch(clock, it, p)
 	}
 	state := it.old.state
-	switch v, known := state.Known(p.Write.RequestID); {
+	switch v, known := state.FindRequest(p.Write.RequestID); {
 	case known && v == nil:
-		return PutResult{State: state, Repeated: true}, nil
-	case known && v.Dot.HLC > p.Above:
-		return PutResult{State: state, Version: *v, Repeated: true}, nil
+		return PutResult{State: state, AlreadyApplied: true}, nil
+	case known && v.Dot.HLC > p.TimestampAbove:
+		return PutResult{State: state, Version: *v, AlreadyApplied: true}, nil
 	case !known:
 		switch s.requests.lookup(state, it.new.actor, &p.Write) {
 		case causal.RequestApplied:
-			return PutResult{State: state, Repeated: true}, nil
+			return PutResult{State: state, AlreadyApplied: true}, nil
 		case causal.RequestEvicted:
-			return PutResult{}, ErrEvicted
+			return PutResult{}, ErrRequestIDEvicted
 		}
 	}
 	// Merges cannot change the item while the latch is held. The state loaded earlier therefore
 	// still has every write up to the low watermark that is read here.
 	watermarks := s.watermarks.For(p.Group, p.Key.Token).forReport()
-	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(), p.Above)
+	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {
 		return PutResult{}, err
@@ -159,7 +159,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *item, p Put) (PutResult, 
 	if err := s.CheckLimits(state, next); err != nil {
 		return PutResult{}, err
 	}
-	it.new.state, it.process = next, s.engine.boot
+	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: v}, nil
 }
 

@@ -49,7 +49,7 @@ func TestPutRepeated(t *testing.T) {
 	first := s.put(t, k, w)
 	for range 2 {
 		again := s.put(t, k, w)
-		if !again.Repeated || again.Version.Dot != first.Version.Dot {
+		if !again.AlreadyApplied || again.Version.Dot != first.Version.Dot {
 			t.Fatalf("got %+v", again)
 		}
 		wantValues(t, again.State, "one")
@@ -58,7 +58,7 @@ func TestPutRepeated(t *testing.T) {
 	}
 	s.overwrite(t, k, "two")
 	again := s.put(t, k, w)
-	if !again.Repeated || again.Version.Dot != (causal.Dot{}) {
+	if !again.AlreadyApplied || again.Version.Dot != (causal.Dot{}) {
 		t.Fatalf("got %+v", again)
 	}
 	wantValues(t, again.State, "two")
@@ -132,7 +132,7 @@ func TestRequestWindow(t *testing.T) {
 		t.Fatalf("got %v", err)
 	}
 	// What was minted in time is known for longer than that.
-	if r, err := put(last); err != nil || !r.Repeated {
+	if r, err := put(last); err != nil || !r.AlreadyApplied {
 		t.Fatalf("got %+v, %v", r, err)
 	}
 	wantValues(t, s.get(t, k), "ahead,last")

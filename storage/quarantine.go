@@ -22,39 +22,39 @@ const (
 // sequence number. The in-memory list is changed under the latch of recountStripe, while the
 // matching batch is built. It needs no rollback, because a failed batch fails the store.
 type quarantineLog struct {
-	limit   int64
-	entries []quarantineEntry // oldest first
-	next    uint64
-	bytes   atomic.Int64
-	dropped atomic.Int64
+	maxBytes   int64
+	entries    []quarantineEntry // oldest first
+	nextSeqNum uint64
+	bytes      atomic.Int64
+	numDropped atomic.Int64
 }
 
 type quarantineEntry struct {
-	bucket, number uint64
+	bucket, seqNum uint64
 	size           int64
 }
 
 func (q *quarantineLog) entryKey(e quarantineEntry) []byte {
-	return binary.BigEndian.AppendUint64(bucketPrefix(quarantinePrefix, e.bucket), e.number)
+	return binary.BigEndian.AppendUint64(bucketPrefix(quarantinePrefix, e.bucket), e.seqNum)
 }
 
 // stage adds a corrupt record's key and value to the batch, and evicts the oldest entries to stay
 // within the limit. A record larger than the limit is not saved.
 func (q *quarantineLog) stage(b *batch, key, value []byte) error {
 	e := quarantineEntry{
-		bucket: binary.BigEndian.Uint64(key[1:]), number: q.next, size: int64(len(key)+len(value)) + quarantineOverhead,
+		bucket: binary.BigEndian.Uint64(key[1:]), seqNum: q.nextSeqNum, size: int64(len(key)+len(value)) + quarantineOverhead,
 	}
-	if e.size > q.limit {
-		q.dropped.Add(1)
+	if e.size > q.maxBytes {
+		q.numDropped.Add(1)
 		return nil
 	}
-	q.next++
+	q.nextSeqNum++
 	q.add(e)
-	for q.bytes.Load() > q.limit {
+	for q.bytes.Load() > q.maxBytes {
 		oldest := q.entries[0]
 		q.entries = q.entries[1:]
 		q.bytes.Add(-oldest.size)
-		q.dropped.Add(1)
+		q.numDropped.Add(1)
 		if err := b.Delete(q.entryKey(oldest), nil); err != nil {
 			return err
 		}
@@ -81,7 +81,7 @@ func (q *quarantineLog) drop(bucket uint64) {
 // load loads the list of entries during Open.
 func (q *Quarantine) load() error {
 	lower, upper := []byte{quarantinePrefix}, []byte{quarantinePrefix + 1}
-	err := q.engine.eachSize(lower, upper, func(key []byte, size int) (bool, error) {
+	err := q.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {
 		if len(key) != quarantineKeySize {
 			q.engine.logger.Warn("corrupt quarantine entry", "key", slices.Clone(key))
 			return true, nil
@@ -89,11 +89,11 @@ func (q *Quarantine) load() error {
 		e := quarantineEntry{
 			binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint64(key[9:]), int64(size) + quarantineOverhead,
 		}
-		q.saved.next = max(q.saved.next, e.number+1)
-		q.saved.add(e)
+		q.savedRecords.nextSeqNum = max(q.savedRecords.nextSeqNum, e.seqNum+1)
+		q.savedRecords.add(e)
 		return true, nil
 	})
-	slices.SortFunc(q.saved.entries, func(a, b quarantineEntry) int { return cmp.Compare(a.number, b.number) })
+	slices.SortFunc(q.savedRecords.entries, func(a, b quarantineEntry) int { return cmp.Compare(a.seqNum, b.seqNum) })
 	return err
 }
 
@@ -106,5 +106,5 @@ type QuarantineStats struct {
 
 // Stats returns the current quarantine statistics.
 func (q *Quarantine) Stats() QuarantineStats {
-	return QuarantineStats{q.saved.bytes.Load(), q.saved.dropped.Load()}
+	return QuarantineStats{q.savedRecords.bytes.Load(), q.savedRecords.numDropped.Load()}
 }

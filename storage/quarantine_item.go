@@ -13,9 +13,9 @@ type Quarantine struct {
 	items    *itemTable
 	promises *promiseTable
 	trees    *MerkleTrees
-	// saved tracks the copies of corrupt records that are kept for diagnosis. It is guarded by the
+	// savedRecords tracks the copies of corrupt records that are kept for diagnosis. It is guarded by the
 	// latch of recountStripe.
-	saved quarantineLog
+	savedRecords quarantineLog
 }
 
 // Add isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
@@ -25,22 +25,22 @@ type Quarantine struct {
 //
 // Add returns false if the record is intact, missing or already quarantined. It also returns
 // false if the cache still has a good copy, from which it restores the record.
-func (q *Quarantine) Add(ctx context.Context, key []byte) (damaged bool, err error) {
+func (q *Quarantine) Add(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil
 	}
 	// The record's contribution to its leaf is unknown, so the Merkle leaf must be recomputed. The
 	// latch of recountStripe keeps MerkleTrees.Recount from running at the same time.
-	if err := q.engine.lock(ctx, recountStripe); err != nil {
+	if err := q.engine.lockStripes(ctx, recountStripe); err != nil {
 		return false, err
 	}
 	defer q.engine.stripes.unlock(recountStripe)
 	stripe := stripeIndex(binary.BigEndian.Uint64(key[9:]))
 	err = q.engine.commitSync(ctx, func() (c *commit, err error) {
-		c, damaged, err = q.applyAdd(ctx, key, stripe)
+		c, quarantined, err = q.applyAdd(ctx, key, stripe)
 		return c, err
 	}, stripe)
-	return damaged && err == nil, err
+	return quarantined && err == nil, err
 }
 
 // minItemKeySize is the length of an item key up to and including its token.
@@ -61,29 +61,29 @@ func (q *Quarantine) applyAdd(ctx context.Context, key []byte, stripe int) (*com
 	b := q.engine.newBatch()
 	actual, err := q.trees.countLeaf(ctx, key)
 	if err == nil {
-		err = q.saved.stage(b, key, value)
+		err = q.savedRecords.stage(b, key, value)
 	}
-	damaged := true
+	quarantined := true
 	switch cached := q.items.cachedItem(itemKey, key, stripe); {
 	case err != nil:
 	case keyErr != nil: // an invalid key belongs to no item, so there is nothing to repair
 		err = b.Delete(key, nil)
 	case cached != nil:
-		damaged = false
+		quarantined = false
 		actual = actual.plus(itemContribution(key, cached.oldDigest))
 		err = q.items.stage(b, cached, nil, false)
 	default:
-		err = q.items.stage(b, &item{key: itemKey, dbKey: key, new: record{damaged: true}}, nil, false)
+		err = q.items.stage(b, &item{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
 	}
 	if err != nil {
 		return nil, false, errors.Join(err, b.Close())
 	}
-	leaf := treeKeyForItem(key) // stage did not change the leaf
-	if delta := actual.minus(q.engine.leaves.get(leaf)); delta != (Leaf{}) {
+	leaf := leafIDForItem(key) // stage did not change the leaf
+	if delta := actual.minus(q.engine.merkleLeaves.get(leaf)); delta != (Leaf{}) {
 		b.addLeafDelta(leaf, delta)
 	}
 	c, err := q.engine.apply(b, true, stripe)
-	return c, damaged && err == nil, err
+	return c, quarantined && err == nil, err
 }
 
 // cachedItem returns the item from the cache, or nil if the cache has no valid copy. The caller
@@ -97,16 +97,16 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *item {
 	if err != nil {
 		return nil
 	}
-	return &item{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, found: true, new: r}
+	return &item{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
 }
 
 // countLeaf recomputes the Merkle leaf that contains excludeKey, omitting that item. The caller
 // must hold the leaf's latch.
 func (mt *MerkleTrees) countLeaf(ctx context.Context, excludeKey []byte) (sum Leaf, err error) {
-	k := treeKeyForItem(excludeKey)
+	k := leafIDForItem(excludeKey)
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
-	err = mt.engine.eachItem(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
-		if r, err := decodeRecord(key, value); err == nil && !r.damaged && !bytes.Equal(key, excludeKey) {
+	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
+		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {
 			sum = sum.plus(itemContribution(key, r.state.Digest()))
 		}
 	})

@@ -31,9 +31,9 @@ type RangeItem struct {
 	// Key is the item's encoded token, partition key and sort key. See DecodeRangeKey.
 	Key   []byte
 	State causal.State
-	// Late is set if this node stored a linearizable item's version without accepting it in Paxos,
+	// Unvoted is set if this node stored a linearizable item's version without accepting it in Paxos,
 	// so the version does not count as this node's vote.
-	Late bool
+	Unvoted bool
 }
 
 // Range returns the requested items in order from a consistent snapshot, and reports whether it
@@ -45,7 +45,7 @@ func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, e
 	}
 	defer s.engine.ops.exit()
 	lower := append(bucketPrefix(itemPrefix, r.Bucket), r.Start...)
-	upper := successor(bucketPrefix(itemPrefix, r.Bucket))
+	upper := prefixEnd(bucketPrefix(itemPrefix, r.Bucket))
 	if len(r.End) > 0 {
 		upper = append(bucketPrefix(itemPrefix, r.Bucket), r.End...)
 	}
@@ -66,7 +66,7 @@ func (s *Store) collectRange(
 ) (items []RangeItem, exhausted bool, err error) {
 	exhausted = true
 	size := int64(0)
-	err = s.engine.eachIn(ctx, s.engine.db, lower, upper, r.Reverse, func(key, value []byte) (bool, error) {
+	err = s.engine.forEachRecordIn(ctx, s.engine.db, lower, upper, r.Reverse, func(key, value []byte) (bool, error) {
 		size += int64(len(key) + len(value))
 		full := r.LimitItems > 0 && len(items) == r.LimitItems || r.LimitBytes > 0 && size > r.LimitBytes
 		large := r.MaxItemBytes > 0 && len(value) > r.MaxItemBytes
@@ -97,7 +97,7 @@ func rangeItem(key, value []byte) (RangeItem, error) {
 	if err != nil {
 		return RangeItem{}, err
 	}
-	return RangeItem{Key: key[9:], State: r.state, Late: r.late}, nil
+	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.unvoted}, nil
 }
 
 // awaitItems waits for the pending commits on the items' stripes. It does not wait for items that
@@ -110,7 +110,7 @@ func (s *Store) awaitItems(ctx context.Context, items []RangeItem) error {
 			continue
 		}
 		last = stripe
-		if err := s.engine.await(ctx, s.engine.stripes[stripe].pending.Load()); err != nil {
+		if err := s.engine.awaitCommit(ctx, s.engine.stripes[stripe].lastSyncCommit.Load()); err != nil {
 			return err
 		}
 	}

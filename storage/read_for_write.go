@@ -18,7 +18,7 @@ func bloomFiltersFitCache(items, cacheBytes int64) bool {
 // not exist. Pebble's Get ignores the Bloom filters of the last level, which holds nearly all keys,
 // so it reads a block for every absent key. An iterator can be configured to use those filters.
 func (e *engine) readForWrite(key []byte) (b []byte, err error) {
-	if !bloomFiltersFitCache(e.leaves.numItems.Load(), e.opts.CacheBytes) {
+	if !bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes) {
 		return e.read(key)
 	}
 	it, err := e.db.NewIter(&pebble.IterOptions{UseL6Filters: true})

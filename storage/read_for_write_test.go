@@ -31,7 +31,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	s.putMany(t, items, 100)
 	must(t, s.engine.db.Flush())
 	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
-	if n := s.engine.leaves.numItems.Load(); n != items {
+	if n := s.engine.merkleLeaves.numItems.Load(); n != items {
 		t.Fatalf("%d items are counted", n)
 	}
 	before := s.engine.db.Metrics().Filter.Hits
@@ -46,7 +46,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	s.overwrite(t, key("7", ""), "again")
 	wantValues(t, s.get(t, key("7", "")), "again")
 	must(t, s.DropBucket(t.Context(), key("", "").Bucket))
-	if n := s.engine.leaves.numItems.Load(); n != 0 {
+	if n := s.engine.merkleLeaves.numItems.Load(); n != 0 {
 		t.Errorf("%d items are counted when the bucket is dropped", n)
 	}
 }

@@ -14,9 +14,9 @@ import (
 
 const (
 	recordFormat = 1
-	// damagedFormat marks a quarantined record, which holds only the states merged since the item
+	// quarantinedFormat marks a quarantined record, which holds only the states merged since the item
 	// was quarantined.
-	damagedFormat = 2
+	quarantinedFormat = 2
 	// unvotedFormat marks a linearizable item's record whose version this node stored without
 	// casting a Paxos vote for it.
 	unvotedFormat = 3
@@ -36,30 +36,30 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* state
 //	target = node(16) kind(1) since(8) epoch(varint)
 //
-// Targets are sorted by node ID. The format is recordFormat, unvotedFormat or damagedFormat. In a
+// Targets are sorted by node ID. The format is recordFormat, unvotedFormat or quarantinedFormat. In a
 // quarantined record, actorProcessID and actor are 0.
 type record struct {
-	// boot is the ID of the process that generated actor, or the value of Actors.durableProcessID
+	// actorProcessID is the ID of the process that generated actor, or the value of Actors.durableProcessID
 	// if the actor may be reused after a restart. See Actors.assignActor.
-	boot    uint64
-	actor   causal.Actor
-	targets []hintTarget
-	state   causal.State
-	// damaged is set if this record replaces a corrupt one, so state may lack acknowledged writes.
+	actorProcessID uint64
+	actor          causal.Actor
+	hintTargets    []hintTarget
+	state          causal.State
+	// quarantined is set if this record replaces a corrupt one, so state may lack acknowledged writes.
 	// Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put rejects
 	// it.
-	damaged bool
-	// late is set if this node stored a linearizable item's version without accepting it in Paxos,
+	quarantined bool
+	// unvoted is set if this node stored a linearizable item's version without accepting it in Paxos,
 	// so the version does not count as this node's vote. See register.Register.Unvoted.
-	late bool
+	unvoted bool
 }
 
 // hintTarget is an owner that lacks the record's state. Each target has a corresponding hint.
 type hintTarget struct {
-	node  NodeID
-	kind  hintKind
-	since causal.HLC
-	epoch uint64
+	node      NodeID
+	kind      hintKind
+	createdAt causal.HLC
+	epoch     uint64
 }
 
 // hintKind determines a hint's charge against the hint quota.
@@ -75,16 +75,16 @@ const (
 )
 
 func (r *record) findTarget(node NodeID) (int, bool) {
-	return slices.BinarySearchFunc(r.targets, node, func(t hintTarget, n NodeID) int {
+	return slices.BinarySearchFunc(r.hintTargets, node, func(t hintTarget, n NodeID) int {
 		return bytes.Compare(t.node[:], n[:])
 	})
 }
 
 func (r *record) format() byte {
 	switch {
-	case r.damaged:
-		return damagedFormat
-	case r.late:
+	case r.quarantined:
+		return quarantinedFormat
+	case r.unvoted:
 		return unvotedFormat
 	}
 	return recordFormat
@@ -93,20 +93,20 @@ func (r *record) format() byte {
 // recordSize returns a close upper bound on the encoded size of r.
 func recordSize(r *record) int {
 	return headerSize + 16 + binary.MaxVarintLen64 +
-		len(r.targets)*(hintTargetSize+binary.MaxVarintLen64) + r.state.Size()
+		len(r.hintTargets)*(hintTargetSize+binary.MaxVarintLen64) + r.state.Size()
 }
 
 // appendRecord appends r's encoding for the given key.
 func appendRecord(dst, key []byte, r *record) []byte {
 	start := len(dst)
 	dst = appendHeader(slices.Grow(dst, recordSize(r)), r.format())
-	dst = binary.BigEndian.AppendUint64(dst, r.boot)
+	dst = binary.BigEndian.AppendUint64(dst, r.actorProcessID)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(r.actor))
-	dst = binary.AppendUvarint(dst, uint64(len(r.targets)))
-	for i := range r.targets {
-		t := &r.targets[i]
+	dst = binary.AppendUvarint(dst, uint64(len(r.hintTargets)))
+	for i := range r.hintTargets {
+		t := &r.hintTargets[i]
 		dst = append(append(dst, t.node[:]...), byte(t.kind))
-		dst = binary.BigEndian.AppendUint64(dst, uint64(t.since))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.createdAt))
 		dst = binary.AppendUvarint(dst, t.epoch)
 	}
 	dst = causal.AppendState(dst, r.state)
@@ -116,7 +116,7 @@ func appendRecord(dst, key []byte, r *record) []byte {
 
 // decodeRecord is the inverse of appendRecord. The state's values alias b.
 func decodeRecord(key, b []byte) (record, error) {
-	r := record{damaged: len(b) > 0 && b[0] == damagedFormat, late: len(b) > 0 && b[0] == unvotedFormat}
+	r := record{quarantined: len(b) > 0 && b[0] == quarantinedFormat, unvoted: len(b) > 0 && b[0] == unvotedFormat}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {
 		return record{}, err
@@ -124,11 +124,11 @@ func decodeRecord(key, b []byte) (record, error) {
 	if len(b) < 16 {
 		return record{}, errTruncated
 	}
-	r.boot, r.actor = binary.BigEndian.Uint64(b), causal.Actor(binary.BigEndian.Uint64(b[8:]))
-	if r.damaged && (r.boot != 0 || r.actor != 0) {
+	r.actorProcessID, r.actor = binary.BigEndian.Uint64(b), causal.Actor(binary.BigEndian.Uint64(b[8:]))
+	if r.quarantined && (r.actorProcessID != 0 || r.actor != 0) {
 		return record{}, errors.New("a quarantined record must not have an actor id")
 	}
-	if r.targets, b, err = decodeTargets(b[16:]); err != nil {
+	if r.hintTargets, b, err = decodeTargets(b[16:]); err != nil {
 		return record{}, err
 	}
 	if r.state, err = causal.DecodeState(b); err != nil {
@@ -153,7 +153,7 @@ func decodeTargets(b []byte) ([]hintTarget, []byte, error) {
 		}
 		copy(t.node[:], b)
 		t.kind = hintKind(b[16])
-		t.since = causal.HLC(binary.BigEndian.Uint64(b[17:]))
+		t.createdAt = causal.HLC(binary.BigEndian.Uint64(b[17:]))
 		if t.kind != kindFallbackCopy && t.kind != kindReference {
 			return nil, nil, fmt.Errorf("unknown hint type %d", t.kind)
 		}

@@ -14,10 +14,10 @@ func sampleRecord(targets int) record {
 		Context:   causal.NewPast([]causal.Dot{{Actor: 4, HLC: 9}}, []causal.RequestID{{1, 2, 3}}),
 		RequestID: causal.RequestID{7}, Value: []byte("value"),
 	})
-	r := record{boot: 1, actor: 11, state: state}
+	r := record{actorProcessID: 1, actor: 11, state: state}
 	for i := range targets {
-		r.targets = append(r.targets, hintTarget{node: node(byte(i + 1)), kind: kindFallbackCopy,
-			since: 77, epoch: 300})
+		r.hintTargets = append(r.hintTargets, hintTarget{node: node(byte(i + 1)), kind: kindFallbackCopy,
+			createdAt: 77, epoch: 300})
 	}
 	return r
 }
@@ -25,18 +25,18 @@ func sampleRecord(targets int) record {
 func TestRecordRoundTrip(t *testing.T) {
 	dbKey := AppendKey(nil, key("p", "s"))
 	damaged := sampleRecord(2)
-	damaged.boot, damaged.actor, damaged.damaged = 0, 0, true
+	damaged.actorProcessID, damaged.actor, damaged.quarantined = 0, 0, true
 	late := sampleRecord(1)
-	late.late = true
-	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets), {damaged: true},
+	late.unvoted = true
+	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets), {quarantined: true},
 		damaged, late} {
 		b := appendRecord([]byte("before"), dbKey, &want)[6:]
 		got, err := decodeRecord(dbKey, b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.damaged != want.damaged || got.late != want.late || got.boot != want.boot || got.actor != want.actor ||
-			!reflect.DeepEqual(got.targets, want.targets) ||
+		if got.quarantined != want.quarantined || got.unvoted != want.unvoted || got.actorProcessID != want.actorProcessID || got.actor != want.actor ||
+			!reflect.DeepEqual(got.hintTargets, want.hintTargets) ||
 			!bytes.Equal(causal.AppendState(nil, got.state), causal.AppendState(nil, want.state)) {
 			t.Fatalf("got %+v, want %+v", got, want)
 		}
@@ -84,8 +84,8 @@ func FuzzDecodeRecord(f *testing.F) {
 		f.Add(appendRecord(nil, dbKey, &r))
 	}
 	f.Add([]byte{recordFormat, 0, 0, 0, 0})
-	f.Add(appendRecord(nil, dbKey, &record{damaged: true}))
-	f.Add(appendRecord(nil, dbKey, &record{late: true}))
+	f.Add(appendRecord(nil, dbKey, &record{quarantined: true}))
+	f.Add(appendRecord(nil, dbKey, &record{unvoted: true}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = reseal(dbKey, b)
 		r, err := decodeRecord(dbKey, b)
@@ -109,10 +109,10 @@ func FuzzDecodeHint(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if back := appendHintKey(nil, h.Target, h.Since, h.Key); !bytes.Equal(back, k) {
+		if back := appendHintKey(nil, h.Target, h.CreatedAt, h.Key); !bytes.Equal(back, k) {
 			t.Fatalf("key %x is not the encoding of what it decodes to: %x", k, back)
 		}
-		if back := appendHintValue(nil, k, h.kind, h.Epoch, h.Bytes); !bytes.Equal(back, value) {
+		if back := appendHintValue(nil, k, h.kind, h.Epoch, h.QuotaBytes); !bytes.Equal(back, value) {
 			t.Fatalf("value %x is not the encoding of what it decodes to: %x", value, back)
 		}
 	})

@@ -41,7 +41,7 @@ func TestClaimsAtOtherNumbersOfPartitions(t *testing.T) {
 			s := open(t, fs)
 			ctx := context.Background()
 			must(t, s.WatermarkStore().Set(ctx, c.from, c.before))
-			if got := s.WatermarkStore().AllAt(c.to); !slices.Equal(got, c.want) {
+			if got := s.WatermarkStore().AllForPartitionBits(c.to); !slices.Equal(got, c.want) {
 				t.Errorf("before the change: %v, want %v", got, c.want)
 			}
 			if got := s.WatermarkStore().All(); !slices.Equal(got, c.before) {

@@ -25,9 +25,9 @@ type requestLog struct {
 type loggedItem struct {
 	actor causal.Actor
 	ids   map[causal.RequestID]struct{}
-	// horizon is the Unix time in milliseconds up to which request IDs may be missing from ids.
+	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing from ids.
 	// Every later request ID that this actor applied is in ids.
-	horizon int64
+	evictedUpToMillis int64
 }
 
 type loggedRequest struct {
@@ -41,8 +41,8 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	item := l.items[v.Dot.Actor]
-	if item == nil && v.Past.Horizon() != 0 {
-		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{}, horizon: before.Horizon()}
+	if item == nil && v.Past.EvictionHorizon() != 0 {
+		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{}, evictedUpToMillis: before.EvictionHorizon()}
 		if l.items == nil {
 			l.items = map[causal.Actor]*loggedItem{}
 		}
@@ -53,7 +53,7 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	}
 	if item != nil {
 		// Log the request IDs of the previous versions too. The new version may replace an expired
-		// one by request ID alone, without a version vector entry; see causal.State.expiredHistory.
+		// one by request ID alone, without a version vector entry; see causal.State.historyReplacingExpired.
 		for i := range before.Versions {
 			l.push(item, before.Versions[i].RequestID)
 		}
@@ -71,12 +71,12 @@ func (l *requestLog) push(item *loggedItem, id causal.RequestID) {
 
 // trim evicts request ids while the log holds more than maxLoggedRequests, or the first queued ID
 // is older than oldestRetryableMillis, a Unix time.
-func (l *requestLog) trim(expired int64) {
-	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < expired {
+func (l *requestLog) trim(oldestRetryableMillis int64) {
+	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < oldestRetryableMillis {
 		r := l.queue[0]
 		l.queue[0], l.queue = loggedRequest{}, l.queue[1:]
 		delete(r.item.ids, r.id)
-		r.item.horizon = max(r.item.horizon, r.id.Millis())
+		r.item.evictedUpToMillis = max(r.item.evictedUpToMillis, r.id.Millis())
 		if len(r.item.ids) == 0 {
 			delete(l.items, r.item.actor)
 		}
@@ -88,7 +88,7 @@ func (l *requestLog) trim(expired int64) {
 // actor.
 func (l *requestLog) lookup(state causal.State, actor causal.Actor, w *causal.Write) causal.RequestStatus {
 	ms := w.RequestID.Millis()
-	if w.RequestID.IsZero() || ms > max(state.Horizon(), w.Context.Horizon()) {
+	if w.RequestID.IsZero() || ms > max(state.EvictionHorizon(), w.Context.EvictionHorizon()) {
 		return causal.RequestUnseen
 	}
 	// A version is never older than its request id, so another actor whose last write predates the
@@ -103,7 +103,7 @@ func (l *requestLog) lookup(state causal.State, actor causal.Actor, w *causal.Wr
 	if _, applied := item.ids[w.RequestID]; applied {
 		return causal.RequestApplied
 	}
-	if ms <= max(item.horizon, others) {
+	if ms <= max(item.evictedUpToMillis, others) {
 		return causal.RequestEvicted
 	}
 	return causal.RequestUnseen

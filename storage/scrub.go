@@ -59,7 +59,7 @@ func (mt *MerkleTrees) Scrub(
 func (mt *MerkleTrees) scrubStepEnd(bucket uint64, first int) int {
 	last := first
 	for items := int64(0); last < LeafCount-1 && last-first < scrubStepLeaves-1; last++ {
-		items += max(mt.engine.leaves.get(treeKey{bucket, uint16(last + 1)}).Items, 0)
+		items += max(mt.engine.merkleLeaves.get(leafID{bucket, uint16(last + 1)}).Items, 0)
 		if items > scrubStepItems {
 			break
 		}
@@ -70,12 +70,12 @@ func (mt *MerkleTrees) scrubStepEnd(bucket uint64, first int) int {
 // ScrubProgress is the persistent state of the scrubber. Times are Unix milliseconds; 0 means
 // never.
 type ScrubProgress struct {
-	// Started is the start time of the current pass, or 0 if no pass is running.
-	Started int64
+	// CurrentStartMillis is the start time of the current pass, or 0 if no pass is running.
+	CurrentStartMillis int64
 	// LastStartMillis and LastEndMillis are the start and end times of the last complete pass.
 	// Until a pass completes, LastStartMillis is the start time of the first pass.
-	Since, Ended int64
-	At           ScrubPosition
+	LastStartMillis, LastEndMillis int64
+	Position                       ScrubPosition
 }
 
 const (
@@ -83,16 +83,16 @@ const (
 	scrubMetaSize = 8 + 8 + 8 + 8 + 2
 )
 
-// SaveScrub durably stores p.
-func (mt *MerkleTrees) SaveScrub(p ScrubProgress) error {
-	b := binary.BigEndian.AppendUint64(nil, uint64(p.Started))
-	b = binary.BigEndian.AppendUint64(b, uint64(p.Since))
-	b = binary.BigEndian.AppendUint64(b, uint64(p.Ended))
-	b = binary.BigEndian.AppendUint64(b, p.At.Bucket)
-	return mt.engine.setMeta(scrubMetaName, binary.BigEndian.AppendUint16(b, uint16(p.At.Leaf)), true)
+// SaveScrubProgress durably stores p.
+func (mt *MerkleTrees) SaveScrubProgress(p ScrubProgress) error {
+	b := binary.BigEndian.AppendUint64(nil, uint64(p.CurrentStartMillis))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.LastStartMillis))
+	b = binary.BigEndian.AppendUint64(b, uint64(p.LastEndMillis))
+	b = binary.BigEndian.AppendUint64(b, p.Position.Bucket)
+	return mt.engine.setMeta(scrubMetaName, binary.BigEndian.AppendUint16(b, uint16(p.Position.Leaf)), true)
 }
 
-// ScrubProgress returns the progress stored by SaveScrub, or the zero value if the record is
+// ScrubProgress returns the progress stored by SaveScrubProgress, or the zero value if the record is
 // missing or corrupt.
 func (mt *MerkleTrees) ScrubProgress() (ScrubProgress, error) {
 	b, err := mt.engine.getMeta(scrubMetaName)
@@ -110,7 +110,7 @@ func (mt *MerkleTrees) ScrubProgress() (ScrubProgress, error) {
 	}
 	number := func(pos int) uint64 { return binary.BigEndian.Uint64(b[pos:]) }
 	return ScrubProgress{
-		Started: int64(number(0)), Since: int64(number(8)), Ended: int64(number(16)),
-		At: ScrubPosition{Bucket: number(24), Leaf: int(binary.BigEndian.Uint16(b[32:]))},
+		CurrentStartMillis: int64(number(0)), LastStartMillis: int64(number(8)), LastEndMillis: int64(number(16)),
+		Position: ScrubPosition{Bucket: number(24), Leaf: int(binary.BigEndian.Uint16(b[32:]))},
 	}, nil
 }

@@ -27,14 +27,14 @@ import (
 // boundary. Each applied change is recorded in the segment that is open at the time.
 
 const (
-	// maxSegments bounds the finished segments that readers have not yet closed. At the limit, the
+	// maxFinishedSegments bounds the finished segments that readers have not yet closed. At the limit, the
 	// open segment stays open and grows beyond one second.
-	maxSegments = 30
+	maxFinishedSegments = 30
 	// maxSegmentEntries bounds the entries of all segments. An entry takes about 130 bytes.
 	maxSegmentEntries = 1 << 20
-	// maxRetainedBytes bounds the records that entries retain until they are read. It covers a
+	// maxRetainedRecordBytes bounds the records that entries retain until they are read. It covers a
 	// second or two of writes, whose memory is mostly shared with the item cache.
-	maxRetainedBytes = 32 << 20
+	maxRetainedRecordBytes = 32 << 20
 	// segmentShards is the number of shards per segment. Sharding reduces lock contention.
 	segmentShards = 16
 )
@@ -55,10 +55,10 @@ type SegmentLog struct {
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchived.
-	archived        atomic.Uint64
+	archivedUpTo    atomic.Uint64
 	exitedProcesses atomic.Pointer[[]uint64]
-	open            *Segment   // guarded by mu
-	ready           []*Segment // finished segments, oldest first; guarded by mu
+	openSegment     *Segment   // guarded by mu
+	finished        []*Segment // finished segments, oldest first; guarded by mu
 	numEntries      atomic.Int64
 	retainedBytes   atomic.Int64 // total size of the records that entries retain
 	maxEntries      int64        // limit on numEntries
@@ -67,7 +67,7 @@ type SegmentLog struct {
 
 func newSegmentLog(e *engine) *SegmentLog {
 	sl := &SegmentLog{engine: e, seed: e.cache.seed, maxEntries: maxSegmentEntries}
-	sl.archived.Store(NoArchive)
+	sl.archivedUpTo.Store(NoArchive)
 	return sl
 }
 
@@ -100,8 +100,8 @@ type segmentShard struct {
 type segmentEntry struct {
 	key   []byte
 	token uint64 // the key's token
-	// process is the ID of the local or remote process that made the change.
-	process uint64
+	// processID is the ID of the local or remote process that made the change.
+	processID uint64
 	// extraState is a state that the snapshot may lack: the last state of a removed item that may
 	// have changed earlier in this segment, or a state passed to RecordState.
 	extraState *causal.State
@@ -132,9 +132,9 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	}
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
-	if sl.open == nil {
-		sl.open = &Segment{From: from, log: sl}
-		sl.open.needsScan.Store(true)
+	if sl.openSegment == nil {
+		sl.openSegment = &Segment{From: from, log: sl}
+		sl.openSegment.needsScan.Store(true)
 		// An earlier process may have stored timestamps that are ahead of the clock, and every
 		// snapshot includes them, so the first boundary must come after them. Ignore the wall
 		// clock, which may be wrong.
@@ -143,14 +143,14 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	return nil
 }
 
-// Widen extends the open segment back to from, so that it includes every item with a later
+// ExtendBackTo extends the open segment back to from, so that it includes every item with a later
 // timestamp. Use it to include the changes of earlier segments that will not be archived.
-func (sl *SegmentLog) Widen(from causal.HLC) {
+func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
-	if sl.open != nil && from < sl.open.From {
-		sl.open.From = from
-		sl.open.needsScan.Store(true)
+	if sl.openSegment != nil && from < sl.openSegment.From {
+		sl.openSegment.From = from
+		sl.openSegment.needsScan.Store(true)
 	}
 }
 
@@ -185,11 +185,11 @@ func (sl *SegmentLog) Disable(ctx context.Context) error {
 
 func (sl *SegmentLog) closeAll() error {
 	sl.mu.Lock()
-	all := sl.ready
-	if sl.open != nil {
-		all = append(all, sl.open)
+	all := sl.finished
+	if sl.openSegment != nil {
+		all = append(all, sl.openSegment)
 	}
-	sl.open, sl.ready = nil, nil
+	sl.openSegment, sl.finished = nil, nil
 	sl.lastBoundary.Store(0)
 	sl.mu.Unlock()
 	var errs []error
@@ -208,17 +208,17 @@ func (sl *SegmentLog) load() error {
 	return err
 }
 
-// Finished returns the finished segments that are not yet closed, oldest first.
-func (sl *SegmentLog) Finished() []*Segment {
+// FinishedSegments returns the finished segments that are not yet closed, oldest first.
+func (sl *SegmentLog) FinishedSegments() []*Segment {
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
-	return slices.Clone(sl.ready)
+	return slices.Clone(sl.finished)
 }
 
-// MaybeCut finishes the open segment and starts a new one if the clock has passed a one-second
+// MaybeRotate finishes the open segment and starts a new one if the clock has passed a one-second
 // boundary. Call it periodically, because an idle store has no writes that would finish the
 // segment.
-func (sl *SegmentLog) MaybeCut() error {
+func (sl *SegmentLog) MaybeRotate() error {
 	if err := sl.engine.enter(); err != nil {
 		return err
 	}
@@ -248,7 +248,7 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	if !sl.needsRotation(h) {
 		return
 	}
-	if sl.open.NeedsScan() {
+	if sl.openSegment.NeedsScan() {
 		// The first segment after a restart must cover the node's whole downtime, even if h is the
 		// timestamp of an old write. Restores rely on this to detect data loss that a disk rollback
 		// would otherwise hide.
@@ -260,64 +260,64 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	// rotate at shutdown, and nothing is written afterward. Any other boundary is behind the wall
 	// clock or a timestamp that the clock has seen.
 	_ = sl.engine.clock.Load().Observe(end)
-	if len(sl.ready) == maxSegments {
+	if len(sl.finished) == maxFinishedSegments {
 		return
 	}
-	sl.open.End, sl.open.snapshot = end, sl.engine.db.NewSnapshot()
-	sl.ready = append(sl.ready, sl.open)
+	sl.openSegment.End, sl.openSegment.snapshot = end, sl.engine.db.NewSnapshot()
+	sl.finished = append(sl.finished, sl.openSegment)
 	next := &Segment{From: end, log: sl}
 	for i := range next.shards { // expect about as many entries as in the previous segment
-		next.shards[i].entries = make([]segmentEntry, 0, len(sl.open.shards[i].entries)*5/4)
+		next.shards[i].entries = make([]segmentEntry, 0, len(sl.openSegment.shards[i].entries)*5/4)
 	}
-	sl.open = next
+	sl.openSegment = next
 }
 
 // applyInSegment records b's changes in the open segment and calls apply. The segment cannot be
 // finished between the two steps.
 func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
-	if len(b.changes) == 0 {
+	if len(b.recordChanges) == 0 {
 		return apply()
 	}
 	if !b.segmentLocked {
 		sl.mu.RLock()
 		defer sl.mu.RUnlock()
 	}
-	if sl.open != nil {
-		for i := range b.changes {
-			sl.record(&b.changes[i], b.changes[i].process == sl.engine.boot)
+	if sl.openSegment != nil {
+		for i := range b.recordChanges {
+			sl.addEntry(&b.recordChanges[i], b.recordChanges[i].processID == sl.engine.processID)
 		}
 	}
 	return apply()
 }
 
-// record adds an entry for ch to the open segment. If this process made the change (own is true),
+// addEntry adds an entry for ch to the open segment. If this process made the change (own is true),
 // the entry retains the record, which the archiver will soon read.
-func (sl *SegmentLog) record(ch *recordChange, own bool) {
-	if ch.process == 0 && ch.removedState == nil {
+func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
+	if ch.processID == 0 && ch.removedState == nil {
 		return
 	}
-	needsScan := sl.open.needsScan.Load()
+	needsScan := sl.openSegment.needsScan.Load()
 	hash := maphash.Bytes(sl.seed, ch.dbKey)
-	sh := &sl.open.shards[hash%segmentShards]
+	sh := &sl.openSegment.shards[hash%segmentShards]
 	word, bit := &sh.keyFilter[hash/segmentShards%uint64(len(sh.keyFilter))], uint64(1)<<(hash>>58)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	switch {
-	case ch.removedState != nil && (*word&bit != 0 || needsScan && ch.removedState.MaxHLC() > sl.open.From):
+	case ch.removedState != nil && (*word&bit != 0 || needsScan && ch.removedState.MaxHLC() > sl.openSegment.From):
 	case ch.removedState != nil || needsScan:
 		return
 	}
 	*word |= bit
 	n := segmentEntry{
-		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), process: ch.process, extraState: ch.removedState,
+		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID, extraState: ch.removedState,
 	}
-	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedBytes {
+	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
 		n.record = ch.value()
 		sl.retainedBytes.Add(int64(len(n.record)))
 	}
 	sh.entries = append(sh.entries, n)
 	if sl.numEntries.Add(1) > sl.maxEntries {
-		sl.open.needsScan.Store(true)
+		sl.openSegment.needsScan.Store(true)
 	}
 }
 
@@ -333,16 +333,16 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 	}
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
-	if sl.open == nil {
+	if sl.openSegment == nil {
 		return
 	}
 	key := AppendKey(nil, k)
-	sh := sl.open.shardFor(key)
+	sh := sl.openSegment.shardFor(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.entries = append(sh.entries, segmentEntry{key: key, token: k.Token, process: sl.engine.boot, extraState: &state})
+	sh.entries = append(sh.entries, segmentEntry{key: key, token: k.Token, processID: sl.engine.processID, extraState: &state})
 	if sl.numEntries.Add(1) > sl.maxEntries {
-		sl.open.needsScan.Store(true)
+		sl.openSegment.needsScan.Store(true)
 	}
 }
 
@@ -350,16 +350,16 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 // every item newer than From, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
-// Unchanged reports whether the segment is known to have no changes by processes that satisfy
+// HasNoChangesBy reports whether the segment is known to have no changes by processes that satisfy
 // match.
-func (l *Segment) Unchanged(match func(process uint64) bool) bool {
+func (l *Segment) HasNoChangesBy(match func(process uint64) bool) bool {
 	if l.needsScan.Load() {
 		return false
 	}
 	l.readMu.RLock()
 	defer l.readMu.RUnlock()
 	for i := range l.shards {
-		if slices.ContainsFunc(l.shards[i].entries, func(n segmentEntry) bool { return match(n.process) }) {
+		if slices.ContainsFunc(l.shards[i].entries, func(n segmentEntry) bool { return match(n.processID) }) {
 			return false
 		}
 	}
@@ -370,9 +370,9 @@ func (l *Segment) Unchanged(match func(process uint64) bool) bool {
 func (l *Segment) Close() error {
 	c := l.log
 	c.mu.Lock()
-	at := slices.Index(c.ready, l)
+	at := slices.Index(c.finished, l)
 	if at >= 0 {
-		c.ready = slices.Delete(slices.Clone(c.ready), at, at+1)
+		c.finished = slices.Delete(slices.Clone(c.finished), at, at+1)
 	}
 	c.mu.Unlock()
 	if at < 0 {
@@ -385,7 +385,7 @@ func (l *Segment) close() error {
 	l.readMu.Lock()
 	defer l.readMu.Unlock()
 	l.closed = true
-	l.release()
+	l.releaseRecords()
 	for i := range l.shards {
 		l.log.numEntries.Add(-int64(len(l.shards[i].entries)))
 		l.shards[i].entries, l.shards[i].chosenBallots = nil, nil
@@ -396,8 +396,8 @@ func (l *Segment) close() error {
 	return l.snapshot.Close()
 }
 
-// release frees the records that the entries retain. The caller must hold readMu.
-func (l *Segment) release() {
+// releaseRecords frees the records that the entries retain. The caller must hold readMu.
+func (l *Segment) releaseRecords() {
 	var bytes int
 	for i := range l.shards {
 		for j := range l.shards[i].entries {
@@ -422,7 +422,7 @@ func (l *Segment) Items(
 	err := l.items(ctx, match, emit)
 	if err == nil { // free the retained records; later readers use the snapshot
 		l.readMu.Lock()
-		l.release()
+		l.releaseRecords()
 		l.readMu.Unlock()
 	}
 	return err
@@ -452,7 +452,7 @@ func (l *Segment) items(
 		for n < len(entries) && bytes.Equal(entries[n].key, entries[0].key) {
 			n++
 		}
-		if slices.ContainsFunc(entries[:n], func(n *segmentEntry) bool { return match(n.process) }) {
+		if slices.ContainsFunc(entries[:n], func(n *segmentEntry) bool { return match(n.processID) }) {
 			if err := errors.Join(ctx.Err(), l.emitWithCommitRecord(entries[:n], emit)); err != nil {
 				return err
 			}
@@ -513,7 +513,7 @@ func (sl *SegmentLog) emitRecord(key, value []byte, emit func(uint64, []byte, []
 // emitByScan emits the items that have a version newer than the start of the segment, and the
 // states that the snapshot may lack (segmentEntry.extraState).
 func (l *Segment) emitByScan(
-	ctx context.Context, detached []*segmentEntry, emit func(uint64, []byte, []byte) error,
+	ctx context.Context, entries []*segmentEntry, emit func(uint64, []byte, []byte) error,
 ) error {
 	leaves, err := l.changedLeaves(ctx)
 	if err != nil {
@@ -521,15 +521,15 @@ func (l *Segment) emitByScan(
 	}
 	for _, k := range leaves {
 		n := 0
-		for n < len(detached) && LeafOf(detached[n].token) < int(k.leaf) {
+		for n < len(entries) && LeafOf(entries[n].token) < int(k.leaf) {
 			n++
 		}
-		if err := emitExtraStates(detached[:n], emit); err != nil {
+		if err := emitExtraStates(entries[:n], emit); err != nil {
 			return err
 		}
-		detached = detached[n:]
+		entries = entries[n:]
 		lower, upper := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}.bounds(itemPrefix)
-		err := l.log.engine.eachIn(ctx, l.snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
+		err := l.log.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
 			r, err := decodeRecord(key, value)
 			if err == nil && maxStoreTime(r.state) <= l.From {
 				return true, nil
@@ -540,7 +540,7 @@ func (l *Segment) emitByScan(
 			return err
 		}
 	}
-	return emitExtraStates(detached, emit)
+	return emitExtraStates(entries, emit)
 }
 
 // maxStoreTime returns an upper bound on the time at which s was stored. A linearizable version
@@ -558,17 +558,17 @@ func maxStoreTime(s causal.State) causal.HLC {
 // changedLeaves returns the Merkle leaves written after the start of the segment, sorted by leaf
 // number. A leaf without a timestamp is assumed to have been written at maxUntimedLeafTime. A
 // corrupt leaf is always included.
-func (l *Segment) changedLeaves(ctx context.Context) (out []treeKey, err error) {
+func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
 	untimed := causal.HLC(l.log.maxUntimedLeafTime.Load())
-	err = l.log.engine.eachIn(ctx, l.snapshot, []byte{treePrefix}, []byte{treePrefix + 1}, false,
+	err = l.log.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			k, _, written, err := decodeLeaf(key, value)
-			if len(key) == treeKeySize && (err != nil || cmp.Or(written, untimed) > l.From) {
+			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.From) {
 				out = append(out, k)
 			}
 			return true, nil
 		})
-	slices.SortFunc(out, func(a, b treeKey) int {
+	slices.SortFunc(out, func(a, b leafID) int {
 		return cmp.Or(cmp.Compare(a.leaf, b.leaf), cmp.Compare(a.bucket, b.bucket))
 	})
 	return out, err

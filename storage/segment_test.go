@@ -43,7 +43,7 @@ func (s *testStore) segmentItems(t testing.TB, l *Segment, processes ...uint64) 
 func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]string) {
 	t.Helper()
 	got := map[string]string{}
-	for k, states := range s.segmentItems(t, l, s.Process()) {
+	for k, states := range s.segmentItems(t, l, s.ProcessID()) {
 		for _, state := range states {
 			got[k] += values(state)
 		}
@@ -57,8 +57,8 @@ func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]s
 func (s *testStore) nextSegment(t testing.TB) *Segment {
 	t.Helper()
 	s.time.advance(time.Second)
-	must(t, s.SegmentLog().MaybeCut())
-	all := s.SegmentLog().Finished()
+	must(t, s.SegmentLog().MaybeRotate())
+	all := s.SegmentLog().FinishedSegments()
 	if len(all) == 0 {
 		t.Fatal("no slice has ended")
 	}
@@ -67,7 +67,7 @@ func (s *testStore) nextSegment(t testing.TB) *Segment {
 
 func TestSegmentContainsItsChanges(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	must(t, s.SegmentLog().MaybeCut()) // nobody wants slices yet
+	must(t, s.SegmentLog().MaybeRotate()) // nobody wants slices yet
 	s.overwrite(t, key("old", ""), "0")
 	from := s.clock.Latest()
 	s.overwrite(t, key("before", ""), "1")
@@ -78,11 +78,11 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	s.overwrite(t, key("a", ""), "3")
 	s.overwrite(t, key("b", ""), "1")
 	received := s.foreign(t, "x")
-	s.merge(t, Merge{Key: key("c", ""), State: received, From: 9})
+	s.merge(t, Merge{Key: key("c", ""), State: received, SenderProcessID: 9})
 	second := s.nextSegment(t)
 	s.overwrite(t, key("b", ""), "2")
 	s.put(t, key("both", ""), s.write("own"))
-	s.merge(t, Merge{Key: key("both", ""), State: s.foreign(t, "theirs"), From: 9})
+	s.merge(t, Merge{Key: key("both", ""), State: s.foreign(t, "theirs"), SenderProcessID: 9})
 	third := s.nextSegment(t)
 	for range 2 { // at first from what notes hold, then from the snapshot
 		s.wantSegmentItems(t, first, map[string]string{"before": "1", "a": "1"})
@@ -99,12 +99,12 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 	must(t, second.Close())
 	must(t, second.Close())
-	if got := s.SegmentLog().Finished(); len(got) != 2 || got[1] != third {
+	if got := s.SegmentLog().FinishedSegments(); len(got) != 2 || got[1] != third {
 		t.Errorf("%d slices are left", len(got))
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
 	s.overwrite(t, key("a", ""), "4")
-	if got, notes, held := s.SegmentLog().Finished(), s.segments.numEntries.Load(), s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
+	if got, notes, held := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(), s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
 		t.Errorf("%d slices, %d notes and %d bytes of records are left", len(got), notes, held)
 	}
 }
@@ -132,19 +132,19 @@ func TestSegmentKeepsRemovedItems(t *testing.T) {
 func TestUnreadSegmentsWiden(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), 0))
-	for i := range maxSegments + 5 {
+	for i := range maxFinishedSegments + 5 {
 		s.time.advance(time.Second)
 		s.overwrite(t, key(strconv.Itoa(i), ""), "x")
 	}
-	all := s.SegmentLog().Finished()
-	if len(all) != maxSegments {
+	all := s.SegmentLog().FinishedSegments()
+	if len(all) != maxFinishedSegments {
 		t.Fatalf("%d slices", len(all))
 	}
 	for _, l := range all {
 		must(t, l.Close())
 	}
 	wide := s.nextSegment(t)
-	if got := len(s.segmentItems(t, wide, s.Process())); got != 6 || wide.From != all[maxSegments-1].End ||
+	if got := len(s.segmentItems(t, wide, s.ProcessID())); got != 6 || wide.From != all[maxFinishedSegments-1].End ||
 		wide.End.Time().Sub(wide.From.Time()) != 6*time.Second {
 		t.Errorf("%d items from %v to %v", got, wide.From, wide.End)
 	}
@@ -182,7 +182,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	must(t, again.SegmentLog().Start(t.Context(), archived))
 	again.overwrite(t, key("d", ""), "1")
 	second := again.nextSegment(t)
-	first := again.SegmentLog().Finished()[0]
+	first := again.SegmentLog().FinishedSegments()[0]
 	again.wantSegmentItems(t, first, map[string]string{"b": "1", "c": "1"})
 	again.wantSegmentItems(t, second, map[string]string{"d": "1"})
 	if leaves, err := first.changedLeaves(t.Context()); err != nil || len(leaves) != 2 {
@@ -194,7 +194,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	last.time.ms.Store(again.time.ms.Load())
 	must(t, last.SegmentLog().Start(t.Context(), archived))
 	last.nextSegment(t)
-	if leaves, err := last.SegmentLog().Finished()[0].changedLeaves(t.Context()); err != nil || len(leaves) < 50 {
+	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil || len(leaves) < 50 {
 		t.Errorf("times that were given up are believed: %d leaves, %v", len(leaves), err)
 	}
 }
@@ -237,14 +237,14 @@ func TestSnapshotsAreOneCut(t *testing.T) {
 		time.Sleep(2 * time.Millisecond)
 		s.time.advance(time.Second)
 		if len(taken)%2 == 0 {
-			must(t, s.SegmentLog().MaybeCut()) // else a write is the first to pass the boundary
+			must(t, s.SegmentLog().MaybeRotate()) // else a write is the first to pass the boundary
 		}
-		taken = s.SegmentLog().Finished()
+		taken = s.SegmentLog().FinishedSegments()
 	}
 	stop.Store(true)
 	writing.Wait()
 	for _, l := range taken[:20] {
-		shown := s.segmentItems(t, l, s.Process())
+		shown := s.segmentItems(t, l, s.ProcessID())
 		for k, dots := range newest {
 			last := causal.HLC(0)
 			for h := range dots {
@@ -273,8 +273,8 @@ func BenchmarkPutInSlices(b *testing.B) {
 				must(b, s.SegmentLog().Start(b.Context(), s.clock.Latest()))
 				reading.Go(func() {
 					for range seconds {
-						must(b, s.SegmentLog().MaybeCut())
-						for _, l := range s.SegmentLog().Finished() {
+						must(b, s.SegmentLog().MaybeRotate())
+						for _, l := range s.SegmentLog().FinishedSegments() {
 							must(b, l.Items(context.Background(), func(uint64) bool { return true },
 								func(uint64, []byte, []byte) error { return nil }))
 							must(b, l.Close())
@@ -314,8 +314,8 @@ func TestFirstSliceSpansTheDowntime(t *testing.T) {
 	old := s.foreign(t, "x")
 	s.time.advance(time.Minute)
 	must(t, s.clock.Observe(s.clock.Current())) // the sender's HLC
-	s.merge(t, Merge{Key: key("b", ""), State: old, From: 9})
-	if got, want := s.SegmentLog().Finished()[0].End, s.clock.Current().Boundary(); got != want {
+	s.merge(t, Merge{Key: key("b", ""), State: old, SenderProcessID: 9})
+	if got, want := s.SegmentLog().FinishedSegments()[0].End, s.clock.Current().Boundary(); got != want {
 		t.Errorf("the first segment ends at %v, want %v", got, want)
 	}
 }

@@ -25,11 +25,11 @@ type Sorter struct {
 	options  *pebble.Options
 	maxBytes int // buffer size that triggers a flush
 
-	mu     sync.Mutex
-	bytes  int
-	buffer []keyValue
-	count  uint64
-	files  []string // sorted runs
+	mu       sync.Mutex
+	bytes    int
+	buffer   []keyValue
+	numAdded uint64
+	runFiles []string // sorted runs
 	// runWriter tracks the background write of the latest run, which overlaps with calls to Add.
 	runWriter errgroup.Group
 }
@@ -54,9 +54,9 @@ func NewSorter(fs vfs.FS, dir string) (*Sorter, error) {
 func (s *Sorter) Add(key, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.count++ // appended to the key to keep duplicate keys distinct
+	s.numAdded++ // appended to the key to keep duplicate keys distinct
 	block := make([]byte, 0, len(key)+8+len(value))
-	block = append(binary.BigEndian.AppendUint64(append(block, key...), s.count), value...)
+	block = append(binary.BigEndian.AppendUint64(append(block, key...), s.numAdded), value...)
 	s.buffer = append(s.buffer, keyValue{block[:len(key)+8], block[len(key)+8:]})
 	if s.bytes += len(block) + 48; s.bytes < s.maxBytes {
 		return nil
@@ -70,8 +70,8 @@ func (s *Sorter) startFlush() error {
 	if err := s.runWriter.Wait(); err != nil {
 		return err
 	}
-	path, pairs := s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", len(s.files))), s.buffer
-	s.files = append(s.files, path)
+	path, pairs := s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", len(s.runFiles))), s.buffer
+	s.runFiles = append(s.runFiles, path)
 	s.buffer, s.bytes = nil, 0
 	s.runWriter.Go(func() error { return s.write(path, pairs) })
 	return nil
@@ -109,7 +109,7 @@ func (s *Sorter) Each(ctx context.Context, value func(b []byte) error, end func(
 	if err := s.runWriter.Wait(); err != nil {
 		return err
 	}
-	if len(s.files) == 0 {
+	if len(s.runFiles) == 0 {
 		return nil
 	}
 	it, err := s.open(ctx)
@@ -141,8 +141,8 @@ func (s *Sorter) Each(ctx context.Context, value func(b []byte) error, end func(
 }
 
 func (s *Sorter) open(ctx context.Context) (*pebble.Iterator, error) {
-	files := make([][]sstable.ReadableFile, 0, len(s.files))
-	for _, path := range s.files {
+	files := make([][]sstable.ReadableFile, 0, len(s.runFiles))
+	for _, path := range s.runFiles {
 		file, err := s.fs.Open(path)
 		if err != nil {
 			for _, opened := range files {

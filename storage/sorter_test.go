@@ -26,8 +26,8 @@ func TestSorter(t *testing.T) {
 		want[key] = append(want[key], value)
 		must(t, s.Add([]byte(key), []byte(value)))
 	}
-	if len(s.files) < 5 {
-		t.Errorf("only %d files", len(s.files))
+	if len(s.runFiles) < 5 {
+		t.Errorf("only %d files", len(s.runFiles))
 	}
 	var keys []string
 	var got []string

@@ -65,8 +65,8 @@ func (r spaceThresholds) resumeThreshold(ballastMissing bool) uint64 {
 	return r.fullThreshold(ballastMissing) + r.reserve/8
 }
 
-// next returns the new spaceLevel, given the current one and the free space in bytes.
-func (r spaceThresholds) next(current spaceLevel, free uint64, ballastMissing bool) spaceLevel {
+// nextLevel returns the new spaceLevel, given the current one and the free space in bytes.
+func (r spaceThresholds) nextLevel(current spaceLevel, free uint64, ballastMissing bool) spaceLevel {
 	switch {
 	case free < r.criticalThreshold():
 		return spaceCritical

@@ -19,20 +19,20 @@ const spacePollInterval = time.Second
 // spaceLevel). While free space cannot be determined, it admits all writes, and a full disk then
 // fails the store.
 type spaceMonitor struct {
-	fs            vfs.FS
-	dir           string
-	logger        *slog.Logger
-	reserve       uint64 // bytes to keep free; 0 selects automaticReserve
-	memTableBytes uint64
+	fs                vfs.FS
+	dir               string
+	logger            *slog.Logger
+	configuredReserve uint64 // bytes to keep free; 0 selects automaticReserve
+	memTableBytes     uint64
 
-	ballast          *ballast
-	level            atomic.Int32
-	freeBytes        atomic.Uint64 // free bytes at the last poll
-	limit            atomic.Uint64 // estimated free space that triggers a poll; 0 if unknown
-	effectiveReserve atomic.Uint64 // reserve at the last poll
-	written          atomic.Uint64 // bytes written since the last poll
-	refused          atomic.Uint64
-	becameFull       atomic.Bool // the disk became full and tick has not yet reported it
+	ballast            *ballast
+	level              atomic.Int32
+	freeBytes          atomic.Uint64 // free bytes at the last poll
+	pollThresholdBytes atomic.Uint64 // estimated free space that triggers a poll; 0 if unknown
+	effectiveReserve   atomic.Uint64 // reserve at the last poll
+	bytesSincePoll     atomic.Uint64 // bytes written since the last poll
+	rejectedWrites     atomic.Uint64
+	becameFull         atomic.Bool // the disk became full and tick has not yet reported it
 
 	mu         sync.Mutex // serializes polls
 	pollFailed bool       // the last poll failed
@@ -40,7 +40,7 @@ type spaceMonitor struct {
 
 func newSpaceMonitor(o Options) *spaceMonitor {
 	return &spaceMonitor{
-		fs: o.FS, dir: o.Dir, logger: o.Logger, reserve: uint64(o.DiskReserve), memTableBytes: uint64(o.MemTableBytes),
+		fs: o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve), memTableBytes: uint64(o.MemTableBytes),
 		ballast: newBallast(o.FS, o.Dir),
 	}
 }
@@ -53,15 +53,15 @@ func (w *spaceMonitor) start() bool {
 		return false
 	}
 	if err == nil {
-		w.ballast.detect(ballastSize(w.reserveFor(u), w.memTableBytes))
+		w.ballast.detectExisting(ballastSize(w.reserveFor(u), w.memTableBytes))
 	}
 	w.poll(0)
 	return true
 }
 
 func (w *spaceMonitor) reserveFor(u vfs.DiskUsage) uint64 {
-	if w.reserve > 0 {
-		return w.reserve
+	if w.configuredReserve > 0 {
+		return w.configuredReserve
 	}
 	return automaticReserve(u.TotalBytes, w.memTableBytes)
 }
@@ -71,7 +71,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	// Reset the count first, so that concurrent writes are counted twice rather than missed.
-	w.written.Store(0)
+	w.bytesSincePoll.Store(0)
 	u, err := w.fs.GetDiskUsage(w.dir)
 	if err != nil {
 		if !w.pollFailed {
@@ -79,7 +79,7 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 				"dir", w.dir, "error", err)
 		}
 		w.pollFailed = true
-		w.limit.Store(0)
+		w.pollThresholdBytes.Store(0)
 		w.setLevel(spaceOK)
 		return
 	}
@@ -88,8 +88,8 @@ func (w *spaceMonitor) poll(extraBytes uint64) {
 	w.freeBytes.Store(u.AvailBytes)
 	w.effectiveReserve.Store(rule.reserve)
 	ballastMissing := w.ballast.missing()
-	w.limit.Store(rule.fullThreshold(ballastMissing))
-	w.setLevel(rule.next(spaceLevel(w.level.Load()), saturatingSub(u.AvailBytes, extraBytes), ballastMissing))
+	w.pollThresholdBytes.Store(rule.fullThreshold(ballastMissing))
+	w.setLevel(rule.nextLevel(spaceLevel(w.level.Load()), saturatingSub(u.AvailBytes, extraBytes), ballastMissing))
 }
 
 // setLevel sets the level and logs when writes stop or resume. The caller must hold mu.
@@ -143,14 +143,14 @@ func (w *spaceMonitor) ensureBallast() {
 }
 
 // addWritten counts n bytes that were or will be written.
-func (w *spaceMonitor) addWritten(n int) { w.written.Add(uint64(n)) }
+func (w *spaceMonitor) addWritten(n int) { w.bytesSincePoll.Add(uint64(n)) }
 
 // admit accounts for a write of n bytes, or rejects it with *DiskFullError. Call it before making
 // any change.
 func (w *spaceMonitor) admit(n int) error {
 	err := w.check(spaceOK, n)
 	if err != nil {
-		w.refused.Add(1)
+		w.rejectedWrites.Add(1)
 	}
 	return err
 }
@@ -161,8 +161,8 @@ func (w *spaceMonitor) admitUsingReserve(n int) error { return w.check(spaceFull
 
 func (w *spaceMonitor) check(maxLevel spaceLevel, extraBytes int) error {
 	n := uint64(extraBytes)
-	if spaceLevel(w.level.Load()) == spaceOK && w.freeBytes.Load() < w.written.Load()+n+w.limit.Load() &&
-		w.limit.Load() > 0 {
+	if spaceLevel(w.level.Load()) == spaceOK && w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&
+		w.pollThresholdBytes.Load() > 0 {
 		w.poll(n)
 	}
 	if spaceLevel(w.level.Load()) <= maxLevel {
@@ -184,8 +184,8 @@ type SpaceStats struct {
 	Free, Reserve uint64
 	// Full is set while writes are rejected.
 	Full bool
-	// Refused counts the writes rejected for lack of space.
-	Refused uint64
+	// RejectedWrites counts the writes rejected for lack of space.
+	RejectedWrites uint64
 }
 
 // Space returns the disk statistics as of the last poll.
@@ -193,7 +193,7 @@ func (s *Store) Space() SpaceStats {
 	w := s.engine.space
 	return SpaceStats{
 		Free: w.freeBytes.Load(), Reserve: w.effectiveReserve.Load(), Full: spaceLevel(w.level.Load()) != spaceOK,
-		Refused: w.refused.Load(),
+		RejectedWrites: w.rejectedWrites.Load(),
 	}
 }
 

@@ -74,10 +74,10 @@ func TestFullDisk(t *testing.T) {
 	hinted := known
 	hinted.FallbackFor = node(8)
 	wantFull(t, s.Merge(ctx, []Merge{hinted})[0])
-	if r := s.put(t, a, first, node(9)); !r.Repeated { // a retry learns that it is done
+	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // a retry learns that it is done
 		t.Error("not recognized")
 	}
-	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true, Refused: 4}) {
+	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true, RejectedWrites: 4}) {
 		t.Errorf("got %+v", got)
 	}
 	wantValues(t, s.get(t, a), "x")
@@ -122,7 +122,7 @@ func TestScarceDisk(t *testing.T) {
 	wantFull(t, s.HintStore().Add(ctx, a, node(7), 5))
 	digest := func(h Hint) [16]byte { return s.get(t, h.Key).Digest() }
 	settled, errs := s.HintStore().Ack(ctx, []HintAck{
-		{Hint: hints[0], Sent: digest(hints[0])}, {Hint: hints[1], Sent: digest(hints[1]), Drop: true},
+		{Hint: hints[0], SentDigest: digest(hints[0])}, {Hint: hints[1], SentDigest: digest(hints[1]), Drop: true},
 	})
 	wantFull(t, errs[0])
 	if settled[0] || !settled[1] || errs[1] != nil {

@@ -53,7 +53,7 @@ func TestSpaceLevels(t *testing.T) {
 		{spaceCritical, 899, false, spaceFull},
 		{spaceCritical, 900, false, spaceOK},
 	} {
-		if got := r.next(c.now, c.free, c.spent); got != c.want {
+		if got := r.nextLevel(c.now, c.free, c.spent); got != c.want {
 			t.Errorf("level %d, %d free, spent %t: %d, want %d", c.now, c.free, c.spent, got, c.want)
 		}
 	}
@@ -65,7 +65,7 @@ func TestBallastDecidesNothing(t *testing.T) {
 	r := spaceThresholds{reserve: 800, ballast: 500}
 	for free := uint64(0); free < 3000; free++ {
 		for _, now := range []spaceLevel{spaceOK, spaceFull, spaceCritical} {
-			kept, spent := r.next(now, free, false), r.next(now, free+r.ballast, true)
+			kept, spent := r.nextLevel(now, free, false), r.nextLevel(now, free+r.ballast, true)
 			if (kept == spaceOK) != (spent == spaceOK) {
 				t.Fatalf("level %d, %d free: %d with the ballast, %d without", now, free, kept, spent)
 			}

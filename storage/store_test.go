@@ -225,7 +225,7 @@ func TestMetrics(t *testing.T) {
 	if err := s.engine.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	if m := s.Metrics(); m.Flushed == 0 || m.Compacted != 0 {
+	if m := s.Metrics(); m.BytesFlushed == 0 || m.BytesCompacted != 0 {
 		t.Errorf("after a flush: %+v", m)
 	}
 }

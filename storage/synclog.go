@@ -183,8 +183,8 @@ func (r *syncLog) checkNewestWALExists(fsys vfs.FS, dir string) error {
 	}
 }
 
-// check verifies the content of f against its sync log entry, if it has one.
-func (r *syncLog) check(path string, logFile appendOnlyFile, f io.ReaderAt) error {
+// verifyFile verifies the content of f against its sync log entry, if it has one.
+func (r *syncLog) verifyFile(path string, logFile appendOnlyFile, f io.ReaderAt) error {
 	r.mu.Lock()
 	i := slices.IndexFunc(r.files, logFile.sameFile)
 	if i >= 0 {

@@ -21,19 +21,19 @@ func (s *Store) touch(clock *causal.Clock, it *item, p Put) (PutResult, error) {
 	if n := len(state.Versions); n > causal.MaxVersions {
 		return PutResult{}, &LimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
-	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.Above)
+	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {
 		return PutResult{}, err
 	}
-	if len(p.Retime.Only) > 0 && isStaleTouch(state, p.Write.RequestID, h) {
+	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTouch(state, p.Write.RequestID, h) {
 		return PutResult{}, ErrNothingToTouch
 	}
-	next, v := causal.Touch(state, p.Retime.Only, h, p.Write.TTL)
+	next, v := causal.Touch(state, p.TTLUpdate.OnlyDots, h, p.Write.TTL)
 	if v == nil {
 		return PutResult{}, ErrNothingToTouch
 	}
-	it.new.state, it.process = next, s.engine.boot
+	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: *v}, nil
 }
 
@@ -52,16 +52,16 @@ func isStaleTouch(state causal.State, id causal.RequestID, h causal.HLC) bool {
 
 // ttlAt returns the TTL for a version that p creates at h.
 func (s *Store) ttlAt(h causal.HLC, it *item, p Put) time.Duration {
-	if p.Retime == nil {
+	if p.TTLUpdate == nil {
 		return p.Write.TTL
 	}
-	return s.mergeReadState(it, p).KeptTTL(h, p.Write.TTL)
+	return s.mergeReadState(it, p).RemainingTTL(h, p.Write.TTL)
 }
 
 // mergeReadState returns the item merged with the state that the coordinator read from the
 // replicas.
 func (s *Store) mergeReadState(it *item, p Put) causal.State {
-	return s.join(it, &Merge{Key: p.Key, Policy: p.Policy, State: p.Retime.Read, Group: p.Group})
+	return s.mergeAndPurge(it, &Merge{Key: p.Key, Policy: p.Policy, State: p.TTLUpdate.ReadState, Group: p.Group})
 }
 
 // hasTouch reports whether s contains v with the same or a later TTL update.

@@ -14,7 +14,7 @@ import (
 func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
 	w := s.write("kept")
 	w.TTL = ttl
-	res, c, err := s.Put(t.Context(), Put{Key: k, Write: w, Retime: &r, Sync: true, Group: 3})
+	res, c, err := s.Put(t.Context(), Put{Key: k, Write: w, TTLUpdate: &r, Sync: true, Group: 3})
 	if err == nil {
 		err = c.Wait(t.Context())
 	}
@@ -29,10 +29,10 @@ func TestTouchIsDurable(t *testing.T) {
 	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true}); !errors.Is(err, ErrNothingToTouch) {
 		t.Fatalf("touch of an absent item: %v", err)
 	}
-	if got := s.engine.dir.identity.Load().Format; got != plainFormat {
+	if got := s.engine.dir.identity.Load().Format; got != initialDirFormat {
 		t.Fatalf("format %d before the first touch", got)
 	}
-	res, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, Read: s.foreign(t, "v")})
+	res, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, ReadState: s.foreign(t, "v")})
 	must(t, err)
 	s = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	got := s.get(t, k)
@@ -40,7 +40,7 @@ func TestTouchIsDurable(t *testing.T) {
 	if v := got.Versions[0]; v.Touched != res.Version.Touched || v.ExpiresAt.Time().Sub(v.Touched.Time()) != time.Hour {
 		t.Errorf("after the crash: %+v", v)
 	}
-	if got := s.engine.dir.identity.Load().Format; got != touchFormat {
+	if got := s.engine.dir.identity.Load().Format; got != ttlUpdateDirFormat {
 		t.Errorf("format %d after a touch", got)
 	}
 	s.checkTrees(t)
@@ -71,7 +71,7 @@ func TestTouchOfAPurgedValue(t *testing.T) {
 	s.put(t, k, s.write("deleted elsewhere"))
 	level := s.later(t, time.Hour)
 	read := causal.State{Floor: level, PurgeLevel: level}
-	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, Read: read}); !errors.Is(err,
+	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, ReadState: read}); !errors.Is(err,
 		ErrNothingToTouch) {
 		t.Errorf("got %v", err)
 	}
@@ -83,7 +83,7 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 	want := causal.NewHLC(s.time.ms.Load()+5000, 0)
 	read.Versions[0].ExpiresAt = want
 	s.time.advance(time.Second)
-	res, err := s.retime(t, key("a", ""), time.Hour, causal.TTLUpdate{Read: read})
+	res, err := s.retime(t, key("a", ""), time.Hour, causal.TTLUpdate{ReadState: read})
 	if err != nil || res.Version.ExpiresAt != want {
 		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
 	}
@@ -92,13 +92,13 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 // An attempt that a paused node runs late does not override the touches that followed its retry.
 func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
-	touch := causal.TTLUpdate{Touch: true, Only: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
+	touch := causal.TTLUpdate{Touch: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
 	stale := s.write("")
 	stale.TTL = time.Second
 	s.time.advance(200 * time.Millisecond)
 	_, err := s.retime(t, k, 0, touch)
 	must(t, err)
-	if _, _, err := s.Put(t.Context(), Put{Key: k, Write: stale, Retime: &touch, Group: 3}); !errors.Is(err,
+	if _, _, err := s.Put(t.Context(), Put{Key: k, Write: stale, TTLUpdate: &touch, Group: 3}); !errors.Is(err,
 		ErrNothingToTouch) {
 		t.Errorf("the stale attempt: got %v, want ErrNothingToTouch", err)
 	}

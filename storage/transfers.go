@@ -40,7 +40,7 @@ func (m Transfer) Validate() error {
 // was streamed from.
 type CompletedTransfer struct {
 	Transfer
-	Sources int
+	NumSources int
 }
 
 // TransferProgress is a checkpoint for streaming a transfer from one source. It may lag behind the
@@ -62,10 +62,10 @@ type TransferProgress struct {
 const (
 	transferFormat = 1
 	// The second byte of a transfer key identifies the kind of record.
-	completeKind    = 'c'
-	progressKind    = 'p'
-	transferKeySize = 1 + 1 + 1 + 8 + 8 + 8
-	maxCursorSize   = 8 + maxScanKeySize
+	transferCompleteKind = 'c'
+	transferProgressKind = 'p'
+	transferKeySize      = 1 + 1 + 1 + 8 + 8 + 8
+	maxCursorSize        = 8 + maxScanKeySize
 	// maxScanKeySize is the maximum number of bytes that AppendRangeKey appends, reached when every
 	// key byte is escaped.
 	maxScanKeySize = 8 + 2*MaxPartitionKey + 2 + 2*MaxSortKey + 2
@@ -93,14 +93,14 @@ func decodeTransferKey(key []byte) (Transfer, error) {
 // Complete durably marks transfers as complete and deletes their checkpoints. The completion
 // records follow all earlier merges in the write-ahead log, so if a record survives a crash, the
 // transfer's items do too.
-func (tl *TransferLog) Complete(ctx context.Context, marks ...CompletedTransfer) error {
+func (tl *TransferLog) Complete(ctx context.Context, completed ...CompletedTransfer) error {
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
-		for _, c := range marks {
+		for _, c := range completed {
 			if err := c.Validate(); err != nil {
 				return err
 			}
-			key := transferKey(completeKind, c.Transfer)
-			if err := errors.Join(b.set(key, transferFormat, binary.AppendUvarint(nil, uint64(c.Sources))),
+			key := transferKey(transferCompleteKind, c.Transfer)
+			if err := errors.Join(b.set(key, transferFormat, binary.AppendUvarint(nil, uint64(c.NumSources))),
 				stageDeleteProgress(b, c.Transfer)); err != nil {
 				return err
 			}
@@ -120,7 +120,7 @@ func (tl *TransferLog) SetProgress(ctx context.Context, p TransferProgress) erro
 		return &KeyError{Part: "range transfer cursor", Size: n, Max: maxCursorSize}
 	}
 	return tl.engine.commitMeta(ctx, false, func(b *batch) error {
-		key := append(transferKey(progressKind, p.Transfer), p.Source[:]...)
+		key := append(transferKey(transferProgressKind, p.Transfer), p.Source[:]...)
 		body := binary.BigEndian.AppendUint64(nil, p.Epoch)
 		body = binary.BigEndian.AppendUint64(body, uint64(p.LowWatermark))
 		body = binary.BigEndian.AppendUint64(body, uint64(p.GCThreshold))
@@ -135,7 +135,7 @@ func (tl *TransferLog) Delete(ctx context.Context, transfers ...Transfer) error 
 	}
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, m := range transfers {
-			if err := errors.Join(b.Delete(transferKey(completeKind, m), nil), stageDeleteProgress(b, m)); err != nil {
+			if err := errors.Join(b.Delete(transferKey(transferCompleteKind, m), nil), stageDeleteProgress(b, m)); err != nil {
 				return err
 			}
 		}
@@ -149,15 +149,15 @@ func (tl *TransferLog) Reset(ctx context.Context, m Transfer) error {
 }
 
 func stageDeleteProgress(b *batch, m Transfer) error {
-	key := transferKey(progressKind, m)
-	return b.DeleteRange(key, successor(key), nil)
+	key := transferKey(transferProgressKind, m)
+	return b.DeleteRange(key, prefixEnd(key), nil)
 }
 
 // Completed returns the completed transfers, sorted by replication group, origin epoch and range.
 // It omits corrupt records; streaming those ranges again costs only time.
 func (tl *TransferLog) Completed() ([]CompletedTransfer, error) {
 	var out []CompletedTransfer
-	err := tl.each([]byte{transferPrefix, completeKind}, func(m Transfer, key, body []byte) error {
+	err := tl.forEachRecord([]byte{transferPrefix, transferCompleteKind}, func(m Transfer, key, body []byte) error {
 		n, rest, err := decodeUvarint(body)
 		if err != nil || len(rest) > 0 || len(key) != transferKeySize || n > 255 {
 			return errors.New("invalid range transfer completion record")
@@ -173,7 +173,7 @@ func (tl *TransferLog) Completed() ([]CompletedTransfer, error) {
 func (tl *TransferLog) Progress(m Transfer) ([]TransferProgress, error) {
 	const fixedSize = 8 + 8 + 8 + 1
 	var out []TransferProgress
-	err := tl.each(transferKey(progressKind, m), func(m Transfer, key, body []byte) error {
+	err := tl.forEachRecord(transferKey(transferProgressKind, m), func(m Transfer, key, body []byte) error {
 		if len(key) != transferKeySize+len(NodeID{}) || len(body) < fixedSize || body[24] > 1 {
 			return errors.New("invalid range transfer progress record")
 		}
@@ -194,7 +194,7 @@ func (tl *TransferLog) Progress(m Transfer) ([]TransferProgress, error) {
 // Started returns the transfers that have at least one checkpoint.
 func (tl *TransferLog) Started() ([]Transfer, error) {
 	var out []Transfer
-	err := tl.each([]byte{transferPrefix, progressKind}, func(m Transfer, _, _ []byte) error {
+	err := tl.forEachRecord([]byte{transferPrefix, transferProgressKind}, func(m Transfer, _, _ []byte) error {
 		if len(out) == 0 || out[len(out)-1] != m {
 			out = append(out, m)
 		}
@@ -203,14 +203,14 @@ func (tl *TransferLog) Started() ([]Transfer, error) {
 	return out, err
 }
 
-// each calls decode for each transfer record with the given prefix. It logs and skips
+// forEachRecord calls decode for each transfer record with the given prefix. It logs and skips
 // corrupt records, because the work that they describe can be repeated.
-func (tl *TransferLog) each(prefix []byte, decode func(m Transfer, key, body []byte) error) error {
+func (tl *TransferLog) forEachRecord(prefix []byte, decode func(m Transfer, key, body []byte) error) error {
 	if err := tl.engine.enter(); err != nil {
 		return err
 	}
 	defer tl.engine.ops.exit()
-	return tl.engine.each(prefix, successor(prefix), func(key, value []byte) (bool, error) {
+	return tl.engine.forEachRecord(prefix, prefixEnd(prefix), func(key, value []byte) (bool, error) {
 		m, err := decodeTransferKey(key)
 		var body []byte
 		if err == nil {

@@ -77,8 +77,8 @@ func TestInvalidTransfers(t *testing.T) {
 		TransferProgress{Transfer: half(true, 3, 5), Source: node(1)})); err != nil {
 		t.Fatal(err)
 	}
-	s.raw(t, transferKey(completeKind, m), []byte("no record"))
-	s.raw(t, append(transferKey(progressKind, half(true, 3, 5)), 1, 2), []byte("no record"))
+	s.raw(t, transferKey(transferCompleteKind, m), []byte("no record"))
+	s.raw(t, append(transferKey(transferProgressKind, half(true, 3, 5)), 1, 2), []byte("no record"))
 	if marks, err := s.TransferLog().Completed(); err != nil || len(marks) != 0 {
 		t.Errorf("a corrupt mark counts: %v, %v", marks, err)
 	}
@@ -127,7 +127,7 @@ func TestDropRange(t *testing.T) {
 		t.Fatalf("something was dropped that was to be kept: %v", err)
 	}
 	done, err := s.DropRange(ctx, []uint64{7}, 0, LeafCount/2-1, func() bool { return true }, free)
-	if err != nil || done.Items != len(inside)-2 || done.Skipped != 2 || done.Bytes == 0 {
+	if err != nil || done.DroppedItems != len(inside)-2 || done.SkippedItems != 2 || done.BytesRead == 0 {
 		t.Fatalf("dropped %+v of %d, %v", done, len(inside), err)
 	}
 	for _, k := range inside[2:] {
@@ -144,7 +144,7 @@ func TestDropRange(t *testing.T) {
 		t.Errorf("hints %+v", hints)
 	}
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{Bucket: 7, Last: LeafCount - 1}, free)
-	if err != nil || found.Corrected > 1 { // that of the damaged item, which nobody has set aside yet
+	if err != nil || found.CorrectedLeaves > 1 { // that of the damaged item, which nobody has set aside yet
 		t.Errorf("leaves do not fit what is left: %+v, %v", found, err)
 	}
 	if got, err := s.Buckets(); err != nil || !slices.Equal(got, []uint64{7, 8}) {

@@ -50,66 +50,66 @@ func itemContribution(dbKey []byte, digest causal.Digest) Leaf {
 // by the output of AppendRangeKey.
 func ItemHash(key []byte, digest causal.Digest) merkle.Hash { return merkle.HashItem(key, digest[:]) }
 
-// treeKey identifies a Merkle leaf.
-type treeKey struct {
+// leafID identifies a Merkle leaf.
+type leafID struct {
 	bucket uint64
 	leaf   uint16
 }
 
-func (k treeKey) stripe() int { return stripeIndex(uint64(k.leaf) << (64 - LeafBits)) }
+func (k leafID) stripe() int { return stripeIndex(uint64(k.leaf) << (64 - LeafBits)) }
 
 // dbKey returns the leaf's database key: 't', bucket, leaf.
-func (k treeKey) dbKey() []byte { return k.appendTo(make([]byte, 0, treeKeySize)) }
+func (k leafID) dbKey() []byte { return k.appendTo(make([]byte, 0, leafKeySize)) }
 
-func (k treeKey) appendTo(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(append(dst, treePrefix), k.bucket)
+func (k leafID) appendTo(dst []byte) []byte {
+	dst = binary.BigEndian.AppendUint64(append(dst, leafPrefix), k.bucket)
 	return binary.BigEndian.AppendUint16(dst, k.leaf)
 }
 
-// treeKeyForItem returns the Merkle leaf that contains the item with the given database key.
-func treeKeyForItem(dbKey []byte) treeKey {
-	return treeKey{binary.BigEndian.Uint64(dbKey[1:]), binary.BigEndian.Uint16(dbKey[9:])}
+// leafIDForItem returns the Merkle leaf that contains the item with the given database key.
+func leafIDForItem(dbKey []byte) leafID {
+	return leafID{binary.BigEndian.Uint64(dbKey[1:]), binary.BigEndian.Uint16(dbKey[9:])}
 }
 
 const (
-	treeFormat        = 1
-	treeShards        = 64
-	treeKeySize       = 1 + 8 + 2
-	treeBodySize      = merkle.HashSize + 8
+	leafFormat        = 1
+	numLeafShards     = 64
+	leafKeySize       = 1 + 8 + 2
+	leafBodySize      = merkle.HashSize + 8
 	leafTimestampSize = 8
 )
 
 // leafIndex holds all nonempty Merkle leaves in memory. Changing a leaf requires its stripe's
 // latch; the shard locks protect concurrent readers.
 type leafIndex struct {
-	shards    [treeShards]treeShard
+	shards    [numLeafShards]leafShard
 	occupancy leafOccupancy
 	// numItems is the approximate number of items in all buckets.
 	numItems atomic.Int64
 }
 
-type treeShard struct {
+type leafShard struct {
 	mu sync.RWMutex
 	// leaves is indexed by bucket and leaf number. Go maps have a fast path for 32-bit keys, and
 	// the garbage collector does not scan maps without pointers.
 	leaves map[uint64]map[uint32]Leaf
 	// purgeableAt is the earliest time at which each leaf may have data to purge.
-	purgeableAt map[treeKey]causal.HLC
+	purgeableAt map[leafID]causal.HLC
 }
 
 func newLeafIndex() *leafIndex {
 	t := new(leafIndex)
 	for i := range t.shards {
-		t.shards[i].leaves, t.shards[i].purgeableAt = make(map[uint64]map[uint32]Leaf), make(map[treeKey]causal.HLC)
+		t.shards[i].leaves, t.shards[i].purgeableAt = make(map[uint64]map[uint32]Leaf), make(map[leafID]causal.HLC)
 	}
 	return t
 }
 
 // shard returns the shard of k. Each block (leavesPerBlock consecutive leaves) is in one shard, so
 // that summing a range takes one lock per block rather than one per leaf.
-func (t *leafIndex) shard(k treeKey) *treeShard { return &t.shards[k.leaf/leavesPerBlock%treeShards] }
+func (t *leafIndex) shard(k leafID) *leafShard { return &t.shards[k.leaf/leavesPerBlock%numLeafShards] }
 
-func (t *leafIndex) get(k treeKey) Leaf {
+func (t *leafIndex) get(k leafID) Leaf {
 	sh := t.shard(k)
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
@@ -119,7 +119,7 @@ func (t *leafIndex) get(k treeKey) Leaf {
 // addTo adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves must be
 // in one block of leavesPerBlock leaves.
 func (t *leafIndex) addTo(dst []Leaf, bucket uint64, first int) {
-	sh := t.shard(treeKey{bucket, uint16(first)})
+	sh := t.shard(leafID{bucket, uint16(first)})
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
 	leaves := sh.leaves[bucket]
@@ -130,7 +130,7 @@ func (t *leafIndex) addTo(dst []Leaf, bucket uint64, first int) {
 	}
 }
 
-func (t *leafIndex) set(k treeKey, l Leaf) {
+func (t *leafIndex) set(k leafID, l Leaf) {
 	sh := t.shard(k)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
@@ -161,7 +161,7 @@ func (t *leafIndex) drop(bucket uint64) {
 			t.numItems.Add(-l.Items)
 		}
 		delete(sh.leaves, bucket)
-		maps.DeleteFunc(sh.purgeableAt, func(k treeKey, _ causal.HLC) bool { return k.bucket == bucket })
+		maps.DeleteFunc(sh.purgeableAt, func(k leafID, _ causal.HLC) bool { return k.bucket == bucket })
 		sh.mu.Unlock()
 	}
 	t.occupancy.drop(bucket)
@@ -169,36 +169,36 @@ func (t *leafIndex) drop(bucket uint64) {
 
 // leafChange is a batch's change to one Merkle leaf.
 type leafChange struct {
-	treeKey
+	leafID
 	delta, result Leaf // result is set when the batch is applied
 }
 
 // addLeafDelta adds delta to the batch's change to Merkle leaf k.
-func (b *batch) addLeafDelta(k treeKey, delta Leaf) {
+func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	// Search backward, because sorted items usually match the last leaf.
-	for i := len(b.leaves) - 1; i >= 0; i-- {
-		if b.leaves[i].treeKey == k {
-			b.leaves[i].delta = b.leaves[i].delta.plus(delta)
+	for i := len(b.leafChanges) - 1; i >= 0; i-- {
+		if b.leafChanges[i].leafID == k {
+			b.leafChanges[i].delta = b.leafChanges[i].delta.plus(delta)
 			return
 		}
 	}
-	if b.leaves == nil {
-		b.leaves = b.leafBuf[:0]
+	if b.leafChanges == nil {
+		b.leafChanges = b.leafBuf[:0]
 	}
-	b.leaves = append(b.leaves, leafChange{treeKey: k, delta: delta})
+	b.leafChanges = append(b.leafChanges, leafChange{leafID: k, delta: delta})
 }
 
 // stageLeaves adds the updated Merkle leaves to the batch. The caller must hold the batch's
 // latches.
 func (e *engine) stageLeaves(b *batch) error {
-	written := causal.HLC(0)
+	modifiedAt := causal.HLC(0)
 	if clock := e.clock.Load(); clock != nil && e.segments.maxUntimedLeafTime.Load() != 0 {
-		written = clock.Latest() // at least as high as every timestamp in the batch
+		modifiedAt = clock.Latest() // at least as high as every timestamp in the batch
 	}
-	for i := range b.leaves {
-		c := &b.leaves[i]
-		c.result = e.leaves.get(c.treeKey).plus(c.delta)
-		if err := putLeaf(b, c.treeKey, c.result, written); err != nil {
+	for i := range b.leafChanges {
+		c := &b.leafChanges[i]
+		c.result = e.merkleLeaves.get(c.leafID).plus(c.delta)
+		if err := putLeaf(b, c.leafID, c.result, modifiedAt); err != nil {
 			return err
 		}
 	}
@@ -208,21 +208,21 @@ func (e *engine) stageLeaves(b *batch) error {
 // putLeaf adds a Merkle leaf to the batch. modifiedAt is its modification time, which is nonzero
 // only if backup log segments are enabled. Older releases treat a leaf with a timestamp as corrupt,
 // and recount it.
-func putLeaf(b *batch, k treeKey, l Leaf, written causal.HLC) error {
+func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 	if l == (Leaf{}) {
 		return b.Delete(k.dbKey(), nil)
 	}
-	size := headerSize + treeBodySize
-	if written != 0 {
+	size := headerSize + leafBodySize
+	if modifiedAt != 0 {
 		size += leafTimestampSize
 	}
-	op := b.SetDeferred(treeKeySize, size) // encode in place: every write updates a leaf
+	op := b.SetDeferred(leafKeySize, size) // encode in place: every write updates a leaf
 	k.appendTo(op.Key[:0])
-	value := appendHeader(op.Value[:0], treeFormat)
+	value := appendHeader(op.Value[:0], leafFormat)
 	value = merkle.AppendHashes(value, l.Hash)
 	value = binary.BigEndian.AppendUint64(value, uint64(l.Items))
-	if written != 0 {
-		value = binary.BigEndian.AppendUint64(value, uint64(written))
+	if modifiedAt != 0 {
+		value = binary.BigEndian.AppendUint64(value, uint64(modifiedAt))
 	}
 	setChecksum(value, op.Key)
 	return op.Finish()
@@ -231,15 +231,15 @@ func putLeaf(b *batch, k treeKey, l Leaf, written causal.HLC) error {
 // publishLeaves updates the in-memory Merkle leaves after b has been applied.
 func (e *engine) publishLeaves(b *batch) {
 	if b.droppedBucket != nil {
-		e.leaves.drop(*b.droppedBucket)
+		e.merkleLeaves.drop(*b.droppedBucket)
 	}
-	for i := range b.leaves {
-		e.leaves.set(b.leaves[i].treeKey, b.leaves[i].result)
+	for i := range b.leafChanges {
+		e.merkleLeaves.set(b.leafChanges[i].leafID, b.leafChanges[i].result)
 	}
 	// Schedule purges only after the batch is visible. Otherwise a concurrent purge could scan the
 	// leaf, miss the item and clear the schedule.
-	for i := range b.changes {
-		e.leaves.schedulePurge(treeKeyForItem(b.changes[i].key()), b.changes[i].purgeableAt)
+	for i := range b.recordChanges {
+		e.merkleLeaves.schedulePurge(leafIDForItem(b.recordChanges[i].key()), b.recordChanges[i].purgeableAt)
 	}
 }
 
@@ -247,22 +247,22 @@ func (e *engine) publishLeaves(b *batch) {
 // recounting and scrubbing. The engine updates the leaves, because they change with every batch.
 type MerkleTrees struct {
 	engine *engine
-	// suspect is set if the leaves may disagree with their items.
-	suspect atomic.Bool
+	// needsRecount is set if the leaves may disagree with their items.
+	needsRecount atomic.Bool
 }
 
 // load loads the Merkle leaves during Open. It skips an undecodable leaf, which then differs from
 // the other replicas' leaves and is recounted when anti-entropy examines it.
 func (mt *MerkleTrees) load() error {
-	err := mt.engine.each([]byte{treePrefix}, []byte{treePrefix + 1}, func(key, value []byte) (bool, error) {
+	err := mt.engine.forEachRecord([]byte{leafPrefix}, []byte{leafPrefix + 1}, func(key, value []byte) (bool, error) {
 		k, l, _, err := decodeLeaf(key, value)
 		if err != nil {
 			mt.engine.logger.Warn("corrupt Merkle tree leaf", "key", key, "error", err)
-			mt.suspect.Store(true)
+			mt.needsRecount.Store(true)
 			return true, nil
 		}
-		mt.engine.leaves.set(k, l)
-		mt.engine.leaves.schedulePurge(k, 1)
+		mt.engine.merkleLeaves.set(k, l)
+		mt.engine.merkleLeaves.schedulePurge(k, 1)
 		return true, nil
 	})
 	if err != nil {
@@ -277,7 +277,7 @@ func (mt *MerkleTrees) load() error {
 		return err
 	}
 	if !bytes.Equal(clean, []byte{LeafBits}) {
-		mt.suspect.Store(true)
+		mt.needsRecount.Store(true)
 	}
 	if clean == nil && damaged == nil {
 		return nil
@@ -289,32 +289,32 @@ func (mt *MerkleTrees) load() error {
 
 // decodeLeaf is the inverse of putLeaf. modifiedAt, the leaf's modification time, is 0 if the leaf
 // has no timestamp.
-func decodeLeaf(key, value []byte) (k treeKey, l Leaf, written causal.HLC, err error) {
-	if len(key) != treeKeySize {
+func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err error) {
+	if len(key) != leafKeySize {
 		return k, l, 0, fmt.Errorf("invalid key length: %d bytes", len(key))
 	}
-	k = treeKey{binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint16(key[9:])}
-	body, err := verifyHeader(key, value, treeFormat)
+	k = leafID{binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint16(key[9:])}
+	body, err := verifyHeader(key, value, leafFormat)
 	if err != nil {
 		return k, l, 0, err
 	}
-	if len(body) != treeBodySize && len(body) != treeBodySize+leafTimestampSize {
-		return k, l, 0, fmt.Errorf("got %d bytes, expected %d", len(body), treeBodySize)
+	if len(body) != leafBodySize && len(body) != leafBodySize+leafTimestampSize {
+		return k, l, 0, fmt.Errorf("got %d bytes, expected %d", len(body), leafBodySize)
 	}
-	if len(body) > treeBodySize {
-		written = causal.HLC(binary.BigEndian.Uint64(body[treeBodySize:]))
+	if len(body) > leafBodySize {
+		modifiedAt = causal.HLC(binary.BigEndian.Uint64(body[leafBodySize:]))
 	}
 	sums, err := merkle.DecodeHashes(body[:merkle.HashSize])
 	if err != nil {
 		return k, l, 0, err
 	}
-	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, written, nil
+	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
 }
 
-// markClean records a clean shutdown, so that the next start need not recount the leaves. The store
+// markCleanShutdown records a clean shutdown, so that the next start need not recount the leaves. The store
 // must have no other users.
-func (mt *MerkleTrees) markClean() error {
-	if mt.suspect.Load() {
+func (mt *MerkleTrees) markCleanShutdown() error {
+	if mt.needsRecount.Load() {
 		return nil
 	}
 	b := mt.engine.newBatch()
@@ -325,10 +325,10 @@ func (mt *MerkleTrees) markClean() error {
 	return err
 }
 
-// Suspect reports whether the Merkle leaves may disagree with their items, for example after
+// NeedsRecount reports whether the Merkle leaves may disagree with their items, for example after
 // an unclean shutdown or in a database that predates Merkle trees. If so, call Recount for all
 // leaves.
-func (mt *MerkleTrees) Suspect() bool { return mt.suspect.Load() }
+func (mt *MerkleTrees) NeedsRecount() bool { return mt.needsRecount.Load() }
 
 // Leaves appends the Merkle leaves first through last to dst, each summed over the given buckets.
 // Each leaf is read atomically, but the range as a whole is not.
@@ -336,8 +336,8 @@ func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []L
 	at := len(dst)
 	dst = append(dst, make([]Leaf, max(last-first+1, 0))...)
 	for _, bucket := range buckets {
-		mt.engine.leaves.occupancy.eachOccupied(bucket, first, last, func(from, to int) bool {
-			mt.engine.leaves.addTo(dst[at+from-first:at+to-first+1], bucket, from)
+		mt.engine.merkleLeaves.occupancy.eachOccupied(bucket, first, last, func(from, to int) bool {
+			mt.engine.merkleLeaves.addTo(dst[at+from-first:at+to-first+1], bucket, from)
 			return true
 		})
 	}
@@ -347,8 +347,8 @@ func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []L
 // HasItems reports whether any of the buckets has an item in the Merkle leaves first through last.
 func (mt *MerkleTrees) HasItems(buckets []uint64, first, last int) bool {
 	for _, bucket := range buckets {
-		if mt.engine.leaves.occupancy.anyOccupied(bucket, first, last, func(leaf int) bool {
-			return mt.engine.leaves.get(treeKey{bucket, uint16(leaf)}) != (Leaf{})
+		if mt.engine.merkleLeaves.occupancy.anyOccupied(bucket, first, last, func(leaf int) bool {
+			return mt.engine.merkleLeaves.get(leafID{bucket, uint16(leaf)}) != (Leaf{})
 		}) {
 			return true
 		}
@@ -366,7 +366,7 @@ type LeafRange struct {
 // bounds returns the key range [lower, upper) of r for a kind of record that is keyed like items.
 func (r LeafRange) bounds(kind byte) (lower, upper []byte) {
 	lower = binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.First))
-	return lower, successor(binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.Last)))
+	return lower, prefixEnd(binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.Last)))
 }
 
 // stripes returns the sorted stripes whose latches cover the leaves of r.
@@ -378,16 +378,16 @@ func (r LeafRange) stripes() []int {
 
 // RecountStats is the result of Recount or Scrub.
 type RecountStats struct {
-	Items     int // items scanned
-	Corrected int // leaves that disagreed with their items
-	Corrupt   int // undecodable items, which the leaves exclude
-	Damaged   int // quarantined items, which the leaves also exclude
+	Items            int // items scanned
+	CorrectedLeaves  int // leaves that disagreed with their items
+	CorruptItems     int // undecodable items, which the leaves exclude
+	QuarantinedItems int // quarantined items, which the leaves also exclude
 }
 
 func (r RecountStats) plus(o RecountStats) RecountStats {
 	return RecountStats{
-		Items: r.Items + o.Items, Corrected: r.Corrected + o.Corrected, Corrupt: r.Corrupt + o.Corrupt,
-		Damaged: r.Damaged + o.Damaged,
+		Items: r.Items + o.Items, CorrectedLeaves: r.CorrectedLeaves + o.CorrectedLeaves, CorruptItems: r.CorruptItems + o.CorruptItems,
+		QuarantinedItems: r.QuarantinedItems + o.QuarantinedItems,
 	}
 }
 
@@ -415,17 +415,17 @@ func (mt *MerkleTrees) Recount(ctx context.Context, r LeafRange, throttle func(b
 			return all, err
 		}
 	}
-	if all.Corrupt == 0 {
-		mt.suspect.Store(false)
+	if all.CorruptItems == 0 {
+		mt.needsRecount.Store(false)
 	}
 	return all, nil
 }
 
 // nextBucket returns the lowest bucket ID >= from that has an item or a leaf.
 func (mt *MerkleTrees) nextBucket(from uint64) (next uint64, found bool, err error) {
-	for _, prefix := range []byte{itemPrefix, treePrefix} {
+	for _, prefix := range []byte{itemPrefix, leafPrefix} {
 		lower := binary.BigEndian.AppendUint64([]byte{prefix}, from)
-		err := mt.engine.each(lower, []byte{prefix + 1}, func(key, _ []byte) (bool, error) {
+		err := mt.engine.forEachRecord(lower, []byte{prefix + 1}, func(key, _ []byte) (bool, error) {
 			if len(key) < 9 {
 				return true, nil
 			}
@@ -443,24 +443,24 @@ func (mt *MerkleTrees) nextBucket(from uint64) (next uint64, found bool, err err
 
 // recount implements Recount for a range of one bucket's leaves.
 func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(int) error) (RecountStats, error) {
-	if err := mt.engine.lock(ctx, recountStripe); err != nil {
+	if err := mt.engine.lockStripes(ctx, recountStripe); err != nil {
 		return RecountStats{}, err
 	}
 	defer mt.engine.stripes.unlock(recountStripe)
 	stripes := r.stripes()
-	if err := mt.engine.lock(ctx, stripes...); err != nil {
+	if err := mt.engine.lockStripes(ctx, stripes...); err != nil {
 		return RecountStats{}, err
 	}
 	snapshot := mt.engine.db.NewSnapshot()
-	drift := make(map[treeKey]Leaf) // stored value minus recomputed value
+	drift := make(map[leafID]Leaf) // stored value minus recomputed value
 	for leaf := r.First; leaf <= r.Last; leaf++ {
-		k := treeKey{r.Bucket, uint16(leaf)}
-		if l := mt.engine.leaves.get(k); l != (Leaf{}) {
+		k := leafID{r.Bucket, uint16(leaf)}
+		if l := mt.engine.merkleLeaves.get(k); l != (Leaf{}) {
 			drift[k] = l
 		}
 	}
 	mt.engine.stripes.unlock(stripes...)
-	found, err := mt.count(ctx, snapshot, r, drift, throttle)
+	found, err := mt.subtractItems(ctx, snapshot, r, drift, throttle)
 	if cerr := snapshot.Close(); err == nil && cerr != nil {
 		err = mt.engine.readError(nil, cerr)
 	}
@@ -474,28 +474,28 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		if err := mt.correctLeaf(ctx, k, l); err != nil {
 			return found, err
 		}
-		found.Corrected++
+		found.CorrectedLeaves++
 	}
 	return found, nil
 }
 
 // subtractItems reads the items of r from a snapshot, and subtracts each item's contribution from
 // its Merkle leaf's entry in drift.
-func (mt *MerkleTrees) count(
-	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[treeKey]Leaf, throttle func(int) error,
+func (mt *MerkleTrees) subtractItems(
+	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]Leaf, throttle func(int) error,
 ) (found RecountStats, err error) {
-	err = mt.engine.eachItem(ctx, from, r, throttle, func(key, value []byte) {
+	err = mt.engine.forEachItemInLeaves(ctx, from, r, throttle, func(key, value []byte) {
 		found.Items++
 		rec, err := decodeRecord(key, value)
 		switch {
 		case err != nil:
-			found.Corrupt++
+			found.CorruptItems++
 			mt.engine.logger.Error("corrupt item", "key", slices.Clone(key), "error", err)
 			mt.engine.corruptKeys.add(key)
-		case rec.damaged:
-			found.Damaged++
+		case rec.quarantined:
+			found.QuarantinedItems++
 		default:
-			k := treeKeyForItem(key)
+			k := leafIDForItem(key)
 			drift[k] = drift[k].minus(itemContribution(key, rec.state.Digest()))
 		}
 	})
@@ -503,14 +503,14 @@ func (mt *MerkleTrees) count(
 }
 
 // correctLeaf subtracts drift, the stored value minus the correct value, from Merkle leaf k.
-func (mt *MerkleTrees) correctLeaf(ctx context.Context, k treeKey, drift Leaf) error {
-	if err := mt.engine.lock(ctx, k.stripe()); err != nil {
+func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) error {
+	if err := mt.engine.lockStripes(ctx, k.stripe()); err != nil {
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
 	// Schedule tombstone GC for the leaf. Open does that only for nonempty leaves, so it skipped
 	// this one if the leaf was wrongly empty.
-	mt.engine.leaves.schedulePurge(k, 1)
+	mt.engine.merkleLeaves.schedulePurge(k, 1)
 	b := mt.engine.newBatch()
 	b.addLeafDelta(k, Leaf{}.minus(drift))
 	_, err := mt.engine.apply(b, false, k.stripe())
@@ -520,9 +520,9 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k treeKey, drift Leaf) e
 // leavesCoverAllItems reports whether every item is counted in a Merkle leaf. Quarantined items are
 // not.
 func (mt *MerkleTrees) leavesCoverAllItems() (bool, error) {
-	if mt.suspect.Load() {
+	if mt.needsRecount.Load() {
 		return false, nil
 	}
-	damaged, err := mt.engine.hasKeys([]byte{damagedPrefix}, []byte{damagedPrefix + 1})
+	damaged, err := mt.engine.hasKeys([]byte{quarantineIndexPrefix}, []byte{quarantineIndexPrefix + 1})
 	return err == nil && !damaged, err
 }

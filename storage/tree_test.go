@@ -16,15 +16,15 @@ import (
 )
 
 // recountedLeaves are the leaves of all that is stored, counted anew.
-func (s *testStore) recountedLeaves(t testing.TB) map[treeKey]Leaf {
+func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 	t.Helper()
-	leaves := make(map[treeKey]Leaf)
-	must(t, s.engine.each([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
+	leaves := make(map[leafID]Leaf)
+	must(t, s.engine.forEachRecord([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
 		r, err := decodeRecord(key, value)
-		if r.damaged {
+		if r.quarantined {
 			return true, err
 		}
-		k := treeKeyForItem(key)
+		k := leafIDForItem(key)
 		leaves[k] = leaves[k].plus(itemContribution(key, r.state.Digest()))
 		return true, err
 	}))
@@ -32,12 +32,12 @@ func (s *testStore) recountedLeaves(t testing.TB) map[treeKey]Leaf {
 }
 
 // storedLeaves are the leaves in memory.
-func (s *testStore) storedLeaves() map[treeKey]Leaf {
-	leaves := make(map[treeKey]Leaf)
-	for i := range s.engine.leaves.shards {
-		for bucket, of := range s.engine.leaves.shards[i].leaves {
+func (s *testStore) storedLeaves() map[leafID]Leaf {
+	leaves := make(map[leafID]Leaf)
+	for i := range s.engine.merkleLeaves.shards {
+		for bucket, of := range s.engine.merkleLeaves.shards[i].leaves {
 			for leaf, l := range of {
-				leaves[treeKey{bucket, uint16(leaf)}] = l
+				leaves[leafID{bucket, uint16(leaf)}] = l
 			}
 		}
 	}
@@ -51,8 +51,8 @@ func (s *testStore) checkTrees(t testing.TB) {
 	if have := s.storedLeaves(); !maps.Equal(have, want) {
 		t.Fatalf("%d leaves are kept, %d counted, or they differ", len(have), len(want))
 	}
-	stored := make(map[treeKey]Leaf)
-	must(t, s.engine.each([]byte{treePrefix}, []byte{treePrefix + 1}, func(key, value []byte) (bool, error) {
+	stored := make(map[leafID]Leaf)
+	must(t, s.engine.forEachRecord([]byte{leafPrefix}, []byte{leafPrefix + 1}, func(key, value []byte) (bool, error) {
 		k, l, _, err := decodeLeaf(key, value)
 		stored[k] = l
 		return true, err
@@ -117,8 +117,8 @@ func TestTreesAfterACrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	if found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay); err != nil ||
-		found != (RecountStats{}) || s.MerkleTrees().Suspect() {
-		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().Suspect())
+		found != (RecountStats{}) || s.MerkleTrees().NeedsRecount() {
+		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 	for i := range 50 {
 		_, c, err := s.Put(context.Background(), Put{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
@@ -126,13 +126,13 @@ func TestTreesAfterACrash(t *testing.T) {
 	}
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {
 		s.checkTrees(t)
-		if !s.MerkleTrees().Suspect() {
+		if !s.MerkleTrees().NeedsRecount() {
 			t.Error("nothing is said of the crash")
 		}
 	})
 	mustClose(t, s)
 	s = open(t, fs)
-	if s.checkTrees(t); s.MerkleTrees().Suspect() {
+	if s.checkTrees(t); s.MerkleTrees().NeedsRecount() {
 		t.Error("suspect after it was closed in order")
 	}
 }
@@ -148,14 +148,14 @@ func TestRecount(t *testing.T) {
 		s.put(t, key(fmt.Sprint(i%40), fmt.Sprint(i)), s.write("v"))
 	}
 	// Three are wrong: one says too much, one has lost its items, one is of no item at all.
-	wrong := []treeKey{treeKeyForItem(AppendKey(nil, key("1", ""))), treeKeyForItem(AppendKey(nil, key("2", ""))),
+	wrong := []leafID{leafIDForItem(AppendKey(nil, key("1", ""))), leafIDForItem(AppendKey(nil, key("2", ""))),
 		{bucket: 7, leaf: 4711}}
-	s.engine.leaves.set(wrong[0], s.engine.leaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 3}))
-	s.engine.leaves.set(wrong[1], Leaf{})
-	s.engine.leaves.set(wrong[2], Leaf{Items: -5})
+	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 3}))
+	s.engine.merkleLeaves.set(wrong[1], Leaf{})
+	s.engine.merkleLeaves.set(wrong[2], Leaf{Items: -5})
 
 	one := LeafRange{Bucket: 7, First: int(wrong[2].leaf), Last: int(wrong[2].leaf)}
-	if found, err := s.MerkleTrees().Recount(ctx, one, noDelay); err != nil || found != (RecountStats{Corrected: 1}) {
+	if found, err := s.MerkleTrees().Recount(ctx, one, noDelay); err != nil || found != (RecountStats{CorrectedLeaves: 1}) {
 		t.Fatalf("one leaf: %+v, %v", found, err)
 	}
 	var writers sync.WaitGroup
@@ -177,12 +177,12 @@ func TestRecount(t *testing.T) {
 	found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, func(int) error { <-begun; return nil })
 	close(stop)
 	writers.Wait()
-	if err != nil || found.Corrected != 2 || found.Items < 300 {
+	if err != nil || found.CorrectedLeaves != 2 || found.Items < 300 {
 		t.Errorf("all: %+v, %v", found, err)
 	}
 	s.checkTrees(t)
-	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay); err != nil || found.Corrected != 0 ||
-		s.MerkleTrees().Suspect() {
+	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay); err != nil || found.CorrectedLeaves != 0 ||
+		s.MerkleTrees().NeedsRecount() {
 		t.Errorf("once more: %+v, %v", found, err)
 	}
 	tired := errors.New("tired")
@@ -200,16 +200,16 @@ func TestTreesDamaged(t *testing.T) {
 	s.put(t, key("q", "b"), s.write("two"))
 	_, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
 	must(t, err)
-	s.raw(t, treeKeyForItem(AppendKey(nil, key("p", "a"))).dbKey(), []byte("nonsense"))
+	s.raw(t, leafIDForItem(AppendKey(nil, key("p", "a"))).dbKey(), []byte("nonsense"))
 	mustClose(t, s)
 	s = open(t, fs)
-	if n := len(s.storedLeaves()); n != 1 || !s.MerkleTrees().Suspect() {
-		t.Errorf("%d leaves, suspect %v", n, s.MerkleTrees().Suspect())
+	if n := len(s.storedLeaves()); n != 1 || !s.MerkleTrees().NeedsRecount() {
+		t.Errorf("%d leaves, suspect %v", n, s.MerkleTrees().NeedsRecount())
 	}
 	s.raw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
-	if err != nil || found != (RecountStats{Items: 2, Corrected: 2, Corrupt: 1}) || !s.MerkleTrees().Suspect() {
-		t.Errorf("%+v, %v, suspect %v", found, err, s.MerkleTrees().Suspect())
+	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) || !s.MerkleTrees().NeedsRecount() {
+		t.Errorf("%+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 }
 
@@ -243,8 +243,8 @@ func TestRecountsDontMeet(t *testing.T) {
 		s.put(t, key(fmt.Sprint(i), ""), s.write("v"))
 	}
 	for i := range 20 {
-		k := treeKeyForItem(AppendKey(nil, key(fmt.Sprint(i), "")))
-		s.engine.leaves.set(k, s.engine.leaves.get(k).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 1}))
+		k := leafIDForItem(AppendKey(nil, key(fmt.Sprint(i), "")))
+		s.engine.merkleLeaves.set(k, s.engine.merkleLeaves.get(k).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 1}))
 	}
 	var both sync.WaitGroup
 	var wrong [3]int
@@ -255,7 +255,7 @@ func TestRecountsDontMeet(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			}
-			wrong[i] = found.Corrected
+			wrong[i] = found.CorrectedLeaves
 		})
 	}
 	both.Wait()

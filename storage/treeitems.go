@@ -47,7 +47,7 @@ func (mt *MerkleTrees) LeafItems(
 		if bytes.Compare(lower, upper) >= 0 {
 			continue
 		}
-		err = mt.engine.each(lower, upper, func(key, value []byte) (bool, error) {
+		err = mt.engine.forEachRecord(lower, upper, func(key, value []byte) (bool, error) {
 			if more = len(items) >= limit || bytesLeft <= 0 && len(items) > 0; more {
 				return false, nil
 			}
@@ -57,7 +57,7 @@ func (mt *MerkleTrees) LeafItems(
 				mt.engine.logger.Error("corrupt item", "key", slices.Clone(key), "error", err)
 				mt.engine.corruptKeys.add(key)
 			}
-			if err != nil || r.damaged {
+			if err != nil || r.quarantined {
 				damaged = true
 			} else {
 				key = slices.Clone(key[1:])

@@ -27,17 +27,17 @@ func (s *Store) Usage(bucket uint64) (Usage, error) {
 		return Usage{}, err
 	}
 	defer s.engine.ops.exit()
-	u := Usage{Items: s.engine.leaves.items(bucket)}
+	u := Usage{Items: s.engine.merkleLeaves.countItems(bucket)}
 	if u.Items <= 0 {
 		return Usage{}, nil // an incorrect leaf can have a negative count
 	}
 	items, size := 0, 0
-	end := successor(bucketPrefix(itemPrefix, bucket))
+	end := prefixEnd(bucketPrefix(itemPrefix, bucket))
 	for point := range uint64(usageSamplePoints) {
 		from := binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, bucket),
 			point*(math.MaxUint64/usageSamplePoints))
 		seen, seenBytes := 0, 0
-		err := s.engine.eachSize(from, end, func(key []byte, size int) (bool, error) {
+		err := s.engine.forEachValueSize(from, end, func(key []byte, size int) (bool, error) {
 			seen, seenBytes = seen+1, seenBytes+len(key)+size
 			return seen < maxItemsPerSample && seenBytes < maxBytesPerSample, nil
 		})
@@ -52,8 +52,8 @@ func (s *Store) Usage(bucket uint64) (Usage, error) {
 	return u, nil
 }
 
-// items returns the number of items in a bucket, according to its Merkle leaves.
-func (t *leafIndex) items(bucket uint64) (n int64) {
+// countItems returns the number of items in a bucket, according to its Merkle leaves.
+func (t *leafIndex) countItems(bucket uint64) (n int64) {
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.RLock()
@@ -73,7 +73,7 @@ func (s *Store) Buckets() ([]uint64, error) {
 	defer s.engine.ops.exit()
 	// Read the leaves first, so that a concurrently quarantined item appears either in this list or
 	// in the index of quarantined items.
-	leaves := s.engine.leaves.occupancy.list()
+	leaves := s.engine.merkleLeaves.occupancy.nonemptyBuckets()
 	if covered, err := s.trees.leavesCoverAllItems(); err != nil || covered {
 		return leaves, err
 	}

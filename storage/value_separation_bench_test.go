@@ -69,7 +69,7 @@ func BenchmarkReadsApart(b *testing.B) {
 	for _, apart := range []bool{false, true} {
 		stores = append(stores, populatedStore(b, apart, nil))
 	}
-	from := func() []byte { start, _ := PartitionBounds(rand.Uint64(), 0); return start }
+	from := func() []byte { start, _ := TokenRangeBounds(rand.Uint64(), 0); return start }
 	for _, op := range []struct {
 		name string
 		do   func(s *testStore) error

@@ -261,8 +261,8 @@ func TestBlobWritesAreCounted(t *testing.T) {
 		s.merge(t, Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
-	if m := s.Metrics(); m.Flushed != diskUsage(t, mem) || m.Compacted != 0 {
-		t.Errorf("%d bytes flushed and %d compacted; there are %d", m.Flushed, m.Compacted, diskUsage(t, mem))
+	if m := s.Metrics(); m.BytesFlushed != diskUsage(t, mem) || m.BytesCompacted != 0 {
+		t.Errorf("%d bytes flushed and %d compacted; there are %d", m.BytesFlushed, m.BytesCompacted, diskUsage(t, mem))
 	}
 }
 

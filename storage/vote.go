@@ -28,18 +28,18 @@ type Vote struct {
 	// ballot, and the result aliases it. The caller must have advanced the clock past the value's
 	// timestamps and the ballot number.
 	register.Message[causal.State]
-	// From is the ID of the coordinating process, which continuous backup uses to attribute the
+	// SenderProcessID is the ID of the coordinating process, which continuous backup uses to attribute the
 	// change. Zero means this process.
-	From uint64
+	SenderProcessID uint64
 }
 
 // StartVote applies a Paxos message to the item's register and returns before the fsync. The caller
 // must not send the answer until the Commit is durable. The node rejects all ballots up to its
 // closed timestamp, and the answer reports that limit as a promise. StartVote has no effect if it
-// fails with *NoVoteError (the node may have lost its promises) or *DiskFullError.
+// fails with *ExcludedFromQuorumError (the node may have lost its promises) or *DiskFullError.
 func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[causal.State], Commit, error) {
 	var none register.Answer[causal.State]
-	if err := errors.Join(v.Key.Validate(), v.check()); err != nil {
+	if err := errors.Join(v.Key.Validate(), v.validate()); err != nil {
 		return none, Commit{}, err
 	}
 	if err := acc.engine.enter(); err != nil {
@@ -50,7 +50,7 @@ func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[cau
 		acc.engine.segments.rotate(newest)
 	}
 	stripe := stripeIndex(v.Key.Token)
-	if err := acc.engine.lock(ctx, stripe); err != nil {
+	if err := acc.engine.lockStripes(ctx, stripe); err != nil {
 		return none, Commit{}, err
 	}
 	defer acc.engine.stripes.unlock(stripe)
@@ -61,8 +61,8 @@ func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[cau
 	return answer, Commit{engine: acc.engine, c: c}, nil
 }
 
-// check rejects malformed messages.
-func (v *Vote) check() error {
+// validate rejects malformed messages.
+func (v *Vote) validate() error {
 	switch v.Kind {
 	case register.Query:
 		return nil
@@ -86,13 +86,13 @@ func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State],
 	}
 	it, err := acc.items.load(v.Key, acc.engine.readForWrite)
 	if errors.As(err, new(*CorruptError)) {
-		return a, nil, &NoVoteError{Err: err}
+		return a, nil, &ExcludedFromQuorumError{Err: err}
 	}
 	if err != nil {
 		return a, nil, err
 	}
 	if acc.watermarks.For(v.Group, v.Key.Token).Rebuilding {
-		return a, nil, &NoVoteError{Err: errRebuilding}
+		return a, nil, &ExcludedFromQuorumError{Err: errRebuilding}
 	}
 	if a.Register, err = acc.loadRegister(it); err != nil {
 		return a, nil, err
@@ -100,7 +100,7 @@ func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State],
 	// Merges and purges take the item's latch, so these watermarks are valid for the register.
 	watermarks := acc.watermarks.For(v.Group, v.Key.Token).forReport()
 	a.LowWatermark, a.GCThreshold = watermarks.Floor, watermarks.PurgeLevel
-	cutoff := uint64(acc.watermarks.writeCutoff(v.Group, v.Key.Token, v.From))
+	cutoff := uint64(acc.watermarks.writeCutoff(v.Group, v.Key.Token, v.SenderProcessID))
 	switch v.Kind {
 	case register.Prepare:
 		a.Granted = a.Prepare(v.Ballot, cutoff)
@@ -113,7 +113,7 @@ func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State],
 		// The state may come from an unsynced Merge, so it must be synced before it is reported.
 		c, err = acc.engine.syncBarrier(stripe)
 	} else {
-		c, err = acc.storeRegister(it, &a.Register, cmp.Or(v.From, acc.engine.boot))
+		c, err = acc.storeRegister(it, &a.Register, cmp.Or(v.SenderProcessID, acc.engine.processID))
 	}
 	// Ballots at or below cutoff are rejected. Report that as a promise, so that a coordinator with
 	// a slow clock learns how high its next ballot must be.
@@ -130,7 +130,7 @@ func (acc *Acceptor) loadRegister(it *item) (register.Register[causal.State], er
 	}
 	return register.Register[causal.State]{
 		Promised: maxBallot(it.promise.ballot, it.old.impliedPromise()), Accepted: stateBallot(it.old.state),
-		Unvoted: it.old.late, Value: it.old.state,
+		Unvoted: it.old.unvoted, Value: it.old.state,
 	}, nil
 }
 
@@ -138,8 +138,8 @@ func (acc *Acceptor) loadRegister(it *item) (register.Register[causal.State], er
 // commit that finishes once the earlier writes to the item's stripe are durable.
 func (acc *Acceptor) storeRegister(it *item, r *register.Register[causal.State], from uint64) (*commit, error) {
 	it.promise.ballot = r.Promised
-	if r.Accepted != stateBallot(it.old.state) || r.Unvoted != it.old.late {
-		it.new.state, it.new.late, it.process = r.Value, r.Unvoted, from
+	if r.Accepted != stateBallot(it.old.state) || r.Unvoted != it.old.unvoted {
+		it.new.state, it.new.unvoted, it.processID = r.Value, r.Unvoted, from
 		if err := acc.engine.space.admit(it.newSize()); err != nil {
 			return nil, err
 		}
@@ -163,7 +163,7 @@ func (acc *Acceptor) storeRegister(it *item, r *register.Register[causal.State],
 
 // learnMergedState reports whether the state that a merge produced must be stored without counting
 // as this node's Paxos vote (see record.unvoted).
-func (acc *Acceptor) learnMergedState(it *item, m *Merge) (late bool, err error) {
+func (acc *Acceptor) learnMergedState(it *item, m *Merge) (unvoted bool, err error) {
 	r, err := acc.loadRegister(it)
 	if err != nil {
 		return false, err
@@ -172,7 +172,7 @@ func (acc *Acceptor) learnMergedState(it *item, m *Merge) (late bool, err error)
 	if next.Accepted.Compare(r.Accepted) < 0 { // another replica has purged the local version
 		r = register.Register[causal.State]{Promised: r.Promised}
 	}
-	cutoff := uint64(acc.watermarks.writeCutoff(m.Group, m.Key.Token, m.From))
+	cutoff := uint64(acc.watermarks.writeCutoff(m.Group, m.Key.Token, m.SenderProcessID))
 	if acc.watermarks.For(m.Group, m.Key.Token).Rebuilding {
 		cutoff = math.MaxUint64 // promises may have been lost
 	}
@@ -194,10 +194,10 @@ func (acc *Acceptor) checkMerge(m *Merge) error {
 
 // stateBallot returns the ballot of a linearizable item's version, or zero if there is none.
 func stateBallot(s causal.State) causal.Ballot {
-	if len(s.Versions) == 0 || s.Versions[0].Order == nil {
+	if len(s.Versions) == 0 || s.Versions[0].Paxos == nil {
 		return causal.Ballot{}
 	}
-	return s.Versions[0].Order.Ballot
+	return s.Versions[0].Paxos.Ballot
 }
 
 func maxBallot(a, b causal.Ballot) causal.Ballot {

@@ -37,7 +37,7 @@ func proposed(b causal.Ballot, value string) causal.State {
 	for _, c := range []byte(value) {
 		dot.Actor = dot.Actor*31 + causal.Actor(c)
 	}
-	return causal.State{Versions: []causal.Version{{Dot: dot, Value: []byte(value), Order: &causal.Order{Ballot: b}}}}
+	return causal.State{Versions: []causal.Version{{Dot: dot, Value: []byte(value), Paxos: &causal.PaxosMeta{Ballot: b}}}}
 }
 
 func (s *testStore) vote(t testing.TB, k Key, m register.Message[causal.State]) register.Answer[causal.State] {
@@ -87,13 +87,13 @@ func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.
 // storedPromises is how many promises there are on disk, and whether the counts in memory say the same.
 func (s *testStore) storedPromises(t testing.TB) (n int) {
 	t.Helper()
-	must(t, s.engine.each([]byte{promisePrefix}, []byte{promisePrefix + 1}, func([]byte, []byte) (bool, error) {
+	must(t, s.engine.forEachRecord([]byte{promisePrefix}, []byte{promisePrefix + 1}, func([]byte, []byte) (bool, error) {
 		n++
 		return true, nil
 	}))
 	counted := 0
-	for i := range s.promises.counts {
-		counted += int(s.promises.counts[i].Load())
+	for i := range s.promises.filterCounts {
+		counted += int(s.promises.filterCounts[i].Load())
 	}
 	if counted != n {
 		t.Fatalf("%d promises are stored and %d counted", n, counted)
@@ -300,18 +300,18 @@ func TestPurgedRecordKeepsItsPromise(t *testing.T) {
 	deleted := proposed(ballot(1, 1), "")
 	deleted.Versions[0].Tombstone, deleted.Versions[0].Value = true, nil
 	accepted := ballot(time.Hour.Milliseconds()*2, 1) // it was unfinished for long
-	deleted.Versions[0].Order = &causal.Order{Ballot: accepted}
+	deleted.Versions[0].Paxos = &causal.PaxosMeta{Ballot: accepted}
 	if !s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: accepted, Value: deleted}).Granted {
 		t.Fatal("refused")
 	}
 	level := s.later(t, time.Hour)
 	s.setWatermarks(t, k, level, level, false)
-	if done := s.purge(t); done.Removed != 0 {
+	if done := s.purge(t); done.RemovedItems != 0 {
 		t.Fatalf("purged though its ballot is new: %+v", done)
 	}
 	level = s.later(t, 3*time.Hour)
 	s.setWatermarks(t, k, level, level, false)
-	if done := s.purge(t); done.Removed != 1 {
+	if done := s.purge(t); done.RemovedItems != 1 {
 		t.Fatalf("%+v", done)
 	}
 	if s.prepare(t, k, accepted) || s.prepare(t, k, accepted.Next()) ||
@@ -349,14 +349,14 @@ func TestLateIsHealthy(t *testing.T) {
 	k := key("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	state := proposed(ballot(4, 1), "x")
-	s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: state, From: s.Process()})
+	s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: state, SenderProcessID: s.ProcessID()})
 	leaf, buckets := LeafOf(k.Token), []uint64{k.Bucket}
 	items, _, damaged, err := s.MerkleTrees().LeafItems(ctx, buckets, leaf, leaf, nil, 10)
 	if err != nil || damaged || len(items) != 1 {
 		t.Errorf("compared: %v, %t, %v", items, damaged, err)
 	}
 	copied := 0
-	_, err = s.SegmentLog().Copy(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
+	_, err = s.SegmentLog().CopyItems(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
 		func(_, encoded []byte) error {
 			copied++
 			if !bytes.Equal(encoded, causal.AppendState(nil, state)) {
@@ -378,7 +378,7 @@ func TestLateIsHealthy(t *testing.T) {
 	}
 	s.wantRegister(t, k, ballot(5, 1), ballot(4, 1), true, "x")
 	if done, err := s.DropRange(ctx, buckets, leaf, leaf, func() bool { return true }, noDelay); err != nil ||
-		done.Items != 1 {
+		done.DroppedItems != 1 {
 		t.Errorf("dropped: %+v, %v", done, err)
 	}
 	s.checkTrees(t)
@@ -392,7 +392,7 @@ func TestVotesAreArchived(t *testing.T) {
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
 		b := causal.Ballot{Number: uint64(s.clock.Current()), Actor: 1}
 		_, c, err := s.Acceptor().StartVote(context.Background(),
-			Vote{Key: key(name, ""), Group: 3, From: from, Message: register.Message[causal.State]{
+			Vote{Key: key(name, ""), Group: 3, SenderProcessID: from, Message: register.Message[causal.State]{
 				Kind: register.Accept, Ballot: b, Value: proposed(b, "x"),
 			}})
 		must(t, errors.Join(err, c.Wait(context.Background())))
@@ -492,7 +492,7 @@ func wantNoVote(t *testing.T, s *testStore, k Key) {
 			Ballot: ballot(50, 1), Value: proposed(ballot(50, 1), "x")},
 	} {
 		_, _, err := s.Acceptor().StartVote(context.Background(), Vote{Key: k, Group: 3, Message: m})
-		if !errors.Is(err, ErrNoVote) || !errors.As(err, new(*NoVoteError)) {
+		if !errors.Is(err, ErrExcludedFromQuorum) || !errors.As(err, new(*ExcludedFromQuorumError)) {
 			t.Fatalf("message %d: %v", m.Kind, err)
 		}
 	}
@@ -599,7 +599,7 @@ func TestVoteRefusesNonsense(t *testing.T) {
 	ctx := context.Background()
 	b := ballot(5, 1)
 	bare := proposed(b, "x")
-	bare.Versions[0].Order = nil
+	bare.Versions[0].Paxos = nil
 	two := causal.State{Versions: slices.Concat(proposed(b, "x").Versions, proposed(b, "y").Versions)}
 	for name, m := range map[string]register.Message[causal.State]{
 		"nothing":             {},

@@ -74,10 +74,10 @@ func (t *watermarkTable) list() []Watermarks {
 // WatermarkStore holds the watermarks of each partition, and the store's closed timestamp, at or
 // below which new writes are rejected. Reading them takes no lock.
 type WatermarkStore struct {
-	engine          *engine
-	table           atomic.Pointer[watermarkTable]
-	closedTimestamp atomic.Uint64
-	durableClosed   monotonicValue // the persisted value, which may lag closedTimestamp
+	engine                 *engine
+	table                  atomic.Pointer[watermarkTable]
+	closedTimestamp        atomic.Uint64
+	durableClosedTimestamp monotonicValue // the persisted value, which may lag closedTimestamp
 }
 
 // For returns the watermarks of the partition that contains token in a replication group.
@@ -92,8 +92,8 @@ func (ws *WatermarkStore) For(group int, token uint64) Watermarks {
 // All returns all nonempty watermarks, sorted by replication group and partition.
 func (ws *WatermarkStore) All() []Watermarks { return ws.table.Load().list() }
 
-// AllAt is like All, but converts the result to a ring of 2^bits partitions.
-func (ws *WatermarkStore) AllAt(bits int) []Watermarks {
+// AllForPartitionBits is like All, but converts the result to a ring of 2^bits partitions.
+func (ws *WatermarkStore) AllForPartitionBits(bits int) []Watermarks {
 	return ws.table.Load().repartition(bits).list()
 }
 
@@ -126,7 +126,7 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	}
 	old := ws.table.Load()
 	next := old.repartition(bits)
-	if err := ws.closeAfterRebuild(ctx, next, changed); err != nil {
+	if err := ws.closeTimestampAfterRebuild(ctx, next, changed); err != nil {
 		return err
 	}
 	err := ws.engine.commitMeta(ctx, true, func(b *batch) error {
@@ -147,10 +147,10 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	return nil
 }
 
-// closeAfterRebuild raises the closed timestamp to the current time if changed ends the rebuild of
+// closeTimestampAfterRebuild raises the closed timestamp to the current time if changed ends the rebuild of
 // a partition. The node may have promised any Paxos ballot up to now and forgotten it. Anti-entropy
 // with the other owners has advanced the clock past all such ballots.
-func (ws *WatermarkStore) closeAfterRebuild(ctx context.Context, old *watermarkTable, changed []Watermarks) error {
+func (ws *WatermarkStore) closeTimestampAfterRebuild(ctx context.Context, old *watermarkTable, changed []Watermarks) error {
 	ended := slices.ContainsFunc(changed, func(c Watermarks) bool {
 		return !c.Rebuilding && old.byPartition[[2]int{c.Group, c.Partition}].Rebuilding
 	})
@@ -210,7 +210,7 @@ func decodeWatermarks(key, value []byte) (bits int, c Watermarks, err error) {
 // record is corrupt is marked as rebuilding, because its GC threshold is unknown.
 func (ws *WatermarkStore) load() error {
 	table := &watermarkTable{byPartition: make(map[[2]int]Watermarks)}
-	err := ws.engine.each([]byte{watermarkPrefix}, []byte{watermarkPrefix + 1}, func(key, value []byte) (bool, error) {
+	err := ws.engine.forEachRecord([]byte{watermarkPrefix}, []byte{watermarkPrefix + 1}, func(key, value []byte) (bool, error) {
 		bits, c, err := decodeWatermarks(key, value)
 		if err != nil {
 			ws.engine.logger.Error("corrupt watermark record; the partition will be rebuilt", "key", slices.Clone(key),
@@ -228,8 +228,8 @@ func (ws *WatermarkStore) load() error {
 		return err
 	}
 	ws.table.Store(table)
-	err = ws.engine.loadMonotonic(&ws.durableClosed, closedTimestampKey)
-	ws.closedTimestamp.Store(ws.durableClosed.durable.Load())
+	err = ws.engine.loadMonotonic(&ws.durableClosedTimestamp, closedTimestampKey)
+	ws.closedTimestamp.Store(ws.durableClosedTimestamp.durable.Load())
 	return err
 }
 
@@ -244,12 +244,12 @@ func (ws *WatermarkStore) CloseTimestamp(ctx context.Context, h causal.HLC) erro
 	storeMax(&ws.closedTimestamp, uint64(h))
 	// Acquiring each latch waits for the writers that saw the old closed timestamp.
 	for i := range stripeCount {
-		if err := ws.engine.lock(ctx, i); err != nil {
+		if err := ws.engine.lockStripes(ctx, i); err != nil {
 			return err
 		}
 		ws.engine.stripes.unlock(i)
 	}
-	return ws.engine.raiseMonotonic(ctx, &ws.durableClosed, uint64(h))
+	return ws.engine.raiseMonotonic(ctx, &ws.durableClosedTimestamp, uint64(h))
 }
 
 // isLateWrite reports whether the write at writeTime is at or below limit and is not yet in the
@@ -281,5 +281,5 @@ func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	if clock == nil || c.Rebuilding {
 		return 0
 	}
-	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archived.Load()))
+	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
 }

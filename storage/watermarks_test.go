@@ -154,14 +154,14 @@ func TestPutAboveClosedTimestamp(t *testing.T) {
 		t.Fatalf("%+v", first)
 	}
 	s.setWatermarks(t, k, 0, 40, true)
-	put.Above = first.Version.Dot.HLC - 1
-	if again, _, err := s.Put(context.Background(), put); err != nil || !again.Repeated || again.State.Floor != 0 ||
+	put.TimestampAbove = first.Version.Dot.HLC - 1
+	if again, _, err := s.Put(context.Background(), put); err != nil || !again.AlreadyApplied || again.State.Floor != 0 ||
 		again.State.PurgeLevel != 0 {
 		t.Fatalf("%+v %v", again, err)
 	}
-	put.Above = first.Version.Dot.HLC + 5
+	put.TimestampAbove = first.Version.Dot.HLC + 5
 	again, _, err := s.Put(context.Background(), put)
-	if err != nil || again.Repeated || again.Version.Dot.HLC <= put.Above || len(again.State.Versions) != 1 {
+	if err != nil || again.AlreadyApplied || again.Version.Dot.HLC <= put.TimestampAbove || len(again.State.Versions) != 1 {
 		t.Fatalf("%+v %v", again, err)
 	}
 	wantValues(t, s.get(t, k), "x")
@@ -210,10 +210,10 @@ func TestPurge(t *testing.T) {
 		t.Fatalf("purged while rebuilding: %+v", got)
 	}
 	s.setWatermarks(t, deleted, level, level, false)
-	if got := s.purge(t); got.Items != 3 || got.Removed != 2 || got.Leaves != 1 {
+	if got := s.purge(t); got.Items != 3 || got.RemovedItems != 2 || got.LeavesScanned != 1 {
 		t.Fatalf("got %+v", got)
 	}
-	if got := s.purge(t); got.Items != 0 || got.Leaves != 1 {
+	if got := s.purge(t); got.Items != 0 || got.LeavesScanned != 1 {
 		t.Fatalf("the item that is owed is looked at again, and stays: %+v", got)
 	}
 	wantValues(t, s.get(t, overwritten), "2")
@@ -229,7 +229,7 @@ func TestPurge(t *testing.T) {
 	mustClose(t, s)
 	s = open(t, fs) // where everything is looked at once
 	s.time.advance(2 * time.Hour)
-	if got := s.purge(t); got.Items != 1 || got.Removed != 1 {
+	if got := s.purge(t); got.Items != 1 || got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
 	}
 	if s.Purger().NumPurgeableLeaves() != 0 {
@@ -247,7 +247,7 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	theirs := s.get(t, k)
 	level := s.later(t, time.Hour)
 	s.setWatermarks(t, k, level, level, false)
-	if got := s.purge(t); got.Removed != 1 {
+	if got := s.purge(t); got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
 	}
 	s.put(t, k, s.write("sync"))

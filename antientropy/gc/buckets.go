@@ -40,8 +40,8 @@ type Leadership interface {
 // the manager depends on IsBucketDeleted.
 type BucketReaper struct {
 	opts ReaperOptions
-	// dropped holds the deletion progress of each dropped bucket, by bucket ID.
-	dropped atomic.Pointer[map[uint64]dropProgress]
+	// progressByBucket holds the deletion progress of each dropped bucket, by bucket ID.
+	progressByBucket atomic.Pointer[map[uint64]dropProgress]
 }
 
 // NewBucketReaper returns a BucketReaper that is idle until DeleteData and PurgeMetadata are
@@ -51,8 +51,8 @@ func NewBucketReaper(o ReaperOptions) *BucketReaper { return &BucketReaper{opts:
 // dropProgress tracks the deletion of one dropped bucket's local data.
 type dropProgress struct {
 	// passes counts the completed deletion passes, up to numDropPasses.
-	passes   int
-	nextPass time.Time
+	passes       int
+	nextPassTime time.Time
 }
 
 // DeleteData deletes the local data of dropped buckets, including those dropped before a
@@ -70,20 +70,20 @@ func (r *BucketReaper) DeleteData(ctx context.Context, state *metadata.Manager) 
 		buckets := make(map[uint64]dropProgress) // only buckets still listed in cluster metadata
 		for _, id := range snap.DroppedBuckets() {
 			b := previous[id]
-			if b.passes < numDropPasses && !now.Before(b.nextPass) {
+			if b.passes < numDropPasses && !now.Before(b.nextPassTime) {
 				if err := r.opts.Store.DropBucket(ctx, id); err != nil {
 					r.opts.Logger.Warn("failed to delete the data of a dropped bucket; will retry",
 						"bucket", id, "error", err)
-					b.nextPass = now.Add(dropPollInterval)
+					b.nextPassTime = now.Add(dropPollInterval)
 				} else {
 					b.passes++
-					b.nextPass = now.Add(2 * r.opts.RequestTimeout)
+					b.nextPassTime = now.Add(2 * r.opts.RequestTimeout)
 				}
 			}
 			buckets[id] = b
 			pending = pending || b.passes < numDropPasses
 		}
-		r.dropped.Store(&buckets)
+		r.progressByBucket.Store(&buckets)
 		previous = buckets
 	}
 }
@@ -94,7 +94,7 @@ func (r *BucketReaper) PurgeMetadata(ctx context.Context, state *metadata.Manage
 	for workers.Sleep(ctx, metadataPurgeInterval) {
 		// Most nodes have deleted the data of buckets dropped before this cutoff.
 		upTo := causal.NewHLC(r.opts.Clock.Physical().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
-		if err := state.PruneOrphans(ctx); err != nil && ctx.Err() == nil {
+		if err := state.PruneOrphanBuckets(ctx); err != nil && ctx.Err() == nil {
 			r.opts.Logger.Warn("failed to record that the local data of dropped buckets has been deleted", "error", err)
 		}
 		snap := state.Snapshot()
@@ -114,6 +114,6 @@ func (r *BucketReaper) PurgeMetadata(ctx context.Context, state *metadata.Manage
 
 // IsBucketDeleted reports whether all local data of a dropped bucket has been deleted.
 func (r *BucketReaper) IsBucketDeleted(id uint64) bool {
-	dropped := r.dropped.Load()
+	dropped := r.progressByBucket.Load()
 	return dropped != nil && (*dropped)[id].passes == numDropPasses
 }

@@ -38,7 +38,7 @@ func (p *Purger) TriggerPurge() { workers.Notify(p.wake) }
 func (p *Purger) Stats() (purged, removed uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return uint64(p.total.Items), uint64(p.total.Removed)
+	return uint64(p.total.Items), uint64(p.total.RemovedItems)
 }
 
 // Run makes a garbage collection pass over the store after each call to TriggerPurge, until ctx is
@@ -46,7 +46,7 @@ func (p *Purger) Stats() (purged, removed uint64) {
 func (p *Purger) Run(ctx context.Context) {
 	bucketGroup := func(bucket uint64) int {
 		snap := p.state.Snapshot()
-		if b, ok := snap.BucketByID(bucket); ok && !snap.Dropped(bucket) {
+		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
 			return b.Group
 		}
 		return 0
@@ -60,7 +60,7 @@ func (p *Purger) Run(ctx context.Context) {
 		result, err := p.store.Purger().Purge(ctx, bucketGroup, budget.DutyCycle(ctx))
 		p.mu.Lock()
 		p.total.Items += result.Items
-		p.total.Removed += result.Removed
+		p.total.RemovedItems += result.RemovedItems
 		p.mu.Unlock()
 		switch {
 		case ctx.Err() != nil:
@@ -69,7 +69,7 @@ func (p *Purger) Run(ctx context.Context) {
 			p.logger.Warn("tombstone garbage collection was interrupted", "error", err)
 		case result.Items > 0:
 			p.logger.Info("purged tombstones",
-				"items", result.Items, "removed", result.Removed, "leaves", result.Leaves)
+				"items", result.Items, "removed", result.RemovedItems, "leaves", result.LeavesScanned)
 		}
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// hintClearance records, for each partition whose watermark rounds this node leads, which members
+// noHintConfirmations records, for each partition whose watermark rounds this node leads, which members
 // have confirmed since the last ring change that they hold no hints at or below a round's proposed
 // low watermark.
 //
@@ -17,25 +17,25 @@ import (
 // once reported no such hints. From then on it can acquire hints only as a current coordinator, and
 // current coordinators take part in every round. The state is not persisted: a new or restarted
 // leader asks all members again, which is safe.
-type hintClearance struct {
+type noHintConfirmations struct {
 	mu    sync.Mutex
 	epoch uint64
 	// The members that have confirmed, by partition. The map covers only one ring epoch, which
 	// bounds its size.
-	parts map[antientropy.GroupPartition]map[ring.NodeID]bool
+	confirmedByPartition map[antientropy.GroupPartition]map[ring.NodeID]bool
 }
 
 // resetLocked discards the state if it belongs to a different epoch. The caller must hold mu.
-func (c *hintClearance) resetLocked(epoch uint64) {
-	if c.epoch != epoch || c.parts == nil {
-		c.epoch, c.parts = epoch, make(map[antientropy.GroupPartition]map[ring.NodeID]bool)
+func (c *noHintConfirmations) resetLocked(epoch uint64) {
+	if c.epoch != epoch || c.confirmedByPartition == nil {
+		c.epoch, c.confirmedByPartition = epoch, make(map[antientropy.GroupPartition]map[ring.NodeID]bool)
 	}
 }
 
 // participants returns the nodes that a partition's round needs: its eligible coordinators, plus
 // any node in holders that has not yet confirmed that it has no old hints (see
 // noHintConfirmations). holders lists all nodes that may hold acknowledged writes.
-func (c *hintClearance) participants(
+func (c *noHintConfirmations) participants(
 	epoch *ring.Epoch, part antientropy.GroupPartition, holders []ring.NodeID,
 ) []ring.NodeID {
 	coordinators := epoch.Guardians(part.Partition, part.Group)
@@ -47,7 +47,7 @@ func (c *hintClearance) participants(
 	c.resetLocked(epoch.Number)
 	out := slices.Clone(coordinators)
 	for _, id := range holders {
-		if !c.parts[part][id] && !slices.Contains(coordinators, id) {
+		if !c.confirmedByPartition[part][id] && !slices.Contains(coordinators, id) {
 			out = append(out, id)
 		}
 	}
@@ -57,7 +57,7 @@ func (c *hintClearance) participants(
 // recordReply records a node's reply to the first step of a watermark round, in which it promises
 // to reject new writes up to a timestamp. hinted holds the indexes of the partitions for which the
 // node still has hints at or below that timestamp.
-func (c *hintClearance) recordReply(epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32) {
+func (c *noHintConfirmations) recordReply(epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if epoch == 0 || epoch < c.epoch {
@@ -68,9 +68,9 @@ func (c *hintClearance) recordReply(epoch uint64, id ring.NodeID, parts []antien
 		if slices.Contains(hinted, uint32(i)) {
 			continue
 		}
-		if c.parts[p] == nil {
-			c.parts[p] = make(map[ring.NodeID]bool)
+		if c.confirmedByPartition[p] == nil {
+			c.confirmedByPartition[p] = make(map[ring.NodeID]bool)
 		}
-		c.parts[p][id] = true
+		c.confirmedByPartition[p][id] = true
 	}
 }

@@ -59,7 +59,7 @@ func TestRoundParticipantsAfterRingChange(t *testing.T) {
 	for _, m := range members[2:] {
 		holders = append(holders, m.ID)
 	}
-	var c hintClearance
+	var c noHintConfirmations
 	same := func(what string, e *ring.Epoch, want []ring.NodeID) {
 		t.Helper()
 		got := slices.SortedFunc(slices.Values(c.participants(e, part, holders)), ring.NodeID.Compare)

@@ -33,8 +33,8 @@ func NewRebuilder(s *Sessions) *Rebuilder { return &Rebuilder{opts: s.opts, sess
 // RebuildState tracks the running rebuilds for a ring of 2^PartitionBits partitions. It is reset
 // when partitions are split, because a split renumbers them.
 type RebuildState struct {
-	Bits  int
-	Parts map[antientropy.GroupPartition]*antientropy.Rebuild
+	PartitionBits int
+	ByPartition   map[antientropy.GroupPartition]*antientropy.Rebuild
 }
 
 // Run restores the replicas that are marked as rebuilding by syncing with their other owners. It
@@ -50,19 +50,19 @@ func (b *Rebuilder) Run(ctx context.Context) {
 // Rebuild syncs each rebuilding replica with the reachable owners that it still needs, and then
 // finishes the rebuilds that are complete.
 func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
-	if b.opts.Store.MerkleTrees().Suspect() {
+	if b.opts.Store.MerkleTrees().NeedsRecount() {
 		return // unverified Merkle hashes could hide differences
 	}
 	epoch := b.opts.State.Epoch()
-	if bits := watermark.PartitionBits(epoch); r.Parts == nil || bits != r.Bits {
-		r.Bits, r.Parts = bits, make(map[antientropy.GroupPartition]*antientropy.Rebuild)
+	if bits := watermark.PartitionBits(epoch); r.ByPartition == nil || bits != r.PartitionBits {
+		r.PartitionBits, r.ByPartition = bits, make(map[antientropy.GroupPartition]*antientropy.Rebuild)
 	}
-	state := r.Parts
+	state := r.ByPartition
 	lost := b.opts.State.Snapshot().LostNodes()
 	groups := b.opts.State.Snapshot().Groups()
 	sources := make(map[ring.NodeID][]antientropy.GroupPartition)
 	var unowned []antientropy.GroupPartition
-	for _, c := range b.opts.Store.WatermarkStore().AllAt(r.Bits) {
+	for _, c := range b.opts.Store.WatermarkStore().AllForPartitionBits(r.PartitionBits) {
 		part := antientropy.GroupPartition{Group: c.Group, Partition: c.Partition}
 		if !c.Rebuilding {
 			delete(state, part)
@@ -84,7 +84,7 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 	}
 	// Clear the watermarks of partitions whose group has no buckets or that this node does not own.
 	if len(unowned) > 0 {
-		err := b.opts.Watermarks.UpdateIfBits(ctx, unowned, r.Bits,
+		err := b.opts.Watermarks.UpdateUnlessSplit(ctx, unowned, r.PartitionBits,
 			func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 				*c = storage.Watermarks{Group: c.Group, Partition: c.Partition}
 			})
@@ -141,15 +141,15 @@ func (b *Rebuilder) rebuildFromOwner(
 	if err != nil || after.GetProcess() != before.GetProcess() {
 		return err // after a restart, the owner may have lost data that it had at the start
 	}
-	if b.opts.Peers.EpochNumber() != epoch || b.opts.Watermarks.PartitionBits() != r.Bits {
+	if b.opts.Peers.EpochNumber() != epoch || b.opts.Watermarks.PartitionBits() != r.PartitionBits {
 		return errRingChanged
 	}
 	for i, p := range parts {
 		start, end := startWatermarks[i], endWatermarks[i]
 		switch {
 		case slices.Contains(report.GetDoubtful(), uint32(p.Partition)):
-		case end.GCThreshold > r.Parts[p].GCThreshold() && !end.Rebuilding:
-			err := b.opts.Watermarks.UpdateIfBits(ctx, []antientropy.GroupPartition{p}, r.Bits,
+		case end.GCThreshold > r.ByPartition[p].GCThreshold() && !end.Rebuilding:
+			err := b.opts.Watermarks.UpdateUnlessSplit(ctx, []antientropy.GroupPartition{p}, r.PartitionBits,
 				func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 					if c.Rebuilding {
 						watermark.SetRebuilding(c, end.GCThreshold)
@@ -160,7 +160,7 @@ func (b *Rebuilder) rebuildFromOwner(
 			}
 			b.opts.Watermarks.WakeRebuild() // restart the rebuild at the higher GC threshold
 		default:
-			r.Parts[p].MarkSynced(id, start.LowWatermark, !start.Rebuilding && !end.Rebuilding)
+			r.ByPartition[p].MarkSynced(id, start.LowWatermark, !start.Rebuilding && !end.Rebuilding)
 		}
 	}
 	return nil
@@ -183,13 +183,13 @@ func rebuildSources(
 // that they count toward quorums again.
 func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 	epoch := b.opts.State.Epoch()
-	if watermark.PartitionBits(epoch) != state.Bits {
+	if watermark.PartitionBits(epoch) != state.PartitionBits {
 		return
 	}
 	lost := b.opts.State.Snapshot().LostNodes()
 	lowWatermarks := make(map[antientropy.GroupPartition][2]causal.HLC)
 	var finished []antientropy.GroupPartition
-	for p, r := range state.Parts {
+	for p, r := range state.ByPartition {
 		if lowWatermark, gcThreshold, ok := r.Result(rebuildSources(epoch, p, b.opts.Self, lost)); ok {
 			lowWatermarks[p] = [2]causal.HLC{lowWatermark, gcThreshold}
 			finished = append(finished, p)
@@ -207,9 +207,9 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 		err = b.opts.Store.WatermarkStore().CloseTimestamp(ctx, maxWatermark)
 	}
 	if err == nil {
-		err = b.opts.Watermarks.UpdateIfBits(ctx, finished, state.Bits,
+		err = b.opts.Watermarks.UpdateUnlessSplit(ctx, finished, state.PartitionBits,
 			func(part antientropy.GroupPartition, c *storage.Watermarks) {
-				if c.Rebuilding && c.GCThreshold == state.Parts[part].GCThreshold() {
+				if c.Rebuilding && c.GCThreshold == state.ByPartition[part].GCThreshold() {
 					c.LowWatermark, c.GCThreshold, c.Rebuilding = lowWatermarks[part][0], lowWatermarks[part][1], false
 				}
 			})
@@ -222,6 +222,6 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 	}
 	b.opts.Logger.Info("finished rebuilding replicas", "partitions", len(finished))
 	for _, p := range finished {
-		delete(state.Parts, p)
+		delete(state.ByPartition, p)
 	}
 }

@@ -20,7 +20,7 @@ import (
 // it is rebuilding or has hints at or below that timestamp. A zero timestamp requests only the
 // process ID.
 func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
-	out := &pb.AttestReply{Process: r.opts.Store.Process()}
+	out := &pb.AttestReply{Process: r.opts.Store.ProcessID()}
 	if m.GetThrough() == 0 {
 		return out, nil
 	}
@@ -29,7 +29,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 		return nil, err
 	}
 	// Refuse during a restore, which writes items with timestamps below the new low watermark.
-	if len(r.opts.State.Snapshot().Restoring()) > 0 {
+	if len(r.opts.State.Snapshot().RestoringBuckets()) > 0 {
 		return nil, rpcerr.NotReady("a bucket is being restored")
 	}
 	parts, err := antientropy.ParseParts(r.opts.State.Epoch(), m.GetParts())
@@ -37,7 +37,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 		return nil, err
 	}
 	at, lowWatermark := causal.HLC(m.GetAt()), causal.HLC(m.GetThrough())
-	if r.opts.Store.MerkleTrees().Suspect() {
+	if r.opts.Store.MerkleTrees().NeedsRecount() {
 		return nil, rpcerr.NotReady("this node is still verifying its Merkle trees after an unclean shutdown")
 	}
 	if lowWatermark >= at {
@@ -102,7 +102,7 @@ func (r *Rounds) partitionsWithHints(
 		return antientropy.GroupPartition{Group: b.Group, Partition: snap.Epoch.PartitionOf(ring.Token(token))}, true
 	}
 	want := func(bucket, token uint64) bool {
-		if snap.Dropped(bucket) {
+		if snap.IsBucketDropped(bucket) {
 			return false
 		}
 		part, known := partOf(bucket, token)
@@ -139,7 +139,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"got %d tombstone GC thresholds for %d partitions, expected one per partition",
 			len(m.GetPurgeLevels()), len(parts))
-	case m.GetProcess() != r.opts.Store.Process():
+	case m.GetProcess() != r.opts.Store.ProcessID():
 		return &rpcerr.Fault{
 			Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 			Message: "this node restarted while the anti-entropy watermark round was in progress",
@@ -161,7 +161,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 		}
 		gcThresholds[p] = causal.HLC(m.GetPurgeLevels()[i])
 	}
-	err = r.opts.Watermarks.UpdateIfBits(ctx, parts, watermark.PartitionBits(current),
+	err = r.opts.Watermarks.UpdateUnlessSplit(ctx, parts, watermark.PartitionBits(current),
 		func(part antientropy.GroupPartition, c *storage.Watermarks) {
 			if c.Rebuilding {
 				return

@@ -18,9 +18,9 @@ const pairSyncTimeout = time.Hour
 // roundPeer implements antientropy.RoundPeer. It handles requests to this node directly.
 type roundPeer struct{ rounds *Rounds }
 
-// attest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node including this
+// sendAttestRequest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node including this
 // one.
-func (p roundPeer) attest(ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
+func (p roundPeer) sendAttestRequest(ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
 	r := p.rounds
 	if id == r.opts.Self {
 		return r.CloseTimestamp(ctx, epoch, m)
@@ -33,7 +33,7 @@ func (p roundPeer) CloseTimestamp(
 	ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []antientropy.GroupPartition,
 ) (*pb.AttestReply, error) {
 	r := p.rounds
-	reply, err := p.attest(ctx, id, epoch, &pb.Attest{
+	reply, err := p.sendAttestRequest(ctx, id, epoch, &pb.Attest{
 		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartsToProto(parts),
 	})
 	// The round treats a malformed reply as a failure, so do not record one.
@@ -45,11 +45,11 @@ func (p roundPeer) CloseTimestamp(
 
 func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
 	r := p.rounds
-	reply, err := p.attest(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
+	reply, err := p.sendAttestRequest(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
 	return reply.GetProcess(), err
 }
 
-func (p roundPeer) Sync(ctx context.Context, pair antientropy.Pair) ([]uint32, error) {
+func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint32, error) {
 	r := p.rounds
 	if pair.A == r.opts.Self {
 		report, err := r.sessions.runner.Sync(ctx, pair.B,
@@ -66,7 +66,7 @@ func (p roundPeer) Sync(ctx context.Context, pair antientropy.Pair) ([]uint32, e
 			},
 		}})
 	if err == nil && reply.GetCompare() == nil {
-		err = rpcerr.Malformed(r.opts.Members.Name(pair.A), "an empty reply to an anti-entropy request")
+		err = rpcerr.MalformedReply(r.opts.Members.Name(pair.A), "an empty reply to an anti-entropy request")
 	}
 	return reply.GetCompare().GetDoubtful(), err
 }

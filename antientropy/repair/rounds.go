@@ -19,7 +19,7 @@ type Rounds struct {
 	opts          *Options
 	sessions      *Sessions
 	leader        *antientropy.RoundLeader
-	hintClearance hintClearance
+	hintClearance noHintConfirmations
 	lastEpoch     atomic.Pointer[observedEpoch]
 }
 
@@ -94,8 +94,8 @@ func (r *Rounds) ReadClock(ctx context.Context) (causal.HLC, error) {
 
 // observedEpoch is the latest epoch and the time at which this process learned of it.
 type observedEpoch struct {
-	epoch uint64
-	at    causal.HLC
+	epoch      uint64
+	observedAt causal.HLC
 }
 
 // ObserveEpoch records the current epoch and reports whether it is newer than the last one seen.
@@ -117,14 +117,14 @@ func (r *Rounds) ObserveEpoch() bool {
 // nodes that a watermark round at the new epoch does not include.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()
-	return epoch == 0 || seen.epoch == epoch && seen.at < h
+	return epoch == 0 || seen.epoch == epoch && seen.observedAt < h
 }
 
 // Assignment returns the partitions whose first reachable owner is this node. It is empty
 // during a restore, and during and shortly after a topology change.
 func (r *Rounds) Assignment() antientropy.Assignment {
 	snap := r.opts.State.Snapshot()
-	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.Restoring()) > 0 {
+	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 {
 		return antientropy.Assignment{}
 	}
 	epoch := snap.Epoch

@@ -30,7 +30,7 @@ type Sessions struct {
 func NewSessions(o Options) *Sessions {
 	s := &Sessions{opts: &o, peer: sessionPeer{&o}}
 	s.runner = antientropy.New(antientropy.Options{
-		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, Stale: o.Watermarks, Interval: o.Interval,
+		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, StaleHandler: o.Watermarks, Interval: o.Interval,
 		Budget: o.Budget, Now: o.Clock.Physical, Rand: o.Rand, Logger: o.Logger,
 	})
 	return s
@@ -51,12 +51,12 @@ func (s *Sessions) Run(ctx context.Context) {
 	s.verifyTrees(ctx)
 	// If verification failed, retry it in the background. Watermark rounds require verified trees,
 	// but scheduled sessions can run in the meantime.
-	if s.opts.Store.MerkleTrees().Suspect() {
+	if s.opts.Store.MerkleTrees().NeedsRecount() {
 		var retries sync.WaitGroup
 		defer retries.Wait()
 		retries.Go(func() {
 			waits := backoff.Policy{Min: minVerifyBackoff, Max: maxVerifyBackoff}.Start()
-			for s.opts.Store.MerkleTrees().Suspect() && workers.Sleep(ctx, waits.Next()) {
+			for s.opts.Store.MerkleTrees().NeedsRecount() && workers.Sleep(ctx, waits.Next()) {
 				s.verifyTrees(ctx)
 			}
 		})
@@ -70,7 +70,7 @@ const minVerifyBackoff, maxVerifyBackoff = 5 * time.Second, 10 * time.Minute
 
 // verifyTrees recomputes the Merkle leaf hashes from the stored items after an unclean shutdown.
 func (s *Sessions) verifyTrees(ctx context.Context) {
-	if !s.opts.Store.MerkleTrees().Suspect() {
+	if !s.opts.Store.MerkleTrees().NeedsRecount() {
 		return
 	}
 	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{All: true}, budget.DutyCycle(ctx))
@@ -80,7 +80,7 @@ func (s *Sessions) verifyTrees(ctx context.Context) {
 		s.opts.Logger.Warn("failed to verify Merkle trees", "error", err)
 	default:
 		s.opts.Logger.Info("verified Merkle trees",
-			"items", result.Items, "wrong", result.Corrected, "corrupt", result.Corrupt)
+			"items", result.Items, "wrong", result.CorrectedLeaves, "corrupt", result.CorruptItems)
 	}
 }
 
@@ -93,8 +93,8 @@ func (s *Sessions) RepairBucket(ctx context.Context, id ring.NodeID, bucket uint
 	return err
 }
 
-// CompareOn runs an anti-entropy session on the given initiator, which may be this node.
-func (s *Sessions) CompareOn(
+// CompareOnNode runs an anti-entropy session on the given initiator, which may be this node.
+func (s *Sessions) CompareOnNode(
 	ctx context.Context, initiator ring.NodeID, req *pb.CompareRequest,
 ) (*pb.CompareResponse, error) {
 	if initiator == s.opts.Self {
@@ -179,16 +179,16 @@ func (s *Sessions) HandleSession(ctx context.Context, from ring.NodeID, m *pb.Pe
 }
 
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), Stale: s.opts.Watermarks}
+	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), StaleHandler: s.opts.Watermarks}
 	switch body := m.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
-		reply, err := responder.Roots(body.CompareRoots)
+		reply, err := responder.CompareRoots(body.CompareRoots)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareRoots{CompareRoots: reply}}, err
 	case *pb.PeerRequest_CompareNodes:
-		reply, err := responder.Nodes(body.CompareNodes)
+		reply, err := responder.DescendantHashes(body.CompareNodes)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
 	default:
-		reply, err := responder.Items(ctx, m.GetCompareItems())
+		reply, err := responder.CompareItems(ctx, m.GetCompareItems())
 		if err == nil {
 			_, reply.Slow = s.opts.Budget.OnPeerRead()
 		}

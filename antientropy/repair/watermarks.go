@@ -31,8 +31,8 @@ func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClai
 		return nil, err
 	}
 	out := &pb.ReadClaimsReply{
-		Process: s.opts.Store.Process(), Attested: uint64(s.opts.Store.WatermarkStore().ClosedTimestamp()),
-		TreesSuspect: s.opts.Store.MerkleTrees().Suspect(),
+		Process: s.opts.Store.ProcessID(), Attested: uint64(s.opts.Store.WatermarkStore().ClosedTimestamp()),
+		TreesSuspect: s.opts.Store.MerkleTrees().NeedsRecount(),
 		Remembered:   uint64(s.opts.Rollback.RecordClockBound(from, m.GetProcess(), m.GetHlcBound())),
 	}
 	for i, p := range parts {
@@ -52,7 +52,7 @@ func (s *Sessions) fetchWatermarks(
 ) (*pb.ReadClaimsReply, []storage.Watermarks, error) {
 	reply, err := s.peer.Call(ctx, id, s.opts.State.Epoch().Number,
 		&pb.PeerRequest{Body: &pb.PeerRequest_ReadClaims{ReadClaims: &pb.ReadClaims{
-			Parts: antientropy.PartsToProto(parts), Process: s.opts.Store.Process(),
+			Parts: antientropy.PartsToProto(parts), Process: s.opts.Store.ProcessID(),
 			HlcBound: uint64(s.opts.Store.HLCBound()),
 		}}})
 	if err != nil {
@@ -60,7 +60,7 @@ func (s *Sessions) fetchWatermarks(
 	}
 	r := reply.GetReadClaims()
 	if len(r.GetFloors()) != len(parts) || len(r.GetPurgeLevels()) != len(parts) || r.GetProcess() == 0 {
-		return nil, nil, rpcerr.Malformed(s.opts.Members.Name(id),
+		return nil, nil, rpcerr.MalformedReply(s.opts.Members.Name(id),
 			fmt.Sprintf("replica watermarks for %d partitions instead of the %d requested",
 				len(r.GetFloors()), len(parts)))
 	}
@@ -68,7 +68,7 @@ func (s *Sessions) fetchWatermarks(
 	for i, part := range parts {
 		lowWatermark, gcThreshold := causal.HLC(r.GetFloors()[i]), causal.HLC(r.GetPurgeLevels()[i])
 		if err := s.opts.Clock.Observe(max(lowWatermark, gcThreshold)); err != nil {
-			return nil, nil, rpcerr.Malformed(s.opts.Members.Name(id), err.Error())
+			return nil, nil, rpcerr.MalformedReply(s.opts.Members.Name(id), err.Error())
 		}
 		watermarks = append(watermarks, storage.Watermarks{
 			Group: part.Group, Partition: part.Partition, LowWatermark: lowWatermark, GCThreshold: gcThreshold,
@@ -87,7 +87,7 @@ func (s *Sessions) FetchSharedWatermarks(
 	ctx context.Context, id ring.NodeID,
 ) (*pb.ReadClaimsReply, []storage.Watermarks, error) {
 	reply, watermarks, err := s.fetchWatermarks(ctx, id, s.sharedPartitions(id))
-	if stale, ok := errors.AsType[*coordinator.StaleError](err); ok &&
+	if stale, ok := errors.AsType[*coordinator.StaleEpochError](err); ok &&
 		s.opts.Peers.FetchEpoch(ctx, id, stale.Epoch) == nil {
 		// Retry with the newer ring.
 		reply, watermarks, err = s.fetchWatermarks(ctx, id, s.sharedPartitions(id))

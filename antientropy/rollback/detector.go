@@ -70,8 +70,8 @@ type Detector struct {
 
 	// peerClockBounds and peerLogPositions hold the clock bounds and write-ahead log positions that
 	// peers reported.
-	clocks *peerPositions
-	logs   *logPositions
+	peerClockBounds  *peerPositions
+	peerLogPositions *logPositions
 	// rollbackSem serializes HandleRollback. It is held until that method's writes are durable.
 	rollbackSem chan struct{}
 
@@ -79,7 +79,7 @@ type Detector struct {
 	// reportedPosition holds the highest clock bound and log position that peers have recorded for
 	// this node, if they are ahead of the disk at startup. handledPosition is the value of
 	// reportedPosition that HandleRollback last processed.
-	reported, handled nodePosition
+	reportedPosition, handledPosition nodePosition
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
 	ownershipKnown bool
@@ -90,7 +90,7 @@ type Detector struct {
 // must already be loaded.
 func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 	d := &Detector{
-		opts: o, startClockBound: startClockBound, clocks: newClockPositions(), logs: newLogPositions(),
+		opts: o, startClockBound: startClockBound, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions(),
 		rollbackSem: make(chan struct{}, 1),
 	}
 	if err := d.loadPeerPositions(); err != nil {
@@ -112,17 +112,17 @@ func (d *Detector) RecordClockBound(id ring.NodeID, process, bound uint64) causa
 	if process == 0 || !d.opts.State.Snapshot().IsMember(id) {
 		return 0
 	}
-	return causal.HLC(d.clocks.record(id, process, bound, d.isMember).maxPrevious)
+	return causal.HLC(d.peerClockBounds.record(id, process, bound, d.isMember).maxPrevious)
 }
 
 // RecordLogPosition records the write-ahead log position that a member reported.
 func (d *Detector) RecordLogPosition(id ring.NodeID, process, position uint64) {
-	d.logs.record(id, process, position, d.isMember)
+	d.peerLogPositions.record(id, process, position, d.isMember)
 }
 
 // PeerLogPosition returns the log position recorded for a member.
 func (d *Detector) PeerLogPosition(id ring.NodeID) *pb.RememberedLog {
-	return d.logs.recordedPosition(id)
+	return d.peerLogPositions.recordedPosition(id)
 }
 
 // OnClockReport checks a member's record of this node's clock bound, and handles any disk rollback
@@ -142,7 +142,7 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if reported <= d.startClockBound || reported <= d.handled.clock {
+	if reported <= d.startClockBound || reported <= d.handledPosition.clock {
 		return false
 	}
 	if err := d.opts.Clock.Observe(reported); err != nil {
@@ -150,7 +150,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 			"remembered", reported, "error", err)
 		return false
 	}
-	d.reported.clock = max(d.reported.clock, reported)
+	d.reportedPosition.clock = max(d.reportedPosition.clock, reported)
 	return true
 }
 
@@ -159,20 +159,20 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 // OnHello blocks until the local replicas are durably excluded from quorums. The connection carries
 // no other traffic until OnHello returns.
 func (d *Detector) OnHello(id ring.NodeID, process uint64, r *pb.RememberedLog) {
-	if _, known := d.logs.get(id); process == 0 || !known && !d.isMember(id) {
+	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // older releases do not report log positions
 	}
-	d.logs.record(id, process, 0, d.isMember)
-	lostPosition := d.logs.checkRollback(id, r, d.opts.Store.Process(), d.opts.Store.LogPosition().OpenedAt())
+	d.peerLogPositions.record(id, process, 0, d.isMember)
+	lostPosition := d.peerLogPositions.checkRollback(id, r, d.opts.Store.ProcessID(), d.opts.Store.LogPosition().AtOpen())
 	if lostPosition == 0 {
 		if max(r.GetEarlier(), r.GetAcknowledged()) > 0 {
-			d.opts.Store.Actors().Trust()
+			d.opts.Store.Actors().AllowDurableActors()
 		}
 		d.saveConfirmations()
 		return
 	}
 	d.mu.Lock()
-	d.reported.log = max(d.reported.log, lostPosition)
+	d.reportedPosition.log = max(d.reportedPosition.log, lostPosition)
 	ownershipKnown := d.ownershipKnown
 	d.mu.Unlock()
 	if ownershipKnown {
@@ -187,7 +187,7 @@ func (d *Detector) HandleRollback() {
 	d.rollbackSem <- struct{}{} // the holder blocks only on disk I/O
 	defer func() { <-d.rollbackSem }()
 	d.mu.Lock()
-	reported, handled := d.reported, d.handled
+	reported, handled := d.reportedPosition, d.handledPosition
 	d.mu.Unlock()
 	if reported == handled {
 		return
@@ -197,11 +197,11 @@ func (d *Detector) HandleRollback() {
 		d.opts.Logger.Error(
 			"disk rollback detected: the data directory is older than the state that peers last saw; rebuilding all replicas from other nodes",
 			"clock_on_disk", d.startClockBound, "clock_remembered", reported.clock,
-			"log_on_disk", d.opts.Store.LogPosition().OpenedAt(), "log_remembered", reported.log)
-		err = errors.Join(d.opts.Store.Actors().Retire(), d.markAllRebuilding())
+			"log_on_disk", d.opts.Store.LogPosition().AtOpen(), "log_remembered", reported.log)
+		err = errors.Join(d.opts.Store.Actors().RetireDurableActors(), d.markAllRebuilding())
 	}
 	if err == nil {
-		err = errors.Join(d.opts.Store.SetHLCBound(reported.clock), d.opts.Store.LogPosition().Advance(reported.log))
+		err = errors.Join(d.opts.Store.SetHLCBound(reported.clock), d.opts.Store.LogPosition().AdvanceTo(reported.log))
 	}
 	if err != nil { // the next report of the rollback retries
 		d.opts.Logger.Error("failed to mark this node's replicas as needing a rebuild", "error", err)
@@ -209,9 +209,9 @@ func (d *Detector) HandleRollback() {
 	}
 	d.opts.Clock.Raise(reported.clock)
 	d.mu.Lock()
-	d.handled = reported
+	d.handledPosition = reported
 	d.mu.Unlock()
-	d.logs.confirmAll()
+	d.peerLogPositions.confirmAll()
 	d.saveConfirmations()
 	d.opts.Watermarks.WakeRebuild()
 }
@@ -225,7 +225,7 @@ func (d *Detector) markAllRebuilding() error {
 	// copied the watermarks before they were marked.
 	for {
 		epoch := d.epochNumber()
-		err := d.opts.Watermarks.Update(d.opts.Stopping, d.opts.Watermarks.LocalParts(),
+		err := d.opts.Watermarks.Update(d.opts.Stopping, d.opts.Watermarks.LocalPartitions(),
 			func(_ antientropy.GroupPartition, c *storage.Watermarks) { watermark.SetRebuilding(c, 0) })
 		if err != nil || d.epochNumber() == epoch {
 			return err
@@ -242,7 +242,7 @@ func (d *Detector) epochNumber() uint64 {
 }
 
 func (d *Detector) saveConfirmations() {
-	if err := d.logs.saveConfirmations(d.opts.Store); err != nil {
+	if err := d.peerLogPositions.saveConfirmations(d.opts.Store); err != nil {
 		d.opts.Logger.Warn(
 			"failed to record which peers have confirmed this node's log position; this node may have to rebuild all its replicas when it restarts",
 			"error", err)
@@ -298,5 +298,5 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 func (d *Detector) Detected() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.reported != nodePosition{}
+	return d.reportedPosition != nodePosition{}
 }

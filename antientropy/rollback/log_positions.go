@@ -34,8 +34,8 @@ func (l *logPositions) start(startPosition uint64, members []ring.NodeID) {
 	l.byNode = make(map[ring.NodeID]peerPosition, len(members))
 	for _, id := range members {
 		pos := previous[id]
-		if pos.unconfirmedStart == 0 {
-			pos.unconfirmedStart = startPosition
+		if pos.unconfirmedStartPosition == 0 {
+			pos.unconfirmedStartPosition = startPosition
 		}
 		l.byNode[id] = pos
 	}
@@ -46,7 +46,7 @@ func (l *logPositions) start(startPosition uint64, members []ring.NodeID) {
 // handshake.
 func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	pos, _ := l.get(id)
-	return &pb.RememberedLog{Process: pos.process, Acknowledged: pos.current, Earlier: pos.maxPrevious}
+	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxPrevious}
 }
 
 // checkRollback compares a member's record of this node's log position with the position at
@@ -62,14 +62,14 @@ func (l *logPositions) checkRollback(id ring.NodeID, r *pb.RememberedLog, proces
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	pos := l.byNode[id]
-	if pos.unconfirmedStart > 0 {
-		startPosition = min(startPosition, pos.unconfirmedStart)
+	if pos.unconfirmedStartPosition > 0 {
+		startPosition = min(startPosition, pos.unconfirmedStartPosition)
 	}
 	if recorded > startPosition {
 		return recorded
 	}
-	if pos.unconfirmedStart > 0 {
-		pos.unconfirmedStart = 0
+	if pos.unconfirmedStartPosition > 0 {
+		pos.unconfirmedStartPosition = 0
 		l.byNode[id] = pos
 		l.markChangedLocked()
 		l.confirmedVersion = l.version
@@ -83,7 +83,7 @@ func (l *logPositions) confirmAll() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, pos := range l.byNode {
-		pos.unconfirmedStart = 0
+		pos.unconfirmedStartPosition = 0
 		l.byNode[id] = pos
 	}
 	l.markChangedLocked()
@@ -116,9 +116,9 @@ func (d *Detector) initLogPositions() {
 		}
 	}
 	if len(members) == 0 {
-		d.opts.Store.Actors().Trust() // no other node can hold a write that this disk has lost
+		d.opts.Store.Actors().AllowDurableActors() // no other node can hold a write that this disk has lost
 	}
-	d.logs.start(d.opts.Store.LogPosition().OpenedAt(), members)
+	d.peerLogPositions.start(d.opts.Store.LogPosition().AtOpen(), members)
 }
 
 func (d *Detector) isMember(id ring.NodeID) bool { return d.opts.State.Snapshot().IsMember(id) }
@@ -134,7 +134,7 @@ const (
 // SaveLogPositions persists log positions, piggybacking on the fsyncs of item writes when there
 // are any. It runs until ctx is done.
 func (d *Detector) SaveLogPositions(ctx context.Context) {
-	l := d.logs
+	l := d.peerLogPositions
 	save := d.newSaver(l.peerPositions)
 	var syncDue <-chan time.Time // nil if everything is durable
 	for {

@@ -50,15 +50,15 @@ func newClockPositions() *peerPositions { return newPeerPositions("node/remember
 // peerPosition records the values reported by one member, before and since its last restart. The
 // value is a clock bound or a log position, and normally never decreases, even across restarts.
 type peerPosition struct {
-	process             uint64
+	processID           uint64
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	current             uint64    // highest value reported by the member's current process
 	maxPrevious         uint64    // highest value reported by earlier processes
-	// unconfirmedStart is used only for log positions. It is this node's log position at startup,
+	// unconfirmedStartPosition is used only for log positions. It is this node's log position at startup,
 	// or 0 once the member has sent its own record of this node's log position for comparison. If
 	// this node restarts again before then, the value is kept, because writes made since a disk
 	// rollback could otherwise hide the rollback.
-	unconfirmedStart uint64
+	unconfirmedStartPosition uint64
 }
 
 // advance returns the position updated with a process's report. It ignores late reports from a
@@ -67,11 +67,11 @@ func (pos peerPosition) advance(process, value uint64) peerPosition {
 	if slices.Contains(pos.supersededProcesses[:], process) {
 		return pos
 	}
-	if pos.process != process {
+	if pos.processID != process {
 		pos.maxPrevious = max(pos.maxPrevious, pos.current)
 		pos.current = 0
 		copy(pos.supersededProcesses[1:], pos.supersededProcesses[:])
-		pos.supersededProcesses[0], pos.process = pos.process, process
+		pos.supersededProcesses[0], pos.processID = pos.processID, process
 	}
 	pos.current = max(pos.current, value)
 	return pos
@@ -119,7 +119,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 	b := append(make([]byte, 0, 1+len(p.byNode)*p.entrySize()), positionsFormatVersion)
 	for _, id := range slices.SortedFunc(maps.Keys(p.byNode), ring.NodeID.Compare) {
 		pos := p.byNode[id]
-		fields := [8]uint64{0: pos.process, 5: pos.current, 6: pos.maxPrevious, 7: pos.unconfirmedStart}
+		fields := [8]uint64{0: pos.processID, 5: pos.current, 6: pos.maxPrevious, 7: pos.unconfirmedStartPosition}
 		copy(fields[1:], pos.supersededProcesses[:])
 		b = append(b, id[:]...)
 		for _, n := range fields[:p.numFields] {
@@ -151,8 +151,8 @@ func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 			n[i] = binary.BigEndian.Uint64(b[len(id)+8*i:])
 		}
 		out[id] = peerPosition{
-			process: n[0], supersededProcesses: [4]uint64(n[1:5]), current: n[5], maxPrevious: n[6],
-			unconfirmedStart: n[7],
+			processID: n[0], supersededProcesses: [4]uint64(n[1:5]), current: n[5], maxPrevious: n[6],
+			unconfirmedStartPosition: n[7],
 		}
 	}
 	return out, nil
@@ -193,7 +193,7 @@ func (d *Detector) newSaver(p *peerPositions) func(sync bool) (bytes int) {
 // loadPeerPositions loads the persisted clock bounds and log positions of peers. It skips a corrupt
 // record, because other members record the same values.
 func (d *Detector) loadPeerPositions() error {
-	for _, p := range []*peerPositions{d.clocks, d.logs.peerPositions} {
+	for _, p := range []*peerPositions{d.peerClockBounds, d.peerLogPositions.peerPositions} {
 		b, err := d.opts.Store.Meta(p.metaKey)
 		if corruptErr, ok := errors.AsType[*storage.CorruptError](err); ok {
 			d.opts.Logger.Warn("failed to load the saved clock readings or log positions of peers; starting without them",
@@ -215,7 +215,7 @@ const clockSaveInterval = 10 * time.Second
 
 // SaveClockBounds periodically persists the clock bounds that peers reported, until ctx is done.
 func (d *Detector) SaveClockBounds(ctx context.Context) {
-	clocks := d.clocks
+	clocks := d.peerClockBounds
 	save := d.newSaver(clocks)
 	for more := true; more; {
 		more = workers.Sleep(ctx, clockSaveInterval) // save one last time on shutdown
@@ -230,7 +230,7 @@ func (d *Detector) SaveClockBounds(ctx context.Context) {
 // PeerClockBound returns the highest clock bound reported by a member's process, or 0 if that is
 // not the member's latest known process.
 func (d *Detector) PeerClockBound(id ring.NodeID, process uint64) causal.HLC {
-	if pos, _ := d.clocks.get(id); pos.process == process {
+	if pos, _ := d.peerClockBounds.get(id); pos.processID == process {
 		return causal.HLC(pos.current)
 	}
 	return 0

@@ -45,8 +45,8 @@ func TestPeerPositionsEncoding(t *testing.T) {
 		{newLogPositions().peerPositions, "0000000000000008"},
 	} {
 		r := c.memory
-		r.byNode[ring.NodeID{2}] = peerPosition{process: 1, supersededProcesses: [4]uint64{2, 3, 4, 5},
-			current: 6, maxPrevious: 7, unconfirmedStart: 8}
+		r.byNode[ring.NodeID{2}] = peerPosition{processID: 1, supersededProcesses: [4]uint64{2, 3, 4, 5},
+			current: 6, maxPrevious: 7, unconfirmedStartPosition: 8}
 		b, _ := r.encode()
 		want := "0102000000000000000000000000000000" +
 			"0000000000000001" + "0000000000000002000000000000000300000000000000040000000000000005" + "0000000000000006" + "0000000000000007" + c.want
@@ -81,8 +81,8 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)}, clocks: newClockPositions(), logs: newLogPositions()}
-	clocks := d.clocks
+	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)}, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
+	clocks := d.peerClockBounds
 	due := func() bool { return len(clocks.changedCh) > 0 }
 	if due() {
 		t.Error("nothing was told, and it is to be saved")
@@ -96,9 +96,9 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	if clocks.record(ring.NodeID{1}, 7, 90, allMembers); due() {
 		t.Error("nothing is new, and it is to be saved")
 	}
-	again := &Detector{opts: d.opts, clocks: newClockPositions(), logs: newLogPositions()}
+	again := &Detector{opts: d.opts, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
 	if err := again.loadPeerPositions(); err != nil || again.PeerClockBound(ring.NodeID{1}, 7) != 100 || again.PeerClockBound(ring.NodeID{1}, 8) != 0 {
-		t.Errorf("%v was loaded, %v", again.clocks.byNode, err)
+		t.Errorf("%v was loaded, %v", again.peerClockBounds.byNode, err)
 	}
 	if err := store.Close(); err != nil {
 		t.Fatal(err)

@@ -96,7 +96,7 @@ func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 				"key", storage.LoggedKey(key), "error", err)
 		case damaged:
 			numQuarantined++
-			s.quarantined.Add(1)
+			s.numQuarantined.Add(1)
 			s.opts.Logger.Error("quarantined a corrupt record", "key", storage.LoggedKey(key))
 		}
 	}
@@ -121,7 +121,7 @@ func (s *Scrubber) repairAllDamaged(ctx context.Context) (remaining int, lastErr
 				s.opts.Logger.Debug("failed to repair a quarantined item; will retry",
 					"key", storage.LoggedKey(storage.AppendKey(nil, page[i])), "error", err)
 			} else if repaired {
-				s.repaired.Add(1)
+				s.numRepaired.Add(1)
 				s.opts.Logger.Info("repaired a quarantined item",
 					"key", storage.LoggedKey(storage.AppendKey(nil, page[i])))
 			}

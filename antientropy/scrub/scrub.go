@@ -69,9 +69,9 @@ type Options struct {
 type Scrubber struct {
 	opts Options
 
-	bytes, records        atomic.Uint64
-	quarantined, repaired atomic.Uint64
-	awaitingRepair        atomic.Int64 // number of currently damaged items
+	verifiedBytes, verifiedRecords atomic.Uint64
+	numQuarantined, numRepaired    atomic.Uint64
+	awaitingRepair                 atomic.Int64 // number of currently damaged items
 	// lastPassMillis is the Unix time at which the last full pass ended. Until a pass has
 	// completed, it is the start of the first pass, or 0 if none has started.
 	lastPassMillis atomic.Int64
@@ -92,7 +92,7 @@ func (s *Scrubber) LoadProgress() storage.ScrubProgress {
 	if err != nil {
 		s.opts.Logger.Warn("failed to load scrub progress; restarting the scrub from the beginning", "error", err)
 	}
-	s.lastPassMillis.Store(cmp.Or(p.Ended, p.Started))
+	s.lastPassMillis.Store(cmp.Or(p.LastEndMillis, p.CurrentStartMillis))
 	return p
 }
 
@@ -114,44 +114,44 @@ func (s *Scrubber) Run(ctx context.Context, p storage.ScrubProgress) {
 // the clock was set back since the last pass started.
 func nextPassDelay(p storage.ScrubProgress, interval time.Duration, now time.Time) time.Duration {
 	switch {
-	case p.Started != 0:
+	case p.CurrentStartMillis != 0:
 		return 0
-	case p.Since != 0:
-		return min(interval-now.Sub(time.UnixMilli(p.Since)), interval)
+	case p.LastStartMillis != 0:
+		return min(interval-now.Sub(time.UnixMilli(p.LastStartMillis)), interval)
 	}
 	return min(firstScrubDelay, interval)
 }
 
 // scrubPass starts or resumes a pass and returns its progress.
 func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (storage.ScrubProgress, error) {
-	if p.Started == 0 {
-		p.Started, p.At = s.opts.Clock.Physical().UnixMilli(), storage.ScrubPosition{}
-		s.lastPassMillis.CompareAndSwap(0, p.Started)
+	if p.CurrentStartMillis == 0 {
+		p.CurrentStartMillis, p.Position = s.opts.Clock.Physical().UnixMilli(), storage.ScrubPosition{}
+		s.lastPassMillis.CompareAndSwap(0, p.CurrentStartMillis)
 	}
 	throttle := func(bytes int) error {
-		s.bytes.Add(uint64(bytes))
+		s.verifiedBytes.Add(uint64(bytes))
 		return s.opts.Budget.Scrub.Spend(ctx, bytes)
 	}
 	var total storage.RecountStats
 	lastSaved := s.opts.Clock.Physical()
 	for {
-		result, next, more, err := s.opts.Store.MerkleTrees().Scrub(ctx, p.At, throttle)
-		s.records.Add(uint64(result.Items))
-		total.Items, total.Corrected, total.Corrupt =
-			total.Items+result.Items, total.Corrected+result.Corrected, total.Corrupt+result.Corrupt
-		if err == nil && result.Corrupt > 0 && s.quarantineCorrupt(ctx) > 0 {
+		result, next, more, err := s.opts.Store.MerkleTrees().Scrub(ctx, p.Position, throttle)
+		s.verifiedRecords.Add(uint64(result.Items))
+		total.Items, total.CorrectedLeaves, total.CorruptItems =
+			total.Items+result.Items, total.CorrectedLeaves+result.CorrectedLeaves, total.CorruptItems+result.CorruptItems
+		if err == nil && result.CorruptItems > 0 && s.quarantineCorrupt(ctx) > 0 {
 			s.TriggerRepair()
 			continue // rescan: the store remembers only a limited number of corrupt records
 		}
 		if err == nil {
-			p.At = next
+			p.Position = next
 		}
 		if err == nil && !more {
 			break
 		}
 		if now := s.opts.Clock.Physical(); err != nil || now.Sub(lastSaved) >= scrubCheckpointInterval {
 			lastSaved = now
-			if serr := s.opts.Store.MerkleTrees().SaveScrub(p); err == nil {
+			if serr := s.opts.Store.MerkleTrees().SaveScrubProgress(p); err == nil {
 				err = serr
 			}
 		}
@@ -159,38 +159,38 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 			return p, err
 		}
 	}
-	p = storage.ScrubProgress{Since: p.Started, Ended: s.opts.Clock.Physical().UnixMilli()}
-	s.lastPassMillis.Store(p.Ended)
+	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.Physical().UnixMilli()}
+	s.lastPassMillis.Store(p.LastEndMillis)
 	s.opts.Logger.Info("scrub finished",
-		"records", total.Items, "corrupt", total.Corrupt, "leaves_mended", total.Corrected,
-		"took", time.Duration(p.Ended-p.Since)*time.Millisecond)
-	return p, s.opts.Store.MerkleTrees().SaveScrub(p)
+		"records", total.Items, "corrupt", total.CorruptItems, "leaves_mended", total.CorrectedLeaves,
+		"took", time.Duration(p.LastEndMillis-p.LastStartMillis)*time.Millisecond)
+	return p, s.opts.Store.MerkleTrees().SaveScrubProgress(p)
 }
 
 // Stats holds the scrub and quarantine counters.
 type Stats struct {
 	// Bytes and Records count the data that scrub passes have verified.
-	Bytes, Records    uint64
-	Damaged, Repaired uint64
-	Waiting           uint64 // items whose last repair attempt failed
+	Bytes, Records        uint64
+	Quarantined, Repaired uint64
+	AwaitingRepair        uint64 // items whose last repair attempt failed
 
 	QuarantineBytes, QuarantineDropped uint64
-	// Age is the time since the last full scrub pass ended or, if none has, since the first pass
+	// TimeSinceLastPass is the time since the last full scrub pass ended or, if none has, since the first pass
 	// started.
-	Age time.Duration
+	TimeSinceLastPass time.Duration
 }
 
 // Stats returns the scrub and quarantine metrics.
 func (s *Scrubber) Stats() Stats {
 	stats := s.opts.Store.Quarantine().Stats()
 	out := Stats{
-		Bytes: s.bytes.Load(), Records: s.records.Load(),
-		Damaged: s.quarantined.Load(), Repaired: s.repaired.Load(),
-		Waiting: uint64(s.awaitingRepair.Load()), QuarantineBytes: uint64(stats.QuarantineBytes),
+		Bytes: s.verifiedBytes.Load(), Records: s.verifiedRecords.Load(),
+		Quarantined: s.numQuarantined.Load(), Repaired: s.numRepaired.Load(),
+		AwaitingRepair: uint64(s.awaitingRepair.Load()), QuarantineBytes: uint64(stats.QuarantineBytes),
 		QuarantineDropped: uint64(stats.QuarantineDropped),
 	}
 	if from := s.lastPassMillis.Load(); from != 0 {
-		out.Age = max(s.opts.Clock.Physical().Sub(time.UnixMilli(from)), 0)
+		out.TimeSinceLastPass = max(s.opts.Clock.Physical().Sub(time.UnixMilli(from)), 0)
 	}
 	return out
 }

@@ -61,7 +61,7 @@ func (g *Guard) EnterEpoch(from, to *ring.Epoch) (done func(), err error) {
 func (g *Guard) inheritGroupState(from *ring.Epoch, newGroups map[int][]int) error {
 	bits := PartitionBits(from)
 	watermarks := make(map[antientropy.GroupPartition]storage.Watermarks)
-	for _, c := range g.store.WatermarkStore().AllAt(bits) {
+	for _, c := range g.store.WatermarkStore().AllForPartitionBits(bits) {
 		if c.Group > from.Columns() {
 			part := antientropy.GroupPartition{Group: c.Group, Partition: c.Partition}
 			if _, copied := watermarks[part]; !copied {

@@ -81,7 +81,7 @@ func (t *Table) isIncoming(part antientropy.GroupPartition) (bool, error) {
 func (t *Table) raiseGCThreshold(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition, gcThreshold causal.HLC,
 ) error {
-	return t.updateFunc(ctx, parts, func(_ antientropy.GroupPartition, c *storage.Watermarks) {
+	return t.updateSelected(ctx, parts, func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 		if !c.Rebuilding {
 			c.GCThreshold = max(c.GCThreshold, gcThreshold)
 		}

@@ -28,9 +28,9 @@ func (t *Table) AcceptGCThreshold(ctx context.Context, task transfer.Task, gcThr
 		}, gcThreshold)
 }
 
-// AdvanceStreamed raises the low watermarks of fully streamed ranges. Before that, it makes the
+// AdvanceStreamedWatermarks raises the low watermarks of fully streamed ranges. Before that, it makes the
 // store reject new writes at or below the highest new watermark.
-func (t *Table) AdvanceStreamed(ctx context.Context, updates []transfer.WatermarkUpdate) error {
+func (t *Table) AdvanceStreamedWatermarks(ctx context.Context, updates []transfer.WatermarkUpdate) error {
 	var maxWatermark causal.HLC
 	for _, r := range updates {
 		maxWatermark = max(maxWatermark, r.LowWatermark)
@@ -50,7 +50,7 @@ func (t *Table) AdvanceStreamed(ctx context.Context, updates []transfer.Watermar
 		}
 		return all
 	}
-	return t.updateFunc(ctx, parts, func(part antientropy.GroupPartition, c *storage.Watermarks) {
+	return t.updateSelected(ctx, parts, func(part antientropy.GroupPartition, c *storage.Watermarks) {
 		if !c.Rebuilding {
 			c.LowWatermark = max(c.LowWatermark, lowWatermarks[part])
 		}
@@ -60,7 +60,7 @@ func (t *Table) AdvanceStreamed(ctx context.Context, updates []transfer.Watermar
 // ClearRange deletes the watermarks of a range whose data is about to be dropped.
 func (t *Table) ClearRange(ctx context.Context, r transfer.Range) error {
 	parts := func(bits int) []antientropy.GroupPartition { return partitionsInRange(r.Group, r.First, r.Last, bits) }
-	return t.updateFunc(ctx, parts, func(_ antientropy.GroupPartition, c *storage.Watermarks) {
+	return t.updateSelected(ctx, parts, func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 		*c = storage.Watermarks{Group: c.Group, Partition: c.Partition}
 	})
 }

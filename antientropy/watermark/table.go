@@ -65,9 +65,9 @@ func (t *Table) PartitionBits() int { return PartitionBits(t.opts.State.Snapshot
 // PartitionBits returns log2 of the epoch's number of partitions.
 func PartitionBits(e *ring.Epoch) int { return bits.TrailingZeros(uint(e.Partitions())) }
 
-// LocalParts returns the partitions that this node owns, will own after the current rebalance, or
+// LocalPartitions returns the partitions that this node owns, will own after the current rebalance, or
 // has watermarks for.
-func (t *Table) LocalParts() []antientropy.GroupPartition {
+func (t *Table) LocalPartitions() []antientropy.GroupPartition {
 	if !t.opts.State.Snapshot().Bootstrapped() {
 		return nil
 	}
@@ -84,7 +84,7 @@ func (t *Table) LocalParts() []antientropy.GroupPartition {
 	for _, p := range out {
 		owned[p] = true
 	}
-	for _, c := range t.opts.Store.WatermarkStore().AllAt(t.PartitionBits()) {
+	for _, c := range t.opts.Store.WatermarkStore().AllForPartitionBits(t.PartitionBits()) {
 		if p := (antientropy.GroupPartition{Group: c.Group, Partition: c.Partition}); !owned[p] {
 			out = append(out, p)
 		}
@@ -106,16 +106,16 @@ func (t *Table) Update(
 	ctx context.Context, parts []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
 ) error {
-	return t.updateFunc(ctx, func(int) []antientropy.GroupPartition { return parts }, update)
+	return t.updateSelected(ctx, func(int) []antientropy.GroupPartition { return parts }, update)
 }
 
-// UpdateIfBits is like Update, but does nothing unless the ring still has 2^bits partitions. A
+// UpdateUnlessSplit is like Update, but does nothing unless the ring still has 2^bits partitions. A
 // split renumbers the partitions.
-func (t *Table) UpdateIfBits(
+func (t *Table) UpdateUnlessSplit(
 	ctx context.Context, parts []antientropy.GroupPartition, bits int,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
 ) error {
-	return t.updateFunc(ctx, func(currentBits int) []antientropy.GroupPartition {
+	return t.updateSelected(ctx, func(currentBits int) []antientropy.GroupPartition {
 		if currentBits != bits {
 			return nil
 		}
@@ -123,9 +123,9 @@ func (t *Table) UpdateIfBits(
 	}, update)
 }
 
-// updateFunc is like Update, but calls parts to select the partitions for the
+// updateSelected is like Update, but calls parts to select the partitions for the
 // current ring size of 2^bits partitions.
-func (t *Table) updateFunc(
+func (t *Table) updateSelected(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
 ) error {

@@ -42,9 +42,9 @@ func (o *Options) validate() error {
 type Cluster struct {
 	t     testing.TB
 	inner *testcluster.Cluster
-	// partition holds, by node number, the side of the current network partition that the node is
+	// sideByNode holds, by node number, the side of the current network partition that the node is
 	// on. Nodes with equal values can reach each other.
-	partition []int
+	sideByNode []int
 	// standalone is set if the cluster was created by Open.
 	standalone *standaloneTB
 }
@@ -58,11 +58,11 @@ func Start(t testing.TB, o Options) *Cluster {
 	if err := o.validate(); err != nil {
 		t.Fatal(err)
 	}
-	inner := testcluster.Options{Nodes: o.Nodes, Foreign: true}
+	inner := testcluster.Options{Nodes: o.Nodes, IgnoreUnrelatedGoroutines: true}
 	if o.Archive {
 		inner.Configure = withArchive(t)
 	}
-	c := &Cluster{t: t, partition: make([]int, o.Nodes), inner: testcluster.New(t, inner)}
+	c := &Cluster{t: t, sideByNode: make([]int, o.Nodes), inner: testcluster.New(t, inner)}
 	if o.Archive {
 		c.enableArchiving()
 	}
@@ -81,7 +81,7 @@ func Open(o Options) (c *Cluster, err error) {
 			err = errors.Join(err, t.runCleanups())
 		}
 	}()
-	err = t.try(func() { c = Start(t, o) })
+	err = t.catchFatal(func() { c = Start(t, o) })
 	if err != nil {
 		return nil, err
 	}

@@ -40,18 +40,18 @@ func (c *Cluster) Restart(node int) {
 // when the link is restored. Clients can still reach all nodes.
 func (c *Cluster) Partition(groups ...[]int) {
 	c.t.Helper()
-	clear(c.partition)
+	clear(c.sideByNode)
 	for g, group := range groups {
 		c.checkNodes(group...)
 		for _, node := range group {
-			if c.partition[node] != 0 {
+			if c.sideByNode[node] != 0 {
 				c.t.Fatalf("clienttest: node %d is listed more than once", node)
 			}
-			c.partition[node] = g + 1
+			c.sideByNode[node] = g + 1
 		}
 	}
-	for a, sideOfA := range c.partition {
-		for b, sideOfB := range c.partition {
+	for a, sideOfA := range c.sideByNode {
+		for b, sideOfB := range c.sideByNode {
 			switch {
 			case a == b:
 			case sideOfA != sideOfB:
@@ -79,7 +79,7 @@ func (c *Cluster) Delay(node int, d time.Duration) {
 
 // Heal removes all network partitions and delays. It does not restart nodes that are down.
 func (c *Cluster) Heal() {
-	clear(c.partition)
+	clear(c.sideByNode)
 	c.inner.Heal()
 }
 
@@ -89,7 +89,7 @@ func (c *Cluster) Settle() {
 	c.t.Helper()
 	deadline := time.Now().Add(testcluster.DefaultTimeout)
 	for {
-		reason := c.pendingReason()
+		reason := c.unsettledReason()
 		if reason == "" {
 			return
 		}
@@ -100,9 +100,9 @@ func (c *Cluster) Settle() {
 	}
 }
 
-// pendingReason explains why Settle must keep waiting: it describes a node whose view of the other
+// unsettledReason explains why Settle must keep waiting: it describes a node whose view of the other
 // nodes' liveness is out of date. It returns "" if there is no such node.
-func (c *Cluster) pendingReason() string {
+func (c *Cluster) unsettledReason() string {
 	for observer := range c.Nodes() {
 		if c.inner.Node(observer) == nil {
 			continue
@@ -118,7 +118,7 @@ func (c *Cluster) pendingReason() string {
 				continue
 			}
 			known++
-			reachable := c.inner.Node(subject) != nil && c.partition[subject] == c.partition[observer]
+			reachable := c.inner.Node(subject) != nil && c.sideByNode[subject] == c.sideByNode[observer]
 			alive := n.GetLiveness() == pb.Liveness_LIVENESS_ALIVE && n.GetReady()
 			gone := n.GetLiveness() == pb.Liveness_LIVENESS_DEAD || n.GetLiveness() == pb.Liveness_LIVENESS_LEFT
 			if reachable && !alive || !reachable && !gone {

@@ -15,15 +15,15 @@ type standaloneTB struct {
 	failures []error
 }
 
-// failure is the value with which standaloneTB.Fatal and Fatalf panic.
-type failure struct{ error }
+// fatalPanic is the value with which standaloneTB.Fatal and Fatalf panic.
+type fatalPanic struct{ error }
 
-// try runs f and returns its fatal error, if any.
-func (t *standaloneTB) try(f func()) (err error) {
+// catchFatal runs f and returns its fatal error, if any.
+func (t *standaloneTB) catchFatal(f func()) (err error) {
 	defer func() {
 		switch r := recover().(type) {
 		case nil:
-		case failure:
+		case fatalPanic:
 			err = r.error
 		default:
 			panic(r)
@@ -54,7 +54,7 @@ func (t *standaloneTB) Logf(string, ...any) {}
 func (t *standaloneTB) Errorf(f string, a ...any) {
 	t.failures = append(t.failures, fmt.Errorf(f, a...))
 }
-func (t *standaloneTB) Fatalf(f string, a ...any) { panic(failure{fmt.Errorf(f, a...)}) }
+func (t *standaloneTB) Fatalf(f string, a ...any) { panic(fatalPanic{fmt.Errorf(f, a...)}) }
 func (t *standaloneTB) Fatal(a ...any) {
-	panic(failure{errors.New(strings.TrimSpace(fmt.Sprintln(a...)))})
+	panic(fatalPanic{errors.New(strings.TrimSpace(fmt.Sprintln(a...)))})
 }

@@ -15,13 +15,13 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// scope is the instrumentation scope name of this package's spans.
-const scope = "github.com/starling-db/starling/client/otelstarling"
+// instrumentationScope is the instrumentation scope name of this package's spans.
+const instrumentationScope = "github.com/starling-db/starling/client/otelstarling"
 
 // Tracer returns hooks for [client.Trace] that create a span for each call, using the given
 // provider. To use the global provider, pass the result of otel.GetTracerProvider.
 func Tracer(provider trace.TracerProvider) client.Tracer {
-	tracer := provider.Tracer(scope, trace.WithSchemaURL(semconv.SchemaURL))
+	tracer := provider.Tracer(instrumentationScope, trace.WithSchemaURL(semconv.SchemaURL))
 	return client.Tracer{
 		Begin: func(ctx context.Context, c client.TracedCall) context.Context {
 			name, attributes := describeSpan(c)

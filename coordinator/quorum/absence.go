@@ -5,9 +5,9 @@ import "github.com/starling-db/starling/causal"
 // emptyDigest is the digest of a state without versions.
 var emptyDigest causal.Digest
 
-// Incomplete marks a replica as an owner that is still receiving its data and may lack any item,
+// MarkIncomplete marks a replica as an owner that is still receiving its data and may lack any item,
 // however old. It must be called before RecordReply.
-func (g *Get) Incomplete(replica int) {
+func (g *Get) MarkIncomplete(replica int) {
 	if p := g.replica(replica); p != nil {
 		p.incomplete = true
 	}
@@ -20,35 +20,35 @@ func (g *Get) AbsenceUnconfirmed() bool { return g.emptyUnconfirmed() && g.verdi
 // emptyUnconfirmed reports whether at least R replicas have answered, none has the item, and the
 // absence is not confirmed.
 func (g *Get) emptyUnconfirmed() bool {
-	if g.any(func(p *getReplica) bool { return p.counts() && p.digest != emptyDigest }) {
+	if g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
 		return false
 	}
-	return g.sets.satisfied(g.countPerSet((*getReplica).counts)) && !g.confirmed(emptyDigest)
+	return g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) && !g.isResultConfirmed(emptyDigest)
 }
 
-// confirmed reports whether digest d may be returned as the result. Any replica can confirm a
+// isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm a
 // nonempty state, but absence must be confirmed by owners of each owner set. During a rebalance,
 // neither ring layout can confirm for the other: a future owner may not have received the data yet,
 // and a former owner may not know that the rebalance has ended.
-func (g *Get) confirmed(d causal.Digest) bool {
+func (g *Get) isResultConfirmed(d causal.Digest) bool {
 	if d != emptyDigest {
 		return true
 	}
 	for i := range g.sets {
-		if !g.absentIn(&g.sets[i]) {
+		if !g.absenceConfirmedBy(&g.sets[i]) {
 			return false
 		}
 	}
 	return true
 }
 
-// absentIn reports whether the owners of a set confirm that the item is absent. One owner that has
+// absenceConfirmedBy reports whether the owners of a set confirm that the item is absent. One owner that has
 // all its data suffices. Incomplete owners, which are still receiving their data, suffice if they
 // are a majority or if all other owners have failed, because a read must not fail merely because no
 // complete owner exists.
-func (g *Get) absentIn(set *OwnerSet) bool {
+func (g *Get) absenceConfirmedBy(set *OwnerSet) bool {
 	incomplete, others := 0, 0
-	for i := range g.replicas[:min(g.plan.Owners, len(g.replicas))] {
+	for i := range g.replicas[:min(g.plan.NumOwners, len(g.replicas))] {
 		switch p := &g.replicas[i]; {
 		case !set.Replicas.Has(i) || p.failed:
 		case !p.answered || p.digest != emptyDigest:

@@ -10,8 +10,8 @@ import (
 
 func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	lacks := func(g *Get, place int, full bool) []Action {
-		g.Incomplete(place)
-		return g.Replied(place, full, emptyDigest)
+		g.MarkIncomplete(place)
+		return g.RecordReply(place, full, emptyDigest)
 	}
 	start := func() *Get {
 		g := startGet(t, 3, 1, 3)
@@ -19,7 +19,7 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 		return g
 	}
 	g := start()
-	g.Replied(1, true, old)
+	g.RecordReply(1, true, old)
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 2, Live: 3}, 0)
 
 	g = start()
@@ -27,8 +27,8 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 2, Live: 3})
 
 	g = startGet(t, 3, 1, 3)
-	g.Incomplete(0)
-	wantActions(t, "an item at an incomplete owner", g.Replied(0, true, old))
+	g.MarkIncomplete(0)
+	wantActions(t, "an item at an incomplete owner", g.RecordReply(0, true, old))
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 1, Live: 3})
 
 	g = startGet(t, 3, 2, 3)
@@ -42,19 +42,19 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 // owners and fallbacks are empty. The other owners hold the item if it exists.
 func TestIncompleteOwnersExhaustive(t *testing.T) {
 	plans := []GetPlan{
-		{N: 3, R: 1, Candidates: 4, Owners: 2},
-		{N: 3, R: 2, Candidates: 4, Owners: 2},
-		{Candidates: 4, Owners: 4, OwnerSets: []OwnerSet{{N: 3, Need: 1, Replicas: 0b0111}, {N: 3, Need: 1, Replicas: 0b1110}}},
-		{Candidates: 4, Owners: 4, OwnerSets: []OwnerSet{{N: 3, Need: 2, Replicas: 0b0111}, {N: 3, Need: 2, Replicas: 0b1110}}},
-		{Candidates: 4, Owners: 4, OwnerSets: []OwnerSet{{N: 2, Need: 1, Replicas: 0b1001}}},
+		{N: 3, R: 1, NumCandidates: 4, NumOwners: 2},
+		{N: 3, R: 2, NumCandidates: 4, NumOwners: 2},
+		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 1, Replicas: 0b0111}, {N: 3, QuorumSize: 1, Replicas: 0b1110}}},
+		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 2, Replicas: 0b0111}, {N: 3, QuorumSize: 2, Replicas: 0b1110}}},
+		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 2, QuorumSize: 1, Replicas: 0b1001}}},
 	}
 	for n := 1; n <= 4; n++ {
 		for r := 1; r <= n; r++ {
-			plans = append(plans, GetPlan{N: n, R: r, Candidates: n, Owners: n})
+			plans = append(plans, GetPlan{N: n, R: r, NumCandidates: n, NumOwners: n})
 		}
 	}
 	for _, plan := range plans {
-		for incomplete := range ReplicaSet(1) << plan.Owners {
+		for incomplete := range ReplicaSet(1) << plan.NumOwners {
 			for _, held := range []causal.Digest{old, emptyDigest} {
 				g := NewGet(plan)
 				g.Start()
@@ -91,17 +91,17 @@ func (w incompleteWalk) visit(g *Get, story string) {
 			report(&next)
 			w.visit(&next, fmt.Sprint(story, " ", place, " ", what))
 		}
-		then("fails", func(g *Get) { g.Fail(place) })
-		then("is late", func(g *Get) { g.Slow(place) })
+		then("fails", func(g *Get) { g.MarkReadFailed(place) })
+		then("is late", func(g *Get) { g.MarkSlow(place) })
 		then("answers", func(g *Get) {
 			held := w.held
 			if w.incomplete.Has(place) {
-				g.Incomplete(place)
+				g.MarkIncomplete(place)
 			}
-			if w.incomplete.Has(place) || place >= g.plan.Owners {
+			if w.incomplete.Has(place) || place >= g.plan.NumOwners {
 				held = emptyDigest
 			}
-			g.Replied(place, p.kind == ReadFull, held)
+			g.RecordReply(place, p.kind == ReadFull, held)
 		})
 	}
 }
@@ -117,7 +117,7 @@ func (w incompleteWalk) judge(g *Get) string {
 			if !side.Replicas.Has(place) || p.failed {
 				continue
 			}
-			if left++; place >= g.plan.Owners {
+			if left++; place >= g.plan.NumOwners {
 				continue
 			}
 			if owners++; !w.incomplete.Has(place) {
@@ -127,14 +127,14 @@ func (w incompleteWalk) judge(g *Get) string {
 			}
 		}
 		mayMiss = mayMiss && (lacking > side.N/2 || holders == 0)
-		mayLose = mayLose || left < side.Need || owners == 0
+		mayLose = mayLose || left < side.QuorumSize || owners == 0
 	}
 	switch verdict := g.Verdict(); {
-	case verdict == Agreed && g.result != w.held && !mayMiss:
+	case verdict == Agreed && g.resultDigest != w.held && !mayMiss:
 		return "the item is missed"
-	case verdict == ReadLost && !mayLose:
+	case verdict == ReadFailed && !mayLose:
 		return "the read is lost"
-	case verdict == ReadPending && !g.any(func(p *getReplica) bool { return p.reading }):
+	case verdict == ReadPending && !g.anyReplica(func(p *getReplica) bool { return p.reading }):
 		return "the read waits for nothing"
 	}
 	return ""

@@ -14,7 +14,7 @@ func benchmarkPut(b *testing.B, name string, plan PutPlan) {
 	b.Run(name, func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, refused := plan.Refusal(); refused {
+			if _, refused := plan.ShouldReject(); refused {
 				b.Fatal("refused")
 			}
 			p := NewPut(plan)
@@ -22,7 +22,7 @@ func benchmarkPut(b *testing.B, name string, plan PutPlan) {
 				p.Ack(s.Replica)
 				p.Verdict()
 			}
-			if p.Verdict() != Won || p.Count().Received != 3 {
+			if p.Verdict() != PutSucceeded || p.Count().Received != 3 {
 				b.Fatal(p.Count())
 			}
 		}
@@ -30,20 +30,20 @@ func benchmarkPut(b *testing.B, name string, plan PutPlan) {
 }
 
 func BenchmarkGet(b *testing.B) {
-	benchmarkGet(b, "still", GetPlan{N: 3, R: 2, Candidates: 3, Owners: 3})
-	benchmarkGet(b, "moving", GetPlan{Candidates: 4, Owners: 4, OwnerSets: move{2, 1, 1}.sides(2, 2)})
+	benchmarkGet(b, "still", GetPlan{N: 3, R: 2, NumCandidates: 3, NumOwners: 3})
+	benchmarkGet(b, "moving", GetPlan{NumCandidates: 4, NumOwners: 4, OwnerSets: move{2, 1, 1}.sides(2, 2)})
 }
 
 func benchmarkGet(b *testing.B, name string, plan GetPlan) {
 	b.Run(name, func(b *testing.B) {
 		b.ReportAllocs()
 		for b.Loop() {
-			if _, refused := plan.Refusal(); refused {
+			if _, refused := plan.ShouldReject(); refused {
 				b.Fatal("refused")
 			}
 			g := NewGet(plan)
 			for _, a := range g.Start() {
-				g.Replied(a.Replica, a.Kind == ReadFull, newer)
+				g.RecordReply(a.Replica, a.Kind == ReadFull, newer)
 				g.Verdict()
 			}
 			if g.Verdict() != Agreed || g.Count().Received != 2 {

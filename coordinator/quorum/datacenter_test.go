@@ -21,7 +21,7 @@ func (c centers) owners() (n int) {
 // side is that of one datacenter, of whose owners so many are needed.
 func (c centers) side(d, need int) OwnerSet {
 	before := c[:d].owners()
-	return OwnerSet{N: c[d], Need: need, MinHolders: need,
+	return OwnerSet{N: c[d], QuorumSize: need, MinHolders: need,
 		Replicas: firstNReplicas(before+c[d]) &^ firstNReplicas(before)}
 }
 
@@ -67,24 +67,24 @@ func checkPutIn(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet)
 		if acked.Has(place) {
 			p.Ack(place)
 		} else if failed.Has(place) {
-			p.Fail(place)
+			p.MarkFailed(place)
 		}
 	}
-	want, worst := Won, 0
+	want, worst := PutSucceeded, 0
 	for i, s := range sides {
 		received, live := bits.OnesCount64(uint64(acked&s.Replicas)), bits.OnesCount64(uint64(s.Replicas&^failed))
-		if received < s.Need && want == Won {
-			want = Pending
+		if received < s.QuorumSize && want == PutSucceeded {
+			want = PutPending
 		}
-		if live < s.Need {
-			want = Lost
+		if live < s.QuorumSize {
+			want = PutFailed
 		}
 		got := sides[p.WorstSet()]
-		if gotLive := bits.OnesCount64(uint64(got.Replicas &^ failed)); live < s.Need && gotLive >= got.Need {
+		if gotLive := bits.OnesCount64(uint64(got.Replicas &^ failed)); live < s.QuorumSize && gotLive >= got.QuorumSize {
 			worst = i + 1
 		}
 	}
-	if p.Verdict() != want || worst > 0 || p.Count().Required != sides[p.WorstSet()].Need {
+	if p.Verdict() != want || worst > 0 || p.Count().Required != sides[p.WorstSet()].QuorumSize {
 		t.Fatalf("%v, acknowledged %b, failed %b: %v, lacking %d; want %v", sides, acked, failed, p.Verdict(), p.WorstSet(), want)
 	}
 }
@@ -134,7 +134,7 @@ func TestNothingIsMissedInDatacenters(t *testing.T) {
 				}
 			}
 			before := w.done
-			if w.get(GetPlan{Candidates: n, Owners: n, OwnerSets: level}); w.done > before && level[0].Need > 1 {
+			if w.get(GetPlan{NumCandidates: n, NumOwners: n, OwnerSets: level}); w.done > before && level[0].QuorumSize > 1 {
 				past = append(past, seen{w.promised, level})
 			}
 		}
@@ -161,7 +161,7 @@ func (c centers) level(rng *rand.Rand) []OwnerSet {
 func TestWhichLevelsIntersect(t *testing.T) {
 	for _, c := range []centers{{3, 3}, {2, 2}, {3, 2}, {1, 3}, {2, 2, 2}} {
 		n := c.owners()
-		quorum := []OwnerSet{{N: n, Need: n/2 + 1, Replicas: firstNReplicas(n)}}
+		quorum := []OwnerSet{{N: n, QuorumSize: n/2 + 1, Replicas: firstNReplicas(n)}}
 		for name, p := range map[string]struct {
 			w, r []OwnerSet
 			want bool

@@ -24,7 +24,7 @@ func (k Kind) String() string { return enumName(k, "read", "digest", "write-back
 
 // Action instructs the caller to send a message to a replica. The caller reports the outcome of a
 // read with RecordReply or MarkReadFailed, and calls MarkSlow if neither happens in time. It
-// reports the outcome of a write-back with MarkWriteBackAcked or WriteFailed.
+// reports the outcome of a write-back with MarkWriteBackAcked or MarkWriteBackFailed.
 type Action struct {
 	Kind    Kind
 	Replica int
@@ -37,19 +37,19 @@ type GetPlan struct {
 	N int
 	// R is the number of replicas that must answer, at least 1. OwnerSets overrides N and R.
 	R int
-	// Candidates is the number of replicas that may be contacted.
-	Candidates int
-	// Owners is the number of leading candidates that are owners. The rest are fallbacks. Only an
+	// NumCandidates is the number of replicas that may be contacted.
+	NumCandidates int
+	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks. Only an
 	// owner can confirm that an item is absent, because a fallback holds only hinted writes.
-	Owners int
+	NumOwners int
 	// OwnerSets lists the owner sets if there are several, each with its candidates, N and R. Every
 	// rule about R then applies to each set. If it is empty, all candidates form one set.
 	OwnerSets []OwnerSet
 }
 
-// Refusal returns the quorum counts and reports whether the get must be rejected because there are
+// ShouldReject returns the quorum counts and reports whether the get must be rejected because there are
 // too few candidates to reach R.
-func (p GetPlan) Refusal() (Count, bool) {
+func (p GetPlan) ShouldReject() (Count, bool) {
 	_, count := p.worstSet()
 	return count, count.Live < count.Required
 }
@@ -62,49 +62,49 @@ func (p GetPlan) WorstSet() int {
 
 func (p GetPlan) worstSet() (int, Count) {
 	s := p.ownerSets()
-	return s.worst(func(set int) Count {
-		return Count{Required: s[set].Need, Live: bits.OnesCount64(uint64(s[set].Replicas))}
+	return s.farthestFromQuorum(func(set int) Count {
+		return Count{Required: s[set].QuorumSize, Live: bits.OnesCount64(uint64(s[set].Replicas))}
 	})
 }
 
 func (p GetPlan) ownerSets() ownerSets {
-	return newOwnerSets(p.OwnerSets, OwnerSet{N: p.N, Need: p.R, Replicas: firstNReplicas(p.Candidates)})
+	return newOwnerSets(p.OwnerSets, OwnerSet{N: p.N, QuorumSize: p.R, Replicas: firstNReplicas(p.NumCandidates)})
 }
 
 // Get is the state machine of one quorum read. GetVerdict describes its states.
 type Get struct {
-	plan     GetPlan
-	sets     ownerSets
-	replicas []getReplica
-	verdict  GetVerdict
-	joined   bool
-	result   causal.Digest // digest of the result; set on Agreed or by StartWriteBack
+	plan             GetPlan
+	sets             ownerSets
+	replicas         []getReplica
+	verdict          GetVerdict
+	writeBackStarted bool
+	resultDigest     causal.Digest // digest of the result; set on Agreed or by StartWriteBack
 }
 
 // getReplica is the state of one candidate.
 type getReplica struct {
-	asked     bool // a read was sent at some point
-	reading   bool // a read is in flight
-	kind      Kind // kind of the last read
-	slow      bool // the read in flight is overdue
-	replaced  bool // another candidate was contacted because this one was slow or failed
-	answered  bool
-	digest    causal.Digest // digest in the latest answer
-	full      bool          // the latest answer included the state
-	failed    bool          // a read or write-back failed, so the answer does not count
-	hasResult bool          // the replica is known to hold the result
-	write     copyStatus
+	asked           bool // a read was sent at some point
+	reading         bool // a read is in flight
+	kind            Kind // kind of the last read
+	slow            bool // the read in flight is overdue
+	replaced        bool // another candidate was contacted because this one was slow or failed
+	answered        bool
+	digest          causal.Digest // digest in the latest answer
+	hasFullState    bool          // the latest answer included the state
+	failed          bool          // a read or write-back failed, so the answer does not count
+	hasResult       bool          // the replica is known to hold the result
+	writeBackStatus writeStatus
 
 	incomplete bool // the replica is an owner that is still receiving its data
 }
 
-// counts reports whether the replica's answer counts toward the quorum.
-func (p *getReplica) counts() bool { return p.answered && !p.failed }
+// countsTowardQuorum reports whether the replica's answer counts toward the quorum.
+func (p *getReplica) countsTowardQuorum() bool { return p.answered && !p.failed }
 
 // NewGet returns the state machine for a plan. The plan's ShouldReject method must have returned
 // false.
 func NewGet(plan GetPlan) *Get {
-	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]getReplica, max(0, plan.Candidates))}
+	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]getReplica, max(0, plan.NumCandidates))}
 }
 
 // Start returns the initial reads, sent to as few owners as give R in each set: a full read for the
@@ -119,7 +119,7 @@ func (g *Get) Start() []Action {
 			kind = ReadDigest
 		}
 	}
-	g.decide()
+	g.updateVerdict()
 	return actions
 }
 
@@ -128,7 +128,7 @@ func (g *Get) Start() []Action {
 func (g *Get) initialReplicas() (chosen ReplicaSet) {
 	var have setCounts
 	for {
-		replica := g.nextCandidate(g.sets.unsatisfied(have, g.sets.needs()), chosen)
+		replica := g.nextCandidate(g.sets.unsatisfied(have, g.sets.quorumSizes()), chosen)
 		if replica < 0 {
 			return chosen
 		}
@@ -146,7 +146,7 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 			continue
 		}
 		score := g.sets.numContaining(wanted, replica)
-		if score > 0 && replica < g.plan.Owners {
+		if score > 0 && replica < g.plan.NumOwners {
 			score += MaxOwnerSets // outranks any fallback
 		}
 		if score > bestScore {
@@ -156,54 +156,54 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 	return best
 }
 
-// Replied reports a replica's digest and whether the answer included the state. Only a replica's
+// RecordReply reports a replica's digest and whether the answer included the state. Only a replica's
 // latest answer counts. An answer to a full read that lacks the state is treated as a failure. An
 // unsolicited answer from a replica that has not been contacted counts normally.
 //
 // Once R replicas have answered, RecordReply requests missing states, from one replica per digest.
 // If none of them has the item and the absence is unconfirmed, it contacts another candidate. After
 // the result is decided, RecordReply only records whether the replica holds that result.
-func (g *Get) Replied(replica int, full bool, digest causal.Digest) []Action {
+func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action {
 	p := g.replica(replica)
 	if p == nil || p.asked && !p.reading {
 		return nil
 	}
 	if p.reading && p.kind == ReadFull && !full {
-		return g.Fail(replica)
+		return g.MarkReadFailed(replica)
 	}
 	p.asked, p.reading, p.slow = true, false, false
-	p.answered, p.digest, p.full = true, digest, full
-	if g.decided() {
-		p.hasResult = p.hasResult || digest == g.result
+	p.answered, p.digest, p.hasFullState = true, digest, full
+	if g.hasResultDigest() {
+		p.hasResult = p.hasResult || digest == g.resultDigest
 		g.advanceWriteBack()
 		return nil
 	}
-	g.decide()
+	g.updateVerdict()
 	return append(g.fetchStates(), g.confirmAbsence()...)
 }
 
-// Fail reports that a read failed. The replica no longer counts, even if it returned a digest
+// MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a digest
 // earlier, because its state cannot be fetched. The next candidate replaces it.
-func (g *Get) Fail(replica int) []Action {
+func (g *Get) MarkReadFailed(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || !p.reading {
 		return nil
 	}
 	p.reading, p.slow = false, false
-	if p.write == awaited {
+	if p.writeBackStatus == writeInFlight {
 		return nil // a write-back is in flight, and its outcome takes precedence
 	}
 	p.failed = true
-	g.decide()
+	g.updateVerdict()
 	actions := append(g.fetchStates(), g.replace(replica, p.kind)...)
 	return append(actions, g.confirmAbsence()...)
 }
 
-// Slow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged read. If
+// MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged read. If
 // the overdue read was fetching a state, the hedge goes to a replica with the same digest.
 // Otherwise it goes to the next candidate, at most once per slow replica, and is a full read if no
 // state has arrived yet.
-func (g *Get) Slow(replica int) []Action {
+func (g *Get) MarkSlow(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || !p.reading || p.slow {
 		return nil
@@ -230,7 +230,7 @@ func (g *Get) replace(replica int, kind Kind) []Action {
 	switch {
 	case p.answered:
 		kind = ReadFull
-	case g.any(func(p *getReplica) bool { return p.full }):
+	case g.anyReplica(func(p *getReplica) bool { return p.hasFullState }):
 		kind = ReadDigest
 	}
 	actions := []Action{g.read(next, kind)}
@@ -245,7 +245,7 @@ func (g *Get) replace(replica int, kind Kind) []Action {
 func (g *Get) confirmAbsence() []Action {
 	next := slices.IndexFunc(g.replicas, func(p getReplica) bool { return !p.asked })
 	if g.verdict != ReadPending || next < 0 || !g.emptyUnconfirmed() ||
-		g.any(func(p *getReplica) bool { return p.reading && !p.slow }) {
+		g.anyReplica(func(p *getReplica) bool { return p.reading && !p.slow }) {
 		return nil
 	}
 	return []Action{g.read(next, ReadFull)}
@@ -260,13 +260,13 @@ func (g *Get) read(replica int, kind Kind) Action {
 // fetchStates requests the missing states once R replicas of each set have answered. It contacts
 // one replica per digest, and another if that replica is slow.
 func (g *Get) fetchStates() []Action {
-	if g.verdict != ReadPending || !g.sets.satisfied(g.countPerSet((*getReplica).counts)) {
+	if g.verdict != ReadPending || !g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) {
 		return nil
 	}
 	var actions []Action
 	for replica := range g.replicas {
 		p := &g.replicas[replica]
-		if p.counts() && !p.reading && !g.haveState(p.digest) && !g.isFetchingState(p.digest) {
+		if p.countsTowardQuorum() && !p.reading && !g.haveState(p.digest) && !g.isFetchingState(p.digest) {
 			actions = append(actions, g.read(replica, ReadFull))
 		}
 	}
@@ -276,15 +276,15 @@ func (g *Get) fetchStates() []Action {
 // isFetchingState reports whether a state with digest d is being fetched from a replica that is not
 // slow.
 func (g *Get) isFetchingState(d causal.Digest) bool {
-	return g.any(func(p *getReplica) bool { return p.counts() && p.digest == d && p.reading && !p.slow })
+	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.reading && !p.slow })
 }
 
 // haveState reports whether the caller has received a state with digest d.
 func (g *Get) haveState(d causal.Digest) bool {
-	return g.any(func(p *getReplica) bool { return p.counts() && p.digest == d && p.full })
+	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.hasFullState })
 }
 
-// decide moves the verdict out of ReadPending if possible. Any R matching answers suffice, even if
+// updateVerdict moves the verdict out of ReadPending if possible. Any R matching answers suffice, even if
 // others differ. R owners intersect every write quorum (R+W>N), and they also intersect the N-R+1
 // owners that hold the result of an earlier read.
 //
@@ -292,7 +292,7 @@ func (g *Get) haveState(d causal.Digest) bool {
 // replicas. Absence must be confirmed by an owner; otherwise the read could miss an item that a
 // slow owner has. These rules apply to each owner set separately, because an earlier write or a
 // later read may use any of the sets.
-func (g *Get) decide() {
+func (g *Get) updateVerdict() {
 	if g.verdict != ReadPending {
 		return
 	}
@@ -300,14 +300,14 @@ func (g *Get) decide() {
 	found := false
 	for i := range g.replicas {
 		p := &g.replicas[i]
-		if !p.counts() || !g.haveState(p.digest) {
+		if !p.countsTowardQuorum() || !g.haveState(p.digest) {
 			continue
 		}
 		g.sets.add(&usable, i)
 		found = found || p.digest != emptyDigest
-		matching := g.countPerSet(func(q *getReplica) bool { return q.counts() && q.digest == p.digest })
-		if g.sets.satisfied(matching) && g.confirmed(p.digest) {
-			g.verdict, g.result = Agreed, p.digest
+		matching := g.countPerSet(func(q *getReplica) bool { return q.countsTowardQuorum() && q.digest == p.digest })
+		if g.sets.satisfied(matching) && g.isResultConfirmed(p.digest) {
+			g.verdict, g.resultDigest = Agreed, p.digest
 			g.markHolders()
 			return
 		}
@@ -316,26 +316,26 @@ func (g *Get) decide() {
 	case g.sets.satisfied(usable) && found:
 		g.verdict = Conflict
 	case !g.sets.satisfied(g.countPerSet(func(p *getReplica) bool { return !p.failed })):
-		g.verdict = ReadLost
-	case g.emptyUnconfirmed() && !g.any(func(p *getReplica) bool { return p.reading || !p.asked }):
-		g.verdict = ReadLost
+		g.verdict = ReadFailed
+	case g.emptyUnconfirmed() && !g.anyReplica(func(p *getReplica) bool { return p.reading || !p.asked }):
+		g.verdict = ReadFailed
 	}
 }
 
-// decided reports whether there is a result to compare digests with.
-func (g *Get) decided() bool { return g.verdict == Agreed || g.joined }
+// hasResultDigest reports whether there is a result to compare digests with.
+func (g *Get) hasResultDigest() bool { return g.verdict == Agreed || g.writeBackStarted }
 
 // markHolders records which replicas answered with the digest of the result.
 func (g *Get) markHolders() {
 	for i := range g.replicas {
 		p := &g.replicas[i]
-		p.hasResult = p.counts() && p.digest == g.result
+		p.hasResult = p.countsTowardQuorum() && p.digest == g.resultDigest
 	}
 }
 
-// Counts reports whether a replica's state is part of the result. If the verdict is Agreed, the
+// IsPartOfResult reports whether a replica's state is part of the result. If the verdict is Agreed, the
 // replica must have returned the agreed digest. Otherwise any valid answer counts.
-func (g *Get) Counts(replica int) bool {
+func (g *Get) IsPartOfResult(replica int) bool {
 	p := g.replica(replica)
 	if p == nil {
 		return false
@@ -343,7 +343,7 @@ func (g *Get) Counts(replica int) bool {
 	if g.verdict == Agreed {
 		return p.hasResult
 	}
-	return p.counts()
+	return p.countsTowardQuorum()
 }
 
 // Verdict returns the current verdict.
@@ -353,20 +353,20 @@ func (g *Get) Verdict() GetVerdict { return g.verdict }
 // counts answers before StartWriteBack is called, and the replicas that hold the merged state
 // afterward.
 func (g *Get) Count() Count {
-	_, count := g.sets.worst(g.CountOn)
+	_, count := g.sets.farthestFromQuorum(g.CountForSet)
 	return count
 }
 
 // WorstSet returns the index of the owner set that Count describes.
 func (g *Get) WorstSet() int {
-	set, _ := g.sets.worst(g.CountOn)
+	set, _ := g.sets.farthestFromQuorum(g.CountForSet)
 	return set
 }
 
-// CountOn returns the progress of one owner set.
-func (g *Get) CountOn(set int) Count {
-	count := Count{Required: g.sets[set].Need}
-	if g.joined {
+// CountForSet returns the progress of one owner set.
+func (g *Get) CountForSet(set int) Count {
+	count := Count{Required: g.sets[set].QuorumSize}
+	if g.writeBackStarted {
 		count.Required = g.sets[set].minHolders()
 	}
 	for i := range g.replicas {
@@ -374,13 +374,13 @@ func (g *Get) CountOn(set int) Count {
 			continue
 		}
 		p := &g.replicas[i]
-		received := p.counts()
-		if g.joined {
+		received := p.countsTowardQuorum()
+		if g.writeBackStarted {
 			received = p.hasResult
 		}
 		if received {
 			count.Received++
-			if i >= g.plan.Owners {
+			if i >= g.plan.NumOwners {
 				count.Fallbacks++
 			}
 		}
@@ -397,7 +397,7 @@ func (g *Get) CountOn(set int) Count {
 func (g *Get) StaleReplicas() []int {
 	var stale []int
 	for replica, p := range g.replicas {
-		if g.decided() && p.answered && !p.hasResult && p.write == unused {
+		if g.hasResultDigest() && p.answered && !p.hasResult && p.writeBackStatus == writeNotSent {
 			stale = append(stale, replica)
 		}
 	}
@@ -411,7 +411,7 @@ func (g *Get) replica(replica int) *getReplica {
 	return &g.replicas[replica]
 }
 
-func (g *Get) any(f func(*getReplica) bool) bool {
+func (g *Get) anyReplica(f func(*getReplica) bool) bool {
 	for i := range g.replicas {
 		if f(&g.replicas[i]) {
 			return true

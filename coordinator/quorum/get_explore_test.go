@@ -68,7 +68,7 @@ func TestGetExhaustive(t *testing.T) {
 			for r := 1; r <= b.n; r++ {
 				for candidates := range b.n + 1 {
 					for owners := range candidates + 1 {
-						states += exploreGet(t, b, GetPlan{N: b.n, R: r, Candidates: candidates, Owners: owners})
+						states += exploreGet(t, b, GetPlan{N: b.n, R: r, NumCandidates: candidates, NumOwners: owners})
 					}
 				}
 			}
@@ -90,8 +90,8 @@ func one(left int) int {
 
 func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 	t.Helper()
-	count, refused := plan.Refusal()
-	want := (getHistory{plan: plan}).count(make([]placeFacts, plan.Candidates))
+	count, refused := plan.ShouldReject()
+	want := (getHistory{plan: plan}).count(make([]placeFacts, plan.NumCandidates))
 	if count != want || refused != (want.Live < want.Required) {
 		t.Fatalf("%+v: refusal %+v, %v", plan, count, refused)
 	}
@@ -112,10 +112,10 @@ func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 	t.Helper()
 	cost := func(set ReplicaSet) int {
-		owners := set & firstNReplicas(plan.Owners)
+		owners := set & firstNReplicas(plan.NumOwners)
 		cost := bits.OnesCount64(uint64(set)) + 100*bits.OnesCount64(uint64(set&^owners))
 		for _, s := range plan.specSides() {
-			cost += 10000 * max(0, s.Need-bits.OnesCount64(uint64(owners&s.Replicas)))
+			cost += 10000 * max(0, s.QuorumSize-bits.OnesCount64(uint64(owners&s.Replicas)))
 		}
 		return cost
 	}
@@ -126,7 +126,7 @@ func checkStart(t *testing.T, plan GetPlan, actions []Action) {
 		}
 		asked = asked.With(a.Replica)
 	}
-	for set := range ReplicaSet(1) << plan.Candidates {
+	for set := range ReplicaSet(1) << plan.NumCandidates {
 		if enoughOf(plan.specSides(), set) && cost(set) < cost(asked) || !enoughOf(plan.specSides(), asked) {
 			t.Fatalf("%+v: start %v, but %b will do", plan, actions, set)
 		}
@@ -138,7 +138,7 @@ func (p GetPlan) specSides() []OwnerSet {
 	if p.OwnerSets != nil {
 		return p.OwnerSets
 	}
-	return []OwnerSet{{N: p.N, Need: p.R, Replicas: firstNReplicas(p.Candidates)}}
+	return []OwnerSet{{N: p.N, QuorumSize: p.R, Replicas: firstNReplicas(p.NumCandidates)}}
 }
 
 type getExplorer struct {
@@ -174,7 +174,7 @@ func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
 		}
 		if f.out || state.hasResult() {
 			p.digest, f.digest = causal.Digest{}, causal.Digest{}
-			p.full, f.full = false, false
+			p.hasFullState, f.full = false, false
 		}
 	}
 	return k
@@ -193,14 +193,14 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 		return winnable
 	}
 	e.check(g, h, facts)
-	winnable := g.Verdict() == Agreed || g.Verdict() == Stable
-	if e.bounds.after || !winnable && g.Verdict() != ReadLost {
+	winnable := g.Verdict() == Agreed || g.Verdict() == WrittenBack
+	if e.bounds.after || !winnable && g.Verdict() != ReadFailed {
 		for _, ev := range e.next(h, facts, late, failures) {
 			winnable = e.step(g, h, facts, ev, late, failures) || winnable
 		}
 		// That there are too few to hold a join is said once it is there, and was sent to those it can be.
-		early := g.Verdict() == Conflict && !g.Joined() || g.Verdict() == ReadPending && h.plan.needsAJoin(facts)
-		if lost := g.Verdict() == ReadLost; lost == winnable && !early {
+		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending && h.plan.needsAJoin(facts)
+		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
 			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), winnable)
 		}
 	}
@@ -258,7 +258,7 @@ func (e *getExplorer) held(h getHistory, facts []placeFacts, bound int) []causal
 			digests = append(digests, f.digest)
 		}
 	}
-	if h.plan.Owners < h.plan.Candidates && !state.hasResult() && state.verdict == ReadPending && !slices.Contains(digests, emptyDigest) {
+	if h.plan.NumOwners < h.plan.NumCandidates && !state.hasResult() && state.verdict == ReadPending && !slices.Contains(digests, emptyDigest) {
 		digests = append(digests, emptyDigest)
 	}
 	if len(digests) < bound {
@@ -278,19 +278,19 @@ func (e *getExplorer) step(g *Get, h getHistory, facts []placeFacts, ev getEvent
 	next.replicas = slices.Clone(g.replicas)
 	switch ev.kind {
 	case "replied":
-		ev.actions = next.Replied(ev.place, ev.full, ev.digest)
+		ev.actions = next.RecordReply(ev.place, ev.full, ev.digest)
 	case "slow":
-		ev.actions = next.Slow(ev.place)
+		ev.actions = next.MarkSlow(ev.place)
 		late = one(late)
 	case "fail":
-		ev.actions = next.Fail(ev.place)
+		ev.actions = next.MarkReadFailed(ev.place)
 		failures = one(failures)
 	case "join":
-		ev.actions = next.Join(ev.digest)
+		ev.actions = next.StartWriteBack(ev.digest)
 	case "wrote":
-		ev.actions = next.Wrote(ev.place)
+		ev.actions = next.MarkWriteBackAcked(ev.place)
 	case "write failed":
-		ev.actions = next.WriteFailed(ev.place)
+		ev.actions = next.MarkWriteBackFailed(ev.place)
 		failures = one(failures)
 	}
 	after := h.and(ev)
@@ -300,8 +300,8 @@ func (e *getExplorer) step(g *Get, h getHistory, facts []placeFacts, ev getEvent
 
 // check holds everything a get says of itself against the history.
 func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
-	if g.Verdict() != h.state.verdict || g.Joined() != h.state.joined {
-		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.Joined(), h.state)
+	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.joined {
+		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.WriteBackStarted(), h.state)
 	}
 	if count := h.count(facts); g.Count() != count {
 		e.t.Fatalf("%v: %+v, want %+v", h, g.Count(), count)
@@ -315,8 +315,8 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 		if g.Verdict() == Agreed {
 			counts = f.holds
 		}
-		if g.Counts(place) != counts {
-			e.t.Fatalf("%v: place %d counts: %v", h, place, g.Counts(place))
+		if g.IsPartOfResult(place) != counts {
+			e.t.Fatalf("%v: place %d counts: %v", h, place, g.IsPartOfResult(place))
 		}
 		if f.reading {
 			reading++
@@ -325,7 +325,7 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 			writing++
 		}
 	}
-	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == Conflict && g.Joined() && writing == 0 {
+	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == Conflict && g.WriteBackStarted() && writing == 0 {
 		e.t.Fatalf("%v: waits for nothing", h)
 	}
 	e.checkIdle(g, h, facts)
@@ -339,20 +339,20 @@ func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []placeFacts) {
 		inside := place >= 0 && place < len(facts)
 		var actions []Action
 		if !inside || !facts[place].reading {
-			actions = append(g.Fail(place), g.Slow(place)...)
+			actions = append(g.MarkReadFailed(place), g.MarkSlow(place)...)
 			if !inside || facts[place].asked {
-				actions = append(actions, g.Replied(place, true, digest(0))...)
+				actions = append(actions, g.RecordReply(place, true, digest(0))...)
 			}
 		}
 		if !inside || !facts[place].writing {
-			actions = append(actions, append(g.Wrote(place), g.WriteFailed(place)...)...)
+			actions = append(actions, append(g.MarkWriteBackAcked(place), g.MarkWriteBackFailed(place)...)...)
 		}
 		if len(actions) > 0 {
 			e.t.Fatalf("%v: idle events of place %d ask for %v", h, place, actions)
 		}
 	}
-	if verdict != Conflict || g.Joined() {
-		if actions := g.Join(digest(7)); actions != nil {
+	if verdict != Conflict || g.WriteBackStarted() {
+		if actions := g.StartWriteBack(digest(7)); actions != nil {
 			e.t.Fatalf("%v: a second join, or one without a conflict, asks for %v", h, actions)
 		}
 	}
@@ -417,7 +417,7 @@ func (p GetPlan) nextFor(place int, fresh ReplicaSet, facts []placeFacts) int {
 				worth++
 			}
 		}
-		if worth > 0 && i < p.Owners {
+		if worth > 0 && i < p.NumOwners {
 			worth += 10
 		}
 		if worth > most && !f.asked {
@@ -526,7 +526,7 @@ func (h getHistory) and(ev getEvent) getHistory {
 // facts replays the events. A place holds the result if its newest counting answer was the result
 // when that became known, or a later one is, or a write-back to it succeeded.
 func (h getHistory) facts() []placeFacts {
-	facts := make([]placeFacts, h.plan.Candidates)
+	facts := make([]placeFacts, h.plan.NumCandidates)
 	for i, ev := range h.events {
 		f := &placeFacts{}
 		if ev.kind != "start" && ev.kind != "join" {
@@ -596,7 +596,7 @@ func (p GetPlan) hollow(facts []placeFacts) bool {
 // ownersOnEach tells whether an owner of each side is in the set.
 func (p GetPlan) ownersOnEach(set ReplicaSet) bool {
 	return !slices.ContainsFunc(p.specSides(), func(s OwnerSet) bool {
-		return s.Replicas&set&firstNReplicas(p.Owners) == 0
+		return s.Replicas&set&firstNReplicas(p.NumOwners) == 0
 	})
 }
 
@@ -605,8 +605,8 @@ func (p GetPlan) quorums() []ReplicaSet {
 	sets := []ReplicaSet{0}
 	for _, s := range p.specSides() {
 		var more []ReplicaSet
-		for q := range ReplicaSet(1) << p.Candidates {
-			if q&^s.Replicas != 0 || bits.OnesCount64(uint64(q)) != s.Need {
+		for q := range ReplicaSet(1) << p.NumCandidates {
+			if q&^s.Replicas != 0 || bits.OnesCount64(uint64(q)) != s.QuorumSize {
 				continue
 			}
 			for _, set := range sets {
@@ -628,7 +628,7 @@ func (p GetPlan) needsAJoin(facts []placeFacts) bool {
 	for i, f := range facts {
 		if !f.out {
 			alive++
-			if i < p.Owners {
+			if i < p.NumOwners {
 				return false
 			}
 			absent = absent || f.votes() && f.digest == emptyDigest
@@ -675,7 +675,7 @@ func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerd
 		verdict = Conflict
 	}
 	if verdict == ReadPending && (!enoughOf(p.specSides(), alive) || p.hollow(facts) && !hopes) {
-		verdict = ReadLost
+		verdict = ReadFailed
 	}
 	return verdict, causal.Digest{}
 }
@@ -683,15 +683,15 @@ func (p GetPlan) firstVerdict(quorums []ReplicaSet, facts []placeFacts) (GetVerd
 // specNeeded returns how many replicas of a set must hold the merged state so that any R of them
 // include a holder. With R = 1, later reads get no guarantee.
 func specNeeded(s OwnerSet) int {
-	if s.Need == 1 {
+	if s.QuorumSize == 1 {
 		return 1
 	}
-	return s.N - s.Need + 1
+	return s.N - s.QuorumSize + 1
 }
 
 // secondVerdict counts who holds the join and who may come to, on each side.
 func (p GetPlan) secondVerdict(facts []placeFacts) GetVerdict {
-	verdict := Stable
+	verdict := WrittenBack
 	for _, s := range p.specSides() {
 		holders, hopes := 0, 0
 		for i, f := range facts {
@@ -705,7 +705,7 @@ func (p GetPlan) secondVerdict(facts []placeFacts) GetVerdict {
 			}
 		}
 		if holders+hopes < specNeeded(s) {
-			return ReadLost
+			return ReadFailed
 		}
 		if holders < specNeeded(s) {
 			verdict = Conflict
@@ -724,7 +724,7 @@ func (h getHistory) count(facts []placeFacts) Count {
 }
 
 func (h getHistory) countOn(s OwnerSet, facts []placeFacts) Count {
-	count := Count{Required: s.Need}
+	count := Count{Required: s.QuorumSize}
 	if h.state.joined {
 		count.Required = specNeeded(s)
 	}
@@ -736,7 +736,7 @@ func (h getHistory) countOn(s OwnerSet, facts []placeFacts) Count {
 		if in {
 			count.Received++
 		}
-		if in && place >= h.plan.Owners {
+		if in && place >= h.plan.NumOwners {
 			count.Fallbacks++
 		}
 		if in || !f.out {

@@ -76,7 +76,7 @@ func (m move) gets(mask ReplicaSet, sloppy bool) []GetPlan {
 	var plans []GetPlan
 	for base := 1; base <= m.both+m.base; base++ {
 		for next := 1; next <= m.both+m.next; next++ {
-			plan := GetPlan{Candidates: len(standFor), Owners: owners, OwnerSets: m.sides(base, next)}
+			plan := GetPlan{NumCandidates: len(standFor), NumOwners: owners, OwnerSets: m.sides(base, next)}
 			for i := range plan.OwnerSets {
 				of := plan.OwnerSets[i].Replicas
 				plan.OwnerSets[i].Replicas = 0

@@ -8,25 +8,25 @@ type ReplicaDigest struct {
 	Digest  causal.Digest
 }
 
-// NewJoin returns a Get for full states that the caller has already collected from R replicas of
+// NewGetFromAnswers returns a Get for full states that the caller has already collected from R replicas of
 // each owner set. The result is the merge of all answers, even if R of them agree, as for the items
 // of a range page. The verdict is Conflict if the digests differ, unless there is a single owner
 // set with R = 1.
-func NewJoin(plan GetPlan, answers []ReplicaDigest) *Get {
+func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g := NewGet(plan)
 	g.Start()
 	differ := false
 	for _, h := range answers {
-		g.replicas[h.Replica] = getReplica{asked: true, answered: true, full: true, digest: h.Digest}
+		g.replicas[h.Replica] = getReplica{asked: true, answered: true, hasFullState: true, digest: h.Digest}
 		differ = differ || h.Digest != answers[0].Digest
 	}
-	if differ && (len(g.sets) > 1 || g.sets[0].Need > 1) {
+	if differ && (len(g.sets) > 1 || g.sets[0].QuorumSize > 1) {
 		g.verdict = Conflict
 	}
 	return g
 }
 
-// Join starts the write-back phase. digest identifies the merge of all states for which
+// StartWriteBack starts the write-back phase. digest identifies the merge of all states for which
 // IsPartOfResult is true. It must be called once, after the verdict Conflict. It returns
 // write-backs for every replica that answered with a different digest, and for as many further
 // candidates as are needed for N-R+1 replicas in each owner set to hold the merged state. The
@@ -35,67 +35,67 @@ func NewJoin(plan GetPlan, answers []ReplicaDigest) *Get {
 //
 // With R = 1, a conflict can arise only between the answers of different owner sets. It then
 // suffices that one replica per set holds the merged state.
-func (g *Get) Join(digest causal.Digest) []Action {
-	if g.verdict != Conflict || g.joined {
+func (g *Get) StartWriteBack(digest causal.Digest) []Action {
+	if g.verdict != Conflict || g.writeBackStarted {
 		return nil
 	}
-	g.joined, g.result = true, digest
+	g.writeBackStarted, g.resultDigest = true, digest
 	g.markHolders()
 	var actions []Action
 	for replica := range g.replicas {
-		if p := &g.replicas[replica]; p.counts() && !p.hasResult {
+		if p := &g.replicas[replica]; p.countsTowardQuorum() && !p.hasResult {
 			actions = append(actions, g.writeBack(replica))
 		}
 	}
 	return append(actions, g.advanceWriteBack()...)
 }
 
-// Joined reports whether the write-back phase has started (see StartWriteBack).
-func (g *Get) Joined() bool { return g.joined }
+// WriteBackStarted reports whether the write-back phase has started (see StartWriteBack).
+func (g *Get) WriteBackStarted() bool { return g.writeBackStarted }
 
-// Wrote reports that a replica has stored the merged state durably. Like Put.Ack, it never returns
+// MarkWriteBackAcked reports that a replica has stored the merged state durably. Like Put.Ack, it never returns
 // any actions.
-func (g *Get) Wrote(replica int) []Action {
+func (g *Get) MarkWriteBackAcked(replica int) []Action {
 	p := g.replica(replica)
-	if p == nil || p.write != awaited {
+	if p == nil || p.writeBackStatus != writeInFlight {
 		return nil
 	}
-	p.write, p.hasResult = acked, true
+	p.writeBackStatus, p.hasResult = writeAcked, true
 	g.advanceWriteBack()
 	return nil
 }
 
-// WriteFailed reports that a write-back failed. The replica no longer counts, and a read in flight
+// MarkWriteBackFailed reports that a write-back failed. The replica no longer counts, and a read in flight
 // to it is ignored. If necessary, the merged state is sent to another candidate.
-func (g *Get) WriteFailed(replica int) []Action {
+func (g *Get) MarkWriteBackFailed(replica int) []Action {
 	p := g.replica(replica)
-	if p == nil || p.write != awaited {
+	if p == nil || p.writeBackStatus != writeInFlight {
 		return nil
 	}
-	p.write, p.failed, p.reading = failed, true, false
+	p.writeBackStatus, p.failed, p.reading = writeFailed, true, false
 	return g.advanceWriteBack()
 }
 
 // advanceWriteBack sets the verdict to WrittenBack if enough replicas of each set hold the merged
-// state, or to ReadLost if that has become impossible. Otherwise it returns any additional
+// state, or to ReadFailed if that has become impossible. Otherwise it returns any additional
 // write-backs needed.
 func (g *Get) advanceWriteBack() []Action {
-	if g.verdict != Conflict || !g.joined {
+	if g.verdict != Conflict || !g.writeBackStarted {
 		return nil
 	}
 	need := g.requiredHolders()
-	expected := g.countPerSet(func(p *getReplica) bool { return p.hasResult || p.write == awaited })
+	expected := g.countPerSet(func(p *getReplica) bool { return p.hasResult || p.writeBackStatus == writeInFlight })
 	switch {
 	case g.sets.unsatisfied(g.countPerSet(func(p *getReplica) bool { return p.hasResult }), need) == 0:
-		g.verdict = Stable
+		g.verdict = WrittenBack
 		return nil
 	case g.sets.unsatisfied(expected.plus(g.countPerSet((*getReplica).canWriteBack)), need) != 0:
-		g.verdict = ReadLost
+		g.verdict = ReadFailed
 		return nil
 	}
 	var actions []Action
 	for mask := g.sets.unsatisfied(expected, need); mask != 0; mask = g.sets.unsatisfied(expected, need) {
-		replica := g.nextToWrite(mask)
+		replica := g.nextWriteBackTarget(mask)
 		actions = append(actions, g.writeBack(replica))
 		g.sets.add(&expected, replica)
 	}
@@ -103,12 +103,14 @@ func (g *Get) advanceWriteBack() []Action {
 }
 
 // canWriteBack reports whether the replica is eligible for a write-back and has not been sent one.
-func (p *getReplica) canWriteBack() bool { return !p.failed && !p.hasResult && p.write == unused }
+func (p *getReplica) canWriteBack() bool {
+	return !p.failed && !p.hasResult && p.writeBackStatus == writeNotSent
+}
 
-// nextToWrite picks the next write-back target in the unsatisfied sets. It prefers replicas that
+// nextWriteBackTarget picks the next write-back target in the unsatisfied sets. It prefers replicas that
 // have answered, then uncontacted ones, then unresponsive ones. Among equals, it prefers the
 // replica that belongs to more of these owner sets.
-func (g *Get) nextToWrite(unsatisfied setMask) int {
+func (g *Get) nextWriteBackTarget(unsatisfied setMask) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
 		p := &g.replicas[replica]
@@ -130,7 +132,7 @@ func (g *Get) nextToWrite(unsatisfied setMask) int {
 }
 
 func (g *Get) writeBack(replica int) Action {
-	g.replicas[replica].write = awaited
+	g.replicas[replica].writeBackStatus = writeInFlight
 	return Action{Kind: WriteBack, Replica: replica}
 }
 

@@ -8,8 +8,8 @@ import "math/bits"
 type OwnerSet struct {
 	// N is the replication factor of the set.
 	N int
-	// Need is the quorum size: W for a put, R for a get.
-	Need int
+	// QuorumSize is the quorum size: W for a put, R for a get.
+	QuorumSize int
 	// MinHolders is the number of replicas that must hold the merged state of a get. Zero means
 	// N-QuorumSize+1, or 1 if QuorumSize is 1.
 	MinHolders int
@@ -24,8 +24,8 @@ func (s *OwnerSet) minHolders() int {
 	switch {
 	case s.MinHolders > 0:
 		return s.MinHolders
-	case s.Need > 1:
-		return s.N - s.Need + 1
+	case s.QuorumSize > 1:
+		return s.N - s.QuorumSize + 1
 	}
 	return 1
 }
@@ -90,10 +90,10 @@ func (s ownerSets) containing(replica int) (mask setMask) {
 	return mask
 }
 
-// needs returns the quorum size of each set.
-func (s ownerSets) needs() (need setCounts) {
+// quorumSizes returns the quorum size of each set.
+func (s ownerSets) quorumSizes() (need setCounts) {
 	for i := range s {
-		need[i] = int8(s[i].Need)
+		need[i] = int8(s[i].QuorumSize)
 	}
 	return need
 }
@@ -109,16 +109,16 @@ func (s ownerSets) unsatisfied(have, need setCounts) (mask setMask) {
 }
 
 // satisfied reports whether every set has its quorum.
-func (s ownerSets) satisfied(have setCounts) bool { return s.unsatisfied(have, s.needs()) == 0 }
+func (s ownerSets) satisfied(have setCounts) bool { return s.unsatisfied(have, s.quorumSizes()) == 0 }
 
 // numContaining returns how many sets in mask contain the replica.
 func (s ownerSets) numContaining(mask setMask, replica int) int {
 	return bits.OnesCount16(uint16(mask & s.containing(replica)))
 }
 
-// worst returns the index and count of the set that is farthest from its quorum. It prefers a set
+// farthestFromQuorum returns the index and count of the set that is farthest from its quorum. It prefers a set
 // that can no longer reach its quorum, then the set that lacks the most replies, then the first.
-func (s ownerSets) worst(count func(set int) Count) (set int, worst Count) {
+func (s ownerSets) farthestFromQuorum(count func(set int) Count) (set int, worst Count) {
 	worst = count(0)
 	for i := 1; i < len(s); i++ {
 		other := count(i)

@@ -25,15 +25,15 @@ type PutPlan struct {
 	Datacenters []int
 }
 
-// Refusal reports whether the put must be rejected without writing anything. It is rejected if some
+// ShouldReject reports whether the put must be rejected without writing anything. It is rejected if some
 // owner set has Live < Required, where Live counts the owners that are up and, unless the quorum is
 // strict, one fallback per owner that is down. It is also rejected if the coordinator's own copy
 // would not count, because it is a fallback and the quorum is strict or no owner is down. In the
 // second case, an owner should coordinate instead.
-func (p PutPlan) Refusal() (Count, bool) { return NewPut(p).Refusal() }
+func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() }
 
-// Refusal is like PutPlan.ShouldReject. It is valid only before any event is reported.
-func (p *Put) Refusal() (Count, bool) {
+// ShouldReject is like PutPlan.ShouldReject. It is valid only before any event is reported.
+func (p *Put) ShouldReject() (Count, bool) {
 	count := p.Count()
 	return count, count.Live < count.Required || !p.isInFlight(p.self)
 }
@@ -65,32 +65,32 @@ type Send struct {
 
 // Put is the state machine of one quorum write.
 type Put struct {
-	sets        ownerSets
-	numOwners   int
-	copies      []putCopy // per replica
-	self        int
-	datacenters []int // PutPlan.Datacenters
-	fallbacks   []int // unused fallbacks, in order of preference
-	start       []Send
+	sets         ownerSets
+	numOwners    int
+	copies       []replicaWrite // per replica
+	self         int
+	datacenters  []int // PutPlan.Datacenters
+	fallbacks    []int // unused fallbacks, in order of preference
+	initialSends []Send
 }
 
-// putCopy is the state of the write to one replica.
-type putCopy struct {
-	status copyStatus
+// replicaWrite is the state of the write to one replica.
+type replicaWrite struct {
+	status writeStatus
 	owner  int // index of the replica itself, or of the owner that it substitutes for
 	// replaced reports that a fallback was already requested for this copy, so that a copy that is
 	// slow and then fails does not use two fallbacks.
 	replaced bool
 }
 
-// copyStatus is the progress of a write to one replica.
-type copyStatus uint8
+// writeStatus is the progress of a write to one replica.
+type writeStatus uint8
 
 const (
-	unused copyStatus = iota
-	awaited
-	acked
-	failed
+	writeNotSent writeStatus = iota
+	writeInFlight
+	writeAcked
+	writeFailed
 )
 
 // NewPut returns the state machine for a plan. The put must not start if ShouldReject returns true.
@@ -98,17 +98,17 @@ func NewPut(plan PutPlan) *Put {
 	owners := max(0, min(plan.N, len(plan.Up)))
 	p := &Put{
 		numOwners: owners, self: plan.Self, datacenters: plan.Datacenters,
-		copies: make([]putCopy, len(plan.Up)), fallbacks: plan.fallbacks(owners),
-		start: make([]Send, 0, owners),
+		copies: make([]replicaWrite, len(plan.Up)), fallbacks: plan.fallbacks(owners),
+		initialSends: make([]Send, 0, owners),
 	}
-	p.sets = newOwnerSets(plan.OwnerSets, OwnerSet{N: plan.N, Need: plan.W, Replicas: firstNReplicas(owners)})
+	p.sets = newOwnerSets(plan.OwnerSets, OwnerSet{N: plan.N, QuorumSize: plan.W, Replicas: firstNReplicas(owners)})
 	for owner := range owners {
 		if plan.Up[owner] || owner == plan.Self {
-			p.start = append(p.start, p.send(owner, owner))
+			p.initialSends = append(p.initialSends, p.send(owner, owner))
 		}
 	}
 	for owner := p.nextUncoveredOwner(); owner >= 0 && len(p.fallbacks) > 0; owner = p.nextUncoveredOwner() {
-		p.start = append(p.start, p.assignFallback(owner)...)
+		p.initialSends = append(p.initialSends, p.assignFallback(owner)...)
 	}
 	return p
 }
@@ -119,14 +119,14 @@ func NewPut(plan PutPlan) *Put {
 func (p *Put) nextUncoveredOwner() int {
 	var live setCounts
 	for owner := range p.numOwners {
-		if p.has(owner, awaited) {
+		if p.ownerHasStatus(owner, writeInFlight) {
 			p.sets.add(&live, owner)
 		}
 	}
-	unsatisfied := p.sets.unsatisfied(live, p.sets.needs())
+	unsatisfied := p.sets.unsatisfied(live, p.sets.quorumSizes())
 	best, bestScore := -1, -1
 	for owner := range p.numOwners {
-		if score := p.sets.numContaining(unsatisfied, owner); score > bestScore && !p.has(owner, awaited) {
+		if score := p.sets.numContaining(unsatisfied, owner); score > bestScore && !p.ownerHasStatus(owner, writeInFlight) {
 			best, bestScore = owner, score
 		}
 	}
@@ -136,33 +136,33 @@ func (p *Put) nextUncoveredOwner() int {
 // Start returns the initial sends: one to every owner that is up, because Dynamo writes to N and
 // waits for W, and, unless the quorum is strict, one to a fallback for each other owner. The
 // coordinator's own copy is included. The caller must not modify the result.
-func (p *Put) Start() []Send { return p.start }
+func (p *Put) Start() []Send { return p.initialSends }
 
 // Ack reports that a replica holds the state with the requested durability. It always returns nil;
 // the result exists so that the caller can treat all events alike. Only a replica's first answer
 // counts: Ack, MarkFailed and MarkSlow ignore replicas with no write in flight.
 func (p *Put) Ack(replica int) []Send {
 	if p.isInFlight(replica) {
-		p.copies[replica].status = acked
+		p.copies[replica].status = writeAcked
 	}
 	return nil
 }
 
-// Fail reports that a write failed or was abandoned. The next fallback substitutes for the same
+// MarkFailed reports that a write failed or was abandoned. The next fallback substitutes for the same
 // owner, even after the verdict, so that an acknowledged write ends up on N nodes.
-func (p *Put) Fail(replica int) []Send {
+func (p *Put) MarkFailed(replica int) []Send {
 	if !p.isInFlight(replica) {
 		return nil
 	}
-	p.copies[replica].status = failed
+	p.copies[replica].status = writeFailed
 	return p.replace(replica)
 }
 
-// Slow reports that a write is overdue; it may still be acknowledged. The next fallback substitutes
+// MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback substitutes
 // for the same owner, and the first acknowledgment of the two counts. After the put has succeeded,
 // MarkSlow uses no further fallback, because most slow writes complete.
-func (p *Put) Slow(replica int) []Send {
-	if !p.isInFlight(replica) || p.Verdict() == Won {
+func (p *Put) MarkSlow(replica int) []Send {
+	if !p.isInFlight(replica) || p.Verdict() == PutSucceeded {
 		return nil
 	}
 	return p.replace(replica)
@@ -171,7 +171,7 @@ func (p *Put) Slow(replica int) []Send {
 // replace assigns a fallback to the owner whose copy on the replica is slow or has failed.
 func (p *Put) replace(replica int) []Send {
 	c := &p.copies[replica]
-	if c.replaced || p.has(c.owner, acked) {
+	if c.replaced || p.ownerHasStatus(c.owner, writeAcked) {
 		return nil
 	}
 	c.replaced = true
@@ -211,17 +211,17 @@ func PickFallback(remaining, datacenters []int, owner int) (at int) {
 }
 
 func (p *Put) send(replica, owner int) Send {
-	p.copies[replica] = putCopy{status: awaited, owner: owner}
+	p.copies[replica] = replicaWrite{status: writeInFlight, owner: owner}
 	return Send{Replica: replica, Owner: owner}
 }
 
 func (p *Put) isInFlight(replica int) bool {
-	return replica >= 0 && replica < len(p.copies) && p.copies[replica].status == awaited
+	return replica >= 0 && replica < len(p.copies) && p.copies[replica].status == writeInFlight
 }
 
-// has reports whether the write to the owner, or to any of its fallbacks, has the given status.
-func (p *Put) has(owner int, status copyStatus) bool {
-	return slices.ContainsFunc(p.copies, func(c putCopy) bool { return c.status == status && c.owner == owner })
+// ownerHasStatus reports whether the write to the owner, or to any of its fallbacks, has the given status.
+func (p *Put) ownerHasStatus(owner int, status writeStatus) bool {
+	return slices.ContainsFunc(p.copies, func(c replicaWrite) bool { return c.status == status && c.owner == owner })
 }
 
 // Verdict returns the current verdict. PutSucceeded and PutFailed are final, because
@@ -229,11 +229,11 @@ func (p *Put) has(owner int, status copyStatus) bool {
 func (p *Put) Verdict() Verdict {
 	switch count := p.Count(); {
 	case count.Received >= count.Required:
-		return Won
+		return PutSucceeded
 	case count.Live < count.Required:
-		return Lost
+		return PutFailed
 	default:
-		return Pending
+		return PutPending
 	}
 }
 
@@ -242,31 +242,31 @@ func (p *Put) Verdict() Verdict {
 // acknowledges. With several owner sets, Count describes the one farthest from its W: a set that
 // cannot reach W, then the set that lacks the most acknowledgments, then the first.
 func (p *Put) Count() Count {
-	_, count := p.sets.worst(p.CountOn)
+	_, count := p.sets.farthestFromQuorum(p.CountForSet)
 	return count
 }
 
 // WorstSet returns the index of the owner set that Count describes.
 func (p *Put) WorstSet() int {
-	set, _ := p.sets.worst(p.CountOn)
+	set, _ := p.sets.farthestFromQuorum(p.CountForSet)
 	return set
 }
 
-// CountOn returns the progress of one owner set. A fallback counts in the sets of its owner.
-func (p *Put) CountOn(set int) Count {
+// CountForSet returns the progress of one owner set. A fallback counts in the sets of its owner.
+func (p *Put) CountForSet(set int) Count {
 	s := &p.sets[set]
-	count := Count{Required: s.Need}
+	count := Count{Required: s.QuorumSize}
 	for owner := range p.numOwners {
 		if !s.Replicas.Has(owner) {
 			continue
 		}
 		switch {
-		case p.copies[owner].status == acked:
+		case p.copies[owner].status == writeAcked:
 			count.Received++
-		case p.has(owner, acked):
+		case p.ownerHasStatus(owner, writeAcked):
 			count.Received++
 			count.Fallbacks++
-		case p.has(owner, awaited):
+		case p.ownerHasStatus(owner, writeInFlight):
 			count.Live++
 		}
 	}
@@ -279,7 +279,7 @@ func (p *Put) CountOn(set int) Count {
 func (p *Put) HintTargets() []int {
 	var targets []int
 	for owner := range p.numOwners {
-		if !p.has(owner, acked) {
+		if !p.ownerHasStatus(owner, writeAcked) {
 			targets = append(targets, owner)
 		}
 	}

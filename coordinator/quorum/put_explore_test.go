@@ -69,7 +69,7 @@ func putPlans(n, places, mask int) []PutPlan {
 func explorePut(t *testing.T, plan PutPlan) int {
 	t.Helper()
 	checkSelf(t, plan)
-	count, refused := plan.Refusal()
+	count, refused := plan.ShouldReject()
 	if want, wantRefused := specRefusal(plan); count != want || refused != wantRefused {
 		t.Fatalf("%+v: refusal %+v, %v, want %+v, %v", plan, count, refused, want, wantRefused)
 	}
@@ -136,7 +136,7 @@ func keyOf(p *Put, h putHistory) putKey {
 	k := putKey{spares: len(p.fallbacks)}
 	for i, c := range p.copies {
 		k.machine[i] = uint16(c.status)<<8 | uint16(c.owner)<<1
-		if c.replaced && c.status == awaited {
+		if c.replaced && c.status == writeInFlight {
 			k.machine[i] |= 1
 		}
 	}
@@ -173,7 +173,7 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 		return winnable
 	}
 	e.check(p, h)
-	winnable := p.Verdict() == Won
+	winnable := p.Verdict() == PutSucceeded
 	for place := range e.plan.Up {
 		for _, kind := range []eventKind{ack, fail, slow} {
 			ev := putEvent{kind: kind, place: place}
@@ -185,7 +185,7 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 			}
 		}
 	}
-	if lost := p.Verdict() == Lost; lost == winnable {
+	if lost := p.Verdict() == PutFailed; lost == winnable {
 		e.t.Fatalf("%v: verdict %v, but can it still be won: %v", h, p.Verdict(), winnable)
 	}
 	e.seen[key] = winnable
@@ -203,7 +203,7 @@ func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
 			e.t.Fatalf("%v: %v %d: %+v is no proper stand-in", h, ev.kind, ev.place, s)
 		}
 	}
-	if before := p.Verdict(); before != Pending && next.Verdict() != before {
+	if before := p.Verdict(); before != PutPending && next.Verdict() != before {
 		e.t.Fatalf("%v: %v %d turned %v into %v", h, ev.kind, ev.place, before, next.Verdict())
 	}
 	return e.visit(next, h.and(ev, sends))
@@ -214,9 +214,9 @@ func apply(p *Put, ev putEvent) []Send {
 	case ack:
 		return p.Ack(ev.place)
 	case fail:
-		return p.Fail(ev.place)
+		return p.MarkFailed(ev.place)
 	default:
-		return p.Slow(ev.place)
+		return p.MarkSlow(ev.place)
 	}
 }
 
@@ -296,9 +296,9 @@ func (h putHistory) spec() (count Count, verdict Verdict, owed []int) {
 	}
 	count, owed = h.specOf(h.plan.W, firstNReplicas(h.plan.N))
 	if count.Received >= count.Required {
-		verdict = Won
+		verdict = PutSucceeded
 	} else if count.Live < count.Required {
-		verdict = Lost
+		verdict = PutFailed
 	}
 	return count, verdict, owed
 }
@@ -362,7 +362,7 @@ func (h putHistory) specSends(ev putEvent) []Send {
 	again := slices.ContainsFunc(h.events, func(was putEvent) bool {
 		return was.place == ev.place && was.kind != start && len(was.sends) > 0
 	})
-	if again || !slices.Contains(owed, owner) || ev.kind == slow && verdict == Won {
+	if again || !slices.Contains(owed, owner) || ev.kind == slow && verdict == PutSucceeded {
 		return nil
 	}
 	if free := h.free(); len(free) > 0 {

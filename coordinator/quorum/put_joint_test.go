@@ -19,8 +19,8 @@ func (m move) sides(needBase, needNext int) []OwnerSet {
 	both := firstNReplicas(m.both)
 	base := firstNReplicas(m.both + m.base)
 	return []OwnerSet{
-		{N: m.both + m.base, Need: needBase, Replicas: base},
-		{N: m.both + m.next, Need: needNext, Replicas: both | firstNReplicas(m.owners())&^base},
+		{N: m.both + m.base, QuorumSize: needBase, Replicas: base},
+		{N: m.both + m.next, QuorumSize: needNext, Replicas: both | firstNReplicas(m.owners())&^base},
 	}
 }
 
@@ -90,14 +90,14 @@ func (m move) plans(fallbacks, mask int) []PutPlan {
 
 // specJoint: won when W owners of each side have been acknowledged for, lost when that can't come about on one of them.
 func (h putHistory) specJoint() (Count, Verdict, []int) {
-	base, _ := h.specOf(h.plan.OwnerSets[0].Need, h.plan.OwnerSets[0].Replicas)
-	next, _ := h.specOf(h.plan.OwnerSets[1].Need, h.plan.OwnerSets[1].Replicas)
+	base, _ := h.specOf(h.plan.OwnerSets[0].QuorumSize, h.plan.OwnerSets[0].Replicas)
+	next, _ := h.specOf(h.plan.OwnerSets[1].QuorumSize, h.plan.OwnerSets[1].Replicas)
 	_, owed := h.specOf(0, firstNReplicas(h.plan.N))
-	verdict := Pending
+	verdict := PutPending
 	if base.Received >= base.Required && next.Received >= next.Required {
-		verdict = Won
+		verdict = PutSucceeded
 	} else if base.Live < base.Required || next.Live < next.Required {
-		verdict = Lost
+		verdict = PutFailed
 	}
 	return specFarthest(base, next), verdict, owed
 }
@@ -145,7 +145,7 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 
 // enoughOf tells whether a set of owners holds the quorum of each side.
 func enoughOf(sides []OwnerSet, set ReplicaSet) bool {
-	return !slices.ContainsFunc(sides, func(s OwnerSet) bool { return bits.OnesCount64(uint64(set&s.Replicas)) < s.Need })
+	return !slices.ContainsFunc(sides, func(s OwnerSet) bool { return bits.OnesCount64(uint64(set&s.Replicas)) < s.QuorumSize })
 }
 
 // checkJointStart: all owners that are up, and as many stand-ins as there can be, each for another owner that is down.
@@ -193,12 +193,12 @@ func TestPutJointRandom(t *testing.T) {
 			plan.Up[i] = rng.IntN(5) > 0
 		}
 		plan.Up[0] = true
-		if _, refused := plan.Refusal(); refused != second(specRefusal(plan)) {
+		if _, refused := plan.ShouldReject(); refused != second(specRefusal(plan)) {
 			t.Fatalf("%+v: refused %v", plan, refused)
 		} else if refused {
 			continue
 		}
-		if walkPut(t, rng, plan) == Won {
+		if walkPut(t, rng, plan) == PutSucceeded {
 			won++
 		}
 	}
@@ -250,7 +250,7 @@ func TestFallbackGoesToUnsatisfiedSet(t *testing.T) {
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{2, 2}, Send{5, 3})
 	p.Ack(0)
 	p.Ack(2)
-	wantPut(t, p, Pending, Count{Required: 2, Received: 1, Live: 2}, 1, 3, 4)
+	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 2}, 1, 3, 4)
 	p.Ack(5)
-	wantPut(t, p, Won, Count{Required: 2, Received: 2, Live: 2}, 1, 4)
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 2}, 1, 4)
 }

@@ -33,15 +33,15 @@ func wantPut(t *testing.T, p *Put, verdict Verdict, count Count, owed ...int) {
 func TestPutWritesToAllOwnersAndWaitsForW(t *testing.T) {
 	p := NewPut(plan(2, false, 1))
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{1, 1}, Send{2, 2})
-	wantPut(t, p, Pending, Count{Required: 2, Live: 3}, 0, 1, 2)
+	wantPut(t, p, PutPending, Count{Required: 2, Live: 3}, 0, 1, 2)
 	p.Ack(1)
-	wantPut(t, p, Pending, Count{Required: 2, Received: 1, Live: 3}, 0, 2)
+	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 3}, 0, 2)
 	p.Ack(2)
-	wantPut(t, p, Won, Count{Required: 2, Received: 2, Live: 3}, 0)
-	wantSends(t, "a late owner of a put that has won", p.Slow(0))
-	wantSends(t, "a lost owner of a put that has won", p.Fail(0), Send{3, 0})
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3}, 0)
+	wantSends(t, "a late owner of a put that has won", p.MarkSlow(0))
+	wantSends(t, "a lost owner of a put that has won", p.MarkFailed(0), Send{3, 0})
 	p.Ack(3)
-	wantPut(t, p, Won, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 1})
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 3, Live: 3, Fallbacks: 1})
 }
 
 func TestSloppyPutSkipsDownOwners(t *testing.T) {
@@ -49,32 +49,32 @@ func TestSloppyPutSkipsDownOwners(t *testing.T) {
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{4, 1}, Send{5, 2})
 	p.Ack(0)
 	p.Ack(5)
-	wantPut(t, p, Won, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 1)
-	wantSends(t, "a lost stand-in when no fallback is left", p.Fail(4))
-	wantPut(t, p, Won, Count{Required: 2, Received: 2, Live: 2, Fallbacks: 1}, 1)
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 1)
+	wantSends(t, "a lost stand-in when no fallback is left", p.MarkFailed(4))
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 2, Fallbacks: 1}, 1)
 }
 
 func TestOwnerAndFallbackCountOnce(t *testing.T) {
 	p := NewPut(plan(2, false, 0))
 	p.Start()
-	wantSends(t, "a late owner", p.Slow(1), Send{3, 1})
-	wantSends(t, "its failure, replaced already", p.Fail(1))
-	wantSends(t, "a late stand-in", p.Slow(3), Send{4, 1})
+	wantSends(t, "a late owner", p.MarkSlow(1), Send{3, 1})
+	wantSends(t, "its failure, replaced already", p.MarkFailed(1))
+	wantSends(t, "a late stand-in", p.MarkSlow(3), Send{4, 1})
 	p.Ack(3)
 	p.Ack(4)
-	wantPut(t, p, Pending, Count{Required: 2, Received: 1, Live: 3, Fallbacks: 1}, 0, 2)
+	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 3, Fallbacks: 1}, 0, 2)
 	p.Ack(0)
-	wantPut(t, p, Won, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 2)
+	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 3, Fallbacks: 1}, 2)
 }
 
 func TestSlowOwnerAndFallbackCountOnce(t *testing.T) {
 	p := NewPut(plan(3, false, 0))
 	p.Start()
-	wantSends(t, "a late owner", p.Slow(1), Send{3, 1})
+	wantSends(t, "a late owner", p.MarkSlow(1), Send{3, 1})
 	p.Ack(0)
 	p.Ack(3)
 	p.Ack(1)
-	wantPut(t, p, Pending, Count{Required: 3, Received: 2, Live: 3}, 2)
+	wantPut(t, p, PutPending, Count{Required: 3, Received: 2, Live: 3}, 2)
 }
 
 func TestCoordinatorThatIsAFallbackStandsForTheFirstOwnerThatIsDown(t *testing.T) {
@@ -86,12 +86,12 @@ func TestStrictPutTakesNoFallback(t *testing.T) {
 	p := NewPut(plan(2, true, 0, 2))
 	wantSends(t, "start", p.Start(), Send{0, 0}, Send{1, 1})
 	p.Ack(0)
-	wantSends(t, "a late owner", p.Slow(1))
-	wantPut(t, p, Pending, Count{Required: 2, Received: 1, Live: 2}, 1, 2)
-	wantSends(t, "a lost owner", p.Fail(1))
-	wantPut(t, p, Lost, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
+	wantSends(t, "a late owner", p.MarkSlow(1))
+	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 2}, 1, 2)
+	wantSends(t, "a lost owner", p.MarkFailed(1))
+	wantPut(t, p, PutFailed, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
 	p.Ack(1)
-	wantPut(t, p, Lost, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
+	wantPut(t, p, PutFailed, Count{Required: 2, Received: 1, Live: 1}, 1, 2)
 }
 
 func TestPutRefusal(t *testing.T) {
@@ -115,7 +115,7 @@ func TestPutRefusal(t *testing.T) {
 		{"no place of its own", plan(1, false, -1), 3, true},
 		{"no place at all", PutPlan{N: 3, W: 1, Self: 3}, 0, true},
 	} {
-		count, refused := c.plan.Refusal()
+		count, refused := c.plan.ShouldReject()
 		if want := (Count{Required: c.plan.W, Live: c.live}); count != want || refused != c.refused {
 			t.Errorf("%s: %+v, refused %v; want %+v, %v", c.name, count, refused, want, c.refused)
 		}
@@ -124,9 +124,9 @@ func TestPutRefusal(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
-		{Pending.String(), "pending"}, {Won.String(), "won"}, {Lost.String(), "lost"}, {Verdict(9).String(), "invalid"},
+		{PutPending.String(), "pending"}, {PutSucceeded.String(), "won"}, {PutFailed.String(), "lost"}, {Verdict(9).String(), "invalid"},
 		{ReadPending.String(), "pending"}, {Agreed.String(), "agreed"}, {Conflict.String(), "conflict"},
-		{Stable.String(), "stable"}, {ReadLost.String(), "lost"},
+		{WrittenBack.String(), "stable"}, {ReadFailed.String(), "lost"},
 		{ReadFull.String(), "read"}, {ReadDigest.String(), "digest"}, {WriteBack.String(), "write-back"},
 	} {
 		if c.got != c.want {
@@ -147,7 +147,7 @@ func TestFallbacksPreferOwnerDatacenter(t *testing.T) {
 	wantSends(t, "with two down", NewPut(of(1, 0, 2)).Start(), Send{1, 1}, Send{5, 0}, Send{3, 2})
 	wantSends(t, "a fallback far away", NewPut(of(4, 0, 1)).Start(), Send{2, 2}, Send{4, 0}, Send{3, 1})
 	p := NewPut(of(1))
-	wantSends(t, "a failure", p.Fail(0), Send{5, 0})
-	wantSends(t, "another one", p.Fail(2), Send{3, 2})
-	wantSends(t, "a third one", p.Fail(5), Send{4, 0})
+	wantSends(t, "a failure", p.MarkFailed(0), Send{5, 0})
+	wantSends(t, "another one", p.MarkFailed(2), Send{3, 2})
+	wantSends(t, "a third one", p.MarkFailed(5), Send{4, 0})
 }

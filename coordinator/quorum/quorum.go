@@ -19,19 +19,19 @@ package quorum
 type Verdict uint8
 
 const (
-	// Pending means that the writes in flight can still decide the put either way.
-	Pending Verdict = iota
-	// Won means that W distinct owners of each set, or their fallbacks, have acknowledged.
-	Won
-	// Lost means that the put can no longer reach W.
-	Lost
+	// PutPending means that the writes in flight can still decide the put either way.
+	PutPending Verdict = iota
+	// PutSucceeded means that W distinct owners of each set, or their fallbacks, have acknowledged.
+	PutSucceeded
+	// PutFailed means that the put can no longer reach W.
+	PutFailed
 )
 
 // String returns the name of the verdict.
 func (v Verdict) String() string { return enumName(v, "pending", "won", "lost") }
 
-// GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadLost, and
-// from Conflict, after Get.StartWriteBack, to WrittenBack or ReadLost. It never moves back.
+// GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadFailed, and
+// from Conflict, after Get.StartWriteBack, to WrittenBack or ReadFailed. It never moves back.
 type GetVerdict uint8
 
 const (
@@ -45,12 +45,12 @@ const (
 	// states are available. The caller must merge the states, call Get.StartWriteBack and wait for
 	// WrittenBack.
 	Conflict
-	// Stable means that enough replicas hold the merged state that no later quorum read can miss
+	// WrittenBack means that enough replicas hold the merged state that no later quorum read can miss
 	// it. The caller can reply.
-	Stable
-	// ReadLost means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
+	WrittenBack
+	// ReadFailed means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
 	// the merged state.
-	ReadLost
+	ReadFailed
 )
 
 // String returns the name of the verdict.

@@ -63,7 +63,7 @@ func (w *moveWorld) play() int {
 			w.put(write, w.move.sides(w.w[0], w.w[1]))
 		}
 		if w.rng.IntN(2) == 0 {
-			w.get(GetPlan{Candidates: w.move.owners(), Owners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])})
+			w.get(GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])})
 		}
 	}
 	if w.rng.IntN(2) == 0 {
@@ -77,7 +77,7 @@ func (w *moveWorld) play() int {
 
 // alone is a read of one side. Its machine knows one owner set whose places are the side's, whatever the numbers are.
 func (w *moveWorld) alone(side int) GetPlan {
-	return GetPlan{Candidates: w.move.owners(), Owners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
+	return GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
 }
 
 // pull: W owners of the next layout each take what N-W+1 owners of the old one have.
@@ -115,13 +115,13 @@ func (w *moveWorld) put(write int, sides []OwnerSet) {
 	for _, s := range sends {
 		switch w.rng.IntN(w.failing) {
 		case 0:
-			p.Fail(s.Replica)
+			p.MarkFailed(s.Replica)
 		case 1: // lost, or not there yet
 		default:
 			w.holds[s.Replica] = w.holds[s.Replica].With(write)
 			p.Ack(s.Replica)
 		}
-		if p.Verdict() == Won {
+		if p.Verdict() == PutSucceeded {
 			w.promised = w.promised.With(write)
 			w.done++
 			return
@@ -133,18 +133,18 @@ func (w *moveWorld) put(write int, sides []OwnerSet) {
 func (w *moveWorld) get(plan GetPlan) {
 	g := NewGet(plan)
 	todo := g.Start()
-	states := make([]ReplicaSet, plan.Candidates)
-	full := make([]bool, plan.Candidates)
+	states := make([]ReplicaSet, plan.NumCandidates)
+	full := make([]bool, plan.NumCandidates)
 	for {
 		switch g.Verdict() {
-		case ReadLost:
+		case ReadFailed:
 			return
 		case Conflict:
-			if !g.Joined() {
-				todo = append(todo, g.Join(digestOf(w.result(g, states, full)))...)
+			if !g.WriteBackStarted() {
+				todo = append(todo, g.StartWriteBack(digestOf(w.result(g, states, full)))...)
 				continue
 			}
-		case Agreed, Stable:
+		case Agreed, WrittenBack:
 			if result := w.result(g, states, full); w.promised&^result != 0 {
 				w.t.Fatalf("seed %d, move %v, R %v, W %v: read %b, promised %b; held %b", w.seed, w.move, w.r, w.w, result, w.promised, w.holds)
 			} else {
@@ -159,17 +159,17 @@ func (w *moveWorld) get(plan GetPlan) {
 		fails := w.rng.IntN(w.failing) == 0
 		switch {
 		case a.Kind == WriteBack && fails:
-			todo = append(todo, g.WriteFailed(a.Replica)...)
+			todo = append(todo, g.MarkWriteBackFailed(a.Replica)...)
 		case a.Kind == WriteBack:
 			w.holds[a.Replica] |= w.result(g, states, full)
-			todo = append(todo, g.Wrote(a.Replica)...)
+			todo = append(todo, g.MarkWriteBackAcked(a.Replica)...)
 		case fails:
-			todo = append(todo, g.Fail(a.Replica)...)
+			todo = append(todo, g.MarkReadFailed(a.Replica)...)
 		default:
 			if a.Kind == ReadFull && g.Verdict() == ReadPending {
 				states[a.Replica], full[a.Replica] = w.holds[a.Replica], true
 			}
-			todo = append(todo, g.Replied(a.Replica, a.Kind == ReadFull, digestOf(w.holds[a.Replica]))...)
+			todo = append(todo, g.RecordReply(a.Replica, a.Kind == ReadFull, digestOf(w.holds[a.Replica]))...)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (w *moveWorld) get(plan GetPlan) {
 // result is the join of the states that count, as the shell makes it.
 func (w *moveWorld) result(g *Get, states []ReplicaSet, full []bool) (join ReplicaSet) {
 	for place, ok := range full {
-		if ok && (g.Joined() || g.Counts(place)) {
+		if ok && (g.WriteBackStarted() || g.IsPartOfResult(place)) {
 			join |= states[place]
 		}
 	}

@@ -92,9 +92,9 @@ func (a *Archiver) setAccessProblem(err error) {
 // that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the last
 // call. A node marks each state of its permissions only once, because the archive can hold changes
 // that the node never receives.
-func (ac *accessCopier) markOutdated(ctx context.Context, marked *uint64) error {
-	local, err := ac.o.Access.Copy()
-	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *marked ||
+func (ac *accessCopier) markOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
+	local, err := ac.o.Access.ArchiveCopy()
+	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
 		!ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return err
 	}
@@ -106,7 +106,7 @@ func (ac *accessCopier) markOutdated(ctx context.Context, marked *uint64) error 
 			return err
 		}
 	}
-	*marked = local.Fingerprint()
+	*lastMarkedFingerprint = local.Fingerprint()
 	return nil
 }
 
@@ -120,7 +120,7 @@ var errSameSecond = errors.New("an access copy was written in this second")
 // users writes nothing.
 func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	name := archive.AccessName{At: ac.o.Clock.Current().Boundary()}
-	local, err := ac.o.Access.Copy()
+	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 {
 		return err
 	}
@@ -130,13 +130,13 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	copies, err := listAccess(ctx, st.Sub(Folder(ac.o.State.Snapshot().ClusterID)), key)
+	copies, err := listAccessCopies(ctx, st.Sub(ClusterFolder(ac.o.State.Snapshot().ClusterID)), key)
 	if err != nil {
 		return err
 	}
 	if last := len(copies.names) - 1; last >= 0 {
 		newest, err := copies.read(ctx, last)
-		if err != nil && !isLost(err) {
+		if err != nil && !isMissingOrDamaged(err) {
 			return err
 		}
 		if local, err = local.Merge(newest); err != nil {
@@ -179,9 +179,9 @@ type accessCopies struct {
 	names archive.AccessCopies
 }
 
-// listAccess lists the access copies in a cluster's folder. The result also includes recorded, the
+// listAccessCopies lists the access copies in a cluster's folder. The result also includes recorded, the
 // names that the cluster metadata refers to, whether or not these objects exist.
-func listAccess(ctx context.Context, st *store.Store, key archive.Key, recorded ...string) (*accessCopies, error) {
+func listAccessCopies(ctx context.Context, st *store.Store, key archive.Key, recorded ...string) (*accessCopies, error) {
 	names := recorded
 	for entry, err := range st.List(ctx, archive.AccessPrefix, "") {
 		if err != nil {
@@ -193,24 +193,24 @@ func listAccess(ctx context.Context, st *store.Store, key archive.Key, recorded 
 }
 
 // read fetches and decodes the copy at index i of names.
-func (c *accessCopies) read(ctx context.Context, i int) (auth.Copy, error) {
+func (c *accessCopies) read(ctx context.Context, i int) (auth.ArchiveCopy, error) {
 	name := c.names[i].String()
 	o, err := history.Open(ctx, c.store, c.key, name)
 	if err != nil {
-		return auth.Copy{}, err
+		return auth.ArchiveCopy{}, err
 	}
 	contents, err := o.ReadAccess()
 	if err != nil {
-		return auth.Copy{}, err
+		return auth.ArchiveCopy{}, err
 	}
-	decoded, err := auth.DecodeCopy(contents)
+	decoded, err := auth.DecodeArchiveCopy(contents)
 	if err != nil {
-		return auth.Copy{}, &archive.DamagedError{Name: name, Err: err}
+		return auth.ArchiveCopy{}, &archive.DamagedError{Name: name, Err: err}
 	}
 	return decoded, nil
 }
 
-// isLost reports whether an object is missing or damaged, as opposed to unreachable.
-func isLost(err error) bool {
+// isMissingOrDamaged reports whether an object is missing or damaged, as opposed to unreachable.
+func isMissingOrDamaged(err error) bool {
 	return errors.Is(err, store.ErrNotFound) || errors.As(err, new(*archive.DamagedError))
 }

@@ -37,13 +37,13 @@ type Archiver struct {
 	mu               sync.Mutex
 	started          bool
 	spool            *spool.Spool
-	ledger           *ledger
+	ledger           *progressLedger
 	lastObjectNumber uint64   // number of the last log object
 	packs            struct { // accessed only by upload
 		spool *spool.Spool
 		spool.Packs
 	}
-	pending       *batch // the batch that is being uploaded, or whose upload has failed
+	inFlightBatch *logBatch // the batch that is being uploaded, or whose upload has failed
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
 	// overflowEnd is the end of the last period in which segments were discarded because the spool
@@ -51,14 +51,14 @@ type Archiver struct {
 	// overflow.go.
 	overflowEnd causal.HLC
 	// To take over a server process that has ended is to archive the writes that this node received
-	// from it. coverRequests maps each process that this node has yet to take over to the time
+	// from it. takeoverRequests maps each process that this node has yet to take over to the time
 	// after which its writes must be archived. takeovers lists the takeovers that have started.
-	coverRequests   map[uint64]causal.HLC
-	covers          []coverage
-	needsStateSave  bool             // a process presumed dead is alive; see saveStateIfDirty
-	lastPeerRecheck time.Time        // when a peer last reported the failure of a member that is alive here
-	lastUpload      time.Time        // when a log object was last uploaded
-	problems        map[string]error // current errors, keyed by a description of the failing activity
+	takeoverRequests    map[uint64]causal.HLC
+	takeovers           []takeover
+	needsStateSave      bool             // a process presumed dead is alive; see saveStateIfDirty
+	lastPeerRecheckTime time.Time        // when a peer last reported the failure of a member that is alive here
+	lastUploadTime      time.Time        // when a log object was last uploaded
+	problems            map[string]error // current errors, keyed by a description of the failing activity
 
 	// These wake-up channels have capacity 1. spooledCh wakes uploadLoop after a tick. tickCh
 	// triggers an early tick when a peer fails or its report may advance the frontier. reportCh
@@ -76,7 +76,7 @@ type Archiver struct {
 func newArchiver(o *Options, conn *connection, u *Uploader, peers *peerReports, restores *restoreTable) *Archiver {
 	return &Archiver{
 		o: o, conn: conn, uploader: u, peers: peers, restores: restores,
-		ledger: newLedger(o.Self, o.Store.Process()), coverRequests: make(map[uint64]causal.HLC),
+		ledger: newProgressLedger(o.Self, o.Store.ProcessID()), takeoverRequests: make(map[uint64]causal.HLC),
 		problems:  map[string]error{problemUnreachable: errNotAttempted},
 		spooledCh: make(chan struct{}, 1), tickCh: make(chan struct{}, 1), reportCh: make(chan struct{}, 1),
 		packCh: make(chan packJob, 1), fullBackupCh: make(chan struct{}, 1),
@@ -109,10 +109,10 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l := newLedger(a.o.Self, a.o.Store.Process())
+	l := newProgressLedger(a.o.Self, a.o.Store.ProcessID())
 	from := archiveStartTime(snap, a.o.Self)
-	if l.archived = from; state != nil {
-		from = a.resume(l, state, s)
+	if l.archivedUntil = from; state != nil {
+		from = a.resumeFromSavedState(l, state, s)
 	}
 	// Observe fails if the wall clock was set far back. That is harmless, because the segment log
 	// does not end its first segment before from.
@@ -128,17 +128,17 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	return a.saveState(false, a.o.Store.SetMeta)
 }
 
-// resume loads the archiving progress that the previous server process saved into l, and returns
+// resumeFromSavedState loads the archiving progress that the previous server process saved into l, and returns
 // the end of the last segment that the process spooled.
-func (a *Archiver) resume(l *ledger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
-	l.archived, l.covered = causal.HLC(state.GetArchived()), state.GetCovered()
-	from := l.archived
+func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
+	l.archivedUntil, l.takenOver = causal.HLC(state.GetArchived()), state.GetCovered()
+	from := l.archivedUntil
 	if s.NumQuarantined() > 0 {
 		a.o.Log.Error(
 			"quarantined corrupt spool files; the changes that they contained will be read from the database instead",
 			"files", s.NumQuarantined())
 	} else {
-		for _, f := range s.Since(from) {
+		for _, f := range s.FilesSince(from) {
 			if f.Process == state.GetProcess() || f.Process == archive.OverflowProcess {
 				from = max(from, f.End)
 			}
@@ -146,24 +146,24 @@ func (a *Archiver) resume(l *ledger, state *pb.ArchiveMemory, s *spool.Spool) ca
 	}
 	// Ask peers to archive the previous process's writes even if they are all in the spool, because
 	// this disk may be lost before they are uploaded.
-	if !state.GetComplete() || from > l.archived || s.NumQuarantined() > 0 {
-		l.ended[state.GetProcess()] = &endedProcess{node: a.o.Self, archived: l.archived}
+	if !state.GetComplete() || from > l.archivedUntil || s.NumQuarantined() > 0 {
+		l.endedProcesses[state.GetProcess()] = &endedProcess{node: a.o.Self, archivedUntil: l.archivedUntil}
 	}
 	for _, e := range state.GetEnded() {
-		l.ended[e.GetProcess()] = &endedProcess{node: a.o.Self, archived: causal.HLC(e.GetArchived())}
+		l.endedProcesses[e.GetProcess()] = &endedProcess{node: a.o.Self, archivedUntil: causal.HLC(e.GetArchived())}
 	}
 	for _, t := range state.GetTold() {
 		if len(t.GetNodeId()) == len(ring.NodeID{}) {
-			l.members[ring.NodeID(t.GetNodeId())] = &member{
-				process: t.GetProcess(), archived: causal.HLC(t.GetArchived()), lastSeen: a.o.Now(),
+			l.members[ring.NodeID(t.GetNodeId())] = &memberProgress{
+				process: t.GetProcess(), archivedUntil: causal.HLC(t.GetArchived()), lastSeen: a.o.Now(),
 			}
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.conn.restoreIdentity(identity{string(state.GetArchiveId()), string(state.GetArchiveAddress())})
-	for _, process := range l.covered {
-		a.covers = append(a.covers, coverage{process: process})
+	a.conn.restoreIdentity(archiveIdentity{string(state.GetArchiveId()), string(state.GetArchiveAddress())})
+	for _, process := range l.takenOver {
+		a.takeovers = append(a.takeovers, takeover{process: process})
 	}
 	return from
 }
@@ -174,7 +174,7 @@ func archiveStartTime(snap *metadata.Snapshot, id ring.NodeID) causal.HLC {
 	from := snap.Archiving.From
 	for _, c := range snap.History {
 		if slices.Contains(c.Added, id) {
-			from = max(from, causal.HLC(c.At).Boundary())
+			from = max(from, causal.HLC(c.InstalledAt).Boundary())
 		}
 	}
 	return from
@@ -196,17 +196,17 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 	a.mu.Lock()
 	identity := a.conn.currentIdentity()
 	state := &pb.ArchiveMemory{
-		Process: a.ledger.process, Complete: complete, Archived: uint64(a.ledger.archived), Covered: a.ledger.covered,
+		Process: a.ledger.process, Complete: complete, Archived: uint64(a.ledger.archivedUntil), Covered: a.ledger.takenOver,
 		ArchiveId: []byte(identity.id), ArchiveAddress: []byte(identity.address),
 	}
-	for process, e := range a.ledger.ended {
+	for process, e := range a.ledger.endedProcesses {
 		if e.node == a.o.Self {
-			state.Ended = append(state.Ended, &pb.EndedProcess{Process: process, Archived: uint64(e.archived)})
+			state.Ended = append(state.Ended, &pb.EndedProcess{Process: process, Archived: uint64(e.archivedUntil)})
 		}
 	}
 	for id, m := range a.ledger.members {
 		state.Told = append(state.Told, &pb.ArchiveTold{
-			NodeId: id[:], Process: m.process, Archived: uint64(m.archived),
+			NodeId: id[:], Process: m.process, Archived: uint64(m.archivedUntil),
 		})
 	}
 	a.mu.Unlock()
@@ -233,7 +233,7 @@ func (a *Archiver) saveStateIfDirty() error {
 // stopArchiving discards the spool and the saved state after backups have been disabled.
 func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.mu.Lock()
-	a.started, a.lastUpload = false, time.Time{}
+	a.started, a.lastUploadTime = false, time.Time{}
 	clear(a.problems)
 	a.mu.Unlock()
 	a.o.Store.SegmentLog().SetArchived(storage.NoArchive, nil)
@@ -293,7 +293,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		// to all nodes. The node reports the clock problem elsewhere.
 		return nil
 	}
-	if err := a.o.Store.SegmentLog().MaybeCut(); err != nil {
+	if err := a.o.Store.SegmentLog().MaybeRotate(); err != nil {
 		return err
 	}
 	if err := a.spoolPending(ctx); err != nil {
@@ -304,7 +304,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		a.uploadNow.Store(true)
 	}
 	workers.Notify(a.spooledCh)
-	a.o.Store.SegmentLog().SetArchived(frontier, a.coveredProcesses())
+	a.o.Store.SegmentLog().SetArchived(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }
 
@@ -315,20 +315,20 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	members := snap.DataHolders()
-	a.ledger.update(members, func(id ring.NodeID) health {
-		return health{responsive: a.o.Members.Responsive(id), gossipDead: a.o.Members.GossipDead(id)}
+	a.ledger.update(members, func(id ring.NodeID) peerHealth {
+		return peerHealth{responsive: a.o.Members.Responsive(id), gossipDead: a.o.Members.GossipDead(id)}
 	}, a.o.Now(), a.o.Status.HasStartedServing())
 	frontier, _ = a.ledger.frontier(members)
-	awaitsUpload := func(c coverage) bool {
-		return c.until <= a.spooledUntil && !slices.Contains(a.ledger.covered, c.process)
+	awaitsUpload := func(c takeover) bool {
+		return c.until <= a.spooledUntil && !slices.Contains(a.ledger.takenOver, c.process)
 	}
 	healthy := len(a.problems) == 0 || len(a.problems) == 1 && a.problems[problemViaProxy] != nil
-	return frontier, healthy && (a.headersLag(frontier) || slices.ContainsFunc(a.covers, awaitsUpload))
+	return frontier, healthy && (a.uploadedHeadersLag(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// headersLag reports whether the uploaded log headers are out of date: both the archive frontier
+// uploadedHeadersLag reports whether the uploaded log headers are out of date: both the archive frontier
 // and the newest write are later than the time that they show as restorable. The caller holds mu.
-func (a *Archiver) headersLag(frontier causal.HLC) bool {
+func (a *Archiver) uploadedHeadersLag(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable
 }
@@ -400,17 +400,17 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 	if a.ledger.applyReport(id, process, r, a.o.Now()) {
 		workers.Notify(a.tickCh)
 	}
-	if a.ledger.unmarkCovered(process) { // the process was only unreachable
+	if a.ledger.unmarkTakenOver(process) { // the process was only unreachable
 		a.needsStateSave = true
 	}
-	a.covers = slices.DeleteFunc(a.covers, func(c coverage) bool { return c.process == process })
+	a.takeovers = slices.DeleteFunc(a.takeovers, func(c takeover) bool { return c.process == process })
 	for _, e := range r.GetEnded() {
 		if node := a.ledger.nodeForProcess(e.GetProcess()); node.IsZero() || !a.o.Members.Responsive(node) {
-			a.requestCover(e.GetProcess(), causal.HLC(e.GetArchived()))
-		} else if a.o.Now().Sub(a.lastPeerRecheck) > time.Second {
+			a.requestTakeover(e.GetProcess(), causal.HLC(e.GetArchived()))
+		} else if a.o.Now().Sub(a.lastPeerRecheckTime) > time.Second {
 			// The peer reports the member as failed, but it looks alive to this node, so the
 			// archive frontier waits for it. Exchange reports in case it has just died.
-			a.lastPeerRecheck = a.o.Now()
+			a.lastPeerRecheckTime = a.o.Now()
 			workers.Notify(a.reportCh)
 		}
 	}
@@ -425,7 +425,7 @@ var errNotAttempted = errors.New("it has yet to try")
 func (a *Archiver) Drained() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !a.started || a.spool.PendingBytes() == 0 && a.ledger.lastWrite <= a.ledger.archived
+	return !a.started || a.spool.PendingBytes() == 0 && a.ledger.lastWrite <= a.ledger.archivedUntil
 }
 
 // Shutdown spools and uploads the remaining changes when the node stops, so that the next process
@@ -450,7 +450,7 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 
 // unspooledSegments returns the finished segments that have yet to be spooled.
 func (a *Archiver) unspooledSegments() []*storage.Segment {
-	return slices.DeleteFunc(a.o.Store.SegmentLog().Finished(),
+	return slices.DeleteFunc(a.o.Store.SegmentLog().FinishedSegments(),
 		func(s *storage.Segment) bool { return s.End <= a.spooledUntil })
 }
 

@@ -43,16 +43,16 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 			}
 			o := &Options{Self: id(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 			a := &Archiver{o: o, conn: &connection{o: o}}
-			l := newLedger(id(1), 8)
-			from := a.resume(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete, Archived: uint64(second(c.archived))}, s)
+			l := newProgressLedger(id(1), 8)
+			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete, Archived: uint64(second(c.archived))}, s)
 			if from != second(c.beginsFrom) {
 				t.Errorf("slices begin at %v, want %v", from, second(c.beginsFrom))
 			}
-			switch e := l.ended[7]; {
+			switch e := l.endedProcesses[7]; {
 			case (e != nil) != (c.endsAt > 0):
 				t.Errorf("the others are asked for %v", e)
-			case e != nil && e.archived != second(c.endsAt):
-				t.Errorf("the others are asked for what is behind %v, want %v", e.archived, second(c.endsAt))
+			case e != nil && e.archivedUntil != second(c.endsAt):
+				t.Errorf("the others are asked for what is behind %v, want %v", e.archivedUntil, second(c.endsAt))
 			}
 		})
 	}
@@ -71,11 +71,11 @@ func TestRetractedCoverageSurvivesCrash(t *testing.T) {
 	}
 	fs := vfs.NewCrashableMem()
 	a := open(fs)
-	a.ledger.markCovered(7)
+	a.ledger.markTakenOver(7)
 	if err := a.saveState(false, a.o.Store.SetMeta); err != nil {
 		t.Fatal(err)
 	}
-	a.needsStateSave = a.ledger.unmarkCovered(7)
+	a.needsStateSave = a.ledger.unmarkTakenOver(7)
 	if err := a.saveStateIfDirty(); err != nil {
 		t.Fatal(err)
 	}

@@ -30,7 +30,7 @@ func TestLongBacklogIsSplit(t *testing.T) {
 		}
 	}
 	a := serviceWithoutArchive(t, new(time.Time)).Archiver
-	a.spool, a.ledger, a.started, a.spooledUntil = s, newLedger(a.o.Self, 1), true, second(maxObjectFiles+1)
+	a.spool, a.ledger, a.started, a.spooledUntil = s, newProgressLedger(a.o.Self, 1), true, second(maxObjectFiles+1)
 	if b := a.nextBatch(false); len(b.files) != maxObjectFiles || b.upTo != second(maxObjectFiles) {
 		t.Errorf("the batch has %d files up to %v, want %d up to %v",
 			len(b.files), b.upTo, maxObjectFiles, second(maxObjectFiles))

@@ -23,15 +23,15 @@ import (
 // to the number of object store requests that the check made. This bounds the request rate for an
 // archive of any size.
 
-// reusePolicy determines how long the result of an archive check is reused: for perRequest times
+// checkReusePolicy determines how long the result of an archive check is reused: for perRequest times
 // the number of store requests that the check made, and at least for minAge.
-type reusePolicy struct{ minAge, perRequest time.Duration }
+type checkReusePolicy struct{ minAge, perRequest time.Duration }
 
 var (
-	// onDemandReuse applies to checks that clients request.
-	onDemandReuse = reusePolicy{2 * time.Second, 100 * time.Millisecond}
-	// backgroundReuse applies to the checks that one member runs for its metrics.
-	backgroundReuse = reusePolicy{10 * time.Minute, 5 * time.Second}
+	// onDemandReusePolicy applies to checks that clients request.
+	onDemandReusePolicy = checkReusePolicy{2 * time.Second, 100 * time.Millisecond}
+	// backgroundReusePolicy applies to the checks that one member runs for its metrics.
+	backgroundReusePolicy = checkReusePolicy{10 * time.Minute, 5 * time.Second}
 )
 
 const (
@@ -39,9 +39,9 @@ const (
 	checkTimeout = 15 * time.Minute
 	// listPageSize is the number of objects that S3 lists per request.
 	listPageSize = 1000
-	// frontierSlack is how far the archive may be behind the members' reports without being
+	// maxFrontierLag is how far the archive may be behind the members' reports without being
 	// reported as incomplete.
-	frontierSlack = 5 * time.Second
+	maxFrontierLag = 5 * time.Second
 	// maxMissingInCheck is the maximum number of missing archive parts that a check's result lists.
 	maxMissingInCheck = 10
 )
@@ -49,46 +49,46 @@ const (
 // checkResult is the immutable outcome of an archive check.
 type checkResult struct {
 	*pb.ArchiveCheck
-	subject    checkSubject
-	finishedAt time.Time
-	requests   int64
+	backupState checkedBackupState
+	finishedAt  time.Time
+	numRequests int64
 }
 
-// checkSubject is the backup state under which an archive check ran. Any change makes the result
+// currentBackupState is the backup state under which an archive check ran. Any change makes the result
 // obsolete.
-type checkSubject struct {
+type checkedBackupState struct {
 	archiving    metadata.Archiving
 	fullBackedUp bool
 }
 
 // checker lets concurrent callers share one archive check, and caches its result.
 type checker struct {
-	mu     sync.Mutex
-	last   *checkResult
-	doneCh chan struct{} // nil unless a caller waits; closed when the next check ends
+	mu         sync.Mutex
+	lastResult *checkResult
+	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
 }
 
-func (r *checkResult) reusable(p reusePolicy, subject checkSubject, now time.Time) bool {
-	return r != nil && r.subject == subject &&
-		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.requests)*p.perRequest)
+func (r *checkResult) reusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
+	return r != nil && r.backupState == subject &&
+		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.numRequests)*p.perRequest)
 }
 
-func (mon *Monitor) checkSubject() checkSubject {
+func (mon *Monitor) currentBackupState() checkedBackupState {
 	snap := mon.o.State.Snapshot()
 	done := snap.Archiving.On && mon.fullBackupProgress(snap, mon.archiver.latestRestorable()).GetDone()
-	return checkSubject{snap.Archiving, done}
+	return checkedBackupState{snap.Archiving, done}
 }
 
 // Check returns the result of a recent check of which times the archive can restore, and starts a
 // new check if there is none. If ctx ends first, the check continues and Check returns the previous
 // result, which is empty if there is none. The caller must not modify the result.
 func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
-	subject, c := mon.checkSubject(), &mon.checker
+	subject, c := mon.currentBackupState(), &mon.checker
 	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
-		if c.last.reusable(onDemandReuse, subject, mon.o.Now()) {
+		if c.lastResult.reusable(onDemandReusePolicy, subject, mon.o.Now()) {
 			defer c.mu.Unlock()
-			return c.last.ArchiveCheck
+			return c.lastResult.ArchiveCheck
 		}
 		if c.doneCh == nil {
 			c.doneCh = make(chan struct{})
@@ -101,7 +101,7 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 		case <-ctx.Done():
 		}
 	}
-	if last := mon.lastCheck(); last != nil && last.subject.archiving.From == subject.archiving.From {
+	if last := mon.lastCheck(); last != nil && last.backupState.archiving.From == subject.archiving.From {
 		return last.ArchiveCheck
 	}
 	return new(pb.ArchiveCheck)
@@ -110,16 +110,16 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 func (mon *Monitor) lastCheck() *checkResult {
 	mon.checker.mu.Lock()
 	defer mon.checker.mu.Unlock()
-	return mon.checker.last
+	return mon.checker.lastResult
 }
 
 // checkLoop runs the archive checks that clients request. On the first live member, it also runs
 // periodic checks.
 func (mon *Monitor) checkLoop(ctx context.Context) {
 	for c := &mon.checker; workers.Wait(ctx, time.Minute, mon.checkCh); {
-		subject := mon.checkSubject()
+		subject := mon.currentBackupState()
 		c.mu.Lock()
-		requested, fresh := c.doneCh != nil, c.last.reusable(backgroundReuse, subject, mon.o.Now())
+		requested, fresh := c.doneCh != nil, c.lastResult.reusable(backgroundReusePolicy, subject, mon.o.Now())
 		c.mu.Unlock()
 		if !requested && (fresh || !subject.archiving.On || !mon.o.Members.IsFirstLiveMember()) {
 			continue
@@ -129,7 +129,7 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 			mon.o.Log.Error("the latest writes cannot be restored from the archive", "problem", result.Problem)
 		}
 		c.mu.Lock()
-		if c.last = result; c.doneCh != nil {
+		if c.lastResult = result; c.doneCh != nil {
 			close(c.doneCh)
 			c.doneCh = nil
 		}
@@ -139,7 +139,7 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 
 func (r *checkResult) unrestorable() bool { return r != nil && r.Problem != "" }
 
-func (mon *Monitor) check(ctx context.Context, subject checkSubject) *checkResult {
+func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *checkResult {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	started := mon.o.Now()
@@ -148,16 +148,16 @@ func (mon *Monitor) check(ctx context.Context, subject checkSubject) *checkResul
 	starting := !subject.fullBackedUp && subject.archiving.FullBackup == 0 && enabledFor < mon.o.Config.BaseInterval
 
 	var requests atomic.Int64
-	result := &checkResult{subject: subject}
+	result := &checkResult{backupState: subject}
 	if report, err := mon.survey(ctx, &requests); err != nil {
 		result.ArchiveCheck = &pb.ArchiveCheck{Error: err.Error()}
 	} else {
-		if enabledFor < frontierSlack {
+		if enabledFor < maxFrontierLag {
 			report.Problems = nil // the first uploads are still in flight
 		}
 		result.ArchiveCheck = assessSurvey(report, uploaded, starting)
 	}
-	result.CheckedMs, result.finishedAt, result.requests = started.UnixMilli(), mon.o.Now(), requests.Load()
+	result.CheckedMs, result.finishedAt, result.numRequests = started.UnixMilli(), mon.o.Now(), requests.Load()
 	return result
 }
 
@@ -174,7 +174,7 @@ func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*mainte
 	if err != nil {
 		return nil, err
 	}
-	return opened.Survey(ctx, Folder(mon.o.State.Snapshot().ClusterID))
+	return opened.Survey(ctx, ClusterFolder(mon.o.State.Snapshot().ClusterID))
 }
 
 // assessSurvey compares the restorable times that a survey of the archive found with uploaded, the
@@ -198,7 +198,7 @@ func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool
 			cause = p.Description
 		}
 	}
-	if behind := uploaded.Time().Sub(latest.Time()) > frontierSlack; behind && cause == "" {
+	if behind := uploaded.Time().Sub(latest.Time()) > maxFrontierLag; behind && cause == "" {
 		switch {
 		case len(out.Missing) > 0 && latest == 0:
 			cause = out.Missing[0]

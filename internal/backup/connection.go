@@ -20,16 +20,16 @@ import (
 // connection opens this node's archive on first use, and counts the uploads to it. It is safe for
 // concurrent use.
 type connection struct {
-	o      *Options
-	opened atomic.Pointer[openedArchive]
+	o             *Options
+	cachedArchive atomic.Pointer[openedArchive]
 	// numUploads counts the objects written to the archive, and numFailures counts the failed
 	// attempts to open it or write to it.
-	uploads, failures atomic.Uint64
+	numUploads, numFailures atomic.Uint64
 
 	mu sync.Mutex
 	// identity holds the archive's ID and address. It is persisted, so that a node that restarts
 	// during an outage still knows its archive.
-	identity identity
+	identity archiveIdentity
 }
 
 // errNotConfigured is returned on a node that has no archive address.
@@ -44,14 +44,14 @@ type openedArchive struct {
 // open returns the archive and its key. The first successful call opens the archive and
 // checks the key.
 func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error) {
-	if opened := c.opened.Load(); opened != nil {
+	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.Store, opened.key, nil
 	}
 	st, key, err := c.openStore(store.FailFast(ctx))
 	if err == nil {
-		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.opened.CompareAndSwap(nil, &openedArchive{st, key}) {
+		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.cachedArchive.CompareAndSwap(nil, &openedArchive{st, key}) {
 			st.CloseIdle() // a concurrent call opened the archive first
-			st = c.opened.Load().Store
+			st = c.cachedArchive.Load().Store
 		}
 	} else if st != nil {
 		st.CloseIdle()
@@ -64,7 +64,7 @@ func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error
 
 // key returns the archive key without contacting the archive.
 func (c *connection) key() (archive.Key, error) {
-	if opened := c.opened.Load(); opened != nil {
+	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.key, nil
 	}
 	text, err := os.ReadFile(c.o.Config.ArchiveKey)
@@ -99,7 +99,7 @@ func (c *connection) openStore(ctx context.Context) (*store.Store, archive.Key, 
 	id, err := history.ReadArchiveID(ctx, st, key)
 	if err == nil {
 		c.mu.Lock()
-		c.identity = identity{id, c.o.Config.Archive}
+		c.identity = archiveIdentity{id, c.o.Config.Archive}
 		c.mu.Unlock()
 	}
 	if errors.Is(err, store.ErrNotFound) {
@@ -117,12 +117,12 @@ func (c *connection) check(ctx context.Context) error {
 
 // closeIdle closes the idle network connections to the archive.
 func (c *connection) closeIdle() {
-	if opened := c.opened.Load(); opened != nil {
+	if opened := c.cachedArchive.Load(); opened != nil {
 		opened.CloseIdle()
 	}
 }
 
-func (c *connection) currentIdentity() identity {
+func (c *connection) currentIdentity() archiveIdentity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.identity
@@ -130,7 +130,7 @@ func (c *connection) currentIdentity() identity {
 
 // restoreIdentity adopts the identity that an earlier process saved, unless this process has
 // already opened the archive.
-func (c *connection) restoreIdentity(saved identity) {
+func (c *connection) restoreIdentity(saved archiveIdentity) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.identity.id == "" {
@@ -138,8 +138,8 @@ func (c *connection) restoreIdentity(saved identity) {
 	}
 }
 
-// Folder returns the name of the archive folder that holds a cluster's objects.
-func Folder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
+// ClusterFolder returns the name of the archive folder that holds a cluster's objects.
+func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[:]) }
 
 // findFolder returns the archive folder of the cluster with the given hexadecimal ID. If the ID is
 // empty, it returns this cluster's folder or, failing that, the only folder in the archive.
@@ -148,7 +148,7 @@ func (c *connection) findFolder(ctx context.Context, st *store.Store, cluster st
 	if err != nil {
 		return "", err
 	}
-	own := Folder(c.o.State.Snapshot().ClusterID)
+	own := ClusterFolder(c.o.State.Snapshot().ClusterID)
 	switch {
 	case slices.Contains(folders, strings.ToLower(cluster)):
 		return strings.ToLower(cluster), nil
@@ -157,10 +157,10 @@ func (c *connection) findFolder(ctx context.Context, st *store.Store, cluster st
 	case cluster == "" && len(folders) == 1:
 		return folders[0], nil
 	case len(folders) == 0:
-		return "", fmt.Errorf("%s contains no data from any cluster yet: %w", st.Location, history.ErrNoCut)
+		return "", fmt.Errorf("%s contains no data from any cluster yet: %w", st.Location, history.ErrNotRestorable)
 	}
 	return "", fmt.Errorf("%s contains backups of several clusters (%s); specify one of them: %w",
-		st.Location, strings.Join(folders, ", "), history.ErrNoCut)
+		st.Location, strings.Join(folders, ", "), history.ErrNotRestorable)
 }
 
 // uploadCounter is a store.Backend that counts successful and failed uploads.
@@ -172,7 +172,7 @@ type uploadCounter struct {
 func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader, size int64) error {
 	err := u.Backend.Create(ctx, name, object, size)
 	if err == nil {
-		u.conn.uploads.Add(1)
+		u.conn.numUploads.Add(1)
 	}
 	u.conn.countFailure(err)
 	return err
@@ -180,6 +180,6 @@ func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader
 
 func (c *connection) countFailure(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
-		c.failures.Add(1)
+		c.numFailures.Add(1)
 	}
 }

@@ -37,7 +37,7 @@ func (ds *Drills) Record(ctx context.Context, d *pb.Drill) error {
 		return err
 	}
 	name := archive.DrillName(time.UnixMilli(d.GetBegunMs()))
-	st = st.Sub(Folder(ds.o.State.Snapshot().ClusterID))
+	st = st.Sub(ClusterFolder(ds.o.State.Snapshot().ClusterID))
 	if err := history.WriteNote(ctx, st, key, ds.o.Rand, name, report); err != nil {
 		return fmt.Errorf("failed to save the drill report: %w", err)
 	}

@@ -44,10 +44,10 @@ func (a *Archiver) recordWrite(at causal.HLC) {
 	a.ledger.lastWrite = max(a.ledger.lastWrite, at)
 }
 
-// advanceTo reports whether the archive is complete up to the segment boundary at. If it is not,
+// ensureArchivedUntil reports whether the archive is complete up to the segment boundary at. If it is not,
 // the function prompts all members to upload a log object, which an idle cluster does only once a
 // minute. It does so by reporting a write in this node's latest segment. It does not block.
-func (a *Archiver) advanceTo(at causal.HLC) bool {
+func (a *Archiver) ensureArchivedUntil(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.ledger.latestRestorable() >= at {
@@ -72,21 +72,21 @@ func (a *Archiver) metadataLoop(ctx context.Context) {
 		if fingerprint := a.o.State.Fingerprint(); fingerprint != seen {
 			seen, pending = fingerprint, boundaryAfter(a.o.Clock.Current().Millis())
 		}
-		if pending != 0 && (!a.o.State.Snapshot().Archiving.On || a.advanceTo(pending)) {
+		if pending != 0 && (!a.o.State.Snapshot().Archiving.On || a.ensureArchivedUntil(pending)) {
 			pending = 0
 		}
 	}
 }
 
-// reportedArchived returns the time up to which a node has reported its changes as archived.
-func (a *Archiver) reportedArchived(id ring.NodeID) causal.HLC {
+// reportedArchivedUntil returns the time up to which a node has reported its changes as archived.
+func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if id == a.o.Self {
-		return a.ledger.archived
+		return a.ledger.archivedUntil
 	}
 	if m := a.ledger.members[id]; m != nil {
-		return m.archived
+		return m.archivedUntil
 	}
 	return 0
 }
@@ -97,7 +97,7 @@ func (a *Archiver) reportedArchived(id ring.NodeID) causal.HLC {
 func (a *Archiver) watchFrontier(snap *metadata.Snapshot) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.ledger.sightings(a.o.Members.Responsive)) > 0 {
+	if len(a.ledger.peerSightings(a.o.Members.Responsive)) > 0 {
 		return 0
 	}
 	h, _ := a.ledger.frontier(snap.DataHolders())

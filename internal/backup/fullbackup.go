@@ -112,13 +112,13 @@ func (f *fullBackups) duePartitions(records backupRecords, minWatermark causal.H
 	before := max(causal.NewHLC(f.o.Clock.Physical().Add(-f.o.Config.BaseInterval).UnixMilli(), 0), from)
 	for _, p := range f.o.Rounds.LedPartitions() {
 		last := records[p]
-		if last.end > before && last.lowWatermark >= overflowEnd && last.satisfies(archiving) {
+		if last.end > before && last.lowWatermark >= overflowEnd && last.meetsRequirement(archiving) {
 			continue
 		}
 		// A restore replays the log from the low watermark, so the log must be complete from there
 		// on.
 		lowWatermark := max(from, last.end, archiving.FullBackup)
-		if !last.satisfies(archiving) {
+		if !last.meetsRequirement(archiving) {
 			lowWatermark = max(lowWatermark, minWatermark)
 		}
 		if c := f.watermarks(p); c.LowWatermark > lowWatermark && !c.Rebuilding {
@@ -155,7 +155,7 @@ func (f *fullBackups) write(
 	}
 	var lowWatermarks []causal.HLC // one per copied partition
 	end, err := f.upload(ctx, number, buckets, func(w *fullBackupWriter) error {
-		for i := 0; i < len(due) && !w.full(); i++ {
+		for i := 0; i < len(due) && !w.isFull(); i++ {
 			marks := f.watermarks(due[i])
 			if err := f.copyPartition(ctx, w, snap, due[i], marks); err != nil {
 				return &partitionError{due[i], err}
@@ -179,7 +179,7 @@ func (f *fullBackups) copyPartition(
 	ctx context.Context, w *fullBackupWriter, snap *metadata.Snapshot, p antientropy.GroupPartition,
 	marks storage.Watermarks,
 ) error {
-	if err := w.copy(ctx, snap.Epoch, p.Partition, marks.LowWatermark); err != nil {
+	if err := w.copyPartition(ctx, snap.Epoch, p.Partition, marks.LowWatermark); err != nil {
 		return err
 	}
 	if current := f.watermarks(p); current.Rebuilding || current.LowWatermark < marks.LowWatermark ||
@@ -219,8 +219,8 @@ func (f *fullBackups) backUpRestoredPartitions(
 		_, err := f.upload(ctx, 1<<32+f.numRestoreBackups.Add(1), []uint64{b.ID},
 			func(w *fullBackupWriter) error {
 				w.restoreThrottle = f.restoreThrottle
-				for ; len(partitions) > 0 && !w.full(); partitions = partitions[1:] {
-					if err := w.copy(ctx, snap.Epoch, partitions[0], causal.HLC(b.Restore.GetBegunHlc())); err != nil {
+				for ; len(partitions) > 0 && !w.isFull(); partitions = partitions[1:] {
+					if err := w.copyPartition(ctx, snap.Epoch, partitions[0], causal.HLC(b.Restore.GetBegunHlc())); err != nil {
 						return fmt.Errorf("partition %d: %w", partitions[0], err)
 					}
 				}
@@ -256,16 +256,16 @@ func (f *fullBackups) upload(
 		return 0, err
 	}
 	name := archive.Name{
-		Kind: archive.KindFullBackup, Node: f.o.Self, Process: f.o.Store.Process(), Number: number,
+		Kind: archive.KindFullBackup, Node: f.o.Self, Process: f.o.Store.ProcessID(), Number: number,
 		From: math.MaxUint64,
 	}
 	for _, r := range w.header.Ranges {
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 	}
 	name.From = name.From.Next().Boundary()
-	o := object{name: name.String()}
-	o.header, o.blockSizes, o.blocks = archive.IndexFullBackup(w.header,
-		archive.Body{Sizes: w.packer.Sizes, Contents: w.packer.Contents, Blocks: fileReader{f.o.FS, path}})
+	o := plaintextObject{name: name.String()}
+	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
+		archive.ObjectBody{Sizes: w.packer.Sizes, Contents: w.packer.Contents, Blocks: fileReader{f.o.FS, path}})
 	if err := f.uploader.put(ctx, o, bulkStallTimeout); err != nil {
 		return 0, err
 	}
@@ -290,7 +290,7 @@ func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 	return func(read int) error { return w.restoreThrottle.wait(ctx, read) }
 }
 
-func (w *fullBackupWriter) full() bool {
+func (w *fullBackupWriter) isFull() bool {
 	size := 0
 	for _, n := range w.packer.Sizes {
 		size += n
@@ -298,9 +298,9 @@ func (w *fullBackupWriter) full() bool {
 	return size >= maxObjectBytes
 }
 
-// copy copies one partition of each bucket in the header, in ranges of at most leavesPerRange
+// copyPartition copies one partition of each bucket in the header, in ranges of at most leavesPerRange
 // leaves.
-func (w *fullBackupWriter) copy(ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC) error {
+func (w *fullBackupWriter) copyPartition(ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC) error {
 	start, end := epoch.PartitionRange(partition)
 	last := storage.LeafOf(uint64(end))
 	for first := storage.LeafOf(uint64(start)); first <= last; first = (first/leavesPerRange + 1) * leavesPerRange {
@@ -317,11 +317,11 @@ func (w *fullBackupWriter) copy(ctx context.Context, epoch *ring.Epoch, partitio
 // segment boundary at or after every copied write.
 func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, lowWatermark causal.HLC) error {
 	out := archive.Range{
-		First: uint16(r.First), Last: uint16(r.Last), LowWatermark: lowWatermark, End: lowWatermark.Next().Boundary(),
+		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark, End: lowWatermark.Next().Boundary(),
 	}
 	before := len(w.packer.Sizes)
 	for _, r.Bucket = range w.header.Buckets {
-		until, err := w.store.SegmentLog().Copy(ctx, r, w.throttle(ctx), func(key, state []byte) error {
+		until, err := w.store.SegmentLog().CopyItems(ctx, r, w.throttle(ctx), func(key, state []byte) error {
 			return w.packer.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
 		})
 		if err != nil {
@@ -330,7 +330,7 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 		out.End = max(out.End, boundaryAfter(until.Millis()))
 	}
 	err := w.packer.End()
-	out.Blocks = len(w.packer.Sizes) - before
+	out.NumBlocks = len(w.packer.Sizes) - before
 	w.header.Ranges = append(w.header.Ranges, out)
 	return err
 }

@@ -21,16 +21,16 @@ type backupRecord struct{ lowWatermark, end causal.HLC }
 // backupRecords holds the zero record for a partition that this node has never backed up.
 type backupRecords map[antientropy.GroupPartition]backupRecord
 
-// satisfies reports whether the full backup ended after backups were enabled, and also fulfills the
+// meetsRequirement reports whether the full backup ended after backups were enabled, and also fulfills the
 // latest request for a full backup, if any. A requested backup must not depend on the log from
 // before the request, because the archive may have lost that part of the log.
-func (r backupRecord) satisfies(archiving metadata.Archiving) bool {
+func (r backupRecord) meetsRequirement(archiving metadata.Archiving) bool {
 	return r.end > archiving.From && (archiving.FullBackup == 0 || r.lowWatermark > archiving.FullBackup)
 }
 
-// requiredAt returns the time at which backups were enabled or a full backup was last requested,
+// fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last requested,
 // whichever is later.
-func requiredAt(archiving metadata.Archiving) causal.HLC {
+func fullBackupRequiredAt(archiving metadata.Archiving) causal.HLC {
 	return max(archiving.From, archiving.FullBackup)
 }
 
@@ -54,7 +54,7 @@ func (f *fullBackups) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0
 	}
-	if !f.archiver.advanceTo(boundaryAfter(requested.Millis())) {
+	if !f.archiver.ensureArchivedUntil(boundaryAfter(requested.Millis())) {
 		return causal.MaxHLC
 	}
 	defer f.o.Rounds.ExpediteRounds()
@@ -65,9 +65,9 @@ func (f *fullBackups) requiredLowWatermark(requested causal.HLC) causal.HLC {
 // the error of the last attempt, or nil.
 func (f *fullBackups) publishProgress(records backupRecords, failure error) *pb.FullBackupReport {
 	archiving := f.o.State.Snapshot().Archiving
-	r := &pb.FullBackupReport{RequiredHlc: uint64(requiredAt(archiving))}
+	r := &pb.FullBackupReport{RequiredHlc: uint64(fullBackupRequiredAt(archiving))}
 	for _, p := range f.o.Rounds.LedPartitions() {
-		if record := records[p]; record.satisfies(archiving) {
+		if record := records[p]; record.meetsRequirement(archiving) {
 			r.Written++
 			r.EndHlc = max(r.EndHlc, uint64(record.end))
 		} else {
@@ -101,7 +101,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	if !snap.MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
 	}
-	required := requiredAt(snap.Archiving)
+	required := fullBackupRequiredAt(snap.Archiving)
 	groups := make(map[int]bool)
 	for _, b := range snap.Buckets() {
 		groups[b.Group] = true
@@ -136,15 +136,15 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 		out.Problem = ""
 	case snap.Epoch.Joint():
 		out.Problem = "full backups pause during a topology change"
-	case len(snap.Restoring()) > 0:
+	case len(snap.RestoringBuckets()) > 0:
 		out.Problem = "full backups pause while a bucket is being restored"
 	}
 	return out
 }
 
-// age returns the age of the oldest full backup among the partitions that this node leads. For a
+// oldestBackupAge returns the age of the oldest full backup among the partitions that this node leads. For a
 // partition without a full backup, the age is the time since backups were enabled.
-func (f *fullBackups) age(snap *metadata.Snapshot) time.Duration {
+func (f *fullBackups) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	records, err := f.loadRecords()
 	parts := f.o.Rounds.LedPartitions()
 	if err != nil || len(parts) == 0 {

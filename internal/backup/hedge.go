@@ -12,10 +12,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// hedge is a hedged request: it starts an upload on one route, adds the next route whenever an
+// requestHedger is a hedged request: it starts an upload on one route, adds the next route whenever an
 // attempt fails or all attempts stall, and takes the first success. A route is the ID of the node
 // that writes to the archive.
-type hedge struct {
+type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.
 	stallTimeout time.Duration
@@ -40,16 +40,16 @@ type hedgedUpload interface {
 type hedgeResult struct {
 	// err is nil if winningRoute has uploaded the object. Otherwise it is history.ErrNameTaken from
 	// any route, or the error of the direct attempt.
-	err      error
-	winner   ring.NodeID
-	duration time.Duration // duration of the winning attempt
+	err          error
+	winningRoute ring.NodeID
+	duration     time.Duration // duration of the winning attempt
 	// directErr is nil if the direct attempt succeeded or was never started.
 	directErr error
 }
 
 // run returns when an attempt has succeeded or found another object under the same name, or all
 // have failed. It cancels the remaining attempts and waits for them.
-func (h hedge) run(ctx context.Context, upload hedgedUpload) (result hedgeResult) {
+func (h requestHedger) run(ctx context.Context, upload hedgedUpload) (result hedgeResult) {
 	var attempts sync.WaitGroup
 	defer attempts.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -68,7 +68,7 @@ func (h hedge) run(ctx context.Context, upload hedgedUpload) (result hedgeResult
 			start := time.Now()
 			err := upload.attempt(ctx, via, progressed)
 			select {
-			case finished <- hedgeResult{winner: via, err: err, duration: time.Since(start)}:
+			case finished <- hedgeResult{winningRoute: via, err: err, duration: time.Since(start)}:
 			case <-returned:
 			}
 		})
@@ -95,8 +95,8 @@ func (h hedge) run(ctx context.Context, upload hedgedUpload) (result hedgeResult
 			}
 			startNext()
 		case done := <-finished:
-			running = slices.DeleteFunc(running, func(id ring.NodeID) bool { return id == done.winner })
-			if done.winner == h.self {
+			running = slices.DeleteFunc(running, func(id ring.NodeID) bool { return id == done.winningRoute })
+			if done.winningRoute == h.self {
 				result.directErr = done.err
 			}
 			if done.err == nil {

@@ -6,8 +6,8 @@ package backup
 // for every archive made by "backup init" or "backup copy", even with the same key. A byte-for-byte
 // copy made with another tool has the same ID as its source.
 
-// identity is the ID of the archive that this node last opened, and the address that it used.
-type identity struct{ id, address string }
+// archiveIdentity is the ID of the archive that this node last opened, and the address that it used.
+type archiveIdentity struct{ id, address string }
 
 // expectedArchive returns the ID of the archive that must receive this node's objects, or "" if it
 // is unknown. A node that has never opened its archive accepts the one that a majority of the other
@@ -28,7 +28,7 @@ func (u *Uploader) expectedArchive() string {
 
 // idFor returns the ID if it applies to the configured address, and "" if the operator has changed
 // the address since. A node that has lost its archive setting keeps the ID.
-func (i identity) idFor(address string) string {
+func (i archiveIdentity) idFor(address string) string {
 	if address != "" && address != i.address {
 		return ""
 	}

@@ -4,7 +4,7 @@ import "testing"
 
 func TestIdentityFollowsAddress(t *testing.T) {
 	for address, want := range map[string]string{"/mnt/a": "id", "": "id", "/mnt/b": ""} {
-		if got := (identity{"id", "/mnt/a"}).idFor(address); got != want {
+		if got := (archiveIdentity{"id", "/mnt/a"}).idFor(address); got != want {
 			t.Errorf("address %q: got ID %q, want %q", address, got, want)
 		}
 	}

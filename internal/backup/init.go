@@ -16,7 +16,7 @@ var ErrExists = errors.New("an archive already exists")
 // Init creates an archive and checks that it can be written, read and listed. If an archive with
 // this key exists, Init leaves it unchanged and reports that it existed.
 func Init(ctx context.Context, st *store.Store, key archive.Key, rand io.Reader) (existed bool, err error) {
-	read := func(from, size int64) (io.ReadCloser, error) { return st.Read(ctx, archive.Marker, from, size) }
+	read := func(from, size int64) (io.ReadCloser, error) { return st.Read(ctx, archive.MarkerName, from, size) }
 	if err = archive.CheckMarker(key, read); err == nil {
 		return true, nil
 	}
@@ -30,7 +30,7 @@ func Init(ctx context.Context, st *store.Store, key archive.Key, rand io.Reader)
 	}
 	object, size, err := key.NewMarker(rand)
 	if err == nil {
-		err = st.Create(ctx, archive.Marker, object, size)
+		err = st.Create(ctx, archive.MarkerName, object, size)
 	}
 	if err == nil || errors.Is(err, store.ErrExists) { // a concurrent Init may have used another key
 		err = archive.CheckMarker(key, read)
@@ -38,8 +38,8 @@ func Init(ctx context.Context, st *store.Store, key archive.Key, rand io.Reader)
 	if err != nil {
 		return false, err
 	}
-	for entry, err := range st.List(ctx, archive.Marker, "") {
-		if err != nil || entry.Name == archive.Marker {
+	for entry, err := range st.List(ctx, archive.MarkerName, "") {
+		if err != nil || entry.Name == archive.MarkerName {
 			return false, err
 		}
 	}

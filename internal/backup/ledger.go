@@ -16,14 +16,14 @@ const (
 	// failureGracePeriod is how long nodes wait for a report from a dead member before they proceed
 	// without that member.
 	failureGracePeriod = 10 * time.Second
-	// maxCoveredProcesses is how many ended server processes a node remembers having taken over
+	// maxTakenOverProcesses is how many ended server processes a node remembers having taken over
 	// (see progressLedger).
-	maxCoveredProcesses = 64
+	maxTakenOverProcesses = 64
 	// maxHeaderMembers is the largest number of members that a log header lists in full.
 	maxHeaderMembers = 100
 )
 
-// ledger tracks how far each member's changes have been archived, and computes the archive
+// progressLedger tracks how far each member's changes have been archived, and computes the archive
 // frontier. It performs no I/O, reads no clock, and is not safe for concurrent use.
 //
 // Each change is archived by the process that coordinated it. A process that ends may not have
@@ -35,87 +35,87 @@ const (
 // After a restart, the new process asks its peers to take over its predecessor. Members take over
 // an unresponsive peer without being asked. The frontier does not wait for the ended process's own
 // disk, which may be lost.
-type ledger struct {
+type progressLedger struct {
 	self    ring.NodeID
 	process uint64
 	// archivedUntil is the time up to which this node has archived its changes, except those that
 	// its ended processes left unarchived. lastWrite is the end of the last segment in which this
 	// node wrote. This process coordinated no writes up to idleUntil.
-	archived, lastWrite, idleUntil causal.HLC
-	members                        map[ring.NodeID]*member
-	ended                          map[uint64]*endedProcess
-	covered                        []uint64 // the last ended processes whose writes this node has archived
+	archivedUntil, lastWrite, idleUntil causal.HLC
+	members                             map[ring.NodeID]*memberProgress
+	endedProcesses                      map[uint64]*endedProcess
+	takenOver                           []uint64 // the last ended processes whose writes this node has archived
 	// lastHeader is the header of this process's last log object, or zero if there is none.
 	lastHeader archive.LogHeader
 	// metadataName names the latest cluster metadata that this node knows to be in the archive.
 	metadataName archive.MetadataName
 }
 
-// member is the reported progress and the observed health of a peer.
-type member struct {
-	process             uint64
-	archived, lastWrite causal.HLC
-	uploaded            causal.HLC // known end of the peer's uploaded log, over all its processes
-	covered             []uint64
-	ended               []uint64 // the peer's earlier processes that still have unarchived writes
-	lastHeader          archive.LogHeader
-	lastSeen            time.Time // when the peer last responded
-	dead                bool
+// memberProgress is the reported progress and the observed health of a peer.
+type memberProgress struct {
+	process                  uint64
+	archivedUntil, lastWrite causal.HLC
+	uploadedUntil            causal.HLC // known end of the peer's uploaded log, over all its processes
+	takenOver                []uint64
+	endedProcesses           []uint64 // the peer's earlier processes that still have unarchived writes
+	lastHeader               archive.LogHeader
+	lastSeen                 time.Time // when the peer last responded
+	dead                     bool
 }
 
 // endedProcess is a process that ended, or is presumed dead, before it archived all its writes.
 type endedProcess struct {
-	node     ring.NodeID
-	archived causal.HLC
-	done     bool // all live members have archived the writes they got from it
-	doneAt   time.Time
+	node           ring.NodeID
+	archivedUntil  causal.HLC
+	takeoverDone   bool // all live members have archived the writes they got from it
+	takeoverDoneAt time.Time
 }
 
-// health is this node's view of whether a peer is alive.
-type health struct {
+// peerHealth is this node's view of whether a peer is alive.
+type peerHealth struct {
 	responsive bool
 	gossipDead bool // gossip considers the peer dead
 }
 
-func newLedger(self ring.NodeID, process uint64) *ledger {
-	return &ledger{
-		self: self, process: process, members: make(map[ring.NodeID]*member), ended: make(map[uint64]*endedProcess),
+func newProgressLedger(self ring.NodeID, process uint64) *progressLedger {
+	return &progressLedger{
+		self: self, process: process, members: make(map[ring.NodeID]*memberProgress), endedProcesses: make(map[uint64]*endedProcess),
 	}
 }
 
 // applyReport records a report from a process of another member, and reports whether the frontier
 // may be able to advance as a result.
-func (l *ledger) applyReport(id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time) (changed bool) {
+func (l *progressLedger) applyReport(id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time) (changed bool) {
 	m := l.members[id]
 	if m == nil || m.process != process {
-		next := &member{process: process}
+		next := &memberProgress{process: process}
 		if m != nil {
-			next.lastHeader, next.uploaded = m.lastHeader, m.uploaded
+			next.lastHeader, next.uploadedUntil = m.lastHeader, m.uploadedUntil
 		}
 		m = next
 		l.members[id] = m
 	}
 	// Reports may arrive out of order, and a process's progress never decreases.
-	m.archived, m.lastWrite = max(m.archived, causal.HLC(r.GetArchived())), max(m.lastWrite, causal.HLC(r.GetWrote()))
-	if m.uploaded = max(m.uploaded, causal.HLC(r.GetUploaded())); r.Uploaded == nil {
-		m.uploaded = m.archived // older releases do not report this field
+	m.archivedUntil, m.lastWrite = max(m.archivedUntil, causal.HLC(r.GetArchived())), max(m.lastWrite, causal.HLC(r.GetWrote()))
+	if m.uploadedUntil = max(m.uploadedUntil, causal.HLC(r.GetUploaded())); r.Uploaded == nil {
+		m.uploadedUntil = m.archivedUntil // older releases do not report this field
 	}
-	changed = !slices.Equal(m.covered, r.GetCovered())
-	m.covered = r.GetCovered()
-	if log, err := archive.DecodeLog(r.GetLog()); err == nil && log.Archived >= m.lastHeader.Archived {
+	changed = !slices.Equal(m.takenOver, r.GetCovered())
+	m.takenOver = r.GetCovered()
+	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
 		// A restore can detect log objects that are missing after a disk rollback only if the log
 		// headers name the cluster metadata. A new process therefore uses a peer's metadata name
 		// until it has checked the archive itself.
 		l.metadataName = cmp.Or(l.metadataName, log.Metadata)
 	}
-	m.ended = m.ended[:0]
+	m.endedProcesses = m.endedProcesses[:0]
 	for _, e := range r.GetEnded() {
 		if !e.GetOwn() {
 			continue
 		}
-		if m.ended = append(m.ended, e.GetProcess()); l.ended[e.GetProcess()] == nil {
-			l.ended[e.GetProcess()] = &endedProcess{node: id, archived: causal.HLC(e.GetArchived())}
+		if m.endedProcesses = append(m.endedProcesses, e.GetProcess()); l.endedProcesses[e.GetProcess()] == nil {
+			l.endedProcesses[e.GetProcess()] = &endedProcess{node: id, archivedUntil: causal.HLC(e.GetArchived())}
 			changed = true
 		}
 	}
@@ -124,42 +124,42 @@ func (l *ledger) applyReport(id ring.NodeID, process uint64, r *pb.ArchiveReport
 }
 
 // report returns this node's progress for its peers.
-func (l *ledger) report() *pb.ArchiveReport {
+func (l *progressLedger) report() *pb.ArchiveReport {
 	r := &pb.ArchiveReport{
-		Archived: uint64(max(l.archived, l.idleUntil)), Wrote: uint64(l.lastWrite), Covered: l.covered,
+		Archived: uint64(max(l.archivedUntil, l.idleUntil)), Wrote: uint64(l.lastWrite), Covered: l.takenOver,
 	}
-	if r.Uploaded = new(uint64); l.lastHeader.Archived > 0 {
-		r.Log, *r.Uploaded = l.lastHeader.Append(nil), uint64(l.archived)
+	if r.Uploaded = new(uint64); l.lastHeader.ArchivedUntil > 0 {
+		r.Log, *r.Uploaded = l.lastHeader.Append(nil), uint64(l.archivedUntil)
 	}
-	for _, process := range slices.Sorted(maps.Keys(l.ended)) {
-		if e := l.ended[process]; !e.done || e.node == l.self {
+	for _, process := range slices.Sorted(maps.Keys(l.endedProcesses)) {
+		if e := l.endedProcesses[process]; !e.takeoverDone || e.node == l.self {
 			r.Ended = append(r.Ended, &pb.EndedProcess{
-				Process: process, Archived: uint64(e.archived), Own: e.node == l.self,
+				Process: process, Archived: uint64(e.archivedUntil), Own: e.node == l.self,
 			})
 		}
 	}
 	return r
 }
 
-// markCovered records that this node has archived all writes that it received from a process.
-func (l *ledger) markCovered(process uint64) {
-	if !slices.Contains(l.covered, process) {
-		l.covered = append(slices.Clone(l.covered[max(0, len(l.covered)+1-maxCoveredProcesses):]), process)
+// markTakenOver records that this node has archived all writes that it received from a process.
+func (l *progressLedger) markTakenOver(process uint64) {
+	if !slices.Contains(l.takenOver, process) {
+		l.takenOver = append(slices.Clone(l.takenOver[max(0, len(l.takenOver)+1-maxTakenOverProcesses):]), process)
 	}
 }
 
 // update marks unresponsive members as dead, and marks an ended process as done once all live
 // members have archived the writes that they received from it. serving means that this node has
 // contacted its peers since it started; before that, it cannot know which of them are alive.
-func (l *ledger) update(members []ring.NodeID, healthOf func(ring.NodeID) health, now time.Time, serving bool) {
-	live := make(map[ring.NodeID]*member, len(members))
+func (l *progressLedger) update(members []ring.NodeID, healthOf func(ring.NodeID) peerHealth, now time.Time, serving bool) {
+	live := make(map[ring.NodeID]*memberProgress, len(members))
 	for _, id := range members {
 		if id == l.self {
 			continue
 		}
 		m := l.members[id]
 		if m == nil {
-			m = &member{lastSeen: now} // no report received yet
+			m = &memberProgress{lastSeen: now} // no report received yet
 			l.members[id] = m
 		}
 		h := healthOf(id)
@@ -169,56 +169,56 @@ func (l *ledger) update(members []ring.NodeID, healthOf func(ring.NodeID) health
 		switch {
 		case h.responsive:
 			m.lastSeen, m.dead = now, false
-			delete(l.ended, m.process) // the process was only unreachable
+			delete(l.endedProcesses, m.process) // the process was only unreachable
 		case m.process == 0:
 			m.dead = live[id] == nil
 		default:
-			if m.dead = true; l.ended[m.process] == nil {
-				l.ended[m.process] = &endedProcess{node: id, archived: m.archived}
+			if m.dead = true; l.endedProcesses[m.process] == nil {
+				l.endedProcesses[m.process] = &endedProcess{node: id, archivedUntil: m.archivedUntil}
 			}
 		}
 	}
 	// A minority must not advance the frontier, because the majority may be alive and writing.
 	hasMajority := serving && 2*(len(live)+1) > len(members)
-	for process, e := range l.ended {
-		if !e.done && hasMajority && l.coveredByAll(process, e.node, live) {
-			e.done, e.doneAt = true, now
+	for process, e := range l.endedProcesses {
+		if !e.takeoverDone && hasMajority && l.takenOverByAll(process, e.node, live) {
+			e.takeoverDone, e.takeoverDoneAt = true, now
 		}
-		if e.done && l.canForget(process, e.node) {
-			delete(l.ended, process)
+		if e.takeoverDone && l.canForgetProcess(process, e.node) {
+			delete(l.endedProcesses, process)
 		}
 	}
-	maps.DeleteFunc(l.members, func(id ring.NodeID, _ *member) bool { return !slices.Contains(members, id) })
+	maps.DeleteFunc(l.members, func(id ring.NodeID, _ *memberProgress) bool { return !slices.Contains(members, id) })
 }
 
-// coveredByAll reports whether all live members have archived the writes that they received from an
+// takenOverByAll reports whether all live members have archived the writes that they received from an
 // ended process of the given node. That node itself is exempt unless it is the only live member.
-func (l *ledger) coveredByAll(process uint64, node ring.NodeID, live map[ring.NodeID]*member) bool {
+func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live map[ring.NodeID]*memberProgress) bool {
 	others := 0
 	for id, m := range live {
 		if id == node {
 			continue
 		}
-		if others++; !slices.Contains(m.covered, process) {
+		if others++; !slices.Contains(m.takenOver, process) {
 			return false
 		}
 	}
-	return slices.Contains(l.covered, process) || node == l.self && others > 0
+	return slices.Contains(l.takenOver, process) || node == l.self && others > 0
 }
 
-// canForget reports whether an ended process whose writes are all archived can be dropped from
+// canForgetProcess reports whether an ended process whose writes are all archived can be dropped from
 // l.endedProcesses, because its node will not report it again.
-func (l *ledger) canForget(process uint64, node ring.NodeID) bool {
+func (l *progressLedger) canForgetProcess(process uint64, node ring.NodeID) bool {
 	if node == l.self {
-		return slices.Contains(l.covered, process)
+		return slices.Contains(l.takenOver, process)
 	}
 	m := l.members[node]
-	return m == nil || m.process != process && !slices.Contains(m.ended, process)
+	return m == nil || m.process != process && !slices.Contains(m.endedProcesses, process)
 }
 
-// unmarkCovered removes a process that has turned out to be alive from every member's list of
+// unmarkTakenOver removes a process that has turned out to be alive from every member's list of
 // processes that it has taken over. It reports whether this node had taken over the process.
-func (l *ledger) unmarkCovered(process uint64) bool {
+func (l *progressLedger) unmarkTakenOver(process uint64) bool {
 	without := func(covered []uint64) []uint64 {
 		if !slices.Contains(covered, process) {
 			return covered
@@ -226,15 +226,15 @@ func (l *ledger) unmarkCovered(process uint64) bool {
 		return slices.DeleteFunc(slices.Clone(covered), func(p uint64) bool { return p == process })
 	}
 	for _, m := range l.members {
-		m.covered = without(m.covered)
+		m.takenOver = without(m.takenOver)
 	}
-	before := len(l.covered)
-	l.covered = without(l.covered)
-	return len(l.covered) < before
+	before := len(l.takenOver)
+	l.takenOver = without(l.takenOver)
+	return len(l.takenOver) < before
 }
 
 // nodeForProcess returns the member whose latest report came from process, or the zero ID.
-func (l *ledger) nodeForProcess(process uint64) (node ring.NodeID) {
+func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 	for id, m := range l.members {
 		if m.process == process {
 			return id
@@ -243,43 +243,43 @@ func (l *ledger) nodeForProcess(process uint64) (node ring.NodeID) {
 	return node
 }
 
-// waitsFor reports whether the archive frontier must wait for a member to archive its own writes.
+// frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own writes.
 // It need not if the member is dead and its peers archive the writes instead. A dead member that
 // has not reported since backups were enabled has written nothing.
-func (l *ledger) waitsFor(id ring.NodeID) bool {
+func (l *progressLedger) frontierWaitsFor(id ring.NodeID) bool {
 	m := l.members[id]
-	return m == nil || !m.dead || m.process != 0 && l.ended[m.process] == nil
+	return m == nil || !m.dead || m.process != 0 && l.endedProcesses[m.process] == nil
 }
 
 // progressByNode returns, for each node that the frontier waits for, the time up to which all its
 // writes are archived.
-func (l *ledger) progressByNode(members []ring.NodeID) map[ring.NodeID]causal.HLC {
-	out := map[ring.NodeID]causal.HLC{l.self: max(l.archived, l.idleUntil)}
+func (l *progressLedger) progressByNode(members []ring.NodeID) map[ring.NodeID]causal.HLC {
+	out := map[ring.NodeID]causal.HLC{l.self: max(l.archivedUntil, l.idleUntil)}
 	for _, id := range members {
-		if id == l.self || !l.waitsFor(id) {
+		if id == l.self || !l.frontierWaitsFor(id) {
 			continue
 		}
 		out[id] = 0
 		if m := l.members[id]; m != nil {
-			out[id] = m.archived
+			out[id] = m.archivedUntil
 		}
 	}
-	for _, e := range l.ended {
-		if e.done {
+	for _, e := range l.endedProcesses {
+		if e.takeoverDone {
 			continue
 		}
 		h, ok := out[e.node]
 		if !ok {
 			h = causal.MaxHLC
 		}
-		out[e.node] = min(h, e.archived)
+		out[e.node] = min(h, e.archivedUntil)
 	}
 	return out
 }
 
 // frontier returns the time up to which all writes are archived, and the member that holds it back.
 // slowest is the zero ID if that member is this node.
-func (l *ledger) frontier(members []ring.NodeID) (h causal.HLC, slowest ring.NodeID) {
+func (l *progressLedger) frontier(members []ring.NodeID) (h causal.HLC, slowest ring.NodeID) {
 	progress := l.progressByNode(members)
 	h = progress[l.self]
 	for id, at := range progress {
@@ -291,27 +291,27 @@ func (l *ledger) frontier(members []ring.NodeID) (h causal.HLC, slowest ring.Nod
 }
 
 // header returns the header of the log object that completes this node's log up to a time.
-func (l *ledger) header(members []ring.NodeID, upTo causal.HLC) (header archive.LogHeader) {
+func (l *progressLedger) header(members []ring.NodeID, upTo causal.HLC) (header archive.LogHeader) {
 	header.Frontier, _ = l.frontier(members)
-	before := l.archived
-	l.archived = max(before, upTo)
+	before := l.archivedUntil
+	l.archivedUntil = max(before, upTo)
 	progress := l.progressByNode(members)
-	l.archived = before
-	header.Archived = progress[l.self]
-	header.Members, header.Partial = l.headerMembers(progress)
+	l.archivedUntil = before
+	header.ArchivedUntil = progress[l.self]
+	header.Members, header.MembersTruncated = l.headerMembers(progress)
 	header.Metadata = l.metadataName
 	return header
 }
 
 // latestRestorable returns the archive frontier according to the uploaded log headers alone, which
 // is the latest time that a restore would find if all nodes were lost.
-func (l *ledger) latestRestorable() causal.HLC {
+func (l *progressLedger) latestRestorable() causal.HLC {
 	headers := make(map[[16]byte]archive.LogHeader, len(l.members)+1)
-	if l.lastHeader.Archived > 0 {
+	if l.lastHeader.ArchivedUntil > 0 {
 		headers[l.self] = l.lastHeader
 	}
 	for id, m := range l.members {
-		if m.lastHeader.Archived > 0 {
+		if m.lastHeader.ArchivedUntil > 0 {
 			headers[id] = m.lastHeader
 		}
 	}
@@ -319,7 +319,7 @@ func (l *ledger) latestRestorable() causal.HLC {
 }
 
 // newestWrite returns the end of the last segment in which any member wrote.
-func (l *ledger) newestWrite() causal.HLC {
+func (l *progressLedger) newestWrite() causal.HLC {
 	h := l.lastWrite
 	for _, m := range l.members {
 		h = max(h, m.lastWrite)

@@ -16,14 +16,14 @@ type ledgerCluster struct {
 	t       *testing.T
 	now     time.Time
 	all     []ring.NodeID
-	ledgers map[ring.NodeID]*ledger // live members only
+	ledgers map[ring.NodeID]*progressLedger // live members only
 }
 
 func newLedgerCluster(t *testing.T, nodes int) *ledgerCluster {
-	k := &ledgerCluster{t: t, now: time.Unix(1000, 0), ledgers: map[ring.NodeID]*ledger{}}
+	k := &ledgerCluster{t: t, now: time.Unix(1000, 0), ledgers: map[ring.NodeID]*progressLedger{}}
 	for n := range nodes {
 		k.all = append(k.all, id(byte(n+1)))
-		k.ledgers[id(byte(n+1))] = newLedger(id(byte(n+1)), uint64(n+1))
+		k.ledgers[id(byte(n+1))] = newProgressLedger(id(byte(n+1)), uint64(n+1))
 	}
 	return k
 }
@@ -44,9 +44,9 @@ func (k *ledgerCluster) tick() {
 	}
 }
 
-func (k *ledgerCluster) health(id ring.NodeID) health {
+func (k *ledgerCluster) health(id ring.NodeID) peerHealth {
 	lives := k.ledgers[id] != nil
-	return health{responsive: lives, gossipDead: !lives}
+	return peerHealth{responsive: lives, gossipDead: !lives}
 }
 
 func (k *ledgerCluster) checkFrontier(at byte, frontier causal.HLC, by byte) {
@@ -64,7 +64,7 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	k.checkFrontier(1, 0, 0)
 	for n, archived := range map[byte]causal.HLC{1: 50, 2: 30, 3: 40} {
-		k.ledgers[id(n)].archived = archived
+		k.ledgers[id(n)].archivedUntil = archived
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 2)
@@ -77,43 +77,43 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 func TestDeadMemberChangesAreArchived(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	for _, l := range k.ledgers {
-		l.archived = 30
+		l.archivedUntil = 30
 	}
 	k.tick()
 	delete(k.ledgers, id(3))
 	for _, l := range k.ledgers {
-		l.archived = 90
+		l.archivedUntil = 90
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	if ended := k.ledgers[id(1)].report().GetEnded(); len(ended) != 1 || ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
 		t.Errorf("it asks to cover %v", ended)
 	}
-	k.ledgers[id(1)].markCovered(3)
+	k.ledgers[id(1)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 30, 3)
-	k.ledgers[id(2)].markCovered(3)
+	k.ledgers[id(2)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(2, 90, 0)
 
 	// It is back. What only its disk had is not waited for, and goes to the archive all the same.
-	back := newLedger(id(3), 33)
-	back.archived, back.idleUntil = 30, 85
-	back.ended[3] = &endedProcess{node: id(3), archived: 30}
+	back := newProgressLedger(id(3), 33)
+	back.archivedUntil, back.idleUntil = 30, 85
+	back.endedProcesses[3] = &endedProcess{node: id(3), archivedUntil: 30}
 	k.ledgers[id(3)] = back
 	k.tick()
 	k.checkFrontier(1, 85, 3)
 	if ended := back.report().GetEnded(); len(ended) != 1 || !ended[0].GetOwn() {
 		t.Errorf("it says that these have ended: %v", ended)
 	}
-	back.markCovered(3)
-	back.archived = 95
+	back.markTakenOver(3)
+	back.archivedUntil = 95
 	k.tick()
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(3, 90, 1)
-	if n := len(k.ledgers[id(1)].ended) + len(back.ended); n != 0 {
+	if n := len(k.ledgers[id(1)].endedProcesses) + len(back.endedProcesses); n != 0 {
 		t.Errorf("%d endings are left", n)
 	}
 }
@@ -122,18 +122,18 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 // have covered the predecessor.
 func TestRestartRequestsCover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
-	next := newLedger(id(3), 33)
-	next.archived = 80
-	next.ended[3] = &endedProcess{node: id(3), archived: 30}
+	next := newProgressLedger(id(3), 33)
+	next.archivedUntil = 80
+	next.endedProcesses[3] = &endedProcess{node: id(3), archivedUntil: 30}
 	k.ledgers[id(3)] = next
 	for _, n := range []byte{1, 2} {
-		k.ledgers[id(n)].archived = 90
+		k.ledgers[id(n)].archivedUntil = 90
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	for _, n := range []byte{1, 2} {
 		k.checkFrontier(3, 30, 0)
-		k.ledgers[id(n)].markCovered(3)
+		k.ledgers[id(n)].markTakenOver(3)
 	}
 	k.tick()
 	k.checkFrontier(1, 80, 3)
@@ -145,21 +145,21 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	third := k.ledgers[id(3)]
 	for _, l := range k.ledgers {
-		l.archived = 30
+		l.archivedUntil = 30
 	}
 	k.tick()
 	delete(k.ledgers, id(3))
 	for _, l := range k.ledgers {
-		l.archived = 90
-		l.markCovered(3)
+		l.archivedUntil = 90
+		l.markTakenOver(3)
 	}
 	for range 12 {
 		k.tick()
 		// Cut off from both, it can't go on alone.
-		third.archived = 70
-		third.markCovered(1)
-		third.markCovered(2)
-		third.update(k.all, func(ring.NodeID) health { return health{gossipDead: true} }, k.now, true)
+		third.archivedUntil = 70
+		third.markTakenOver(1)
+		third.markTakenOver(2)
+		third.update(k.all, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
 	}
 	k.checkFrontier(1, 90, 0)
 	if len(k.ledgers[id(1)].progressByNode(k.all)) != 2 {
@@ -169,10 +169,10 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 		t.Errorf("cut off, it takes %v for the frontier", h)
 	}
 	k.ledgers[id(3)] = third
-	third.archived = 50
+	third.archivedUntil = 50
 	k.tick()
 	k.checkFrontier(1, 50, 3)
-	if n := len(k.ledgers[id(1)].ended); n != 0 {
+	if n := len(k.ledgers[id(1)].endedProcesses); n != 0 {
 		t.Errorf("%d endings are left", n)
 	}
 }
@@ -182,7 +182,7 @@ func TestDeadMemberThatNeverReported(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	delete(k.ledgers, id(3))
 	for _, l := range k.ledgers {
-		l.archived = 90
+		l.archivedUntil = 90
 	}
 	k.tick()
 	k.checkFrontier(1, 0, 3)
@@ -196,27 +196,27 @@ func TestDeadMemberThatNeverReported(t *testing.T) {
 func TestASlowMemberMustCover(t *testing.T) {
 	k := newLedgerCluster(t, 5)
 	for _, l := range k.ledgers {
-		l.archived = 30
+		l.archivedUntil = 30
 	}
 	k.tick()
 	slow := k.ledgers[id(2)]
 	delete(k.ledgers, id(3))
 	for n, l := range k.ledgers {
-		if l.archived = 90; n != id(2) {
-			l.markCovered(3)
+		if l.archivedUntil = 90; n != id(2) {
+			l.markTakenOver(3)
 		}
 	}
 	delete(k.ledgers, id(2))
 	look := func() {
-		k.ledgers[id(1)].update(k.all, func(other ring.NodeID) health {
-			return health{responsive: k.ledgers[other] != nil, gossipDead: other == id(3)}
+		k.ledgers[id(1)].update(k.all, func(other ring.NodeID) peerHealth {
+			return peerHealth{responsive: k.ledgers[other] != nil, gossipDead: other == id(3)}
 		}, k.now, true)
 	}
 	k.ledgers[id(1)].applyReport(id(4), 4, k.ledgers[id(4)].report(), k.now)
 	k.ledgers[id(1)].applyReport(id(5), 5, k.ledgers[id(5)].report(), k.now)
 	look()
 	k.checkFrontier(1, 30, 2)
-	slow.markCovered(3)
+	slow.markTakenOver(3)
 	k.ledgers[id(2)] = slow
 	k.tick()
 	k.checkFrontier(1, 90, 0)
@@ -226,14 +226,16 @@ func TestASlowMemberMustCover(t *testing.T) {
 func TestStartingNodeWaitsForPeers(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	for _, l := range k.ledgers {
-		l.archived = 30
+		l.archivedUntil = 30
 	}
 	k.tick()
 	first := k.ledgers[id(1)]
-	first.archived = 90
-	first.markCovered(3)
+	first.archivedUntil = 90
+	first.markTakenOver(3)
 	first.applyReport(id(2), 2, &pb.ArchiveReport{Archived: 80, Covered: []uint64{3}}, k.now)
-	of := func(other ring.NodeID) health { return health{responsive: other == id(2), gossipDead: other == id(3)} }
+	of := func(other ring.NodeID) peerHealth {
+		return peerHealth{responsive: other == id(2), gossipDead: other == id(3)}
+	}
 	first.update(k.all, of, k.now, false)
 	k.checkFrontier(1, 30, 3)
 	first.update(k.all, of, k.now, true)
@@ -245,42 +247,42 @@ func TestMemberFailsTwice(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	third := k.ledgers[id(3)]
 	for _, l := range k.ledgers {
-		l.archived = 30
+		l.archivedUntil = 30
 	}
 	k.tick()
 	die := func() {
 		delete(k.ledgers, id(3))
-		k.ledgers[id(1)].archived, k.ledgers[id(2)].archived = 90, 90
+		k.ledgers[id(1)].archivedUntil, k.ledgers[id(2)].archivedUntil = 90, 90
 		k.tick()
 		k.checkFrontier(1, 30, 3)
 	}
 	die()
 	for _, l := range k.ledgers {
-		l.archived = 90
-		l.markCovered(3)
+		l.archivedUntil = 90
+		l.markTakenOver(3)
 	}
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 	k.ledgers[id(3)] = third
 	for _, l := range k.ledgers {
-		l.unmarkCovered(3)
+		l.unmarkTakenOver(3)
 	}
 	k.tick()
 	die()
-	k.ledgers[id(1)].markCovered(3)
+	k.ledgers[id(1)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	k.checkFrontier(2, 30, 3)
 }
 
 func TestOldCoversAreForgotten(t *testing.T) {
-	l := newLedger(id(1), 1)
-	for process := range uint64(2 * maxCoveredProcesses) {
-		l.markCovered(process)
-		l.markCovered(process)
+	l := newProgressLedger(id(1), 1)
+	for process := range uint64(2 * maxTakenOverProcesses) {
+		l.markTakenOver(process)
+		l.markTakenOver(process)
 	}
-	if len(l.covered) != maxCoveredProcesses || l.covered[maxCoveredProcesses-1] != 2*maxCoveredProcesses-1 ||
-		l.covered[0] != maxCoveredProcesses {
-		t.Errorf("%v", l.covered)
+	if len(l.takenOver) != maxTakenOverProcesses || l.takenOver[maxTakenOverProcesses-1] != 2*maxTakenOverProcesses-1 ||
+		l.takenOver[0] != maxTakenOverProcesses {
+		t.Errorf("%v", l.takenOver)
 	}
 }

@@ -76,8 +76,8 @@ func (a *Archiver) uploadChanges(ctx context.Context) error {
 	return cmp.Or(a.uploadMetadata(ctx), a.upload(ctx, false))
 }
 
-// batch is the content of one log object.
-type batch struct {
+// logBatch is the content of one log object.
+type logBatch struct {
 	spool  *spool.Spool
 	files  []spool.File
 	header archive.LogHeader
@@ -85,55 +85,55 @@ type batch struct {
 	upTo   causal.HLC // with this batch, the node's log is archived up to this time
 	// takeovers lists the ended processes whose writes on this node are all archived once the batch
 	// is uploaded.
-	covers []coverage
+	takeovers []takeover
 }
 
 // nextBatch returns the next batch to upload, or nil if none is due. skipIdle suppresses the
 // periodic empty batch. A batch whose upload has failed is returned unchanged until it succeeds,
 // because the failed attempt may still reach the archive.
-func (a *Archiver) nextBatch(skipIdle bool) *batch {
+func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if !a.started {
 		return nil
 	}
-	if a.pending != nil && a.pending.spool == a.spool {
-		return a.pending
+	if a.inFlightBatch != nil && a.inFlightBatch.spool == a.spool {
+		return a.inFlightBatch
 	}
-	b := &batch{spool: a.spool, upTo: a.spooledUntil}
+	b := &logBatch{spool: a.spool, upTo: a.spooledUntil}
 	size, includesAll := int64(0), true
 	for _, f := range a.spool.Pending() {
 		if size += f.Bytes; len(b.files) > 0 && size > maxObjectBytes || len(b.files) == maxObjectFiles {
 			end := b.files[len(b.files)-1]
-			if b.upTo, includesAll = end.End, false; end.More { // the segment continues in the next batch
+			if b.upTo, includesAll = end.End, false; end.SegmentContinues { // the segment continues in the next batch
 				b.upTo = end.From
 			}
 			break
 		}
 		b.files = append(b.files, f)
 	}
-	for _, c := range a.covers {
-		if includesAll && c.until <= b.upTo && !slices.Contains(a.ledger.covered, c.process) {
-			b.covers = append(b.covers, c)
+	for _, c := range a.takeovers {
+		if includesAll && c.until <= b.upTo && !slices.Contains(a.ledger.takenOver, c.process) {
+			b.takeovers = append(b.takeovers, c)
 		}
 	}
 	members := a.o.State.Snapshot().DataHolders()
 	frontier, _ := a.ledger.frontier(members)
-	advancesFrontier := a.ledger.newestWrite() > a.ledger.archived && b.upTo > a.ledger.archived ||
-		a.headersLag(frontier)
+	advancesFrontier := a.ledger.newestWrite() > a.ledger.archivedUntil && b.upTo > a.ledger.archivedUntil ||
+		a.uploadedHeadersLag(frontier)
 	idle := idleUploadInterval
 	if a.problems[problemViaProxy] != nil { // detect soon when direct uploads work again
 		idle = probeInterval
 	}
-	if len(b.files) == 0 && len(b.covers) == 0 && !advancesFrontier &&
-		(skipIdle || a.o.Now().Sub(a.lastUpload) < idle) {
+	if len(b.files) == 0 && len(b.takeovers) == 0 && !advancesFrontier &&
+		(skipIdle || a.o.Now().Sub(a.lastUploadTime) < idle) {
 		return nil
 	}
 	b.name = archive.Name{
-		Kind: archive.KindLog, Node: a.o.Self, Process: a.o.Store.Process(), Number: a.lastObjectNumber + 1,
+		Kind: archive.KindLog, Node: a.o.Self, Process: a.o.Store.ProcessID(), Number: a.lastObjectNumber + 1,
 	}
 	// End times never decrease, so that names sort in upload order.
-	b.name.From, b.name.End = min(b.upTo, a.ledger.archived), max(b.upTo, a.lastObjectEnd)
+	b.name.From, b.name.End = min(b.upTo, a.ledger.archivedUntil), max(b.upTo, a.lastObjectEnd)
 	for _, f := range b.files {
 		b.name.From, b.name.End = min(b.name.From, f.From), max(b.name.End, f.End)
 	}
@@ -144,7 +144,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *batch {
 		b.name.From = a.lastObjectEnd.Boundary()
 	}
 	b.header = a.ledger.header(members, b.upTo)
-	a.pending = b
+	a.inFlightBatch = b
 	return b
 }
 
@@ -154,7 +154,7 @@ func (a *Archiver) upload(ctx context.Context, stopping bool) error {
 		if err := a.uploadLog(ctx, logObject(b.spool, b.name, b.header, b.files)); err != nil {
 			if errors.Is(err, history.ErrNameTaken) { // the changes stay in the spool for the next number
 				a.mu.Lock()
-				a.lastObjectNumber, a.lastObjectEnd, a.pending = b.name.Number, b.name.End, nil
+				a.lastObjectNumber, a.lastObjectEnd, a.inFlightBatch = b.name.Number, b.name.End, nil
 				a.mu.Unlock()
 			}
 			return err
@@ -164,12 +164,12 @@ func (a *Archiver) upload(ctx context.Context, stopping bool) error {
 		}
 		pack := a.packs.Add(b.name, b.header, b.files)
 		a.mu.Lock()
-		a.lastObjectNumber, a.lastObjectEnd, a.lastUpload, a.pending = b.name.Number, b.name.End, a.o.Now(), nil
-		a.ledger.archived = max(a.ledger.archived, b.upTo)
+		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.Number, b.name.End, a.o.Now(), nil
+		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.upTo)
 		a.ledger.lastHeader = b.header
-		for _, c := range b.covers {
-			if slices.Contains(a.covers, c) { // unless the process has turned out to be alive
-				a.ledger.markCovered(c.process)
+		for _, c := range b.takeovers {
+			if slices.Contains(a.takeovers, c) { // unless the process has turned out to be alive
+				a.ledger.markTakenOver(c.process)
 			}
 		}
 		a.mu.Unlock()
@@ -196,15 +196,15 @@ func (a *Archiver) upload(ctx context.Context, stopping bool) error {
 
 // uploadLog uploads a log object, and records a problem if another member had to upload it on this
 // node's behalf.
-func (a *Archiver) uploadLog(ctx context.Context, o object) error {
+func (a *Archiver) uploadLog(ctx context.Context, o plaintextObject) error {
 	result := a.uploader.putLog(ctx, o)
 	switch {
 	case result.err != nil:
-	case result.winner == a.o.Self:
+	case result.winningRoute == a.o.Self:
 		a.setProblem(problemViaProxy, nil)
 	case result.directErr != nil:
 		a.setProblem(problemViaProxy, fmt.Errorf("%w (node %s uploads on its behalf)",
-			result.directErr, a.o.Members.Name(result.winner)))
+			result.directErr, a.o.Members.Name(result.winningRoute)))
 	}
 	return result.err
 }
@@ -236,9 +236,9 @@ func (a *Archiver) packLoop(ctx context.Context) {
 }
 
 // logObject returns the log object that holds some spool files.
-func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files []spool.File) object {
-	o := object{name: name.String()}
-	o.header, o.blockSizes, o.blocks = s.Contents(log, files)
+func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files []spool.File) plaintextObject {
+	o := plaintextObject{name: name.String()}
+	o.header, o.blockSizes, o.blocks = s.LogObjectContents(log, files)
 	return o
 }
 
@@ -266,7 +266,7 @@ func (a *Archiver) uploadMetadata(ctx context.Context) error {
 	if a.metadataUpload.archived || !first && age < metadataStandbyDelay {
 		return nil
 	}
-	o := object{name: name.String(), header: document}
+	o := plaintextObject{name: name.String(), header: document}
 	if err := a.uploader.put(ctx, o, a.uploader.routing.stallTimeout()); err != nil {
 		return fmt.Errorf("failed to archive the cluster metadata: %w", err)
 	}
@@ -317,7 +317,7 @@ func (a *Archiver) isStarted() bool {
 func (a *Archiver) isUploading() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.started && !a.lastUpload.IsZero()
+	return a.started && !a.lastUploadTime.IsZero()
 }
 
 // metadataUpload tracks whether the current version of the cluster metadata is in the archive.

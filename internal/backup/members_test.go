@@ -11,14 +11,14 @@ import (
 // A header must not claim objects of a process that has started but has uploaded nothing.
 func TestHeaderClaimsOnlyUploadedObjects(t *testing.T) {
 	ids := []ring.NodeID{{1}, {2}}
-	l, peer := newLedger(ids[0], 11), newLedger(ids[1], 21)
-	peer.archived, peer.lastHeader = 10, archive.LogHeader{Archived: 10}
+	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)
+	peer.archivedUntil, peer.lastHeader = 10, archive.LogHeader{ArchivedUntil: 10}
 	l.applyReport(ids[1], 21, peer.report(), time.Now())
-	peer = newLedger(ids[1], 22)
-	peer.archived, peer.idleUntil = 10, 100
+	peer = newProgressLedger(ids[1], 22)
+	peer.archivedUntil, peer.idleUntil = 10, 100
 	l.applyReport(ids[1], 22, peer.report(), time.Now())
-	l.archived = 100
-	if head := l.header(ids, 100); head.Frontier != 100 || head.Members[1].Archived != 10 {
+	l.archivedUntil = 100
+	if head := l.header(ids, 100); head.Frontier != 100 || head.Members[1].ArchivedUntil != 10 {
 		t.Errorf("%+v", head)
 	}
 }
@@ -30,10 +30,10 @@ func TestLargeClusterNamesEveryMemberSomewhere(t *testing.T) {
 	}
 	named := make(map[[16]byte]int)
 	for _, id := range ids {
-		l := newLedger(id, 1)
+		l := newProgressLedger(id, 1)
 		l.metadataName = archive.MetadataName{At: 5, Fingerprint: 6}
-		head, err := archive.DecodeLog(l.header(ids, 10).Append(nil))
-		if err != nil || !head.Partial || head.Metadata != l.metadataName {
+		head, err := archive.DecodeLogHeader(l.header(ids, 10).Append(nil))
+		if err != nil || !head.MembersTruncated || head.Metadata != l.metadataName {
 			t.Fatalf("%+v, %v", head, err)
 		}
 		for _, m := range head.Members {
@@ -49,8 +49,8 @@ func TestLargeClusterNamesEveryMemberSomewhere(t *testing.T) {
 
 func TestNewProcessAdoptsAPeersMetadataName(t *testing.T) {
 	ids := []ring.NodeID{{1}, {2}}
-	l, peer := newLedger(ids[0], 11), newLedger(ids[1], 21)
-	peer.lastHeader = archive.LogHeader{Archived: 10, Metadata: archive.MetadataName{At: 5, Fingerprint: 6}}
+	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)
+	peer.lastHeader = archive.LogHeader{ArchivedUntil: 10, Metadata: archive.MetadataName{At: 5, Fingerprint: 6}}
 	l.applyReport(ids[1], 21, peer.report(), time.Now())
 	if got := l.header(ids, 10).Metadata; got != peer.lastHeader.Metadata {
 		t.Errorf("the header names %v, want the peer's metadata", got)

@@ -107,7 +107,7 @@ func (mon *Monitor) Describe() *pb.DescribeArchiveResponse {
 
 // describeRestores aggregates the members' restore reports.
 func (mon *Monitor) describeRestores(snap *metadata.Snapshot) (out []*pb.RestoreProgress) {
-	for _, b := range snap.Restoring() {
+	for _, b := range snap.RestoringBuckets() {
 		p := &pb.RestoreProgress{Bucket: b.Name, Nodes: uint32(len(snap.Members()))}
 		for _, m := range snap.Members() {
 			reports := mon.peers.report(m.ID).GetRestores()

@@ -22,11 +22,11 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	before, end := boundaryAfter(now.UnixMilli()-1000), boundaryAfter(now.UnixMilli())
-	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.Archived, a.ledger.lastHeader.Frontier = h, h }
+	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.ArchivedUntil, a.ledger.lastHeader.Frontier = h, h }
 	uploadLog(before)
 	a.recordWrite(end)
 	a.fullBackupReport.Store(&pb.FullBackupReport{
-		RequiredHlc: uint64(requiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32, EndHlc: uint64(end),
+		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32, EndHlc: uint64(end),
 	})
 	// Describe reads the wall clock just after the restorable time.
 	a.o.Clock = causal.NewClock(func() time.Time { uploadLog(end); return now }, time.Second, 0)

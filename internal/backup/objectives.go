@@ -27,11 +27,11 @@ const (
 
 // drillCache caches the latest drill reports.
 type drillCache struct {
-	mu          sync.Mutex
-	refreshedAt time.Time
-	all         []namedDrill // reports of all kinds, newest first
-	restores    []namedDrill // the restore drills among them
-	rtoMissed   int          // number of buckets whose estimated restore time exceeds their RTO
+	mu            sync.Mutex
+	refreshedAt   time.Time
+	all           []namedDrill // reports of all kinds, newest first
+	restoreDrills []namedDrill // the restore drills among them
+	numRTOMissed  int          // number of buckets whose estimated restore time exceeds their RTO
 }
 
 // run keeps the drill metrics up to date.
@@ -51,7 +51,7 @@ func (ds *Drills) run(ctx context.Context) {
 			}
 		}
 		ds.cache.mu.Lock()
-		ds.cache.rtoMissed = missed
+		ds.cache.numRTOMissed = missed
 		ds.cache.mu.Unlock()
 	}
 }
@@ -70,9 +70,9 @@ func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 		return
 	}
 	enough := func(read []namedDrill) bool { return len(restoreDrills(read)) >= maxCachedDrills }
-	if read, err := ds.read(ctx, Folder(ds.o.State.Snapshot().ClusterID), known, enough); err == nil {
+	if read, err := ds.read(ctx, ClusterFolder(ds.o.State.Snapshot().ClusterID), known, enough); err == nil {
 		ds.cache.mu.Lock()
-		ds.cache.all, ds.cache.restores = read, restoreDrills(read)
+		ds.cache.all, ds.cache.restoreDrills = read, restoreDrills(read)
 		ds.cache.mu.Unlock()
 	}
 }
@@ -97,7 +97,7 @@ func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *
 func (ds *Drills) lastDrills() []namedDrill {
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
-	return ds.cache.restores
+	return ds.cache.restoreDrills
 }
 
 // objectives returns the RPO, RTO and estimated restore time of each bucket that has an objective.
@@ -150,18 +150,18 @@ func (ds *Drills) stats(snap *metadata.Snapshot) (age time.Duration, failed bool
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
 	began := snap.Archiving.From.Time()
-	if len(ds.cache.restores) > 0 {
-		last := ds.cache.restores[0]
+	if len(ds.cache.restoreDrills) > 0 {
+		last := ds.cache.restoreDrills[0]
 		failed = len(last.GetProblems()) > 0
 		if last.GetBegunMs() > 0 {
 			began = time.UnixMilli(last.GetBegunMs())
 		}
 	}
-	return max(ds.o.Clock.Physical().Sub(began), 0), failed, ds.cache.rtoMissed
+	return max(ds.o.Clock.Physical().Sub(began), 0), failed, ds.cache.numRTOMissed
 }
 
-// rpoMissed counts the buckets whose RPO is shorter than the data loss window.
-func rpoMissed(snap *metadata.Snapshot, loss time.Duration) (missed int) {
+// countRPOMissed counts the buckets whose RPO is shorter than the data loss window.
+func countRPOMissed(snap *metadata.Snapshot, loss time.Duration) (missed int) {
 	for _, b := range snap.Buckets() {
 		if b.RPO > 0 && loss > b.RPO {
 			missed++

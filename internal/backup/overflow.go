@@ -39,11 +39,11 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 	return a.overflowEnd
 }
 
-// replacesDiscarded reports whether a segment spans a period whose segments this process or an
+// replacesDiscardedSegments reports whether a segment spans a period whose segments this process or an
 // earlier one has discarded. Only a widened segment, whose changes are found by scanning the
 // database, can do so. The first segment of a process is always widened, so this function also
 // loads the persisted overflowEnd after a restart.
-func (a *Archiver) replacesDiscarded(segment *storage.Segment) (bool, error) {
+func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, error) {
 	if !segment.NeedsScan() {
 		return false, nil
 	}
@@ -60,7 +60,7 @@ func (a *Archiver) replacesDiscarded(segment *storage.Segment) (bool, error) {
 // last request. While some members do not support such requests, only this node's partitions get a
 // full backup; see duePartitions.
 func (a *Archiver) requestBackupAfterOverflow(ctx context.Context) {
-	required := requiredAt(a.o.State.Snapshot().Archiving)
+	required := fullBackupRequiredAt(a.o.State.Snapshot().Archiving)
 	a.mu.Lock()
 	due := required < a.overflowEnd && a.overflowEnd <= a.spooledUntil
 	a.mu.Unlock()

@@ -14,7 +14,7 @@ import (
 func AllowsOverwrite(ctx context.Context, st *store.Store, key archive.Key, rand io.Reader) (bool, error) {
 	object, size, err := key.NewMarker(rand)
 	if err == nil {
-		err = st.Create(ctx, archive.Marker, object, size)
+		err = st.Create(ctx, archive.MarkerName, object, size)
 	}
 	if errors.Is(err, store.ErrExists) {
 		return false, nil

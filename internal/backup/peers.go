@@ -12,26 +12,26 @@ import (
 // peerReports holds the latest archive report of each peer. It is safe for concurrent use. Callers
 // must not modify the reports.
 type peerReports struct {
-	mu       sync.Mutex
-	reports  map[ring.NodeID]*pb.ArchiveReport
-	contacts map[ring.NodeID]time.Time // when each peer last contacted this node
+	mu               sync.Mutex
+	reports          map[ring.NodeID]*pb.ArchiveReport
+	lastContactTimes map[ring.NodeID]time.Time // when each peer last contacted this node
 }
 
 func newPeerReports() *peerReports {
-	return &peerReports{reports: make(map[ring.NodeID]*pb.ArchiveReport), contacts: make(map[ring.NodeID]time.Time)}
+	return &peerReports{reports: make(map[ring.NodeID]*pb.ArchiveReport), lastContactTimes: make(map[ring.NodeID]time.Time)}
 }
 
 func (p *peerReports) record(id ring.NodeID, r *pb.ArchiveReport, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.reports[id], p.contacts[id] = r, now
+	p.reports[id], p.lastContactTimes[id] = r, now
 }
 
 // recordContact records a message that carried no report.
 func (p *peerReports) recordContact(id ring.NodeID, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.contacts[id] = now
+	p.lastContactTimes[id] = now
 }
 
 // report returns a peer's latest report, or nil if it has sent none.
@@ -50,5 +50,5 @@ func (p *peerReports) all() map[ring.NodeID]*pb.ArchiveReport {
 func (p *peerReports) lastContact(id ring.NodeID) time.Time {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.contacts[id]
+	return p.lastContactTimes[id]
 }

@@ -15,19 +15,19 @@ import (
 	"github.com/starling-db/starling/internal/security/auth"
 )
 
-// backupAt returns the users and grants that were in effect at a time, with warnings for the
+// usersAt returns the users and grants that were in effect at a time, with warnings for the
 // operator. It fails if an archived copy of them that it needs is missing or damaged. If partial is
 // set, it uses the nearest intact copies instead.
-func (c *accessCopies) backupAt(ctx context.Context, at causal.HLC, partial bool) (*auth.Backup, []string, error) {
+func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool) (*auth.Backup, []string, error) {
 	split := slices.IndexFunc(c.names, func(n archive.AccessName) bool { return n.At >= at })
 	if split < 0 {
 		split = len(c.names)
 	}
-	before, lostBefore, err := c.nearest(ctx, split-1, -1)
+	before, lostBefore, err := c.nearestIntact(ctx, split-1, -1)
 	if err != nil {
 		return nil, nil, err
 	}
-	next, lostNext, err := c.nearest(ctx, split, 1)
+	next, lostNext, err := c.nearestIntact(ctx, split, 1)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -36,45 +36,45 @@ func (c *accessCopies) backupAt(ctx context.Context, at causal.HLC, partial bool
 		if !partial {
 			return nil, nil, fmt.Errorf("the archived users and permissions are incomplete: %s; repair the archive, "+
 				"restore only the buckets (--no-users), or use the nearest intact copy (--allow-partial): %w",
-				lost, history.ErrNoCut)
+				lost, history.ErrNotRestorable)
 		}
 		warnings = append(warnings, "grants and passwords may be missing, or may have been revoked since: "+lost)
 	}
 	b := auth.BackupAt(at, before, next)
-	if len(b.Disputed) > 0 {
+	if len(b.PasswordConflicts) > 0 {
 		warnings = append(warnings, "these users need a new password, because theirs was changed on both sides of a "+
-			"network partition: "+strings.Join(b.Disputed, ", "))
+			"network partition: "+strings.Join(b.PasswordConflicts, ", "))
 	}
 	return b, warnings, nil
 }
 
-// lacksChanges reports whether some changes to users and permissions were never archived: the
+// hasUnarchivedChanges reports whether some changes to users and permissions were never archived: the
 // metadata marks an archived copy of them as outdated, and no later copy exists.
-func (c *accessCopies) lacksChanges(metadata *metadata.Archived) bool {
+func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
 	name, outdated := metadata.AccessCopy()
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)
 }
 
-// nearest returns the first intact copy of the users and permissions, searching c.names from index
+// nearestIntact returns the first intact copy of the users and permissions, searching c.names from index
 // i in the direction step (1 or -1), or an empty copy if there is none. It also describes the
 // copies that it had to skip.
-func (c *accessCopies) nearest(ctx context.Context, i, step int) (found auth.Copy, lost []string, err error) {
+func (c *accessCopies) nearestIntact(ctx context.Context, i, step int) (found auth.ArchiveCopy, lost []string, err error) {
 	for ; i >= 0 && i < len(c.names); i += step {
 		switch found, err = c.read(ctx, i); {
 		case errors.Is(err, store.ErrNotFound):
 			lost = append(lost, c.names[i].String()+" is missing")
-		case isLost(err):
+		case isMissingOrDamaged(err):
 			lost = append(lost, err.Error())
 		default:
 			return found, lost, err
 		}
 	}
-	return auth.Copy{}, lost, nil
+	return auth.ArchiveCopy{}, lost, nil
 }
 
-// laterRevocations warns of grants and passwords of b that were revoked after the restore time.
-func (c *accessCopies) laterRevocations(ctx context.Context, b *auth.Backup) (warnings []string, err error) {
-	newest, lost, err := c.nearest(ctx, len(c.names)-1, -1)
+// laterRevocationWarnings warns of grants and passwords of b that were revoked after the restore time.
+func (c *accessCopies) laterRevocationWarnings(ctx context.Context, b *auth.Backup) (warnings []string, err error) {
+	newest, lost, err := c.nearestIntact(ctx, len(c.names)-1, -1)
 	if len(lost) > 0 {
 		warnings = append(warnings, "revocations after the restore time cannot be checked: "+strings.Join(lost, "; "))
 	}

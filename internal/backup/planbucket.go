@@ -32,8 +32,8 @@ type Plan struct {
 	Restore *pb.Restore
 	// At is the restore time. If the archive cannot reproduce the state at At exactly,
 	// NextExactTime is the next time for which it can; otherwise it is 0.
-	At, Exact causal.HLC
-	Cluster   string
+	At, NextExactTime causal.HLC
+	Cluster           string
 	// Missing names the parts of the archive that a partial restore lacks.
 	Missing []string
 	// Warnings holds notices for the operator, such as damage that does not make the restore
@@ -68,7 +68,7 @@ func withHistory[T any](
 		return out, err
 	}
 	var tooEarly error
-	out, err = history.WithHidden(ctx, st.Sub(folder), func(s *store.Store) (out T, err error) {
+	out, err = history.RetryWithHiddenObjects(ctx, st.Sub(folder), func(s *store.Store) (out T, err error) {
 		h, err := readRestorable(ctx, s, key)
 		if err != nil {
 			return out, err
@@ -91,10 +91,10 @@ func readRestorable(ctx context.Context, s *store.Store, key archive.Key) (*hist
 	}
 	if h.Frontier == 0 {
 		text := "the archive has no data from this cluster yet; try again a few seconds after enabling backups"
-		if gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return g.Resumes }); len(gaps) > 0 {
+		if gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return g.LogResumes }); len(gaps) > 0 {
 			text = "no time can be restored: " + gaps[0].String()
 		}
-		return nil, fmt.Errorf("%s: %w", text, history.ErrNoCut)
+		return nil, fmt.Errorf("%s: %w", text, history.ErrNotRestorable)
 	}
 	return h, nil
 }
@@ -170,7 +170,7 @@ func (pl *Planner) planWithFallback(
 			return p, nil
 		}
 	}
-	if !errors.Is(err, history.ErrNoCut) && !errors.Is(err, metadata.ErrUnknownBucket) {
+	if !errors.Is(err, history.ErrNotRestorable) && !errors.Is(err, metadata.ErrUnknownBucket) {
 		return nil, err
 	}
 	return nil, fmt.Errorf(
@@ -186,7 +186,7 @@ func (pl *Planner) planAt(
 		return nil, err
 	}
 	p := &Plan{At: at, Cluster: versions[0].Cluster, Missing: skipped}
-	if p.Bucket, p.Restore, err = sourceAt(versions, req.GetBucket(), at); err != nil {
+	if p.Bucket, p.Restore, err = sourceBucketAt(versions, req.GetBucket(), at); err != nil {
 		gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return !g.Metadata || !g.Affects(0, at) })
 		if len(gaps) > 0 {
 			err = &history.IncompleteError{At: at, Gaps: gaps}
@@ -215,9 +215,9 @@ func (pl *Planner) planAt(
 	if pl.o.State.Snapshot().CheckFeature(metadata.FeatureCheckedRestore) != nil {
 		p.Restore.SourceRestoredHlc = 0 // older members would drop the field
 	}
-	until, inexact, err := h.Inexact(ctx, at)
+	until, inexact, err := h.IsInexactAt(ctx, at)
 	if inexact {
-		p.Exact = until
+		p.NextExactTime = until
 	}
 	return p, err
 }
@@ -230,7 +230,7 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 	out := make(map[string]*pb.Bucket)
 	for _, t := range versions {
 		for name, b := range t.BucketsAt(at) {
-			if slices.ContainsFunc(versions, func(t *metadata.Archived) bool { return t.DroppedBy(b, at) }) {
+			if slices.ContainsFunc(versions, func(t *metadata.Archived) bool { return t.WasDroppedAtOrBefore(b, at) }) {
 				continue
 			}
 			if newer := out[name]; newer == nil ||
@@ -242,9 +242,9 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 	return out
 }
 
-// sourceAt finds the bucket that had a name at a time, given the metadata that readMetadata
+// sourceBucketAt finds the bucket that had a name at a time, given the metadata that readMetadata
 // returned.
-func sourceAt(versions []*metadata.Archived, name string, at causal.HLC) (bucket *pb.Bucket, r *pb.Restore, err error) {
+func sourceBucketAt(versions []*metadata.Archived, name string, at causal.HLC) (bucket *pb.Bucket, r *pb.Restore, err error) {
 	archiving := versions[0].Archiving
 	for _, t := range versions {
 		if archiving.Changed > at {
@@ -253,7 +253,7 @@ func sourceAt(versions []*metadata.Archived, name string, at causal.HLC) (bucket
 	}
 	switch bucket = bucketsAt(versions, at)[name]; {
 	case !archiving.On || archiving.From >= at:
-		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNoCut)
+		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
 	case bucket == nil:
 		return nil, nil, fmt.Errorf("bucket %q did not exist at %s: %w",
 			name, archive.FormatBoundary(at), metadata.ErrUnknownBucket)
@@ -276,7 +276,7 @@ func sourceAt(versions []*metadata.Archived, name string, at causal.HLC) (bucket
 // which is the source bucket's archived state at the restore time.
 func restoreSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.Cut, error) {
 	b := history.Bucket{
-		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), Restored: causal.HLC(r.GetSourceRestoredHlc()),
+		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), RestoredAt: causal.HLC(r.GetSourceRestoredHlc()),
 		Linearizable: linear,
 	}
 	if r.GetAllowPartial() {
@@ -288,7 +288,7 @@ func restoreSourceCut(ctx context.Context, h *history.History, r *pb.Restore, li
 		return nil, err
 	}
 	for _, t := range versions {
-		b.Successor = max(b.Successor, t.Successor(b.ID))
+		b.SuccessorID = max(b.SuccessorID, t.NextBucketID(b.ID))
 	}
 	return h.Cut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 }

@@ -57,7 +57,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	localRestores := slices.DeleteFunc(pl.o.State.Restores(), func(r metadata.RestoreRecord) bool {
 		return r.Dropped || r.Canceled()
 	})
-	atMs := resumedTime(localRestores, folder, req.GetAtMs())
+	atMs := clusterRestoreTime(localRestores, folder, req.GetAtMs())
 	p, err := withHistory(ctx, pl, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
 		p := &ClusterPlan{ClusterID: folder, Users: new(auth.Backup)}
 		versions, err := pl.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
@@ -69,17 +69,17 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 			name, _ := t.AccessCopy()
 			recorded = append(recorded, name)
 		}
-		copies, err := listAccess(ctx, h.Store(), key, recorded...)
+		copies, err := listAccessCopies(ctx, h.Store(), key, recorded...)
 		if err != nil {
 			return nil, err
 		}
-		if slices.ContainsFunc(versions, copies.lacksChanges) {
+		if slices.ContainsFunc(versions, copies.hasUnarchivedChanges) {
 			p.Warnings = append(p.Warnings,
 				"the last changes to users and permissions were never archived, so revoked grants "+
 					"and old passwords may be valid again, and new ones may be missing; "+
 					"review them (starling user list)")
 		}
-		return p, p.addUsers(ctx, copies, versions[len(versions)-1].ArchivesAccess(), req.GetAllowPartial())
+		return p, p.addUsers(ctx, copies, versions[len(versions)-1].ArchivesUsers(), req.GetAllowPartial())
 	})
 	if err != nil {
 		return nil, err
@@ -87,7 +87,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	if allStarted := p.markStarted(localRestores); guessed && !allStarted {
 		return nil, fmt.Errorf(
 			"%s contains backups of this cluster (%s) and of cluster %s; specify one of them (--cluster): %w",
-			st.Location, Folder(pl.o.State.Snapshot().ClusterID), folder, history.ErrNoCut)
+			st.Location, ClusterFolder(pl.o.State.Snapshot().ClusterID), folder, history.ErrNotRestorable)
 	}
 	return p, nil
 }
@@ -123,13 +123,13 @@ func (pl *Planner) sourceFolder(
 	}
 	return "", false, fmt.Errorf(
 		"%s contains backups of this cluster (%s) and of others (%s); specify one of them (--cluster): %w",
-		st.Location, folder, strings.Join(others, ", "), history.ErrNoCut)
+		st.Location, folder, strings.Join(others, ", "), history.ErrNotRestorable)
 }
 
-// resumedTime returns the restore time in Unix milliseconds, or 0 for the latest. Unless a time is
+// clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. Unless a time is
 // requested, it is that of the last cluster restore from the same folder: the latest restorable
 // time may have advanced since, and all buckets must get the same time.
-func resumedTime(localRestores []metadata.RestoreRecord, folder string, requested int64) int64 {
+func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, requested int64) int64 {
 	var last *pb.Restore
 	for _, r := range localRestores {
 		if r.Restore.GetWholeCluster() && fmt.Sprintf("%x", r.Restore.GetClusterId()) == folder &&
@@ -253,7 +253,7 @@ func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 // addUsers adds the users and grants to a plan that already has its buckets. archived is true if
 // the source cluster ran a release that archives users.
 func (p *ClusterPlan) addUsers(ctx context.Context, copies *accessCopies, archived, partial bool) error {
-	users, warnings, err := copies.backupAt(ctx, p.At, partial)
+	users, warnings, err := copies.usersAt(ctx, p.At, partial)
 	if err != nil {
 		return err
 	}
@@ -261,8 +261,8 @@ func (p *ClusterPlan) addUsers(ctx context.Context, copies *accessCopies, archiv
 	for _, b := range p.Buckets {
 		ids[b.Bucket.GetName()] = b.Bucket.GetId()
 	}
-	users.KeepBuckets(func(name string, id uint64) bool { return ids[name] == id })
-	revoked, err := copies.laterRevocations(ctx, users)
+	users.FilterBucketGrants(func(name string, id uint64) bool { return ids[name] == id })
+	revoked, err := copies.laterRevocationWarnings(ctx, users)
 	if err != nil {
 		return err
 	}

@@ -26,17 +26,17 @@ import (
 const (
 	// maxProxyChunkBytes bounds the data in a ReadObject reply.
 	maxProxyChunkBytes = 4 << 20
-	// proxySlots is how many objects a node uploads for other nodes at once.
-	proxySlots = 4
+	// maxProxiedUploads is how many objects a node uploads for other nodes at once.
+	maxProxiedUploads = 4
 	// chunkTimeout is the deadline of a ReadObject request.
 	chunkTimeout = 30 * time.Second
 )
 
-// transfers is the registry of objects that proxies may currently read from this node.
-type transfers struct {
-	mu      sync.Mutex
-	count   uint64
-	objects map[transferID]object // one per pending UploadObject request
+// proxyTransfers is the registry of objects that proxies may currently read from this node.
+type proxyTransfers struct {
+	mu         sync.Mutex
+	numStarted uint64
+	objects    map[transferID]plaintextObject // one per pending UploadObject request
 }
 
 type transferID struct {
@@ -46,14 +46,14 @@ type transferID struct {
 
 // add makes an object readable by a proxy until remove is called. Numbers start at the random
 // process ID, so that a proxy cannot continue a transfer with the data of a restarted sender.
-func (t *transfers) add(proxy ring.NodeID, process uint64, o object) (number uint64, remove func()) {
+func (t *proxyTransfers) add(proxy ring.NodeID, process uint64, o plaintextObject) (number uint64, remove func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.objects == nil {
-		t.objects = make(map[transferID]object)
+		t.objects = make(map[transferID]plaintextObject)
 	}
-	t.count++
-	id := transferID{proxy, process + t.count}
+	t.numStarted++
+	id := transferID{proxy, process + t.numStarted}
 	t.objects[id] = o
 	return id.number, func() {
 		t.mu.Lock()
@@ -62,7 +62,7 @@ func (t *transfers) add(proxy ring.NodeID, process uint64, o object) (number uin
 	}
 }
 
-func (t *transfers) find(id transferID) (object, bool) {
+func (t *proxyTransfers) find(id transferID) (plaintextObject, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o, ok := t.objects[id]
@@ -70,8 +70,8 @@ func (t *transfers) find(id transferID) (object, bool) {
 }
 
 // putVia asks a proxy to upload an object, and returns nil once the object is in the archive.
-func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o object) error {
-	number, remove := u.transfers.add(proxy, u.o.Store.Process(), o)
+func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o plaintextObject) error {
+	number, remove := u.transfers.add(proxy, u.o.Store.ProcessID(), o)
 	defer remove()
 	req := &pb.UploadObject{Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchive())}
 	for _, n := range o.blockSizes {
@@ -82,7 +82,7 @@ func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o object) erro
 		return fmt.Errorf("node %s failed to write %s: %w", u.o.Members.Name(proxy), o.name, history.ErrNameTaken)
 	}
 	if err == nil && reply.GetUploadObject() == nil {
-		return rpcerr.Malformed(u.o.Members.Name(proxy), "an invalid reply to an upload request")
+		return rpcerr.MalformedReply(u.o.Members.Name(proxy), "an invalid reply to an upload request")
 	}
 	return err
 }
@@ -126,7 +126,7 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 	case u.proxySem <- struct{}{}:
 		defer func() { <-u.proxySem }()
 	default:
-		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.o.Config.Name, proxySlots)
+		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.o.Config.Name, maxProxiedUploads)
 	}
 	o.blocks = &remoteBlocks{ctx: ctx, peers: u.o.Peers, sender: from, transfer: req.GetTransfer()}
 	if err = u.putDirect(ctx, o); errors.Is(err, history.ErrNameTaken) {
@@ -137,12 +137,12 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 
 // proxiedObject validates an upload request. A node may use a proxy only for the cluster metadata
 // and for its own log objects and full backups.
-func proxiedObject(from ring.NodeID, req *pb.UploadObject) (object, error) {
-	o := object{name: req.GetName(), header: req.GetAbout()}
+func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, error) {
+	o := plaintextObject{name: req.GetName(), header: req.GetAbout()}
 	name, ok := archive.ParseName(o.name)
 	if _, document := archive.ParseMetadataName(o.name); !document && (!ok || name.Node != from) {
 		return o, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s is not an object of the requesting node",
-			rpcerr.Quote(o.name))
+			rpcerr.QuoteTruncated(o.name))
 	}
 	for _, n := range req.GetBlockSizes() {
 		if n > maxObjectBytes {

@@ -86,9 +86,9 @@ func TestHedge(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start, upload := time.Now(), &scriptedUpload{script: test.routes}
-				got := hedge{self: ring.NodeID{0}, stallTimeout: 2 * s, overdueAfter: test.overdue}.run(t.Context(), upload)
+				got := requestHedger{self: ring.NodeID{0}, stallTimeout: 2 * s, overdueAfter: test.overdue}.run(t.Context(), upload)
 				attempts := int(upload.attempts.Load())
-				if got.winner[0] != test.winner || !errors.Is(got.err, test.err) || !errors.Is(got.directErr, test.directErr) ||
+				if got.winningRoute[0] != test.winner || !errors.Is(got.err, test.err) || !errors.Is(got.directErr, test.directErr) ||
 					time.Since(start) != test.took || attempts != test.attempts {
 					t.Errorf("%+v after %v and %d attempts, want %+v", got, time.Since(start), attempts, test)
 				}
@@ -132,7 +132,7 @@ func TestProxiedObjectNames(t *testing.T) {
 		archive.MetadataName{At: at}.String(): true,
 		name(archive.KindLog, ring.NodeID{2}): false,
 		"../" + own:                           false,
-		archive.Marker:                        false,
+		archive.MarkerName:                    false,
 		"note/keep-x":                         false,
 		"":                                    false,
 	} {
@@ -151,7 +151,7 @@ func TestTransfer(t *testing.T) {
 	_, _ = rand.Read(data) // never fails
 	sender := &Uploader{o: new(Options)}
 	proxy := ring.NodeID{1}
-	number, remove := sender.transfers.add(proxy, 7, object{
+	number, remove := sender.transfers.add(proxy, 7, plaintextObject{
 		blockSizes: []int{5, 2 * maxProxyChunkBytes}, blocks: bytes.NewReader(data),
 	})
 	read := func(from ring.NodeID, size int) ([]byte, error) {

@@ -35,12 +35,12 @@ func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadCh
 	r := &spoolReader{
 		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &pb.ReadChangesReply{},
 	}
-	r.reply.End = s.Next()
-	r.reply.Next = &pb.SpoolPosition{Process: f.o.Store.Process(), File: r.reply.End}
+	r.reply.End = s.NextFileNumber()
+	r.reply.Next = &pb.SpoolPosition{Process: f.o.Store.ProcessID(), File: r.reply.End}
 	var files []spool.File
 	var complete bool
-	if next.GetProcess() == f.o.Store.Process() {
-		files, complete = s.From(next.GetFile())
+	if next.GetProcess() == f.o.Store.ProcessID() {
+		files, complete = s.FilesFromNumber(next.GetFile())
 	} else {
 		if !f.o.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
 			return nil, rpcerr.NotReady("node %s is starting", f.o.Config.Name)
@@ -49,7 +49,7 @@ func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadCh
 		if err != nil {
 			return nil, err
 		}
-		files, complete = s.FromOrSince(next.GetFile(), causal.HLC(req.GetSince()))
+		files, complete = s.FilesFromNumberOrSince(next.GetFile(), causal.HLC(req.GetSince()))
 		complete, next = complete && !rolledBack, nil
 	}
 	r.reply.Missing = !complete
@@ -106,7 +106,7 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.Spo
 func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 	r.numBlocks++
 	pos := r.reply.Next
-	compressed, err := r.spool.Block(f, int(pos.Block))
+	compressed, err := r.spool.ReadBlock(f, int(pos.Block))
 	if err != nil {
 		return false, err
 	}

@@ -56,7 +56,7 @@ const (
 // run advances the restores that the cluster metadata lists.
 func (rs *restorer) run(ctx context.Context) {
 	for pause := restorePollInterval; workers.Sleep(ctx, pause); {
-		buckets := rs.o.State.Snapshot().Restoring()
+		buckets := rs.o.State.Snapshot().RestoringBuckets()
 		if pause = restorePollInterval; len(buckets) > 0 {
 			pause = restoreStepInterval
 		}
@@ -104,14 +104,14 @@ func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metada
 	}
 	isRestored := func(r *pb.RestoreReport) bool { return r.Epoch != nil && r.GetEpoch() == snap.Epoch.Number }
 	switch {
-	case !rs.quorumDone(snap, b, isRestored):
+	case !rs.phaseComplete(snap, b, isRestored):
 	case !state.verified:
 		if err := rs.verifyAndBackUp(ctx, snap, b); err != nil {
 			return err
 		}
 		rs.restores.updateProgress(b, func(r *restoreState) { r.verified = true })
 	case rs.o.Members.IsFirstLiveMember() &&
-		rs.quorumDone(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
+		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
 		if err := rs.o.State.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
 			return err
 		}
@@ -135,10 +135,10 @@ func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 	return rs.fullBackups.backUpRestoredBucket(ctx, snap, b)
 }
 
-// quorumDone reports whether a restore phase that this node has finished is complete: all members
+// phaseComplete reports whether a restore phase that this node has finished is complete: all members
 // must satisfy done, including a majority of each partition's owners. A member that has been dead
 // for failureGracePeriod is not waited for; repair catches it up when it returns.
-func (rs *restorer) quorumDone(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
+func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
 	finished := map[ring.NodeID]bool{rs.o.Self: true}
 	for _, m := range snap.Members() {
 		matches := func(r *pb.RestoreReport) bool { return reportRestoreID(r) == bucketRestoreID(b) && done(r) }
@@ -170,8 +170,8 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	if err != nil {
 		return err
 	}
-	source := st.Sub(Folder([16]byte(b.Restore.GetClusterId())))
-	cut, err := history.WithHidden(ctx, source, func(s *store.Store) (*history.Cut, error) {
+	source := st.Sub(ClusterFolder([16]byte(b.Restore.GetClusterId())))
+	cut, err := history.RetryWithHiddenObjects(ctx, source, func(s *store.Store) (*history.Cut, error) {
 		h, err := history.Read(ctx, s, key)
 		if err != nil {
 			return nil, err
@@ -189,7 +189,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 		rs.o.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
 	missing := history.DescribeGaps(cut.Missing())
-	rs.restores.updateProgress(b, func(r *restoreState) { r.missing = missing })
+	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = missing })
 	if len(missing) > 0 {
 		rs.o.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
 	}
@@ -225,7 +225,7 @@ func (rs *restorer) restoreCut(
 	w := &bucketWriter{rs: rs, snap: snap, b: b}
 	w.writers, w.ctx = errgroup.WithContext(ctx)
 	w.writers.SetLimit(restoreWriters)
-	err = sorter.Each(w.ctx, w.join, w.add)
+	err = sorter.Each(w.ctx, w.mergeState, w.add)
 	if err == nil {
 		err = w.flush()
 	}
@@ -242,11 +242,11 @@ type bucketWriter struct {
 	writers     *errgroup.Group
 	stateMerger history.Merger // merges the archived states of the current item
 	merges      []storage.Merge
-	bytes       int
+	batchBytes  int
 }
 
-// join merges one encoded archived state into the current item.
-func (w *bucketWriter) join(b []byte) error {
+// mergeState merges one encoded archived state into the current item.
+func (w *bucketWriter) mergeState(b []byte) error {
 	part, err := causal.DecodeState(bytes.Clone(b))
 	if err == nil {
 		w.stateMerger.Add(w.b.Policy, part)
@@ -276,7 +276,7 @@ func (w *bucketWriter) add(key []byte) error {
 	if !w.rs.throttle.hasClients() {
 		factor = idleBatchFactor
 	}
-	if w.bytes += len(key) + s.Size(); w.bytes < factor*maxMergeBytes && len(w.merges) < factor*maxMergeItems {
+	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes && len(w.merges) < factor*maxMergeItems {
 		return nil
 	}
 	return w.flush()
@@ -290,8 +290,8 @@ func (w *bucketWriter) flush() error {
 		bucketRestoreID(current) != bucketRestoreID(w.b) || w.rs.o.State.Snapshot().Epoch != w.snap.Epoch {
 		return errRestoreAborted
 	}
-	merges, size := w.merges, w.bytes
-	w.merges, w.bytes = nil, 0
+	merges, size := w.merges, w.batchBytes
+	w.merges, w.batchBytes = nil, 0
 	w.writers.Go(func() error {
 		errs, commit := w.rs.o.Store.StartBulkMerge(w.ctx, merges)
 		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.rs.throttle.wait(w.ctx, size)); err != nil {
@@ -319,7 +319,7 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 		}
 		next := causal.Version{Tombstone: v.Tombstone, Value: v.Value}
 		next.Dot, next.RequestID = RestoredVersionID(v.Dot, key, b.ID, begun)
-		next.Order = restoredOrder(v.Order, next.Dot)
+		next.Paxos = restoredOrder(v.Paxos, next.Dot)
 		if v.ExpiresAt != 0 {
 			next.ExpiresAt = causal.MaxHLC
 			if v.ExpiresAt != causal.MaxHLC {
@@ -336,13 +336,13 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 // returns nil unless the bucket is linearizable. The fencing token is kept, since later leases have
 // higher tokens. The outcomes of older request IDs are marked as forgotten, so that a retried
 // request is not applied twice.
-func restoredOrder(old *causal.Order, dot causal.Dot) *causal.Order {
+func restoredOrder(old *causal.PaxosMeta, dot causal.Dot) *causal.PaxosMeta {
 	if old == nil {
 		return nil
 	}
-	return &causal.Order{
-		Ballot: causal.Ballot{Number: uint64(dot.HLC), Actor: uint64(dot.Actor)}, Fence: old.Fence,
-		Forgotten: dot.HLC.Millis(),
+	return &causal.PaxosMeta{
+		Ballot: causal.Ballot{Number: uint64(dot.HLC), Actor: uint64(dot.Actor)}, FencingToken: old.FencingToken,
+		NewestEvictedMillis: dot.HLC.Millis(),
 	}
 }
 

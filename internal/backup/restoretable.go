@@ -29,16 +29,16 @@ type restoreState struct {
 	verified bool
 	items    uint64
 	problem  string
-	// incomplete is set if the problem is that parts of the archive are missing or damaged.
-	incomplete bool
-	missing    []string  // the parts of the archive that the restored data lacks
-	retryAt    time.Time // earliest time of the next attempt
-	backoff    time.Duration
+	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
+	archiveIncomplete bool
+	missingParts      []string  // the parts of the archive that the restored data lacks
+	retryAt           time.Time // earliest time of the next attempt
+	backoff           time.Duration
 }
 
 // recordResult records the result of a step and schedules a retry after a failure.
 func (r *restoreState) recordResult(err error, now time.Time) {
-	r.incomplete = errors.Is(err, history.ErrNoCut)
+	r.archiveIncomplete = errors.Is(err, history.ErrNotRestorable)
 	if err == nil {
 		r.problem, r.backoff = "", 0
 		return
@@ -48,7 +48,7 @@ func (r *restoreState) recordResult(err error, now time.Time) {
 }
 
 // restoreID identifies a restore by its destination bucket and start time.
-type restoreID struct{ bucket, begun uint64 }
+type restoreID struct{ bucket, startHLC uint64 }
 
 func bucketRestoreID(b *metadata.Bucket) restoreID { return restoreID{b.ID, uint64(b.RestoredAt())} }
 
@@ -77,9 +77,9 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	defer t.mu.Unlock()
 	for id, r := range t.states {
 		report := &pb.RestoreReport{
-			BucketId: id.bucket, BegunHlc: id.begun, Compared: r.verified, Items: r.items, Problem: r.problem,
+			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verified, Items: r.items, Problem: r.problem,
 		}
-		report.Incomplete, report.Missing = r.incomplete, r.missing
+		report.Incomplete, report.Missing = r.archiveIncomplete, r.missingParts
 		if r.restored {
 			report.Epoch = proto.Uint64(r.epoch)
 		}

@@ -21,9 +21,9 @@ const (
 	maxRetainedSegments = 20
 )
 
-// coverage tracks how this node archives the writes that it received from a server process that
+// takeover tracks how this node archives the writes that it received from a server process that
 // ended, or is presumed dead, before it had archived them itself.
-type coverage struct {
+type takeover struct {
 	process uint64
 	from    causal.HLC
 	// until is the time up to which segments must be uploaded before the process's writes count as
@@ -39,7 +39,7 @@ func (a *Archiver) spoolPending(ctx context.Context) error {
 			return a.handleOverflow(err)
 		}
 	}
-	if err := a.coverEndedProcesses(ctx); err != nil {
+	if err := a.takeOverEndedProcesses(ctx); err != nil {
 		return a.handleOverflow(err)
 	}
 	return nil
@@ -54,8 +54,8 @@ func (a *Archiver) handleOverflow(err error) error {
 		!errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
-	segments := a.o.Store.SegmentLog().Finished()
-	a.o.Store.SegmentLog().Widen(a.spooledUntil)
+	segments := a.o.Store.SegmentLog().FinishedSegments()
+	a.o.Store.SegmentLog().ExtendBackTo(a.spooledUntil)
 	for _, segment := range segments {
 		err = errors.Join(err, segment.Close())
 	}
@@ -66,15 +66,17 @@ func (a *Archiver) handleOverflow(err error) error {
 // this node archives. It labels a segment with archive.OverflowProcess if it replaces those
 // discarded by handleOverflow.
 func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) error {
-	covered := a.coveredProcesses()
-	include := func(process uint64) bool { return process == a.o.Store.Process() || slices.Contains(covered, process) }
+	covered := a.takenOverProcesses()
+	include := func(process uint64) bool {
+		return process == a.o.Store.ProcessID() || slices.Contains(covered, process)
+	}
 	lastWrite := causal.HLC(0)
-	overflowed, err := a.replacesDiscarded(segment)
+	overflowed, err := a.replacesDiscardedSegments(segment)
 	if err != nil {
 		return err
 	}
-	if !segment.Unchanged(include) {
-		process := a.o.Store.Process()
+	if !segment.HasNoChangesBy(include) {
+		process := a.o.Store.ProcessID()
 		if overflowed {
 			process = archive.OverflowProcess
 			if err := a.extendOverflow(segment.End); err != nil {
@@ -134,31 +136,31 @@ func spoolAllowance(space storage.SpaceStats, waiting int64) int64 {
 	return min(int64(space.Reserve/8)-waiting, int64(space.Free)-int64(space.Reserve/4))
 }
 
-// coveredProcesses returns the ended processes whose writes this node archives.
-func (a *Archiver) coveredProcesses() (out []uint64) {
+// takenOverProcesses returns the ended processes whose writes this node archives.
+func (a *Archiver) takenOverProcesses() (out []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, c := range a.covers {
+	for _, c := range a.takeovers {
 		out = append(out, c.process)
 	}
 	return out
 }
 
-// coverEndedProcesses spools the writes that this node received from ended processes. It keeps the
+// takeOverEndedProcesses spools the writes that this node received from ended processes. It keeps the
 // one-second granularity for segments that are still retained.
-func (a *Archiver) coverEndedProcesses(ctx context.Context) error {
+func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	a.mu.Lock()
-	for process, e := range a.ledger.ended { // this node must also archive their writes
-		a.requestCover(process, e.archived)
+	for process, e := range a.ledger.endedProcesses { // this node must also archive their writes
+		a.requestTakeover(process, e.archivedUntil)
 	}
-	var todo []coverage
-	for process, from := range a.coverRequests {
-		todo = append(todo, coverage{process, from, a.spooledUntil})
+	var todo []takeover
+	for process, from := range a.takeoverRequests {
+		todo = append(todo, takeover{process, from, a.spooledUntil})
 	}
-	clear(a.coverRequests)
+	clear(a.takeoverRequests)
 	a.mu.Unlock()
 	for _, c := range todo {
-		widened, err := a.coverProcess(ctx, c)
+		widened, err := a.takeOverProcess(ctx, c)
 		if err != nil {
 			return err // the request will be repeated
 		}
@@ -166,30 +168,30 @@ func (a *Archiver) coverEndedProcesses(ctx context.Context) error {
 			c.until = c.until.Next() // also wait for the open segment
 		}
 		a.mu.Lock()
-		a.covers = append(slices.DeleteFunc(a.covers, func(o coverage) bool { return o.process == c.process }), c)
-		a.covers = a.covers[max(0, len(a.covers)-maxCoveredProcesses):]
+		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o takeover) bool { return o.process == c.process }), c)
+		a.takeovers = a.takeovers[max(0, len(a.takeovers)-maxTakenOverProcesses):]
 		a.mu.Unlock()
 	}
 	return nil
 }
 
-// requestCover requests that this node archive the writes that it received from an ended process
+// requestTakeover requests that this node archive the writes that it received from an ended process
 // after from, unless it already does. The caller holds mu.
-func (a *Archiver) requestCover(process uint64, from causal.HLC) {
-	if slices.ContainsFunc(a.covers, func(c coverage) bool { return c.process == process && c.from <= from }) {
+func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
+	if slices.ContainsFunc(a.takeovers, func(c takeover) bool { return c.process == process && c.from <= from }) {
 		return
 	}
-	if current, ok := a.coverRequests[process]; !ok || from < current {
-		a.coverRequests[process] = from
+	if current, ok := a.takeoverRequests[process]; !ok || from < current {
+		a.takeoverRequests[process] = from
 	}
 }
 
-// coverProcess spools the writes of one process from the retained segments. If those do not reach
+// takeOverProcess spools the writes of one process from the retained segments. If those do not reach
 // back far enough, it widens the open segment to include the older writes and returns true.
-func (a *Archiver) coverProcess(ctx context.Context, c coverage) (widened bool, err error) {
-	segments := a.o.Store.SegmentLog().Finished()
+func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened bool, err error) {
+	segments := a.o.Store.SegmentLog().FinishedSegments()
 	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].From > c.from); widened {
-		a.o.Store.SegmentLog().Widen(c.from)
+		a.o.Store.SegmentLog().ExtendBackTo(c.from)
 	}
 	for _, segment := range segments {
 		// A widened segment already includes the changes of all processes.
@@ -207,7 +209,7 @@ func (a *Archiver) coverProcess(ctx context.Context, c coverage) (widened bool, 
 // releaseSegments closes the spooled segments that the archive frontier has passed or that exceed
 // maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
-	segments := a.o.Store.SegmentLog().Finished()
+	segments := a.o.Store.SegmentLog().FinishedSegments()
 	for i, segment := range segments {
 		if segment.End <= a.spooledUntil && (segment.End <= frontier || len(segments)-i > maxRetainedSegments) {
 			err = errors.Join(err, segment.Close())

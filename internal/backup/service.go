@@ -26,7 +26,7 @@ type Service struct {
 func New(options Options) *Service {
 	o := &options
 	conn, peers, restores := &connection{o: o}, newPeerReports(), newRestoreTable()
-	uploader := &Uploader{o: o, conn: conn, peers: peers, proxySem: make(chan struct{}, proxySlots)}
+	uploader := &Uploader{o: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
 	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}
 	full := &fullBackups{o: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}

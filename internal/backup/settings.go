@@ -13,26 +13,26 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// OccupiedError means that an existing bucket cannot be the destination of a restore.
-type OccupiedError struct {
+// DestinationOccupiedError means that an existing bucket cannot be the destination of a restore.
+type DestinationOccupiedError struct {
 	Bucket string
 	// Reason completes the sentence "the bucket already exists and ...".
 	Reason string
 }
 
-func (e *OccupiedError) Error() string {
+func (e *DestinationOccupiedError) Error() string {
 	return fmt.Sprintf("bucket %q already exists and %s", e.Bucket, e.Reason)
 }
 
-// FitSettings returns the settings of a restored bucket, and one sentence for each way in which they
+// AdaptSettings returns the settings of a restored bucket, and one sentence for each way in which they
 // differ from the archived settings. existing is the empty destination bucket, or nil if the restore
 // creates it. members is the size of the cluster.
 //
 // An existing bucket takes the archived settings, except for its conflict policy and replication
-// factor, which a restore cannot change. The error is an *OccupiedError if the policy differs, or if
+// factor, which a restore cannot change. The error is an *DestinationOccupiedError if the policy differs, or if
 // the bucket has fewer replicas than a new bucket would have. The default bucket is exempt from the
 // second rule because it cannot be dropped.
-func FitSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []string, error) {
+func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []string, error) {
 	b := proto.CloneOf(archived)
 	b.Id, b.CreatedHlc, b.AlteredHlc, b.NextN, b.Datacenters, b.NextDatacenters = 0, 0, 0, 0, nil, nil
 	b.N = min(archived.GetN(), uint32(members))
@@ -58,10 +58,10 @@ func FitSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []stri
 			"the replicas per datacenter (%s) are not restored; starling cluster replicas sets them",
 			placementText(archivedValue)))
 	}
-	return b, append(notes, fitQuorums(b, int(archived.GetN()))...), nil
+	return b, append(notes, adaptQuorums(b, int(archived.GetN()))...), nil
 }
 
-// checkExisting returns an *OccupiedError if the settings of an existing bucket prevent a restore
+// checkExisting returns an *DestinationOccupiedError if the settings of an existing bucket prevent a restore
 // into it.
 func checkExisting(want, existing *pb.Bucket) error {
 	var differences []string
@@ -76,21 +76,21 @@ func checkExisting(want, existing *pb.Bucket) error {
 	if len(differences) == 0 {
 		return nil
 	}
-	return &OccupiedError{existing.GetName(), "has " + strings.Join(differences, " and ")}
+	return &DestinationOccupiedError{existing.GetName(), "has " + strings.Join(differences, " and ")}
 }
 
-// fitQuorums adapts R and W, which were chosen for the replication factor oldN, to that of b. If
+// adaptQuorums adapts R and W, which were chosen for the replication factor oldN, to that of b. If
 // read and write quorums overlapped, they still do.
-func fitQuorums(b *pb.Bucket, oldN int) (notes []string) {
+func adaptQuorums(b *pb.Bucket, oldN int) (notes []string) {
 	n := int(b.GetN())
-	r, _ := metadata.Resolve(b.GetR(), metadata.MaxReplicas)
-	w, _ := metadata.Resolve(b.GetW(), metadata.MaxReplicas)
-	overlap := func(n int) bool { return ring.NeedOf(r, n)+ring.NeedOf(w, n) > n }
-	if overlap(oldN) && !overlap(n) && !ring.ByDatacenter(r) && !ring.ByDatacenter(w) {
+	r, _ := metadata.ResolveConsistency(b.GetR(), metadata.MaxReplicas)
+	w, _ := metadata.ResolveConsistency(b.GetW(), metadata.MaxReplicas)
+	overlap := func(n int) bool { return ring.RequiredResponses(r, n)+ring.RequiredResponses(w, n) > n }
+	if overlap(oldN) && !overlap(n) && !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(w) {
 		quorum := &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}
 		b.R, b.W = quorum, proto.CloneOf(quorum)
 		return []string{fmt.Sprintf("R and W are quorum instead of %d and %d, so that they still overlap with N=%d",
-			ring.NeedOf(r, oldN), ring.NeedOf(w, oldN), n)}
+			ring.RequiredResponses(r, oldN), ring.RequiredResponses(w, oldN), n)}
 	}
 	lower := func(name string, level int, setting **pb.Consistency) {
 		if level > n {

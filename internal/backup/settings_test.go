@@ -41,15 +41,15 @@ func TestFitSettings(t *testing.T) {
 			refusal:  `bucket "b" already exists and has a different conflict policy (siblings instead of lww) and fewer replicas (N=1 instead of 3)`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, notes, err := FitSettings(c.archived, c.existing, c.members)
+			b, notes, err := AdaptSettings(c.archived, c.existing, c.members)
 			if c.refusal != "" || err != nil {
-				if !errors.As(err, new(*OccupiedError)) || fmt.Sprint(err) != c.refusal {
+				if !errors.As(err, new(*DestinationOccupiedError)) || fmt.Sprint(err) != c.refusal {
 					t.Fatalf("got error %v, want %q", err, c.refusal)
 				}
 				return
 			}
-			r, _ := metadata.Resolve(b.GetR(), c.n)
-			w, _ := metadata.Resolve(b.GetW(), c.n)
+			r, _ := metadata.ResolveConsistency(b.GetR(), c.n)
+			w, _ := metadata.ResolveConsistency(b.GetW(), c.n)
 			if int(b.GetN()) != c.n || r != c.r || w != c.w || len(b.GetDatacenters()) > 0 {
 				t.Errorf("got %v, want N=%d R=%d W=%d", b, c.n, c.r, c.w)
 			}

@@ -4,11 +4,11 @@ import "time"
 
 // Stats holds the backup metrics. It converts to telemetry.Archive, which documents the fields.
 type Stats struct {
-	Loss          time.Duration
-	SpoolBytes    uint64
-	Uploads       uint64
-	Failed        uint64
-	FullBackupAge time.Duration
+	DataLossWindow time.Duration
+	SpoolBytes     uint64
+	Uploads        uint64
+	Failed         uint64
+	FullBackupAge  time.Duration
 
 	Unrestorable bool
 	CheckFailed  bool
@@ -21,16 +21,16 @@ type Stats struct {
 
 // Stats returns the backup metrics. All gauges are 0 while backups are disabled.
 func (mon *Monitor) Stats() Stats {
-	out := Stats{Uploads: mon.conn.uploads.Load(), Failed: mon.conn.failures.Load()}
+	out := Stats{Uploads: mon.conn.numUploads.Load(), Failed: mon.conn.numFailures.Load()}
 	snap := mon.o.State.Snapshot()
 	if !snap.Archiving.On {
 		return out
 	}
 	out.SpoolBytes = mon.archiver.Report().GetWaitingBytes()
-	out.FullBackupAge = mon.fullBackups.age(snap)
+	out.FullBackupAge = mon.fullBackups.oldestBackupAge(snap)
 	out.Unrestorable, out.CheckFailed = mon.checkStats()
 	out.DrillAge, out.DrillFailed, out.RTOMissed = mon.drills.stats(snap)
-	out.Loss = mon.archiver.archiveProgress(snap).lossWindow
-	out.RPOMissed = rpoMissed(snap, out.Loss)
+	out.DataLossWindow = mon.archiver.archiveProgress(snap).lossWindow
+	out.RPOMissed = countRPOMissed(snap, out.DataLossWindow)
 	return out
 }

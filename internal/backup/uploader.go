@@ -28,13 +28,13 @@ import (
 // name must therefore have the same contents.
 
 const (
-	// minLogStall and maxLogStall bound how long the upload of a log object or of the cluster
+	// minLogStallTimeout and maxLogStallTimeout bound how long the upload of a log object or of the cluster
 	// metadata may make no progress before another route (direct or through a proxy) is tried as
 	// well. bulkStallTimeout is the corresponding timeout for full backups and packs, which do not
 	// affect the recovery point.
-	minLogStall      = 2 * time.Second
-	maxLogStall      = 30 * time.Second
-	bulkStallTimeout = time.Minute
+	minLogStallTimeout = 2 * time.Second
+	maxLogStallTimeout = 30 * time.Second
+	bulkStallTimeout   = time.Minute
 	// logOverdueAfter is how long the upload of a log object may take, even with progress, before a
 	// second route is tried. If that does not speed it up, the archive is probably slow for all
 	// nodes, and the limit is suspended for overdueCooldown.
@@ -57,8 +57,8 @@ const problemViaProxy = "this node cannot upload to the archive directly"
 // succeeded.
 var errStalled = errors.New("the archive did not respond")
 
-// object is an archive object before encryption.
-type object struct {
+// plaintextObject is an archive object before encryption.
+type plaintextObject struct {
 	name       string // within the cluster's folder
 	header     []byte
 	blockSizes []int       // size of each block
@@ -66,7 +66,7 @@ type object struct {
 }
 
 // blockBytes returns the total size of the blocks.
-func (o object) blockBytes() (total int64) {
+func (o plaintextObject) blockBytes() (total int64) {
 	for _, n := range o.blockSizes {
 		total += int64(n)
 	}
@@ -80,32 +80,32 @@ type Uploader struct {
 	conn  *connection
 	peers *peerReports
 
-	routing   routing
-	transfers transfers
+	routing   uploadRouting
+	transfers proxyTransfers
 	proxySem  chan struct{} // semaphore for uploads on behalf of other nodes
 }
 
-// routing is the state that chooses between direct uploads and proxies.
-type routing struct {
+// uploadRouting is the state that chooses between direct uploads and proxies.
+type uploadRouting struct {
 	mu sync.Mutex
 	// healthy is set if the last log object was uploaded directly and the current one has not
 	// stalled. Only a healthy node acts as a proxy.
 	healthy bool
 	// latency is the duration of the last successful attempt to upload a log object.
 	latency time.Duration
-	// stalledAt is when a proxy last finished uploading a log object while the direct upload was
+	// directStalledAt is when a proxy last finished uploading a log object while the direct upload was
 	// still running.
-	stalledAt time.Time
-	// slowAt is when an upload last took longer than logOverdueAfter even though it was allowed to
+	directStalledAt time.Time
+	// hedgeIneffectiveAt is when an upload last took longer than logOverdueAfter even though it was allowed to
 	// try a second route.
-	slowAt time.Time
+	hedgeIneffectiveAt time.Time
 	// lastProxy is the proxy that was last used. The search for proxies starts there, or after it
 	// if skipLastProxy is set because that proxy did not succeed.
-	lastProxy ring.NodeID
-	skip      bool
+	lastProxy     ring.NodeID
+	skipLastProxy bool
 }
 
-func (r *routing) update(change func()) {
+func (r *uploadRouting) update(change func()) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	change()
@@ -113,33 +113,33 @@ func (r *routing) update(change func()) {
 
 // stallTimeout returns the stall timeout for log objects. It grows with the archive's latency, so
 // that an archive that is slow for all nodes does not receive every object twice.
-func (r *routing) stallTimeout() time.Duration {
+func (r *uploadRouting) stallTimeout() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return min(max(minLogStall, 2*r.latency), maxLogStall)
+	return min(max(minLogStallTimeout, 2*r.latency), maxLogStallTimeout)
 }
 
 // putLog uploads a log object, and updates the node's routing state.
-func (u *Uploader) putLog(ctx context.Context, o object) hedgeResult {
+func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 	r := &u.routing
-	h := hedge{stallTimeout: r.stallTimeout()}
+	h := requestHedger{stallTimeout: r.stallTimeout()}
 	r.update(func() {
-		if u.o.Now().Sub(r.slowAt) >= overdueCooldown {
+		if u.o.Now().Sub(r.hedgeIneffectiveAt) >= overdueCooldown {
 			h.overdueAfter = logOverdueAfter
 		}
 	})
 	result := u.putHedged(ctx, objectUpload{u: u, object: o, isLog: true}, h)
-	direct := result.err == nil && result.winner == u.o.Self
+	direct := result.err == nil && result.winningRoute == u.o.Self
 	r.update(func() {
 		r.healthy, r.latency = direct, cmp.Or(result.duration, r.latency)
 		if h.overdueAfter > 0 && result.duration > h.overdueAfter {
-			r.slowAt = u.o.Now()
+			r.hedgeIneffectiveAt = u.o.Now()
 		}
 		switch {
 		case direct:
-			r.stalledAt = time.Time{}
+			r.directStalledAt = time.Time{}
 		case errors.Is(result.directErr, errStalled):
-			r.stalledAt = u.o.Now()
+			r.directStalledAt = u.o.Now()
 		}
 	})
 	return result
@@ -147,12 +147,12 @@ func (u *Uploader) putLog(ctx context.Context, o object) hedgeResult {
 
 // put uploads an object directly or through a proxy. It tries the next route when an attempt fails
 // or when no attempt has made progress for the duration stall.
-func (u *Uploader) put(ctx context.Context, o object, stall time.Duration) error {
-	return u.putHedged(ctx, objectUpload{u: u, object: o}, hedge{stallTimeout: stall}).err
+func (u *Uploader) put(ctx context.Context, o plaintextObject, stall time.Duration) error {
+	return u.putHedged(ctx, objectUpload{u: u, object: o}, requestHedger{stallTimeout: stall}).err
 }
 
 // putHedged is put with a detailed result. h supplies the time limits.
-func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h hedge) hedgeResult {
+func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h requestHedger) hedgeResult {
 	ctx, cancel := context.WithTimeout(ctx,
 		baseRequestTimeout+time.Duration(upload.object.blockBytes()/minBytesPerSecond)*time.Second)
 	defer cancel()
@@ -164,8 +164,8 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h hedge) 
 	if errors.Is(result.directErr, errStalled) {
 		u.conn.countFailure(result.directErr)
 	}
-	if result.err == nil && result.winner != u.o.Self {
-		u.routing.update(func() { u.routing.lastProxy, u.routing.skip = result.winner, false })
+	if result.err == nil && result.winningRoute != u.o.Self {
+		u.routing.update(func() { u.routing.lastProxy, u.routing.skipLastProxy = result.winningRoute, false })
 	}
 	return result
 }
@@ -173,7 +173,7 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h hedge) 
 // objectUpload implements hedgedUpload for one object.
 type objectUpload struct {
 	u      *Uploader
-	object object
+	object plaintextObject
 	isLog  bool // if a log upload stalls, this node stops acting as a proxy
 }
 
@@ -185,7 +185,7 @@ func (up objectUpload) attempt(ctx context.Context, via ring.NodeID, progressed 
 	if via == u.o.Self {
 		return u.putDirect(ctx, o)
 	}
-	u.routing.update(func() { u.routing.lastProxy, u.routing.skip = via, true })
+	u.routing.update(func() { u.routing.lastProxy, u.routing.skipLastProxy = via, true })
 	return u.putVia(ctx, via, o)
 }
 
@@ -204,10 +204,10 @@ func (u *Uploader) routes() []ring.NodeID {
 		r.lastProxy = u.o.Self // so that different nodes prefer different proxies
 	}
 	at, found := slices.BinarySearchFunc(candidates, r.lastProxy, ring.NodeID.Compare)
-	if found && r.skip {
+	if found && r.skipLastProxy {
 		at++
 	}
-	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.stalledAt) < probeInterval)
+	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.directStalledAt) < probeInterval)
 }
 
 // orderRoutes returns self and up to maxProxies of the candidates, starting at index at and
@@ -244,12 +244,12 @@ func (u *Uploader) checkRoutable(ctx context.Context) error {
 
 // putDirect encrypts an object and writes it to this node's archive. It skips cluster metadata
 // that the archive already holds.
-func (u *Uploader) putDirect(ctx context.Context, o object) error {
+func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	st, key, err := u.conn.open(ctx)
 	if err != nil {
 		return err
 	}
-	st = st.Sub(Folder(u.o.State.Snapshot().ClusterID))
+	st = st.Sub(ClusterFolder(u.o.State.Snapshot().ClusterID))
 	if document, ok := archive.ParseMetadataName(o.name); ok {
 		if found, err := hasMetadata(ctx, st, key, document.Fingerprint); found || err != nil {
 			return err

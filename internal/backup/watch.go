@@ -39,35 +39,35 @@ type Feed struct {
 type Watch struct {
 	feed *Feed
 	itemFilter
-	emit    func([]*pb.RangeItem) error
-	emitSem chan struct{} // held while emit runs
-	since   causal.HLC
-	sources map[ring.NodeID]*source
-	// departed maps each departed node that addDeparted has handled to the epoch of its departure.
-	departed map[ring.NodeID]uint64
+	emit       func([]*pb.RangeItem) error
+	emitSem    chan struct{} // held while emit runs
+	checkpoint causal.HLC
+	sources    map[ring.NodeID]*watchSource
+	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of its departure.
+	departureEpochs map[ring.NodeID]uint64
 }
 
 // Watch returns a change feed that starts after the segment boundary since. Calls to emit are
 // serialized, and emit takes ownership of the items.
 func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([]*pb.RangeItem) error) *Watch {
 	return &Watch{
-		feed: f, itemFilter: itemFilter{bucket, prefix}, emit: emit, emitSem: make(chan struct{}, 1), since: since,
-		sources: make(map[ring.NodeID]*source), departed: make(map[ring.NodeID]uint64),
+		feed: f, itemFilter: itemFilter{bucket, prefix}, emit: emit, emitSem: make(chan struct{}, 1), checkpoint: since,
+		sources: make(map[ring.NodeID]*watchSource), departureEpochs: make(map[ring.NodeID]uint64),
 	}
 }
 
-// addDeparted adds an entry to w.sources for each departed node that may have archived changes
+// addDepartedSources adds an entry to w.sources for each departed node that may have archived changes
 // after w.checkpoint. It runs in every poll, because a node can join and leave while the client is
 // not reading.
-func (w *Watch) addDeparted(snap *metadata.Snapshot) {
+func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 	for _, departures := range []map[ring.NodeID]metadata.Departure{snap.Departed, snap.AbortedJoins} {
 		for id, d := range departures {
-			if !d.Gone || w.departed[id] == d.Epoch {
+			if !d.Gone || w.departureEpochs[id] == d.Epoch {
 				continue
 			}
-			w.departed[id] = d.Epoch
-			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.since) {
-				w.sources[id] = &source{since: w.since}
+			w.departureEpochs[id] = d.Epoch
+			if w.sources[id] == nil && mayHaveWrittenAfter(snap.History, d, w.checkpoint) {
+				w.sources[id] = &watchSource{since: w.checkpoint}
 			}
 		}
 	}
@@ -81,12 +81,12 @@ func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, s
 		// A forcibly removed node was still a member in the epoch of its departure. That epoch
 		// either began a rebalance or preceded a recovery, which marks the node as lost.
 		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
-		return excluded && !causal.HLC(c.At).Time().Add(time.Minute).After(since.Time())
+		return excluded && !causal.HLC(c.InstalledAt).Time().Add(time.Minute).After(since.Time())
 	})
 }
 
 // Checkpoint returns the segment boundary up to which all changes have been emitted.
-func (w *Watch) Checkpoint() causal.HLC { return w.since }
+func (w *Watch) Checkpoint() causal.HLC { return w.checkpoint }
 
 // Poll emits the changes since the previous call. Any error ends the feed; it is either suitable
 // for clients or was returned by emit.
@@ -95,18 +95,18 @@ func (w *Watch) Poll(ctx context.Context) error {
 	if !snap.Archiving.On {
 		return notArchivingError()
 	}
-	if w.since < snap.Archiving.From { // backups were disabled and enabled again
-		return checkRetained(snap.Archiving, w.since, w.feed.o.Now())
+	if w.checkpoint < snap.Archiving.From { // backups were disabled and enabled again
+		return checkRetained(snap.Archiving, w.checkpoint, w.feed.o.Now())
 	}
 	if err := w.feed.archiver.checkConnected(snap); err != nil {
 		return err
 	}
-	w.addDeparted(snap)
+	w.addDepartedSources(snap)
 	frontier := w.feed.archiver.watchFrontier(snap)
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.DataHolders() {
 		if members[id] = true; w.sources[id] == nil {
-			w.sources[id] = &source{since: w.since}
+			w.sources[id] = &watchSource{since: w.checkpoint}
 		}
 	}
 	var incomplete atomic.Bool
@@ -124,9 +124,9 @@ func (w *Watch) Poll(ctx context.Context) error {
 		})
 	}
 	err := readers.Wait()
-	maps.DeleteFunc(w.sources, func(_ ring.NodeID, s *source) bool { return s.drained })
+	maps.DeleteFunc(w.sources, func(_ ring.NodeID, s *watchSource) bool { return s.drained })
 	if err == nil && !incomplete.Load() {
-		w.since = max(w.since, frontier)
+		w.checkpoint = max(w.checkpoint, frontier)
 	}
 	return err
 }

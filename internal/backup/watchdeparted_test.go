@@ -16,7 +16,7 @@ func TestWatchReadsDepartedNodes(t *testing.T) {
 	since := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	epoch := func(number uint64, kind pb.EpochChange_Kind, offset time.Duration) []metadata.EpochChange {
 		at := causal.NewHLC(since.Add(offset).UnixMilli(), 0)
-		return []metadata.EpochChange{{Number: number, Kind: kind, At: uint64(at)}}
+		return []metadata.EpochChange{{Number: number, Kind: kind, InstalledAt: uint64(at)}}
 	}
 	const begun, committed = pb.EpochChange_KIND_BEGUN, pb.EpochChange_KIND_COMMITTED
 	for name, c := range map[string]struct {
@@ -38,12 +38,12 @@ func TestWatchReadsDepartedNodes(t *testing.T) {
 		snap := &metadata.Snapshot{
 			History: c.history, Departed: map[ring.NodeID]metadata.Departure{id: {Epoch: 4, Gone: true, DataLost: c.lost}},
 		}
-		w.addDeparted(snap)
+		w.addDepartedSources(snap)
 		if got := w.sources[id] != nil; got != c.read {
 			t.Errorf("%s: reads the node's archive: %v, want %v", name, got, c.read)
 		}
 		delete(w.sources, id) // as Round does when it has read everything
-		if w.addDeparted(snap); len(w.sources) > 0 {
+		if w.addDepartedSources(snap); len(w.sources) > 0 {
 			t.Errorf("%s: reads the node's archive twice", name)
 		}
 	}

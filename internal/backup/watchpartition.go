@@ -27,7 +27,7 @@ func (a *Archiver) checkConnected(snap *metadata.Snapshot) error {
 	now := a.o.Now()
 	a.mu.Lock()
 	reachable := a.ledger.countReachable(members, a.o.Members.Responsive, now)
-	hidden, via, partial := a.ledger.partialPartition(a.peers.all(), a.o.Members.Responsive, now)
+	hidden, via, partial := a.ledger.findPartialPartition(a.peers.all(), a.o.Members.Responsive, now)
 	a.mu.Unlock()
 	switch {
 	case 2*reachable <= len(members):
@@ -41,7 +41,7 @@ func (a *Archiver) checkConnected(snap *metadata.Snapshot) error {
 }
 
 // countReachable counts the members, this node included, that have responded within silenceTimeout.
-func (l *ledger) countReachable(members []ring.NodeID, alive func(ring.NodeID) bool, now time.Time) (n int) {
+func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.NodeID) bool, now time.Time) (n int) {
 	for _, id := range members {
 		if m := l.members[id]; m == nil || alive(id) || now.Sub(m.lastSeen) < silenceTimeout {
 			n++
@@ -50,29 +50,29 @@ func (l *ledger) countReachable(members []ring.NodeID, alive func(ring.NodeID) b
 	return n
 }
 
-// partialPartition detects a partial network partition. It finds a member that has not responded to
+// findPartialPartition detects a partial network partition. It finds a member that has not responded to
 // this node for failureGracePeriod, and a live peer whose latest report does not treat that member
 // as failed.
-func (l *ledger) partialPartition(
+func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
-	for _, s := range l.sightings(alive) {
+	for _, s := range l.peerSightings(alive) {
 		// All nodes stop waiting for a member that is down at about the same time.
 		m := l.members[s.node]
-		since, stopped := l.stoppedWaiting(m)
+		since, stopped := l.stoppedWaitingAt(m)
 		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod && s.at.Sub(since) > silenceTimeout {
-			return s.node, s.via, true
+			return s.node, s.reporter, true
 		}
 	}
-	for process, e := range l.ended {
+	for process, e := range l.endedProcesses {
 		m := l.members[e.node]
-		if e.done || m == nil || m.process != process || alive(e.node) || now.Sub(m.lastSeen) < failureGracePeriod {
+		if e.takeoverDone || m == nil || m.process != process || alive(e.node) || now.Sub(m.lastSeen) < failureGracePeriod {
 			continue
 		}
 		same := func(p *pb.EndedProcess) bool { return p.GetProcess() == process }
 		for id, peer := range l.members {
 			r := reports[id]
-			if r == nil || !alive(id) || slices.Contains(peer.covered, process) {
+			if r == nil || !alive(id) || slices.Contains(peer.takenOver, process) {
 				continue
 			}
 			if !slices.ContainsFunc(r.GetEnded(), same) {
@@ -83,34 +83,34 @@ func (l *ledger) partialPartition(
 	return hidden, via, false
 }
 
-// stoppedWaiting returns the time at which the archive frontier stopped waiting for a failed
+// stoppedWaitingAt returns the time at which the archive frontier stopped waiting for a failed
 // member. stopped is false if it still waits.
-func (l *ledger) stoppedWaiting(m *member) (at time.Time, stopped bool) {
-	if e := l.ended[m.process]; e != nil {
-		return e.doneAt, e.done
+func (l *progressLedger) stoppedWaitingAt(m *memberProgress) (at time.Time, stopped bool) {
+	if e := l.endedProcesses[m.process]; e != nil {
+		return e.takeoverDoneAt, e.takeoverDone
 	}
 	return m.lastSeen.Add(failureGracePeriod), m.process == 0
 }
 
-// sighting records that a peer's log header still lists a member that this node considers failed.
-type sighting struct {
-	node, via ring.NodeID
-	at        time.Time // end time of the peer's log object
+// peerSighting records that a peer's log header still lists a member that this node considers failed.
+type peerSighting struct {
+	node, reporter ring.NodeID
+	at             time.Time // end time of the peer's log object
 }
 
-// sightings returns the members that this node considers failed but that a live peer's latest log
+// peerSightings returns the members that this node considers failed but that a live peer's latest log
 // header still lists. A peer lists a member until that member has failed and its writes are
 // archived, and again once it restarts. The peer sends the header in the same report as its own
 // progress, so this node learns of a restarted member before the archive frontier can pass that
 // member's writes.
-func (l *ledger) sightings(alive func(ring.NodeID) bool) (out []sighting) {
+func (l *progressLedger) peerSightings(alive func(ring.NodeID) bool) (out []peerSighting) {
 	for via, peer := range l.members {
 		if !alive(via) {
 			continue
 		}
 		for _, listed := range peer.lastHeader.Members {
 			if m := l.members[listed.Node]; m != nil && m.dead {
-				out = append(out, sighting{listed.Node, via, peer.lastHeader.Archived.Time()})
+				out = append(out, peerSighting{listed.Node, via, peer.lastHeader.ArchivedUntil.Time()})
 			}
 		}
 	}

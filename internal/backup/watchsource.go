@@ -29,18 +29,18 @@ const (
 	maxFailureDuration = 30 * time.Second
 )
 
-// source is the read position and health of one node in a change feed.
-type source struct {
+// watchSource is the read position and health of one node in a change feed.
+type watchSource struct {
 	since causal.HLC        // all changes up to this time have been emitted
 	next  *pb.SpoolPosition // the next position to read in the node's spool
-	// missing is set if the spool removed files before they were read.
-	missing bool
+	// spoolHasGap is set if the spool removed files before they were read.
+	spoolHasGap bool
 	// silentSince is when the node stopped responding, or zero if it answered the last request.
 	silentSince time.Time
-	// archived is the time up to which the node had reported its log as archived when the watch
+	// archivedAtLastRead is the time up to which the node had reported its log as archived when the watch
 	// last read that log from the archive. It is nil if the watch has not done so since the node
 	// last responded.
-	archived *causal.HLC
+	archivedAtLastRead *causal.HLC
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool
 	// failingSince is the time of the first failed read since the last progress, or zero.
@@ -49,7 +49,7 @@ type source struct {
 
 // recordFailure records a failed read and reports whether the source has been failing for
 // maxFailureDuration.
-func (s *source) recordFailure(now time.Time) (stalled bool) {
+func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 	if s.failingSince.IsZero() {
 		s.failingSince = now
 	}
@@ -61,9 +61,9 @@ type emitError struct{ error }
 
 // read emits the new changes of one node. complete means that all of its changes up to the archive
 // frontier have been emitted.
-func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool) (complete bool, err error) {
-	answered := member && (id == w.feed.o.Self || w.feed.o.Members.Responsive(id))
-	if answered {
+func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member bool) (complete bool, err error) {
+	responded := member && (id == w.feed.o.Self || w.feed.o.Members.Responsive(id))
+	if responded {
 		err := w.readSpool(ctx, id, s)
 		if emitErr, ok := errors.AsType[emitError](err); ok {
 			return false, emitErr.error
@@ -74,13 +74,13 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 			}
 			return false, nil // the node is alive but busy; reading the archive would add load
 		}
-		answered = err == nil
+		responded = err == nil
 	}
 	now := w.feed.o.Now()
-	reported := w.feed.archiver.reportedArchived(id)
+	reported := w.feed.archiver.reportedArchivedUntil(id)
 	switch {
-	case answered:
-		if s.silentSince, s.archived = (time.Time{}), nil; !s.missing {
+	case responded:
+		if s.silentSince, s.archivedAtLastRead = (time.Time{}), nil; !s.spoolHasGap {
 			return true, nil
 		}
 	case member && s.silentSince.IsZero():
@@ -88,12 +88,12 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 		return false, nil
 	case now.Sub(s.silentSince) < silenceTimeout:
 		return false, nil
-	case member && s.archived != nil && reported <= *s.archived:
+	case member && s.archivedAtLastRead != nil && reported <= *s.archivedAtLastRead:
 		s.failingSince = time.Time{}
 		return true, nil
 	}
 	if complete, err = w.readFallback(ctx, id, s); complete {
-		s.missing, s.archived, s.failingSince = false, &reported, time.Time{}
+		s.spoolHasGap, s.archivedAtLastRead, s.failingSince = false, &reported, time.Time{}
 	}
 	return complete, err
 }
@@ -101,10 +101,10 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *source, member bool
 // readFallback reads from the archive the changes that a node does not return. A failure ends the
 // watch at once if the node's spool no longer has them, and otherwise after maxFailureDuration.
 // Until then, the events of other nodes continue.
-func (w *Watch) readFallback(ctx context.Context, id ring.NodeID, s *source) (complete bool, err error) {
+func (w *Watch) readFallback(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {
-	case errors.Is(err, errArchiveUnreadable) && (s.missing || s.recordFailure(w.feed.o.Now())):
+	case errors.Is(err, errArchiveUnreadable) && (s.spoolHasGap || s.recordFailure(w.feed.o.Now())):
 		return false, &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
 	case errors.Is(err, errArchiveUnreadable):
 		w.feed.o.Log.Debug("change feed is waiting for the archive", "error", err)
@@ -117,7 +117,7 @@ func (w *Watch) readFallback(ctx context.Context, id ring.NodeID, s *source) (co
 // readSpool emits the changes that a member had spooled at the first request. Later changes are
 // left for the next poll, which would otherwise never end for a client that is slower than the
 // writers.
-func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *source) error {
+func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	for end := uint64(0); ; {
 		reply, err := w.requestChanges(ctx, id, &pb.ReadChanges{
 			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.since), Next: s.next,
@@ -128,7 +128,7 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *source) error 
 		if err := w.emitItems(ctx, reply.GetItems()); err != nil {
 			return err
 		}
-		s.next, s.missing = reply.GetNext(), s.missing || reply.GetMissing()
+		s.next, s.spoolHasGap = reply.GetNext(), s.spoolHasGap || reply.GetMissing()
 		s.failingSince = time.Time{}
 		if end == 0 {
 			end = reply.GetEnd()
@@ -147,7 +147,7 @@ func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.Read
 	}
 	reply, err := w.feed.o.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_ReadChanges{ReadChanges: req}})
 	if err == nil && reply.GetReadChanges().GetNext() == nil {
-		err = rpcerr.Malformed(w.feed.o.Members.Name(id), "changes")
+		err = rpcerr.MalformedReply(w.feed.o.Members.Name(id), "changes")
 	}
 	return reply.GetReadChanges(), err
 }
@@ -168,7 +168,7 @@ func (w *Watch) emitItems(ctx context.Context, items []*pb.RangeItem) error {
 }
 
 // readArchive emits a node's changes from the archive.
-func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *source) error {
+func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	snap := w.feed.o.State.Snapshot()
 	if err := checkRetained(snap.Archiving, s.since, w.feed.o.Now()); err != nil {
 		return err
@@ -184,7 +184,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *source) erro
 		page, size = nil, 0
 		return err
 	}
-	err = history.Changes(ctx, st.Sub(Folder(snap.ClusterID)), key, id, w.bucket, s.since,
+	err = history.Changes(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.since,
 		func(i archive.Item) error {
 			if !w.matches(i) {
 				return nil

@@ -45,7 +45,7 @@ func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	}
 	t.Cleanup(func() { _ = store.Close() })
 	manager, err := metadata.New(metadata.Options{
-		ID: id(1), Cluster: "test", Expect: 1, BootstrapNode: true, Store: store, Rand: rand.Reader,
+		ID: id(1), Cluster: "test", ExpectedMembers: 1, BootstrapNode: true, Store: store, Rand: rand.Reader,
 		Clock: metadatatest.Clock{}, Peers: metadatatest.Offline{},
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 				reply := &pb.ReadChangesReply{Next: &pb.SpoolPosition{Block: uint32(calls)}, End: 1, More: true}
 				return &pb.PeerReply{Body: &pb.PeerReply_ReadChanges{ReadChanges: reply}}, nil
 			})
-			s := &source{since: archive.BoundaryBefore(start)}
+			s := &watchSource{since: archive.BoundaryBefore(start)}
 			w := feed.Watch(1, nil, s.since, nil)
 			var err error
 			for ; err == nil && now.Sub(start) < 2*time.Minute; now = now.Add(time.Second) {
@@ -117,8 +117,8 @@ func TestWatchFollowsItsOwnNodeInTheArchive(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	feed := serviceWithoutArchive(t, &now).Feed // it has no spool either
 	read := archive.BoundaryBefore(now.Add(-time.Minute))
-	feed.archiver.ledger.archived = archive.BoundaryBefore(now)
-	s := &source{since: read, silentSince: now.Add(-silenceTimeout), archived: &read}
+	feed.archiver.ledger.archivedUntil = archive.BoundaryBefore(now)
+	s := &watchSource{since: read, silentSince: now.Add(-silenceTimeout), archivedAtLastRead: &read}
 	if whole, _ := feed.Watch(1, nil, read, nil).read(t.Context(), feed.o.Self, s, true); whole {
 		t.Error("the source counts as read, although its newer changes were not")
 	}

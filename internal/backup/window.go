@@ -49,12 +49,12 @@ func (pl *Planner) OpenWindow(ctx context.Context, b *metadata.Bucket, from, to 
 		return nil, errors.New("backups are not enabled, so the archive has no record of the changes")
 	case archiving.From >= from:
 		return nil, fmt.Errorf("the window must start after %s, when backups were enabled: %w",
-			archive.FormatBoundary(archiving.From.Boundary()), history.ErrNoCut)
+			archive.FormatBoundary(archiving.From.Boundary()), history.ErrNotRestorable)
 	case b.Created > from:
 		return nil, fmt.Errorf(
 			"bucket %q was created after the start of the window; "+
 				"to recover a dropped bucket, use starling restore: %w",
-			b.Name, history.ErrNoCut)
+			b.Name, history.ErrNotRestorable)
 	}
 	// A history.Cut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
@@ -87,7 +87,7 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 		return err
 	}
 	bucket := history.Bucket{
-		ID: b.ID, Created: b.Created, Restored: b.RestoredAt(), Linearizable: b.Policy == causal.Linear,
+		ID: b.ID, Created: b.Created, RestoredAt: b.RestoredAt(), Linearizable: b.Policy == causal.Linear,
 	}
 	if w.Start, err = exactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
 		return err
@@ -95,10 +95,10 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 	if w.End, err = exactCut(ctx, h, bucket, end, archiveStart); err != nil {
 		return err
 	}
-	if w.During, err = h.Between(ctx, bucket, w.From, end); err != nil {
+	if w.During, err = h.CutBetween(ctx, bucket, w.From, end); err != nil {
 		return err
 	}
-	w.Since, err = h.Between(ctx, bucket, end, h.Frontier)
+	w.Since, err = h.CutBetween(ctx, bucket, end, h.Frontier)
 	return err
 }
 
@@ -106,13 +106,13 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 func exactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {
-	until, inexact, err := h.Inexact(ctx, at)
+	until, inexact, err := h.IsInexactAt(ctx, at)
 	if err != nil {
 		return nil, err
 	}
 	if inexact {
 		return nil, fmt.Errorf("the archive has no exact state for %s; choose an earlier time, or %s or later: %w",
-			archive.FormatBoundary(at), archive.FormatBoundary(until), history.ErrNoCut)
+			archive.FormatBoundary(at), archive.FormatBoundary(until), history.ErrNotRestorable)
 	}
 	return h.Cut(ctx, b, at, archiveStart)
 }
@@ -137,13 +137,13 @@ func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.
 			return err
 		}
 		archived, err := metadata.ReadArchived(document)
-		if err != nil || archived.HasRestored(b) {
+		if err != nil || archived.RestoreEnded(b) {
 			return err
 		}
 		break
 	}
 	return fmt.Errorf("a restore into bucket %q ended after the start of the window; choose a later start: %w",
-		b.Name, history.ErrNoCut)
+		b.Name, history.ErrNotRestorable)
 }
 
 // awaitArchived reads this cluster's archive once it is complete up to the boundary at.
@@ -152,10 +152,10 @@ func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.H
 	if err != nil {
 		return nil, err
 	}
-	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.advanceTo(at) && pl.o.Now().Before(deadline); {
+	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.ensureArchivedUntil(at) && pl.o.Now().Before(deadline); {
 		if !workers.Sleep(ctx, windowPollInterval) {
 			return nil, ctx.Err()
 		}
 	}
-	return history.Read(ctx, st.Sub(Folder(pl.o.State.Snapshot().ClusterID)), key)
+	return history.Read(ctx, st.Sub(ClusterFolder(pl.o.State.Snapshot().ClusterID)), key)
 }

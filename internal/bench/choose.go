@@ -33,16 +33,16 @@ func ParseDistribution(s string) (Distribution, error) {
 // hottest item gets 1 in 26 accesses at any size.
 const numZipfRanks = 10_000_000_000
 
-// zipfSpaceZeta caches zeta(numZipfRanks, zipfTheta), the normalization constant of the
+// zipfRanksZeta caches zeta(numZipfRanks, zipfTheta), the normalization constant of the
 // distribution, which is slow to compute and which every worker needs.
-var zipfSpaceZeta = sync.OnceValue(func() float64 { return zeta(numZipfRanks, zipfTheta) })
+var zipfRanksZeta = sync.OnceValue(func() float64 { return zeta(numZipfRanks, zipfTheta) })
 
-// chooser picks an item number. It is not safe for concurrent use.
-type chooser func(rng *rand.Rand) uint64
+// itemChooser picks an item number. It is not safe for concurrent use.
+type itemChooser func(rng *rand.Rand) uint64
 
 // newChooser returns a chooser over the preloaded items. Latest also covers items inserted during
 // the run.
-func (d Distribution) newChooser(items *Items) chooser {
+func (d Distribution) newChooser(items *Items) itemChooser {
 	n := items.numPreloaded
 	switch d {
 	case Uniform:
@@ -50,10 +50,10 @@ func (d Distribution) newChooser(items *Items) chooser {
 	case Latest:
 		z := newZipf(n, zipfTheta)
 		return func(rng *rand.Rand) uint64 {
-			z.grow(items.Stored())
+			z.grow(items.NumStored())
 			return z.n - 1 - z.next(rng)
 		}
 	}
-	z := newZipfWithZeta(numZipfRanks, zipfTheta, zipfSpaceZeta())
-	return func(rng *rand.Rand) uint64 { return scramble(z.next(rng)) % n }
+	z := newZipfWithZeta(numZipfRanks, zipfTheta, zipfRanksZeta())
+	return func(rng *rand.Rand) uint64 { return fnvHash(z.next(rng)) % n }
 }

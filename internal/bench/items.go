@@ -5,15 +5,15 @@ import (
 	"sync"
 )
 
-// groupSize is the approximate number of items per partition key in a workload that uses sort keys
+// itemsPerPartitionKey is the approximate number of items per partition key in a workload that uses sort keys
 // (see Workload.Grouped).
-const groupSize = 1000
+const itemsPerPartitionKey = 1000
 
 // Items is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
 // maps those numbers to keys. It is safe for concurrent use.
 type Items struct {
 	numPreloaded uint64
-	grouped      bool
+	useSortKeys  bool
 	runSuffix    []byte
 
 	mu sync.Mutex
@@ -24,24 +24,24 @@ type Items struct {
 }
 
 // NewItems returns a key space with the given number of preloaded items, at least 1. If grouped is
-// set, about groupSize items share each partition key and have sort keys. run is appended to the
+// set, about itemsPerPartitionKey items share each partition key and have sort keys. run is appended to the
 // keys of inserted items, so that different runs insert different keys.
 func NewItems(loaded uint64, grouped bool, run uint64) (*Items, error) {
 	if loaded == 0 {
 		return nil, fmt.Errorf("a benchmark needs at least one item")
 	}
 	return &Items{
-		numPreloaded: loaded, grouped: grouped, runSuffix: fmt.Appendf(nil, "-%016x", run),
+		numPreloaded: loaded, useSortKeys: grouped, runSuffix: fmt.Appendf(nil, "-%016x", run),
 		nextItem: loaded, numStored: loaded, ackedOutOfOrder: make(map[uint64]bool),
 	}, nil
 }
 
-// Loaded returns the number of preloaded items.
-func (s *Items) Loaded() uint64 { return s.numPreloaded }
+// NumPreloaded returns the number of preloaded items.
+func (s *Items) NumPreloaded() uint64 { return s.numPreloaded }
 
-// Stored returns the largest n such that every item numbered below n was preloaded or its insert
+// NumStored returns the largest n such that every item numbered below n was preloaded or its insert
 // has ended.
-func (s *Items) Stored() uint64 {
+func (s *Items) NumStored() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.numStored
@@ -76,15 +76,15 @@ type Key struct {
 
 // Key returns the key of an item. The caller owns the bytes.
 func (s *Items) Key(item uint64) Key {
-	name := fmt.Appendf(nil, "item%016x", scramble(item))
+	name := fmt.Appendf(nil, "item%016x", fnvHash(item))
 	if item >= s.numPreloaded {
 		name = append(name, s.runSuffix...)
 	}
-	if !s.grouped {
+	if !s.useSortKeys {
 		return Key{Partition: name}
 	}
-	groups := (s.numPreloaded + groupSize - 1) / groupSize
+	groups := (s.numPreloaded + itemsPerPartitionKey - 1) / itemsPerPartitionKey
 	// Derive the partition key from the item number, not from the hash in the sort key. Otherwise
 	// each partition key would hold a contiguous range of the sort keys.
-	return Key{Partition: fmt.Appendf(nil, "group%016x", scramble(item%groups)), Sort: name}
+	return Key{Partition: fmt.Appendf(nil, "group%016x", fnvHash(item%groups)), Sort: name}
 }

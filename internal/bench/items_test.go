@@ -20,11 +20,11 @@ func newItems(t *testing.T, n uint64, grouped bool) *Items {
 func counts(t *testing.T, d Distribution, items *Items, draws int) []int {
 	t.Helper()
 	choose, rng := d.newChooser(items), rand.New(rand.NewPCG(3, 4))
-	out := make([]int, items.Stored())
+	out := make([]int, items.NumStored())
 	for range draws {
 		item := choose(rng)
-		if item >= items.Stored() {
-			t.Fatalf("%s: item %d of %d", d, item, items.Stored())
+		if item >= items.NumStored() {
+			t.Fatalf("%s: item %d of %d", d, item, items.NumStored())
 		}
 		out[item]++
 	}
@@ -44,10 +44,10 @@ func TestZipfian(t *testing.T) {
 	drawn := counts(t, Zipfian, newItems(t, 1000, false), draws)
 	hottest := slices.Index(drawn, slices.Max(drawn))
 	// The hottest rank gets 1 in 26 accesses, and other ranks hash to the same item.
-	if share := float64(drawn[hottest]) / draws; share < 1/zipfSpaceZeta() || share > 1.1/zipfSpaceZeta() {
-		t.Errorf("the most popular item got %.4f of the draws, want a little more than %.4f", share, 1/zipfSpaceZeta())
+	if share := float64(drawn[hottest]) / draws; share < 1/zipfRanksZeta() || share > 1.1/zipfRanksZeta() {
+		t.Errorf("the most popular item got %.4f of the draws, want a little more than %.4f", share, 1/zipfRanksZeta())
 	}
-	if want := int(scramble(0) % 1000); hottest != want {
+	if want := int(fnvHash(0) % 1000); hottest != want {
 		t.Errorf("the most popular item is %d, want %d", hottest, want)
 	}
 	if least := slices.Min(drawn); least == 0 {
@@ -94,8 +94,8 @@ func TestInsertsInAnyOrder(t *testing.T) {
 	items := newItems(t, 10, false)
 	a, b, c := items.nextInsert(), items.nextInsert(), items.nextInsert()
 	for _, step := range []struct{ settle, stored uint64 }{{c, 10}, {a, 11}, {b, 13}} {
-		if items.ackInsert(step.settle); items.Stored() != step.stored {
-			t.Errorf("after item %d: %d stored, want %d", step.settle, items.Stored(), step.stored)
+		if items.ackInsert(step.settle); items.NumStored() != step.stored {
+			t.Errorf("after item %d: %d stored, want %d", step.settle, items.NumStored(), step.stored)
 		}
 	}
 	if len(items.ackedOutOfOrder) != 0 {
@@ -141,7 +141,7 @@ func TestGroupedKeys(t *testing.T) {
 		t.Errorf("%d groups, want 5", len(groups))
 	}
 	for group, n := range groups {
-		if n != groupSize {
+		if n != itemsPerPartitionKey {
 			t.Errorf("%d items in group %s", n, group)
 		}
 	}

@@ -21,11 +21,11 @@ const (
 	metricAllocations    = "go_memstats_mallocs_total"
 	metricFsyncs         = "starling_storage_fsyncs_total"
 	metricFsyncSeconds   = "starling_storage_fsync_seconds_total"
-	metricLogBytes       = "starling_storage_wal_written_bytes_total"
+	metricWALBytes       = "starling_storage_wal_written_bytes_total"
 	metricFlushedBytes   = "starling_storage_flush_written_bytes_total"
 	metricCompactedBytes = "starling_storage_compaction_written_bytes_total"
-	metricFrames         = "starling_peer_frames_sent_total"
-	metricMessages       = "starling_peer_requests_sent_total"
+	metricPeerFrames     = "starling_peer_frames_sent_total"
+	metricPeerRequests   = "starling_peer_requests_sent_total"
 	metricShed           = "starling_requests_shed_total"
 )
 

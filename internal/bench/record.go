@@ -26,9 +26,9 @@ func recordLatency(h *hdrhistogram.Histogram, d time.Duration) {
 type recorder struct {
 	end time.Time
 
-	mu    sync.Mutex
-	kinds [numKinds]opCounters
-	lag   *hdrhistogram.Histogram
+	mu             sync.Mutex
+	countersByKind [numKinds]opCounters
+	startLag       *hdrhistogram.Histogram
 }
 
 // opCounters accumulates the outcomes of one kind of operation.
@@ -41,9 +41,9 @@ type opCounters struct {
 
 // newRecorder returns a recorder for a run that ends at end.
 func newRecorder(end time.Time) *recorder {
-	r := &recorder{end: end, lag: newHistogram()}
-	for k := range r.kinds {
-		r.kinds[k] = opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
+	r := &recorder{end: end, startLag: newHistogram()}
+	for k := range r.countersByKind {
+		r.countersByKind[k] = opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
 	}
 	return r
 }
@@ -51,9 +51,9 @@ func newRecorder(end time.Time) *recorder {
 func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t := &r.kinds[k]
+	t := &r.countersByKind[k]
 	recordLatency(t.latency, ended.Sub(intended))
-	recordLatency(r.lag, began.Sub(intended))
+	recordLatency(r.startLag, began.Sub(intended))
 	if !ended.After(r.end) {
 		t.succeededBeforeEnd++
 	}
@@ -62,15 +62,15 @@ func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.kinds[k].errors[kind]++
-	recordLatency(r.lag, began.Sub(intended))
+	r.countersByKind[k].errors[kind]++
+	recordLatency(r.startLag, began.Sub(intended))
 }
 
 // result summarizes the run. It must be called only after all recording has finished.
 func (r *recorder) result(elapsed time.Duration, missed uint64, interrupted bool) *Result {
-	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted, Lag: newLatency(r.lag)}
+	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted, Lag: newLatency(r.startLag)}
 	all := opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
-	for k, t := range r.kinds {
+	for k, t := range r.countersByKind {
 		if t.latency.TotalCount() == 0 && len(t.errors) == 0 {
 			continue
 		}

@@ -61,8 +61,8 @@ type Bar struct {
 // Attempts returns the number of operations that succeeded or failed.
 func (r *Result) Attempts() uint64 { return r.All.Done + r.All.Failed }
 
-// ErrorShare returns the fraction of attempts that failed.
-func (r *Result) ErrorShare() float64 {
+// ErrorFraction returns the fraction of attempts that failed.
+func (r *Result) ErrorFraction() float64 {
 	if r.Attempts() == 0 {
 		return 0
 	}

@@ -26,8 +26,8 @@ type Options struct {
 	// Rate is the number of operations to start per second, regardless of completions (open loop).
 	// If it is 0, each worker starts an operation as soon as its previous one ends (closed loop).
 	Rate float64
-	// Even spaces open-loop operations evenly. By default, arrivals are a Poisson process.
-	Even bool
+	// EvenArrivals spaces open-loop operations evenly. By default, arrivals are a Poisson process.
+	EvenArrivals bool
 	// Seed seeds all random choices.
 	Seed uint64
 	// Do executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
@@ -70,7 +70,7 @@ func NewRunner(o Options) (*Runner, error) {
 		return nil, err
 	}
 	r := &Runner{o: o}
-	if !o.Even {
+	if !o.EvenArrivals {
 		r.arrivalRNG = rand.New(rand.NewPCG(o.Seed, arrivalStream))
 	}
 	for i := range o.Workers {

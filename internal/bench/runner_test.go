@@ -74,7 +74,7 @@ func TestStallDelaysScheduledOperations(t *testing.T) {
 		}
 	}
 	synctest.Test(t, func(t *testing.T) {
-		r := timed(t, Options{Workers: 1, Rate: 100, Even: true}, time.Second, stall())
+		r := timed(t, Options{Workers: 1, Rate: 100, EvenArrivals: true}, time.Second, stall())
 		if r.All.Done != 99 || r.NotStarted != 0 {
 			t.Fatalf("%d done, %d not started", r.All.Done, r.NotStarted)
 		}
@@ -116,7 +116,7 @@ func longerThan(r *Result, edge float64) (n uint64) {
 func TestUnstartedOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var under, most atomic.Int64
-		r := timed(t, Options{Workers: 2, Rate: 10, Even: true}, 5*time.Second, func(context.Context) error {
+		r := timed(t, Options{Workers: 2, Rate: 10, EvenArrivals: true}, 5*time.Second, func(context.Context) error {
 			most.Store(max(most.Load(), under.Add(1)))
 			time.Sleep(time.Second)
 			under.Add(-1)
@@ -135,7 +135,7 @@ func TestUnstartedOperations(t *testing.T) {
 func TestFarTooHighARate(t *testing.T) {
 	for _, even := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r := timed(t, Options{Workers: 1, Rate: 1e8, Even: even}, time.Minute, sleep(time.Second))
+			r := timed(t, Options{Workers: 1, Rate: 1e8, EvenArrivals: even}, time.Minute, sleep(time.Second))
 			// Random pauses shorter than a nanosecond are cut off, so some more are due.
 			if r.All.Done != 60 || r.NotStarted < 5_990_000_000 || r.NotStarted > 6_060_000_000 {
 				t.Errorf("%d done, %d not started", r.All.Done, r.NotStarted)
@@ -184,8 +184,8 @@ func TestErrorsAreCountedByKind(t *testing.T) {
 		if r.All.Done != 70 || r.All.Failed != 30 || r.All.Errors["refused"] != 10 || r.All.Errors["late"] != 20 {
 			t.Errorf("%+v", r.All)
 		}
-		if r.ErrorShare() != 0.3 || r.Attempts() != 100 || r.All.PerSecond != 70 {
-			t.Errorf("share %v of %d, %v a second", r.ErrorShare(), r.Attempts(), r.All.PerSecond)
+		if r.ErrorFraction() != 0.3 || r.Attempts() != 100 || r.All.PerSecond != 70 {
+			t.Errorf("share %v of %d, %v a second", r.ErrorFraction(), r.Attempts(), r.All.PerSecond)
 		}
 	})
 }
@@ -196,7 +196,7 @@ func TestInterrupted(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond+time.Microsecond)
 			defer cancel()
-			r := timedIn(t, ctx, Options{Workers: 1, Rate: rate, Even: true}, time.Minute,
+			r := timedIn(t, ctx, Options{Workers: 1, Rate: rate, EvenArrivals: true}, time.Minute,
 				func(ctx context.Context) error {
 					if !sleepUntil(ctx, time.Now().Add(10*time.Millisecond)) {
 						return ctx.Err()
@@ -256,8 +256,8 @@ func TestInsertsOfARun(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.Run(t.Context(), time.Second)
-		if inserts == 0 || items.Stored() != 100+inserts {
-			t.Errorf("%d inserts, %d stored", inserts, items.Stored())
+		if inserts == 0 || items.NumStored() != 100+inserts {
+			t.Errorf("%d inserts, %d stored", inserts, items.NumStored())
 		}
 	})
 }

@@ -68,7 +68,7 @@ func NewUsage(before, after []Sample) *Usage {
 			if j == i || !counted[j] && after[j].Err == nil && before[j].Err == nil &&
 				sameProcess(before[i], before[j]) && sameProcess(after[i], after[j]) {
 				counted[j] = true
-				p.add(after[j].Node, before[j].Second, after[j].First)
+				p.addNode(after[j].Node, before[j].Second, after[j].First)
 				u.addDeltas(nodeCostMetrics, before[j], after[j])
 			}
 		}
@@ -87,7 +87,7 @@ func NewUsage(before, after []Sample) *Usage {
 var (
 	processCostMetrics = []string{metricAllocations, metricAllocatedBytes}
 	nodeCostMetrics    = []string{
-		metricFsyncs, metricMessages, metricLogBytes, metricFlushedBytes, metricCompactedBytes,
+		metricFsyncs, metricPeerRequests, metricWALBytes, metricFlushedBytes, metricCompactedBytes,
 	}
 )
 
@@ -133,8 +133,8 @@ func (u *Usage) Cost(operations uint64) Cost {
 	}
 	return Cost{
 		Allocations: perOp(metricAllocations), Allocated: perOp(metricAllocatedBytes),
-		Fsyncs: perOp(metricFsyncs), Messages: perOp(metricMessages),
-		Log: perOp(metricLogBytes), Flushed: perOp(metricFlushedBytes), Compacted: perOp(metricCompactedBytes),
+		Fsyncs: perOp(metricFsyncs), Messages: perOp(metricPeerRequests),
+		Log: perOp(metricWALBytes), Flushed: perOp(metricFlushedBytes), Compacted: perOp(metricCompactedBytes),
 	}
 }
 
@@ -176,14 +176,14 @@ func newProcess(before, after Metrics) Process {
 	}
 }
 
-// add adds the counters of one node that runs in the process.
-func (p *Process) add(node string, before, after Metrics) {
+// addNode adds the counters of one node that runs in the process.
+func (p *Process) addNode(node string, before, after Metrics) {
 	p.Nodes = append(p.Nodes, node)
 	p.Fsyncs += counterDelta(metricFsyncs, before, after)
 	p.FsyncSeconds += counterDelta(metricFsyncSeconds, before, after)
-	p.LogBytes += counterDelta(metricLogBytes, before, after)
-	p.Messages += counterDelta(metricMessages, before, after)
-	p.Frames += counterDelta(metricFrames, before, after)
+	p.LogBytes += counterDelta(metricWALBytes, before, after)
+	p.Messages += counterDelta(metricPeerRequests, before, after)
+	p.Frames += counterDelta(metricPeerFrames, before, after)
 	p.Shed += counterDelta(metricShed, before, after)
 }
 

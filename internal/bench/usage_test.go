@@ -59,7 +59,7 @@ func newSample(node string, start, cpu, first, again float64) Sample {
 	at := func(allocated float64) Metrics {
 		return Metrics{
 			metricStartTime: start, metricCPU: cpu, metricAllocatedBytes: allocated, metricMemory: 1000,
-			metricFsyncs: 2 * cpu, metricMessages: 30 * cpu, metricFrames: 10 * cpu,
+			metricFsyncs: 2 * cpu, metricPeerRequests: 30 * cpu, metricPeerFrames: 10 * cpu,
 		}
 	}
 	return Sample{Node: node, Host: "127.0.0.1", First: at(first), Second: at(again)}
@@ -158,10 +158,10 @@ func TestCost(t *testing.T) {
 	is := func(figure *float64, want float64) bool { return figure != nil && math.Abs(*figure-want) < 1e-9 }
 	// The second and the third node are of an earlier release.
 	u := NewUsage(
-		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricLogBytes: 0},
-			Metrics{metricFsyncs: 6, metricLogBytes: 0}, Metrics{metricFsyncs: 0, metricLogBytes: 0}),
-		samples(Metrics{metricFsyncs: 9, metricFlushedBytes: 9, metricLogBytes: 0},
-			Metrics{metricFsyncs: 7, metricLogBytes: 0}, Metrics{metricFsyncs: 5, metricLogBytes: 0}),
+		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricWALBytes: 0},
+			Metrics{metricFsyncs: 6, metricWALBytes: 0}, Metrics{metricFsyncs: 0, metricWALBytes: 0}),
+		samples(Metrics{metricFsyncs: 9, metricFlushedBytes: 9, metricWALBytes: 0},
+			Metrics{metricFsyncs: 7, metricWALBytes: 0}, Metrics{metricFsyncs: 5, metricWALBytes: 0}),
 	)
 	c := u.Cost(20)
 	if !is(c.Fsyncs, 0.5) || !is(c.Log, 0) {

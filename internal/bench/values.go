@@ -30,9 +30,9 @@ func (v *Values) random(rng *rand.Rand) []byte {
 	return v.block[at : at+v.size : at+v.size]
 }
 
-// At returns the initial value of an item. The caller must not modify it.
-func (v *Values) At(item uint64) []byte {
-	at := scramble(item) % numValueOffsets
+// InitialValue returns the initial value of an item. The caller must not modify it.
+func (v *Values) InitialValue(item uint64) []byte {
+	at := fnvHash(item) % numValueOffsets
 	return v.block[at : at+uint64(v.size) : at+uint64(v.size)]
 }
 

@@ -19,8 +19,8 @@ const (
 	Insert
 	// Scan reads a range of items of one partition key in sort key order.
 	Scan
-	// Modify is a read-modify-write, counted as one operation.
-	Modify
+	// ReadModifyWrite is a read-modify-write, counted as one operation.
+	ReadModifyWrite
 
 	numKinds
 )
@@ -63,7 +63,7 @@ func Workloads() []Workload {
 			Distribution: Zipfian, Grouped: true,
 		},
 		{
-			Name: "f", Description: "50% reads, 50% read-modify-writes", Mix: [numKinds]int{Read: 50, Modify: 50},
+			Name: "f", Description: "50% reads, 50% read-modify-writes", Mix: [numKinds]int{Read: 50, ReadModifyWrite: 50},
 			Distribution: Zipfian,
 		},
 		UpdatesOnly(),
@@ -110,7 +110,7 @@ type Op struct {
 type opGenerator struct {
 	rng    *rand.Rand
 	mix    [numKinds]int
-	choose chooser
+	choose itemChooser
 	items  *Items
 	values *Values
 }
@@ -128,7 +128,7 @@ func (s *opGenerator) next() Op {
 	switch op.Kind {
 	case Scan:
 		op.Limit = 1 + s.rng.IntN(maxScanItems)
-	case Update, Insert, Modify:
+	case Update, Insert, ReadModifyWrite:
 		op.Value = s.values.random(s.rng)
 	}
 	return op

@@ -51,7 +51,7 @@ func TestWorkloads(t *testing.T) {
 
 func checkOp(t *testing.T, op Op, w Workload) {
 	t.Helper()
-	stores := op.Kind == Update || op.Kind == Insert || op.Kind == Modify
+	stores := op.Kind == Update || op.Kind == Insert || op.Kind == ReadModifyWrite
 	if stores != (len(op.Value) == 100) || (op.Kind == Scan) != (op.Limit > 0) || op.Limit > maxScanItems {
 		t.Fatalf("workload %s: %s with %d bytes and limit %d", w.Name, op.Kind, len(op.Value), op.Limit)
 	}
@@ -82,13 +82,13 @@ func TestSeedDeterminesOperations(t *testing.T) {
 
 func TestValues(t *testing.T) {
 	v := NewValues(1024, 1)
-	if got := v.At(5); len(got) != 1024 || cap(got) != 1024 || !bytes.Equal(got, NewValues(1024, 1).At(5)) {
+	if got := v.InitialValue(5); len(got) != 1024 || cap(got) != 1024 || !bytes.Equal(got, NewValues(1024, 1).InitialValue(5)) {
 		t.Errorf("%d bytes, or not the same ones for one seed", len(got))
 	}
-	if bytes.Equal(v.At(5), v.At(6)) {
+	if bytes.Equal(v.InitialValue(5), v.InitialValue(6)) {
 		t.Error("two items have one value")
 	}
-	if got := NewValues(0, 1).At(5); len(got) != 0 {
+	if got := NewValues(0, 1).InitialValue(5); len(got) != 0 {
 		t.Errorf("%d bytes, want none", len(got))
 	}
 }

@@ -69,13 +69,13 @@ func (z *zipf) next(rng *rand.Rand) uint64 {
 	return min(rank, z.n-1)
 }
 
-// zetaTerms is the number of terms that zeta sums directly.
-const zetaTerms = 1_000_000
+// maxExactZetaTerms is the number of terms that zeta sums directly.
+const maxExactZetaTerms = 1_000_000
 
-// zeta returns the sum of 1/i^theta for i from 1 to n. It approximates the terms beyond zetaTerms
+// zeta returns the sum of 1/i^theta for i from 1 to n. It approximates the terms beyond maxExactZetaTerms
 // with the Euler-Maclaurin formula, whose error there is below float64 precision.
 func zeta(n uint64, theta float64) float64 {
-	head := min(n, zetaTerms)
+	head := min(n, maxExactZetaTerms)
 	sum := 0.0
 	for i := head; i > 0; i-- { // smallest terms first, for precision
 		sum += math.Pow(float64(i), -theta)
@@ -90,8 +90,8 @@ func zeta(n uint64, theta float64) float64 {
 	return sum + integral + endpointCorrection + derivativeCorrection
 }
 
-// scramble hashes i with 64-bit FNV, as YCSB does, so that hot items are not adjacent.
-func scramble(i uint64) uint64 {
+// fnvHash hashes i with 64-bit FNV, as YCSB does, so that hot items are not adjacent.
+func fnvHash(i uint64) uint64 {
 	var b [8]byte
 	binary.LittleEndian.PutUint64(b[:], i)
 	h := fnv.New64a()

@@ -20,8 +20,8 @@ func TestZeta(t *testing.T) {
 		t.Errorf("zeta(%d) = %.12f, want %.12f", n, got, direct)
 	}
 	// The constant that YCSB has in its source, added up term by term.
-	if math.Abs(zipfSpaceZeta()-26.46902820178302) > 1e-6 {
-		t.Errorf("zeta of YCSB's space = %.12f", zipfSpaceZeta())
+	if math.Abs(zipfRanksZeta()-26.46902820178302) > 1e-6 {
+		t.Errorf("zeta of YCSB's space = %.12f", zipfRanksZeta())
 	}
 }
 

@@ -47,7 +47,7 @@ func filledArchive(t *testing.T) (dir, key string, at time.Time) {
 	t.Helper()
 	dir, key = newArchive(t)
 	cluster := testcluster.New(t,
-		testcluster.Options{Nodes: 3, Foreign: true, Configure: func(_ int, c *config.Config) {
+		testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) {
 			c.Archive, c.ArchiveKey, c.ArchiveInterval = dir, key, 200*time.Millisecond
 			c.RequestTimeout, c.RepairInterval = 2*time.Second, 10*time.Second // a full backup requires low watermarks
 		}})
@@ -58,14 +58,14 @@ func filledArchive(t *testing.T) (dir, key string, at time.Time) {
 	for _, k := range []string{"a", "b", "c"} {
 		environ.must(t, "set", k, k)
 	}
-	cluster.Within(2*time.Minute, "there is a copy of all data", func() bool {
+	cluster.EventuallyWithin(2*time.Minute, "there is a copy of all data", func() bool {
 		bases, err := filepath.Glob(filepath.Join(dir, "*", "base", "*", "*", "*"))
 		return err == nil && len(bases) >= 3
 	})
 	at = time.Now().Truncate(time.Second).Add(2 * time.Second) // the full backup ends before this time
-	cluster.Within(time.Minute, "that second begins", func() bool { return time.Now().After(at) })
+	cluster.EventuallyWithin(time.Minute, "that second begins", func() bool { return time.Now().After(at) })
 	environ.must(t, "set", "d", "d")
-	cluster.Within(time.Minute, "all changes are there", func() bool {
+	cluster.EventuallyWithin(time.Minute, "all changes are there", func() bool {
 		resp, err := cluster.Admin(0).DescribeArchive(t.Context(), &pb.DescribeArchiveRequest{})
 		return err == nil && resp.GetUntilMs() > at.UnixMilli()
 	})

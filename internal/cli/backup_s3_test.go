@@ -74,7 +74,7 @@ func TestCredentialsSourceAndPrivateCA(t *testing.T) {
 	}
 
 	cluster := testcluster.New(t,
-		testcluster.Options{Nodes: 1, Foreign: true, Configure: func(_ int, c *config.Config) {
+		testcluster.Options{Nodes: 1, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) {
 			c.Archive, c.ArchiveKey, c.ArchiveCredentialsSource, c.ArchiveCA = first, key, "container", ca
 		}})
 	cluster.Eventually("backups are enabled", func() bool {

@@ -11,11 +11,11 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// acceptBucketFlag adds -b/--bucket to every command whose usage line starts with a BUCKET
+// addBucketFlagToAll adds -b/--bucket to every command whose usage line starts with a BUCKET
 // argument. The flag's value is inserted as the first argument, so the commands need no code for
-// it. acceptBucketFlag wraps each command's argument validation and shell completion, so it must be
+// it. addBucketFlagToAll wraps each command's argument validation and shell completion, so it must be
 // called after both are set up.
-func acceptBucketFlag(root *cobra.Command) {
+func addBucketFlagToAll(root *cobra.Command) {
 	for _, cmd := range cmdflag.AllCommands(root) {
 		if words := strings.Fields(cmd.Use); len(words) > 1 && strings.Trim(words[1], "[]") == "BUCKET" {
 			addBucketFlag(cmd)
@@ -24,22 +24,22 @@ func acceptBucketFlag(root *cobra.Command) {
 }
 
 func addBucketFlag(cmd *cobra.Command) {
-	var bucket bucketName
+	var bucket bucketFlagValue
 	cmd.Flags().VarP(&bucket, "bucket", "b", "bucket name, as an alternative to the BUCKET argument")
 	validate, run, complete := cmd.Args, cmd.RunE, cmd.ValidArgsFunction
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
-		if err := bucket.checkUnique(cmd, args); err != nil {
+		if err := bucket.checkGivenOnce(cmd, args); err != nil {
 			return &cmdenv.UsageError{Err: err, Command: cmd.CommandPath()}
 		}
-		return validate(cmd, bucket.prepend(args))
+		return validate(cmd, bucket.prependToArgs(args))
 	}
-	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, bucket.prepend(args)) }
+	cmd.RunE = func(cmd *cobra.Command, args []string) error { return run(cmd, bucket.prependToArgs(args)) }
 	if complete == nil {
 		return
 	}
 	cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, toComplete string) ([]cobra.Completion,
 		cobra.ShellCompDirective) {
-		return complete(cmd, bucket.prepend(args), toComplete)
+		return complete(cmd, bucket.prependToArgs(args), toComplete)
 	}
 	// Complete the value of --bucket in the same way as the BUCKET argument. The registration
 	// cannot fail, because the flag exists and has no completion function yet.
@@ -49,22 +49,22 @@ func addBucketFlag(cmd *cobra.Command) {
 		})
 }
 
-// bucketName is the value of a --bucket flag that replaces a BUCKET argument.
-type bucketName struct {
+// bucketFlagValue is the value of a --bucket flag that replaces a BUCKET argument.
+type bucketFlagValue struct {
 	name         string // empty if the flag was not given
 	previousName string // the previous value, if the flag was repeated with a different one
 }
 
 // String returns the bucket name, or "" if the flag was not given.
-func (b *bucketName) String() string { return b.name }
+func (b *bucketFlagValue) String() string { return b.name }
 
 // Type returns the name of the flag's value type, for help output.
-func (b *bucketName) Type() string { return "string" }
+func (b *bucketFlagValue) Type() string { return "string" }
 
 // Set implements pflag.Value. It rejects an empty name, which an unset shell variable would
 // produce, so that a command with an optional bucket does not silently run on the default bucket or
 // on all buckets.
-func (b *bucketName) Set(name string) error {
+func (b *bucketFlagValue) Set(name string) error {
 	if name == "" {
 		return errors.New("the bucket name must not be empty")
 	}
@@ -74,8 +74,8 @@ func (b *bucketName) Set(name string) error {
 	return nil
 }
 
-// checkUnique returns an error if the command line names the bucket more than once.
-func (b *bucketName) checkUnique(cmd *cobra.Command, args []string) error {
+// checkGivenOnce returns an error if the command line names the bucket more than once.
+func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) error {
 	if b.previousName != "" {
 		return fmt.Errorf("--bucket is given twice (%q and %q), but the command accepts only one bucket",
 			b.previousName, b.name)
@@ -87,8 +87,8 @@ func (b *bucketName) checkUnique(cmd *cobra.Command, args []string) error {
 	return nil
 }
 
-// prepend returns args with the bucket inserted first, or args unchanged if the flag was not given.
-func (b *bucketName) prepend(args []string) []string {
+// prependToArgs returns args with the bucket inserted first, or args unchanged if the flag was not given.
+func (b *bucketFlagValue) prependToArgs(args []string) []string {
 	if b.name == "" {
 		return args
 	}

@@ -17,7 +17,7 @@ import (
 func TestClusterScale(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t,
-		testcluster.Options{Nodes: 3, Spare: 2, Foreign: true, NoWait: true, Configure: func(i int, c *config.Config) {
+		testcluster.Options{Nodes: 3, SpareNodes: 2, IgnoreUnrelatedGoroutines: true, NoWait: true, Configure: func(i int, c *config.Config) {
 			c.Name = fmt.Sprint("s-", i)
 		}})
 	for i := range 3 {

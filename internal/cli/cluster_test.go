@@ -16,7 +16,7 @@ import (
 // and removes a dead one.
 func TestCluster(t *testing.T) {
 	longParallel(t)
-	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, Spare: 2, Foreign: true})
+	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, SpareNodes: 2, IgnoreUnrelatedGoroutines: true})
 	c := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(1) + "," + cluster.ClientAddr(2)}}
 	refused := func(code int, want string, args ...string) {
 		t.Helper()
@@ -117,7 +117,7 @@ func TestCluster(t *testing.T) {
 	cluster.Crash(3)
 	c.environ = []string{"STARLING_ADDR=" + cluster.ClientAddr(1)}
 	cluster.Eventually("they are dead", func() bool { return strings.Count(c.must(t, "status"), "dead for") == 2 })
-	refused(cmdenv.ExitQuorum, "2 of 3 members must be alive", "bucket", "create", "new")
+	refused(cmdenv.ExitNoQuorum, "2 of 3 members must be alive", "bucket", "create", "new")
 	refused(cmdenv.ExitUsage, "--unsafe", "cluster", "recover", "n2")
 	refused(cmdenv.ExitNotFound, "n9", "cluster", "recover", "--unsafe", "n9")
 	c.must(t, "cluster", "recover", "--unsafe", "n2")
@@ -135,7 +135,7 @@ func TestCluster(t *testing.T) {
 // TestClusterReplicas raises the replication factor of a bucket with the operator's commands.
 func TestClusterReplicas(t *testing.T) {
 	longParallel(t)
-	cluster := testcluster.New(t, testcluster.Options{Nodes: 4, Foreign: true})
+	cluster := testcluster.New(t, testcluster.Options{Nodes: 4, IgnoreUnrelatedGoroutines: true})
 	c := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(0)}}
 	for _, refused := range []struct {
 		code int
@@ -185,7 +185,7 @@ func TestClusterReplicas(t *testing.T) {
 func TestClusterReplicasByDatacenter(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{
-		Nodes: 4, Foreign: true, Configure: func(i int, c *config.Config) {
+		Nodes: 4, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
 			c.Zone = []string{"eu/a", "us/a", "eu/b", "us/b"}[i]
 		},
 	})

@@ -155,7 +155,7 @@ func addCompletionCommand(root *cobra.Command) {
 completes bucket and node names if the cluster responds within one second.`
 	cmd.Example = `  source <(starling completion bash)`
 	for _, sub := range cmd.Commands() {
-		text, known := scriptHelp[sub.Name()]
+		text, known := completionScriptHelp[sub.Name()]
 		if !known {
 			continue
 		}
@@ -166,8 +166,8 @@ completes bucket and node names if the cluster responds within one second.`
 	}
 }
 
-// scriptHelp holds the requirements and installation examples for each shell.
-var scriptHelp = map[string]struct{ long, example string }{
+// completionScriptHelp holds the requirements and installation examples for each shell.
+var completionScriptHelp = map[string]struct{ long, example string }{
 	"bash": {"The script requires the bash-completion package.", `  source <(starling completion bash)
   starling completion bash > /etc/bash_completion.d/starling`},
 	"zsh": {"Completion must first be enabled in zsh: autoload -U compinit; compinit.", `  source <(starling completion zsh)
@@ -208,7 +208,7 @@ func (r remoteCompleter) completeBuckets(
 		for _, b := range buckets {
 			if isCompletionSafe(b.Name) {
 				names = append(names,
-					cobra.CompletionWithDesc(b.Name, fmt.Sprintf("N=%d, %s", b.N, render.Conflict(b.Conflict))))
+					cobra.CompletionWithDesc(b.Name, fmt.Sprintf("N=%d, %s", b.N, render.ConflictName(b.Conflict))))
 			}
 		}
 		return names, err

@@ -23,7 +23,7 @@ var archiveExitCodes = []struct {
 	{store.ErrDenied, cmdenv.ExitPermission},
 	{store.ErrNotFound, cmdenv.ExitNotFound},
 	{archive.ErrWrongKey, cmdenv.ExitPrecondition},
-	{history.ErrNoCut, cmdenv.ExitNotFound},
+	{history.ErrNotRestorable, cmdenv.ExitNotFound},
 	{maintenance.ErrRuleNotFound, cmdenv.ExitNotFound},
 	{maintenance.ErrRuleExists, cmdenv.ExitPrecondition},
 	{maintenance.ErrRulesChanged, cmdenv.ExitPrecondition},
@@ -39,25 +39,25 @@ func withArchiveExitCode(err error) error {
 	return err
 }
 
-// exitMeanings holds the help text for each exit code, indexed by code.
-var exitMeanings = []string{
-	cmdenv.ExitOK:           "success",
-	cmdenv.ExitFailed:       "failure",
-	cmdenv.ExitUsage:        "usage error",
-	cmdenv.ExitConnect:      "cannot connect",
-	cmdenv.ExitPermission:   "permission denied",
-	cmdenv.ExitNotFound:     "not found",
-	cmdenv.ExitQuorum:       "no quorum, nothing written",
-	cmdenv.ExitPrecondition: "precondition failed",
-	cmdenv.ExitUnknown:      "write outcome unknown",
-	cmdenv.ExitCheckFailed:  "check failed",
-	cmdenv.ExitSiblings:     "item has siblings",
+// exitCodeDescriptions holds the help text for each exit code, indexed by code.
+var exitCodeDescriptions = []string{
+	cmdenv.ExitOK:             "success",
+	cmdenv.ExitFailed:         "failure",
+	cmdenv.ExitUsage:          "usage error",
+	cmdenv.ExitConnect:        "cannot connect",
+	cmdenv.ExitPermission:     "permission denied",
+	cmdenv.ExitNotFound:       "not found",
+	cmdenv.ExitNoQuorum:       "no quorum, nothing written",
+	cmdenv.ExitPrecondition:   "precondition failed",
+	cmdenv.ExitOutcomeUnknown: "write outcome unknown",
+	cmdenv.ExitCheckFailed:    "check failed",
+	cmdenv.ExitSiblings:       "item has siblings",
 }
 
-func exitHelp() string {
-	codes := make([]string, len(exitMeanings))
-	for code, meaning := range exitMeanings {
+func exitCodeHelp() string {
+	codes := make([]string, len(exitCodeDescriptions))
+	for code, meaning := range exitCodeDescriptions {
 		codes[code] = fmt.Sprintf("%d %s", code, meaning)
 	}
-	return render.Columns(codes)
+	return render.FormatColumns(codes)
 }

@@ -89,17 +89,17 @@ func lookupCommandEntry[T any](entries map[string]T, cmd *cobra.Command) (entry 
 }
 
 // splitGlobalFlags divides the global flags into those that cmd supports and those that it rejects.
-func splitGlobalFlags(cmd *cobra.Command) (honored *pflag.FlagSet, rejected []*pflag.Flag) {
-	honored = pflag.NewFlagSet("", pflag.ContinueOnError)
+func splitGlobalFlags(cmd *cobra.Command) (supported *pflag.FlagSet, rejected []*pflag.Flag) {
+	supported = pflag.NewFlagSet("", pflag.ContinueOnError)
 	names, local := lookupCommandEntry(localCommands, cmd)
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if !local || f.Name == "output" || slices.Contains(names, f.Name) {
-			honored.AddFlag(f)
+			supported.AddFlag(f)
 		} else {
 			rejected = append(rejected, f)
 		}
 	})
-	return honored, rejected
+	return supported, rejected
 }
 
 // checkGlobalFlags returns a usage error if a global flag was given that the command would ignore.

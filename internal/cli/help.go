@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// screenColumns is the maximum width of a line of help.
-const screenColumns = 120
+// maxHelpWidth is the maximum width of a line of help.
+const maxHelpWidth = 120
 
 // commonHelpEntries lists the most used subcommands or flags of the commands whose full help would
 // not fit on one screen. On a terminal, help describes these and lists the rest by name. Help
@@ -101,7 +101,7 @@ func flagsHelp(cmd *cobra.Command, terminal bool) string {
 			described.AddFlag(f)
 		}
 	})
-	text := "Flags:\n" + described.FlagUsagesWrapped(screenColumns)
+	text := "Flags:\n" + described.FlagUsagesWrapped(maxHelpWidth)
 	if others.HasFlags() {
 		text += wrapText("More flags: " + flagNames(others) + " (for details, run " + cmd.CommandPath() +
 			" --help | less)")
@@ -121,13 +121,13 @@ func flagNames(flags *pflag.FlagSet) string {
 	return strings.Join(names, ", ")
 }
 
-// wrapText wraps text at screenColumns and indents the continuation lines.
+// wrapText wraps text at maxHelpWidth and indents the continuation lines.
 func wrapText(text string) string {
 	var b strings.Builder
 	column := 0
 	for word := range strings.FieldsSeq(text) {
 		switch {
-		case column+1+len(word) > screenColumns:
+		case column+1+len(word) > maxHelpWidth:
 			b.WriteString("\n  ")
 			column = 2
 		case column > 0:

@@ -206,10 +206,10 @@ func TestExampleCommands(t *testing.T) {
 // The help of the root command lists every exit code.
 func TestExitCodesInHelp(t *testing.T) {
 	help := cli{}.must(t, "--help")
-	if len(exitMeanings) != cmdenv.ExitSiblings+1 {
-		t.Errorf("%d exit codes", len(exitMeanings))
+	if len(exitCodeDescriptions) != cmdenv.ExitSiblings+1 {
+		t.Errorf("%d exit codes", len(exitCodeDescriptions))
 	}
-	for code, meaning := range exitMeanings {
+	for code, meaning := range exitCodeDescriptions {
 		if meaning == "" || !strings.Contains(help, fmt.Sprintf("  %d %s", code, meaning)) {
 			t.Errorf("exit code %d (%s) is not in the help", code, meaning)
 		}

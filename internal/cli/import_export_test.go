@@ -285,7 +285,7 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 			return nil
 		})
 		r := c.run(t, args...)
-		if r.code != cmdenv.ExitQuorum || !strings.Contains(r.stderr, "import stopped") {
+		if r.code != cmdenv.ExitNoQuorum || !strings.Contains(r.stderr, "import stopped") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
 		cluster.Intercept(nil)

@@ -51,7 +51,7 @@ func writeReference(b *strings.Builder, cmd *cobra.Command) {
 		b.WriteString("\nExamples:\n" + cmd.Example + "\n")
 	}
 	if cmd.HasAvailableLocalFlags() {
-		b.WriteString("\nFlags:\n" + cmd.LocalFlags().FlagUsagesWrapped(screenColumns))
+		b.WriteString("\nFlags:\n" + cmd.LocalFlags().FlagUsagesWrapped(maxHelpWidth))
 	}
 	if cmd.HasAvailableInheritedFlags() {
 		honored, _ := splitGlobalFlags(cmd)

@@ -19,7 +19,7 @@ import (
 func TestRepair(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{
-		Nodes: 3, Foreign: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
+		Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
 	})
 	addrs := []string{cluster.ClientAddr(0), cluster.ClientAddr(1), cluster.ClientAddr(2)}
 	c := cli{environ: []string{"STARLING_ADDR=" + strings.Join(addrs, ",")}}

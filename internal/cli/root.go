@@ -30,7 +30,7 @@ import (
 func run(ctx context.Context, args []string, s cmdenv.Streams) int {
 	env := cmdenv.New(s)
 	if err := execute(ctx, env, args); err != nil {
-		return env.Fail(withArchiveExitCode(err))
+		return env.ReportError(withArchiveExitCode(err))
 	}
 	return cmdenv.ExitOK
 }
@@ -43,7 +43,7 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) error {
 	if flushErr := env.Stdout.Flush(); err == nil {
 		err = flushErr
 	}
-	if err != nil && !env.Started && !errors.As(err, new(*cmdenv.UsageError)) {
+	if err != nil && !env.CommandStarted && !errors.As(err, new(*cmdenv.UsageError)) {
 		err = &cmdenv.UsageError{Err: err}
 	}
 	return err
@@ -60,7 +60,7 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "starling",
 		Short: "A leaderless, quorum-replicated key-value database",
-		Long:  rootHelp + exitHelp(),
+		Long:  rootHelp + exitCodeHelp(),
 		Example: `  starling tour                         run a 30-second guided demo
   starling dev                          start a local five-node cluster for development
   starling set greeting hello           store a value
@@ -68,7 +68,7 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 		SilenceErrors: true,
 		SilenceUsage:  true,
 		PersistentPreRunE: func(cmd *cobra.Command, _ []string) error {
-			env.Started = true
+			env.CommandStarted = true
 			return cmp.Or(cmdflag.CheckAliases(cmd), checkGlobalFlags(env, cmd))
 		},
 	}
@@ -102,11 +102,11 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 	root.AddCommand(securitycmd.Commands(env)...)
 	addCompletion(env, root)
 	setHelpFunc(env, root)
-	cmdflag.AcceptDays(root)
+	cmdflag.AllowDaysInDurations(root)
 	for _, cmd := range root.Commands() {
 		wrapArgErrors(cmd)
 	}
-	acceptBucketFlag(root)
+	addBucketFlagToAll(root)
 	return root
 }
 

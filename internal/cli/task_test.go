@@ -21,7 +21,7 @@ import (
 func TestTasks(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{
-		Nodes: 3, Foreign: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
+		Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
 	})
 	addrs := []string{cluster.ClientAddr(0), cluster.ClientAddr(1), cluster.ClientAddr(2)}
 	c := cli{environ: []string{"STARLING_ADDR=" + strings.Join(addrs, ",")}}
@@ -101,7 +101,7 @@ func TestTasks(t *testing.T) {
 		directive != inOrder {
 		t.Errorf("completion: %v %s", ids, directive)
 	}
-	t.Run("cancel", func(t *testing.T) { cancelRepair(t, cluster.In(t), c) })
+	t.Run("cancel", func(t *testing.T) { cancelRepair(t, cluster.ForSubtest(t), c) })
 }
 
 // cancelRepair interrupts the wait for a repair, checks that the repair continues, and cancels it.

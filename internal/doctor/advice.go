@@ -13,10 +13,10 @@ func restartHelp(name string) string {
 		"if the node's data is lost, run starling cluster replace " + name
 }
 
-// remedies maps the reasons why a node is not ready, or fails to start, to advice. helpFor uses the
+// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. helpFor uses the
 // first entry that has a fragment that is a substring of the reason. The fragments include the
 // wording of both current and older releases, because the command may run against either.
-var remedies = []struct {
+var adviceByReason = []struct {
 	fragments []string
 	help      string
 }{
@@ -70,7 +70,7 @@ var remedies = []struct {
 const defaultHelp = "see the node's log for details"
 
 func helpFor(reason string) string {
-	for _, r := range remedies {
+	for _, r := range adviceByReason {
 		if slices.ContainsFunc(r.fragments, func(fragment string) bool { return strings.Contains(reason, fragment) }) {
 			return r.help
 		}

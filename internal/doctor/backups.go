@@ -75,7 +75,7 @@ func checkBackups(s *clusterState) (findings []Finding) {
 		}
 	}
 	if s.archive.Loss > MaxBackupLag && len(problems) == 0 {
-		problems = append(problems, "the last "+humanize.Age(s.archive.Loss)+" of changes have not been archived")
+		problems = append(problems, "the last "+humanize.Duration(s.archive.Loss)+" of changes have not been archived")
 	}
 	for _, w := range s.archive.Wishes {
 		if !w.Met() {
@@ -100,7 +100,7 @@ func checkBackups(s *clusterState) (findings []Finding) {
 		})
 	case s.status.Time.Sub(d.Began) > maxDrillAge:
 		findings = append(findings, Finding{
-			State: StateWarn, Message: "the last drill was " + humanize.Age(s.status.Time.Sub(d.Began)) + " ago",
+			State: StateWarn, Message: "the last drill was " + humanize.Duration(s.status.Time.Sub(d.Began)) + " ago",
 			Help: "run starling drill restore",
 		})
 	}

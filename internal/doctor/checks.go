@@ -57,7 +57,7 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		case n.Liveness == client.Dead:
 			state := " is dead"
 			if n.Silent > 0 {
-				state = " has been dead for " + humanize.Age(n.Silent)
+				state = " has been dead for " + humanize.Duration(n.Silent)
 			}
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + state + "; other nodes are storing hints for it",
@@ -107,7 +107,7 @@ func checkLoad(s *clusterState) (findings []Finding) {
 		if t.Stalls > 0 {
 			findings = append(findings, Finding{
 				State: StateWarn, Message: fmt.Sprintf("%s has had %s of several seconds since it started",
-					n.Name, humanize.Counted(int(t.Stalls), "process stall", "process stalls")),
+					n.Name, humanize.Plural(int(t.Stalls), "process stall", "process stalls")),
 				Help: "check whether the node's machine is being paused (for example, " +
 					"for VM snapshots) or is swapping because it is low on memory",
 			})
@@ -225,7 +225,7 @@ func checkRing(s *clusterState) (findings []Finding) {
 	if len(s.ring.Staged) > 0 && !s.ring.Moving {
 		findings = append(findings, Finding{
 			State: StateWarn,
-			Message: humanize.Counted(len(s.ring.Staged), "topology change is", "topology changes are") +
+			Message: humanize.Plural(len(s.ring.Staged), "topology change is", "topology changes are") +
 				" staged but not applied",
 			Help: "review the plan with starling cluster plan, then run starling cluster apply",
 		})
@@ -237,12 +237,12 @@ func checkRing(s *clusterState) (findings []Finding) {
 const maxHintAge = 10 * time.Minute
 
 func checkReplicaSync(s *clusterState) (findings []Finding) {
-	for _, n := range humanize.WorstFirst(s.status.Nodes) {
+	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {
 			findings = append(findings, Finding{
 				State: StateWarn,
 				Message: fmt.Sprintf("hints for %s have been pending for %s, although the node is alive",
-					n.Name, humanize.Age(n.OldestHint)),
+					n.Name, humanize.Duration(n.OldestHint)),
 				Help: "run starling hints to find the nodes that store the hints, " +
 					"and check the logs of those nodes for hinted handoff errors",
 			})

@@ -44,15 +44,15 @@ type Cluster interface {
 // Examine fetches the state of a cluster, runs all checks and returns the findings, most severe
 // first.
 func Examine(ctx context.Context, c Cluster) ([]Finding, error) {
-	s, err := collect(ctx, c)
+	s, err := fetchClusterState(ctx, c)
 	if err != nil {
 		return nil, err
 	}
 	return diagnose(s), nil
 }
 
-// collect fetches the cluster state that diagnose needs.
-func collect(ctx context.Context, c Cluster) (s clusterState, err error) {
+// fetchClusterState fetches the cluster state that diagnose needs.
+func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err error) {
 	if s.status, err = c.Status(ctx); err != nil || len(s.status.ClusterID) == 0 {
 		return s, err
 	}

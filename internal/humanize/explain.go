@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Role describes the role of a replica in a request: owner or fallback.
-func Role(r client.ReplicaTrace) string {
+// ReplicaRole describes the role of a replica in a request: owner or fallback.
+func ReplicaRole(r client.ReplicaTrace) string {
 	switch {
 	case r.HintFor != "":
 		return "fallback for " + r.HintFor
@@ -18,8 +18,8 @@ func Role(r client.ReplicaTrace) string {
 	return "owner"
 }
 
-// Outcome describes the result of a replica request, including hedging and read repair.
-func Outcome(r client.ReplicaTrace) string {
+// ReplicaOutcome describes the result of a replica request, including hedging and read repair.
+func ReplicaOutcome(r client.ReplicaTrace) string {
 	words := []string{r.Outcome}
 	if r.Hedged {
 		words = append(words, "hedged")

@@ -45,17 +45,17 @@ func Bytes(n uint64) string {
 	return fmt.Sprintf("%.1f %ciB", f, units[unit])
 }
 
-// Counted formats n followed by the singular or plural form of a noun.
-func Counted(n int, one, many string) string {
+// Plural formats n followed by the singular or plural form of a noun.
+func Plural(n int, one, many string) string {
 	if n == 1 {
 		return "1 " + one
 	}
 	return strconv.Itoa(n) + " " + many
 }
 
-// Age formats d, rounded to 1ms below a second, to 100ms below a minute, and to 1s above that. It
+// Duration formats d, rounded to 1ms below a second, to 100ms below a minute, and to 1s above that. It
 // returns "" if d is not positive.
-func Age(d time.Duration) string {
+func Duration(d time.Duration) string {
 	switch {
 	case d <= 0:
 		return ""

@@ -12,7 +12,7 @@ func TestTextForPeople(t *testing.T) {
 		}
 	}
 	for d, want := range map[time.Duration]string{0: "", 1500 * time.Microsecond: "2ms", 61499 * time.Millisecond: "1m1s", 2340 * time.Millisecond: "2.3s"} {
-		if got := Age(d); got != want {
+		if got := Duration(d); got != want {
 			t.Errorf("%d: %q, want %q", d, got, want)
 		}
 	}

@@ -14,7 +14,7 @@ func NodeState(n client.NodeStatus) string {
 	state := n.Liveness.String()
 	switch {
 	case n.Liveness == client.Dead && n.Silent > 0:
-		state += " for " + Age(n.Silent)
+		state += " for " + Duration(n.Silent)
 	case n.Liveness == client.Alive:
 		if !n.Ready {
 			state += ", not ready"
@@ -31,12 +31,12 @@ func HintsWaiting(n client.NodeStatus) string {
 	if n.HintsWaiting == 0 {
 		return "0"
 	}
-	return fmt.Sprintf("%d (%s, oldest %s)", n.HintsWaiting, Bytes(n.HintBytesWaiting), Age(n.OldestHint))
+	return fmt.Sprintf("%d (%s, oldest %s)", n.HintsWaiting, Bytes(n.HintBytesWaiting), Duration(n.OldestHint))
 }
 
-// WorstFirst returns a copy of nodes with the least healthy first: dead nodes, then other
+// LeastHealthyFirst returns a copy of nodes with the least healthy first: dead nodes, then other
 // unavailable nodes. Ties are ordered by severity, lag and name.
-func WorstFirst(nodes []client.NodeStatus) []client.NodeStatus {
+func LeastHealthyFirst(nodes []client.NodeStatus) []client.NodeStatus {
 	rank := func(n client.NodeStatus) int {
 		switch {
 		case n.Liveness == client.Dead:
@@ -47,27 +47,27 @@ func WorstFirst(nodes []client.NodeStatus) []client.NodeStatus {
 		return 2
 	}
 	// An unknown severity ranks as green, because a missing report does not indicate a problem.
-	severity := func(n client.NodeStatus) client.Severity { return max(SeverityOf(n), client.Green) }
+	severity := func(n client.NodeStatus) client.Severity { return max(LagSeverity(n), client.Green) }
 	nodes = slices.Clone(nodes)
 	slices.SortStableFunc(nodes, func(a, b client.NodeStatus) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(severity(b), severity(a)),
-			cmp.Compare(LagAge(b.Lag), LagAge(a.Lag)), cmp.Compare(a.Name, b.Name))
+			cmp.Compare(MaxRepairLag(b.Lag), MaxRepairLag(a.Lag)), cmp.Compare(a.Name, b.Name))
 	})
 	return nodes
 }
 
-// SeverityOf returns the severity of a node's repair lag, or SeverityUnknown if the node reports no
+// LagSeverity returns the severity of a node's repair lag, or SeverityUnknown if the node reports no
 // lag information.
-func SeverityOf(n client.NodeStatus) client.Severity {
+func LagSeverity(n client.NodeStatus) client.Severity {
 	if n.Lag == nil {
 		return client.SeverityUnknown
 	}
 	return n.Lag.Severity
 }
 
-// LagAge returns a node's highest repair lag: the longest time for which one of its partitions has
+// MaxRepairLag returns a node's highest repair lag: the longest time for which one of its partitions has
 // not been verified to match the other replicas. It returns 0 if the lag is unknown.
-func LagAge(l *client.Lag) time.Duration {
+func MaxRepairLag(l *client.Lag) time.Duration {
 	if l == nil || l.Worst == nil {
 		return 0
 	}
@@ -86,5 +86,5 @@ func Lag(l *client.Lag) string {
 	case l.Worst.Age <= 0:
 		return "0s"
 	}
-	return Age(l.Worst.Age)
+	return Duration(l.Worst.Age)
 }

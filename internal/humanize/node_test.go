@@ -32,7 +32,7 @@ func TestWorstFirst(t *testing.T) {
 	}
 	before := slices.Clone(nodes)
 	var got []string
-	for _, n := range WorstFirst(nodes) {
+	for _, n := range LeastHealthyFirst(nodes) {
 		got = append(got, n.Name)
 	}
 	want := "b-dead dead suspect-red not-ready red yellow-older yellow green-older green a-silent owns-nothing z-silent"

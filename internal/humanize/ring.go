@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// Change describes a staged topology change.
-func Change(c client.RingChange) string {
+// RingChange describes a staged topology change.
+func RingChange(c client.RingChange) string {
 	switch c.Kind {
 	case client.AddNode:
 		return fmt.Sprintf("%s joins zone %s with weight %d", c.Node, c.Zone, c.Weight)
@@ -29,7 +29,7 @@ func Change(c client.RingChange) string {
 	case client.SplitPartitions:
 		return fmt.Sprintf("the ring is split into %d partitions", c.Partitions)
 	case client.ResizeBucket:
-		text := fmt.Sprintf("bucket %s changes to %s", Printable([]byte(c.Bucket)), Counted(c.N, "replica", "replicas"))
+		text := fmt.Sprintf("bucket %s changes to %s", Printable([]byte(c.Bucket)), Plural(c.N, "replica", "replicas"))
 		if len(c.Datacenters) > 0 {
 			text += ", " + Printable([]byte(c.Datacenters.String()))
 		}
@@ -41,9 +41,9 @@ func Change(c client.RingChange) string {
 // Percent formats a fraction from 0 to 1 as a percentage.
 func Percent(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
 
-// Progress describes a member's part in a rebalance. fetched summarizes the key ranges that the
+// RebalanceProgress describes a member's part in a rebalance. fetched summarizes the key ranges that the
 // member has received, and left summarizes its remaining work.
-func Progress(m client.RingMember) (fetched, left string) {
+func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	p := m.Progress
 	switch {
 	case p == nil && m.Departing:
@@ -59,7 +59,7 @@ func Progress(m client.RingMember) (fetched, left string) {
 	if p.RangesDone < p.Ranges {
 		text := "about " + Bytes(p.BytesLeft)
 		if p.TimeLeft > 0 {
-			text += " in " + Age(p.TimeLeft)
+			text += " in " + Duration(p.TimeLeft)
 		}
 		if p.Error != "" {
 			text += " (" + p.Error + ")"
@@ -67,10 +67,10 @@ func Progress(m client.RingMember) (fetched, left string) {
 		todo = append(todo, text)
 	}
 	if p.Leftovers > 0 {
-		todo = append(todo, "drop "+Counted(p.Leftovers, "range", "ranges"))
+		todo = append(todo, "drop "+Plural(p.Leftovers, "range", "ranges"))
 	}
 	if m.Departing {
-		todo = append(todo, "forward "+Counted(int(p.Hints), "hint", "hints"))
+		todo = append(todo, "forward "+Plural(int(p.Hints), "hint", "hints"))
 	}
 	if len(todo) == 0 {
 		return fetched, "-"
@@ -78,8 +78,8 @@ func Progress(m client.RingMember) (fetched, left string) {
 	return fetched, strings.Join(todo, ", ")
 }
 
-// Event describes the topology changes of a rebalance.
-func Event(e client.RingEvent) string {
+// RingEvent describes the topology changes of a rebalance.
+func RingEvent(e client.RingEvent) string {
 	var parts []string
 	for _, list := range []struct {
 		nodes []string

@@ -49,8 +49,8 @@ func Counters(counters []client.TaskCounter) string {
 	return strings.Join(texts, ", ")
 }
 
-// Arguments formats the arguments that a task was started with.
-func Arguments(t *client.Task) string {
+// TaskArguments formats the arguments that a task was started with.
+func TaskArguments(t *client.Task) string {
 	texts := make([]string, len(t.Arguments))
 	for i, arg := range t.Arguments {
 		texts[i] = arg.Name + " " + arg.Value

@@ -14,13 +14,13 @@ import (
 // UpdateMeta schedules a call to GossipMeta and a broadcast of the result. It never blocks and
 // may be called from any goroutine.
 func (m *Membership) UpdateMeta() {
-	workers.Notify(m.updates) // coalesces with a pending update
+	workers.Notify(m.metaUpdateCh) // coalesces with a pending update
 }
 
 // encodeMeta encodes this node's gossip metadata for memberlist, with the Leaving flag if leaving
 // is true. If the result is too large, the previous metadata stays in effect.
 func (m *Membership) encodeMeta(leaving bool) error {
-	meta, err := fitMeta(m.opts.ID, m.opts.Local.GossipMeta())
+	meta, err := fitMetaToSizeLimit(m.opts.ID, m.opts.Local.GossipMeta())
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func (m *Membership) Leave(ctx context.Context) error {
 	}
 	r := leaveRequest{timeout: timeout, done: make(chan error, 1)}
 	select {
-	case m.leave <- r:
+	case m.leaveCh <- r:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -71,13 +71,13 @@ func (m *Membership) announceLoop(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case r := <-m.leave:
+		case r := <-m.leaveCh:
 			var err error
 			if !left {
 				left, err = true, m.broadcastLeave(ctx, r.timeout)
 			}
 			r.done <- err
-		case <-m.updates:
+		case <-m.metaUpdateCh:
 			if left {
 				continue
 			}

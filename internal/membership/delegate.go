@@ -30,14 +30,16 @@ func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 // LocalState returns the data that memberlist sends to a peer during a full state sync: the packet
 // encryption keys. It returns nil unless all gossip streams use TLS.
 func (d *delegate) LocalState(bool) []byte {
-	if ciphers := d.guard.keys.current.Load(); ciphers != nil {
+	if ciphers := d.transport.keys.current.Load(); ciphers != nil {
 		return ciphers.encodedKeys
 	}
 	return nil
 }
 
 // MergeRemoteState learns the packet encryption keys sent by a peer.
-func (d *delegate) MergeRemoteState(encodedKeys []byte, _ bool) { d.guard.keys.learn(encodedKeys) }
+func (d *delegate) MergeRemoteState(encodedKeys []byte, _ bool) {
+	d.transport.keys.addPeerKeys(encodedKeys)
+}
 
 // NotifyAlive validates the node in each alive message. An error makes memberlist ignore it.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
@@ -117,7 +119,7 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	// Either peers still know this node's previous address, or another process runs on a copy of
 	// its data. In the first case this node must keep rejoining, because peers ignore the new
 	// address until they have declared the old one dead.
-	d.conflictRounds.Store(maxConflictRounds)
+	d.conflictRoundsLeft.Store(maxConflictRounds)
 	workers.Notify(d.conflictCh)
 }
 

@@ -18,19 +18,19 @@ type Detector struct {
 	opts DetectorOptions
 	// nodes is copy-on-write: it is replaced under mu when a node is added.
 	nodes atomic.Pointer[map[ring.NodeID]*nodeHealth]
-	// lastTick is the time of the last Tick, and graceUntil the end of the grace period after a
+	// lastTickNanos is the time of the last Tick, and graceUntil the end of the grace period after a
 	// pause of this process (see inStallGracePeriod). Both are in nanoseconds since start, which
 	// keeps them monotonic.
-	start                time.Time
-	lastTick, graceUntil atomic.Int64
-	stalls               atomic.Uint64
+	start                     time.Time
+	lastTickNanos, graceUntil atomic.Int64
+	numStalls                 atomic.Uint64
 
 	// mu guards the fields below and the non-atomic fields of each nodeHealth. It is never held
 	// while a subscriber runs.
-	mu             sync.Mutex
-	subscribers    []func(Change)
-	pendingChanges []Change
-	delivering     bool
+	mu                sync.Mutex
+	subscribers       []func(Change)
+	pendingChanges    []Change
+	deliveringChanges bool
 }
 
 // nodeHealth is the detector's state for one node.
@@ -45,15 +45,15 @@ type nodeHealth struct {
 	// written only under Detector.mu.
 	consecutiveTimeouts atomic.Int32
 
-	// lastReply is the time of the last reply in nanoseconds since Detector.start, or the constant
+	// lastReplyNanos is the time of the last reply in nanoseconds since Detector.start, or the constant
 	// noReply if there was no reply or a connection has failed since then.
-	lastReply atomic.Int64
-	// nextProbe is when a Suspect node is pinged next: the backoff duration, with jitter, after the
+	lastReplyNanos atomic.Int64
+	// nextProbeTime is when a Suspect node is pinged next: the backoff duration, with jitter, after the
 	// previous probe ended. probing is set while a probe is in flight. recoveredAt is when a reply
 	// last cleared a suspicion.
-	nextProbe, recoveredAt time.Time
-	backoff                time.Duration
-	probing                bool
+	nextProbeTime, recoveredAt time.Time
+	backoff                    time.Duration
+	probing                    bool
 
 	latency latencyTracker
 }
@@ -85,7 +85,7 @@ func (d *Detector) State(id ring.NodeID) State {
 	return Dead
 }
 
-// noReply is the value of nodeHealth.lastReply if there is no reply since the last failure.
+// noReply is the value of nodeHealth.lastReplyNanos if there is no reply since the last failure.
 const noReply = math.MinInt64
 
 // Responsive reports whether the node is alive according to gossip, replied recently, and has had
@@ -98,7 +98,7 @@ func (d *Detector) Responsive(id ring.NodeID) bool {
 	if s := h.currentState(); s != Alive && s != Suspect {
 		return false
 	}
-	at := h.lastReply.Load()
+	at := h.lastReplyNanos.Load()
 	return at != noReply && d.opts.Now().Sub(d.start)-time.Duration(at) <= responsiveWindow
 }
 
@@ -126,7 +126,7 @@ func (d *Detector) getOrCreate(id ring.NodeID) *nodeHealth {
 		return h
 	}
 	h := &nodeHealth{}
-	h.lastReply.Store(noReply)
+	h.lastReplyNanos.Store(noReply)
 	next := maps.Clone(*d.nodes.Load())
 	next[id] = h
 	d.nodes.Store(&next)
@@ -152,10 +152,10 @@ func (d *Detector) update(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f()
-	if d.delivering {
+	if d.deliveringChanges {
 		return
 	}
-	d.delivering = true
+	d.deliveringChanges = true
 	for len(d.pendingChanges) > 0 {
 		batch, subscribers := d.pendingChanges, d.subscribers
 		d.pendingChanges = nil
@@ -167,5 +167,5 @@ func (d *Detector) update(f func()) {
 		}
 		d.mu.Lock()
 	}
-	d.delivering = false
+	d.deliveringChanges = false
 }

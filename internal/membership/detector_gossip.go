@@ -41,8 +41,8 @@ func (d *Detector) Run(ctx context.Context, ping func(context.Context, ring.Node
 // should be called several times a second.
 func (d *Detector) Tick() {
 	now := d.opts.Now()
-	stalled := d.stalled(now)
-	d.lastTick.Store(int64(now.Sub(d.start)))
+	stalled := d.inStallGracePeriod(now)
+	d.lastTickNanos.Store(int64(now.Sub(d.start)))
 	if stalled {
 		return
 	}
@@ -56,18 +56,18 @@ func (d *Detector) Tick() {
 	})
 }
 
-// Stalls returns the number of detected stalls of this process.
-func (d *Detector) Stalls() uint64 { return d.stalls.Load() }
+// NumStalls returns the number of detected stalls of this process.
+func (d *Detector) NumStalls() uint64 { return d.numStalls.Load() }
 
-// stalled reports whether this process is in the grace period after a stall (SIGSTOP, a long GC
+// inStallGracePeriod reports whether this process is in the grace period after a stall (SIGSTOP, a long GC
 // pause, CPU starvation), when apparent failures of peers are probably caused by the stall. It
 // detects a new stall itself instead of relying on Tick, because after a pause an overdue timer may
 // report a failure before the next Tick runs.
-func (d *Detector) stalled(now time.Time) bool {
+func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	at := int64(now.Sub(d.start))
-	ticked := d.lastTick.Load()
-	if ticked != 0 && at-ticked > int64(stallThreshold) && d.lastTick.CompareAndSwap(ticked, at) {
-		d.stalls.Add(1)
+	ticked := d.lastTickNanos.Load()
+	if ticked != 0 && at-ticked > int64(stallThreshold) && d.lastTickNanos.CompareAndSwap(ticked, at) {
+		d.numStalls.Add(1)
 		d.graceUntil.Store(at + int64(stallGrace))
 		return true
 	}
@@ -96,7 +96,7 @@ func (d *Detector) GossipAlive(id ring.NodeID) {
 // deferred until the grace period ends, and dropped if gossip reports the node alive by then.
 func (d *Detector) GossipDead(id ring.NodeID) {
 	now := d.opts.Now()
-	inGrace := d.stalled(now)
+	inGrace := d.inStallGracePeriod(now)
 	d.update(func() {
 		h := (*d.nodes.Load())[id]
 		if h == nil {
@@ -124,6 +124,6 @@ func (d *Detector) markGone(id ring.NodeID, h *nodeHealth, to State, reason stri
 	h.gossipState, h.deathDeferred, h.probing = to, false, false
 	h.recoveredAt = time.Time{}
 	h.consecutiveTimeouts.Store(0)
-	h.lastReply.Store(noReply)
+	h.lastReplyNanos.Store(noReply)
 	d.setState(id, h, to, reason)
 }

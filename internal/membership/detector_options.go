@@ -15,10 +15,10 @@ type DetectorOptions struct {
 	Now func() time.Time
 	// Rand is the source of probe jitter. The default is randomly seeded.
 	Rand *rand.Rand
-	// SlowAfter is the latency above which a reply does not reset the node's count of consecutive
+	// SlowReplyThreshold is the latency above which a reply does not reset the node's count of consecutive
 	// timeouts, which is what makes a node Suspect. A reply during a probe always resets the count.
-	// SlowAfter should match the time after which callers report a Timeout. The default is 100 ms.
-	SlowAfter time.Duration
+	// SlowReplyThreshold should match the time after which callers report a Timeout. The default is 100 ms.
+	SlowReplyThreshold time.Duration
 }
 
 const (
@@ -46,8 +46,8 @@ func (o DetectorOptions) EnsureDefaults() DetectorOptions {
 	if o.Rand == nil {
 		o.Rand = rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64()))
 	}
-	if o.SlowAfter <= 0 {
-		o.SlowAfter = 100 * time.Millisecond
+	if o.SlowReplyThreshold <= 0 {
+		o.SlowReplyThreshold = 100 * time.Millisecond
 	}
 	return o
 }

@@ -17,11 +17,11 @@ func (d *Detector) Report(id ring.NodeID, outcome Outcome, latency time.Duration
 	now := d.opts.Now()
 	if outcome == OK {
 		h.latency.add(latency)
-		h.lastReply.Store(int64(now.Sub(d.start)))
-		if h.currentState() == Alive && (h.consecutiveTimeouts.Load() == 0 || latency > d.opts.SlowAfter) {
+		h.lastReplyNanos.Store(int64(now.Sub(d.start)))
+		if h.currentState() == Alive && (h.consecutiveTimeouts.Load() == 0 || latency > d.opts.SlowReplyThreshold) {
 			return // common case: no state change, so skip the lock
 		}
-	} else if d.stalled(now) {
+	} else if d.inStallGracePeriod(now) {
 		outcome = Ignored // the failure may be due to this process's stall
 	}
 	d.update(func() { d.report(id, h, outcome, latency, now) })
@@ -33,7 +33,7 @@ func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latenc
 		// A slow reply normally leaves a Suspect node Suspect; otherwise every reply of a slow node
 		// would make it Alive again. A slow reply to a probe is the exception, because a distant
 		// node, whose replies are always slow, would otherwise stay Suspect forever.
-		if prompt := latency <= d.opts.SlowAfter; prompt || h.probing {
+		if prompt := latency <= d.opts.SlowReplyThreshold; prompt || h.probing {
 			h.consecutiveTimeouts.Store(0)
 			if h.currentState() == Suspect {
 				h.probing, h.recoveredAt = false, now
@@ -45,7 +45,7 @@ func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latenc
 			d.markSuspect(id, h, now, "requests are timing out")
 		}
 	case Unreachable:
-		h.lastReply.Store(noReply)
+		h.lastReplyNanos.Store(noReply)
 		d.markSuspect(id, h, now, "connection failed")
 	case Ignored:
 		d.endProbe(h, now)
@@ -77,7 +77,7 @@ func (d *Detector) markSuspect(id ring.NodeID, h *nodeHealth, now time.Time, rea
 func (d *Detector) endProbe(h *nodeHealth, now time.Time) {
 	if h.probing {
 		h.probing = false
-		h.nextProbe = now.Add(d.jitter(h.backoff))
+		h.nextProbeTime = now.Add(d.jitter(h.backoff))
 	}
 }
 
@@ -96,7 +96,7 @@ func (d *Detector) DueProbes() []ring.NodeID {
 	defer d.mu.Unlock()
 	var due []ring.NodeID
 	for id, h := range *d.nodes.Load() {
-		if h.currentState() == Suspect && !h.probing && !now.Before(h.nextProbe) {
+		if h.currentState() == Suspect && !h.probing && !now.Before(h.nextProbeTime) {
 			h.probing = true
 			due = append(due, id)
 		}

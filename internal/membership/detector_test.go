@@ -74,7 +74,7 @@ func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
 	}
 	d.Report(id, OK, time.Millisecond)
 	want(t, d, id, Alive, "after a good trial")
-	if len(seen) != 3 || !seen[0].Up() || seen[1].Up() || !seen[2].Up() {
+	if len(seen) != 3 || !seen[0].BecameAlive() || seen[1].BecameAlive() || !seen[2].BecameAlive() {
 		t.Errorf("changes: %+v", seen)
 	}
 }
@@ -143,8 +143,8 @@ func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	d.GossipDead(silent)
 	want(t, d, heard, Alive, "right after the stall")
 	want(t, d, silent, Alive, "right after the stall")
-	if d.Stalls() != 1 {
-		t.Errorf("%d stalls counted", d.Stalls())
+	if d.NumStalls() != 1 {
+		t.Errorf("%d stalls counted", d.NumStalls())
 	}
 	clock.tick(d, time.Second)
 	d.GossipAlive(heard)
@@ -340,8 +340,8 @@ func TestRunTriesSuspects(t *testing.T) {
 		dead.Store(false)
 		time.Sleep(4 * time.Second)
 		want(t, d, id, Alive, "once a trial succeeds")
-		if d.Stalls() != 0 {
-			t.Errorf("%d stalls", d.Stalls())
+		if d.NumStalls() != 0 {
+			t.Errorf("%d stalls", d.NumStalls())
 		}
 		cancel()
 		<-done

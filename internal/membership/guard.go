@@ -38,8 +38,8 @@ type filteringTransport struct {
 	keys     *keyManager
 	log      *slog.Logger
 
-	numForeign, numInvalid, numExcessStreams atomic.Uint64
-	foreignLog, garbageLog                   rate.Sometimes
+	numForeignCluster, numInvalid, numExcessStreams    atomic.Uint64
+	foreignClusterLogLimiter, invalidTrafficLogLimiter rate.Sometimes
 
 	packets     chan *memberlist.Packet
 	streams     chan net.Conn
@@ -48,7 +48,7 @@ type filteringTransport struct {
 	// Shutdown first closes the closing channel, which stops delivery to memberlist, and later the
 	// closed channel, which stops packetLoop and streamLoop. In between, the loops discard input,
 	// because the inner transport's Shutdown blocks until its pending deliveries are received.
-	once            sync.Once
+	shutdownOnce    sync.Once
 	closing, closed chan struct{}
 	wg              sync.WaitGroup
 	mu              sync.Mutex
@@ -61,16 +61,16 @@ func clusterLabel(cluster string) string { return labelPrefix + cluster }
 
 func newFilteringTransport(inner memberlist.Transport, o Options) *filteringTransport {
 	g := &filteringTransport{
-		Transport: inner, label: clusterLabel(o.Cluster), tlsLayer: o.Secure, log: o.Logger,
-		keys:        &keyManager{now: o.Now},
-		foreignLog:  rate.Sometimes{Interval: logInterval},
-		garbageLog:  rate.Sometimes{Interval: logInterval},
-		packets:     make(chan *memberlist.Packet),
-		streams:     make(chan net.Conn),
-		streamSlots: make(chan struct{}, maxStreams),
-		closing:     make(chan struct{}),
-		closed:      make(chan struct{}),
-		conns:       map[*inboundStream]struct{}{},
+		Transport: inner, label: clusterLabel(o.Cluster), tlsLayer: o.TLS, log: o.Logger,
+		keys:                     &keyManager{now: o.Now},
+		foreignClusterLogLimiter: rate.Sometimes{Interval: logInterval},
+		invalidTrafficLogLimiter: rate.Sometimes{Interval: logInterval},
+		packets:                  make(chan *memberlist.Packet),
+		streams:                  make(chan net.Conn),
+		streamSlots:              make(chan struct{}, maxStreams),
+		closing:                  make(chan struct{}),
+		closed:                   make(chan struct{}),
+		conns:                    map[*inboundStream]struct{}{},
 	}
 	if !o.AwaitKeys {
 		g.keys.setKeys(nil, KeyPolicy{})
@@ -97,7 +97,7 @@ func (g *filteringTransport) packetLoop() {
 			}
 			if rest, err = ciphers.decrypt(p.Buf, rest); err != nil {
 				g.numInvalid.Add(1)
-				g.garbageLog.Do(func() {
+				g.invalidTrafficLogLimiter.Do(func() {
 					g.log.Warn("rejected a gossip packet", "from", addrText(p.From), "error", err)
 				})
 				continue
@@ -133,7 +133,7 @@ func (g *filteringTransport) checkStream(c *inboundStream) {
 	conn, err := g.tlsLayer.Accept(c)
 	if err != nil {
 		g.numInvalid.Add(1)
-		g.garbageLog.Do(func() {
+		g.invalidTrafficLogLimiter.Do(func() {
 			g.log.Warn("rejected a gossip connection", "from", addrText(c.RemoteAddr()), "error", err)
 		})
 		_ = c.Close()
@@ -155,15 +155,15 @@ func (g *filteringTransport) checkStream(c *inboundStream) {
 // recordWrongLabel counts and logs traffic that does not carry this cluster's label.
 func (g *filteringTransport) recordWrongLabel(label string, from net.Addr) {
 	if cluster, ours := strings.CutPrefix(label, labelPrefix); ours {
-		n := g.numForeign.Add(1)
-		g.foreignLog.Do(func() {
+		n := g.numForeignCluster.Add(1)
+		g.foreignClusterLogLimiter.Do(func() {
 			g.log.Warn("rejected gossip from another cluster",
 				"cluster", cluster, "from", addrText(from), "refused_so_far", n)
 		})
 		return
 	}
 	n := g.numInvalid.Add(1)
-	g.garbageLog.Do(func() {
+	g.invalidTrafficLogLimiter.Do(func() {
 		g.log.Warn("rejected non-gossip traffic on the gossip port", "from", addrText(from), "refused_so_far", n)
 	})
 }
@@ -186,7 +186,7 @@ func (g *filteringTransport) acquireSlot(c net.Conn) *inboundStream {
 		g.numExcessStreams.Add(1)
 		return nil
 	}
-	gc := &inboundStream{Conn: c, guard: g}
+	gc := &inboundStream{Conn: c, transport: g}
 	g.mu.Lock()
 	g.conns[gc] = struct{}{}
 	g.mu.Unlock()
@@ -196,16 +196,16 @@ func (g *filteringTransport) acquireSlot(c net.Conn) *inboundStream {
 // inboundStream is an inbound stream that releases its slot on Close.
 type inboundStream struct {
 	net.Conn
-	guard *filteringTransport
-	once  sync.Once
+	transport *filteringTransport
+	once      sync.Once
 }
 
 func (c *inboundStream) Close() error {
 	c.once.Do(func() {
-		c.guard.mu.Lock()
-		delete(c.guard.conns, c)
-		c.guard.mu.Unlock()
-		<-c.guard.streamSlots
+		c.transport.mu.Lock()
+		delete(c.transport.conns, c)
+		c.transport.mu.Unlock()
+		<-c.transport.streamSlots
 	})
 	return c.Conn.Close()
 }
@@ -248,7 +248,7 @@ func (g *filteringTransport) StreamCh() <-chan net.Conn           { return g.str
 // inbound traffic.
 func (g *filteringTransport) Shutdown() error {
 	var err error
-	g.once.Do(func() {
+	g.shutdownOnce.Do(func() {
 		close(g.closing)
 		err = g.Transport.Shutdown()
 		close(g.closed)

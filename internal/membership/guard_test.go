@@ -88,7 +88,7 @@ func TestRandomBytesAreHarmless(t *testing.T) {
 			_ = c.Close()
 		}
 	}
-	soon(t, "garbage was not counted", func() bool { return m.Stats().Garbage > 50 })
+	soon(t, "garbage was not counted", func() bool { return m.Stats().InvalidTraffic > 50 })
 	peer := socketNode(t, 2, "one", m.Addr())
 	soon(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }

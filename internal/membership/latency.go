@@ -21,9 +21,9 @@ const (
 type latencyTracker struct {
 	mean, percentile atomic.Int64 // nanoseconds; 0: unknown
 
-	mu     sync.Mutex
-	recent [latencyWindowSize]time.Duration
-	count  int
+	mu         sync.Mutex
+	recent     [latencyWindowSize]time.Duration
+	numSamples int
 }
 
 func (l *latencyTracker) smoothed() time.Duration { return time.Duration(l.mean.Load()) }
@@ -39,9 +39,9 @@ func (l *latencyTracker) add(d time.Duration) {
 	} else {
 		l.mean.Store(max(mean+(int64(d)-mean)/ewmaDivisor, 1))
 	}
-	l.recent[l.count%latencyWindowSize] = d
-	if l.count++; l.count%percentileInterval == 0 {
-		sorted := slices.Clone(l.recent[:min(l.count, latencyWindowSize)])
+	l.recent[l.numSamples%latencyWindowSize] = d
+	if l.numSamples++; l.numSamples%percentileInterval == 0 {
+		sorted := slices.Clone(l.recent[:min(l.numSamples, latencyWindowSize)])
 		slices.Sort(sorted)
 		l.percentile.Store(int64(sorted[(len(sorted)*95+99)/100-1]))
 	}

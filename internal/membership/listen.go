@@ -25,7 +25,7 @@ func Listen(ctx context.Context, bind string, logger *slog.Logger) (memberlist.T
 	}
 	var ip netip.Addr
 	if host == "" {
-		ip, err = anyAddress(ctx)
+		ip, err = wildcardAddress(ctx)
 	} else {
 		ip, err = resolveOne(ctx, host, lookupHost)
 	}
@@ -52,8 +52,8 @@ func Listen(ctx context.Context, bind string, logger *slog.Logger) (memberlist.T
 	return nil, "", fmt.Errorf("gossip: %w", err)
 }
 
-// anyAddress returns the wildcard address: that of IPv6, or of IPv4 if the kernel lacks IPv6.
-func anyAddress(ctx context.Context) (netip.Addr, error) {
+// wildcardAddress returns the wildcard address: that of IPv6, or of IPv4 if the kernel lacks IPv6.
+func wildcardAddress(ctx context.Context) (netip.Addr, error) {
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", ":0")
 	if err != nil {
 		return netip.Addr{}, err

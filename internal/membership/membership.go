@@ -17,10 +17,10 @@ import (
 
 // Membership is this node's gossip endpoint. The caller must call Close.
 type Membership struct {
-	opts  Options
-	guard *filteringTransport
-	list  *memberlist.Memberlist
-	addr  string
+	opts      Options
+	transport *filteringTransport
+	list      *memberlist.Memberlist
+	addr      string
 
 	// meta is this node's encoded gossip metadata, which delegate.NodeMeta passes to memberlist. It
 	// is within memberlist's size limit.
@@ -30,15 +30,15 @@ type Membership struct {
 	// ownAliveHook is set only by tests. It runs when memberlist processes an alive message about
 	// this node. If it returns an error, memberlist drops the message.
 	ownAliveHook atomic.Pointer[func() error]
-	// updates and leave ask announceLoop to broadcast the metadata or a departure.
-	updates chan struct{}
-	leave   chan leaveRequest
+	// metaUpdateCh and leave ask announceLoop to broadcast the metadata or a departure.
+	metaUpdateCh chan struct{}
+	leaveCh      chan leaveRequest
 	// conflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
 	// soon and reset its backoff.
 	conflictCh, rejoinTrigger chan struct{}
-	// conflictRounds is the number of remaining rejoin rounds in which this node announces itself
+	// conflictRoundsLeft is the number of remaining rejoin rounds in which this node announces itself
 	// because a peer still has its previous address.
-	conflictRounds atomic.Int32
+	conflictRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
 
@@ -65,9 +65,9 @@ func New(ctx context.Context, o Options) (*Membership, error) {
 	}
 	m := &Membership{
 		opts:          o,
-		guard:         newFilteringTransport(o.Transport, o),
-		updates:       make(chan struct{}, 1),
-		leave:         make(chan leaveRequest),
+		transport:     newFilteringTransport(o.Transport, o),
+		metaUpdateCh:  make(chan struct{}, 1),
+		leaveCh:       make(chan leaveRequest),
 		conflictCh:    make(chan struct{}, 1),
 		rejoinTrigger: make(chan struct{}, 1),
 		announcerDone: make(chan struct{}),
@@ -75,13 +75,13 @@ func New(ctx context.Context, o Options) (*Membership, error) {
 		Table:         o.Table,
 	}
 	if err := m.start(ip, port); err != nil {
-		return nil, errors.Join(err, m.guard.Shutdown())
+		return nil, errors.Join(err, m.transport.Shutdown())
 	}
 	return m, nil
 }
 
 func (m *Membership) start(ip string, port int) error {
-	at, final, err := m.guard.FinalAdvertiseAddr(ip, port)
+	at, final, err := m.transport.FinalAdvertiseAddr(ip, port)
 	if err != nil {
 		return fmt.Errorf("invalid gossip address: %w", err)
 	}
@@ -92,7 +92,7 @@ func (m *Membership) start(ip string, port int) error {
 	if err := m.encodeMeta(false); err != nil {
 		return err
 	}
-	if m.list, err = memberlist.Create(m.config(ip, port)); err != nil {
+	if m.list, err = memberlist.Create(m.memberlistConfig(ip, port)); err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -120,11 +120,11 @@ func (o Options) resolveAdvertiseAddr(ctx context.Context) (ip string, port int,
 	return at.String(), port, nil
 }
 
-// config translates our options into memberlist's.
-func (m *Membership) config(ip string, port int) *memberlist.Config {
+// memberlistConfig translates our options into memberlist's.
+func (m *Membership) memberlistConfig(ip string, port int) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = m.opts.ID.String()
-	c.Transport = m.guard
+	c.Transport = m.transport
 	// memberlist labels outgoing traffic. filteringTransport checks and strips the label of
 	// incoming traffic.
 	c.Label = clusterLabel(m.opts.Cluster)
@@ -141,8 +141,8 @@ func (m *Membership) config(ip string, port int) *memberlist.Config {
 	// soon as the old address is declared dead.
 	c.DeadNodeReclaimTime = time.Nanosecond
 	c.EnableCompression = false
-	if m.opts.Secure != nil {
-		c.UDPBufferSize -= sealOverheadBytes
+	if m.opts.TLS != nil {
+		c.UDPBufferSize -= encryptionOverheadBytes
 	}
 	d := (*delegate)(m)
 	c.Delegate, c.Events, c.Alive, c.Merge, c.Conflict = d, d, d, d, d
@@ -171,7 +171,7 @@ type Stats struct {
 	// ForeignCluster counts packets and streams labeled with another cluster's name. InvalidTraffic
 	// counts those that are not gossip or fail decryption or the TLS handshake. ExcessStreams
 	// counts streams closed because of the stream limit.
-	ForeignCluster, Garbage, ExcessStreams uint64
+	ForeignCluster, InvalidTraffic, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64
 	// AddressConflicts counts claims of one node ID by two addresses. They occur for a few seconds
@@ -179,20 +179,20 @@ type Stats struct {
 	AddressConflicts uint64
 	// Rejoins counts successful attempts to contact a missing peer.
 	Rejoins uint64
-	// Sealed is whether packets are encrypted.
-	Sealed bool
+	// Encrypted is whether packets are encrypted.
+	Encrypted bool
 }
 
 // Stats returns a snapshot of the gossip counters.
 func (m *Membership) Stats() Stats {
-	ciphers := m.guard.keys.current.Load()
+	ciphers := m.transport.keys.current.Load()
 	return Stats{
-		ForeignCluster:   m.guard.numForeign.Load(),
-		Garbage:          m.guard.numInvalid.Load(),
-		ExcessStreams:    m.guard.numExcessStreams.Load(),
+		ForeignCluster:   m.transport.numForeignCluster.Load(),
+		InvalidTraffic:   m.transport.numInvalid.Load(),
+		ExcessStreams:    m.transport.numExcessStreams.Load(),
 		RefusedNodes:     m.numRefusedNodes.Load(),
 		AddressConflicts: m.numAddressConflicts.Load(),
 		Rejoins:          m.numRejoins.Load(),
-		Sealed:           ciphers != nil && ciphers.sealKey != nil,
+		Encrypted:        ciphers != nil && ciphers.encryptionKey != nil,
 	}
 }

@@ -222,11 +222,11 @@ func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 		longest++
 	}
 	for name, want := range map[int]uint32{longest - 2: 1, longest - 1: 0, longest: 0} {
-		if got, err := fitMeta(id, full(name, 1)); err != nil || got.GetAttributes().GetKnows() != want {
+		if got, err := fitMetaToSizeLimit(id, full(name, 1)); err != nil || got.GetAttributes().GetKnows() != want {
 			t.Errorf("a name of %d bytes, at most %d: it says %d, %v", name, longest, got.GetAttributes().GetKnows(), err)
 		}
 	}
-	if _, err := fitMeta(id, full(longest+1, 1)); err == nil {
+	if _, err := fitMetaToSizeLimit(id, full(longest+1, 1)); err == nil {
 		t.Error("a name that is too long was accepted")
 	}
 }

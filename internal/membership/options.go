@@ -70,9 +70,9 @@ type Options struct {
 	// options are invalid or Advertise cannot be resolved. Required.
 	Transport memberlist.Transport
 
-	// Secure provides TLS for streams; if nil, they use plaintext. Packets are encrypted with the
+	// TLS provides TLS for streams; if nil, they use plaintext. Packets are encrypted with the
 	// keys passed to UseKeys.
-	Secure *tlsconn.Layer
+	TLS *tlsconn.Layer
 	// AwaitKeys drops all packets until the first call to UseKeys.
 	AwaitKeys bool
 
@@ -126,7 +126,7 @@ func (o Options) Validate() error {
 	if o.Local == nil {
 		return errors.New("membership: no metadata")
 	}
-	if _, err := fitMeta(o.ID, o.Local.GossipMeta()); err != nil {
+	if _, err := fitMetaToSizeLimit(o.ID, o.Local.GossipMeta()); err != nil {
 		return err
 	}
 	if o.Transport == nil {
@@ -147,10 +147,10 @@ func (e *MetaTooLongError) Error() string {
 		e.Size, e.Limit)
 }
 
-// fitMeta validates meta and returns the metadata to gossip. If meta is too large, fitMeta omits
+// fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large, fitMetaToSizeLimit omits
 // the node's feature level. Older releases do not gossip that field, and a node whose metadata fit
 // the limit before an upgrade must still start after it.
-func fitMeta(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
+func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
 	err := checkMeta(id, meta)
 	if _, long := errors.AsType[*MetaTooLongError](err); long && meta.GetAttributes().GetKnows() > 0 {
 		meta = proto.CloneOf(meta)

@@ -35,7 +35,7 @@ func (m *Membership) rejoinLoop(ctx context.Context) {
 	pause := minRejoinInterval
 	for {
 		m.rejoinOnce(ctx)
-		restart, ok := m.pauseRejoin(ctx, m.jitter(pause))
+		restart, ok := m.waitForNextRejoin(ctx, m.jitter(pause))
 		if !ok {
 			return
 		}
@@ -57,10 +57,10 @@ func (m *Membership) TriggerRejoin() {
 	workers.Notify(m.rejoinTrigger) // coalesces with a pending trigger
 }
 
-// pauseRejoin sleeps for d, or less after an address conflict or TriggerRejoin. restart reports
+// waitForNextRejoin sleeps for d, or less after an address conflict or TriggerRejoin. restart reports
 // whether to reset the backoff. ok is false if ctx is done.
-func (m *Membership) pauseRejoin(ctx context.Context, d time.Duration) (restart, ok bool) {
-	if m.conflictRounds.Load() > 0 {
+func (m *Membership) waitForNextRejoin(ctx context.Context, d time.Duration) (restart, ok bool) {
+	if m.conflictRoundsLeft.Load() > 0 {
 		d = min(d, conflictInterval)
 	}
 	timer := time.NewTimer(d)
@@ -88,8 +88,8 @@ func (m *Membership) jitter(pause time.Duration) time.Duration {
 // rejoinOnce runs one rejoin round, contacting missing peers in random order.
 func (m *Membership) rejoinOnce(ctx context.Context) {
 	targets := m.missingPeerAddrs(ctx)
-	if m.conflictRounds.Load() > 0 {
-		m.conflictRounds.Add(-1)
+	if m.conflictRoundsLeft.Load() > 0 {
+		m.conflictRoundsLeft.Add(-1)
 		alive := m.aliveAddrs()
 		m.opts.Rand.Shuffle(len(alive), func(i, j int) { alive[i], alive[j] = alive[j], alive[i] })
 		targets = append(alive[:min(conflictFanout, len(alive))], targets...)

@@ -18,15 +18,15 @@ import (
 // Gossip packets are sealed (encrypted and authenticated) with XChaCha20-Poly1305 under the
 // cluster's shared keys. The format after the label is
 //
-//	sealedMark keyID(4) nonce(24) ciphertext tag(16)
+//	encryptedPacketType keyID(4) nonce(24) ciphertext tag(16)
 //
 // The label is authenticated as associated data. Nonces are random; at 24 bytes, collisions are
 // negligible.
 const (
-	// sealedMark marks a sealed packet. It differs from all memberlist message types.
-	sealedMark        = 0x73
-	keyIDSize         = 4
-	sealOverheadBytes = 1 + keyIDSize + chacha20poly1305.NonceSizeX + chacha20poly1305.Overhead
+	// encryptedPacketType marks a sealed packet. It differs from all memberlist message types.
+	encryptedPacketType     = 0x73
+	keyIDSize               = 4
+	encryptionOverheadBytes = 1 + keyIDSize + chacha20poly1305.NonceSizeX + chacha20poly1305.Overhead
 	// KeyGracePeriod is how long packets with a retired key, or without encryption, are still
 	// accepted after the switch to a new key.
 	KeyGracePeriod = 5 * time.Minute
@@ -44,24 +44,24 @@ type keyManager struct {
 
 // KeyPolicy controls how this node uses the cluster's shared keys for gossip.
 type KeyPolicy struct {
-	// Seal enables encryption of outgoing packets.
-	Seal bool
+	// Encrypt enables encryption of outgoing packets.
+	Encrypt bool
 	// Distribute enables sending the keys to peers over gossip streams. It requires that all
 	// streams use TLS.
 	Distribute bool
-	// LastUnshared is the last time that some node did not use the cluster's shared keys.
+	// LastUnsharedKeyTime is the last time that some node did not use the cluster's shared keys.
 	// AllNodesShareKeys is true if all nodes use those keys now. Unencrypted packets are accepted
-	// until KeyGracePeriod after LastUnshared, and always if AllNodesShareKeys is false.
-	LastUnshared time.Time
-	AllNodes     bool
+	// until KeyGracePeriod after LastUnsharedKeyTime, and always if AllNodesShareKeys is false.
+	LastUnsharedKeyTime time.Time
+	AllNodesShareKeys   bool
 }
 
 // cipherState is an immutable snapshot of the keys and policy in effect.
 type cipherState struct {
-	sealKey        *packetKey // if nil, packets are sent unencrypted
-	decryptionKeys []*packetKey
-	requireSealed  bool   // reject unencrypted packets
-	encodedKeys    []byte // keys to send to peers; nil unless distribution is enabled
+	encryptionKey     *packetKey // if nil, packets are sent unencrypted
+	decryptionKeys    []*packetKey
+	requireEncryption bool   // reject unencrypted packets
+	encodedKeys       []byte // keys to send to peers; nil unless distribution is enabled
 }
 
 type packetKey struct {
@@ -71,7 +71,9 @@ type packetKey struct {
 
 // UseKeys sets the cluster's shared keys and the policy for using them. Packets sealed with a valid
 // key are accepted regardless of the policy.
-func (m *Membership) UseKeys(keys keyring.Ring, policy KeyPolicy) { m.guard.keys.setKeys(keys, policy) }
+func (m *Membership) UseKeys(keys keyring.Ring, policy KeyPolicy) {
+	m.transport.keys.setKeys(keys, policy)
+}
 
 func (s *keyManager) setKeys(own keyring.Ring, policy KeyPolicy) {
 	s.mu.Lock()
@@ -80,9 +82,9 @@ func (s *keyManager) setKeys(own keyring.Ring, policy KeyPolicy) {
 	s.rebuildLocked()
 }
 
-// learn records keys received from a peer. Keys from this node's own cluster metadata take
+// addPeerKeys records keys received from a peer. Keys from this node's own cluster metadata take
 // precedence.
-func (s *keyManager) learn(encodedKeys []byte) {
+func (s *keyManager) addPeerKeys(encodedKeys []byte) {
 	wire := &pb.AccessDocument{}
 	if len(encodedKeys) == 0 || proto.Unmarshal(encodedKeys, wire) != nil {
 		return
@@ -93,7 +95,7 @@ func (s *keyManager) learn(encodedKeys []byte) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.learnedKeys = s.learnedKeys.With(keys...)
+	s.learnedKeys = s.learnedKeys.Union(keys...)
 	s.rebuildLocked()
 }
 
@@ -105,12 +107,12 @@ func (s *keyManager) rebuildLocked() {
 		keys = s.learnedKeys
 	}
 	next := &cipherState{}
-	for _, k := range keys.Valid(now, KeyGracePeriod) {
+	for _, k := range keys.AcceptedKeys(now, KeyGracePeriod) {
 		next.decryptionKeys = append(next.decryptionKeys, newPacketKey(k))
 	}
-	next.requireSealed = s.policy.AllNodes && keys.KeyRequired(now, KeyGracePeriod) && now.Sub(s.policy.LastUnshared) > KeyGracePeriod
-	if k, used := keys.Active(now); used && s.policy.Seal {
-		next.sealKey = newPacketKey(k)
+	next.requireEncryption = s.policy.AllNodesShareKeys && keys.KeyRequired(now, KeyGracePeriod) && now.Sub(s.policy.LastUnsharedKeyTime) > KeyGracePeriod
+	if k, used := keys.Active(now); used && s.policy.Encrypt {
+		next.encryptionKey = newPacketKey(k)
 	}
 	if s.policy.Distribute {
 		next.encodedKeys, _ = proto.Marshal(&pb.AccessDocument{Keys: keys.Proto()}) // cannot fail
@@ -129,32 +131,32 @@ func newPacketKey(k keyring.Key) *packetKey {
 // encrypt returns the packet to send, sealed if encryption is enabled. body is the part of packet
 // after the label.
 func (s *cipherState) encrypt(packet, body []byte) []byte {
-	if s.sealKey == nil {
+	if s.encryptionKey == nil {
 		return packet
 	}
 	label := packet[:len(packet)-len(body)]
-	out := make([]byte, 0, len(packet)+sealOverheadBytes)
+	out := make([]byte, 0, len(packet)+encryptionOverheadBytes)
 	out = append(out, label...)
-	out = append(out, sealedMark)
-	out = append(out, s.sealKey.id[:]...)
+	out = append(out, encryptedPacketType)
+	out = append(out, s.encryptionKey.id[:]...)
 	nonce := out[len(out) : len(out)+chacha20poly1305.NonceSizeX]
 	_, _ = rand.Read(nonce) // it never fails
-	return s.sealKey.aead.Seal(out[:len(out)+len(nonce)], nonce, body, label)
+	return s.encryptionKey.aead.Seal(out[:len(out)+len(nonce)], nonce, body, label)
 }
 
-var errUnsealed = errors.New("the message is not encrypted with a key of this cluster")
+var errNotEncrypted = errors.New("the message is not encrypted with a key of this cluster")
 
 // decrypt returns the plaintext of body, the part of packet after the label. An unsealed body is
 // returned unchanged unless sealing is required.
 func (s *cipherState) decrypt(packet, body []byte) ([]byte, error) {
-	if len(body) == 0 || body[0] != sealedMark {
-		if s.requireSealed {
-			return nil, errUnsealed
+	if len(body) == 0 || body[0] != encryptedPacketType {
+		if s.requireEncryption {
+			return nil, errNotEncrypted
 		}
 		return body, nil
 	}
-	if len(body) < sealOverheadBytes {
-		return nil, errUnsealed
+	if len(body) < encryptionOverheadBytes {
+		return nil, errNotEncrypted
 	}
 	label, id, rest := packet[:len(packet)-len(body)], body[1:1+keyIDSize], body[1+keyIDSize:]
 	for _, k := range s.decryptionKeys {
@@ -163,5 +165,5 @@ func (s *cipherState) decrypt(packet, body []byte) ([]byte, error) {
 			return k.aead.Open(nil, nonce, sealed, label)
 		}
 	}
-	return nil, errUnsealed
+	return nil, errNotEncrypted
 }

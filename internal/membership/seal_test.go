@@ -37,11 +37,11 @@ func TestAcceptedPackets(t *testing.T) {
 		"by a stranger, to no seal":      {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true},
 	} {
 		from, to := &keyManager{now: time.Now}, &keyManager{now: time.Now}
-		from.setKeys(c.from, KeyPolicy{Seal: c.shares})
-		to.setKeys(c.to, KeyPolicy{AllNodes: c.asks, LastUnshared: time.Now().Add(-c.apart)})
+		from.setKeys(c.from, KeyPolicy{Encrypt: c.shares})
+		to.setKeys(c.to, KeyPolicy{AllNodesShareKeys: c.asks, LastUnsharedKeyTime: time.Now().Add(-c.apart)})
 		body := []byte("a message of gossip")
 		packet := from.current.Load().encrypt(append(bytes.Clone(label), body...), body)
-		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed && len(packet) != len(label)+len(body)+sealOverheadBytes {
+		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed && len(packet) != len(label)+len(body)+encryptionOverheadBytes {
 			t.Errorf("%s: sealed: %v, with %d bytes", name, sealed, len(packet))
 		}
 		got, err := to.current.Load().decrypt(packet, packet[len(label):])
@@ -54,7 +54,7 @@ func TestAcceptedPackets(t *testing.T) {
 // TestDamagedPackets changes and cuts a sealed packet at each byte.
 func TestDamagedPackets(t *testing.T) {
 	s := &keyManager{now: time.Now}
-	s.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Seal: true, AllNodes: true})
+	s.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Encrypt: true, AllNodesShareKeys: true})
 	label, body := []byte("label"), []byte("message")
 	packet := s.current.Load().encrypt(append(bytes.Clone(label), body...), body)
 	for i := range packet {
@@ -74,7 +74,7 @@ func TestDamagedPackets(t *testing.T) {
 // TestNewNodeLearnsKeys has a node without keys join two that seal their packets.
 func TestNewNodeLearnsKeys(t *testing.T) {
 	ring := keyring.Ring{keyOf(time.Hour, 1)}
-	all := KeyPolicy{Seal: true, Distribute: true, AllNodes: true}
+	all := KeyPolicy{Encrypt: true, Distribute: true, AllNodesShareKeys: true}
 	a := socketNode(t, 1, "one")
 	a.UseKeys(ring, all)
 	b := socketNode(t, 2, "one", a.Addr())
@@ -82,18 +82,18 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	c := socketNode(t, 3, "one", a.Addr())
 	c.UseKeys(nil, all)
 	soon(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
-	soon(t, "the new node did not hear the keys", func() bool { return c.guard.keys.current.Load().sealKey != nil })
+	soon(t, "the new node did not hear the keys", func() bool { return c.transport.keys.current.Load().encryptionKey != nil })
 
 	conn, err := net.Dial("udp", a.Addr())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	refused := a.Stats().Garbage
+	refused := a.Stats().InvalidTraffic
 	soon(t, "plaintext was taken", func() bool {
 		if _, err := conn.Write(append([]byte{244, byte(len(clusterLabel("one")))}, clusterLabel("one")...)); err != nil {
 			t.Fatal(err)
 		}
-		return a.Stats().Garbage > refused
+		return a.Stats().InvalidTraffic > refused
 	})
 }

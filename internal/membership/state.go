@@ -53,8 +53,8 @@ type Change struct {
 	Reason string
 }
 
-// Up reports whether the node became Alive.
-func (c Change) Up() bool { return c.To == Alive && c.From != Alive }
+// BecameAlive reports whether the node became Alive.
+func (c Change) BecameAlive() bool { return c.To == Alive && c.From != Alive }
 
 // Outcome is how a request to a node ended.
 type Outcome uint8

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// forgetAfter is how long a Dead or Left node stays in the table.
-const forgetAfter = 24 * time.Hour
+// downNodeRetention is how long a Dead or Left node stays in the table.
+const downNodeRetention = 24 * time.Hour
 
 // Node is the gossip state of a peer.
 type Node struct {
@@ -82,7 +82,7 @@ func (m *Membership) dispatchLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-sweep.C:
-			m.Table.forget(m.opts.Now().Add(-forgetAfter))
+			m.Table.removeDownNodes(m.opts.Now().Add(-downNodeRetention))
 		case <-m.inbox.wake:
 			for _, e := range m.inbox.take() {
 				if e.wasDown {
@@ -160,8 +160,8 @@ func (t *Table) put(n Node) {
 	t.nodes[n.ID] = n
 }
 
-// forget removes the nodes that failed or left before the given time.
-func (t *Table) forget(before time.Time) {
+// removeDownNodes removes the nodes that failed or left before the given time.
+func (t *Table) removeDownNodes(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool { return n.State != Alive && n.Since.Before(before) })

@@ -184,7 +184,7 @@ func TestSums(t *testing.T) {
 	for depth := range 6 {
 		for i := range 1 << depth {
 			var below Hash
-			for _, s := range a.tree.Children(depth, i, 1) {
+			for _, s := range a.tree.Descendants(depth, i, 1) {
 				below = below.Add(s)
 			}
 			if below != a.tree.Node(depth, i) {
@@ -212,17 +212,17 @@ func TestWalkRejectsInvalidInput(t *testing.T) {
 		depth int
 		nodes []int
 	}{{-1, []int{0}}, {10, []int{0}}, {99, nil}, {0, []int{1}}, {4, []int{-1}}, {4, []int{16}}, {4, []int{3, 3}}, {4, []int{5, 2}}} {
-		if _, err := DescendantHashes(tree, c.depth, c.nodes); !errors.Is(err, ErrWalk) {
+		if _, err := DescendantHashes(tree, c.depth, c.nodes); !errors.Is(err, ErrInvalidWalk) {
 			t.Errorf("depth %d, nodes %v: %v", c.depth, c.nodes, err)
 		}
 	}
 	w := NewWalk(10, 5)
 	for _, n := range []int{0, 1, 15, 17, 1000} {
-		if err := w.Compare(tree, make([]Hash, n)); !errors.Is(err, ErrWalk) {
+		if err := w.Compare(tree, make([]Hash, n)); !errors.Is(err, ErrInvalidWalk) {
 			t.Errorf("%d sums: %v", n, err)
 		}
 	}
-	if err := w.Compare(New(9), make([]Hash, 16)); !errors.Is(err, ErrWalk) {
+	if err := w.Compare(New(9), make([]Hash, 16)); !errors.Is(err, ErrInvalidWalk) {
 		t.Error("trees of two heights")
 	}
 }

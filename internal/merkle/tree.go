@@ -2,8 +2,8 @@ package merkle
 
 import "fmt"
 
-// MaxBits is the maximum height of a tree, which allows about a million leaves.
-const MaxBits = 20
+// MaxHeight is the maximum height of a tree, which allows about a million leaves.
+const MaxHeight = 20
 
 // Tree is a Merkle tree over a range of items. It stores only the leaf hashes, and computes inner
 // nodes on demand. It is not safe for concurrent use.
@@ -12,9 +12,9 @@ type Tree struct {
 	leaves []Hash
 }
 
-// New returns an empty tree with 2^bits leaves. It panics unless bits is in [0, MaxBits].
+// New returns an empty tree with 2^bits leaves. It panics unless bits is in [0, MaxHeight].
 func New(bits int) *Tree {
-	if bits < 0 || bits > MaxBits {
+	if bits < 0 || bits > MaxHeight {
 		panic(fmt.Sprintf("merkle: invalid tree height %d", bits))
 	}
 	return &Tree{height: bits, leaves: make([]Hash, 1<<bits)}
@@ -34,9 +34,9 @@ func (t *Tree) Node(depth, i int) Hash {
 	return s
 }
 
-// Children returns the hashes of the 2^levels descendants that are the given number of levels below
+// Descendants returns the hashes of the 2^levels descendants that are the given number of levels below
 // node i at depth.
-func (t *Tree) Children(depth, i, levels int) []Hash {
+func (t *Tree) Descendants(depth, i, levels int) []Hash {
 	hashes := make([]Hash, 1<<levels)
 	for c := range hashes {
 		hashes[c] = t.Node(depth+levels, i<<levels+c)

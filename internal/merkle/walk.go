@@ -45,20 +45,20 @@ func (w *Walk) Leaves() []int {
 	return w.nodes
 }
 
-// ErrWalk indicates an invalid request or reply from the peer in a walk.
-var ErrWalk = errors.New("merkle: invalid tree traversal")
+// ErrInvalidWalk indicates an invalid request or reply from the peer in a walk.
+var ErrInvalidWalk = errors.New("merkle: invalid tree traversal")
 
 // Compare advances the walk by one step, given the peer's hashes for the descendants of the pending
-// nodes. It returns [ErrWalk] if the number of hashes is wrong.
+// nodes. It returns [ErrInvalidWalk] if the number of hashes is wrong.
 func (w *Walk) Compare(local *Tree, remote []Hash) error {
 	levels := levelsPerStep(w.height, w.depth)
 	if w.depth == w.height || len(remote) != len(w.nodes)<<levels || local.height != w.height {
 		return fmt.Errorf("%w: got %d hashes for %d tree nodes at depth %d (tree height %d)",
-			ErrWalk, len(remote), len(w.nodes), w.depth, w.height)
+			ErrInvalidWalk, len(remote), len(w.nodes), w.depth, w.height)
 	}
 	var next []int
 	for n, node := range w.nodes {
-		for c, hash := range local.Children(w.depth, node, levels) {
+		for c, hash := range local.Descendants(w.depth, node, levels) {
 			if hash != remote[n<<levels+c] && len(next) < w.maxNodes {
 				next = append(next, node<<levels+c)
 			}
@@ -73,19 +73,19 @@ func (w *Walk) Compare(local *Tree, remote []Hash) error {
 }
 
 // DescendantHashes returns the hashes that a peer's [Walk] needs for its pending nodes. The
-// arguments are untrusted, so it returns [ErrWalk] if the depth or nodes are out of range, or the
+// arguments are untrusted, so it returns [ErrInvalidWalk] if the depth or nodes are out of range, or the
 // nodes are not in ascending order.
 func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 	if depth < 0 || depth >= t.height {
-		return nil, fmt.Errorf("%w: depth %d is out of range for a tree of height %d", ErrWalk, depth, t.height)
+		return nil, fmt.Errorf("%w: depth %d is out of range for a tree of height %d", ErrInvalidWalk, depth, t.height)
 	}
 	levels := levelsPerStep(t.height, depth)
 	hashes := make([]Hash, 0, min(len(nodes), 1<<depth)<<levels)
 	for i, node := range nodes {
 		if node < 0 || node >= 1<<depth || i > 0 && node <= nodes[i-1] {
-			return nil, fmt.Errorf("%w: tree node %d at depth %d is out of range or out of order", ErrWalk, node, depth)
+			return nil, fmt.Errorf("%w: tree node %d at depth %d is out of range or out of order", ErrInvalidWalk, node, depth)
 		}
-		hashes = append(hashes, t.Children(depth, node, levels)...)
+		hashes = append(hashes, t.Descendants(depth, node, levels)...)
 	}
 	return hashes, nil
 }

@@ -21,7 +21,7 @@ func (m *Manager) RecordAccessCopy(ctx context.Context, name string) error {
 		if name <= cur.wire.GetAccessCopy() {
 			return cur, nil
 		}
-		return cur.with(func(w *pb.ClusterDocument) { w.AccessCopy = name })
+		return cur.withChange(func(w *pb.ClusterDocument) { w.AccessCopy = name })
 	})
 	return err
 }
@@ -44,8 +44,8 @@ func (a *Archived) AccessCopy() (name string, outdated bool) {
 	return strings.CutSuffix(a.wire.GetAccessCopy(), outdatedSuffix)
 }
 
-// ArchivesAccess reports whether all nodes ran a release that archives users and permissions.
-func (a *Archived) ArchivesAccess() bool {
+// ArchivesUsers reports whether all nodes ran a release that archives users and permissions.
+func (a *Archived) ArchivesUsers() bool {
 	for _, n := range a.wire.GetNodes() {
 		if n.GetKnows() < FeatureCheckedRestore {
 			return false

@@ -69,9 +69,9 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 	return out
 }
 
-// DroppedBy reports whether this version of the metadata proves that b, which may come from another
+// WasDroppedAtOrBefore reports whether this version of the metadata proves that b, which may come from another
 // version, was dropped at or before the timestamp at.
-func (a *Archived) DroppedBy(b *pb.Bucket, at causal.HLC) bool {
+func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
 	case e == nil: // b's entry was purged, or b did not exist yet
@@ -83,8 +83,8 @@ func (a *Archived) DroppedBy(b *pb.Bucket, at causal.HLC) bool {
 	return e.GetDropped() && causal.HLC(e.GetDroppedHlc()) <= at
 }
 
-// HasRestored reports whether the archived metadata shows that the latest restore into b has ended.
-func (a *Archived) HasRestored(b *Bucket) bool {
+// RestoreEnded reports whether the archived metadata shows that the latest restore into b has ended.
+func (a *Archived) RestoreEnded(b *Bucket) bool {
 	for _, archived := range a.buckets {
 		if r := archived.entry.GetRestore(); archived.entry.GetBucket().GetId() == b.ID {
 			return r.GetDone() && r.GetBegunHlc() == uint64(b.RestoredAt())
@@ -93,9 +93,9 @@ func (a *Archived) HasRestored(b *Bucket) bool {
 	return false
 }
 
-// Successor returns the ID that the next bucket with the same name as the given one would have, or 0
+// NextBucketID returns the ID that the next bucket with the same name as the given one would have, or 0
 // if the document does not list the bucket.
-func (a *Archived) Successor(id uint64) uint64 {
+func (a *Archived) NextBucketID(id uint64) uint64 {
 	for _, b := range a.buckets {
 		if b.entry.GetBucket().GetId() == id {
 			return BucketID(b.name, b.entry.GetGeneration()+1)

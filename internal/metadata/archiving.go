@@ -50,7 +50,7 @@ func (m *Manager) SetArchiving(ctx context.Context, on bool) error {
 		if err != nil {
 			return nil, err
 		}
-		return cur.with(func(w *pb.ClusterDocument) {
+		return cur.withChange(func(w *pb.ClusterDocument) {
 			w.Archiving = &pb.Archiving{On: on, ChangedHlc: uint64(at), FromHlc: uint64(at)}
 			w.Needs = max(w.GetNeeds(), FeatureArchive)
 		})
@@ -91,7 +91,7 @@ func (m *Manager) RequestFullBackup(ctx context.Context) (at causal.HLC, err err
 		if at, err = m.opts.Clock.NowAfter(last); err != nil {
 			return nil, err
 		}
-		return cur.with(func(w *pb.ClusterDocument) {
+		return cur.withChange(func(w *pb.ClusterDocument) {
 			w.Archiving = &pb.Archiving{
 				On: true, ChangedHlc: existing.GetChangedHlc(), FromHlc: existing.GetFromHlc(),
 				FullBackupHlc: uint64(at),

@@ -23,7 +23,7 @@ const maxDecideAttempts = 40
 // committed proposal to the other members. It returns ctx.Err() if ctx ends first. Any other error,
 // such as a store failure, is fatal. Run must be called only once.
 func (m *Manager) Run(ctx context.Context) error {
-	ticker := time.NewTicker(m.opts.Interval)
+	ticker := time.NewTicker(m.opts.BootstrapInterval)
 	defer ticker.Stop()
 	for attempts := 0; ; {
 		select {
@@ -54,11 +54,11 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 		return b.abandonProposal(ctx)
 	case stepPropose:
 		return b.propose(ctx, members)
-	case stepCollect:
+	case stepCollectVotes:
 		return b.collectVotes(ctx)
 	}
-	if len(s.declined) > 0 {
-		clear(b.declined) // ask again: the nodes may have restarted with other flags
+	if len(s.declinedNodes) > 0 {
+		clear(b.declinedNodes) // ask again: the nodes may have restarted with other flags
 	}
 	b.releaseVotes(ctx, s.candidates)
 	return nil
@@ -67,9 +67,9 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 func (b *bootstrapper) bootstrapView() bootstrapView {
 	o := &b.meta.opts
 	s := bootstrapView{
-		self: o.ID, isBootstrapNode: o.BootstrapNode, expectedMembers: o.Expect,
+		self: o.ID, isBootstrapNode: o.BootstrapNode, expectedMembers: o.ExpectedMembers,
 		autoJoin: o.AutoJoin, hasSeeds: o.HasSeeds, hasClusterID: o.ClusterID != [16]byte{},
-		declined: b.declined, proposedMembers: b.members(),
+		declinedNodes: b.declinedNodes, proposedMembers: b.proposedMembers(),
 	}
 	s.candidates = slices.DeleteFunc(slices.Clone(b.meta.opts.Peers.Candidates()), func(c Candidate) bool {
 		return c.ID == b.meta.opts.ID
@@ -103,10 +103,10 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 		return nil
 	}
 	p := &pb.Vote{ProposalId: id, FounderId: b.meta.opts.ID[:], Document: doc.Bytes()}
-	if err := b.meta.setMessage(metaProposal, p); err != nil {
+	if err := b.meta.saveMessage(bootstrapProposalRecord, p); err != nil {
 		return err
 	}
-	b.proposal, b.doc, b.granted = p, doc, make(map[ring.NodeID]bool)
+	b.proposal, b.doc, b.grantedNodes = p, doc, make(map[ring.NodeID]bool)
 	return b.collectVotes(ctx)
 }
 

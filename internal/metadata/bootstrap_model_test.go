@@ -72,7 +72,7 @@ type modelReply struct {
 
 func newModel(t *testing.T, nodes int, rules modelRules) *model {
 	m := &model{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), rules: rules, answers: make(map[modelRequest]modelReply)}
-	c := newCluster(t, nodes, func(o *Options) { o.Expect = nodes })
+	c := newCluster(t, nodes, func(o *Options) { o.ExpectedMembers = nodes })
 	var members []Candidate
 	for i := range nodes {
 		members = append(members, Candidate{NodeAttributes: c.attributes(nodeID(i))})
@@ -110,7 +110,7 @@ func (m *model) ask(w modelState, i int, step pb.Propose_Step, proposal int8) (v
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	v := voter{self: id, cluster: "test", expectedMembers: m.nodes, doc: own}
+	v := bootstrapVoter{self: id, cluster: "test", expectedMembers: m.nodes, doc: own}
 	if d := w.decided[i]; d > 0 {
 		v.doc = m.docs[d]
 	}

@@ -50,10 +50,10 @@ func IsBootstrapNode(
 type bootstrapStep uint8
 
 const (
-	stepWait    bootstrapStep = iota
-	stepAbandon               // abandon the proposal and cancel its votes
-	stepPropose               // create a proposal for the selected members
-	stepCollect               // request votes from the proposed members
+	stepWait         bootstrapStep = iota
+	stepAbandon                    // abandon the proposal and cancel its votes
+	stepPropose                    // create a proposal for the selected members
+	stepCollectVotes               // request votes from the proposed members
 )
 
 // bootstrapView holds the inputs to a bootstrap decision. Its methods are pure: plan chooses a
@@ -72,7 +72,7 @@ type bootstrapView struct {
 	candidates   []Candidate // includes this node
 	// declinedNodes is the set of nodes that refused to vote because their --bootstrap-expect value
 	// is different or missing.
-	declined map[ring.NodeID]bool
+	declinedNodes map[ring.NodeID]bool
 	// proposedMembers lists the members of this node's active proposal, or is nil if there is none.
 	proposedMembers []NodeAttributes
 }
@@ -115,7 +115,7 @@ func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status s
 		}
 		return stepAbandon, nil, "the set of initial members has changed: " + missing
 	}
-	return stepCollect, nil, "collecting bootstrap votes"
+	return stepCollectVotes, nil, "collecting bootstrap votes"
 }
 
 // name returns this node's name, or a placeholder if it is unknown.
@@ -141,7 +141,7 @@ func (s bootstrapView) nameTaken() bool {
 // there are too few candidates or two have the same name, it returns nil and an explanation.
 func (s bootstrapView) selectMembers() (members []Candidate, status string) {
 	for _, c := range s.candidates {
-		if !s.declined[c.ID] {
+		if !s.declinedNodes[c.ID] {
 			members = append(members, c)
 		}
 	}
@@ -178,7 +178,7 @@ func (s bootstrapView) checkProposedMembers() string {
 		switch {
 		case i < 0:
 			return fmt.Sprintf("node %s (%s) is unreachable", n.Name, n.ID)
-		case s.declined[n.ID]:
+		case s.declinedNodes[n.ID]:
 			return fmt.Sprintf("node %s (%s) was started with another --bootstrap-expect value or without the flag; use the same value on all initial nodes",
 				n.Name, n.ID)
 		case s.candidates[i].Zone != n.Zone || s.candidates[i].Name != n.Name:

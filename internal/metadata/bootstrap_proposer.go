@@ -30,24 +30,24 @@ type bootstrapper struct {
 	doc          *Document
 	abandonedIDs [][]byte
 
-	decided  bool                 // this process committed the proposal
-	granted  map[ring.NodeID]bool // nodes that voted for the active proposal
-	notified map[ring.NodeID]bool // nodes that acknowledged the decision
-	declined map[ring.NodeID]bool // nodes with a different or no --bootstrap-expect
-	released map[ring.NodeID]bool // nodes that acknowledged all cancellations
+	proposalCommitted bool                 // this process committed the proposal
+	grantedNodes      map[ring.NodeID]bool // nodes that voted for the active proposal
+	notifiedNodes     map[ring.NodeID]bool // nodes that acknowledged the decision
+	declinedNodes     map[ring.NodeID]bool // nodes with a different or no --bootstrap-expect
+	cancelAckedNodes  map[ring.NodeID]bool // nodes that acknowledged all cancellations
 }
 
 func (b *bootstrapper) load(s Store) error {
-	b.granted, b.notified = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
-	b.declined, b.released = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
-	raw, err := s.Meta(metaAbandoned)
+	b.grantedNodes, b.notifiedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
+	b.declinedNodes, b.cancelAckedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
+	raw, err := s.Meta(abandonedProposalsRecord)
 	if err != nil {
 		return err
 	}
 	for id := range slices.Chunk(raw, proposalIDLen) {
 		b.abandonedIDs = append(b.abandonedIDs, id)
 	}
-	if b.proposal, err = loadMessage[pb.Vote](s, metaProposal); err != nil || b.proposal == nil {
+	if b.proposal, err = loadMessage[pb.Vote](s, bootstrapProposalRecord); err != nil || b.proposal == nil {
 		return err
 	}
 	b.doc, err = DecodeDocument(b.proposal.GetDocument())
@@ -61,8 +61,8 @@ func (b *bootstrapper) hasActiveProposal() bool {
 	})
 }
 
-// members returns the members of the active proposal, or nil if there is none.
-func (b *bootstrapper) members() []NodeAttributes {
+// proposedMembers returns the members of the active proposal, or nil if there is none.
+func (b *bootstrapper) proposedMembers() []NodeAttributes {
 	if !b.hasActiveProposal() {
 		return nil
 	}
@@ -82,12 +82,12 @@ func (b *bootstrapper) abandonProposal(ctx context.Context) error {
 		return nil
 	}
 	list := append(slices.Clone(b.abandonedIDs), b.proposal.GetProposalId())
-	if err := b.meta.opts.Store.SetMeta(metaAbandoned, bytes.Join(list, nil)); err != nil {
-		return fmt.Errorf("failed to save %q: %w", metaAbandoned, err)
+	if err := b.meta.opts.Store.SetMeta(abandonedProposalsRecord, bytes.Join(list, nil)); err != nil {
+		return fmt.Errorf("failed to save %q: %w", abandonedProposalsRecord, err)
 	}
 	b.abandonedIDs = list
-	clear(b.granted)
-	clear(b.released)
+	clear(b.grantedNodes)
+	clear(b.cancelAckedNodes)
 	b.releaseVotes(ctx, b.bootstrapView().candidates)
 	return nil
 }
@@ -100,7 +100,7 @@ func (b *bootstrapper) releaseVotes(ctx context.Context, candidates []Candidate)
 	}
 	var to []ring.NodeID
 	for _, c := range candidates {
-		if !b.released[c.ID] && !c.Bootstrapped {
+		if !b.cancelAckedNodes[c.ID] && !c.Bootstrapped {
 			to = append(to, c.ID)
 		}
 	}
@@ -114,6 +114,6 @@ func (b *bootstrapper) releaseVotes(ctx context.Context, candidates []Candidate)
 		}
 	})
 	for i, id := range to {
-		b.released[id] = done[i]
+		b.cancelAckedNodes[id] = done[i]
 	}
 }

@@ -81,7 +81,7 @@ func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.NodeID) bool, must bool) int {
 	t.Helper()
 	r := rand.New(rand.NewPCG(seed, 2))
-	c := newCluster(t, n, func(o *Options) { o.Expect, o.BootstrapNode = n, founder(o.ID) })
+	c := newCluster(t, n, func(o *Options) { o.ExpectedMembers, o.BootstrapNode = n, founder(o.ID) })
 	var mu sync.Mutex
 	loss := 0.3
 	c.setDeliver(func(_, _ ring.NodeID) bool {
@@ -136,7 +136,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 }
 
 func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
-	c := newCluster(t, 3, func(o *Options) { o.Expect, o.BootstrapNode = 3, o.ID == nodeID(0) })
+	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0) })
 	ctx := t.Context()
 	lost := nodeID(2)
 	c.setDeliver(func(from, to ring.NodeID) bool { return to != lost })
@@ -167,7 +167,9 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 
 func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 	rival := true
-	c := newCluster(t, 3, func(o *Options) { o.Expect, o.BootstrapNode = 3, o.ID == nodeID(0) || rival && o.ID == nodeID(1) })
+	c := newCluster(t, 3, func(o *Options) {
+		o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0) || rival && o.ID == nodeID(1)
+	})
 	c.setDeliver(func(from, to ring.NodeID) bool { return from != nodeID(2) && to != nodeID(2) })
 	takeStep(t, c, 1) // the rival votes for itself, and has node 0's vote too
 	c.setDeliver(nil)
@@ -189,7 +191,7 @@ func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 func TestBootstrapExcludesMismatchedExpect(t *testing.T) {
 	c := newCluster(t, 4, func(o *Options) {
 		if o.ID != nodeID(1) { // n1 was started without --bootstrap-expect
-			o.Expect, o.BootstrapNode = 3, o.ID == nodeID(0)
+			o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
 		}
 	})
 	for range 4 {
@@ -229,7 +231,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 4, func(o *Options) {
 				if o.ID != nodeID(1) {
-					o.Expect, o.BootstrapNode = 3, o.ID == nodeID(0)
+					o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
 				}
 				o.AutoJoin = test.auto && o.ID == nodeID(1)
 			})
@@ -254,10 +256,10 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 }
 
 func TestRunEndsWithItsContext(t *testing.T) {
-	c := newCluster(t, 1, func(o *Options) { o.Expect = 3 })
+	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers = 3 })
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	c.node(0).opts.Interval = time.Millisecond
+	c.node(0).opts.BootstrapInterval = time.Millisecond
 	if err := c.node(0).Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Run returned %v", err)
 	}

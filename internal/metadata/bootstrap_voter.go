@@ -17,9 +17,9 @@ const proposalIDLen = 16
 // ErrBootstrap means that a bootstrap request is malformed or not permitted.
 var ErrBootstrap = errors.New("bootstrap request rejected")
 
-// voter holds the state that determines a node's reply to a bootstrap request. Its methods are
+// bootstrapVoter holds the state that determines a node's reply to a bootstrap request. Its methods are
 // pure: handle computes the result, and the caller persists it.
-type voter struct {
+type bootstrapVoter struct {
 	self            ring.NodeID
 	cluster         string
 	expectedMembers int
@@ -42,7 +42,7 @@ type voteResult struct {
 // handle computes the reply to one bootstrap request (vote, decide or cancel). A node has one vote,
 // which stays with a proposal until that proposal's author cancels it. At most one of two competing
 // proposers can therefore collect all votes.
-func (v voter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
+func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
 	result := voteResult{vote: v.vote}
 	if len(p.GetProposalId()) != proposalIDLen {
 		return result, fmt.Errorf("%w: the proposal id is %d bytes long, but must be %d bytes",
@@ -83,7 +83,7 @@ func (v voter) handle(from ring.NodeID, p *pb.Propose) (voteResult, error) {
 	return v.onDecide(result, hasOurVote, p, d)
 }
 
-func (v voter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
+func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case v.hasClusterID:
 		return result, fmt.Errorf("%w: this node's data directory already belongs to a cluster", ErrBootstrap)
@@ -101,7 +101,7 @@ func (v voter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Docu
 	return result, nil
 }
 
-func (v voter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
+func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case !hasOurVote:
 		return result, fmt.Errorf("%w: this node did not vote for the committed proposal", ErrBootstrap)
@@ -115,7 +115,7 @@ func (v voter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Do
 
 // decodeProposal decodes the proposed document. It checks that the document has the configured
 // cluster name, is at epoch 0 and lists this node as a member.
-func (v voter) decodeProposal(p *pb.Propose) (*Document, error) {
+func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
 	d, err := DecodeDocument(p.GetDocument())
 	switch {
 	case err != nil:
@@ -130,22 +130,22 @@ func (v voter) decodeProposal(p *pb.Propose) (*Document, error) {
 	return d, nil
 }
 
-// Propose handles a bootstrap request from a peer or from this node. It persists a vote before
+// HandleBootstrapRequest handles a bootstrap request from a peer or from this node. It persists a vote before
 // reporting it as granted.
-func (m *Manager) Propose(ctx context.Context, from ring.NodeID, p *pb.Propose) (*pb.ProposeReply, error) {
+func (m *Manager) HandleBootstrapRequest(ctx context.Context, from ring.NodeID, p *pb.Propose) (*pb.ProposeReply, error) {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
 		return nil, err
 	}
-	v := voter{
-		self: m.opts.ID, cluster: m.opts.Cluster, expectedMembers: m.opts.Expect,
+	v := bootstrapVoter{
+		self: m.opts.ID, cluster: m.opts.Cluster, expectedMembers: m.opts.ExpectedMembers,
 		hasClusterID: m.opts.ClusterID != [16]byte{},
-		doc:          m.current.Load().doc, vote: m.vote,
+		doc:          m.current.Load().doc, vote: m.bootstrapVote,
 	}
 	r, err := v.handle(from, p)
-	if err == nil && r.vote != m.vote {
-		if err = m.setMessage(metaVote, r.vote); err == nil {
-			m.vote = r.vote
+	if err == nil && r.vote != m.bootstrapVote {
+		if err = m.saveMessage(bootstrapVoteRecord, r.vote); err == nil {
+			m.bootstrapVote = r.vote
 		}
 	}
 	release()

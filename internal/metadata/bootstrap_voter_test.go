@@ -14,9 +14,9 @@ import (
 )
 
 // newTestVoter is a voter that nodes 0 and 1 of three may ask, and a valid request of node 0.
-func newTestVoter(t *testing.T) (voter, *pb.Propose) {
+func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	t.Helper()
-	c := newCluster(t, 3, func(o *Options) { o.Expect = 3 })
+	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers = 3 })
 	var members []Candidate
 	for i := range 3 {
 		members = append(members, Candidate{NodeAttributes: c.attributes(nodeID(i))})
@@ -30,7 +30,7 @@ func newTestVoter(t *testing.T) (voter, *pb.Propose) {
 		t.Fatal(err)
 	}
 	founder := nodeID(0)
-	return voter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &pb.Propose{
+	return bootstrapVoter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &pb.Propose{
 		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen), FounderId: founder[:], Document: d.Bytes(),
 	}
 }
@@ -86,36 +86,36 @@ func TestAVoterVotesOnce(t *testing.T) {
 
 func TestVoterValidatesProposal(t *testing.T) {
 	for what, c := range map[string]struct {
-		spoil func(t *testing.T, v *voter, p *pb.Propose)
+		spoil func(t *testing.T, v *bootstrapVoter, p *pb.Propose)
 		want  error // nil: no error and no grant
 	}{
-		"a short proposal id": {func(_ *testing.T, _ *voter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrap},
-		"another's proposal":  {func(_ *testing.T, _ *voter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrap},
-		"no step":             {func(_ *testing.T, _ *voter, p *pb.Propose) { p.Step = 0 }, ErrBootstrap},
-		"garbage":             {func(_ *testing.T, _ *voter, p *pb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
-		"no document":         {func(_ *testing.T, _ *voter, p *pb.Propose) { p.Document = nil }, ErrMalformed},
-		"another cluster's": {func(t *testing.T, _ *voter, p *pb.Propose) {
+		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrap},
+		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrap},
+		"no step":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = 0 }, ErrBootstrap},
+		"garbage":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
+		"no document":         {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = nil }, ErrMalformed},
+		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
 			change(t, p, func(d *pb.ClusterDocument) { d.Name = "another" })
 		}, ErrConflict},
-		"of no cluster": {func(t *testing.T, _ *voter, p *pb.Propose) {
+		"of no cluster": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
 		}, ErrBootstrap},
-		"without this node": {func(_ *testing.T, v *voter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
-		"to a founded node": {func(t *testing.T, v *voter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrap},
-		"to one with data":  {func(_ *testing.T, v *voter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrap},
-		"of another size":   {func(_ *testing.T, v *voter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
-		"to a late node":    {func(_ *testing.T, v *voter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
-		"changed under its id": {func(t *testing.T, v *voter, p *pb.Propose) {
+		"without this node": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
+		"to a founded node": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrap},
+		"to one with data":  {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrap},
+		"of another size":   {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
+		"to a late node":    {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
+		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrap},
-		"decided, not voted for": {func(_ *testing.T, _ *voter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrap},
-		"decided, but changed": {func(t *testing.T, v *voter, p *pb.Propose) {
+		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrap},
+		"decided, but changed": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			p.Step = pb.Propose_STEP_DECIDE
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
 		}, ErrBootstrap},
-		"decided for another cluster": {func(t *testing.T, v *voter, p *pb.Propose) {
+		"decided for another cluster": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.doc, p.Step = bootstrappedDocument(t), pb.Propose_STEP_DECIDE
 		}, ErrBootstrap},
 	} {
@@ -139,7 +139,7 @@ func bootstrappedDocument(t *testing.T) *Document {
 func TestErrorMessages(t *testing.T) {
 	for want, err := range map[string]error{
 		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", Required: 2, Live: 1, Members: 3, Refused: true},
-		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", Required: 2, Received: 1, Live: 3, Members: 3, Causes: []Cause{{"n1", errLost}}},
+		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", Required: 2, Received: 1, Live: 3, Members: 3, Causes: []MemberError{{"n1", errLost}}},
 		`bucket "b": unknown bucket`:                   fmt.Errorf("bucket %q: %w", "b", ErrUnknownBucket),
 		`bucket "b": n must be`:                        &InvalidError{"b", "n", "must be 1 to 7"},
 		"epoch 4 is x on this node and y on the other": &ConflictError{"epoch 4", "x", "y"},

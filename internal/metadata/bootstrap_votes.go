@@ -17,7 +17,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	var to []ring.NodeID
 	members := b.doc.epoch.Base.Members()
 	for _, n := range members {
-		if !b.granted[n.ID] {
+		if !b.grantedNodes[n.ID] {
 			to = append(to, n.ID)
 		}
 	}
@@ -25,13 +25,13 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	for i, id := range to {
 		b.recordVote(ctx, id, replies[i], errs[i])
 	}
-	if len(b.granted) < len(members) {
+	if len(b.grantedNodes) < len(members) {
 		return nil
 	}
 	_, err := b.meta.mergeDocument(ctx, b.doc)
 	switch {
 	case err == nil:
-		b.decided = true
+		b.proposalCommitted = true
 		b.meta.log.Info("bootstrapped the cluster",
 			"cluster", b.meta.opts.Cluster,
 			"cluster_id", hex.EncodeToString(b.doc.wire.GetClusterId()), "members", len(members))
@@ -49,16 +49,16 @@ func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *pb
 		b.setBootstrapStatus(fmt.Sprintf("collecting bootstrap votes: no vote from node %s: %v",
 			b.candidateName(id), err))
 	case reply.GetGranted():
-		b.granted[id] = true
+		b.grantedNodes[id] = true
 	case votedFor == b.meta.opts.ID:
 		// The node voted for an abandoned proposal that arrived late. Resend the cancellations.
-		delete(b.released, id)
+		delete(b.cancelAckedNodes, id)
 		b.releaseVotes(ctx, []Candidate{{NodeAttributes: NodeAttributes{ID: id}}})
 	case !votedFor.IsZero():
 		b.setBootstrapStatus(fmt.Sprintf("collecting bootstrap votes: node %s voted for a different bootstrap node, %[2]s. Give all nodes the same first address in --join, then restart %[2]s. If %[2]s is permanently lost, empty the data directories of the nodes that voted for it",
 			b.candidateName(id), b.candidateName(votedFor)))
 	default:
-		b.declined[id] = true
+		b.declinedNodes[id] = true
 	}
 }
 
@@ -77,12 +77,12 @@ func (b *bootstrapper) candidateName(id ring.NodeID) string {
 // reports whether none remain. It does nothing unless this process bootstrapped the cluster. If
 // this node restarts, or a member stays down for long, the decision spreads through gossip.
 func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
-	if !b.decided {
+	if !b.proposalCommitted {
 		return true
 	}
 	var to []ring.NodeID
 	for _, n := range b.doc.epoch.Base.Members() {
-		if n.ID != b.meta.opts.ID && !b.notified[n.ID] {
+		if n.ID != b.meta.opts.ID && !b.notifiedNodes[n.ID] {
 			to = append(to, n.ID)
 		}
 	}
@@ -90,7 +90,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	remaining := len(to)
 	for i, id := range to {
 		if errs[i] == nil && replies[i].GetGranted() {
-			b.notified[id] = true
+			b.notifiedNodes[id] = true
 			remaining--
 		}
 	}
@@ -128,7 +128,7 @@ func (b *bootstrapper) forEachNode(ctx context.Context, to []ring.NodeID, f func
 // sendProposal sends req to a peer, or handles it locally if the target is this node.
 func (b *bootstrapper) sendProposal(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
 	if to == b.meta.opts.ID {
-		return b.meta.Propose(ctx, to, req)
+		return b.meta.HandleBootstrapRequest(ctx, to, req)
 	}
 	return b.meta.opts.Peers.Propose(ctx, to, req)
 }

@@ -116,8 +116,8 @@ func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, gro
 // apply at epoch. epoch may be nil.
 func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 	w, group := effectiveBucket(e.GetBucket(), epoch)
-	r, _ := Resolve(w.GetR(), MaxReplicas)
-	writeLevel, _ := Resolve(w.GetW(), MaxReplicas)
+	r, _ := ResolveConsistency(w.GetR(), MaxReplicas)
+	writeLevel, _ := ResolveConsistency(w.GetW(), MaxReplicas)
 	b := &Bucket{
 		ID: w.GetId(), Name: w.GetName(), Generation: e.GetGeneration(),
 		N: int(w.GetN()), Group: group, R: r, W: writeLevel,
@@ -153,9 +153,9 @@ func PolicyToProto(p causal.Policy) pb.ConflictPolicy {
 	return pb.ConflictPolicy(slices.Index(policies[1:], p) + 1)
 }
 
-// Resolve converts a consistency setting to a replica count or a level such as ring.Majority. ok is
+// ResolveConsistency converts a consistency setting to a replica count or a level such as ring.Majority. ok is
 // false if the setting is missing, unknown, or a count outside [1, n].
-func Resolve(c *pb.Consistency, n int) (level int, ok bool) {
+func ResolveConsistency(c *pb.Consistency, n int) (level int, ok bool) {
 	replicas := 0
 	switch k := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
@@ -243,13 +243,13 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 
 // levelOrQuorum returns a copy of c, or the quorum level if c is unset.
 func levelOrQuorum(c *pb.Consistency) *pb.Consistency {
-	if isUnset(c) {
+	if isConsistencyUnset(c) {
 		return &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}
 	}
 	return proto.CloneOf(c)
 }
 
-func isUnset(c *pb.Consistency) bool {
+func isConsistencyUnset(c *pb.Consistency) bool {
 	k, isLevel := c.GetKind().(*pb.Consistency_Level)
 	return c.GetKind() == nil || isLevel && k.Level == pb.Level_LEVEL_UNSPECIFIED
 }
@@ -264,10 +264,10 @@ func checkSettings(b *pb.Bucket, n int) error {
 	if b.GetN() < 1 || b.GetN() > MaxReplicas {
 		return invalid("n", fmt.Sprintf("must be 1 to %d, got %d", MaxReplicas, b.GetN()))
 	}
-	if _, ok := Resolve(b.GetR(), n); !ok {
+	if _, ok := ResolveConsistency(b.GetR(), n); !ok {
 		return invalid("r", "must be a known consistency level or a replica count from 1 to the replication factor (n)")
 	}
-	if _, ok := Resolve(b.GetW(), n); !ok {
+	if _, ok := ResolveConsistency(b.GetW(), n); !ok {
 		return invalid("w", "must be a known consistency level or a replica count from 1 to the replication factor (n)")
 	}
 	switch b.GetConflict() {
@@ -294,8 +294,8 @@ func checkSettings(b *pb.Bucket, n int) error {
 // invalidLinearizableSetting returns the name of the first setting that a linearizable bucket does
 // not allow, or "" if there is none.
 func invalidLinearizableSetting(b *pb.Bucket) string {
-	r, _ := Resolve(b.GetR(), MaxReplicas)
-	w, _ := Resolve(b.GetW(), MaxReplicas)
+	r, _ := ResolveConsistency(b.GetR(), MaxReplicas)
+	w, _ := ResolveConsistency(b.GetW(), MaxReplicas)
 	switch {
 	case r != ring.Majority:
 		return "r"
@@ -334,9 +334,9 @@ func sameSettings(a, b *pb.Bucket) bool {
 // canonicalLevel returns the replica count that c requires out of n replicas, so that equivalent
 // settings compare equal. Per-datacenter levels have no fixed count and are returned as levels.
 func canonicalLevel(c *pb.Consistency, n int) int {
-	level, _ := Resolve(c, n)
-	if ring.ByDatacenter(level) {
+	level, _ := ResolveConsistency(c, n)
+	if ring.IsPerDatacenter(level) {
 		return level
 	}
-	return ring.NeedOf(level, n)
+	return ring.RequiredResponses(level, n)
 }

@@ -80,7 +80,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 			requested.Restore.BegunHlc = requested.GetBucket().GetCreatedHlc()
 		}
 		epoch := c.meta.Snapshot().Epoch
-		switch result, other, err := c.reserve(ctx, requested, epoch); {
+		switch result, other, err := c.reserveBucketName(ctx, requested, epoch); {
 		case err != nil:
 			return nil, false, err
 		case result == reserveWon:
@@ -155,10 +155,10 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 		return nil, fmt.Errorf("bucket %q: %w", req.GetName(), ErrUnknownBucket)
 	}
 	next := proto.CloneOf(existing)
-	if !isUnset(req.GetR()) {
+	if !isConsistencyUnset(req.GetR()) {
 		next.Bucket.R = levelOrQuorum(req.GetR())
 	}
-	if !isUnset(req.GetW()) {
+	if !isConsistencyUnset(req.GetW()) {
 		next.Bucket.W = levelOrQuorum(req.GetW())
 	}
 	if d := req.GetDurability(); d != pb.Durability_DURABILITY_UNSPECIFIED {
@@ -271,7 +271,7 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	}
 	for ; generation <= limit; generation++ {
 		id := BucketID(name, generation)
-		if _, taken := snap.BucketByID(id); taken || snap.Dropped(id) {
+		if _, taken := snap.BucketByID(id); taken || snap.IsBucketDropped(id) {
 			continue
 		}
 		h, err := c.meta.opts.Clock.NowAfter(causal.HLC(state.entry(name).GetDroppedHlc()))

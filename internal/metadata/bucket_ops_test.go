@@ -61,7 +61,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	c.converge(t)
 	for _, id := range c.ids() {
 		s := c.get(id).Snapshot()
-		if _, ok := s.Bucket("b"); ok || !s.Dropped(b.ID) || len(s.Buckets()) != 1 {
+		if _, ok := s.Bucket("b"); ok || !s.IsBucketDropped(b.ID) || len(s.Buckets()) != 1 {
 			t.Errorf("%s still has the bucket", c.names[id])
 		}
 	}
@@ -349,7 +349,7 @@ func TestCreateUsesOneSnapshot(t *testing.T) {
 	if err != nil || asked.GetGeneration() != 1 {
 		t.Fatalf("%+v, %v", asked, err)
 	}
-	result, other, err := n.catalog.reserve(t.Context(), asked, n.Snapshot().Epoch)
+	result, other, err := n.catalog.reserveBucketName(t.Context(), asked, n.Snapshot().Epoch)
 	if err != nil || result != reserveSuperseded || isReservation(other) || other.GetBucket().GetN() != 2 {
 		t.Errorf("outcome %d: %+v, %v; want the bucket that is there", result, other, err)
 	}

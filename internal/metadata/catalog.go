@@ -17,14 +17,14 @@ type Catalog struct {
 	// opLock is held for a whole create, alter or drop, and is acquired before meta.stateLock.
 	opLock       chan struct{}
 	reservations map[string]*pb.BucketEntry // guarded by meta.stateLock; see reservation.go
-	// fenceEpoch is the highest ring epoch passed to BlockBucketChanges. Until this node has
+	// blockedUntilEpoch is the highest ring epoch passed to BlockBucketChanges. Until this node has
 	// installed that epoch, it grants no bucket name reservations, the first step in creating a
 	// bucket. It is written under meta.stateLock; see fence.go.
-	fenceEpoch atomic.Uint64
+	blockedUntilEpoch atomic.Uint64
 
-	// calls tracks peer RPCs, which can outlive the operation that started them by up to
+	// peerCalls tracks peer RPCs, which can outlive the operation that started them by up to
 	// callTimeout. close cancels them through baseCtx and waits for them.
-	calls       sync.WaitGroup
+	peerCalls   sync.WaitGroup
 	baseCtx     context.Context
 	cancelCalls context.CancelFunc
 	closeOnce   sync.Once
@@ -39,6 +39,6 @@ func newCatalog(m *Manager) *Catalog {
 func (c *Catalog) close() {
 	c.closeOnce.Do(func() {
 		c.cancelCalls()
-		c.calls.Wait()
+		c.peerCalls.Wait()
 	})
 }

@@ -111,7 +111,7 @@ func compareDepartures(x, y *pb.Departure) int {
 // returns after being declared dead is rejected.
 func (m *Manager) DeclareDead(ctx context.Context, lost bool, nodes ...ring.NodeID) error {
 	return m.recordDepartures(ctx, func(cur *Document) map[string]*pb.Departure {
-		return cur.deadDepartures(lost, false, nodes)
+		return cur.deadNodeDepartures(lost, false, nodes)
 	})
 }
 
@@ -141,7 +141,7 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 		if !cur.Bootstrapped() {
 			return nil, ErrNotBootstrapped
 		}
-		return cur.with(func(w *pb.ClusterDocument) { w.Departed = mergeDepartures(w.GetDeparted(), build(cur)) })
+		return cur.withChange(func(w *pb.ClusterDocument) { w.Departed = mergeDepartures(w.GetDeparted(), build(cur)) })
 	})
 	if err != nil {
 		return fmt.Errorf("failed to record departed nodes: %w", err)
@@ -149,10 +149,10 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 	return nil
 }
 
-// deadDepartures builds departure records that mark the nodes as permanently dead. If lost is true,
+// deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is true,
 // their data is also marked as lost. If voteless is true, they no longer count toward the
 // majorities for ring epochs and bucket changes.
-func (d *Document) deadDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
+func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
 	for _, id := range nodes {
 		key := hex.EncodeToString(id[:])
@@ -166,8 +166,8 @@ func (d *Document) deadDepartures(lost, voteless bool, nodes []ring.NodeID) map[
 	return out
 }
 
-// departed returns the former members or, if candidates is true, the nodes whose join was aborted.
-func (d *Document) departed(candidates bool) map[ring.NodeID]Departure {
+// departuresByNode returns the former members or, if candidates is true, the nodes whose join was aborted.
+func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for key, departure := range d.wire.GetDeparted() {
 		if departure.GetCandidate() == candidates {

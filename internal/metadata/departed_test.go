@@ -18,7 +18,7 @@ func TestCandidate(t *testing.T) {
 	e := c.node(0).Snapshot().Epoch
 	install := func(e *ring.Epoch) *ring.Epoch {
 		t.Helper()
-		if err := c.node(0).Install(t.Context(), e); err != nil {
+		if err := c.node(0).InstallEpoch(t.Context(), e); err != nil {
 			t.Fatal(err)
 		}
 		c.converge(t)
@@ -65,7 +65,7 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 	node := c.add(late, "n4")
 	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 1, 2, 3)
 	for _, e := range []*ring.Epoch{begun, mustEpoch(begun.Abort())} {
-		if err := c.node(0).Install(t.Context(), e); err != nil {
+		if err := c.node(0).InstallEpoch(t.Context(), e); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -286,7 +286,7 @@ func FuzzDecodeDocument(f *testing.F) {
 }
 
 func FuzzPropose(f *testing.F) {
-	c := newCluster(f, 2, func(o *Options) { o.Expect = 2 })
+	c := newCluster(f, 2, func(o *Options) { o.ExpectedMembers = 2 })
 	d, err := c.node(0).bootstrap.newCluster([]Candidate{{NodeAttributes: c.attributes(nodeID(0))}, {NodeAttributes: c.attributes(nodeID(1))}})
 	if err != nil {
 		f.Fatal(err)
@@ -300,7 +300,7 @@ func FuzzPropose(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, step int32, id, doc []byte) {
 		from := nodeID(0)
-		v := voter{self: nodeID(1), cluster: "test", expectedMembers: 2, doc: own}
+		v := bootstrapVoter{self: nodeID(1), cluster: "test", expectedMembers: 2, doc: own}
 		r, err := v.handle(from, &pb.Propose{Step: pb.Propose_Step(step), ProposalId: id, FounderId: from[:], Document: doc})
 		if err == nil && r.vote != nil && !(r.granted && len(id) == proposalIDLen) {
 			t.Fatal("a vote without a grant, or for a malformed proposal")

@@ -23,7 +23,7 @@ type EpochChange struct {
 	// From and To are the versions of the rebalance's old and new layouts.
 	From, To uint64
 	// InstalledAt is the earliest known HLC timestamp at which a node installed the epoch.
-	At uint64
+	InstalledAt uint64
 	// Added, Removed and Changed list the affected nodes if the epoch began a rebalance. They are
 	// read-only.
 	Added, Removed, Changed []ring.NodeID
@@ -33,11 +33,11 @@ type EpochChange struct {
 	Buckets []*pb.ResizedBucket
 }
 
-// Install adds a committed epoch to the document. It persists the epoch, publishes it and then
+// InstallEpoch adds a committed epoch to the document. It persists the epoch, publishes it and then
 // notifies subscribers. Installing the current epoch or an older one has no effect. It returns a
 // *ConflictError if e differs from the local epoch of the same number or cannot belong to the same
 // history.
-func (m *Manager) Install(ctx context.Context, e *ring.Epoch) error {
+func (m *Manager) InstallEpoch(ctx context.Context, e *ring.Epoch) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if !cur.Bootstrapped() {
 			return nil, ErrNotBootstrapped
@@ -217,7 +217,7 @@ func (d *Document) history() []EpochChange {
 	for _, n := range slices.Sorted(maps.Keys(d.wire.GetHistory())) {
 		c := d.wire.GetHistory()[n]
 		out = append(out, EpochChange{
-			Number: n, Kind: c.GetKind(), From: c.GetFromVersion(), To: c.GetToVersion(), At: c.GetAtHlc(),
+			Number: n, Kind: c.GetKind(), From: c.GetFromVersion(), To: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
 			Added: nodeIDs(c.GetAdded()), Removed: nodeIDs(c.GetRemoved()),
 			Changed: nodeIDs(c.GetChanged()), Partitions: int(c.GetPartitions()), Buckets: c.GetBuckets(),
 		})

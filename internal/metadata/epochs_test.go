@@ -51,7 +51,7 @@ func TestInstall(t *testing.T) {
 	committed := mustEpoch(begun.Commit())
 	other := moveTo(t, first, 0, 2)
 	away := c.node(1) // misses the epoch between
-	if err := away.Install(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 || len(away.Snapshot().History) != 0 {
+	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 || len(away.Snapshot().History) != 0 {
 		t.Errorf("skipped one: %v, at %d", err, away.Snapshot().Epoch.Number)
 	}
 	for i, step := range []struct {
@@ -69,7 +69,7 @@ func TestInstall(t *testing.T) {
 		{begun, 2, 2, nil},
 		{committed, 2, 2, ErrConflict},
 	} {
-		err := m.Install(t.Context(), step.e)
+		err := m.InstallEpoch(t.Context(), step.e)
 		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number || told != step.told {
 			t.Errorf("step %d: %v, at %d, told %d times", i, err, m.Snapshot().Epoch.Number, told)
 		}
@@ -86,10 +86,10 @@ func TestInstall(t *testing.T) {
 		{Number: 2, Kind: pb.EpochChange_KIND_ABORTED, To: 1, Added: none, Removed: none, Changed: none},
 	}
 	for i := range snap.History {
-		if snap.History[i].At == 0 {
+		if snap.History[i].InstalledAt == 0 {
 			t.Error("a change without a time")
 		}
-		snap.History[i].At = 0
+		snap.History[i].InstalledAt = 0
 	}
 	if snap.Epoch.Number != 2 || !reflect.DeepEqual(snap.History, want) || len(again.current.Load().doc.wire.GetEpochs()) != 1 {
 		t.Errorf("after a restart: epoch %d, %+v", snap.Epoch.Number, snap.History)
@@ -107,13 +107,13 @@ func TestInstallIsDurableBeforeItIsVisible(t *testing.T) {
 	d.mu.Lock()
 	d.left = 0
 	d.mu.Unlock()
-	if err := m.Install(t.Context(), e); !errors.Is(err, errCrashed) || m.Snapshot().Epoch.Number != 0 {
+	if err := m.InstallEpoch(t.Context(), e); !errors.Is(err, errCrashed) || m.Snapshot().Epoch.Number != 0 {
 		t.Errorf("on a failed disk: %v, at %d", err, m.Snapshot().Epoch.Number)
 	}
 	if c.start(nodeID(0)).Snapshot().Epoch.Number != 0 {
 		t.Error("it is there after the restart")
 	}
-	if err := newCluster(t, 1, nil).node(0).Install(t.Context(), e); !errors.Is(err, ErrNotBootstrapped) {
+	if err := newCluster(t, 1, nil).node(0).InstallEpoch(t.Context(), e); !errors.Is(err, ErrNotBootstrapped) {
 		t.Errorf("without a cluster: %v", err)
 	}
 }
@@ -185,7 +185,7 @@ func (c *cluster) change(t *testing.T, epochs ...*ring.Epoch) {
 			if !c.alive(id) {
 				continue
 			}
-			if err := c.get(id).Install(t.Context(), e); err != nil {
+			if err := c.get(id).InstallEpoch(t.Context(), e); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -201,7 +201,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	begun := moveTo(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
 	commit := mustEpoch(begun.Commit())
 	c.change(t, begun)
-	if err := c.node(0).Catalog().Fence(ctx, begun, false); err != nil {
+	if err := c.node(0).Catalog().BlockBucketChanges(ctx, begun, false); err != nil {
 		t.Fatalf("what is decided: %v", err)
 	}
 	want, err := normalizeBucket(&pb.Bucket{Name: "open", N: 2}, 5)
@@ -218,7 +218,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 		}
 	}
 	var open *ReservationsError
-	if err := c.node(0).Catalog().Fence(ctx, commit, false); !errors.As(err, &open) || !slices.Equal(open.Buckets, []string{"open"}) {
+	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, false); !errors.As(err, &open) || !slices.Equal(open.Buckets, []string{"open"}) {
 		t.Fatalf("an open claim: %v", err)
 	}
 	if err := c.node(4).Catalog().ResolveReservations(ctx, open.Reservations); err != nil {
@@ -231,7 +231,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 		}
 	}
 	for i := range 3 {
-		if err := c.node(i).Catalog().Fence(ctx, commit, false); err != nil {
+		if err := c.node(i).Catalog().BlockBucketChanges(ctx, commit, false); err != nil {
 			t.Fatalf("fence: %v", err)
 		}
 	}
@@ -309,7 +309,7 @@ func TestUnresolvableReservations(t *testing.T) {
 		t.Fatal(err)
 	}
 	commit := mustEpoch(begun.Commit())
-	if err := c.node(0).Catalog().Fence(ctx, commit, true); err != nil {
+	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, true); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.node(0).catalog.grantReservation(ctx, other, 0, 1); !errors.Is(err, ErrEpochPending) {

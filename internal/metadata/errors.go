@@ -67,8 +67,8 @@ func (e *InvalidError) Error() string {
 // Is makes errors.Is(err, ErrInvalid) true.
 func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
 
-// Cause records why a member did not count toward a majority. Node is the member's name.
-type Cause struct {
+// MemberError records why a member did not count toward a majority. Node is the member's name.
+type MemberError struct {
 	Node string
 	Err  error
 }
@@ -84,7 +84,7 @@ type MajorityError struct {
 	// Refused is true if the change was not attempted because too few members were alive. Otherwise
 	// the outcome is unknown, because the change may still spread from the members that stored it.
 	Refused bool
-	Causes  []Cause
+	Causes  []MemberError
 
 	numReplies int // replies to a reservation request, whether or not they granted it
 }

@@ -79,7 +79,7 @@ func (s *Snapshot) CheckFeature(feature uint32) error {
 
 // MembersSupport reports whether all members support the feature. It is cheap enough to call for
 // every request.
-func (s *Snapshot) MembersSupport(feature uint32) bool { return s.minMemberLevel >= feature }
+func (s *Snapshot) MembersSupport(feature uint32) bool { return s.minMemberFeatureLevel >= feature }
 
 // requireFeature checks that all nodes support the feature, and then raises the cluster's required
 // level so that older nodes can no longer join.
@@ -91,7 +91,7 @@ func (m *Manager) requireFeature(ctx context.Context, feature uint32) error {
 		if cur.wire.GetNeeds() >= feature || !cur.Bootstrapped() {
 			return cur, nil
 		}
-		return cur.with(func(w *pb.ClusterDocument) { w.Needs = feature })
+		return cur.withChange(func(w *pb.ClusterDocument) { w.Needs = feature })
 	})
 	return err
 }

@@ -80,7 +80,7 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 		t.Errorf("offered the document: %v", err)
 	}
 	d := newDisk()
-	d.meta[metaDocument], d.adopted = raw, [16]byte(later.GetClusterId())
+	d.meta[documentRecord], d.adopted = raw, [16]byte(later.GetClusterId())
 	o := c.node(0).opts
 	o.Store = d
 	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "features of a newer version") {

@@ -46,7 +46,7 @@ func (c *Catalog) checkReservable(epoch uint64) error {
 	switch {
 	case e == nil:
 		return ErrNotBootstrapped
-	case e.Number < c.fenceEpoch.Load():
+	case e.Number < c.blockedUntilEpoch.Load():
 		return fmt.Errorf("ring epoch %d is pending: %w", e.Number+1, ErrEpochPending)
 	case e.Number != epoch:
 		return fmt.Errorf("this node is at ring epoch %d, but the request expects epoch %d: %w",
@@ -60,7 +60,7 @@ func (c *Catalog) checkReservable(epoch uint64) error {
 func (c *Catalog) epochState() (epoch uint64, changing bool) {
 	// Load fenceEpoch before the epoch. Only installing an epoch ends the block on bucket changes,
 	// so a caller that sees the block ended also sees the later epoch.
-	fenceEpoch, e := c.fenceEpoch.Load(), c.meta.Snapshot().Epoch
+	fenceEpoch, e := c.blockedUntilEpoch.Load(), c.meta.Snapshot().Epoch
 	if e == nil {
 		return 0, false
 	}
@@ -72,7 +72,7 @@ func (c *Catalog) epochState() (epoch uint64, changing bool) {
 // with e's number is decided. If reservations are pending, it returns a *ReservationsError unless
 // force is true. The block is not durable: after a restart, the acceptor must call
 // BlockBucketChanges again before the node serves reservation requests.
-func (c *Catalog) Fence(ctx context.Context, e *ring.Epoch, force bool) error {
+func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force bool) error {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func (c *Catalog) Fence(ctx context.Context, e *ring.Epoch, force bool) error {
 	}
 	pending := c.pendingReservations()
 	if len(pending) == 0 || force {
-		c.fenceEpoch.Store(max(c.fenceEpoch.Load(), e.Number))
+		c.blockedUntilEpoch.Store(max(c.blockedUntilEpoch.Load(), e.Number))
 		return nil
 	}
 	raw, err := c.encodeReservations(pending)
@@ -143,10 +143,10 @@ func (c *Catalog) ResolveReservations(ctx context.Context, reservations []byte) 
 	if n := len(list.GetBuckets()); n > MaxBuckets {
 		return malformed("too many pending bucket reservations: %d (maximum %d)", n, MaxBuckets)
 	}
-	return c.resolveAll(ctx, list.GetBuckets())
+	return c.resolveReservationEntries(ctx, list.GetBuckets())
 }
 
-func (c *Catalog) resolveAll(ctx context.Context, reservations map[string]*pb.BucketEntry) error {
+func (c *Catalog) resolveReservationEntries(ctx context.Context, reservations map[string]*pb.BucketEntry) error {
 	var errs []error
 	for _, name := range slices.Sorted(maps.Keys(reservations)) {
 		e := reservations[name]
@@ -168,7 +168,7 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 	}
 	defer release()
 	for attempt := range maxConflictRetries {
-		if requested, err = c.tryResolve(ctx, name, requested); requested == nil || err != nil {
+		if requested, err = c.tryResolveReservation(ctx, name, requested); requested == nil || err != nil {
 			return err
 		}
 		if err := backOff(ctx, attempt); err != nil {
@@ -178,9 +178,9 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 	return fmt.Errorf("failed to create bucket %q: %w", name, ErrContended)
 }
 
-// tryResolve makes one attempt to complete the bucket creation that made the requested reservation.
+// tryResolveReservation makes one attempt to complete the bucket creation that made the requested reservation.
 // It returns the reservation to try next, or nil if no further attempt is needed.
-func (c *Catalog) tryResolve(
+func (c *Catalog) tryResolveReservation(
 	ctx context.Context, name string, requested *pb.BucketEntry,
 ) (next *pb.BucketEntry, err error) {
 	state, epoch := c.meta.current.Load(), c.meta.Snapshot().Epoch
@@ -190,7 +190,7 @@ func (c *Catalog) tryResolve(
 		return nil, nil
 	}
 	if existing.GetGeneration() < requested.GetGeneration() {
-		result, other, err := c.reserve(ctx, requested, epoch)
+		result, other, err := c.reserveBucketName(ctx, requested, epoch)
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
 		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:

@@ -197,11 +197,11 @@ func (p clusterPeers) Alive(id ring.NodeID) bool { return p.c.alive(id) }
 func (p clusterPeers) Candidates() []Candidate   { return p.c.candidates(p.self) }
 
 func (p clusterPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
-	return call(ctx, p.c, p.self, to, req, (*Manager).PushState)
+	return call(ctx, p.c, p.self, to, req, (*Manager).HandlePushState)
 }
 
 func (p clusterPeers) Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
-	return call(ctx, p.c, p.self, to, req, (*Manager).Propose)
+	return call(ctx, p.c, p.self, to, req, (*Manager).HandleBootstrapRequest)
 }
 
 type lockedRand struct{ c *cluster }
@@ -278,7 +278,7 @@ func call[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID,
 func bootstrapCluster(t testing.TB, n int) *cluster {
 	t.Helper()
 	c := newCluster(t, n, func(o *Options) {
-		o.Expect, o.BootstrapNode, o.Interval = n, o.ID == nodeID(0), time.Millisecond
+		o.ExpectedMembers, o.BootstrapNode, o.BootstrapInterval = n, o.ID == nodeID(0), time.Millisecond
 	})
 	c.run(t)
 	return c

@@ -16,12 +16,12 @@ import (
 
 // Names of the records that this package keeps in the Store.
 const (
-	metaDocument     = "cluster/document"
-	metaReservations = "cluster/bucket-claims"
-	metaOrphans      = "cluster/forgotten-buckets"
-	metaVote         = "founding/vote"
-	metaProposal     = "founding/proposal"
-	metaAbandoned    = "founding/abandoned"
+	documentRecord           = "cluster/document"
+	reservationsRecord       = "cluster/bucket-claims"
+	orphanBucketsRecord      = "cluster/forgotten-buckets"
+	bootstrapVoteRecord      = "founding/vote"
+	bootstrapProposalRecord  = "founding/proposal"
+	abandonedProposalsRecord = "founding/abandoned"
 )
 
 // Manager owns a node's copy of the cluster metadata. It is safe for concurrent use.
@@ -37,8 +37,8 @@ type Manager struct {
 	// rather than a mutex so that waiting can be canceled through a context.
 	stateLock       chan struct{}
 	self            NodeAttributes // guarded by stateLock
-	vote            *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
-	orphanBucketIDs []uint64       // see setOrphans; guarded by stateLock; copy-on-write
+	bootstrapVote   *pb.Vote       // this node's bootstrap vote, or nil; guarded by stateLock
+	orphanBucketIDs []uint64       // see saveOrphanBucketIDs; guarded by stateLock; copy-on-write
 
 	bootstrap *bootstrapper
 	catalog   *Catalog
@@ -83,7 +83,7 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
-	raw, err := m.opts.Store.Meta(metaDocument)
+	raw, err := m.opts.Store.Meta(documentRecord)
 	if err != nil {
 		return err
 	}
@@ -106,10 +106,10 @@ func (m *Manager) load() error {
 			return err
 		}
 	}
-	if m.vote, err = loadMessage[pb.Vote](m.opts.Store, metaVote); err != nil {
+	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteRecord); err != nil {
 		return err
 	}
-	if err := errors.Join(m.catalog.loadReservations(), m.loadOrphans()); err != nil {
+	if err := errors.Join(m.catalog.loadReservations(), m.loadOrphanBucketIDs()); err != nil {
 		return err
 	}
 	if err := m.bootstrap.load(m.opts.Store); err != nil {

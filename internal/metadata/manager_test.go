@@ -91,7 +91,7 @@ func TestMergeRemoteRejectsForeignMetadata(t *testing.T) {
 }
 
 func TestNodeWithDataDoesNotBootstrap(t *testing.T) {
-	c := newCluster(t, 1, func(o *Options) { o.Expect, o.BootstrapNode, o.ClusterID = 1, true, [16]byte{5} })
+	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers, o.BootstrapNode, o.ClusterID = 1, true, [16]byte{5} })
 	for range 3 {
 		takeStep(t, c, 0)
 	}
@@ -195,15 +195,15 @@ func TestPlan(t *testing.T) {
 		"no part in it":            {bootstrapView{candidates: three}, stepWait},
 		"two of one name":          {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(2, "b")}}, stepWait},
 		"a cluster is there":       {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{founded}, three...)}, stepWait},
-		"proposed":                 {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three, proposedMembers: proposal}, stepCollect},
+		"proposed":                 {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three, proposedMembers: proposal}, stepCollectVotes},
 		"one away":                 {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:2], proposedMembers: proposal}, stepWait},
 		"one replaced":             {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(4, "c")}, proposedMembers: proposal}, stepAbandon},
 		"one in another zone":      {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], moved, three[2]}, proposedMembers: proposal}, stepAbandon},
 		"no longer the founder":    {bootstrapView{expectedMembers: 3, candidates: three, proposedMembers: proposal}, stepAbandon},
 		"no longer a founder's":    {bootstrapView{candidates: three, proposedMembers: proposal}, stepAbandon},
 		"has data":                 {bootstrapView{isBootstrapNode: true, expectedMembers: 3, hasClusterID: true, candidates: three}, stepWait},
-		"one unwilling, a fourth":  {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{cand(4, "e")}, three...), proposedMembers: proposal, declined: map[ring.NodeID]bool{nodeID(2): true}}, stepAbandon},
-		"one unwilling, no fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three, proposedMembers: proposal, declined: map[ring.NodeID]bool{nodeID(2): true}}, stepWait},
+		"one unwilling, a fourth":  {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{cand(4, "e")}, three...), proposedMembers: proposal, declinedNodes: map[ring.NodeID]bool{nodeID(2): true}}, stepAbandon},
+		"one unwilling, no fourth": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three, proposedMembers: proposal, declinedNodes: map[ring.NodeID]bool{nodeID(2): true}}, stepWait},
 	} {
 		c.s.self = nodeID(0)
 		if got, _, why := c.s.plan(); got != c.want || why == "" {
@@ -255,7 +255,7 @@ func TestOptionsAreChecked(t *testing.T) {
 	for what, spoil := range map[string]func(*Options){
 		"no id":           func(o *Options) { o.ID = ring.NodeID{} },
 		"no cluster name": func(o *Options) { o.Cluster = "" },
-		"negative expect": func(o *Options) { o.Expect = -1 },
+		"negative expect": func(o *Options) { o.ExpectedMembers = -1 },
 		"no store":        func(o *Options) { o.Store = nil },
 		"no peers":        func(o *Options) { o.Peers = nil },
 	} {

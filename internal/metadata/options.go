@@ -63,9 +63,9 @@ type Options struct {
 	// ClusterID is the cluster that the data directory belongs to, or zero if there is none. A node
 	// with a cluster ID never bootstraps another cluster.
 	ClusterID [16]byte
-	// Expect is the number of initial members (--bootstrap-expect). If it is 0, this node does not
+	// ExpectedMembers is the number of initial members (--bootstrap-expect). If it is 0, this node does not
 	// take part in bootstrap.
-	Expect int
+	ExpectedMembers int
 	// AutoJoin makes the node adopt the metadata of any cluster with the configured name, even if
 	// that metadata does not list the node yet.
 	AutoJoin bool
@@ -75,8 +75,8 @@ type Options struct {
 	BootstrapNode bool
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
-	// Interval is the time between bootstrap steps. The default is 250 ms.
-	Interval time.Duration
+	// BootstrapInterval is the time between bootstrap steps. The default is 250 ms.
+	BootstrapInterval time.Duration
 
 	Store Store
 	Clock Clock
@@ -97,8 +97,8 @@ func (o *Options) EnsureDefaults() {
 	if o.Partitions == 0 {
 		o.Partitions = 256
 	}
-	if o.Interval == 0 {
-		o.Interval = 250 * time.Millisecond
+	if o.BootstrapInterval == 0 {
+		o.BootstrapInterval = 250 * time.Millisecond
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -113,8 +113,8 @@ func (o *Options) Validate() error {
 	case o.Cluster == "" || len(o.Cluster) > maxNameBytes:
 		return fmt.Errorf("cluster state: the cluster name is %d bytes long, but must be 1 to %d bytes",
 			len(o.Cluster), maxNameBytes)
-	case o.Expect < 0 || o.Expect > maxNodes:
-		return fmt.Errorf("cluster state: bootstrap-expect is %d, but must be between 0 and %d", o.Expect, maxNodes)
+	case o.ExpectedMembers < 0 || o.ExpectedMembers > maxNodes:
+		return fmt.Errorf("cluster state: bootstrap-expect is %d, but must be between 0 and %d", o.ExpectedMembers, maxNodes)
 	case o.Store == nil || o.Clock == nil || o.Rand == nil || o.Peers == nil:
 		return errors.New("cluster state: a required dependency is missing from the options")
 	}

@@ -88,7 +88,7 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	}
 	numPurged := 0
 	_, err = c.meta.update(ctx, func(cur *Document) (*Document, error) {
-		next, err := cur.purge(d.droppedUpTo(upTo), upTo)
+		next, err := cur.withoutDroppedBuckets(d.droppedUpTo(upTo), upTo)
 		numPurged = len(cur.wire.GetBuckets()) - len(next.wire.GetBuckets())
 		return next, err
 	})
@@ -130,13 +130,13 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	maps.DeleteFunc(pending, func(_ string, e *pb.BucketEntry) bool {
 		return e.GetBucket().GetCreatedHlc() > uint64(upTo)
 	})
-	return c.resolveAll(ctx, pending)
+	return c.resolveReservationEntries(ctx, pending)
 }
 
-// recordOrphans persists the IDs of buckets that cur records and next no longer does (orphans), so
+// recordOrphanBuckets persists the IDs of buckets that cur records and next no longer does (orphans), so
 // that their local data can still be found and deleted. It skips buckets whose data this node has
 // already deleted. It must be called before next is persisted.
-func (m *Manager) recordOrphans(cur, next *Document) error {
+func (m *Manager) recordOrphanBuckets(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
 		nextEntry := next.wire.GetBuckets()[b.name]
@@ -153,15 +153,15 @@ func (m *Manager) recordOrphans(cur, next *Document) error {
 	if len(orphans) == 0 {
 		return nil
 	}
-	return m.setOrphans(append(orphans, m.orphanBucketIDs...))
+	return m.saveOrphanBucketIDs(append(orphans, m.orphanBucketIDs...))
 }
 
 func (m *Manager) isDataDeleted(bucket uint64) bool {
 	return m.opts.Data == nil || m.opts.Data.IsBucketDeleted(bucket)
 }
 
-// PruneOrphans stops tracking the purged buckets whose local data has been deleted.
-func (m *Manager) PruneOrphans(ctx context.Context) error {
+// PruneOrphanBuckets stops tracking the purged buckets whose local data has been deleted.
+func (m *Manager) PruneOrphanBuckets(ctx context.Context) error {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
 		return err
@@ -171,16 +171,16 @@ func (m *Manager) PruneOrphans(ctx context.Context) error {
 	if len(orphans) == len(m.orphanBucketIDs) {
 		return nil
 	}
-	if err := m.setOrphans(orphans); err != nil {
+	if err := m.saveOrphanBucketIDs(orphans); err != nil {
 		return err
 	}
 	m.publish(m.current.Load().doc)
 	return nil
 }
 
-// setOrphans persists the IDs of orphans: purged buckets whose local data has yet to be deleted.
+// saveOrphanBucketIDs persists the IDs of orphans: purged buckets whose local data has yet to be deleted.
 // The caller must hold stateLock.
-func (m *Manager) setOrphans(ids []uint64) error {
+func (m *Manager) saveOrphanBucketIDs(ids []uint64) error {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
 	raw := make([]byte, 0, 8*len(ids))
@@ -190,20 +190,20 @@ func (m *Manager) setOrphans(ids []uint64) error {
 	if len(raw) == 0 {
 		raw = nil
 	}
-	if err := m.opts.Store.SetMeta(metaOrphans, raw); err != nil {
+	if err := m.opts.Store.SetMeta(orphanBucketsRecord, raw); err != nil {
 		return fmt.Errorf("failed to save the list of dropped buckets whose local data has yet to be deleted: %w", err)
 	}
 	m.orphanBucketIDs = ids
 	return nil
 }
 
-func (m *Manager) loadOrphans() error {
-	raw, err := m.opts.Store.Meta(metaOrphans)
+func (m *Manager) loadOrphanBucketIDs() error {
+	raw, err := m.opts.Store.Meta(orphanBucketsRecord)
 	if err != nil {
 		return err
 	}
 	if len(raw)%8 != 0 {
-		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8", metaOrphans, len(raw))
+		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8", orphanBucketsRecord, len(raw))
 	}
 	for ; len(raw) > 0; raw = raw[8:] {
 		m.orphanBucketIDs = append(m.orphanBucketIDs, binary.BigEndian.Uint64(raw))
@@ -222,10 +222,10 @@ func (d *Document) droppedUpTo(upTo causal.HLC) map[string]*pb.BucketEntry {
 	return out
 }
 
-// purge returns a copy of d without the given entries, except for names that have since been
+// withoutDroppedBuckets returns a copy of d without the given entries, except for names that have since been
 // reused. The caller must ensure that d has every entry created at or before upTo.
-func (d *Document) purge(entries map[string]*pb.BucketEntry, upTo causal.HLC) (*Document, error) {
-	return d.with(func(w *pb.ClusterDocument) {
+func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upTo causal.HLC) (*Document, error) {
+	return d.withChange(func(w *pb.ClusterDocument) {
 		w.Buckets = maps.Clone(w.GetBuckets())
 		for name, e := range entries {
 			if existing := w.Buckets[name]; existing.GetGeneration() == e.GetGeneration() {
@@ -283,11 +283,11 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 }
 
 // firstTrackedGeneration returns the oldest generation of e's bucket name for which nodes still
-// look for leftover data to delete. At most maxTrackedDrops generations before e are tracked.
+// look for leftover data to delete. At most maxTrackedGenerations generations before e are tracked.
 func firstTrackedGeneration(e *pb.BucketEntry) uint64 {
 	first := max(e.GetFirstGeneration(), 1)
-	if g := e.GetGeneration(); g > maxTrackedDrops {
-		first = max(first, g-maxTrackedDrops)
+	if g := e.GetGeneration(); g > maxTrackedGenerations {
+		first = max(first, g-maxTrackedGenerations)
 	}
 	return first
 }

@@ -126,7 +126,7 @@ func (d fakeData) IsBucketDeleted(uint64) bool               { return *d.deleted
 func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	removed := false
 	c := newCluster(t, 3, func(o *Options) {
-		o.Expect, o.BootstrapNode = 3, o.ID == nodeID(0)
+		o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
 		if o.ID == nodeID(2) {
 			o.Data = fakeData{&removed}
 		}
@@ -151,16 +151,16 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	m := c.start(nodeID(2))
 	c.converge(t)
 	for _, when := range []string{"at once", "after a restart"} {
-		if _, there := m.Snapshot().Bucket("b"); there || !m.Snapshot().Dropped(b.ID) {
+		if _, there := m.Snapshot().Bucket("b"); there || !m.Snapshot().IsBucketDropped(b.ID) {
 			t.Fatalf("%s: the bucket is there: %v, or not listed as dropped", when, there)
 		}
-		if err := m.PruneOrphans(ctx); err != nil || !m.Snapshot().Dropped(b.ID) {
+		if err := m.PruneOrphanBuckets(ctx); err != nil || !m.Snapshot().IsBucketDropped(b.ID) {
 			t.Fatalf("%s: its data is forgotten: %v", when, err)
 		}
 		m = c.start(nodeID(2))
 	}
 	removed = true
-	if err := m.PruneOrphans(ctx); err != nil || m.Snapshot().Dropped(b.ID) {
+	if err := m.PruneOrphanBuckets(ctx); err != nil || m.Snapshot().IsBucketDropped(b.ID) {
 		t.Errorf("it is still listed when its data is removed: %v", err)
 	}
 }
@@ -201,7 +201,7 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "x", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it with other settings: %v", err)
 	}
-	c.node(0).catalog.calls.Wait() // what it had still to send is there
+	c.node(0).catalog.peerCalls.Wait() // what it had still to send is there
 	c.setDeliver(only(1, 2, 3))
 	if err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
 		t.Fatal(err)
@@ -238,14 +238,14 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := c.node(0).Install(ctx, mustEpoch(begun.Commit())); err != nil {
+	if err := c.node(0).InstallEpoch(ctx, mustEpoch(begun.Commit())); err != nil {
 		t.Fatal(err)
 	}
 	c.setDeliver(only(0, 2, 3, 4))
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: DefaultBucket}); err != nil {
 		t.Fatal(err)
 	}
-	c.node(0).catalog.calls.Wait() // all of them have heard of it
+	c.node(0).catalog.peerCalls.Wait() // all of them have heard of it
 	c.setDeliver(only(2, 3, 4))
 	if _, _, err := c.node(3).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Errorf("bucket %x was created over the one that is there: %v", b.ID, err)

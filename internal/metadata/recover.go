@@ -91,9 +91,9 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 	if err != nil {
 		return nil, err
 	}
-	return cur.with(func(w *pb.ClusterDocument) {
+	return cur.withChange(func(w *pb.ClusterDocument) {
 		w.Incarnation = (w.GetIncarnation()>>32+1)<<32 | uint64(binary.BigEndian.Uint32(incarnation[:]))
-		w.Departed = mergeDepartures(w.GetDeparted(), cur.deadDepartures(true, true, lost))
+		w.Departed = mergeDepartures(w.GetDeparted(), cur.deadNodeDepartures(true, true, lost))
 		w.Staged = cloneMap(w.GetStaged())
 		for _, id := range lost {
 			c := &pb.RingChange{
@@ -148,5 +148,5 @@ func (d *Document) withIncarnation(incarnation uint64) (*Document, error) {
 	if d.wire.GetIncarnation() == incarnation {
 		return d, nil
 	}
-	return d.with(func(w *pb.ClusterDocument) { w.Incarnation = incarnation })
+	return d.withChange(func(w *pb.ClusterDocument) { w.Incarnation = incarnation })
 }

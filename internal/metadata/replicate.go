@@ -25,11 +25,11 @@ type ackTally struct {
 // the Paxos acceptors for the next epoch, so the majority that stores a bucket change intersects
 // the majority that accepts that epoch; see fence.go.
 func (c *Catalog) newTally(op, bucket string) *ackTally {
-	return c.tallyAt(op, bucket, c.meta.Snapshot().Epoch)
+	return c.newTallyAtEpoch(op, bucket, c.meta.Snapshot().Epoch)
 }
 
-// tallyAt is like newTally for the voters of the given epoch.
-func (c *Catalog) tallyAt(op, bucket string, epoch *ring.Epoch) *ackTally {
+// newTallyAtEpoch is like newTally for the voters of the given epoch.
+func (c *Catalog) newTallyAtEpoch(op, bucket string, epoch *ring.Epoch) *ackTally {
 	voters := c.meta.current.Load().doc.voters(epoch)
 	t := &ackTally{self: c.meta.opts.ID, MajorityError: MajorityError{
 		Op: op, Bucket: bucket, Members: len(voters), Required: len(voters)/2 + 1,
@@ -84,7 +84,7 @@ func (c *Catalog) broadcast(
 ) error {
 	results := make(chan pushResult, len(nodes))
 	for _, n := range nodes {
-		c.calls.Go(func() {
+		c.peerCalls.Go(func() {
 			callCtx, cancel := context.WithTimeout(c.baseCtx, callTimeout)
 			defer cancel()
 			reply, err := push(callCtx, n)
@@ -104,14 +104,14 @@ func (c *Catalog) broadcast(
 	return nil
 }
 
-// reserve asks this node and the other live voters to reserve a bucket name for the requested
+// reserveBucketName asks this node and the other live voters to reserve a bucket name for the requested
 // entry. If the vote is decided, it returns the outcome and, for reserveLost and reserveSuperseded,
 // the prevailing entry. Otherwise it returns a *MajorityError.
-func (c *Catalog) reserve(
+func (c *Catalog) reserveBucketName(
 	ctx context.Context, requested *pb.BucketEntry, epoch *ring.Epoch,
 ) (reserveOutcome, *pb.BucketEntry, error) {
 	name := requested.GetBucket().GetName()
-	t := c.tallyAt(opCreate, name, epoch)
+	t := c.newTallyAtEpoch(opCreate, name, epoch)
 	p := &reservationVotes{
 		requested: requested, members: t.Members, required: t.Required, replies: make(map[ring.NodeID]*pb.BucketEntry),
 	}
@@ -145,7 +145,7 @@ func (c *Catalog) reserve(
 			}
 		}
 		if a.err != nil {
-			t.Causes = append(t.Causes, Cause{c.meta.Snapshot().NodeName(a.from), a.err})
+			t.Causes = append(t.Causes, MemberError{c.meta.Snapshot().NodeName(a.from), a.err})
 		}
 		o, _ := p.outcome()
 		return o != reserveUndecided
@@ -178,7 +178,7 @@ func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, ep
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
 	}
-	t := c.tallyAt(op, e.GetBucket().GetName(), epoch)
+	t := c.newTallyAtEpoch(op, e.GetBucket().GetName(), epoch)
 	if curEpoch, fenced := c.epochState(); fenced || curEpoch != epoch.Number {
 		return nil, fmt.Errorf("%s %q: the outcome is unknown: %w", op, e.GetBucket().GetName(), ErrEpochPending)
 	}
@@ -192,7 +192,7 @@ func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, ep
 			remote, _, a.err = decodeEntry(a.reply.GetDocument(), e.GetBucket().GetName())
 		}
 		if a.err != nil {
-			t.Causes = append(t.Causes, Cause{c.meta.Snapshot().NodeName(a.from), a.err})
+			t.Causes = append(t.Causes, MemberError{c.meta.Snapshot().NodeName(a.from), a.err})
 			return false
 		}
 		if compareEntries(remote, e) > 0 {
@@ -273,9 +273,9 @@ func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool,
 	return m.MergeRemote(ctx, reply.GetDocument())
 }
 
-// PushState handles a peer's PushState request, which carries a bucket reservation, a single bucket
+// HandlePushState handles a peer's PushState request, which carries a bucket reservation, a single bucket
 // entry or a whole document.
-func (m *Manager) PushState(ctx context.Context, _ ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
+func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
 	if req.GetCreateBucket() != "" {
 		return m.catalog.handleReservation(ctx, req)
 	}

@@ -141,7 +141,7 @@ func (c *Catalog) grantReservation(
 	}
 	next[name] = requested
 	record := &pb.ClusterDocument{Name: c.meta.opts.Cluster, Buckets: next}
-	if err := c.meta.setMessage(metaReservations, record); err != nil {
+	if err := c.meta.saveMessage(reservationsRecord, record); err != nil {
 		return nil, err
 	}
 	c.reservations = next
@@ -149,14 +149,14 @@ func (c *Catalog) grantReservation(
 }
 
 func (c *Catalog) loadReservations() error {
-	stored, err := loadMessage[pb.ClusterDocument](c.meta.opts.Store, metaReservations)
+	stored, err := loadMessage[pb.ClusterDocument](c.meta.opts.Store, reservationsRecord)
 	if err != nil {
 		return err
 	}
 	c.reservations = make(map[string]*pb.BucketEntry, len(stored.GetBuckets()))
 	for name, e := range stored.GetBuckets() {
 		if err := checkEntry(name, e); err != nil {
-			return fmt.Errorf("invalid metadata record %q: %w", metaReservations, err)
+			return fmt.Errorf("invalid metadata record %q: %w", reservationsRecord, err)
 		}
 		c.reservations[name] = e
 	}

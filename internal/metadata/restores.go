@@ -104,7 +104,7 @@ func (c *Catalog) RestoreInto(
 		}
 		e.Restore = proto.CloneOf(restore)
 		e.Restore.BegunHlc = uint64(at)
-		adoptSettings(e.GetBucket(), settings)
+		copyAlterableSettings(e.GetBucket(), settings)
 		return true
 	})
 	if err == nil && conflict {
@@ -193,8 +193,8 @@ func activeRestore(e *pb.BucketEntry) *pb.Restore {
 	return nil
 }
 
-// Restoring returns the buckets that are being restored from an archive, sorted by name.
-func (s *Snapshot) Restoring() (out []*Bucket) {
+// RestoringBuckets returns the buckets that are being restored from an archive, sorted by name.
+func (s *Snapshot) RestoringBuckets() (out []*Bucket) {
 	for _, b := range s.sortedBuckets {
 		if b.Restore != nil {
 			out = append(out, b)
@@ -236,8 +236,8 @@ func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
 	return causal.HLC(b.GetAlteredHlc()) > at
 }
 
-// adoptSettings copies the bucket settings that can change after creation.
-func adoptSettings(to, from *pb.Bucket) {
+// copyAlterableSettings copies the bucket settings that can change after creation.
+func copyAlterableSettings(to, from *pb.Bucket) {
 	to.R, to.W, to.Durability = levelOrQuorum(from.GetR()), levelOrQuorum(from.GetW()), from.GetDurability()
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxTrackedDrops is the number of earlier buckets with the same name (generations) whose IDs a
+// maxTrackedGenerations is the number of earlier buckets with the same name (generations) whose IDs a
 // Snapshot lists as dropped.
-const maxTrackedDrops = 256
+const maxTrackedGenerations = 256
 
 // NodeAttributes holds a node's immutable ID and the mutable attributes that it advertises.
 type NodeAttributes struct {
@@ -84,8 +84,8 @@ type Snapshot struct {
 	dropTimes            []causal.HLC // drop times of the buckets that have not been purged
 	voters               []ring.NodeID
 	requiredFeatureLevel uint32
-	// minMemberLevel is the lowest feature level of any member.
-	minMemberLevel uint32
+	// minMemberFeatureLevel is the lowest feature level of any member.
+	minMemberFeatureLevel uint32
 }
 
 // newSnapshot builds the snapshot of d. It reuses unchanged buckets from prev, which may be nil.
@@ -102,9 +102,9 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		Nodes:                make(map[ring.NodeID]NodeAttributes, len(d.wire.GetNodes())),
 		byName:               make(map[string]*Bucket, len(d.wire.GetBuckets())),
 		byID:                 make(map[uint64]*Bucket, len(d.wire.GetBuckets())),
-		Staged:               d.staged(),
-		Departed:             d.departed(false),
-		AbortedJoins:         d.departed(true),
+		Staged:               d.stagedChanges(),
+		Departed:             d.departuresByNode(false),
+		AbortedJoins:         d.departuresByNode(true),
 		voters:               d.voters(d.epoch),
 		requiredFeatureLevel: d.wire.GetNeeds(),
 		Archiving:            archivingFromProto(d.wire.GetArchiving()),
@@ -115,9 +115,9 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		a := NodeAttributesFromProto(n)
 		s.Nodes[a.ID] = a
 	}
-	s.minMemberLevel = FeatureLevel
+	s.minMemberFeatureLevel = FeatureLevel
 	for _, m := range s.Members() {
-		s.minMemberLevel = min(s.minMemberLevel, s.Nodes[m.ID].FeatureLevel)
+		s.minMemberFeatureLevel = min(s.minMemberFeatureLevel, s.Nodes[m.ID].FeatureLevel)
 	}
 	for _, named := range d.buckets {
 		e := named.entry
@@ -176,8 +176,8 @@ func (s *Snapshot) Buckets() []*Bucket { return s.sortedBuckets }
 // slice.
 func (s *Snapshot) DroppedBuckets() []uint64 { return s.droppedBucketIDs }
 
-// Dropped reports whether id belongs to a dropped bucket. Replicas reject writes to such buckets.
-func (s *Snapshot) Dropped(id uint64) bool {
+// IsBucketDropped reports whether id belongs to a dropped bucket. Replicas reject writes to such buckets.
+func (s *Snapshot) IsBucketDropped(id uint64) bool {
 	_, found := slices.BinarySearch(s.droppedBucketIDs, id)
 	return found
 }
@@ -215,9 +215,9 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// ToBeReplaced reports whether a staged change allows a given node (by) to replace member. The
+// IsStagedReplacement reports whether a staged change allows a given node (by) to replace member. The
 // change either names that node or accepts any node that starts with the member's name.
-func (s *Snapshot) ToBeReplaced(member, by ring.NodeID) bool {
+func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&
 			(len(c.GetWithId()) == 0 || toNodeID(c.GetWithId()) == by)

@@ -77,7 +77,7 @@ func (m *Manager) Stage(ctx context.Context, withdraw []string, changes []*pb.Ri
 				return nil, err
 			}
 		}
-		return cur.with(func(w *pb.ClusterDocument) { w.Staged = staged })
+		return cur.withChange(func(w *pb.ClusterDocument) { w.Staged = staged })
 	})
 	if err != nil {
 		return fmt.Errorf("failed to stage the topology change: %w", err)
@@ -99,8 +99,8 @@ func dropObsoleteStaged(staged map[string]*pb.StagedChange, base uint64) map[str
 	return filterOut(staged, func(_ string, c *pb.StagedChange) bool { return c.GetBaseVersion() < base })
 }
 
-// staged returns the staged changes that have not been withdrawn, sorted by key.
-func (d *Document) staged() (out []*pb.RingChange) {
+// stagedChanges returns the staged changes that have not been withdrawn, sorted by key.
+func (d *Document) stagedChanges() (out []*pb.RingChange) {
 	for _, key := range slices.Sorted(maps.Keys(d.wire.GetStaged())) {
 		if c := d.wire.GetStaged()[key]; !c.GetWithdrawn() {
 			out = append(out, c.GetChange())
@@ -113,7 +113,7 @@ func (d *Document) staged() (out []*pb.RingChange) {
 // node adopts the metadata early, so that it is ready and knows the members before requests depend
 // on it.
 func (d *Document) hasStagedJoin(id ring.NodeID, name string) bool {
-	return slices.ContainsFunc(d.staged(), func(c *pb.RingChange) bool {
+	return slices.ContainsFunc(d.stagedChanges(), func(c *pb.RingChange) bool {
 		switch c.GetKind() {
 		case pb.RingChange_KIND_ADD:
 			return toNodeID(c.GetNodeId()) == id

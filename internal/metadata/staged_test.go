@@ -153,7 +153,7 @@ func TestInvalidStagedChanges(t *testing.T) {
 			w.Staged = map[string]*pb.StagedChange{partitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
 		},
 	} {
-		if _, err := base.with(change); !errors.Is(err, ErrMalformed) {
+		if _, err := base.withChange(change); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

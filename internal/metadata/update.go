@@ -86,7 +86,7 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	if err != nil {
 		return false, err
 	}
-	if next, err = m.refreshSelf(next); err != nil {
+	if next, err = m.withOwnAttributes(next); err != nil {
 		return false, err
 	}
 	if next == cur {
@@ -99,10 +99,10 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 		}
 		defer finish()
 	}
-	if err := m.recordOrphans(cur, next); err != nil {
+	if err := m.recordOrphanBuckets(cur, next); err != nil {
 		return false, err
 	}
-	if err := m.opts.Store.SetMeta(metaDocument, next.Bytes()); err != nil {
+	if err := m.opts.Store.SetMeta(documentRecord, next.Bytes()); err != nil {
 		return false, fmt.Errorf("failed to save cluster metadata: %w", err)
 	}
 	// Bind the data directory to the cluster only after the metadata is saved, so that load can
@@ -117,11 +117,11 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	return true, nil
 }
 
-// refreshSelf returns d with this node's current attributes. Only a node writes its own entry. If d
-// has different attributes for this node, refreshSelf replaces them and increments their generation
+// withOwnAttributes returns d with this node's current attributes. Only a node writes its own entry. If d
+// has different attributes for this node, withOwnAttributes replaces them and increments their generation
 // so that the new ones win merges. This happens, for example, when a peer sends back attributes
 // that this node lost in a disk rollback.
-func (m *Manager) refreshSelf(d *Document) (*Document, error) {
+func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 	if m.self.Name == "" {
 		return d, nil // SetSelf has not been called yet
 	}
@@ -133,16 +133,16 @@ func (m *Manager) refreshSelf(d *Document) (*Document, error) {
 		return d, nil
 	}
 	want.Generation++
-	return d.with(func(w *pb.ClusterDocument) {
+	return d.withChange(func(w *pb.ClusterDocument) {
 		w.Nodes = cloneMap(w.Nodes)
 		w.Nodes[key] = want.Proto()
 	})
 }
 
-// with returns a modified and validated copy of d. change receives a shallow copy of the message,
+// withChange returns a modified and validated copy of d. change receives a shallow copy of the message,
 // so it must replace maps rather than write to them. It must not change the epoch; use withEpoch
 // for that.
-func (d *Document) with(change func(*pb.ClusterDocument)) (*Document, error) {
+func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, error) {
 	w := shallowCopy(d.wire)
 	change(w)
 	if err := checkDocument(w, d.wire.GetBuckets()); err != nil {
@@ -154,7 +154,7 @@ func (d *Document) with(change func(*pb.ClusterDocument)) (*Document, error) {
 
 // withEntry returns a copy of d with e merged in.
 func (d *Document) withEntry(e *pb.BucketEntry) (*Document, error) {
-	return d.with(func(w *pb.ClusterDocument) {
+	return d.withChange(func(w *pb.ClusterDocument) {
 		name := e.GetBucket().GetName()
 		w.Buckets = mergeMaps(w.GetBuckets(), map[string]*pb.BucketEntry{name: e}, compareEntries)
 	})
@@ -183,8 +183,8 @@ func (m *Manager) notify() {
 	}
 }
 
-// setMessage persists msg under name. A nil msg clears the record.
-func (m *Manager) setMessage(name string, msg proto.Message) error {
+// saveMessage persists msg under name. A nil msg clears the record.
+func (m *Manager) saveMessage(name string, msg proto.Message) error {
 	var raw []byte
 	if msg != nil && msg.ProtoReflect().IsValid() {
 		var err error

@@ -16,7 +16,7 @@ import (
 // the package documentation.
 type Acceptor struct {
 	self             ring.NodeID
-	open             Instance
+	openInstance     Instance
 	lastDecidedValue []byte // value chosen in the previous instance
 	record           Record // state of the open instance; zero until the first promise
 }
@@ -34,7 +34,7 @@ func NewAcceptor(self ring.NodeID, open Instance, last []byte, r Record) (*Accep
 	if r.Instance < open.number {
 		r = Record{}
 	}
-	return &Acceptor{self: self, open: open, lastDecidedValue: last, record: r}, nil
+	return &Acceptor{self: self, openInstance: open, lastDecidedValue: last, record: r}, nil
 }
 
 // Prepare handles a phase 1 request for a promise to reject ballots below b. If the returned record
@@ -51,7 +51,7 @@ func (a *Acceptor) Prepare(instance uint64, b Ballot) (Reply, *Record, error) {
 		return a.rejection(), nil, nil
 	}
 	a.record.Instance, a.record.Promised = instance, b
-	reply := Reply{Kind: Promised, Instance: instance, Ballot: b, Accepted: a.record.Accepted, Value: a.record.Value}
+	reply := Reply{Kind: Promised, Instance: instance, Ballot: b, AcceptedBallot: a.record.Accepted, Value: a.record.Value}
 	return reply, a.recordToPersist(), nil
 }
 
@@ -75,20 +75,20 @@ func (a *Acceptor) Accept(instance uint64, b Ballot, value []byte) (Reply, *Reco
 	return Reply{Kind: Accepted, Instance: instance, Ballot: b}, a.recordToPersist(), nil
 }
 
-// Decided records that value was chosen in the instance before next, discards the current record
+// RecordDecision records that value was chosen in the instance before next, discards the current record
 // and opens next. The caller must already have persisted the decision. Decisions that are already
 // known are ignored.
-func (a *Acceptor) Decided(next Instance, value []byte) {
-	if next.number > a.open.number {
-		a.open, a.lastDecidedValue, a.record = next, value, Record{}
+func (a *Acceptor) RecordDecision(next Instance, value []byte) {
+	if next.number > a.openInstance.number {
+		a.openInstance, a.lastDecidedValue, a.record = next, value, Record{}
 	}
 }
 
-// Open returns the instance in which the acceptor currently votes.
-func (a *Acceptor) Open() Instance { return a.open }
+// OpenInstance returns the instance in which the acceptor currently votes.
+func (a *Acceptor) OpenInstance() Instance { return a.openInstance }
 
-// Accepted returns the value accepted in the open instance, or nil. The caller must not modify it.
-func (a *Acceptor) Accepted() []byte {
+// AcceptedValue returns the value accepted in the open instance, or nil. The caller must not modify it.
+func (a *Acceptor) AcceptedValue() []byte {
 	if a.record.Accepted.IsZero() {
 		return nil
 	}
@@ -101,28 +101,28 @@ func (a *Acceptor) checkRequest(instance uint64, b Ballot) (reply Reply, done bo
 	invalid := func(format string, args ...any) (Reply, bool, error) {
 		return Reply{}, true, invalidRequest(instance, b, format, args...)
 	}
-	open := a.open.number
+	open := a.openInstance.number
 	switch {
 	case instance == 0:
 		return invalid("instance numbers start at 1")
 	case instance == open-1:
-		return Reply{Kind: Decided, Instance: instance, Value: a.lastDecidedValue, Open: open}, true, nil
+		return Reply{Kind: Decided, Instance: instance, Value: a.lastDecidedValue, OpenInstance: open}, true, nil
 	case instance < open:
-		return Reply{Kind: Obsolete, Instance: instance, Open: open}, true, nil
+		return Reply{Kind: Obsolete, Instance: instance, OpenInstance: open}, true, nil
 	case instance > open:
-		return Reply{Kind: Behind, Instance: instance, Open: open}, true, nil
+		return Reply{Kind: Behind, Instance: instance, OpenInstance: open}, true, nil
 	case b.Counter == 0 || b.Counter > maxCounter:
 		return invalid("the ballot counter must be between 1 and %d", uint64(maxCounter))
-	case !a.open.Has(b.Node):
+	case !a.openInstance.HasAcceptor(b.Node):
 		return invalid("the proposer is not an acceptor of this instance")
-	case !a.open.Has(a.self):
+	case !a.openInstance.HasAcceptor(a.self):
 		return invalid("node %v is not an acceptor of this instance", a.self)
 	}
 	return Reply{}, false, nil
 }
 
 func (a *Acceptor) rejection() Reply {
-	return Reply{Kind: Rejected, Instance: a.open.number, Ballot: a.record.Promised}
+	return Reply{Kind: Rejected, Instance: a.openInstance.number, Ballot: a.record.Promised}
 }
 
 // recordToPersist returns a copy of the current record. Duplicate requests also return it, because

@@ -20,11 +20,11 @@ func testAcceptor(t *testing.T, number uint64, last string, r Record) *Acceptor 
 func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 	b := Ballot{1, testNode(1)}
 	for instance, want := range map[uint64]Reply{
-		2: {Kind: Obsolete, Instance: 2, Open: 4},
-		3: {Kind: Decided, Instance: 3, Open: 4, Value: []byte("three")},
+		2: {Kind: Obsolete, Instance: 2, OpenInstance: 4},
+		3: {Kind: Decided, Instance: 3, OpenInstance: 4, Value: []byte("three")},
 		4: {Kind: Promised, Instance: 4, Ballot: b},
-		5: {Kind: Behind, Instance: 5, Open: 4},
-		9: {Kind: Behind, Instance: 9, Open: 4},
+		5: {Kind: Behind, Instance: 5, OpenInstance: 4},
+		9: {Kind: Behind, Instance: 9, OpenInstance: 4},
 	} {
 		for _, do := range []Action{Prepare, Accept} {
 			reply, record, err := allRules().ask(testAcceptor(t, 4, "three", Record{}), request{do: do, instance: instance, ballot: b, value: "v"})
@@ -40,7 +40,7 @@ func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 }
 
 func equalReplies(a, b Reply) bool {
-	return a.Kind == b.Kind && a.Instance == b.Instance && a.Ballot == b.Ballot && a.Accepted == b.Accepted && a.Open == b.Open && bytes.Equal(a.Value, b.Value)
+	return a.Kind == b.Kind && a.Instance == b.Instance && a.Ballot == b.Ballot && a.AcceptedBallot == b.AcceptedBallot && a.OpenInstance == b.OpenInstance && bytes.Equal(a.Value, b.Value)
 }
 
 // TestAcceptorRejectsInvalidRequests: what no proposer sends is an error, and changes nothing.
@@ -110,18 +110,18 @@ func TestAcceptorRepeats(t *testing.T) {
 func TestRecordIsDiscardedAfterDecision(t *testing.T) {
 	old := Record{Instance: 4, Promised: Ballot{9, testNode(1)}, Accepted: Ballot{9, testNode(1)}, Value: []byte("v")}
 	a := testAcceptor(t, 4, "three", old)
-	a.Decided(testInstance(t, 4, 3), []byte("stale"))
+	a.RecordDecision(testInstance(t, 4, 3), []byte("stale"))
 	if reply, _, _ := a.Prepare(3, Ballot{1, testNode(1)}); string(reply.Value) != "three" {
 		t.Errorf("a decision told again: %+v", reply)
 	}
-	a.Decided(testInstance(t, 6, 3), []byte("five"))
+	a.RecordDecision(testInstance(t, 6, 3), []byte("five"))
 	for name, a := range map[string]*Acceptor{"told": a, "restarted": testAcceptor(t, 6, "five", old)} {
 		reply, record, err := a.Prepare(6, Ballot{1, testNode(1)})
-		if err != nil || reply.Kind != Promised || !reply.Accepted.IsZero() || record.Instance != 6 || !record.Accepted.IsZero() || record.Value != nil {
+		if err != nil || reply.Kind != Promised || !reply.AcceptedBallot.IsZero() || record.Instance != 6 || !record.Accepted.IsZero() || record.Value != nil {
 			t.Errorf("%s: %+v, %+v, %v", name, reply, record, err)
 		}
-		if a.Open().Number() != 6 {
-			t.Errorf("%s: open is %d", name, a.Open().Number())
+		if a.OpenInstance().Number() != 6 {
+			t.Errorf("%s: open is %d", name, a.OpenInstance().Number())
 		}
 	}
 	if _, err := NewAcceptor(testNode(0), testInstance(t, 3, 3), nil, old); !errors.Is(err, ErrSetup) {

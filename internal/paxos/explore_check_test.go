@@ -13,9 +13,9 @@ func (e *explorer) prune(w world) world {
 	sent.each(func(number int) {
 		m := e.messages.list[number]
 		a := e.askers.list[w.proposers[m.who]]
-		waits := a.life == m.life && e.rules.sent(a.p, a.p.ballot) == m.ballot && (a.p.phase == phaseReserving || a.p.phase == phasePreparing)
+		waits := a.life == m.life && e.rules.sent(a.p, a.p.ballot) == m.ballot && (a.p.phase == phaseLocalPrepare || a.p.phase == phasePreparing)
 		if m.reply != nil {
-			if e.idle(w, number) && !(waits && a.p.phase == phaseReserving) {
+			if e.idle(w, number) && !(waits && a.p.phase == phaseLocalPrepare) {
 				w.sent.drop(number)
 			}
 			return
@@ -28,9 +28,9 @@ func (e *explorer) prune(w world) world {
 			if done > 0 || r.Accepted == m.ballot {
 				w.sent.drop(number)
 			}
-		case done > 0 && !(waits && a.p.phase == phaseReserving):
+		case done > 0 && !(waits && a.p.phase == phaseLocalPrepare):
 			w.sent.drop(number)
-		case done == 0 && !(waits && a.p.phase == phaseReserving):
+		case done == 0 && !(waits && a.p.phase == phaseLocalPrepare):
 			if reply := e.ask(m.to, int(w.records[m.to]), number).reply; e.messages.list[reply].reply.Kind == Rejected || sent.has(reply) || e.idle(w, reply) {
 				w.sent.drop(number)
 			}

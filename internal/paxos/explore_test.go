@@ -119,7 +119,7 @@ func (e *explorer) tell(s edge) string {
 		m := e.messages.list[s.what]
 		if about = fmt.Sprintf(" %v at %v %q", m.do, m.ballot.Counter, m.value); m.reply != nil {
 			about += fmt.Sprintf(" from %d: %v %d by %v, accepted %d by %v, %q", m.from, m.reply.Kind, m.reply.Ballot.Counter, m.reply.Ballot.Node[0],
-				m.reply.Accepted.Counter, m.reply.Accepted.Node[0], m.reply.Value)
+				m.reply.AcceptedBallot.Counter, m.reply.AcceptedBallot.Node[0], m.reply.Value)
 		}
 	}
 	return fmt.Sprintf("%d %s%s", s.who, s.event, about)
@@ -236,7 +236,7 @@ func (e *explorer) deliverRequest(w world, number int) {
 	case Rejected:
 		// A rejection reveals used counters, which matters only if no other acceptor was asked. Any
 		// other attempt may end at any time anyway.
-		if e.askers.list[w.proposers[m.who]].p.phase == phaseReserving && m.to == m.who {
+		if e.askers.list[w.proposers[m.who]].p.phase == phaseLocalPrepare && m.to == m.who {
 			e.deliverReply(w, a.reply)
 		}
 		return

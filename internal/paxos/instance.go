@@ -41,8 +41,8 @@ func (in Instance) Acceptors() []ring.NodeID { return in.acceptors }
 // Majority returns the number of acceptors that form a quorum.
 func (in Instance) Majority() int { return len(in.acceptors)/2 + 1 }
 
-// Has reports whether the node is an acceptor.
-func (in Instance) Has(id ring.NodeID) bool { return in.index(id) >= 0 }
+// HasAcceptor reports whether the node is an acceptor.
+func (in Instance) HasAcceptor(id ring.NodeID) bool { return in.index(id) >= 0 }
 
 // index returns the position of id among the acceptors, or -1 if it is not an acceptor.
 func (in Instance) index(id ring.NodeID) int {

@@ -51,8 +51,8 @@ type Step struct {
 type phase uint8
 
 const (
-	phaseIdle      phase = iota // between attempts
-	phaseReserving              // awaiting the local acceptor's promise before contacting others
+	phaseIdle         phase = iota // between attempts
+	phaseLocalPrepare              // awaiting the local acceptor's promise before contacting others
 	phasePreparing
 	phaseAccepting
 	phaseDone
@@ -77,7 +77,7 @@ type Proposer struct {
 // NewProposer returns a proposer of value on node self, which must be an acceptor of the instance.
 // The proposer retains value.
 func NewProposer(self ring.NodeID, in Instance, value []byte) (*Proposer, error) {
-	if !in.Has(self) {
+	if !in.HasAcceptor(self) {
 		return nil, invalidSetup(in.number,
 			"node %v is not an acceptor; only acceptors may propose, because they persist the ballots they have used",
 			self)
@@ -94,7 +94,7 @@ func (p *Proposer) Start() Step {
 	if p.phase == phaseDone {
 		return Step{}
 	}
-	p.phase = phaseReserving
+	p.phase = phaseLocalPrepare
 	p.ballot = Ballot{Counter: max(p.ballot.Counter, p.highestSeen.Counter) + 1, Node: p.self}
 	p.promiseVotes, p.acceptVotes = newTally(p.instance), newTally(p.instance)
 	p.highestAccepted, p.value = Ballot{}, p.ownValue
@@ -143,13 +143,13 @@ func (p *Proposer) Handle(from ring.NodeID, r Reply) Step {
 }
 
 func (p *Proposer) onPromise(index int, r Reply) Step {
-	isLocalPromise := p.phase == phaseReserving && p.instance.acceptors[index] == p.self
+	isLocalPromise := p.phase == phaseLocalPrepare && p.instance.acceptors[index] == p.self
 	if !isLocalPromise && p.phase != phasePreparing {
 		return Step{}
 	}
 	p.promiseVotes.add(index)
-	if r.Accepted.Compare(p.highestAccepted) > 0 {
-		p.highestAccepted, p.value = r.Accepted, r.Value
+	if r.AcceptedBallot.Compare(p.highestAccepted) > 0 {
+		p.highestAccepted, p.value = r.AcceptedBallot, r.Value
 	}
 	if p.promiseVotes.count >= p.instance.Majority() {
 		p.phase = phaseAccepting
@@ -170,7 +170,7 @@ func (p *Proposer) onRejection(from ring.NodeID, promised Ballot) Step {
 		p.highestSeen = promised
 	}
 	switch {
-	case p.phase == phaseReserving && from == p.self && promised.Compare(p.ballot) >= 0:
+	case p.phase == phaseLocalPrepare && from == p.self && promised.Compare(p.ballot) >= 0:
 		return p.Start()
 	case promised.Compare(p.ballot) > 0 && p.phase != phaseIdle:
 		p.phase = phaseIdle

@@ -30,7 +30,7 @@ func want(t *testing.T, s Step, form string) {
 const waits = `wait to "" at 0: "", own false`
 
 func promised(counter uint64, accepted Ballot, value string) Reply {
-	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, Accepted: accepted, Value: []byte(value)}
+	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, AcceptedBallot: accepted, Value: []byte(value)}
 }
 
 func accepted(counter uint64) Reply {
@@ -112,10 +112,10 @@ func TestProposerReservesItsBallot(t *testing.T) {
 func TestProposerLearns(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	want(t, p.Handle(testNode(2), Reply{Kind: Behind, Instance: 3, Open: 2}), `teach to "2" at 0: "", own false`)
+	want(t, p.Handle(testNode(2), Reply{Kind: Behind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
 	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waits)
 	past := *p
-	want(t, past.Handle(testNode(1), Reply{Kind: Obsolete, Instance: 3, Open: 9}), `outdated to "" at 0: "", own false`)
+	want(t, past.Handle(testNode(1), Reply{Kind: Obsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
 	want(t, past.Start(), waits)
 	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}), `chosen to "" at 0: "theirs", own false`)
 }

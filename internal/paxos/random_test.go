@@ -262,7 +262,7 @@ func (w *run) learn(i int, instance uint64, value string) {
 	n := &w.nodes[i]
 	if instance > n.known {
 		n.known, n.last = instance, value
-		n.a.Decided(testInstance(w.t, instance+1, runNodes), []byte(value))
+		n.a.RecordDecision(testInstance(w.t, instance+1, runNodes), []byte(value))
 	}
 	if n.p != nil && n.p.instance.number <= n.known {
 		n.p = nil
@@ -275,7 +275,7 @@ func (w *run) propose(i int) {
 	if n.p == nil {
 		var err error
 		w.values++
-		if n.p, err = NewProposer(testNode(i), n.a.Open(), fmt.Appendf(nil, "v%d", w.values)); err != nil {
+		if n.p, err = NewProposer(testNode(i), n.a.OpenInstance(), fmt.Appendf(nil, "v%d", w.values)); err != nil {
 			w.t.Fatal(err)
 		}
 	}

@@ -112,8 +112,8 @@ func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 		heard = p.acceptVotes
 	case reply.Kind != Promised:
 	case !r.AdoptAccepted:
-		reply.Accepted, reply.Value = Ballot{}, nil
-	case !r.AdoptHighest && !reply.Accepted.IsZero():
+		reply.AcceptedBallot, reply.Value = Ballot{}, nil
+	case !r.AdoptHighest && !reply.AcceptedBallot.IsZero():
 		p.highestAccepted = Ballot{}
 	}
 	if !r.CountOnce && heard.voted != nil && heard.voted[p.instance.index(from)] {
@@ -125,7 +125,7 @@ func (r rules) tell(p *Proposer, from ring.NodeID, reply Reply) Step {
 	}
 	// An attempt that goes on at once, after its own acceptor has refused a counter.
 	if before := p.ballot; !r.FullMajority || !r.SelfFirst {
-		if s := p.Handle(from, reply); p.phase != phaseReserving || p.ballot == before {
+		if s := p.Handle(from, reply); p.phase != phaseLocalPrepare || p.ballot == before {
 			return s
 		}
 		p.phase = phaseIdle

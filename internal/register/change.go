@@ -16,8 +16,8 @@ const (
 	Apply
 	// AlreadyApplied and AlreadyRefused mean that an earlier attempt of this request was applied or
 	// refused, according to the request IDs recorded in the current value.
-	Applied
-	Refused
+	AlreadyApplied
+	AlreadyRefused
 )
 
 // Evaluator evaluates a change against base, the register's current value, and returns the decision
@@ -179,15 +179,15 @@ func (c *Change[V]) applyDecision(decision Decision, value, base V, empty, agree
 // newest returns the answer with the highest accepted ballot among the owners for which counted
 // returns true, and whether a quorum has voted for exactly that ballot. A value whose tombstone was
 // purged counts as no value (see dropObsolete).
-func newest[V any](answers map[int]Answer[V], counts func(int) bool, quorum Quorum) (best Answer[V], agreed bool) {
+func newest[V any](answers map[int]Answer[V], counted func(int) bool, quorum Quorum) (best Answer[V], agreed bool) {
 	for replica, a := range answers {
-		if a = dropObsolete(a, answers); counts(replica) && a.Accepted.Compare(best.Accepted) > 0 {
+		if a = dropObsolete(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {
 			best = a
 		}
 	}
 	return best, quorum(func(replica int) bool {
 		a, answered := answers[replica]
 		a = dropObsolete(a, answers)
-		return answered && counts(replica) && !a.Unvoted && a.Accepted == best.Accepted
+		return answered && counted(replica) && !a.Unvoted && a.Accepted == best.Accepted
 	})
 }

@@ -84,9 +84,9 @@ func (w *world) judge(c *call) Evaluator[*link] {
 			c.cond == ifWrite && base.there() && base.write == c.expected
 		switch known := base.find(c.id); {
 		case known != nil && known.refused:
-			return Refused, nil
+			return AlreadyRefused, nil
 		case known != nil:
-			return Applied, nil
+			return AlreadyApplied, nil
 		case holds:
 			next.write = w.draw()
 			return Apply, &next
@@ -134,7 +134,7 @@ func (w *world) tell(a *attempt, s Step[*link]) {
 		return
 	}
 	w.seen(at)
-	refused := s.Decision == Refuse || s.Decision == RecordRefusal || s.Decision == Refused
+	refused := s.Decision == Refuse || s.Decision == RecordRefusal || s.Decision == AlreadyRefused
 	switch {
 	case c.cond == reads:
 	case refused && w.counted[c.id]:

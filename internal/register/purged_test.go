@@ -41,7 +41,7 @@ func TestObsoleteValues(t *testing.T) {
 				step := read.OnAnswer(order[1], c.answers[order[1]])
 				got := step.Value
 				if !step.Done {
-					got = read.Help().Send.Value
+					got = read.WriteBack().Send.Value
 				}
 				if got != c.want || step.Done != c.agreed {
 					t.Errorf("read: %q, agreed %t; want %q, %t", got, step.Done, c.want, c.agreed)
@@ -70,7 +70,7 @@ func TestReadKeepsWatermarks(t *testing.T) {
 	read.Begin(both)
 	read.OnAnswer(0, holding("live", 10, 50, 5))
 	read.OnAnswer(1, holding("", 0, 60, 50))
-	read.Help()
+	read.WriteBack()
 	if step := read.OnAnswer(0, holding("live", 10, 0, 0)); step.Done {
 		t.Errorf("the read returns %q", step.Value)
 	}

@@ -230,7 +230,7 @@ func (w *world) impatience(a *attempt) {
 	switch {
 	case a.ended:
 	case a.read != nil && w.IntN(2) > 0:
-		w.do(a, a.read.Help())
+		w.do(a, a.read.WriteBack())
 	case w.IntN(4) > 0:
 		w.start(a)
 	default:

@@ -17,7 +17,7 @@ const maxTitleLines = 50
 
 // findHeader consumes the blank rows and the "sep=" line that may precede the header, and returns
 // the delimiter of the header. It returns io.EOF if the file has no header.
-func findHeader(w *window, o Options) (delimiter string, err error) {
+func findHeader(w *lookaheadBuffer, o Options) (delimiter string, err error) {
 	candidates, declared := delimiters, o.Format != Auto
 	if o.Format == TSV {
 		candidates = []string{"\t"}
@@ -41,13 +41,13 @@ func findHeader(w *window, o Options) (delimiter string, err error) {
 		return "", errors.New("the file is not text: its first line contains a NUL byte; if the file is an archive, " +
 			"extract it first")
 	}
-	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o.Keys)
+	delimiter, columns, hasKeys := bestDelimiter(w, 0, candidates, o.KeyFields)
 	if hasKeys {
 		return delimiter, nil
 	}
-	if line := findLaterHeaderLine(w, candidates, o.Keys); line > 0 {
+	if line := findLaterHeaderLine(w, candidates, o.KeyFields); line > 0 {
 		return "", fmt.Errorf("line %d (%.40q) looks like a title, and the header with column %q is on line %d: "+
-			"use --skip-rows %d", w.consumedLines+1, first, o.Keys[0], line, line-1)
+			"use --skip-rows %d", w.consumedLines+1, first, o.KeyFields[0], line, line-1)
 	}
 	if columns < 2 && !declared {
 		return "", fmt.Errorf("cannot detect the format: %.40q is neither JSON nor a header with several columns; "+
@@ -58,10 +58,10 @@ func findHeader(w *window, o Options) (delimiter string, err error) {
 
 // bestDelimiter returns the candidate delimiter that splits the line at off into columns that
 // include all key column names or, failing that, into the most columns.
-func bestDelimiter(w *window, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
+func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
 	best = candidates[0]
 	for _, delimiter := range candidates {
-		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, padded: true}, detectionBytes)
+		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, trimLeadingSpaces: true}, detectionBytes)
 		if err == nil && r.malformed {
 			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, detectionBytes)
 		}
@@ -85,7 +85,7 @@ func bestDelimiter(w *window, off int, candidates, keys []string) (best string, 
 
 // findLaterHeaderLine looks for the header below the first line, in case that line is a title. It
 // returns the number of the first line that has all keys as column names, or 0 if there is none.
-func findLaterHeaderLine(w *window, candidates, keys []string) int {
+func findLaterHeaderLine(w *lookaheadBuffer, candidates, keys []string) int {
 	if len(keys) == 0 {
 		return 0
 	}
@@ -101,9 +101,9 @@ func findLaterHeaderLine(w *window, candidates, keys []string) int {
 	return 0
 }
 
-// isPadded reports whether a space follows every delimiter of a header. If so, the spaces are part
+// hasSpaceAfterDelimiters reports whether a space follows every delimiter of a header. If so, the spaces are part
 // of the delimiter in all rows.
-func isPadded(header []byte, delimiter string) bool {
+func hasSpaceAfterDelimiters(header []byte, delimiter string) bool {
 	n := bytes.Count(header, []byte(delimiter))
 	return n > 0 && n == bytes.Count(header, []byte(delimiter+" "))
 }
@@ -113,8 +113,8 @@ type column struct {
 	// title is the column's text in the header line. If both the title and a row's field are empty,
 	// the row's JSON object omits the column.
 	title string
-	// name is the field name as a JSON string.
-	name []byte
+	// jsonName is the field name as a JSON string.
+	jsonName []byte
 }
 
 func newColumns(titles []string) ([]column, error) {
@@ -134,7 +134,7 @@ func newColumns(titles []string) ([]column, error) {
 		if err != nil {
 			return nil, fmt.Errorf("invalid header: %w", err)
 		}
-		columns[i] = column{title: title, name: quoted}
+		columns[i] = column{title: title, jsonName: quoted}
 	}
 	return columns, nil
 }
@@ -142,18 +142,18 @@ func newColumns(titles []string) ([]column, error) {
 // readHeader consumes the header. In a TSV file, quotation marks may either enclose fields or be
 // ordinary text. If the user did not specify which and the header contains any, the header decides
 // for the whole file.
-func (t *table) readHeader() error {
-	text, _, err := t.window.peekLine(0)
+func (t *tableReader) readHeader() error {
+	text, _, err := t.input.peekLine(0)
 	if err != nil {
 		return err
 	}
-	t.dialect.padded = isPadded(text, t.dialect.delimiter)
-	r, err := t.window.peekRecord(0, t.dialect, maxRowBytes)
+	t.dialect.trimLeadingSpaces = hasSpaceAfterDelimiters(text, t.dialect.delimiter)
+	r, err := t.input.peekRecord(0, t.dialect, maxRowBytes)
 	if err == nil && t.detectQuoting && bytes.IndexByte(text, '"') >= 0 {
 		t.quotingUndecided = false
-		if r.malformed || r.hasBareQuote || countCompleteLines(t.window, 0, r.end, len(r.fields)) > 1 {
+		if r.malformed || r.hasBareQuote || countCompleteLines(t.input, 0, r.end, len(r.fields)) > 1 {
 			t.dialect.quoted = false
-			r, err = t.window.peekRecord(0, t.dialect, maxRowBytes)
+			r, err = t.input.peekRecord(0, t.dialect, maxRowBytes)
 		}
 	}
 	if err != nil {
@@ -162,7 +162,7 @@ func (t *table) readHeader() error {
 	if r.malformed {
 		return fmt.Errorf("failed to read the header: %w", errMalformedQuotes)
 	}
-	t.window.consume(r.end, r.lines)
+	t.input.consume(r.end, r.lines)
 	t.columns, err = newColumns(r.fields)
 	return err
 }

@@ -15,14 +15,14 @@ const maxRowBytes = 64 << 20
 
 var errNotUTF8 = errors.New("not UTF-8: save the file as UTF-8, or convert it with iconv")
 
-// errTooLong is returned for a row that exceeds maxRowBytes.
-var errTooLong = fmt.Errorf("row is longer than %d bytes", maxRowBytes)
+// errRowTooLong is returned for a row that exceeds maxRowBytes.
+var errRowTooLong = fmt.Errorf("row is longer than %d bytes", maxRowBytes)
 
 // lineReader reads a JSON Lines file and tracks its position.
 type lineReader struct {
 	r *bufio.Reader
-	// number is the number of the last line read, and offset is the byte offset of its end.
-	number       int
+	// lineNumber is the number of the last line read, and offset is the byte offset of its end.
+	lineNumber   int
 	offset       int64
 	maxLineBytes int
 	// skippedLines is the number of lines before the first row.
@@ -32,11 +32,11 @@ type lineReader struct {
 // newLineReader returns a lineReader for r, which is positioned after line number, at the given
 // byte offset.
 func newLineReader(r *bufio.Reader, number int, offset int64) *lineReader {
-	return &lineReader{r: r, number: number, offset: offset, maxLineBytes: maxRowBytes}
+	return &lineReader{r: r, lineNumber: number, offset: offset, maxLineBytes: maxRowBytes}
 }
 
 // next returns the next line without its newline, or io.EOF after the last line. The caller owns
-// the bytes. After errTooLong, reading resumes at the following line.
+// the bytes. After errRowTooLong, reading resumes at the following line.
 func (l *lineReader) next() ([]byte, error) {
 	var line []byte
 	size := 0
@@ -57,12 +57,12 @@ func (l *lineReader) next() ([]byte, error) {
 		}
 		break
 	}
-	l.number++
+	l.lineNumber++
 	if n := len(line); n > 0 && line[n-1] == '\n' {
 		line, size = line[:n-1], size-1
 	}
 	if size > l.maxLineBytes {
-		return nil, errTooLong
+		return nil, errRowTooLong
 	}
 	return line, nil
 }
@@ -70,13 +70,13 @@ func (l *lineReader) next() ([]byte, error) {
 // nextRow returns the next line as a Row. It accepts both LF and CR LF terminators.
 func (l *lineReader) nextRow() (Row, error) {
 	line, err := l.next()
-	if err != nil && !errors.Is(err, errTooLong) {
+	if err != nil && !errors.Is(err, errRowTooLong) {
 		return Row{}, err
 	}
 	if err == nil && !utf8.Valid(line) {
 		err = errNotUTF8
 	}
-	return Row{Number: l.number, Line: l.skippedLines + l.number, End: l.offset, Value: trimLine(line), Err: err}, nil
+	return Row{Number: l.lineNumber, Line: l.skippedLines + l.lineNumber, End: l.offset, Value: trimLine(line), Err: err}, nil
 }
 
 // trimLine removes a trailing carriage return. It returns nil for a blank line.

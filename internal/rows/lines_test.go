@@ -28,13 +28,13 @@ func FuzzLines(f *testing.F) {
 		for i, line := range want {
 			got, err := l.next()
 			if len(line) > limit {
-				if !errors.Is(err, errTooLong) {
+				if !errors.Is(err, errRowTooLong) {
 					t.Fatalf("line %d of %d bytes: %v", i+1, len(line), err)
 				}
 				continue
 			}
-			if err != nil || !bytes.Equal(got, line) || l.number != i+1 {
-				t.Fatalf("line %d: %q, %v, want %q", l.number, got, err, line)
+			if err != nil || !bytes.Equal(got, line) || l.lineNumber != i+1 {
+				t.Fatalf("line %d: %q, %v, want %q", l.lineNumber, got, err, line)
 			}
 		}
 		if _, err := l.next(); !errors.Is(err, io.EOF) || l.offset != int64(len(in)) {
@@ -47,8 +47,8 @@ func FuzzLines(f *testing.F) {
 func TestLongLines(t *testing.T) {
 	long := strings.Repeat("x", 3<<20)
 	l := newLineReader(bufio.NewReader(strings.NewReader(long+"\nshort")), 7, 100)
-	if got, err := l.next(); err != nil || string(got) != long || l.number != 8 || l.offset != int64(101+len(long)) {
-		t.Fatalf("%d bytes, %v, line %d, offset %d", len(got), err, l.number, l.offset)
+	if got, err := l.next(); err != nil || string(got) != long || l.lineNumber != 8 || l.offset != int64(101+len(long)) {
+		t.Fatalf("%d bytes, %v, line %d, offset %d", len(got), err, l.lineNumber, l.offset)
 	}
 	if got, err := l.next(); err != nil || string(got) != "short" {
 		t.Fatalf("%q, %v", got, err)

@@ -52,9 +52,9 @@ type quoteEvidence struct {
 	mergedRowsLine int
 }
 
-// gatherEvidence examines how quotation marks are used in the next detectionBytes bytes of a TSV
+// gatherQuoteEvidence examines how quotation marks are used in the next detectionBytes bytes of a TSV
 // file, without consuming them.
-func gatherEvidence(w *window, d dialect, columns int) (quoteEvidence, error) {
+func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvidence, error) {
 	var e quoteEvidence
 	d.quoted = true
 	for off, line := 0, w.consumedLines+1; off < detectionBytes; {
@@ -87,7 +87,7 @@ func gatherEvidence(w *window, d dialect, columns int) (quoteEvidence, error) {
 
 // countCompleteLines counts the buffered lines from off to end that have one tab-separated field
 // per column if quotes are ignored.
-func countCompleteLines(w *window, off, end, columns int) (n int) {
+func countCompleteLines(w *lookaheadBuffer, off, end, columns int) (n int) {
 	for off < end {
 		text, next, err := w.peekLine(off)
 		if err != nil {

@@ -7,24 +7,24 @@ import (
 	"slices"
 )
 
-// window is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are relative
+// lookaheadBuffer is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are relative
 // to the first unconsumed byte. It waits only for as much input as its callers peek at, so it also
 // works on a pipe that stays open.
-type window struct {
+type lookaheadBuffer struct {
 	r   io.Reader
 	buf []byte
 	err error // sticky error of r
-	// bareCR makes a carriage return end a line even if no line feed follows.
-	bareCR bool
+	// crEndsLine makes a carriage return end a line even if no line feed follows.
+	crEndsLine bool
 	// consumedLines is the number of lines before buf.
 	consumedLines int
 }
 
 // peekLine returns the line at off without its terminator, and the offset of the next line. It
 // returns io.EOF if off is the end of the file. The text is valid until the next call of consume.
-func (w *window) peekLine(off int) (text []byte, next int, err error) {
+func (w *lookaheadBuffer) peekLine(off int) (text []byte, next int, err error) {
 	terminators := "\n"
-	if w.bareCR {
+	if w.crEndsLine {
 		terminators = "\r\n"
 	}
 	for scanned := off; ; {
@@ -36,7 +36,7 @@ func (w *window) peekLine(off int) (text []byte, next int, err error) {
 			break
 		}
 		if scanned = len(w.buf); scanned-off > maxRowBytes {
-			return nil, 0, errTooLong
+			return nil, 0, errRowTooLong
 		}
 		if !w.fill() {
 			if !errors.Is(w.err, io.EOF) || scanned == off {
@@ -51,7 +51,7 @@ func (w *window) peekLine(off int) (text []byte, next int, err error) {
 }
 
 // fill reads more input into the buffer and reports whether it added any bytes.
-func (w *window) fill() bool {
+func (w *lookaheadBuffer) fill() bool {
 	if w.err != nil {
 		return false
 	}
@@ -65,7 +65,7 @@ func (w *window) fill() bool {
 }
 
 // consume discards the given number of lines, which end at offset end.
-func (w *window) consume(end, lines int) {
+func (w *lookaheadBuffer) consume(end, lines int) {
 	w.buf, w.consumedLines = w.buf[end:], w.consumedLines+lines
 }
 
@@ -74,8 +74,8 @@ type dialect struct {
 	delimiter string
 	// quoted enables the quoting of RFC 4180. Otherwise a quotation mark is ordinary text.
 	quoted bool
-	// padded makes the spaces before a field part of the delimiter.
-	padded bool
+	// trimLeadingSpaces makes the spaces before a field part of the delimiter.
+	trimLeadingSpaces bool
 }
 
 // record is one row of a table, split into fields.
@@ -93,19 +93,19 @@ type record struct {
 
 // peekRecord parses the record at off without consuming it. It stops looking for a closing quote
 // after limit bytes. Unlike encoding/csv, it preserves CR LF in a quoted field.
-func (w *window) peekRecord(off int, d dialect, limit int) (record, error) {
+func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, error) {
 	rest, end, err := w.peekLine(off)
 	if err != nil {
 		return record{}, err
 	}
 	r := record{end: end, lines: 1}
 	for delimiter, more := []byte(d.delimiter), true; more; {
-		if d.padded {
+		if d.trimLeadingSpaces {
 			rest = bytes.TrimLeft(rest, " ")
 		}
 		var field []byte
 		if d.quoted && bytes.HasPrefix(rest, []byte(`"`)) {
-			if field, rest, err = w.quotedField(&r, rest[1:], off, limit); err != nil || r.malformed {
+			if field, rest, err = w.readQuotedField(&r, rest[1:], off, limit); err != nil || r.malformed {
 				return r, err
 			}
 			if rest, more = bytes.CutPrefix(rest, delimiter); !more && len(rest) > 0 {
@@ -122,9 +122,9 @@ func (w *window) peekRecord(off int, d dialect, limit int) (record, error) {
 	return r, nil
 }
 
-// quotedField reads a field of r, the record at off. text is the rest of the current line after the
+// readQuotedField reads a field of r, the record at off. text is the rest of the current line after the
 // opening quote, and rest is the rest of the last line after the closing quote.
-func (w *window) quotedField(r *record, text []byte, off, limit int) (field, rest []byte, err error) {
+func (w *lookaheadBuffer) readQuotedField(r *record, text []byte, off, limit int) (field, rest []byte, err error) {
 	for lineStart := off; ; {
 		part, after, found := bytes.Cut(text, []byte(`"`))
 		field = append(field, part...)

@@ -82,11 +82,11 @@ type Options struct {
 	Format Format
 	// Quotes applies to CSV and TSV. Open rejects it for JSON.
 	Quotes Quotes
-	// Skip is the number of lines to ignore at the start of the file.
-	Skip int
-	// Keys are fields that every row should have. Open uses them to recognize the header line and
+	// SkipLines is the number of lines to ignore at the start of the file.
+	SkipLines int
+	// KeyFields are fields that every row should have. Open uses them to recognize the header line and
 	// its delimiter.
-	Keys []string
+	KeyFields []string
 }
 
 // Open detects the compression, encoding and format of a file, and reads its header.
@@ -96,7 +96,7 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 		return nil, err
 	}
 	bareCR := endsLinesWithCR(peekHead(text))
-	if err := skipLines(text, o.Skip, bareCR); err != nil {
+	if err := skipLines(text, o.SkipLines, bareCR); err != nil {
 		return nil, err
 	}
 	format := o.Format
@@ -105,7 +105,7 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	}
 	switch {
 	case format != Lines && format != JSON:
-		return openTable(&window{r: text, bareCR: bareCR, consumedLines: o.Skip}, o)
+		return openTable(&lookaheadBuffer{r: text, crEndsLine: bareCR, consumedLines: o.SkipLines}, o)
 	case o.Quotes != QuotesAuto && len(peekHead(text)) > 0:
 		return nil, errors.New("--quotes applies only to CSV and TSV, but the file is JSON")
 	case format == JSON:
@@ -114,8 +114,8 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 		text = bufio.NewReaderSize(transform.NewReader(text, crToLF{}), detectionBytes)
 	}
 	l := newLineReader(text, 0, 0)
-	l.skippedLines = o.Skip
-	return &Reader{Format: Lines, Seekable: !changed && !bareCR && o.Skip == 0, next: l.nextRow}, nil
+	l.skippedLines = o.SkipLines
+	return &Reader{Format: Lines, Seekable: !changed && !bareCR && o.SkipLines == 0, next: l.nextRow}, nil
 }
 
 // Resume continues reading a JSON Lines file at a position that a Seekable Reader reached. The file
@@ -170,9 +170,9 @@ func detectJSON(text *bufio.Reader) Format {
 	return Lines
 }
 
-// ExplainJSON adds an explanation to an encoding/json syntax error that a trailing comma caused. It
+// ExplainTrailingComma adds an explanation to an encoding/json syntax error that a trailing comma caused. It
 // returns other errors unchanged.
-func ExplainJSON(err error) error {
+func ExplainTrailingComma(err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		switch strings.TrimPrefix(syntax.Error(), "invalid character ") {
 		case "',' after top-level value", "']' looking for beginning of value",
@@ -221,7 +221,7 @@ func (v *jsonReader) nextRow() (Row, error) {
 		if errors.Is(err, io.EOF) {
 			return Row{}, io.EOF
 		}
-		return Row{}, fmt.Errorf("value %d: %w", v.rowNumber+1, ExplainJSON(err))
+		return Row{}, fmt.Errorf("value %d: %w", v.rowNumber+1, ExplainTrailingComma(err))
 	}
 	v.rowNumber++
 	if !utf8.Valid(raw) {
@@ -268,7 +268,7 @@ type rowLimiter struct {
 // Read implements io.Reader.
 func (m *rowLimiter) Read(p []byte) (int, error) {
 	if m.bytesRead > maxRowBytes {
-		return 0, errTooLong
+		return 0, errRowTooLong
 	}
 	n, err := m.r.Read(p)
 	m.bytesRead += n

@@ -17,7 +17,7 @@ import (
 // readAll reads every row of a file. An invalid row is represented by its error.
 func readAll(t testing.TB, file string, format Format, columns ...string) (rows []string, found Format, err error) {
 	t.Helper()
-	r, err := Open(iotest.OneByteReader(strings.NewReader(file)), Options{Format: format, Keys: columns})
+	r, err := Open(iotest.OneByteReader(strings.NewReader(file)), Options{Format: format, KeyFields: columns})
 	if err != nil {
 		return nil, Auto, err
 	}

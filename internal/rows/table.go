@@ -15,9 +15,9 @@ var errMalformedQuotes = errors.New("a quoted field must end with its closing qu
 	"and quotes inside it must be doubled; " +
 	"use --quotes none if quotation marks are part of the text")
 
-// table reads the rows of a CSV or TSV file.
-type table struct {
-	window    *window
+// tableReader reads the rows of a CSV or TSV file.
+type tableReader struct {
+	input     *lookaheadBuffer
 	dialect   dialect
 	columns   []column
 	rowNumber int
@@ -25,12 +25,12 @@ type table struct {
 	// until the first quotation mark, at which the quoting is fixed for the whole file.
 	// quotingGuessed is set if the evidence for that choice was ambiguous.
 	detectQuoting, quotingUndecided, quotingGuessed bool
-	// warned is set once checkMultiline has issued its warning, which it does once per file.
-	warned bool
+	// warnedMultiline is set once checkMultiline has issued its warning, which it does once per file.
+	warnedMultiline bool
 }
 
 // openTable reads the header of a CSV or TSV file.
-func openTable(w *window, o Options) (*Reader, error) {
+func openTable(w *lookaheadBuffer, o Options) (*Reader, error) {
 	reader := &Reader{Format: o.Format, next: func() (Row, error) { return Row{}, io.EOF }}
 	delimiter, err := findHeader(w, o)
 	if o.Format == Auto {
@@ -45,8 +45,8 @@ func openTable(w *window, o Options) (*Reader, error) {
 		return nil, err
 	}
 	detect := reader.Format == TSV && o.Quotes == QuotesAuto
-	t := &table{
-		window: w, dialect: dialect{delimiter: delimiter, quoted: o.Quotes != QuotesNone},
+	t := &tableReader{
+		input: w, dialect: dialect{delimiter: delimiter, quoted: o.Quotes != QuotesNone},
 		detectQuoting: detect, quotingUndecided: detect,
 	}
 	if err := t.readHeader(); err != nil {
@@ -56,23 +56,23 @@ func openTable(w *window, o Options) (*Reader, error) {
 	return reader, nil
 }
 
-func (t *table) nextRow() (Row, error) {
-	text, next, err := t.window.peekLine(0)
+func (t *tableReader) nextRow() (Row, error) {
+	text, next, err := t.input.peekLine(0)
 	for err == nil && len(text) == 0 {
-		t.window.consume(next, 1)
-		text, next, err = t.window.peekLine(0)
+		t.input.consume(next, 1)
+		text, next, err = t.input.peekLine(0)
 	}
 	if err != nil {
 		return Row{}, err
 	}
 	t.rowNumber++
-	row := Row{Number: t.rowNumber, Line: t.window.consumedLines + 1}
+	row := Row{Number: t.rowNumber, Line: t.input.consumedLines + 1}
 	if t.quotingUndecided && bytes.IndexByte(text, '"') >= 0 {
 		if row.Warning, err = t.decideQuotes(); err != nil {
 			return Row{}, err
 		}
 	}
-	r, err := t.window.peekRecord(0, t.dialect, maxRowBytes)
+	r, err := t.input.peekRecord(0, t.dialect, maxRowBytes)
 	if err != nil {
 		return Row{}, err
 	}
@@ -81,13 +81,13 @@ func (t *table) nextRow() (Row, error) {
 			return Row{}, err
 		}
 	}
-	t.window.consume(r.end, r.lines)
+	t.input.consume(r.end, r.lines)
 	row.Value, row.Err = t.toJSONObject(r)
 	return row, nil
 }
 
-func (t *table) decideQuotes() (warning string, err error) {
-	evidence, err := gatherEvidence(t.window, t.dialect, len(t.columns))
+func (t *tableReader) decideQuotes() (warning string, err error) {
+	evidence, err := gatherQuoteEvidence(t.input, t.dialect, len(t.columns))
 	if err != nil {
 		return "", err
 	}
@@ -98,27 +98,27 @@ func (t *table) decideQuotes() (warning string, err error) {
 
 // checkMultiline returns an error if a record that spans lines may really be several rows that a
 // stray quotation mark has merged. If the file is known to use quoting, it only sets a warning.
-func (t *table) checkMultiline(r record, row *Row) error {
+func (t *tableReader) checkMultiline(r record, row *Row) error {
 	last := row.Line + r.lines - 1
 	if r.malformed {
 		return fmt.Errorf("line %d: a quoted field is not properly closed (read up to line %d): %w",
 			row.Line, last, errMalformedQuotes)
 	}
-	if !t.detectQuoting || t.warned || countCompleteLines(t.window, 0, r.end, len(t.columns)) < 2 {
+	if !t.detectQuoting || t.warnedMultiline || countCompleteLines(t.input, 0, r.end, len(t.columns)) < 2 {
 		return nil
 	}
 	if t.quotingGuessed {
 		return fmt.Errorf("lines %d to %d are ambiguous: they could be one quoted row or several rows; %s",
 			row.Line, last, quotesFlagHint)
 	}
-	t.warned = true
+	t.warnedMultiline = true
 	row.Warning = fmt.Sprintf("lines %d to %d are ambiguous, so they are read as one quoted row; %s",
 		row.Line, last, quotesFlagHint)
 	return nil
 }
 
 // toJSONObject converts a record to a JSON object. It returns nil for a blank record.
-func (t *table) toJSONObject(r record) ([]byte, error) {
+func (t *tableReader) toJSONObject(r record) ([]byte, error) {
 	switch {
 	case r.malformed:
 		return nil, errMalformedQuotes
@@ -139,15 +139,15 @@ func (t *table) toJSONObject(r record) ([]byte, error) {
 		}
 		quoted, err := encodeJSONString(field)
 		if err != nil {
-			return nil, fmt.Errorf("column %s: %w", c.name, err)
+			return nil, fmt.Errorf("column %s: %w", c.jsonName, err)
 		}
-		value = append(append(append(value, c.name...), ':'), quoted...)
+		value = append(append(append(value, c.jsonName...), ':'), quoted...)
 	}
 	return append(value, '}'), nil
 }
 
 // checkFields returns an error if a record is not a data row of this table.
-func (t *table) checkFields(r record) error {
+func (t *tableReader) checkFields(r record) error {
 	got, want := len(r.fields), len(t.columns)
 	isTitle := func(field string, c column) bool { return strings.Trim(field, " \ufeff") == c.title }
 	if want > 1 && slices.EqualFunc(r.fields, t.columns, isTitle) {

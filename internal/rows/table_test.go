@@ -16,7 +16,7 @@ import (
 // readNames returns the field "name" of each row, and all warnings and errors as one text.
 func readNames(t *testing.T, file io.Reader, o Options) (names []string, messages string) {
 	t.Helper()
-	o.Keys = []string{"id"}
+	o.KeyFields = []string{"id"}
 	r, err := Open(file, o)
 	for err == nil {
 		var row Row
@@ -103,9 +103,9 @@ func TestTextIsPreserved(t *testing.T) {
 		"trailing comma, header": {file: "id,name,\n1,a\n", names: list("a")},
 		"title":                  {file: "Staff\nid;name\n1;a\n", message: "use --skip-rows 1"},
 		"padded title":           {file: "\nStaff,\n,\nID,name\n1,a\n", message: "use --skip-rows 3"},
-		"--skip-rows":            {file: "\"Staff\r\rid,name\r1,a\r", options: Options{Skip: 2}, names: list("a")},
-		"--skip-rows for JSON":   {file: "# x\n{\"name\": \"a\"}\n", options: Options{Skip: 1}, names: list("a")},
-		"--skip-rows too large":  {file: "id,name\n", options: Options{Skip: 2}, message: "skips the whole file"},
+		"--skip-rows":            {file: "\"Staff\r\rid,name\r1,a\r", options: Options{SkipLines: 2}, names: list("a")},
+		"--skip-rows for JSON":   {file: "# x\n{\"name\": \"a\"}\n", options: Options{SkipLines: 1}, names: list("a")},
+		"--skip-rows too large":  {file: "id,name\n", options: Options{SkipLines: 2}, message: "skips the whole file"},
 		"tar archive":            {file: "a.csv\x00\x00x,id,name\n0,1,a\n", message: "NUL"},
 
 		"JSON, trailing comma":   {file: `[{"name": "a"},]`, names: list("a"), message: "trailing comma"},

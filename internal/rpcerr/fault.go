@@ -32,14 +32,14 @@ const (
 	// truncated to maxFailureBytes.
 	failureKeyPrefix = "failed-"
 	maxFailureBytes  = 200
-	// lowWatermarkKey is the metadata key for the cutoff timestamp in a storage.LateWriteError. The
+	// writeCutoffKey is the metadata key for the cutoff timestamp in a storage.LateWriteError. The
 	// replica rejects new writes with timestamps at or below the cutoff.
-	lowWatermarkKey = "below-floor"
+	writeCutoffKey = "below-floor"
 	// recordBytesKey is the metadata key for the size of a record that exceeded the reader's size
 	// limit.
 	recordBytesKey = "bytes"
 	// evictedKey is the metadata key that marks a REQUEST_TOO_OLD error as caused by eviction of
-	// request IDs, not by an ID that is older than the retry window. See Fault.Evicted.
+	// request IDs, not by an ID that is older than the retry window. See Fault.RequestIDEvicted.
 	evictedKey = "evicted"
 )
 
@@ -56,10 +56,10 @@ type Fault struct {
 	Metadata map[string]string
 }
 
-// Evicted reports whether a write was rejected because the replica cannot tell whether it is a
+// RequestIDEvicted reports whether a write was rejected because the replica cannot tell whether it is a
 // duplicate. A frequently written item retains only its latest request IDs, and this write's ID may
 // have been evicted.
-func (f *Fault) Evicted() bool {
+func (f *Fault) RequestIDEvicted() bool {
 	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[evictedKey] != ""
 }
 
@@ -114,7 +114,7 @@ func From(err error) *Fault {
 	if late, ok := errors.AsType[*storage.LateWriteError](err); ok {
 		return &Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_NOT_READY, Message: err.Error(),
 			Metadata: map[string]string{
-				lowWatermarkKey: strconv.FormatUint(uint64(late.Cutoff), 10),
+				writeCutoffKey: strconv.FormatUint(uint64(late.Cutoff), 10),
 			}}
 	}
 	if large, ok := errors.AsType[*storage.TooLargeError](err); ok {
@@ -125,12 +125,12 @@ func From(err error) *Fault {
 	}
 	f := &Fault{Code: codes.Internal, Reason: pb.Reason_REASON_INTERNAL, Message: err.Error()}
 	_, limit := errors.AsType[*storage.LimitError](err)
-	_, budget := errors.AsType[*storage.HintBudgetError](err)
+	_, budget := errors.AsType[*storage.HintQuotaError](err)
 	switch {
 	case errors.Is(err, causal.ErrContext):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
-	case errors.Is(err, storage.ErrEvicted):
+	case errors.Is(err, storage.ErrRequestIDEvicted):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 		f.Metadata = map[string]string{evictedKey: "true"}
 	case errors.Is(err, storage.ErrTooOld):
@@ -157,32 +157,32 @@ func From(err error) *Fault {
 	return f
 }
 
-// ConvertWriteError returns a *coordinator.TooLateError if a local or remote replica rejected a
+// ConvertLateWriteError returns a *coordinator.ClosedTimestampError if a local or remote replica rejected a
 // write because its timestamp was too old (see storage.LateWriteError). It returns other errors
 // unchanged.
-func ConvertWriteError(err error) error {
+func ConvertLateWriteError(err error) error {
 	if late, ok := errors.AsType[*storage.LateWriteError](err); ok {
-		return &coordinator.TooLateError{ClosedTimestamp: late.Cutoff, Err: err}
+		return &coordinator.ClosedTimestampError{ClosedTimestamp: late.Cutoff, Err: err}
 	}
-	if _, stale := errors.AsType[*coordinator.StaleError](err); stale {
+	if _, stale := errors.AsType[*coordinator.StaleEpochError](err); stale {
 		return err
 	}
 	f, ok := errors.AsType[*Fault](err)
-	if !ok || f.Metadata[lowWatermarkKey] == "" {
+	if !ok || f.Metadata[writeCutoffKey] == "" {
 		return err
 	}
-	lowWatermark, parseErr := strconv.ParseUint(f.Metadata[lowWatermarkKey], 10, 64)
+	lowWatermark, parseErr := strconv.ParseUint(f.Metadata[writeCutoffKey], 10, 64)
 	if parseErr != nil {
 		return err
 	}
-	return &coordinator.TooLateError{ClosedTimestamp: causal.HLC(lowWatermark), Err: err}
+	return &coordinator.ClosedTimestampError{ClosedTimestamp: causal.HLC(lowWatermark), Err: err}
 }
 
-// ConvertVoteError returns a *coordinator.UnableError if a replica could not answer a Paxos request
+// ConvertPaxosDiskFullError returns a *coordinator.CannotAcceptError if a replica could not answer a Paxos request
 // because its disk is full. It returns other errors unchanged.
-func ConvertVoteError(err error) error {
+func ConvertPaxosDiskFullError(err error) error {
 	if err != nil && From(err).Reason == pb.Reason_REASON_DISK_FULL {
-		return &coordinator.UnableError{Err: err}
+		return &coordinator.CannotAcceptError{Err: err}
 	}
 	return err
 }
@@ -218,7 +218,7 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 	switch q.Kind {
 	case coordinator.ErrRefused:
 		f.Reason = pb.Reason_REASON_QUORUM_UNAVAILABLE
-	case coordinator.ErrUnknown:
+	case coordinator.ErrOutcomeUnknown:
 		f.Reason = pb.Reason_REASON_OUTCOME_UNKNOWN
 	default:
 		f.Reason = pb.Reason_REASON_QUORUM_NOT_REACHED
@@ -229,9 +229,9 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 	return f
 }
 
-// WithNames returns a copy of f whose message refers to failed replicas by name instead of by id.
+// WithNodeNames returns a copy of f whose message refers to failed replicas by name instead of by id.
 // The metadata keeps the ids, because programs read it.
-func WithNames(f *Fault, name func(ring.NodeID) string) *Fault {
+func WithNodeNames(f *Fault, name func(ring.NodeID) string) *Fault {
 	out := *f // f may be shared with other requests
 	for key := range f.Metadata {
 		text, failed := strings.CutPrefix(key, failureKeyPrefix)
@@ -293,13 +293,13 @@ func (f *Fault) setCodeFromReason() {
 	}
 }
 
-// bucketOp matches the operation name at the start of a bucket error's message. FromBucketError
+// bucketOpPrefix matches the operation name at the start of a bucket error's message. FromBucketError
 // removes the name, because the client prefixes the message with it again.
-var bucketOp = regexp.MustCompile(`^(failed to )?(create|alter|drop|restore) bucket "`)
+var bucketOpPrefix = regexp.MustCompile(`^(failed to )?(create|alter|drop|restore) bucket "`)
 
 // FromBucketError is like From, for errors from creating, altering, dropping or restoring a bucket.
 func FromBucketError(err error) *Fault {
-	f := &Fault{Message: bucketOp.ReplaceAllLiteralString(err.Error(), `bucket "`)}
+	f := &Fault{Message: bucketOpPrefix.ReplaceAllLiteralString(err.Error(), `bucket "`)}
 	majority, _ := errors.AsType[*metadata.MajorityError](err)
 	_, tooOld := errors.AsType[*metadata.TooOldError](err)
 	switch {
@@ -340,8 +340,8 @@ func ClassifyCoordinatorError(err error) coordinator.Failure {
 	received, _ := strconv.Atoi(f.Metadata["received"])
 	return coordinator.Failure{
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late,
-		LocalReplica: corrupt || errors.Is(err, storage.ErrDiskFull), Received: received,
-		DiskFull: f.Reason == pb.Reason_REASON_DISK_FULL, TooFew: f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
+		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull), NumAcks: received,
+		DiskFull: f.Reason == pb.Reason_REASON_DISK_FULL, TooFewReplicas: f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
 	}
 }
 
@@ -378,8 +378,8 @@ func classifyFailure(err error, reason pb.Reason) (retryable, mayHaveStarted boo
 	}
 }
 
-// Quote quotes a client-supplied string for an error message, truncating it if it is long.
-func Quote(s string) string {
+// QuoteTruncated quotes a client-supplied string for an error message, truncating it if it is long.
+func QuoteTruncated(s string) string {
 	const maxBytes = 80
 	if len(s) > maxBytes {
 		return strconv.Quote(s[:maxBytes]) + "..."
@@ -387,9 +387,9 @@ func Quote(s string) string {
 	return strconv.Quote(s)
 }
 
-// Malformed returns the error for an invalid reply from a node. problem describes the invalid
+// MalformedReply returns the error for an invalid reply from a node. problem describes the invalid
 // content.
-func Malformed(node, problem string) *Fault {
+func MalformedReply(node, problem string) *Fault {
 	return &Fault{
 		Code: codes.Internal, Reason: pb.Reason_REASON_INTERNAL,
 		Message: fmt.Sprintf("node %s sent %s", node, problem),

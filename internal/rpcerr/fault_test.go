@@ -27,14 +27,14 @@ func TestFaults(t *testing.T) {
 	}{
 		{&storage.TooOldError{}, codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD},
 		{&storage.LimitError{}, codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS},
-		{&storage.HintBudgetError{}, codes.ResourceExhausted, pb.Reason_REASON_HINT_BUDGET},
+		{&storage.HintQuotaError{}, codes.ResourceExhausted, pb.Reason_REASON_HINT_BUDGET},
 		{&storage.DiskFullError{Free: 1, Reserve: 2}, codes.Unavailable, pb.Reason_REASON_DISK_FULL},
 		{&storage.FailedError{Cause: errors.New("io")}, codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{&causal.OffsetError{}, codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET},
 		{&causal.ContextError{Problem: "x"}, codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT},
 		{&coordinator.QuorumError{Kind: coordinator.ErrRefused}, codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE},
-		{&coordinator.QuorumError{Kind: coordinator.ErrUnknown, Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
-		{&coordinator.QuorumError{Kind: coordinator.ErrUnstable}, codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED},
+		{&coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown, Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
+		{&coordinator.QuorumError{Kind: coordinator.ErrWriteBackFailed}, codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED},
 		{fmt.Errorf("wrapped: %w", coordinator.ErrClosed), codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{errors.New("surprise"), codes.Internal, pb.Reason_REASON_INTERNAL},
 	} {
@@ -58,7 +58,7 @@ func TestInvalidContextFault(t *testing.T) {
 
 // A client learns which replicas failed, and why, also when it asked another node.
 func TestFailuresOfReplicas(t *testing.T) {
-	err := &coordinator.QuorumError{Kind: coordinator.ErrUnknown, Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.Cause{
+	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown, Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.Cause{
 		{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxFailureBytes))},
 	}}
 	got := FromPeer(ToPeer(err)).Metadata
@@ -70,10 +70,10 @@ func TestFailuresOfReplicas(t *testing.T) {
 // People read the names of replicas, programs their ids.
 func TestFailuresByName(t *testing.T) {
 	id := ring.NodeID{1, 15: 2}
-	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrUnknown, Causes: []coordinator.Cause{
+	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown, Causes: []coordinator.Cause{
 		{Node: id.String(), Err: &transport.UnreachableError{Peer: transport.Peer{ID: transport.NodeID(id), Addr: "h:1"}, Err: errors.New("gone")}},
 	}})
-	named := WithNames(f, func(of ring.NodeID) string { return fmt.Sprint("n", of[0]) })
+	named := WithNodeNames(f, func(of ring.NodeID) string { return fmt.Sprint("n", of[0]) })
 	if !strings.Contains(named.Message, "; n1: node n1 (h:1) is unreachable") || named.Metadata["failed-"+id.String()] == "" || f.Message == named.Message {
 		t.Errorf("%q, %v", named.Message, named.Metadata)
 	}

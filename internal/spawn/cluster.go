@@ -40,7 +40,7 @@ type Server struct {
 func NewCluster(o Options) (*Cluster, error) {
 	c := &Cluster{Options: o}
 	for i := range o.Nodes {
-		s, err := c.Server("n" + strconv.Itoa(i+1))
+		s, err := c.NewServer("n" + strconv.Itoa(i+1))
 		if err != nil {
 			return nil, err
 		}
@@ -49,9 +49,9 @@ func NewCluster(o Options) (*Cluster, error) {
 	return c, nil
 }
 
-// Server configures another server that joins the cluster, without starting it or adding it to
+// NewServer configures another server that joins the cluster, without starting it or adding it to
 // Servers. args override the default flags.
-func (c *Cluster) Server(name string, args ...string) (*Server, error) {
+func (c *Cluster) NewServer(name string, args ...string) (*Server, error) {
 	a, err := FreeAddrs(4)
 	if err != nil {
 		return nil, err

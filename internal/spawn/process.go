@@ -117,8 +117,8 @@ func (p *Process) PID() int {
 	return cmd.Process.Pid
 }
 
-// Ended returns a channel that is closed when the current run exits, or nil before the first Start.
-func (p *Process) Ended() <-chan struct{} {
+// Exited returns a channel that is closed when the current run exits, or nil before the first Start.
+func (p *Process) Exited() <-chan struct{} {
 	_, done := p.current()
 	return done
 }
@@ -153,7 +153,7 @@ func (p *Process) Wait(timeout time.Duration) (int, error) {
 func (p *Process) Kill() {
 	if p.Running() {
 		_ = p.Signal(os.Kill) // fails only if the process has just exited
-		<-p.Ended()
+		<-p.Exited()
 	}
 }
 

@@ -14,8 +14,8 @@ type startRequest struct {
 	done chan error
 }
 
-// requests returns the channel to the single thread that starts all processes.
-var requests = sync.OnceValue(func() chan<- startRequest {
+// startRequests returns the channel to the single thread that starts all processes.
+var startRequests = sync.OnceValue(func() chan<- startRequest {
 	r := make(chan startRequest)
 	go startLoop(r) // runs until the process exits
 	return r
@@ -45,6 +45,6 @@ func StartInProcessGroup(cmd *exec.Cmd) error { return start(cmd, newProcessGrou
 func start(cmd *exec.Cmd, attr *syscall.SysProcAttr) error {
 	cmd.SysProcAttr = attr
 	r := startRequest{cmd, make(chan error, 1)}
-	requests() <- r
+	startRequests() <- r
 	return <-r.done
 }

@@ -120,7 +120,7 @@ func TestProcess(t *testing.T) {
 		Name: "shell", Binary: "/bin/sh", Args: []string{"-c", `echo "$WORD"; exec sleep 600`},
 		Env: []string{"WORD=here", "PATH=" + os.Getenv("PATH")}, LogFile: filepath.Join(t.TempDir(), "log"),
 	}
-	if p.Running() || p.PID() != 0 || p.Ended() != nil || p.Signal(syscall.SIGTERM) == nil {
+	if p.Running() || p.PID() != 0 || p.Exited() != nil || p.Signal(syscall.SIGTERM) == nil {
 		t.Error("one that was never started seems to run")
 	}
 	if _, err := p.Wait(0); err == nil {
@@ -145,7 +145,7 @@ func TestProcess(t *testing.T) {
 		if code, err := p.Wait(patience); code != -1 || err != nil || p.Running() {
 			t.Errorf("exit code %d, %v", code, err)
 		}
-		<-p.Ended()
+		<-p.Exited()
 	}
 	if got := p.Tail(1); got != "here" {
 		t.Errorf("the last line is %q", got)
@@ -233,6 +233,6 @@ func TestLost(t *testing.T) {
 		if code := <-lost; code != 3 {
 			t.Errorf("exit code %d", code)
 		}
-		<-s.Ended()
+		<-s.Exited()
 	}
 }

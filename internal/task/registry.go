@@ -10,11 +10,11 @@ import (
 )
 
 var (
-	// ErrUnknown means that the task is not in the registry. It may have been evicted or lost in a
+	// ErrNotFound means that the task is not in the registry. It may have been evicted or lost in a
 	// restart.
-	ErrUnknown = errors.New("task not found; it may have finished long ago, or the node that ran it may have restarted (starling task list)")
-	// ErrTooMany means that the maximum number of tasks is running.
-	ErrTooMany = errors.New("too many tasks are running; wait for one to finish, or cancel one (starling task list)")
+	ErrNotFound = errors.New("task not found; it may have finished long ago, or the node that ran it may have restarted (starling task list)")
+	// ErrTooManyRunning means that the maximum number of tasks is running.
+	ErrTooManyRunning = errors.New("too many tasks are running; wait for one to finish, or cancel one (starling task list)")
 	// ErrClosed means that the node is shutting down.
 	ErrClosed = errors.New("task: the registry is closed")
 )
@@ -31,8 +31,8 @@ const (
 // idSeparator follows the node name in a task ID. Node names cannot contain it.
 const idSeparator = ":"
 
-// ParseNode returns the node name in a task ID. ok is false if the ID is malformed.
-func ParseNode(id string) (node string, ok bool) {
+// NodeNameFromID returns the node name in a task ID. ok is false if the ID is malformed.
+func NodeNameFromID(id string) (node string, ok bool) {
 	node, rest, ok := strings.Cut(id, idSeparator)
 	return node, ok && node != "" && rest != ""
 }
@@ -56,8 +56,8 @@ type Registry struct {
 type entry struct {
 	task   Task
 	cancel context.CancelFunc
-	// cancelled is true if Cancel was called while the task was running.
-	cancelled bool
+	// cancelRequested is true if Cancel was called while the task was running.
+	cancelRequested bool
 	// changed is closed when the task is next updated. It is nil until a caller waits.
 	changed chan struct{}
 }
@@ -71,7 +71,7 @@ func New(node string, now func() time.Time) *Registry {
 
 // Start calls run in a new goroutine and returns the new task. run must return promptly when its
 // context is canceled. A nil result makes the task Done. An error makes it Failed, or Cancelled if
-// cancellation was requested. Start returns ErrTooMany or ErrClosed if it cannot start the task.
+// cancellation was requested. Start returns ErrTooManyRunning or ErrClosed if it cannot start the task.
 func (r *Registry) Start(
 	kind string, arguments []Argument, run func(ctx context.Context, p *Progress) error,
 ) (Task, error) {
@@ -81,7 +81,7 @@ func (r *Registry) Start(
 	case r.closed:
 		return Task{}, ErrClosed
 	case r.numRunning >= maxRunning:
-		return Task{}, ErrTooMany
+		return Task{}, ErrTooManyRunning
 	}
 	now := r.now()
 	ctx, cancel := context.WithCancel(r.ctx)
@@ -113,7 +113,7 @@ func (r *Registry) finish(e *entry, err error) {
 	switch {
 	case err == nil:
 		t.State = Done
-	case e.cancelled || r.closed:
+	case e.cancelRequested || r.closed:
 		t.State = Cancelled
 	default:
 		t.State, t.Error, t.Cause = Failed, err.Error(), err
@@ -150,27 +150,27 @@ func (r *Registry) List() []Task {
 	return out
 }
 
-// Get returns a snapshot of a task, or ErrUnknown.
+// Get returns a snapshot of a task, or ErrNotFound.
 func (r *Registry) Get(id string) (Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := r.tasks[id]
 	if e == nil {
-		return Task{}, ErrUnknown
+		return Task{}, ErrNotFound
 	}
 	return e.task.clone(), nil
 }
 
 // Wait blocks until the task's version differs from version, the task finishes or ctx is done, and
 // returns a snapshot. A timeout is not an error; compare versions to detect it. The only error is
-// ErrUnknown.
+// ErrNotFound.
 func (r *Registry) Wait(ctx context.Context, id string, version uint64) (Task, error) {
 	for {
 		r.mu.Lock()
 		e := r.tasks[id]
 		if e == nil {
 			r.mu.Unlock()
-			return Task{}, ErrUnknown
+			return Task{}, ErrNotFound
 		}
 		snapshot := e.task.clone()
 		if snapshot.Version != version || snapshot.State != Running || ctx.Err() != nil {
@@ -190,16 +190,16 @@ func (r *Registry) Wait(ctx context.Context, id string, version uint64) (Task, e
 }
 
 // Cancel requests cancellation and returns a snapshot. The task may still be running; use Wait to
-// observe its end. Canceling a finished task has no effect. The only error is ErrUnknown.
+// observe its end. Canceling a finished task has no effect. The only error is ErrNotFound.
 func (r *Registry) Cancel(id string) (Task, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e := r.tasks[id]
 	if e == nil {
-		return Task{}, ErrUnknown
+		return Task{}, ErrNotFound
 	}
 	if e.task.State == Running {
-		e.cancelled = true
+		e.cancelRequested = true
 		e.cancel()
 	}
 	return e.task.clone(), nil

@@ -70,7 +70,7 @@ func TestLifecycle(t *testing.T) {
 		if first.State != Running || first.Kind != "repair" || !first.Started.Equal(began) || !slices.Equal(first.Arguments, []Argument{{"bucket", "b"}}) {
 			t.Errorf("at first: %+v", first)
 		}
-		if node, ok := ParseNode(first.ID); node != "n1" || !ok {
+		if node, ok := NodeNameFromID(first.ID); node != "n1" || !ok {
 			t.Errorf("id %q is of %q", first.ID, node)
 		}
 		synctest.Wait()
@@ -113,7 +113,7 @@ func TestWaitTimeout(t *testing.T) {
 			_, waited := r.Wait(t.Context(), id, 0)
 			_, got := r.Get(id)
 			_, cancelled := r.Cancel(id)
-			if !errors.Is(waited, ErrUnknown) || !errors.Is(got, ErrUnknown) || !errors.Is(cancelled, ErrUnknown) {
+			if !errors.Is(waited, ErrNotFound) || !errors.Is(got, ErrNotFound) || !errors.Is(cancelled, ErrNotFound) {
 				t.Errorf("%q: %v, %v, %v", id, waited, got, cancelled)
 			}
 		}
@@ -129,7 +129,7 @@ func TestCancel(t *testing.T) {
 	if one.ID == two.ID {
 		t.Fatalf("two tasks are called %s", one.ID)
 	}
-	if _, err := r.Start("repair", nil, untilCancelled); !errors.Is(err, ErrTooMany) {
+	if _, err := r.Start("repair", nil, untilCancelled); !errors.Is(err, ErrTooManyRunning) {
 		t.Errorf("one too many: %v", err)
 	}
 	if _, err := r.Cancel(one.ID); err != nil {
@@ -205,7 +205,7 @@ func TestIDs(t *testing.T) {
 		now = now.Add(-time.Hour)
 	}
 	for id, want := range map[string]bool{"n1:7": true, "n1": false, ":7": false, "n1:": false, "": false} {
-		if _, ok := ParseNode(id); ok != want {
+		if _, ok := NodeNameFromID(id); ok != want {
 			t.Errorf("%q is an id: %v", id, ok)
 		}
 	}

@@ -61,7 +61,7 @@ func (c *Cluster) KV(i int) pb.KVClient { return pb.NewKVClient(c.Conn(i)) }
 func (c *Cluster) Admin(i int) pb.ClusterClient { return pb.NewClusterClient(c.Conn(i)) }
 
 // Owners returns the indexes of a partition key's owners and fallbacks, in preference list order.
-func (c *Cluster) Owners(bucket string, partition []byte) (owners, others []int) {
+func (c *Cluster) Owners(bucket string, partition []byte) (owners, fallbacks []int) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
 	defer cancel()
@@ -77,10 +77,10 @@ func (c *Cluster) Owners(bucket string, partition []byte) (owners, others []int)
 			if p.GetOwner() {
 				owners = append(owners, c.Index(p.GetName()))
 			} else {
-				others = append(others, c.Index(p.GetName()))
+				fallbacks = append(fallbacks, c.Index(p.GetName()))
 			}
 		}
-		return owners, others
+		return owners, fallbacks
 	}
 	c.t.Fatal("no node is running")
 	return nil, nil
@@ -89,11 +89,11 @@ func (c *Cluster) Owners(bucket string, partition []byte) (owners, others []int)
 // Eventually waits until cond holds, and fails the test if it does not in time.
 func (c *Cluster) Eventually(what string, cond func() bool) {
 	c.t.Helper()
-	c.Within(DefaultTimeout, what, cond)
+	c.EventuallyWithin(DefaultTimeout, what, cond)
 }
 
-// Within is like Eventually with a custom timeout. It returns the elapsed time.
-func (c *Cluster) Within(limit time.Duration, what string, cond func() bool) time.Duration {
+// EventuallyWithin is like Eventually with a custom timeout. It returns the elapsed time.
+func (c *Cluster) EventuallyWithin(limit time.Duration, what string, cond func() bool) time.Duration {
 	c.t.Helper()
 	start := time.Now()
 	for !cond() {
@@ -150,13 +150,13 @@ func (c *Cluster) Status(i int) (*pb.StatusResponse, error) {
 }
 
 // Liveness returns the liveness of the target node, as seen by the observer node.
-func (c *Cluster) Liveness(of, by int) pb.Liveness {
-	st, err := c.Status(by)
+func (c *Cluster) Liveness(target, observer int) pb.Liveness {
+	st, err := c.Status(observer)
 	if err != nil {
 		return pb.Liveness_LIVENESS_UNSPECIFIED
 	}
 	for _, n := range st.GetNodes() {
-		if n.GetName() == c.Name(of) {
+		if n.GetName() == c.Name(target) {
 			return n.GetLiveness()
 		}
 	}

@@ -31,19 +31,19 @@ type Options struct {
 	RealGossip bool
 	// RealDisk stores data in a temporary directory. It is incompatible with Crash.
 	RealDisk bool
-	// Later lists the nodes that New does not start.
-	Later []int
-	// Spare is the number of additional nodes, indexed after the others, that are not started and
+	// DeferredNodes lists the nodes that New does not start.
+	DeferredNodes []int
+	// SpareNodes is the number of additional nodes, indexed after the others, that are not started and
 	// take no part in bootstrap.
-	Spare int
+	SpareNodes int
 	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
 	// that the test can drive each step. See node.Options.ManualMoves.
 	ManualMoves bool
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
-	// Foreign is set if goroutines unrelated to the cluster start and exit in this process. The
+	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in this process. The
 	// leak check then considers only goroutines started by the cluster's nodes.
-	Foreign bool
+	IgnoreUnrelatedGoroutines bool
 }
 
 // Cluster is a set of in-process nodes, indexed from 0. Methods that can fail the test must be
@@ -98,13 +98,13 @@ func New(t testing.TB, o Options) *Cluster {
 		network: memnet.New(memnet.Options{MaxLatency: time.Millisecond, Rand: mathrand.New(mathrand.NewPCG(seed, 2))}),
 	}}
 	t.Cleanup(func() { c.close(before) })
-	for i := range o.Nodes + o.Spare {
+	for i := range o.Nodes + o.SpareNodes {
 		if err := c.addMember(i); err != nil {
 			t.Fatal(err)
 		}
 	}
 	later := map[int]bool{}
-	for _, i := range o.Later {
+	for _, i := range o.DeferredNodes {
 		later[i] = true
 	}
 	for i := range c.members {
@@ -118,8 +118,8 @@ func New(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-// In returns a view of the cluster that reports failures to the subtest t.
-func (c *Cluster) In(t testing.TB) *Cluster { return &Cluster{t, c.clusterState} }
+// ForSubtest returns a view of the cluster that reports failures to the subtest t.
+func (c *Cluster) ForSubtest(t testing.TB) *Cluster { return &Cluster{t, c.clusterState} }
 
 func (c *Cluster) addMember(i int) error {
 	m := &member{log: &logBuffer{}, cfg: config.Default()}
@@ -207,7 +207,7 @@ func (c *Cluster) close(before goleak.Option) {
 		}
 	}
 	find := func() error { return goleak.Find(before) }
-	if c.o.Foreign {
+	if c.o.IgnoreUnrelatedGoroutines {
 		find = c.findLeaks
 	}
 	// memberlist does not wait for an in-flight probe, so wait for the probe to time out.

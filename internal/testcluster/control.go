@@ -37,7 +37,7 @@ func (c *Cluster) Isolate(i int) {
 
 // Delay adds latency d to peer traffic from one node to another. Gossip packets are not delayed.
 func (c *Cluster) Delay(from, to int, d time.Duration) {
-	c.network.Change(gossipHost(from), gossipHost(to), func(w *memnet.LinkState) { w.Delay = d })
+	c.network.UpdateLink(gossipHost(from), gossipHost(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
 // Heal restores all links that Cut blocked and removes all delays.

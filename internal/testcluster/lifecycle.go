@@ -142,9 +142,9 @@ func (c *Cluster) Wipe(i int) {
 	m.fs = vfs.NewCrashableMem()
 }
 
-// Image snapshots the disk of a stopped node. The returned function rolls the disk back to the
+// SnapshotDisk snapshots the disk of a stopped node. The returned function rolls the disk back to the
 // snapshot, and must also be called while the node is stopped.
-func (c *Cluster) Image(i int) (putBack func()) {
+func (c *Cluster) SnapshotDisk(i int) (rollBack func()) {
 	m := c.members[i]
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -27,7 +27,7 @@ type dialer struct {
 // waitForLink blocks while link l is cut, and then sleeps for the link's delay. Peer connections
 // use real TCP, but their faults are recorded in the in-memory gossip network.
 func (d *dialer) waitForLink(l link, done <-chan struct{}) error {
-	return d.network.Pass(gossipHost(l.from), gossipHost(l.to), done)
+	return d.network.WaitToDeliver(gossipHost(l.from), gossipHost(l.to), done)
 }
 
 // dial connects to a port of another node. It waits until traffic can pass in both directions.
@@ -39,7 +39,7 @@ func (d *dialer) dial(ctx context.Context, l link, to *port) (net.Conn, error) {
 		}
 	}
 	if !to.serving() {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: to.inner.Addr(), Err: syscall.ECONNREFUSED}
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Addr: to.tcpListener.Addr(), Err: syscall.ECONNREFUSED}
 	}
 	var plain net.Dialer
 	conn, err := plain.DialContext(ctx, "tcp", to.addr())

@@ -8,8 +8,8 @@ import (
 // port is a TCP port that stays bound across node restarts, so that no other process can take it.
 // While the node is down, connections are accepted and closed immediately.
 type port struct {
-	inner net.Listener
-	loop  sync.WaitGroup
+	tcpListener net.Listener
+	acceptLoop  sync.WaitGroup
 
 	mu       sync.Mutex
 	listener *portListener // nil while the node is down
@@ -21,16 +21,16 @@ func newPort() (*port, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &port{inner: l, conns: map[*portConn]struct{}{}}
-	p.loop.Go(p.accept)
+	p := &port{tcpListener: l, conns: map[*portConn]struct{}{}}
+	p.acceptLoop.Go(p.accept)
 	return p, nil
 }
 
-func (p *port) addr() string { return p.inner.Addr().String() }
+func (p *port) addr() string { return p.tcpListener.Addr().String() }
 
 func (p *port) accept() {
 	for {
-		conn, err := p.inner.Accept()
+		conn, err := p.tcpListener.Accept()
 		if err != nil {
 			return
 		}
@@ -86,8 +86,8 @@ func (p *port) sever() {
 }
 
 func (p *port) close() {
-	_ = p.inner.Close()
-	p.loop.Wait()
+	_ = p.tcpListener.Close()
+	p.acceptLoop.Wait()
 }
 
 // portListener is the net.Listener through which a node accepts a port's connections. A node gets a
@@ -120,7 +120,7 @@ func (l *portListener) Close() error {
 	return nil
 }
 
-func (l *portListener) Addr() net.Addr { return l.port.inner.Addr() }
+func (l *portListener) Addr() net.Addr { return l.port.tcpListener.Addr() }
 
 // portConn is the accepting end of a connection.
 type portConn struct {

@@ -9,7 +9,7 @@ import (
 )
 
 // readErrorInjector fails all reads of sstables and blob files while it is enabled.
-type readErrorInjector struct{ on atomic.Bool }
+type readErrorInjector struct{ enabled atomic.Bool }
 
 // String implements errorfs.Injector.
 func (u *readErrorInjector) String() string { return "unreadable" }
@@ -17,11 +17,11 @@ func (u *readErrorInjector) String() string { return "unreadable" }
 // MaybeError implements errorfs.Injector.
 func (u *readErrorInjector) MaybeError(op errorfs.Op) error {
 	data := strings.HasSuffix(op.Path, ".sst") || strings.HasSuffix(op.Path, ".blob")
-	if u.on.Load() && data && op.Kind.ReadOrWrite() == errorfs.OpIsRead {
+	if u.enabled.Load() && data && op.Kind.ReadOrWrite() == errorfs.OpIsRead {
 		return syscall.EIO
 	}
 	return nil
 }
 
-// BreakReads makes all reads of a node's sstables and blob files fail from now on.
-func (c *Cluster) BreakReads(i int) { c.members[i].readErrors.on.Store(true) }
+// FailDiskReads makes all reads of a node's sstables and blob files fail from now on.
+func (c *Cluster) FailDiskReads(i int) { c.members[i].readErrors.enabled.Store(true) }

@@ -22,12 +22,12 @@ const (
 	monthName = `(?P<month>[A-Z]{3,9})`
 	day       = `(?P<day>\d\d?)`
 	fraction  = `(?:[.,](?P<fraction>\d+))?`
-	clock     = `(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)` + fraction + `)?` +
+	timeOfDay = `(?P<hour>\d\d?):(?P<minute>\d\d)(?::(?P<second>\d\d)` + fraction + `)?` +
 		`(?: ?(?P<half>[AP]M))?`
 	offset = `[+-]\d\d(?::?\d\d)?`
 	// An offset may be followed by the name of its zone, which adds no information.
-	zoneComment = `(?: [A-Z]{3,5}| ` + offset + `| \([A-Z ]+\)|\[[A-Z_/]+\])?`
-	zone        = `(?: ?(?:(?:GMT|UTC)?(?P<offset>` + offset + `)` + zoneComment +
+	zoneNameSuffix = `(?: [A-Z]{3,5}| ` + offset + `| \([A-Z ]+\)|\[[A-Z_/]+\])?`
+	zone           = `(?: ?(?:(?:GMT|UTC)?(?P<offset>` + offset + `)` + zoneNameSuffix +
 		`|(?P<zone>Z|[A-Z]{2,5})))?`
 	// suffix matches two endings that are ignored: the monotonic clock reading that Go prints after
 	// a time, and the logical counter that Starling prints after a hybrid logical clock timestamp.
@@ -39,23 +39,23 @@ func compileFormat(pattern string) *regexp.Regexp { return regexp.MustCompile(`^
 var (
 	formats = []*regexp.Regexp{
 		// RFC 3339, SQL, Go, Python, Log4j, systemd and nginx
-		compileFormat(weekday + year + `[-/](?P<month>\d\d)[-/](?P<day>\d\d)[T ]` + clock + zone + suffix),
+		compileFormat(weekday + year + `[-/](?P<month>\d\d)[-/](?P<day>\d\d)[T ]` + timeOfDay + zone + suffix),
 		// ISO 8601 basic format
 		compileFormat(year + `(?P<month>\d\d)(?P<day>\d\d)T(?P<hour>\d\d)(?P<minute>\d\d)` +
 			`(?:(?P<second>\d\d)` + fraction + `)?` + zone),
 		// RFC 5322, HTTP and Apache access logs
-		compileFormat(weekday + day + `[ /-]` + monthName + `[ /-]` + year + `[ :]` + clock + zone),
+		compileFormat(weekday + day + `[ /-]` + monthName + `[ /-]` + year + `[ :]` + timeOfDay + zone),
 		// JavaScript
-		compileFormat(weekday + monthName + ` ` + day + `,? ` + year + `,? ` + clock + zone),
+		compileFormat(weekday + monthName + ` ` + day + `,? ` + year + `,? ` + timeOfDay + zone),
 		// the date command, in the C and British locales
-		compileFormat(weekday + monthName + ` ` + day + ` ` + clock + zone + ` ` + year),
-		compileFormat(weekday + day + ` ` + monthName + ` ` + clock + zone + ` ` + year),
+		compileFormat(weekday + monthName + ` ` + day + ` ` + timeOfDay + zone + ` ` + year),
+		compileFormat(weekday + day + ` ` + monthName + ` ` + timeOfDay + zone + ` ` + year),
 		// git log and Apache error logs; journalctl and syslog omit the year
-		compileFormat(weekday + monthName + ` ` + day + ` ` + clock + `(?: ` + year + `)?` + zone),
+		compileFormat(weekday + monthName + ` ` + day + ` ` + timeOfDay + `(?: ` + year + `)?` + zone),
 	}
 	// git log --date=raw appends an offset, which does not affect a Unix time.
-	unixTimeFormat = compileFormat(`(?P<at>@)?(?P<digits>\d+)` + fraction + `(?: ` + offset + `)?`)
-	numericDate    = regexp.MustCompile(`^` + weekday + `\d\d?[-/.]\d\d?[-/.]\d\d`)
+	unixTimeFormat      = compileFormat(`(?P<at>@)?(?P<digits>\d+)` + fraction + `(?: ` + offset + `)?`)
+	ambiguousDateFormat = regexp.MustCompile(`^` + weekday + `\d\d?[-/.]\d\d?[-/.]\d\d`)
 )
 
 // Parse returns the instant that text denotes. If text has no time zone, Parse uses now.Location().
@@ -68,31 +68,31 @@ func Parse(text string, now time.Time) (time.Time, error) {
 	if strings.HasPrefix(text, "[") && strings.HasSuffix(text, "]") {
 		text = text[1 : len(text)-1]
 	}
-	if f := match(unixTimeFormat, text); f != nil {
+	if f := matchCaptures(unixTimeFormat, text); f != nil {
 		return f.parseUnixTime()
 	}
 	for _, format := range formats {
-		if f := match(format, text); f != nil {
-			return f.instant(now)
+		if f := matchCaptures(format, text); f != nil {
+			return f.toTime(now)
 		}
 	}
-	if numericDate.MatchString(text) {
+	if ambiguousDateFormat.MatchString(text) {
 		return time.Time{}, errors.New("the order of day and month is ambiguous; write the date as YYYY-MM-DD")
 	}
 	return time.Time{}, ErrUnknownFormat
 }
 
-// fields maps the named capture groups of a timestamp pattern to the text that they matched. A
+// captures maps the named capture groups of a timestamp pattern to the text that they matched. A
 // group that did not match is empty.
-type fields map[string]string
+type captures map[string]string
 
-// match returns the named capture groups of format in text, or nil if text does not match.
-func match(format *regexp.Regexp, text string) fields {
+// matchCaptures returns the named capture groups of format in text, or nil if text does not match.
+func matchCaptures(format *regexp.Regexp, text string) captures {
 	groups := format.FindStringSubmatch(text)
 	if groups == nil {
 		return nil
 	}
-	f := make(fields)
+	f := make(captures)
 	for i, name := range format.SubexpNames() {
 		f[name] = groups[i]
 	}
@@ -109,7 +109,7 @@ func fractionToNanos(fraction string) int { return parseDigits((fraction + "0000
 
 // parseUnixTime converts the matched Unix time. It infers the unit from the number of digits, which
 // is unambiguous from 2001 to 2286.
-func (f fields) parseUnixTime() (time.Time, error) {
+func (f captures) parseUnixTime() (time.Time, error) {
 	const secondDigits = 10
 	digits := f["digits"]
 	switch n := len(digits); {
@@ -125,7 +125,7 @@ func (f fields) parseUnixTime() (time.Time, error) {
 		"microseconds (16) or nanoseconds (19), or have a unit, as in 5m")
 }
 
-func (f fields) instant(now time.Time) (time.Time, error) {
+func (f captures) toTime(now time.Time) (time.Time, error) {
 	wall, err := f.wallClock(now)
 	if err != nil {
 		return time.Time{}, err
@@ -144,7 +144,7 @@ func (f fields) instant(now time.Time) (time.Time, error) {
 }
 
 // wallClock returns the date and the time of day as if they were in UTC.
-func (f fields) wallClock(now time.Time) (time.Time, error) {
+func (f captures) wallClock(now time.Time) (time.Time, error) {
 	month, ok := parseMonth(f["month"])
 	if !ok {
 		return time.Time{}, ErrUnknownFormat

@@ -25,14 +25,14 @@ func (c metadataCatalog) GroupBuckets(group int) []uint64 {
 func (c metadataCatalog) IsKnownBucket(id uint64) bool {
 	snap := c.state.Snapshot()
 	_, exists := snap.BucketByID(id)
-	return exists || snap.Dropped(id)
+	return exists || snap.IsBucketDropped(id)
 }
 
 func (c metadataCatalog) Policy(bucket uint64, group int) (causal.Policy, bool, error) {
 	snap := c.state.Snapshot()
 	b, exists := snap.BucketByID(bucket)
 	switch {
-	case !exists && snap.Dropped(bucket):
+	case !exists && snap.IsBucketDropped(bucket):
 		return 0, false, nil
 	case !exists:
 		return 0, false, fmt.Errorf("%w: %016x", ErrUnknownBucket, bucket)

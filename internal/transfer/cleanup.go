@@ -37,12 +37,12 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 	}
 	pauses := backoff.Policy{Min: minCleanupInterval, Max: maxPause}.Start()
 	for workers.Sleep(ctx, backoff.CenteredJitter(pauses.Next(), mv.opts.Rand.Uint64())) {
-		leftovers := Leftovers(e, mv.opts.Self, quorums, mv.HasData)
+		leftovers := LeftoverRanges(e, mv.opts.Self, quorums, mv.HasData)
 		if len(leftovers) > 0 {
 			mv.queryCompletion(ctx, tracker, leftovers)
 		}
 		throttle := mv.cleanupThrottle(ctx)
-		for _, r := range Droppable(e, mv.opts.Self, leftovers, tracker.Facts()) {
+		for _, r := range DroppableRanges(e, mv.opts.Self, leftovers, tracker.Facts()) {
 			if err := mv.DropRange(ctx, e, r); err != nil && ctx.Err() == nil &&
 				!errors.Is(err, storage.ErrDropCanceled) {
 				mv.opts.Logger.Warn("failed to delete the data of a token range that this node no longer owns",
@@ -88,9 +88,9 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) error {
 	epochUnchanged := func() bool { return mv.opts.State.Epoch().Number == e.Number }
 	result, err := mv.opts.Store.DropRange(ctx, mv.catalog.GroupBuckets(r.Group), first, last, epochUnchanged,
 		mv.cleanupThrottle(ctx))
-	if result.Items > 0 {
+	if result.DroppedItems > 0 {
 		mv.opts.Logger.Info("deleted the data of a token range that this node no longer owns",
-			"partition", r.Partition, "n", r.Group, "items", result.Items, "kept", result.Skipped)
+			"partition", r.Partition, "n", r.Group, "items", result.DroppedItems, "kept", result.SkippedItems)
 	}
 	return err
 }

@@ -43,7 +43,7 @@ func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 // rangeHashes returns the hash of each subrange and the range's item count. It returns no hashes if
 // the store's Merkle trees may disagree with its items, as after a crash.
 func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merkle.Hash, items int64) {
-	if s.MerkleTrees().Suspect() {
+	if s.MerkleTrees().NeedsRecount() {
 		return nil, 0
 	}
 	var leaves []storage.Leaf
@@ -81,7 +81,7 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 	return subranges
 }
 
-// compare fetches the source's Merkle hashes and returns the subranges that differ and must be
+// compareHashes fetches the source's Merkle hashes and returns the subranges that differ and must be
 // read. It also passes the source's watermarks to acceptWatermarks. If the local range is empty or
 // the local hashes may be wrong, it returns the whole range without contacting the source, and
 // started is false.
@@ -89,12 +89,12 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 // The caller throttles a comparison as it does a page request. All owners compare their ranges when
 // a rebalance starts, and each range that completes causes an fsync. Without throttling, this burst
 // stalls clients for half a second.
-func (sr *sourceReader) compare(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
+func (sr *sourceReader) compareHashes(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
 	opts, all := sr.streamer.opts, []storage.Transfer{sr.task.Transfer}
 	buckets := opts.Catalog.GroupBuckets(sr.task.Group)
 	sr.localEmpty = !opts.Store.MerkleTrees().HasItems(buckets, storage.LeafOf(sr.task.First),
 		storage.LeafOf(sr.task.Last))
-	if sr.localEmpty || opts.Store.MerkleTrees().Suspect() {
+	if sr.localEmpty || opts.Store.MerkleTrees().NeedsRecount() {
 		return all, false, nil
 	}
 	sr.subrange = sr.task.Transfer

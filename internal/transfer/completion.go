@@ -23,7 +23,7 @@ func (mv *Mover) CommitBlockers(ctx context.Context, tracker *Tracker) []ring.Bl
 	mv.queryCompletion(ctx, tracker, nil)
 	for id, d := range mv.opts.State.Snapshot().Departed {
 		if d.Gone {
-			tracker.IgnoreEpoch(id)
+			tracker.StopWaitingForEpoch(id)
 		}
 	}
 	return tracker.CommitBlockers()
@@ -57,7 +57,7 @@ func (mv *Mover) queryNodeCompletion(
 	for first := true; first || len(ranges) > 0; first = false {
 		batch := ranges[:min(len(ranges), maxRangesPerQuery)]
 		ranges = ranges[len(batch):]
-		reply, err := mv.readMoves(ctx, id, &pb.ReadMoves{Moves: rangesToProto(batch)})
+		reply, err := mv.queryCompletedRanges(ctx, id, &pb.ReadMoves{Moves: rangesToProto(batch)})
 		if err != nil {
 			return err
 		}
@@ -66,8 +66,8 @@ func (mv *Mover) queryNodeCompletion(
 	return nil
 }
 
-// readMoves asks a node, which may be this one, which ranges it has finished streaming.
-func (mv *Mover) readMoves(ctx context.Context, id ring.NodeID, req *pb.ReadMoves) (*pb.ReadMovesReply, error) {
+// queryCompletedRanges asks a node, which may be this one, which ranges it has finished streaming.
+func (mv *Mover) queryCompletedRanges(ctx context.Context, id ring.NodeID, req *pb.ReadMoves) (*pb.ReadMovesReply, error) {
 	if id == mv.opts.Self {
 		return mv.HandleReadMoves(req)
 	}
@@ -83,7 +83,7 @@ func rangesToProto(moves []storage.CompletedTransfer) []*pb.RangeMove {
 	out := make([]*pb.RangeMove, len(moves))
 	for i, c := range moves {
 		out[i] = &pb.RangeMove{
-			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.Origin, Sources: uint32(c.Sources),
+			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.Origin, Sources: uint32(c.NumSources),
 		}
 	}
 	return out
@@ -97,7 +97,7 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	}
 	queried := make([]storage.CompletedTransfer, len(req.GetMoves()))
 	for i, r := range req.GetMoves() {
-		queried[i] = storage.CompletedTransfer{Sources: int(r.GetSources()), Transfer: storage.Transfer{
+		queried[i] = storage.CompletedTransfer{NumSources: int(r.GetSources()), Transfer: storage.Transfer{
 			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)), Origin: r.GetOrigin(),
 		}}
 		if err := queried[i].Validate(); err != nil {
@@ -111,5 +111,5 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	if err != nil {
 		return nil, err
 	}
-	return &pb.ReadMovesReply{Epoch: epoch, Complete: CompleteIndexes(markers, queried)}, nil
+	return &pb.ReadMovesReply{Epoch: epoch, Complete: CompletedRangeIndexes(markers, queried)}, nil
 }

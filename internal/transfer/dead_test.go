@@ -25,12 +25,12 @@ func TestMarkOptional(t *testing.T) {
 		{"another bucket has W=1", []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, []ring.NodeID{id(1)}, false},
 	} {
 		works := Plan(joint, id(4), c.quorums, nil, nobody, 0)
-		MarkOptional(works, joint, c.quorums, func(n ring.NodeID) bool { return slices.Contains(c.dead, n) })
+		MarkOptionalSources(works, joint, c.quorums, func(n ring.NodeID) bool { return slices.Contains(c.dead, n) })
 		var want []ring.NodeID
 		if c.optional {
 			want = c.dead
 		}
-		if got := slices.SortedFunc(slices.Values(works[0].Optional), ring.NodeID.Compare); !slices.Equal(got, want) {
+		if got := slices.SortedFunc(slices.Values(works[0].OptionalSources), ring.NodeID.Compare); !slices.Equal(got, want) {
 			t.Errorf("%s: optional sources %v, want %v", c.name, got, want)
 		}
 	}
@@ -43,7 +43,7 @@ func TestOptionalSource(t *testing.T) {
 			r.put("a", 10, 1)
 			r.put("b", 10, 2)
 			r.put("c", 10, 3)
-			r.work.RequiredSources, r.work.Optional, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
+			r.work.RequiredSources, r.work.OptionalSources, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
 			r.streamToEnd()
 			if !r.isVisible("a") || !r.isVisible("b") || r.isVisible("c") == down {
 				t.Errorf("down %v: a %v, b %v, c %v", down, r.isVisible("a"), r.isVisible("b"), r.isVisible("c"))

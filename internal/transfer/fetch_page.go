@@ -64,7 +64,7 @@ func (mv *Mover) HandlePullRange(
 	if err != nil {
 		return nil, toStreamError(err)
 	}
-	if err := mv.validatePull(from, epoch, r); err != nil {
+	if err := mv.validatePageRequest(from, epoch, r); err != nil {
 		return nil, err
 	}
 	mv.lastServedNanos.Store(mv.opts.Clock.Physical().UnixNano())
@@ -72,7 +72,7 @@ func (mv *Mover) HandlePullRange(
 	reply, err := source.Page(ctx, r, req)
 	if err == nil {
 		// Check again: if ownership changed during the read, the data may be partly deleted.
-		err = mv.validatePull(from, epoch, r)
+		err = mv.validatePageRequest(from, epoch, r)
 	}
 	if err != nil {
 		return nil, toStreamError(err)
@@ -81,9 +81,9 @@ func (mv *Mover) HandlePullRange(
 	return reply, nil
 }
 
-// validatePull checks the request's epoch, and verifies that this node is a current owner of the
+// validatePageRequest checks the request's epoch, and verifies that this node is a current owner of the
 // range and that the requester is a current or future owner.
-func (mv *Mover) validatePull(from ring.NodeID, epoch uint64, r storage.Transfer) error {
+func (mv *Mover) validatePageRequest(from ring.NodeID, epoch uint64, r storage.Transfer) error {
 	e := mv.opts.State.Epoch()
 	first, last := ring.Token(r.First), ring.Token(r.Last)
 	switch e.FenceRange(epoch, first, last, r.Group) {

@@ -9,8 +9,8 @@ import (
 // incompleteSet holds the partitions that this node owns in an epoch's current layout but had not
 // finished streaming when it last computed its streaming tasks. It is immutable.
 type incompleteSet struct {
-	epoch uint64
-	parts map[groupPartition]bool
+	epoch      uint64
+	partitions map[groupPartition]bool
 }
 
 type groupPartition struct{ group, partition int }
@@ -18,10 +18,10 @@ type groupPartition struct{ group, partition int }
 // newIncompleteSet builds the set from the pending tasks. It excludes replicas that already have
 // all data for the current layout and stream again only for the next one.
 func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
-	set := &incompleteSet{epoch: e.Number, parts: make(map[groupPartition]bool)}
+	set := &incompleteSet{epoch: e.Number, partitions: make(map[groupPartition]bool)}
 	for _, w := range tasks {
 		if w.SelfIsSource && w.State != ReplicaComplete {
-			set.parts[groupPartition{w.Group, e.PartitionOf(ring.Token(w.First))}] = true
+			set.partitions[groupPartition{w.Group, e.PartitionOf(ring.Token(w.First))}] = true
 		}
 	}
 	return set
@@ -33,7 +33,7 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 // streaming since the tasks were computed.
 func (mv *Mover) Incomplete(e *ring.Epoch, partition, group int) bool {
 	if set := mv.incomplete.Load(); set != nil && set.epoch == e.Number {
-		return set.parts[groupPartition{group, partition}]
+		return set.partitions[groupPartition{group, partition}]
 	}
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }

@@ -36,7 +36,7 @@ func TestIncomplete(t *testing.T) {
 		want("after the commit, before a plan", committed, true)
 		var marks []storage.CompletedTransfer
 		for _, w := range plan(committed, nil) {
-			marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, Sources: w.RequiredSources})
+			marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.RequiredSources})
 		}
 		want("after the commit", committed, true)
 		plan(again, nil)

@@ -109,7 +109,7 @@ func (mv *Mover) pendingTasks(
 	}
 	tasks := Plan(e, mv.opts.Self, quorums, markers, func(id ring.NodeID) bool { return lost[id] }, rotation)
 	dead := mv.opts.State.Snapshot().DeclaredDead(e)
-	MarkOptional(tasks, e, quorums, func(id ring.NodeID) bool { return dead[id] })
+	MarkOptionalSources(tasks, e, quorums, func(id ring.NodeID) bool { return dead[id] })
 	return tasks, nil
 }
 
@@ -132,7 +132,7 @@ func (mv *Mover) ProgressAt(planned, streaming uint64) *pb.MoveProgress {
 	out := &pb.MoveProgress{
 		Epoch: snap.Epoch.Number, Bytes: p.FetchedBytes, Error: p.LastError,
 		DataBytes: mv.opts.Store.Metrics().DiskBytes,
-		Leftovers: uint32(len(Leftovers(snap.Epoch, mv.opts.Self, snap.Quorums(), mv.HasData))),
+		Leftovers: uint32(len(LeftoverRanges(snap.Epoch, mv.opts.Self, snap.Quorums(), mv.HasData))),
 	}
 	switch epoch := snap.Epoch.Number; {
 	case epoch > 0 && planned != epoch: // the epoch is new or the node just started

@@ -16,10 +16,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Page size limits. A page with a single item may exceed MaxBytes.
+// Page size limits. A page with a single item may exceed MaxPageBytes.
 const (
-	MaxItems = 512
-	MaxBytes = 256 << 10
+	MaxPageItems = 512
+	MaxPageBytes = 256 << 10
 )
 
 // ItemHash identifies an item in a particular state. The receiving node sends the hashes of its own
@@ -62,9 +62,9 @@ func (sr *sourceReader) decodePage(
 ) ([]storage.Merge, error) {
 	items, size := page.GetItems(), totalItemBytes(page.GetItems())
 	switch {
-	case len(items) > MaxItems, len(items) > 1 && size > MaxBytes:
+	case len(items) > MaxPageItems, len(items) > 1 && size > MaxPageBytes:
 		return nil, fmt.Errorf("%w: got %d items totaling %d bytes (maximum %d items and %d bytes)",
-			ErrInvalidPage, len(items), size, MaxItems, MaxBytes)
+			ErrInvalidPage, len(items), size, MaxPageItems, MaxPageBytes)
 	case page.GetMore() && len(items) == 0:
 		return nil, fmt.Errorf("%w: the page is empty but is not the last one", ErrInvalidPage)
 	case Checksum(items) != page.GetSum():
@@ -115,7 +115,7 @@ func (sr *sourceReader) decodePage(
 // scanBounds returns the storage.Range bounds of the bucket's items that lie in m and follow
 // cursor. ok is false if there can be none.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
-	start, end = storage.PartitionBounds(m.First, m.Last)
+	start, end = storage.TokenRangeBounds(m.First, m.Last)
 	if len(cursor) < 8 {
 		return start, end, true
 	}

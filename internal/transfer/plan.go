@@ -32,19 +32,19 @@ type Task struct {
 	RequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
-	// NumLeaving is the number of leading Sources that are giving up the range. While they are up,
+	// NumLeavingSources is the number of leading Sources that are giving up the range. While they are up,
 	// the streamer waits for them rather than read another source, because a write with a lower W
 	// than the bucket's default may exist only on one of them.
-	NumLeaving int
-	// Optional lists the Sources that were declared dead and are not needed. They are read only
-	// while they are up. See MarkOptional.
-	Optional []ring.NodeID
+	NumLeavingSources int
+	// OptionalSources lists the Sources that were declared dead and are not needed. They are read only
+	// while they are up. See MarkOptionalSources.
+	OptionalSources []ring.NodeID
 	// SelfIsSource is true if the local replica counts as a source.
 	SelfIsSource bool
 	State        ReplicaState
-	// ChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from earlier
+	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from earlier
 	// epochs are invalid.
-	ChangedEpoch uint64
+	OwnersChangedEpoch uint64
 }
 
 // Plan returns the ranges that self must still stream at epoch e. The buckets of a replication
@@ -67,7 +67,7 @@ func Plan(
 			if markers.covers(rng, req.Need) {
 				continue
 			}
-			task := Task{Transfer: rng, RequiredSources: req.Need, ChangedEpoch: e.Changed(p, group)}
+			task := Task{Transfer: rng, RequiredSources: req.Need, OwnersChangedEpoch: e.Changed(p, group)}
 			for _, id := range req.Sources {
 				switch {
 				case id == self:
@@ -77,7 +77,7 @@ func Plan(
 				}
 			}
 			rotate(task.Sources, rotation+uint64(p))
-			task.NumLeaving = leavingFirst(task.Sources, e.NextOwners(p, group))
+			task.NumLeavingSources = moveLeavingSourcesFirst(task.Sources, e.NextOwners(p, group))
 			task.State = replicaState(e, p, group, task.SelfIsSource, req.Need, markers)
 			tasks = append(tasks, task)
 		}
@@ -86,8 +86,8 @@ func Plan(
 	return tasks
 }
 
-// leavingFirst moves the sources that are not in next to the front and returns their number.
-func leavingFirst(sources, next []ring.NodeID) (numLeaving int) {
+// moveLeavingSourcesFirst moves the sources that are not in next to the front and returns their number.
+func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	for i, id := range sources {
 		if !slices.Contains(next, id) {
 			copy(sources[numLeaving+1:i+1], sources[numLeaving:i])
@@ -198,7 +198,7 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 	next := rng.First
 	for _, c := range m[markerKey{rng.Group, rng.Origin}] {
-		if c.Sources < need || c.Last < next {
+		if c.NumSources < need || c.Last < next {
 			continue
 		}
 		if c.First > next {
@@ -221,9 +221,9 @@ type Range struct {
 // Leaves returns the range's first and last Merkle leaves.
 func (r Range) Leaves() (first, last int) { return storage.LeafOf(r.First), storage.LeafOf(r.Last) }
 
-// Droppable returns those of the no longer owned ranges in leftovers that self can safely delete,
+// DroppableRanges returns those of the no longer owned ranges in leftovers that self can safely delete,
 // because their owners have finished streaming them.
-func Droppable(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Facts) []Range {
+func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Facts) []Range {
 	var out []Range
 	for _, r := range leftovers {
 		if e.MayDrop(self, r.Partition, r.Group, facts) {
@@ -233,10 +233,10 @@ func Droppable(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Fa
 	return out
 }
 
-// Leftovers returns the ranges for which self has data but which it does not own in the current or
+// LeftoverRanges returns the ranges for which self has data but which it does not own in the current or
 // the next layout. It skips partitions whose owners never changed, because a non-owner's data there
 // consists only of pending hints.
-func Leftovers(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
+func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
 	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}
 	var out []Range
 	for _, group := range distinctGroups(quorums) {

@@ -46,7 +46,7 @@ var majority = []ring.Quorums{{N: 3, R: 2, W: 2}}
 // done marks all works as complete.
 func done(works []Task) (marks []storage.CompletedTransfer) {
 	for _, w := range works {
-		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, Sources: w.RequiredSources})
+		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.RequiredSources})
 	}
 	return marks
 }
@@ -96,7 +96,7 @@ func TestPlan(t *testing.T) {
 		}
 		for _, w := range works {
 			if c.need > 0 && w.RequiredSources != c.need || w.SelfIsSource != c.self2 || len(w.Sources) != c.sources || w.State != c.standing ||
-				w.ChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, id(c.self)) {
+				w.OwnersChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, id(c.self)) {
 				t.Errorf("%s: %+v", name, w)
 			}
 		}
@@ -107,7 +107,7 @@ func TestPlan(t *testing.T) {
 		if turn > 0 && works[0].Transfer == newcomer[0].Transfer {
 			t.Error("all begin with the same range")
 		}
-		if w := works[0]; w.Sources[0] != id(1) || w.NumLeaving != 1 {
+		if w := works[0]; w.Sources[0] != id(1) || w.NumLeavingSources != 1 {
 			t.Errorf("node 1 leaves, and is not read first: %+v", w)
 		}
 		second[works[0].Sources[1]] = true
@@ -125,7 +125,7 @@ func TestMarkersAcrossSplits(t *testing.T) {
 	}
 	marks := func(moves ...storage.Transfer) (out []storage.CompletedTransfer) {
 		for _, m := range moves {
-			out = append(out, storage.CompletedTransfer{Transfer: m, Sources: 2})
+			out = append(out, storage.CompletedTransfer{Transfer: m, NumSources: 2})
 		}
 		return out
 	}
@@ -144,7 +144,7 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		"the end is missing": {marks(part(0, 4), part(1, 4), part(2, 4)), part(1, 2), false},
 		"another origin":     {marks(other), part(0, 2), false},
 	} {
-		if got := len(CompleteIndexes(c.marks, marks(c.move))) == 1; got != c.want {
+		if got := len(CompletedRangeIndexes(c.marks, marks(c.move))) == 1; got != c.want {
 			t.Errorf("%s: complete %v, want %v", name, got, c.want)
 		}
 	}
@@ -156,22 +156,22 @@ func TestDropsAndFacts(t *testing.T) {
 	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(layout(t, 2, 4, v, 2, 3, 4)))
 	after := must[*ring.Epoch](t)(joint.Commit())
 	has := func(r Range) bool { return r.Partition != 3 }
-	if left := Leftovers(joint, id(1), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(joint, id(1), majority, has); len(left) != 0 {
 		t.Errorf("%v may go while the move can still be given up", left)
 	}
-	if left := Leftovers(ring.Genesis(v), id(9), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(ring.Genesis(v), id(9), majority, has); len(left) != 0 {
 		t.Errorf("%v of what never had other owners", left)
 	}
-	if left := Leftovers(after, id(2), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(after, id(2), majority, has); len(left) != 0 {
 		t.Errorf("an owner would drop %v", left)
 	}
-	left := Leftovers(after, id(1), majority, has)
+	left := LeftoverRanges(after, id(1), majority, has)
 	if len(left) != 3 {
 		t.Fatalf("left %v, want the three partitions of which something is here", left)
 	}
 	known := NewTracker(after, majority)
 	for n := 2; n <= 4; n++ {
-		if got := Droppable(after, id(1), left, known.Facts()); len(got) != 0 {
+		if got := DroppableRanges(after, id(1), left, known.Facts()); len(got) != 0 {
 			t.Fatalf("drops %v before node %d is complete", got, n)
 		}
 		asked := known.PendingQueries(left)
@@ -180,13 +180,13 @@ func TestDropsAndFacts(t *testing.T) {
 		}
 		known.RecordReply(id(n), 2, asked[id(n)], []uint32{0, 1, 2, 3, math.MaxUint32}) // two answers too many
 	}
-	if got := Droppable(after, id(1), left, known.Facts()); !slices.Equal(got, left) {
+	if got := DroppableRanges(after, id(1), left, known.Facts()); !slices.Equal(got, left) {
 		t.Errorf("drops %v, want %v", got, left)
 	}
 
 	known = NewTracker(joint, majority)
 	asked := known.PendingQueries(nil)
-	if _, old := asked[id(1)]; !old || len(asked) != 4 || len(asked[id(4)]) != 4 || asked[id(4)][0].Sources != 2 {
+	if _, old := asked[id(1)]; !old || len(asked) != 4 || len(asked[id(4)]) != 4 || asked[id(4)][0].NumSources != 2 {
 		t.Fatalf("asks %v", asked)
 	}
 	for n := 1; n <= 4; n++ {
@@ -205,14 +205,14 @@ func TestPick(t *testing.T) {
 	now := time.Unix(1000, 0)
 	at := func(s int) time.Time { return now.Add(time.Duration(s) * time.Second) }
 	fresh := func(change func(*job)) *job {
-		j := &job{Task: Task{RequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}}, sourcesRead: map[ring.NodeID]bool{}, avoidUntil: map[ring.NodeID]time.Time{}}
+		j := &job{Task: Task{RequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}}, sourcesRead: map[ring.NodeID]bool{}, sourceRetryTimes: map[ring.NodeID]time.Time{}}
 		change(j)
 		return j
 	}
 	for name, c := range map[string]struct {
 		change func(*job)
 		busy   map[ring.NodeID]int
-		out    map[ring.NodeID]outage
+		out    map[ring.NodeID]sourceBackoff
 		down   int
 		from   int
 		wait   time.Duration
@@ -220,27 +220,27 @@ func TestPick(t *testing.T) {
 		"the first":         {from: 1, change: func(*job) {}},
 		"the first is busy": {from: 2, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(*job) {}},
 		"it is busy, and leaving": {
-			busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeaving, j.SelfIsSource = 1, true },
+			busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"it is leaving, and another one is needed": {
-			from: 2, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeaving = 1 },
+			from: 2, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources = 1 },
 		},
 		"it was leaving, and is down": {
-			from: 2, down: 1, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeaving, j.SelfIsSource = 1, true },
+			from: 2, down: 1, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"the first is down":  {from: 2, down: 1, change: func(*job) {}},
 		"the first was read": {from: 2, change: func(j *job) { j.sourcesRead[id(1)] = true }},
-		"it failed":          {from: 2, out: map[ring.NodeID]outage{id(1): {until: at(1)}}, change: func(*job) {}},
-		"it failed long ago": {from: 1, out: map[ring.NodeID]outage{id(1): {until: at(0)}}, change: func(*job) {}},
+		"it failed":          {from: 2, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(1)}}, change: func(*job) {}},
+		"it failed long ago": {from: 1, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(0)}}, change: func(*job) {}},
 		"both failed": {
-			wait: 2 * time.Second, out: map[ring.NodeID]outage{id(1): {until: at(3)}, id(2): {until: at(2)}}, change: func(*job) {},
+			wait: 2 * time.Second, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(3)}, id(2): {until: at(2)}}, change: func(*job) {},
 		},
-		"it is damaged": {from: 2, change: func(j *job) { j.avoidUntil[id(1)] = at(1) }},
+		"it is damaged": {from: 2, change: func(j *job) { j.sourceRetryTimes[id(1)] = at(1) }},
 		"complete":      {change: func(j *job) { j.done = true }},
 		"it runs":       {change: func(j *job) { j.running = true }},
 		"it waits":      {wait: time.Second, change: func(j *job) { j.retryAt = at(1) }},
 	} {
-		j, from, wait := pickNext([]*job{fresh(c.change)}, c.busy, c.out, func(n ring.NodeID) bool { return n != id(c.down) }, now)
+		j, from, wait := pickNextRead([]*job{fresh(c.change)}, c.busy, c.out, func(n ring.NodeID) bool { return n != id(c.down) }, now)
 		if (j != nil) != (c.from > 0) || c.from > 0 && from != id(c.from) || wait != c.wait {
 			t.Errorf("%s: from %v after %v, want %d after %v", name, from, wait, c.from, c.wait)
 		}

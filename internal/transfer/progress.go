@@ -41,7 +41,7 @@ type progressStats struct {
 
 // rangeProgress is the progress of one range: the number of source nodes left to read, the range's
 // item count, and the number of items read from the current source.
-type rangeProgress struct{ readsLeft, totalItems, itemsRead int64 }
+type rangeProgress struct{ sourcesLeft, totalItems, itemsRead int64 }
 
 func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.mu.Lock()
@@ -55,7 +55,7 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 		if task.SelfIsSource {
 			reads--
 		}
-		t.ranges[task.Transfer] = &rangeProgress{readsLeft: int64(reads)}
+		t.ranges[task.Transfer] = &rangeProgress{sourcesLeft: int64(reads)}
 	}
 }
 
@@ -87,7 +87,7 @@ func (t *progressStats) recordSourceDone(task Task) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.ranges[task.Transfer]; r != nil {
-		r.readsLeft, r.itemsRead = max(r.readsLeft-1, 0), 0
+		r.sourcesLeft, r.itemsRead = max(r.sourcesLeft-1, 0), 0
 	}
 }
 
@@ -103,7 +103,7 @@ func (t *progressStats) recordComplete(m storage.Transfer) {
 	defer t.mu.Unlock()
 	t.progress.Done++
 	if r := t.ranges[m]; r != nil {
-		r.readsLeft = 0
+		r.sourcesLeft = 0
 	}
 }
 
@@ -137,9 +137,9 @@ func (t *progressStats) estimateBytesLeft() int64 {
 		switch {
 		case r.totalItems > 0:
 			knownItems, knownRanges = knownItems+r.totalItems, knownRanges+1
-			items += max(r.readsLeft*r.totalItems-r.itemsRead, 0)
+			items += max(r.sourcesLeft*r.totalItems-r.itemsRead, 0)
 		default:
-			unknownReads += r.readsLeft
+			unknownReads += r.sourcesLeft
 		}
 	}
 	if knownRanges > 0 {

@@ -47,7 +47,7 @@ type rig struct {
 func (r *rig) simulateClients() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { r.o.Budget.Watch(ctx) })
+	running.Go(func() { r.o.Budget.RunThrottle(ctx) })
 	running.Go(func() {
 		for workers.Sleep(ctx, 10*time.Millisecond) {
 			r.o.Budget.ObserveLatency(time.Millisecond)
@@ -87,7 +87,7 @@ func newRig(t testing.TB) *rig {
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, saveBytes: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, Origin: 5}, RequiredSources: 2, ChangedEpoch: 5}
+	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, Origin: 5}, RequiredSources: 2, OwnersChangedEpoch: 5}
 	for i := 1; i <= 3; i++ {
 		r.sources[id(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
 		r.work.Sources = append(r.work.Sources, id(i))
@@ -118,7 +118,7 @@ func (r *rig) AcceptGCThreshold(ctx context.Context, w Task, level causal.HLC) e
 	return r.store.WatermarkStore().Set(ctx, 0, []storage.Watermarks{c})
 }
 
-func (r *rig) AdvanceStreamed(ctx context.Context, raise []WatermarkUpdate) error {
+func (r *rig) AdvanceStreamedWatermarks(ctx context.Context, raise []WatermarkUpdate) error {
 	c := r.store.WatermarksFor(3, 0)
 	c.LowWatermark = raise[0].LowWatermark
 	return r.store.WatermarkStore().Set(ctx, 0, []storage.Watermarks{c})
@@ -133,13 +133,13 @@ func (f fetcherFunc) FetchPage(
 	return f(ctx, id, epoch, req)
 }
 
-// advanceHook replaces the AdvanceStreamed method of Watermarks.
+// advanceHook replaces the AdvanceStreamedWatermarks method of Watermarks.
 type advanceHook struct {
 	Watermarks
 	advance func(context.Context, []WatermarkUpdate) error
 }
 
-func (h advanceHook) AdvanceStreamed(ctx context.Context, updates []WatermarkUpdate) error {
+func (h advanceHook) AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error {
 	return h.advance(ctx, updates)
 }
 
@@ -264,7 +264,7 @@ func (r *rig) complete() bool {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return len(CompleteIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer, Sources: r.work.RequiredSources}})) == 1
+	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer, NumSources: r.work.RequiredSources}})) == 1
 }
 
 // crash reopens the new owner as after a loss of power. It is not sure of its sums then.

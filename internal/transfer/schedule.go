@@ -17,22 +17,22 @@ type job struct {
 	// retryAt is the earliest next attempt, and numFailures counts consecutive local failures.
 	retryAt     time.Time
 	numFailures int
-	// avoidUntil maps sources that cannot serve this range to the time of their next attempt.
-	avoidUntil map[ring.NodeID]time.Time
+	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
+	sourceRetryTimes map[ring.NodeID]time.Time
 	// extraSources is the number of sources needed beyond RequiredSources. See
 	// requireAnotherSource.
 	extraSources int
-	// numAbsent is the number of optional sources that were down and not yet read when updateAbsent
+	// numOptionalDown is the number of optional sources that were down and not yet read when countOptionalDown
 	// last ran.
-	numAbsent int
+	numOptionalDown int
 }
 
-// updateAbsent recounts the optional sources that are down and have not been read.
-func (j *job) updateAbsent(isUp func(ring.NodeID) bool) {
-	j.numAbsent = 0
-	for _, id := range j.Optional {
+// countOptionalDown recounts the optional sources that are down and have not been read.
+func (j *job) countOptionalDown(isUp func(ring.NodeID) bool) {
+	j.numOptionalDown = 0
+	for _, id := range j.OptionalSources {
 		if !j.sourcesRead[id] && !isUp(id) {
-			j.numAbsent++
+			j.numOptionalDown++
 		}
 	}
 }
@@ -44,22 +44,22 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 	if selfUsable {
 		have++
 	}
-	need := min(j.RequiredSources, j.numAvailable())
+	need := min(j.RequiredSources, j.numAvailableSources())
 	return have >= need && (have >= need+j.extraSources || !j.hasUnreadSource())
 }
 
-// numAvailable counts the sources that are neither declared lost nor counted in numAbsent,
+// numAvailableSources counts the sources that are neither declared lost nor counted in numOptionalDown,
 // including this node if it is a source.
-func (j *job) numAvailable() int {
+func (j *job) numAvailableSources() int {
 	if j.SelfIsSource {
-		return len(j.Sources) - j.numAbsent + 1
+		return len(j.Sources) - j.numOptionalDown + 1
 	}
-	return len(j.Sources) - j.numAbsent
+	return len(j.Sources) - j.numOptionalDown
 }
 
-// hasEnoughWith reports whether the job would have enough sources after reading the given number of
+// wouldHaveEnoughSources reports whether the job would have enough sources after reading the given number of
 // additional ones.
-func (j *job) hasEnoughWith(extra int) bool {
+func (j *job) wouldHaveEnoughSources(extra int) bool {
 	if j.SelfIsSource {
 		extra++
 	}
@@ -67,10 +67,10 @@ func (j *job) hasEnoughWith(extra int) bool {
 }
 
 // hasUnreadSource reports whether an available source has not been read yet.
-func (j *job) hasUnreadSource() bool { return len(j.sourcesRead) < len(j.Sources)-j.numAbsent }
+func (j *job) hasUnreadSource() bool { return len(j.sourcesRead) < len(j.Sources)-j.numOptionalDown }
 
-// outage holds a source's backoff deadline and its number of consecutive failures.
-type outage struct {
+// sourceBackoff holds a source's backoff deadline and its number of consecutive failures.
+type sourceBackoff struct {
 	until       time.Time
 	numFailures int
 }
@@ -79,13 +79,13 @@ type outage struct {
 // page overlaps with merging and syncing another.
 const maxReadsPerSource = 3
 
-// pickNext returns the first job that can run, and the source to read for it. A source qualifies if
+// pickNextRead returns the first job that can run, and the source to read for it. A source qualifies if
 // it is up, has not been read for this job, is not backing off and has fewer than maxReadsPerSource
-// reads in flight. pickNext waits for a busy source that is giving up the range (see
-// Task.NumLeaving) rather than replace it with another. If nothing is runnable, wait is the time
+// reads in flight. pickNextRead waits for a busy source that is giving up the range (see
+// Task.NumLeavingSources) rather than replace it with another. If nothing is runnable, wait is the time
 // until the next backoff expires, or zero.
-func pickNext(
-	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]outage, isUp func(ring.NodeID) bool,
+func pickNextRead(
+	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
 	now time.Time,
 ) (j *job, source ring.NodeID, wait time.Duration) {
 	wakeAt := func(t time.Time) {
@@ -106,14 +106,14 @@ func pickNext(
 			switch {
 			case j.sourcesRead[id]:
 			case activeReads[id] >= maxReadsPerSource:
-				if i < j.NumLeaving && isUp(id) {
+				if i < j.NumLeavingSources && isUp(id) {
 					numBusyLeaving++
 				}
 			case outages[id].until.After(now):
 				wakeAt(outages[id].until)
-			case j.avoidUntil[id].After(now):
-				wakeAt(j.avoidUntil[id])
-			case isUp(id) && (i < j.NumLeaving || numBusyLeaving == 0 || !j.hasEnoughWith(numBusyLeaving)):
+			case j.sourceRetryTimes[id].After(now):
+				wakeAt(j.sourceRetryTimes[id])
+			case isUp(id) && (i < j.NumLeavingSources || numBusyLeaving == 0 || !j.wouldHaveEnoughSources(numBusyLeaving)):
 				return j, id, 0
 			}
 		}

@@ -44,7 +44,7 @@ func (s Source) Page(ctx context.Context, r storage.Transfer, req *pb.PullRange)
 			return nil, err
 		}
 	}
-	damaged, err := s.Store.MerkleTrees().LeafDamaged(buckets, first, last)
+	damaged, err := s.Store.MerkleTrees().HasQuarantinedItems(buckets, first, last)
 	if err != nil {
 		return nil, err
 	}
@@ -91,7 +91,7 @@ func (s Source) checkUnknownBuckets(ctx context.Context, r storage.Transfer) err
 		if s.Catalog.IsKnownBucket(bucket) {
 			continue
 		}
-		start, end := storage.PartitionBounds(r.First, r.Last)
+		start, end := storage.TokenRangeBounds(r.First, r.Last)
 		items, _, err := s.Store.Range(ctx, storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 1})
 		if err != nil && !errors.As(err, new(*storage.CorruptError)) {
 			return err
@@ -118,13 +118,13 @@ func (s Source) fillPage(
 		if !ok {
 			continue
 		}
-		if len(page.Items) == MaxItems || size >= MaxBytes {
+		if len(page.Items) == MaxPageItems || size >= MaxPageBytes {
 			page.More = true
 			return page, nil
 		}
 		items, exhausted, err := s.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxItems - len(page.Items),
-			LimitBytes: int64(MaxBytes - size),
+			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(page.Items),
+			LimitBytes: int64(MaxPageBytes - size),
 		})
 		if err != nil {
 			return page, err
@@ -135,7 +135,7 @@ func (s Source) fillPage(
 				item.State = causal.AppendState(nil, stored.State.WithoutWatermarks())
 			}
 			n := len(item.Key) + len(item.State)
-			if len(page.Items) > 0 && size+n > MaxBytes {
+			if len(page.Items) > 0 && size+n > MaxPageBytes {
 				page.More = true
 				return page, nil
 			}
@@ -156,9 +156,9 @@ func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
 	if err := r.Validate(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 	}
-	if len(req.GetHave()) > MaxItems {
+	if len(req.GetHave()) > MaxPageItems {
 		return r, fmt.Errorf("%w: too many hashes in the request: %d (maximum %d)",
-			ErrInvalidPage, len(req.GetHave()), MaxItems)
+			ErrInvalidPage, len(req.GetHave()), MaxPageItems)
 	}
 	if req.GetCompare() && (req.After != nil || len(req.GetHave()) > 0) {
 		return r, fmt.Errorf("%w: Merkle hashes can be compared only for a whole token range", ErrInvalidPage)

@@ -35,8 +35,8 @@ type sourceReader struct {
 	bufferedBytes int64
 	// lastCommit is the most recent merge, which may not be durable yet.
 	lastCommit storage.Commit
-	// unsavedBytes counts the bytes fetched since the last checkpoint.
-	unsavedBytes int64
+	// bytesSinceCheckpoint counts the bytes fetched since the last checkpoint.
+	bytesSinceCheckpoint int64
 }
 
 // readSource reads a task's entire range from one source, resuming from a valid checkpoint.
@@ -51,9 +51,9 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 	}
 	started := false
 	for _, checkpoint := range checkpoints {
-		if checkpoint.Epoch >= task.ChangedEpoch &&
+		if checkpoint.Epoch >= task.OwnersChangedEpoch &&
 			checkpoint.GCThreshold > s.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold {
-			return errThresholdReset
+			return errGCThresholdReset
 		}
 		if checkpoint.Source == storage.NodeID(source) && r.isCheckpointValid(task, checkpoint) {
 			sr.checkpoint, started = checkpoint, true
@@ -67,7 +67,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 		if err := sr.throttle(ctx, budget.CompareSteps, 0); err != nil {
 			return err
 		}
-		if subranges, started, err = sr.compare(ctx); err != nil {
+		if subranges, started, err = sr.compareHashes(ctx); err != nil {
 			return err
 		}
 	}
@@ -100,21 +100,21 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 			return err
 		}
 		started, cost = true, pageOverheadBytes+n
-		if sr.unsavedBytes += n; sr.subrange == sr.task.Transfer && more &&
-			sr.unsavedBytes >= sr.streamer.checkpointBytes && len(sr.buffered) == 0 {
+		if sr.bytesSinceCheckpoint += n; sr.subrange == sr.task.Transfer && more &&
+			sr.bytesSinceCheckpoint >= sr.streamer.checkpointBytes && len(sr.buffered) == 0 {
 			sr.checkpoint.Cursor = sr.cursor
 			if err := sr.streamer.opts.Store.TransferLog().SetProgress(ctx, sr.checkpoint); err != nil {
 				return err
 			}
-			sr.unsavedBytes = 0
+			sr.bytesSinceCheckpoint = 0
 		}
 	}
 	return nil
 }
 
 func (sr *sourceReader) throttle(ctx context.Context, steps, cost int) error {
-	if err := sr.streamer.opts.Budget.Stream.Step(ctx, steps, cost); err != nil {
-		return fmt.Errorf("%w: %w", errLocal, err)
+	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, steps, cost); err != nil {
+		return fmt.Errorf("%w: %w", errLocalFailure, err)
 	}
 	return nil
 }
@@ -149,7 +149,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err := sr.acceptWatermarks(ctx, watermarks, started); err != nil {
 		return 0, false, err
 	}
-	purges, err := sr.purgeMerges(ctx, page, watermarks)
+	purges, err := sr.mergesForPurgedItems(ctx, page, watermarks)
 	if err != nil {
 		return 0, false, err
 	}
@@ -157,11 +157,11 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	idle := opts.Budget.Stream.NoClients()
 	if !idle || !page.GetMore() || len(purges) > 0 || sr.bufferedBytes >= sr.streamer.checkpointBytes {
 		if err := sr.flush(ctx, idle); err != nil {
-			return 0, false, fmt.Errorf("%w: %w", errLocal, err)
+			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		// The GC threshold may have been reset since the first buffered page arrived.
 		if opts.Store.WatermarksFor(sr.task.Group, sr.task.First).GCThreshold < sr.checkpoint.GCThreshold {
-			return 0, false, errThresholdReset
+			return 0, false, errGCThresholdReset
 		}
 	}
 	if n := len(page.GetItems()); n > 0 {
@@ -198,11 +198,11 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 	keys = make(map[string]bool)
 	for _, bucket := range sr.streamer.opts.Catalog.GroupBuckets(sr.task.Group) {
 		start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
-		if !ok || len(hashes) >= MaxItems {
+		if !ok || len(hashes) >= MaxPageItems {
 			continue
 		}
 		items, _, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxItems - len(hashes), LimitBytes: 4 * MaxBytes,
+			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(hashes), LimitBytes: 4 * MaxPageBytes,
 		})
 		if errors.As(err, new(*storage.CorruptError)) {
 			continue // the source sends the full states, which repair the item
@@ -246,38 +246,38 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 	localWatermarks := opts.Store.WatermarksFor(sr.task.Group, sr.task.First)
 	switch {
 	case localWatermarks.Rebuilding:
-		return fmt.Errorf("%w: %w", errLocal, ErrRebuilding)
+		return fmt.Errorf("%w: %w", errLocalFailure, ErrRebuilding)
 	case started && localWatermarks.GCThreshold < sr.checkpoint.GCThreshold:
-		return errThresholdReset
+		return errGCThresholdReset
 	case started && remote.Floor < sr.checkpoint.LowWatermark:
 		// The source's disk was rolled back or its watermark was reset, so the pages read so far no
 		// longer reflect its data.
 		if err := opts.Store.TransferLog().Reset(ctx, sr.task.Transfer); err != nil {
 			return err
 		}
-		return errThresholdReset
+		return errGCThresholdReset
 	case !started:
 		sr.checkpoint.LowWatermark = remote.Floor
 	}
 	if sr.task.State != ReplicaUnaligned &&
 		remote.PurgeLevel > max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) {
 		if err := opts.Watermarks.AcceptGCThreshold(ctx, sr.task, remote.PurgeLevel); err != nil {
-			return fmt.Errorf("%w: %w", errLocal, err)
+			return fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		if localWatermarks = opts.Store.WatermarksFor(sr.task.Group, sr.task.First); localWatermarks.Rebuilding ||
 			max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) < remote.PurgeLevel {
-			return fmt.Errorf("%w: %w", errLocal, ErrRebuilding)
+			return fmt.Errorf("%w: %w", errLocalFailure, ErrRebuilding)
 		}
 	}
 	sr.checkpoint.GCThreshold = localWatermarks.GCThreshold
 	return nil
 }
 
-// purgeMerges handles local items that are missing from the page, if the source may have purged
+// mergesForPurgedItems handles local items that are missing from the page, if the source may have purged
 // their tombstones. For each such item it returns a merge of an empty state that carries the
 // source's watermarks. Applying that merge removes the local versions that were deleted on the
 // source.
-func (sr *sourceReader) purgeMerges(
+func (sr *sourceReader) mergesForPurgedItems(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.Merge, error) {
 	opts := sr.streamer.opts
@@ -325,10 +325,10 @@ func (sr *sourceReader) localKeys(ctx context.Context, bucket uint64, through []
 	start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
 	for ok {
 		items, exhausted, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxItems, LimitBytes: 4 * MaxBytes,
+			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems, LimitBytes: 4 * MaxPageBytes,
 		})
 		if errors.As(err, new(*storage.CorruptError)) {
-			return nil, fmt.Errorf("%w: %w", errLocal, err)
+			return nil, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		if err != nil {
 			return nil, err

@@ -26,7 +26,7 @@ type Streamer struct {
 func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes: 4 << 20} }
 
 // jobResult is the result of reading one source of a job, or of finalizing a batch of jobs (see
-// finalizeReady).
+// finalizeReadyJobs).
 type jobResult struct {
 	job       *job
 	source    ring.NodeID
@@ -42,7 +42,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	results := make(chan jobResult)
 	r := &streamRun{
 		streamer: s, epoch: epoch, activeReads: make(map[ring.NodeID]int),
-		outages: make(map[ring.NodeID]outage), results: results,
+		sourceBackoffs: make(map[ring.NodeID]sourceBackoff), results: results,
 	}
 	defer func() {
 		cancel()
@@ -53,7 +53,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	}()
 	for _, task := range tasks {
 		r.jobs = append(r.jobs, &job{
-			Task: task, sourcesRead: make(map[ring.NodeID]bool), avoidUntil: make(map[ring.NodeID]time.Time),
+			Task: task, sourcesRead: make(map[ring.NodeID]bool), sourceRetryTimes: make(map[ring.NodeID]time.Time),
 		})
 	}
 	s.stats.begin(tasks, s.opts.Clock.Physical())
@@ -67,15 +67,15 @@ type streamRun struct {
 	epoch          uint64
 	jobs           []*job
 	activeReads    map[ring.NodeID]int // number of ranges being read from each source
-	outages        map[ring.NodeID]outage
+	sourceBackoffs map[ring.NodeID]sourceBackoff
 	results        chan jobResult
-	numGoroutines  int // running goroutines of startRead and finalizeReady
+	numGoroutines  int // running goroutines of startRead and finalizeReadyJobs
 	numActiveReads int
-	// ready holds the jobs that have read enough sources. Finalizing a job (durably marking its
+	// jobsToFinalize holds the jobs that have read enough sources. Finalizing a job (durably marking its
 	// range complete) takes several fsyncs, so a single goroutine finalizes them in batches while
 	// further jobs accumulate.
-	ready      []*job
-	finalizing bool
+	jobsToFinalize []*job
+	finalizing     bool
 }
 
 // pollInterval is how often the loop checks whether an unreachable source has come back.
@@ -90,14 +90,14 @@ func (r *streamRun) loop(ctx context.Context) error {
 			return err
 		}
 	}
-	if err := r.finalizeReady(ctx); err != nil {
+	if err := r.finalizeReadyJobs(ctx); err != nil {
 		return err
 	}
 	for {
 		r.streamer.opts.Budget.Stream.Refresh()
 		wait := pollInterval
 		for r.numActiveReads < maxConcurrentReads {
-			j, source, until := pickNext(r.jobs, r.activeReads, r.outages, r.streamer.opts.Members.Up,
+			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs, r.streamer.opts.Members.Up,
 				r.streamer.opts.Clock.Physical())
 			if j == nil {
 				if until > 0 {
@@ -156,7 +156,7 @@ func (r *streamRun) resume(j *job) error {
 // of the range's owners. The local tombstone GC threshold must also not have dropped below the
 // checkpoint's, because data merged under a lower threshold may include deleted versions.
 func (r *streamRun) isCheckpointValid(task Task, checkpoint storage.TransferProgress) bool {
-	return checkpoint.Epoch >= task.ChangedEpoch && checkpoint.Epoch <= r.epoch &&
+	return checkpoint.Epoch >= task.OwnersChangedEpoch && checkpoint.Epoch <= r.epoch &&
 		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold
 }
 
@@ -185,12 +185,12 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	}
 	switch {
 	case result.err == nil:
-		delete(r.outages, result.source)
+		delete(r.sourceBackoffs, result.source)
 		j.sourcesRead[result.source], j.numFailures = true, 0
 		if err := r.enqueueIfReady(j); err != nil {
 			return err
 		}
-		return r.finalizeReady(ctx)
+		return r.finalizeReadyJobs(ctx)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case errors.Is(result.err, storage.ErrFailed), errors.Is(result.err, storage.ErrClosed):
@@ -200,21 +200,21 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	opts.Logger.Warn("failed to stream a token range from one of its owners",
 		"source", opts.Members.Name(result.source), "first", result.job.First, "n", j.Group, "error", result.err)
 	switch {
-	case errors.Is(result.err, errLocal): // another source would not help
+	case errors.Is(result.err, errLocalFailure): // another source would not help
 		j.numFailures++
 		j.retryAt = opts.Clock.Physical().Add(retryBackoff.Delay(j.numFailures - 1))
-		if errors.Is(result.err, errThresholdReset) {
+		if errors.Is(result.err, errGCThresholdReset) {
 			clear(j.sourcesRead)
 			return opts.Store.TransferLog().Reset(ctx, j.Transfer)
 		}
 	case errors.Is(result.err, ErrDamaged), errors.Is(result.err, ErrRebuilding),
 		errors.Is(result.err, ErrUnknownBucket):
-		j.avoidUntil[result.source] = opts.Clock.Physical().Add(maxBackoff)
+		j.sourceRetryTimes[result.source] = opts.Clock.Physical().Add(maxBackoff)
 	default:
-		state := r.outages[result.source]
+		state := r.sourceBackoffs[result.source]
 		state.numFailures++
 		state.until = opts.Clock.Physical().Add(retryBackoff.Delay(state.numFailures - 1))
-		r.outages[result.source] = state
+		r.sourceBackoffs[result.source] = state
 	}
 	return nil
 }
@@ -225,46 +225,46 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.Physical()) {
 			continue
 		}
-		if j.updateAbsent(r.streamer.opts.Members.Up); j.hasEnoughSources(j.SelfIsSource) {
+		if j.countOptionalDown(r.streamer.opts.Members.Up); j.hasEnoughSources(j.SelfIsSource) {
 			if err := r.enqueueIfReady(j); err != nil {
 				return err
 			}
 		}
 	}
-	return r.finalizeReady(ctx)
+	return r.finalizeReadyJobs(ctx)
 }
 
 // enqueueIfReady queues a job for finalization if it has read enough sources.
 func (r *streamRun) enqueueIfReady(j *job) error {
-	j.updateAbsent(r.streamer.opts.Members.Up)
-	self, err := r.isSelfUsable(j.Task)
+	j.countOptionalDown(r.streamer.opts.Members.Up)
+	self, err := r.isLocalReplicaUsable(j.Task)
 	if err != nil || !j.hasEnoughSources(self) {
 		return err
 	}
 	j.running = true
-	r.ready = append(r.ready, j)
+	r.jobsToFinalize = append(r.jobsToFinalize, j)
 	return nil
 }
 
 // maxFinalizeBatch is the maximum number of jobs finalized together.
 const maxFinalizeBatch = 256
 
-// finalizeReady finalizes a batch of jobs that have read enough sources: it advances their low
+// finalizeReadyJobs finalizes a batch of jobs that have read enough sources: it advances their low
 // watermarks and durably records their ranges as complete. The writes run in a separate goroutine,
 // so that reading continues during the fsyncs.
-func (r *streamRun) finalizeReady(ctx context.Context) error {
-	if r.finalizing || len(r.ready) == 0 {
+func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
+	if r.finalizing || len(r.jobsToFinalize) == 0 {
 		return nil
 	}
 	var jobs []*job
 	var updates []WatermarkUpdate
 	var markers []storage.CompletedTransfer
-	for len(r.ready) > 0 && len(jobs) < maxFinalizeBatch {
-		j := r.ready[0]
+	for len(r.jobsToFinalize) > 0 && len(jobs) < maxFinalizeBatch {
+		j := r.jobsToFinalize[0]
 		if j.numFailures > 0 && len(jobs) > 0 {
 			break // retry a failed job alone, so that it cannot fail the others
 		}
-		r.ready = r.ready[1:]
+		r.jobsToFinalize = r.jobsToFinalize[1:]
 		lowWatermark, ok, err := r.canFinalize(ctx, j)
 		if err != nil {
 			return err
@@ -278,7 +278,7 @@ func (r *streamRun) finalizeReady(ctx context.Context) error {
 			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark})
 		}
 		jobs, markers = append(jobs, j),
-			append(markers, storage.CompletedTransfer{Transfer: j.Transfer, Sources: j.RequiredSources})
+			append(markers, storage.CompletedTransfer{Transfer: j.Transfer, NumSources: j.RequiredSources})
 		if j.numFailures > 0 {
 			break
 		}
@@ -291,7 +291,7 @@ func (r *streamRun) finalizeReady(ctx context.Context) error {
 	go func() { // Stream waits for this goroutine
 		var err error
 		if len(updates) > 0 {
-			err = r.streamer.opts.Watermarks.AdvanceStreamed(ctx, updates)
+			err = r.streamer.opts.Watermarks.AdvanceStreamedWatermarks(ctx, updates)
 		}
 		if err == nil {
 			err = r.streamer.opts.Store.TransferLog().Complete(ctx, markers...)
@@ -312,7 +312,7 @@ func (r *streamRun) canFinalize(ctx context.Context, j *job) (lowWatermark causa
 		return 0, false, err
 	}
 	if max(lowWatermark, localWatermarks.LowWatermark) < localWatermarks.GCThreshold {
-		if j.hasUnreadSource() || j.numAvailable() >= j.RequiredSources {
+		if j.hasUnreadSource() || j.numAvailableSources() >= j.RequiredSources {
 			return 0, false, r.requireAnotherSource(ctx, j)
 		}
 		// All sources whose low watermark had reached the GC threshold are lost, along with any
@@ -335,7 +335,7 @@ func (r *streamRun) onFinalized(ctx context.Context, jobs []*job, err error) err
 			return fatal
 		}
 	}
-	return r.finalizeReady(ctx)
+	return r.finalizeReadyJobs(ctx)
 }
 
 // retryLater backs off a job after a local failure. It returns err only if the failure is fatal.
@@ -349,13 +349,13 @@ func (r *streamRun) retryLater(ctx context.Context, j *job, err error) error {
 	return nil
 }
 
-// isSelfUsable reports whether the local replica is a source and has no corrupt items. A rebuilding
+// isLocalReplicaUsable reports whether the local replica is a source and has no corrupt items. A rebuilding
 // replica needs no check here, because canFinalize rejects it.
-func (r *streamRun) isSelfUsable(task Task) (bool, error) {
+func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
 		return false, nil
 	}
-	damaged, err := r.streamer.opts.Store.MerkleTrees().LeafDamaged(r.streamer.opts.Catalog.GroupBuckets(task.Group),
+	damaged, err := r.streamer.opts.Store.MerkleTrees().HasQuarantinedItems(r.streamer.opts.Catalog.GroupBuckets(task.Group),
 		storage.LeafOf(task.First), storage.LeafOf(task.Last))
 	return err == nil && !damaged, err
 }
@@ -392,9 +392,9 @@ func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
 var errSourcesBehind = errors.New(
 	"transfer: the low watermarks of all source nodes are below the tombstone GC threshold; streaming from all owners again")
 
-// errLocal wraps failures of this node, which switching to another source cannot fix.
+// errLocalFailure wraps failures of this node, which switching to another source cannot fix.
 var (
-	errLocal          = errors.New("transfer: this node cannot accept the token range right now")
-	errThresholdReset = fmt.Errorf("%w: the local tombstone GC threshold was reset, so the transfer will restart",
-		errLocal)
+	errLocalFailure     = errors.New("transfer: this node cannot accept the token range right now")
+	errGCThresholdReset = fmt.Errorf("%w: the local tombstone GC threshold was reset, so the transfer will restart",
+		errLocalFailure)
 )

@@ -86,7 +86,7 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 			}
 		}
 		many := r.asked[1]
-		many.Have = make([]uint64, MaxItems+1)
+		many.Have = make([]uint64, MaxPageItems+1)
 		if _, err := ParseRange(many); !errors.Is(err, ErrInvalidPage) {
 			t.Errorf("asked with %d hashes: %v", len(many.Have), err)
 		}
@@ -118,7 +118,7 @@ func TestCrashAtEachPage(t *testing.T) {
 // The same when pages are gathered: those that were not merged yet are fetched again.
 func TestCrashWhileBuffering(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
-		crashed = crashAt(t, at, 3*MaxBytes)
+		crashed = crashAt(t, at, 3*MaxPageBytes)
 	}
 }
 
@@ -183,7 +183,7 @@ func TestBuffering(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T, r *rig) {
 				r.fillWith(3000, 2<<10)
-				r.saveBytes = 4 * MaxBytes
+				r.saveBytes = 4 * MaxPageBytes
 				if c.clients {
 					r.simulateClients()
 				}
@@ -195,7 +195,7 @@ func TestBuffering(t *testing.T) {
 					t.Fatal(err)
 				}
 				r.requireItemsFrom(1, 2, 3)
-				const page = MaxBytes / (2 << 10)
+				const page = MaxPageBytes / (2 << 10)
 				if most := slices.Max(append(store.many, 0)); c.gathers && (len(store.one) > 0 || most < 3*page || most > 5*page) {
 					t.Errorf("merged were %v and, as many, %v items", store.one, store.many)
 				}
@@ -258,7 +258,7 @@ func TestStaleInMidPull(t *testing.T) {
 		}
 		r.requireStuck(errStale)
 		r.meddle, r.asked = nil, nil
-		r.work.ChangedEpoch = 7
+		r.work.OwnersChangedEpoch = 7
 		if _, err := r.pull(7, time.Hour); err != nil {
 			t.Fatal(err)
 		}
@@ -292,7 +292,7 @@ func TestTwoOrigins(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.streamToEnd()
-		r.work.Origin, r.work.ChangedEpoch = 7, 7
+		r.work.Origin, r.work.OwnersChangedEpoch = 7, 7
 		if r.complete() {
 			t.Fatal("complete for an owner set that nothing was pulled for")
 		}
@@ -306,10 +306,10 @@ func TestTwoOrigins(t *testing.T) {
 
 func TestHostilePages(t *testing.T) {
 	foreign := &pb.ComparedItem{Key: itemKey(9, storage.AppendRangeKey(nil, itemOf(9, "x"))), State: causal.AppendState(nil, causal.State{})}
-	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxBytes/2)})
+	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxPageBytes/2)})
 	large := causal.AppendState(nil, wide)
 	var many []*pb.ComparedItem // all of them such as there may be
-	for i := range MaxItems + 1 {
+	for i := range MaxPageItems + 1 {
 		key := itemKey(bucket, storage.AppendRangeKey(nil, itemOf(bucket, fmt.Sprint(i))))
 		many = append(many, &pb.ComparedItem{Key: key, State: causal.AppendState(nil, causal.State{})})
 	}

@@ -14,7 +14,7 @@ func TestPagesAreCounted(t *testing.T) {
 	for _, rate := range []int64{0, 50 << 20} {
 		for _, clients := range []bool{false, true} {
 			bubble(t, func(t *testing.T, r *rig) {
-				r.fillWith(3*MaxItems, 10)
+				r.fillWith(3*MaxPageItems, 10)
 				r.o.Budget = budget.New(budget.Settings{Stream: rate, Now: time.Now})
 				r.meddle = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = clients }
 				began := time.Now()

@@ -16,16 +16,16 @@ type Tracker struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums
 
-	mu       sync.Mutex
-	epochs   map[ring.NodeID]uint64
-	complete map[ring.NodeID]map[storage.Transfer]bool
+	mu              sync.Mutex
+	nodeEpochs      map[ring.NodeID]uint64
+	completedRanges map[ring.NodeID]map[storage.Transfer]bool
 }
 
 // NewTracker returns an empty Tracker for epoch e.
 func NewTracker(e *ring.Epoch, quorums []ring.Quorums) *Tracker {
 	return &Tracker{
-		epoch: e, quorums: quorums, epochs: make(map[ring.NodeID]uint64),
-		complete: make(map[ring.NodeID]map[storage.Transfer]bool),
+		epoch: e, quorums: quorums, nodeEpochs: make(map[ring.NodeID]uint64),
+		completedRanges: make(map[ring.NodeID]map[storage.Transfer]bool),
 	}
 }
 
@@ -38,8 +38,8 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 	out := make(map[ring.NodeID][]storage.CompletedTransfer)
 	addQueries := func(owners []ring.NodeID, sources int, m storage.Transfer) {
 		for _, id := range owners {
-			if m.Origin != 0 && !t.complete[id][m] {
-				out[id] = append(out[id], storage.CompletedTransfer{Transfer: m, Sources: sources})
+			if m.Origin != 0 && !t.completedRanges[id][m] {
+				out[id] = append(out[id], storage.CompletedTransfer{Transfer: m, NumSources: sources})
 			}
 		}
 	}
@@ -50,7 +50,7 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 				continue
 			}
 			for _, id := range e.Owners(p, group) {
-				if _, ok := out[id]; !ok && t.epochs[id] < e.Number {
+				if _, ok := out[id]; !ok && t.nodeEpochs[id] < e.Number {
 					out[id] = nil
 				}
 			}
@@ -69,23 +69,23 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.epochs[id] = max(t.epochs[id], epoch)
-	if t.complete[id] == nil {
-		t.complete[id] = make(map[storage.Transfer]bool)
+	t.nodeEpochs[id] = max(t.nodeEpochs[id], epoch)
+	if t.completedRanges[id] == nil {
+		t.completedRanges[id] = make(map[storage.Transfer]bool)
 	}
 	for _, i := range complete {
 		if i < uint32(len(queried)) {
-			t.complete[id][queried[i].Transfer] = true
+			t.completedRanges[id][queried[i].Transfer] = true
 		}
 	}
 }
 
-// IgnoreEpoch treats a permanently removed node as if it knew every epoch, so that committing the
+// StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that committing the
 // rebalance does not wait for it to learn the current one.
-func (t *Tracker) IgnoreEpoch(id ring.NodeID) {
+func (t *Tracker) StopWaitingForEpoch(id ring.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.epochs[id] = math.MaxUint64
+	t.nodeEpochs[id] = math.MaxUint64
 }
 
 // Facts returns the nodes' epochs and completed ranges, including later updates, as input for
@@ -95,12 +95,12 @@ func (t *Tracker) Facts() ring.Facts {
 		Epoch: func(id ring.NodeID) uint64 {
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			return t.epochs[id]
+			return t.nodeEpochs[id]
 		},
 		Complete: func(id ring.NodeID, p, group int, origin uint64) bool {
 			t.mu.Lock()
 			defer t.mu.Unlock()
-			return t.complete[id][partitionRange(t.epoch, p, group, origin)]
+			return t.completedRanges[id][partitionRange(t.epoch, p, group, origin)]
 		},
 	}
 }
@@ -115,13 +115,13 @@ func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
 	return blockers
 }
 
-// CompleteIndexes returns the indexes of the queried ranges that the completion markers cover with
+// CompletedRangeIndexes returns the indexes of the queried ranges that the completion markers cover with
 // at least the requested number of sources.
-func CompleteIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
+func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
 	index := indexMarkers(markers)
 	var out []uint32
 	for i, c := range queried {
-		if index.covers(c.Transfer, c.Sources) {
+		if index.covers(c.Transfer, c.NumSources) {
 			out = append(out, uint32(i))
 		}
 	}

@@ -69,14 +69,14 @@ func (e *ExpiredError) Unwrap() error { return e.Err }
 // OverloadError indicates that the send queue for a peer is full. The request was not sent.
 type OverloadError struct {
 	Peer Peer
-	// Waiting is the number of queued requests. Bytes is the total size of queued and in-flight
+	// QueuedRequests is the number of queued requests. Bytes is the total size of queued and in-flight
 	// requests.
-	Waiting, Bytes int
+	QueuedRequests, Bytes int
 }
 
 func (e *OverloadError) Error() string {
 	return fmt.Sprintf("the send queue for node %s is full (%d requests queued, %d bytes in flight); try again later",
-		e.Peer, e.Waiting, e.Bytes)
+		e.Peer, e.QueuedRequests, e.Bytes)
 }
 
 // SizeError indicates that a request does not fit in a frame. The request was not sent.

@@ -38,9 +38,9 @@ const (
 func dial(o *Options, addr string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+addr,
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return o.Secure.Dial(ctx, addr, o.Dial)
+			return o.TLS.Dial(ctx, addr, o.Dial)
 		}),
-		grpc.WithTransportCredentials(o.Secure.Credentials()),
+		grpc.WithTransportCredentials(o.TLS.Credentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: connectTimeout}),
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{
 			Time:                clientPingInterval,

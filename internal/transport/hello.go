@@ -23,7 +23,7 @@ func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 	return &pb.Hello{
 		Protocol: protocolVersion, Cluster: self.Cluster, ClusterId: self.ClusterID, Incarnation: self.Incarnation,
 		NodeId: self.NodeID[:], Name: self.Name, ToNodeId: to[:], WallMs: now.UnixMilli(),
-		Process: o.Process, Remembered: o.Logs.RecordedPeerLog(to),
+		Process: o.ProcessID, Remembered: o.LogPositions.RecordedPeerLog(to),
 	}
 }
 
@@ -31,14 +31,14 @@ func (o *Options) newHello(self Identity, to NodeID, now time.Time) *pb.Hello {
 // It is not safe for concurrent use.
 type logPositionTracker struct {
 	node         NodeID
-	process      uint64
+	processID    uint64
 	lastPosition uint64
 }
 
 func (w *logPositionTracker) observe(o *Options, position uint64) {
 	if position != w.lastPosition {
 		w.lastPosition = position
-		o.Logs.OnAcknowledged(w.node, w.process, position)
+		o.LogPositions.OnPeerPosition(w.node, w.processID, position)
 	}
 }
 
@@ -48,8 +48,8 @@ func (w *logPositionTracker) observe(o *Options, position uint64) {
 func (o *Options) recordHello(h *pb.Hello, at time.Time) logPositionTracker {
 	id := NodeID(h.NodeId)
 	o.Clock.OnClockOffset(id, time.UnixMilli(h.WallMs).Sub(at))
-	o.Logs.OnHello(id, h.Process, h.Remembered)
-	return logPositionTracker{node: id, process: h.Process}
+	o.LogPositions.OnHello(id, h.Process, h.Remembered)
+	return logPositionTracker{node: id, processID: h.Process}
 }
 
 // sameCluster reports whether both identities have the same cluster name, ID and incarnation, so
@@ -103,11 +103,11 @@ func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *Refu
 // plaintext where TLS is required.
 func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *RefusedError {
 	c := tlsconn.FromContext(ctx)
-	if c == nil || c.Secured && c.Identity.Covers(h.GetName()) {
+	if c == nil || c.UsesTLS && c.Identity.MatchesNode(h.GetName()) {
 		return nil
 	}
-	if !c.Secured {
-		if !c.Public || o.TLSPolicy == nil || !o.TLSPolicy.RequiresTLS() {
+	if !c.UsesTLS {
+		if !c.FromPublicAddr || o.TLSPolicy == nil || !o.TLSPolicy.RequiresTLS() {
 			return nil
 		}
 		return &RefusedError{

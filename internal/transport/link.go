@@ -25,11 +25,11 @@ type link struct {
 	pool *Pool
 	bulk bool
 
-	cur      *stream // nil when no stream is open or connecting
-	addr     string  // address used by the last attempt
-	failures int     // consecutive attempts that received no reply
-	retryAt  time.Time
-	lastErr  error
+	currentStream *stream // nil when no stream is open or connecting
+	addr          string  // address used by the last attempt
+	numFailures   int     // consecutive attempts that received no reply
+	retryAt       time.Time
+	lastErr       error
 
 	counters linkCounters
 }
@@ -37,22 +37,22 @@ type link struct {
 // getOrStartStream returns the link's stream, starting one if necessary. During backoff it returns
 // the last error, unless the peer's address has changed. The caller must hold Pool.mu.
 func (l *link) getOrStartStream(peer Peer, self Identity) (*stream, error) {
-	if l.cur != nil {
+	if l.currentStream != nil {
 		// The handshake verifies the node ID, so an existing stream stays valid if the address
 		// changes.
-		if l.cur.self.sameCluster(self) {
-			return l.cur, nil
+		if l.currentStream.self.sameCluster(self) {
+			return l.currentStream, nil
 		}
-		l.cur.cancel(errIdentityChanged)
-		l.cur = nil
+		l.currentStream.cancel(errIdentityChanged)
+		l.currentStream = nil
 	}
 	if time.Now().Before(l.retryAt) && l.addr == peer.Addr {
 		return nil, connectError(peer, l.lastErr)
 	}
 	l.addr = peer.Addr
-	l.cur = newStream(l, peer, self)
-	l.pool.wg.Go(l.cur.run)
-	return l.cur, nil
+	l.currentStream = newStream(l, peer, self)
+	l.pool.wg.Go(l.currentStream.run)
+	return l.currentStream, nil
 }
 
 // connectError wraps a connection failure for a call that was never sent.
@@ -81,18 +81,18 @@ func (l *link) onStreamEnd(s *stream, err error, gotReply bool) {
 func (l *link) recordStreamEnd(s *stream, err error, gotReply bool) bool {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
-	if l.cur != s || l.pool.closed {
+	if l.currentStream != s || l.pool.closed {
 		return false // replaced or closed locally, so not a peer failure
 	}
-	l.cur = nil
+	l.currentStream = nil
 	l.lastErr = err
 	if gotReply {
-		l.failures, l.retryAt = 0, time.Time{}
+		l.numFailures, l.retryAt = 0, time.Time{}
 		return true
 	}
-	l.retryAt = time.Now().Add(backoffDelay(l.failures, l.pool.opts.Rand))
-	l.failures++
-	return l.failures == 1
+	l.retryAt = time.Now().Add(backoffDelay(l.numFailures, l.pool.opts.Rand))
+	l.numFailures++
+	return l.numFailures == 1
 }
 
 // backoffDelay returns the delay after the given number of earlier failures: exponential, with up

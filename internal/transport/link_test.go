@@ -57,11 +57,11 @@ func TestFramesAreBounded(t *testing.T) {
 	for batch := s.takeBatch(); len(batch) > 0; batch = s.takeBatch() {
 		frames = append(frames, len(batch))
 	}
-	if want := []int{3, 1, 1, 4, 1}; len(frames) != len(want) || frames[0] != 3 || frames[2] != 1 || len(s.pending) != 10 {
-		t.Errorf("frames of %v with %d under way, expected %v with 10", frames, len(s.pending), want)
+	if want := []int{3, 1, 1, 4, 1}; len(frames) != len(want) || frames[0] != 3 || frames[2] != 1 || len(s.inFlightCalls) != 10 {
+		t.Errorf("frames of %v with %d under way, expected %v with 10", frames, len(s.inFlightCalls), want)
 	}
-	for id := range s.pending {
-		s.abandon(s.pending[id])
+	for id := range s.inFlightCalls {
+		s.abandon(s.inFlightCalls[id])
 	}
 	if batch := s.takeBatch(); len(batch) != 2 {
 		t.Errorf("%d more, once there was room", len(batch))
@@ -96,7 +96,7 @@ func TestQueueIsBoundedInBytes(t *testing.T) {
 	if sent, open := s.abandon(alone); !sent || !open {
 		t.Errorf("abandoned: sent %v, open %v", sent, open)
 	}
-	if err := s.submit(sized(1, later)); err != nil || s.bytes != 1 {
-		t.Errorf("once there is room: %v, %d bytes", err, s.bytes)
+	if err := s.submit(sized(1, later)); err != nil || s.outstandingBytes != 1 {
+		t.Errorf("once there is room: %v, %d bytes", err, s.outstandingBytes)
 	}
 }

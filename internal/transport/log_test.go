@@ -24,7 +24,7 @@ func TestLogPositionsAreReported(t *testing.T) {
 func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 	heard := make(chan string, 8)
 	side := func(o *Options, process uint64, position *atomic.Uint64) {
-		o.Process, fakeOf(o).acknowledged = process, position.Load
+		o.ProcessID, fakeOf(o).acknowledged = process, position.Load
 		fakeOf(o).recordedPeerLog = func(id NodeID) *pb.RememberedLog {
 			return &pb.RememberedLog{Process: uint64(id[0]), Acknowledged: process * 10, Earlier: 5}
 		}

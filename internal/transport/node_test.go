@@ -39,8 +39,8 @@ func (f *fakeNode) Identity() Identity                           { return f.self
 func (f *fakeNode) HLC() uint64                                  { return f.hlc() }
 func (f *fakeNode) ObserveHLC(h uint64) error                    { return f.observeHLC(h) }
 func (f *fakeNode) OnClockOffset(id NodeID, d time.Duration)     { f.onClockOffset(id, d) }
-func (f *fakeNode) Acknowledged() uint64                         { return f.acknowledged() }
-func (f *fakeNode) OnAcknowledged(id NodeID, process, at uint64) { f.onAcknowledged(id, process, at) }
+func (f *fakeNode) LocalPosition() uint64                        { return f.acknowledged() }
+func (f *fakeNode) OnPeerPosition(id NodeID, process, at uint64) { f.onAcknowledged(id, process, at) }
 func (f *fakeNode) RecordedPeerLog(id NodeID) *pb.RememberedLog  { return f.recordedPeerLog(id) }
 
 func (f *fakeNode) OnHello(id NodeID, process uint64, r *pb.RememberedLog) { f.onHello(id, process, r) }
@@ -58,7 +58,7 @@ func options(n *memNet, self Identity) Options {
 		onHello:         func(NodeID, uint64, *pb.RememberedLog) {},
 	}
 	o := Options{
-		Self: f, Clock: f, Logs: f,
+		Self: f, Clock: f, LogPositions: f,
 		Now: time.Now, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler), Limits: DefaultLimits,
 	}
 	if n != nil {

@@ -21,7 +21,7 @@ type Peer struct {
 	Addr string
 	// ProcessID identifies the calling node's current process, and changes when that node restarts.
 	// It is 0 if that node's release does not send it.
-	Process uint64
+	ProcessID uint64
 }
 
 // Identity is the information that a node presents in its Hello.
@@ -55,12 +55,12 @@ type Clock interface {
 
 // LogPositions exchanges write-ahead log positions with peers, to detect disk rollbacks.
 type LogPositions interface {
-	// Acknowledged returns this node's write-ahead log position, which is attached to outgoing
+	// LocalPosition returns this node's write-ahead log position, which is attached to outgoing
 	// frames.
-	Acknowledged() uint64
-	// OnAcknowledged is called when a peer reports a write-ahead log position that differs from its
+	LocalPosition() uint64
+	// OnPeerPosition is called when a peer reports a write-ahead log position that differs from its
 	// previous one on the same stream. process identifies the peer's process.
-	OnAcknowledged(node NodeID, process, position uint64)
+	OnPeerPosition(node NodeID, process, position uint64)
 	// RecordedPeerLog returns the log position that this node last recorded for a peer. It is sent
 	// in each handshake so that the peer can detect a rollback of its own disk.
 	RecordedPeerLog(NodeID) *pb.RememberedLog
@@ -75,18 +75,18 @@ type TLSPolicy interface{ RequiresTLS() bool }
 // Options configure a Pool and a Server. Fields are required unless their nil behavior is
 // documented.
 type Options struct {
-	Self  LocalNode
-	Clock Clock
-	Logs  LogPositions
+	Self         LocalNode
+	Clock        Clock
+	LogPositions LogPositions
 	// ProcessID identifies this process to peers, so that they can tell when the node has
 	// restarted.
-	Process uint64
+	ProcessID uint64
 	// Now returns the wall clock time reported to peers.
 	Now func() time.Time
 	// Dial opens connections. If nil, TCP is used.
 	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Secure provides TLS for connections. If nil, connections use plaintext.
-	Secure *tlsconn.Layer
+	// TLS provides TLS for connections. If nil, connections use plaintext.
+	TLS *tlsconn.Layer
 	// TLSPolicy applies to plaintext connections. If nil, they are all accepted.
 	TLSPolicy TLSPolicy
 	// Rand is the source of backoff jitter. It must be safe for concurrent use.
@@ -123,10 +123,10 @@ var DefaultLimits = Limits{
 }
 
 const (
-	// MaxMessageBytes is the maximum frame size. maxItemBytes, the maximum size of a request or
+	// MaxMessageBytes is the maximum frame size. maxRequestOrReplyBytes, the maximum size of a request or
 	// reply, leaves space for the frame's own fields.
-	MaxMessageBytes = 128 << 20
-	maxItemBytes    = MaxMessageBytes - 4<<10
+	MaxMessageBytes        = 128 << 20
+	maxRequestOrReplyBytes = MaxMessageBytes - 4<<10
 	// bulkThresholdBytes is the size at or above which a request always uses the bulk stream.
 	bulkThresholdBytes = 256 << 10
 	// defaultTimeout is the deadline of a call whose context has none.

@@ -85,8 +85,8 @@ func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, bulk bo
 
 // submit queues c on the peer's stream. If it returns an error, c.done is never called.
 func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
-	if c.size > maxItemBytes {
-		return nil, &SizeError{Size: c.size, Limit: maxItemBytes}
+	if c.size > maxRequestOrReplyBytes {
+		return nil, &SizeError{Size: c.size, Limit: maxRequestOrReplyBytes}
 	}
 	for mayRetry := true; ; mayRetry = false {
 		s, err := p.stream(peer, bulk || c.size >= bulkThresholdBytes)
@@ -101,7 +101,7 @@ func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
 
 // Start is the asynchronous form of Call. It calls done exactly once, from any goroutine and
 // possibly before returning; done must not block. The deadline is required, and its expiry is
-// detected up to reapGranularity late.
+// detected up to expiryGranularity late.
 func (p *Pool) Start(deadline time.Time, peer Peer, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
 	callback := done
 	if isReadOnly(req) {
@@ -151,7 +151,7 @@ func (p *Pool) ResetBackoff(id NodeID) {
 	defer p.mu.Unlock()
 	for _, bulk := range []bool{false, true} {
 		if l := p.links[linkKey{id, bulk}]; l != nil {
-			l.failures, l.retryAt = 0, time.Time{}
+			l.numFailures, l.retryAt = 0, time.Time{}
 		}
 	}
 }

@@ -9,21 +9,21 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// reapGranularity bounds how late the expiry of an asynchronous call is detected. One timer serves
+// expiryGranularity bounds how late the expiry of an asynchronous call is detected. One timer serves
 // all calls of a stream, and it rarely fires because most calls complete well before their
 // deadline.
-const reapGranularity = 20 * time.Millisecond
+const expiryGranularity = 20 * time.Millisecond
 
-// scheduleReap ensures that failExpiredCalls runs shortly after t. The caller must hold s.mu.
-func (s *stream) scheduleReap(t time.Time) {
-	if s.reapAt.IsZero() || t.Before(s.reapAt) {
-		s.reapAt = t
-		s.reapTimer.Reset(time.Until(t) + reapGranularity/2)
+// scheduleExpiry ensures that failExpiredCalls runs shortly after t. The caller must hold s.mu.
+func (s *stream) scheduleExpiry(t time.Time) {
+	if s.nextExpiry.IsZero() || t.Before(s.nextExpiry) {
+		s.nextExpiry = t
+		s.expiryTimer.Reset(time.Until(t) + expiryGranularity/2)
 	}
 }
 
-// reap fails the calls whose deadline has passed.
-func (s *stream) reap() {
+// failExpiredCalls fails the calls whose deadline has passed.
+func (s *stream) failExpiredCalls() {
 	var completed completedCalls
 	defer completed.runCallbacks()
 	s.mu.Lock()
@@ -37,15 +37,15 @@ func (s *stream) reap() {
 			}
 			return false
 		}
-		s.bytes -= c.size
+		s.outstandingBytes -= c.size
 		completed.add(c, nil, &ExpiredError{Peer: s.peer, Sent: c.sent, Err: context.DeadlineExceeded})
 		return true
 	}
 	s.queue = slices.DeleteFunc(s.queue, expired)
-	maps.DeleteFunc(s.pending, func(_ uint64, c *call) bool { return expired(c) })
-	s.reapAt = time.Time{}
+	maps.DeleteFunc(s.inFlightCalls, func(_ uint64, c *call) bool { return expired(c) })
+	s.nextExpiry = time.Time{}
 	if !next.IsZero() {
-		s.scheduleReap(next)
+		s.scheduleExpiry(next)
 	}
 	workers.Notify(s.wake) // in-flight slots may have been freed
 }

@@ -38,7 +38,7 @@ func (p *Pool) Reconnect(ctx context.Context) {
 func (l *link) reconnect(ctx context.Context) {
 	self := l.pool.opts.Self.Identity()
 	l.pool.mu.Lock()
-	old := l.cur
+	old := l.currentStream
 	if old == nil || l.pool.closed {
 		l.pool.mu.Unlock()
 		return // the next call opens a new stream anyway
@@ -55,7 +55,7 @@ func (l *link) reconnect(ctx context.Context) {
 	}
 	if err != nil || !l.replace(old, next) {
 		next.cancel(errReplaced)
-		if !l.pool.opts.Secure.StillTrusts(old.tlsConn.Load()) {
+		if !l.pool.opts.TLS.StillTrusts(old.tlsConn.Load()) {
 			old.cancel(errUntrusted)
 			return
 		}
@@ -71,10 +71,10 @@ func (l *link) reconnect(ctx context.Context) {
 func (l *link) replace(old, next *stream) bool {
 	l.pool.mu.Lock()
 	defer l.pool.mu.Unlock()
-	if l.cur != old || next.ctx.Err() != nil || l.pool.closed {
+	if l.currentStream != old || next.ctx.Err() != nil || l.pool.closed {
 		return false // if a stream has ended, onStreamEnd updates the link
 	}
-	l.cur = next
+	l.currentStream = next
 	l.pool.wg.Go(old.drain)
 	return true
 }
@@ -84,7 +84,7 @@ func (l *link) replace(old, next *stream) bool {
 func (s *stream) drain() {
 	for workers.Sleep(s.ctx, drainPollInterval) {
 		s.mu.Lock()
-		idle := len(s.queue)+len(s.pending) == 0
+		idle := len(s.queue)+len(s.inFlightCalls) == 0
 		if idle {
 			s.closeErr = errReplaced // a racing call retries on the new stream
 		}

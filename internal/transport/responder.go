@@ -138,7 +138,7 @@ func (rs *responder) handshake() error {
 		return rs.refuse(refused)
 	}
 	rs.hello = h
-	rs.from.ID, rs.from.Process = NodeID(h.NodeId), h.Process
+	rs.from.ID, rs.from.ProcessID = NodeID(h.NodeId), h.Process
 	rs.logPos = rs.opts.recordHello(h, rs.opts.Now())
 	return nil
 }

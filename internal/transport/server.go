@@ -33,9 +33,9 @@ type Server struct {
 
 	mu      sync.Mutex
 	closing bool
-	// inFlight and bytes are the number and total size of admitted, unanswered requests on all
+	// inFlight and inFlightBytes are the number and total size of admitted, unanswered requests on all
 	// streams.
-	inFlight, bytes int
+	inFlight, inFlightBytes int
 
 	idle chan struct{}  // signaled when inFlight drops to zero
 	wg   sync.WaitGroup // tracks streams and their readers and writers
@@ -129,11 +129,11 @@ func (s *Server) drain(ctx context.Context) error {
 func (s *Server) reserve(bytes int) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.inFlight >= s.opts.ServerInFlight || s.inFlight > 0 && s.bytes+bytes > s.opts.ServerBytes {
+	if s.inFlight >= s.opts.ServerInFlight || s.inFlight > 0 && s.inFlightBytes+bytes > s.opts.ServerBytes {
 		return false
 	}
 	s.inFlight++
-	s.bytes += bytes
+	s.inFlightBytes += bytes
 	return true
 }
 
@@ -141,7 +141,7 @@ func (s *Server) release(bytes int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.inFlight--
-	s.bytes -= bytes
+	s.inFlightBytes -= bytes
 	if s.inFlight == 0 {
 		workers.Notify(s.idle)
 	}

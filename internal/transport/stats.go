@@ -42,12 +42,12 @@ func (p *Pool) Stats(bulk bool) (st Stats) {
 		st.Requests += c.requests.Load()
 		st.BytesSent += c.bytesSent.Load()
 		st.BytesReceived += c.bytesReceived.Load()
-		if s := l.cur; s != nil {
+		if s := l.currentStream; s != nil {
 			s.mu.Lock()
 			st.Streams++
 			st.Queued += len(s.queue)
-			st.InFlight += len(s.pending)
-			st.Bytes += s.bytes
+			st.InFlight += len(s.inFlightCalls)
+			st.Bytes += s.outstandingBytes
 			s.mu.Unlock()
 		}
 	}
@@ -80,7 +80,7 @@ func (s *Server) Stats() ServerStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return ServerStats{
-		Streams: int(c.streams.Load()), InFlight: s.inFlight, Bytes: s.bytes,
+		Streams: int(c.streams.Load()), InFlight: s.inFlight, Bytes: s.inFlightBytes,
 		HellosRefused: c.hellosRefused.Load(), Requests: c.requests.Load(), Overloads: c.overloads.Load(),
 		Expired: c.expired.Load(),
 	}

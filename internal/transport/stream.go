@@ -33,14 +33,14 @@ type stream struct {
 	tlsConn    atomic.Pointer[tlsconn.Conn] // set after the handshake
 	sentLogPos uint64                       // local WAL position last sent; accessed only by the writer
 
-	mu        sync.Mutex
-	closeErr  error // non-nil once the stream rejects new calls
-	queue     []*call
-	pending   map[uint64]*call // in-flight calls by ID
-	bytes     int              // total size of the calls in queue and pending
-	lastID    uint64
-	reapTimer *time.Timer
-	reapAt    time.Time // deadline that reapTimer is set for, or zero
+	mu               sync.Mutex
+	closeErr         error // non-nil once the stream rejects new calls
+	queue            []*call
+	inFlightCalls    map[uint64]*call // in-flight calls by ID
+	outstandingBytes int              // total size of the calls in queue and pending
+	lastID           uint64
+	expiryTimer      *time.Timer
+	nextExpiry       time.Time // deadline that expiryTimer is set for, or zero
 
 	wake            chan struct{} // signals the writer that a call or an in-flight slot is available
 	handshakeResult chan error    // receives the handshake result; capacity 1
@@ -51,10 +51,10 @@ type clientStream = grpc.BidiStreamingClient[pb.Frame, pb.Frame]
 func newStream(l *link, peer Peer, self Identity) *stream {
 	s := &stream{
 		link: l, opts: &l.pool.opts, peer: peer, self: self, counters: &l.counters,
-		pending: make(map[uint64]*call), wake: make(chan struct{}, 1), handshakeResult: make(chan error, 1),
+		inFlightCalls: make(map[uint64]*call), wake: make(chan struct{}, 1), handshakeResult: make(chan error, 1),
 	}
 	s.ctx, s.cancel = context.WithCancelCause(l.pool.ctx)
-	s.reapTimer = time.AfterFunc(time.Hour, s.reap)
+	s.expiryTimer = time.AfterFunc(time.Hour, s.failExpiredCalls)
 	return s
 }
 
@@ -66,15 +66,15 @@ func (s *stream) submit(c *call) error {
 		return connectError(s.peer, s.closeErr)
 	}
 	// A call larger than QueueBytes is admitted if it is the only one.
-	if len(s.queue) >= s.opts.QueueLength || s.bytes > 0 && s.bytes+c.size > s.opts.QueueBytes {
+	if len(s.queue) >= s.opts.QueueLength || s.outstandingBytes > 0 && s.outstandingBytes+c.size > s.opts.QueueBytes {
 		s.counters.overloads.Add(1)
-		return &OverloadError{Peer: s.peer, Waiting: len(s.queue), Bytes: s.bytes}
+		return &OverloadError{Peer: s.peer, QueuedRequests: len(s.queue), Bytes: s.outstandingBytes}
 	}
 	s.lastID++
 	c.req.Id = s.lastID
 	s.queue = append(s.queue, c)
-	s.bytes += c.size
-	s.scheduleReap(c.deadline)
+	s.outstandingBytes += c.size
+	s.scheduleExpiry(c.deadline)
 	workers.Notify(s.wake)
 	return nil
 }
@@ -83,15 +83,15 @@ func (s *stream) submit(c *call) error {
 func (s *stream) abandon(c *call) (sent, removed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.pending[c.req.Id] == c {
-		delete(s.pending, c.req.Id)
+	if s.inFlightCalls[c.req.Id] == c {
+		delete(s.inFlightCalls, c.req.Id)
 		workers.Notify(s.wake)
 	} else if i := slices.Index(s.queue, c); i >= 0 {
 		s.queue = slices.Delete(s.queue, i, i+1)
 	} else {
 		return false, false
 	}
-	s.bytes -= c.size
+	s.outstandingBytes -= c.size
 	return c.sent, true
 }
 
@@ -112,14 +112,14 @@ func (s *stream) fail(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closeErr = err
-	s.reapTimer.Stop()
+	s.expiryTimer.Stop()
 	for _, c := range s.queue {
 		completed.add(c, nil, connectError(s.peer, err))
 	}
-	for _, c := range s.pending {
+	for _, c := range s.inFlightCalls {
 		completed.add(c, nil, &UnreachableError{Peer: s.peer, Sent: true, Err: err})
 	}
-	s.queue, s.pending, s.bytes = nil, nil, 0
+	s.queue, s.inFlightCalls, s.outstandingBytes = nil, nil, 0
 }
 
 // connectAndServe connects and serves the stream, and returns the error that ended it.
@@ -245,16 +245,16 @@ func (s *stream) handleReplyFrame(f *pb.Frame) {
 	defer completed.runCallbacks()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.queue) > 0 && len(s.pending) >= s.opts.InFlight {
+	if len(s.queue) > 0 && len(s.inFlightCalls) >= s.opts.InFlight {
 		workers.Notify(s.wake)
 	}
 	for _, r := range f.Replies {
-		c := s.pending[r.GetId()]
+		c := s.inFlightCalls[r.GetId()]
 		if c == nil {
 			continue // the call expired or was abandoned
 		}
-		delete(s.pending, r.Id)
-		s.bytes -= c.size
+		delete(s.inFlightCalls, r.Id)
+		s.outstandingBytes -= c.size
 		if clockErr != nil {
 			completed.add(c, nil, &ClockError{Peer: s.peer, Err: clockErr})
 			continue

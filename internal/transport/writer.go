@@ -26,7 +26,7 @@ func (s *stream) write(st clientStream) error {
 		s.counters.requests.Add(uint64(len(batch)))
 		// SendMsg blocks while the peer's flow control window is full. The queue then fills up and
 		// submit sheds load.
-		s.sentLogPos = s.opts.Logs.Acknowledged()
+		s.sentLogPos = s.opts.LogPositions.LocalPosition()
 		out := frames.SizedMessage{Message: &pb.Frame{Hlc: s.opts.Clock.HLC(), Acknowledged: s.sentLogPos, Requests: batch}}
 		if err := st.SendMsg(&out); err != nil {
 			return err
@@ -52,7 +52,7 @@ func isWrite(r *pb.PeerRequest) bool {
 // reportLogPosition sends this node's log position if it has changed since the last frame. It uses
 // a ping because a frame must contain a request.
 func (s *stream) reportLogPosition() {
-	if s.opts.Logs.Acknowledged() == s.sentLogPos {
+	if s.opts.LogPositions.LocalPosition() == s.sentLogPos {
 		return
 	}
 	ping := &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}}
@@ -93,19 +93,19 @@ func (s *stream) takeBatch() []*pb.PeerRequest {
 	batch := make([]*pb.PeerRequest, 0, min(len(s.queue), s.opts.FrameRequests))
 	for _, c := range s.queue {
 		full := len(batch) == s.opts.FrameRequests || len(batch) > 0 && bytes+c.size > s.opts.FrameBytes
-		if full || len(s.pending) >= s.opts.InFlight {
+		if full || len(s.inFlightCalls) >= s.opts.InFlight {
 			break
 		}
 		consumed++
 		remaining := c.deadline.Sub(now)
 		if remaining <= 0 {
-			s.bytes -= c.size
+			s.outstandingBytes -= c.size
 			completed.add(c, nil, &ExpiredError{Peer: s.peer, Err: context.DeadlineExceeded})
 			continue
 		}
 		c.sent = true
 		c.req.TimeoutUs = uint64(max(1, min(remaining, maxTimeout).Microseconds()))
-		s.pending[c.req.Id] = c
+		s.inFlightCalls[c.req.Id] = c
 		bytes += c.size
 		batch = append(batch, &c.req)
 	}

@@ -44,7 +44,7 @@ func (s *securityHandler) ChangeRights(
 	// the name may have tokens, or may have been granted permissions on the other side of a network
 	// partition.
 	unknown := slices.IndexFunc(req.GetGrants(), func(g *pb.Grant) bool {
-		return req.GetRevoke() && !s.access.List().HasPrincipal(g.GetTo())
+		return req.GetRevoke() && !s.access.Manager().HasPrincipal(g.GetTo())
 	})
 	err := s.access.ChangePermissions(ctx, req.GetGrants(), req.GetRevoke())
 	switch {
@@ -52,10 +52,10 @@ func (s *securityHandler) ChangeRights(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"unknown user or role %s: it has no password and has never been granted a permission; "+
 				"the revocation was recorded anyway",
-			rpcerr.Quote(req.GetGrants()[unknown].GetTo()))
+			rpcerr.QuoteTruncated(req.GetGrants()[unknown].GetTo()))
 	case err == nil:
 		return &pb.ChangeRightsResponse{}, nil
-	case errors.Is(err, auth.ErrGrant), errors.Is(err, auth.ErrFull):
+	case errors.Is(err, auth.ErrInvalidGrant), errors.Is(err, auth.ErrDocumentTooLarge):
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
 	return nil, rpcerr.FromBucketError(err)
@@ -77,5 +77,5 @@ func (s *securityHandler) ChangeKeys(context.Context, *pb.ChangeKeysRequest) (*p
 
 // ListRights returns the permissions of users and roles.
 func (s *securityHandler) ListRights(context.Context, *pb.ListRightsRequest) (*pb.ListRightsResponse, error) {
-	return &pb.ListRightsResponse{Grants: s.access.List().List()}, nil
+	return &pb.ListRightsResponse{Grants: s.access.Manager().ListGrants()}, nil
 }

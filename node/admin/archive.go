@@ -83,9 +83,9 @@ func archiveRPCError(err error) error {
 		return rpcerr.From(err)
 	}
 	f := &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
-	if errors.Is(err, history.ErrNoCut) {
+	if errors.Is(err, history.ErrNotRestorable) {
 		// Trim the sentinel's text, which adds nothing to the rest of the message.
-		f.Code, f.Message = codes.NotFound, strings.TrimSuffix(f.Message, ": "+history.ErrNoCut.Error())
+		f.Code, f.Message = codes.NotFound, strings.TrimSuffix(f.Message, ": "+history.ErrNotRestorable.Error())
 	}
 	return f
 }

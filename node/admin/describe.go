@@ -38,7 +38,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	for _, w := range v.Warnings {
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}
-	out.Warnings = append(out.Warnings, s.planAdvice(snap, joint)...)
+	out.Warnings = append(out.Warnings, s.adviceForPlan(snap, joint)...)
 	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
 	for _, group := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(group.N), Moves: uint32(len(group.Moves)), NBefore: uint32(group.Bucket.N),
@@ -127,7 +127,7 @@ func (s *topologyHandler) ringMember(e *ring.Epoch, m ring.Member, progress *pb.
 		if l == nil {
 			continue
 		}
-		partitions, _ := l.Share(m.ID, min(shareReplicationFactor, len(l.Members())))
+		partitions, _ := l.Share(m.ID, min(assumedReplicationFactor, len(l.Members())))
 		*count = uint32(partitions)
 		if member, ok := l.Member(m.ID); ok {
 			out.Zone, out.Weight = member.Zone, member.Weight
@@ -162,7 +162,7 @@ func (s *topologyHandler) ringEvent(snap *metadata.Snapshot, c metadata.EpochCha
 	}
 	return &pb.RingEvent{
 		Epoch: c.Number, Kind: pb.RingEvent_Kind(c.Kind), FromLayout: c.From, ToLayout: c.To,
-		TimeMs: causal.HLC(c.At).Millis(),
+		TimeMs: causal.HLC(c.InstalledAt).Millis(),
 		Added:  names(c.Added), Removed: names(c.Removed), Changed: names(c.Changed),
 		Partitions: uint32(c.Partitions), Buckets: buckets,
 	}
@@ -172,8 +172,8 @@ func (s *topologyHandler) ringEvent(snap *metadata.Snapshot, c metadata.EpochCha
 // operator what to do come first.
 func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.Snapshot) (out []string) {
 	quorums := snap.Quorums()
-	blocked := s.mover.CommitBlockers(ctx, transfer.NewTracker(snap.Epoch, quorums))
-	out = s.advice(snap, snap.Epoch, quorums, blocked)
+	blocked := s.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(snap.Epoch, quorums))
+	out = s.adviceForBlockers(snap, snap.Epoch, quorums, blocked)
 	for _, b := range blocked[:min(len(blocked), maxBlockerLines)] {
 		names := make([]string, len(b.Missing))
 		for i, id := range b.Missing {

@@ -33,7 +33,7 @@ func (s *faultHandler) Disturb(ctx context.Context, req *pb.DisturbRequest) (*pb
 	case req.GetNode() != s.cfg.Name:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"the fault injection request is for node %s, but this is node %s",
-			rpcerr.Quote(req.GetNode()), s.cfg.Name)
+			rpcerr.QuoteTruncated(req.GetNode()), s.cfg.Name)
 	case pb.Disturbance_name[int32(req.GetHow())] == "" || req.GetHow() == pb.Disturbance_DISTURBANCE_UNSPECIFIED:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"the request does not specify which fault to inject")
@@ -70,7 +70,7 @@ func (s *faultHandler) checkFaultTolerance(ctx context.Context) error {
 		if b.N < 3 {
 			return errDrillRefused(
 				"bucket %s has only %d replicas, so its partitions would lose quorum if one node failed",
-				rpcerr.Quote(b.Name), b.N)
+				rpcerr.QuoteTruncated(b.Name), b.N)
 		}
 	}
 	status, err := s.statusHandler.Status(ctx, &pb.StatusRequest{})

@@ -47,7 +47,7 @@ func (s *securityHandler) CreateToken(
 			"(the current token expires at %s); request a shorter lifetime, or connect with a certificate",
 			until.UTC().Format(time.RFC3339))
 	}
-	token, err := s.access.List().NewToken(req.GetUser(), s.clock.Physical(), ttl)
+	token, err := s.access.Manager().NewToken(req.GetUser(), s.clock.Physical(), ttl)
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
@@ -88,7 +88,7 @@ func (s *securityHandler) authorizeCredentialChange(
 	if err != nil {
 		return caller, nil, err
 	}
-	if err := s.access.List().Permissions().Authorize(caller.Name, method, req, nil); err != nil {
+	if err := s.access.Manager().Permissions().Authorize(caller.Name, method, req, nil); err != nil {
 		return caller, nil, errForbidden("%v", err)
 	}
 	logins, err := s.access.Logins()
@@ -104,18 +104,18 @@ func errForbidden(format string, args ...any) error {
 func loginRPCError(err error) error {
 	_, throttled := errors.AsType[*auth.BackoffError](err)
 	switch {
-	case errors.Is(err, auth.ErrLogin):
+	case errors.Is(err, auth.ErrInvalidCredentials):
 		return &rpcerr.Fault{
 			Code: codes.Unauthenticated, Reason: pb.Reason_REASON_UNAUTHENTICATED, Message: err.Error(),
 		}
-	case throttled, errors.Is(err, auth.ErrBusy):
+	case throttled, errors.Is(err, auth.ErrTooManyLogins):
 		return &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED, Message: err.Error()}
 	case errors.Is(err, auth.ErrNoKeys):
 		return rpcerr.NotReady("%v", err)
-	case errors.Is(err, auth.ErrDisputed):
+	case errors.Is(err, auth.ErrPasswordConflict):
 		return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_FORBIDDEN, Message: err.Error()}
-	case errors.Is(err, auth.ErrPassword), errors.Is(err, auth.ErrTokenTTL),
-		errors.Is(err, auth.ErrFull), errors.Is(err, auth.ErrUserName):
+	case errors.Is(err, auth.ErrPasswordLength), errors.Is(err, auth.ErrTokenTTL),
+		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrUserName):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
 	return rpcerr.From(err)

@@ -15,13 +15,13 @@ import (
 // fewest partitions are dropped.
 const maxFailureReasons = 16
 
-// failureReasons maps a partition to the reason why its watermark rounds (periodic repairs that
+// repairFailureReasons maps a partition to the reason why its watermark rounds (periodic repairs that
 // advance the partition's low watermark) fail.
-type failureReasons map[antientropy.GroupPartition]string
+type repairFailureReasons map[antientropy.GroupPartition]string
 
 // partitionLags returns the repair lag (time since the last complete repair) of each partition that
 // this node owns, largest first, with the failure reason if it is known.
-func (s *statusHandler) partitionLags(reasons failureReasons) []*pb.PartitionLag {
+func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.PartitionLag {
 	snap := s.state.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil
@@ -55,7 +55,7 @@ func (s *statusHandler) partitionLags(reasons failureReasons) []*pb.PartitionLag
 // nodeLag computes this node's repair lag from local information only.
 func (s *statusHandler) nodeLag() *pb.NodeLag {
 	reasons := s.localFailureReasons()
-	totals := s.sessions.Stats()
+	totals := s.repairSessions.Stats()
 	out := &pb.NodeLag{Mended: totals.Fetched + totals.Pushed}
 	parts := s.partitionLags(reasons)
 	if len(parts) > 0 {
@@ -71,7 +71,7 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 		out.Hints += h.Items
 		out.OldestHintMs = max(out.OldestHintMs, h.OldestMs)
 	}
-	if oldest, ok := s.sessions.OldestSync(); ok {
+	if oldest, ok := s.repairSessions.OldestSync(); ok {
 		ms := max(s.clock.Physical().Sub(oldest), 0).Milliseconds()
 		out.ExchangeMs = &ms
 	}
@@ -80,14 +80,14 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 	}
 	warn, alarm := s.cfg.LagLimits()
 	facts := lagInputs{
-		worst: out.Worst, roundsEnabled: s.cfg.RepairInterval > 0, rebuilding: int(out.Rebuilding), hints: hints,
+		worstPartition: out.Worst, periodicRepairEnabled: s.cfg.RepairInterval > 0, numRebuilding: int(out.Rebuilding), hints: hints,
 	}
-	out.Severity, out.Findings = evaluateLag(facts, lagLimits{warn, alarm})
+	out.Severity, out.Findings = evaluateLag(facts, lagThresholds{warn, alarm})
 	return out
 }
 
 // groupFailureReasons groups partitions by failure reason, largest group first.
-func groupFailureReasons(reasons failureReasons) []*pb.Setback {
+func groupFailureReasons(reasons repairFailureReasons) []*pb.Setback {
 	byReason := make(map[string][]antientropy.GroupPartition)
 	for p, w := range reasons {
 		byReason[w] = append(byReason[w], p)
@@ -114,17 +114,17 @@ func countPartitions(s *pb.Setback) (count int) {
 
 // localFailureReasons returns, by partition, why the periodic repairs (watermark rounds) that this
 // node leads are failing.
-func (s *statusHandler) localFailureReasons() failureReasons {
-	reasons := make(failureReasons)
-	for p, failure := range s.rounds.Failures() {
+func (s *statusHandler) localFailureReasons() repairFailureReasons {
+	reasons := make(repairFailureReasons)
+	for p, failure := range s.watermarkRounds.Failures() {
 		reasons[p] = failure.Reason
 	}
 	return reasons
 }
 
-// LagLines returns this node's repair lag warnings (yellow) and alarms (red) as text for the
+// LagWarnings returns this node's repair lag warnings (yellow) and alarms (red) as text for the
 // readiness probe.
-func (s *statusHandler) LagLines() (out []string) {
+func (s *statusHandler) LagWarnings() (out []string) {
 	if !s.state.Snapshot().Bootstrapped() {
 		return nil
 	}
@@ -170,7 +170,7 @@ func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
 	for _, s := range reply.GetSetbacks() {
 		for _, group := range s.GetParts() {
 			for _, p := range group.GetPartitions() {
-				a.failures[antientropy.GroupPartition{Group: int(group.GetN()), Partition: int(p)}] = s.GetWhy()
+				a.repairFailures[antientropy.GroupPartition{Group: int(group.GetN()), Partition: int(p)}] = s.GetWhy()
 			}
 		}
 	}
@@ -182,7 +182,7 @@ func (a *nodeReports) add(id ring.NodeID, reply *pb.ListHintsReply) {
 func (a *nodeReports) fillFailureReasons() {
 	for _, lag := range a.lags {
 		if w := lag.GetWorst(); w != nil && w.Reason == "" {
-			w.Reason = a.failures[antientropy.GroupPartition{
+			w.Reason = a.repairFailures[antientropy.GroupPartition{
 				Group: int(cmp.Or(w.GetColumn(), w.GetN())), Partition: int(w.GetPartition()),
 			}]
 		}

@@ -20,10 +20,10 @@ import (
 // data.
 func (s *topologyHandler) SkipNodes(ctx context.Context, req *pb.SkipNodesRequest) (*pb.SkipNodesResponse, error) {
 	snap := s.state.Snapshot()
-	view := s.topology.RingView(snap, s.topology.CollectLiveness(ctx))
+	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
 	var skipped []ring.NodeID
 	for _, name := range req.GetNodes() {
-		id, err := view.Skip(name, req.GetForce())
+		id, err := view.ValidateSkip(name, req.GetForce())
 		if err != nil {
 			return nil, topologyRPCError(err)
 		}
@@ -66,10 +66,10 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	if !snap.Bootstrapped() {
 		return nil, metadata.ErrNotBootstrapped
 	}
-	view := s.topology.RingView(snap, topology.LivenessReports{})
+	view := s.topology.PlannerView(snap, topology.LivenessReports{})
 	var survivors []ring.NodeID
 	for _, name := range names {
-		id, err := view.Survivor(name)
+		id, err := view.FindSurvivor(name)
 		if err != nil {
 			return nil, err
 		}

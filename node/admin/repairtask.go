@@ -26,8 +26,8 @@ const (
 	// If the task is canceled, the node that runs a pair's session is not notified and finishes its
 	// current batch.
 	partitionsPerBatch = 16
-	// batchTimeout bounds one batch. It is long because a node may have lost a lot of data.
-	batchTimeout = time.Hour
+	// repairBatchTimeout bounds one batch. It is long because a node may have lost a lot of data.
+	repairBatchTimeout = time.Hour
 	// maxPartitionListBytes limits the displayed length of the partition list.
 	maxPartitionListBytes = 1000
 )
@@ -94,7 +94,7 @@ func (r *repairTask) parseRequest(
 		})
 	}
 	if len(req.GetNodeId()) > 0 {
-		if r.node, err = r.handler.sessions.ParseMemberID(req.GetNodeId()); err != nil {
+		if r.node, err = r.handler.repairSessions.ParseMemberID(req.GetNodeId()); err != nil {
 			return nil, err
 		}
 		arguments = append(arguments, task.Argument{Name: "node", Value: r.handler.view.Name(r.node)})
@@ -145,7 +145,7 @@ func (r *repairTask) run(ctx context.Context) error {
 // sharedPartitions returns the partitions that a pair must repair. count is the total for progress
 // reporting, in which a partition counts once per replication group.
 func (r *repairTask) sharedPartitions(pair nodePair) (partitions []int, count int) {
-	plan := r.handler.sessions.SharedPlan(pair[0], pair[1], (*ring.Epoch).Shares)
+	plan := r.handler.repairSessions.SharedPlan(pair[0], pair[1], (*ring.Epoch).Shares)
 	for _, share := range plan.ForBucket(r.bucket).Groups {
 		for _, p := range share.Partitions {
 			if _, wanted := slices.BinarySearch(r.partitions, p); r.partitions == nil || wanted {
@@ -195,9 +195,9 @@ func (r *repairTask) repairPair(ctx context.Context, pair nodePair) error {
 
 // repairBatch asks the first node of pair to run anti-entropy on partitions with the second.
 func (r *repairTask) repairBatch(ctx context.Context, pair nodePair, partitions []int) (*pb.CompareResponse, error) {
-	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
+	ctx, cancel := context.WithTimeout(ctx, repairBatchTimeout)
 	defer cancel()
-	return r.handler.sessions.CompareOn(ctx, pair[0], &pb.CompareRequest{
+	return r.handler.repairSessions.CompareOnNode(ctx, pair[0], &pb.CompareRequest{
 		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.Uint32s(partitions), BucketId: r.bucket,
 	})
 }

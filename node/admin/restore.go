@@ -37,8 +37,8 @@ func (s *backupHandler) RestoreBucket(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"both the bucket to restore and the destination bucket must be specified")
 	}
-	if exists && target.Restore == nil && !s.isEmpty(ctx, target) {
-		return nil, occupiedRPCError(errNotEmpty(target))
+	if exists && target.Restore == nil && !s.isBucketEmpty(ctx, target) {
+		return nil, bucketOccupiedRPCError(errNotEmpty(target))
 	}
 	p, err := s.backup.Planner.Plan(ctx, req)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *backupHandler) RestoreBucket(
 	}
 	out, err := s.previewRestore(p, req.GetTo(), target)
 	if err != nil {
-		return nil, occupiedRPCError(err)
+		return nil, bucketOccupiedRPCError(err)
 	}
 	if req.GetApply() {
 		if out.Bucket, err = s.startRestore(ctx, p, out.GetBucket(), target); err != nil {
@@ -57,7 +57,7 @@ func (s *backupHandler) RestoreBucket(
 }
 
 // previewRestore describes a planned restore into the bucket with the given name. target is that
-// bucket, or nil if it does not exist. The error is a *backup.OccupiedError.
+// bucket, or nil if it does not exist. The error is a *backup.DestinationOccupiedError.
 func (s *backupHandler) previewRestore(
 	p *backup.Plan, name string, target *metadata.Bucket,
 ) (*pb.RestoreBucketResponse, error) {
@@ -65,7 +65,7 @@ func (s *backupHandler) previewRestore(
 	if target != nil {
 		existing = target.Proto()
 	}
-	settings, adjustments, err := backup.FitSettings(p.Bucket, existing, len(s.state.Snapshot().Epoch.Base.Members()))
+	settings, adjustments, err := backup.AdaptSettings(p.Bucket, existing, len(s.state.Snapshot().Epoch.Base.Members()))
 	if err != nil {
 		return nil, err
 	}
@@ -74,8 +74,8 @@ func (s *backupHandler) previewRestore(
 		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments,
 	}
 	out.Missing, out.Warnings, out.AllowPartial = p.Missing, p.Warnings, p.Restore.GetAllowPartial()
-	if p.Exact > 0 {
-		out.ExactMs = p.Exact.Next().Millis()
+	if p.NextExactTime > 0 {
+		out.ExactMs = p.NextExactTime.Next().Millis()
 	}
 	return out, nil
 }
@@ -97,10 +97,10 @@ func (s *backupHandler) startRestore(
 		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
 		b, err = s.state.Catalog().CreateRestored(ctx, settings, p.Restore)
-	case s.isEmpty(ctx, target): // checked again, because planning may have taken minutes
+	case s.isBucketEmpty(ctx, target): // checked again, because planning may have taken minutes
 		b, err = s.state.Catalog().RestoreInto(ctx, target, settings, p.Restore)
 	default:
-		return nil, occupiedRPCError(errNotEmpty(target))
+		return nil, bucketOccupiedRPCError(errNotEmpty(target))
 	}
 	switch {
 	case errors.Is(err, metadata.ErrOtherRestore):
@@ -112,19 +112,19 @@ func (s *backupHandler) startRestore(
 	return b.Proto(), nil
 }
 
-// isEmpty reports whether a bucket has no items, like the default bucket of a new cluster.
-func (s *backupHandler) isEmpty(ctx context.Context, b *metadata.Bucket) bool {
+// isBucketEmpty reports whether a bucket has no items, like the default bucket of a new cluster.
+func (s *backupHandler) isBucketEmpty(ctx context.Context, b *metadata.Bucket) bool {
 	usage := b.Proto()
 	s.bucketHandler.addUsage(ctx, []*pb.Bucket{usage})
 	return usage.Items != nil && usage.GetItems() == 0
 }
 
 func errNotEmpty(b *metadata.Bucket) error {
-	return &backup.OccupiedError{Bucket: b.Name, Reason: "is not empty"}
+	return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 }
 
-// occupiedRPCError converts a *backup.OccupiedError to an RPC error.
-func occupiedRPCError(err error) error {
+// bucketOccupiedRPCError converts a *backup.DestinationOccupiedError to an RPC error.
+func bucketOccupiedRPCError(err error) error {
 	return errBucketExists(err.Error() + "; restore to a different name")
 }
 

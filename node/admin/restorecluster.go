@@ -51,12 +51,12 @@ func (s *backupHandler) RestoreCluster(
 			continue
 		}
 		if out.Buckets[i].Bucket, err = s.startRestore(ctx, b.Plan, out.Buckets[i].GetBucket(), target); err != nil {
-			return nil, errPartiallyStarted(err)
+			return nil, errRestorePartiallyStarted(err)
 		}
 	}
 	if len(out.GetUsers()) > 0 { // after the buckets, because grants refer to their new IDs
-		if _, err := s.access.List().Import(p.Users, true); err != nil {
-			return nil, errPartiallyStarted(rpcerr.FromBucketError(err))
+		if _, err := s.access.Manager().Import(p.Users, true); err != nil {
+			return nil, errRestorePartiallyStarted(rpcerr.FromBucketError(err))
 		}
 	}
 	s.topologyHandler.pushMetadata(ctx)
@@ -65,8 +65,8 @@ func (s *backupHandler) RestoreCluster(
 	return out, nil
 }
 
-// errPartiallyStarted annotates err to say that some buckets may have started to restore.
-func errPartiallyStarted(err error) error {
+// errRestorePartiallyStarted annotates err to say that some buckets may have started to restore.
+func errRestorePartiallyStarted(err error) error {
 	f := *rpcerr.From(err)
 	f.Message += "; some buckets may have started to restore, so repeat the command to complete the rest"
 	return &f
@@ -88,8 +88,8 @@ func (s *backupHandler) previewBuckets(
 		case b.Started:
 			preview.Bucket, out.Resumed = target.Proto(), append(out.Resumed, name)
 		case target.Restore != nil:
-			err = &backup.OccupiedError{Bucket: name, Reason: "is being restored from another backup"}
-		case !s.isEmpty(ctx, target):
+			err = &backup.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
+		case !s.isBucketEmpty(ctx, target):
 			err = errNotEmpty(target)
 		}
 		if err != nil {
@@ -127,13 +127,13 @@ func (s *backupHandler) previewUsers(
 	if _, _, err := s.securityHandler.authorizeCredentialChange(ctx, method, req); err != nil {
 		return err
 	}
-	effect, err := s.access.List().Import(p.Users, false)
-	if errors.Is(err, auth.ErrFull) {
+	effect, err := s.access.Manager().Import(p.Users, false)
+	if errors.Is(err, auth.ErrDocumentTooLarge) {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	} else if err != nil {
 		return rpcerr.From(err)
 	}
-	out.Grants, out.Passwords = uint32(effect.Grants), uint32(effect.Passwords)
+	out.Grants, out.Passwords = uint32(effect.GrantsAdded), uint32(effect.PasswordsAdded)
 	warn := func(applies bool, format string, args ...any) {
 		if applies {
 			out.Warnings = append(out.Warnings, fmt.Sprintf(format, args...))
@@ -143,8 +143,8 @@ func (s *backupHandler) previewUsers(
 		strings.Join(effect.KeptPasswords, ", "))
 	warn(len(effect.KeptRevocations) > 0, "grants that were revoked in this cluster stay revoked: %s",
 		strings.Join(effect.KeptRevocations, ", "))
-	warn(len(effect.Merged) > 0, "these users and roles already exist in this cluster, and gain the archived grants, "+
-		"passwords or members of the same name: %s", strings.Join(effect.Merged, ", "))
+	warn(len(effect.MergedNames) > 0, "these users and roles already exist in this cluster, and gain the archived grants, "+
+		"passwords or members of the same name: %s", strings.Join(effect.MergedNames, ", "))
 	warn(!s.cfg.Rights(),
 		"this cluster does not enforce permissions (--auth off, or it accepts plaintext connections)")
 	warn(p.Cluster != s.cfg.Cluster, "certificates that were issued for cluster %q are not valid in cluster %q",

@@ -25,8 +25,8 @@ import (
 // registry. Instead, every node builds the same task description from the cluster metadata.
 
 const (
-	// restoreKind is the kind of a restore task, and takes the place of the node name in its ID.
-	restoreKind = "restore"
+	// restoreTaskKind is the kind of a restore task, and takes the place of the node name in its ID.
+	restoreTaskKind = "restore"
 	// maxEndedRestores is the maximum number of finished restores in a task list.
 	maxEndedRestores = 100
 	// restorePollInterval is how often a waiting request checks a restore for progress.
@@ -34,7 +34,7 @@ const (
 )
 
 func restoreTaskID(r *metadata.RestoreRecord) string {
-	return restoreKind + ":" + strconv.FormatUint(r.ID^r.Restore.GetBegunHlc(), 36)
+	return restoreTaskKind + ":" + strconv.FormatUint(r.ID^r.Restore.GetBegunHlc(), 36)
 }
 
 // restoreTasks returns the running restores and the most recent finished ones, newest first.
@@ -62,7 +62,7 @@ func (s *taskHandler) restoreTasks() (out []*pb.Task) {
 
 // findRestore returns the restore with a task ID, or nil.
 func (s *taskHandler) findRestore(id string) *metadata.RestoreRecord {
-	if !strings.HasPrefix(id, restoreKind+":") {
+	if !strings.HasPrefix(id, restoreTaskKind+":") {
 		return nil
 	}
 	for _, r := range s.state.Restores() {
@@ -76,7 +76,7 @@ func (s *taskHandler) findRestore(id string) *metadata.RestoreRecord {
 // restoreTask presents a restore as a task.
 func restoreTask(r *metadata.RestoreRecord, progress []*pb.RestoreProgress) *pb.Task {
 	t := &pb.Task{
-		Id: restoreTaskID(r), Kind: restoreKind, State: pb.TaskState_TASK_STATE_RUNNING, Version: 1,
+		Id: restoreTaskID(r), Kind: restoreTaskKind, State: pb.TaskState_TASK_STATE_RUNNING, Version: 1,
 		StartedMs: causal.HLC(r.Restore.GetBegunHlc()).Millis(),
 		Arguments: []*pb.TaskArgument{
 			{Name: "bucket", Value: r.Name},
@@ -84,7 +84,7 @@ func restoreTask(r *metadata.RestoreRecord, progress []*pb.RestoreProgress) *pb.
 		},
 	}
 	if id := r.Restore.GetClusterId(); r.Restore.GetWholeCluster() && len(id) == 16 {
-		t.Arguments = append(t.Arguments, &pb.TaskArgument{Name: "cluster", Value: backup.Folder([16]byte(id))})
+		t.Arguments = append(t.Arguments, &pb.TaskArgument{Name: "cluster", Value: backup.ClusterFolder([16]byte(id))})
 	}
 	if r.Ended != 0 {
 		t.State, t.EndedMs, t.Version = pb.TaskState_TASK_STATE_DONE, r.Ended.Millis(), math.MaxInt64
@@ -117,7 +117,7 @@ func (s *taskHandler) awaitRestoreTask(ctx context.Context, req *pb.GetTaskReque
 	for {
 		r := s.findRestore(req.GetId())
 		if r == nil {
-			return nil, errUnknownTask("restore task " + rpcerr.Quote(req.GetId()) +
+			return nil, errUnknownTask("restore task " + rpcerr.QuoteTruncated(req.GetId()) +
 				" no longer exists because its destination bucket was dropped or a newer restore replaced the task")
 		}
 		t := restoreTask(r, s.backup.Monitor.Describe().GetRestores())
@@ -140,18 +140,18 @@ func (s *taskHandler) cancelRestoreTask(
 		switch err := s.state.Catalog().DropRestoring(ctx, b); {
 		case errors.Is(err, metadata.ErrCancelBlocked):
 			return nil, archiveRPCError(fmt.Errorf("%w; try again later, or drop bucket %s (starling bucket drop)",
-				err, rpcerr.Quote(r.Name)))
+				err, rpcerr.QuoteTruncated(r.Name)))
 		case err != nil:
 			return nil, rpcerr.FromBucketError(err)
 		}
-		s.log.Info("task canceled", "task", restoreTaskID(r), "kind", restoreKind)
+		s.log.Info("task canceled", "task", restoreTaskID(r), "kind", restoreTaskKind)
 	}
 	latest := cmp.Or(s.findRestore(restoreTaskID(r)), r)
 	return &pb.CancelTaskResponse{Task: restoreTask(latest, nil)}, nil
 }
 
 func errCannotCancel(bucket string) error {
-	message := "the restore cannot be canceled because bucket " + rpcerr.Quote(bucket) +
+	message := "the restore cannot be canceled because bucket " + rpcerr.QuoteTruncated(bucket) +
 		" existed before it and would be left with partial data"
 	if bucket != metadata.DefaultBucket {
 		message += "; to stop the restore, drop the bucket (starling bucket drop)"

@@ -65,7 +65,7 @@ type Options struct {
 	Status    *cluster.Status
 	Admission *admission.Gate
 	Tasks     *task.Registry
-	SlowLog   *slowlog.Requests
+	SlowLog   *slowlog.Recorder
 	Faults    *fault.Injector
 
 	// Membership and topology.
@@ -89,7 +89,7 @@ type Options struct {
 	// Security. Certs is nil if the node has no certificates.
 	Access   *security.Access
 	Keys     *security.Keys
-	Exposure *security.Exposure
+	Exposure *security.ExposurePolicy
 	Certs    *certs.Manager
 }
 
@@ -104,12 +104,12 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.State,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		sessions: o.Sessions, rounds: o.Rounds, watermarks: o.Watermarks, exposure: o.Exposure,
+		repairSessions: o.Sessions, watermarkRounds: o.Rounds, watermarks: o.Watermarks, exposure: o.Exposure,
 		bucketHandler: s.bucketHandler,
 	}
 	s.topologyHandler = &topologyHandler{
 		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.State, view: o.View,
-		buckets: o.Buckets, detector: o.Detector, decider: o.Decider, topology: o.Topology, mover: o.Mover,
+		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.Decider, topology: o.Topology, rangeStreamer: o.Mover,
 	}
 	s.securityHandler = &securityHandler{
 		clock: o.Clock, admission: o.Admission, state: o.State, view: o.View, access: o.Access, keys: o.Keys,
@@ -126,7 +126,7 @@ func New(o Options) *Service {
 	s.taskHandler = &taskHandler{
 		cfg: o.Config, self: o.View.Self(), log: o.Log, stopping: o.Stopping, clock: o.Clock,
 		tasks: o.Tasks, state: o.State, view: o.View, buckets: o.Buckets, detector: o.Detector,
-		peers: o.Peers, sessions: o.Sessions, backup: o.Backup, undo: o.Undo,
+		peers: o.Peers, repairSessions: o.Sessions, backup: o.Backup, undoRunner: o.Undo,
 	}
 	return s
 }

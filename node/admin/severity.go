@@ -12,21 +12,21 @@ import (
 
 // lagInputs holds the measurements from which a node's lag severity is computed.
 type lagInputs struct {
-	// worst is the partition with the largest repair lag, or nil if the node owns none.
-	worst *pb.PartitionLag
-	// roundsEnabled is true if periodic repairs (watermark rounds) are enabled. Without them the
+	// worstPartition is the partition with the largest repair lag, or nil if the node owns none.
+	worstPartition *pb.PartitionLag
+	// periodicRepairEnabled is true if periodic repairs (watermark rounds) are enabled. Without them the
 	// repair lag grows forever, so it does not indicate a problem.
-	roundsEnabled bool
-	rebuilding    int // number of local partition replicas that are being rebuilt
+	periodicRepairEnabled bool
+	numRebuilding         int // number of local partition replicas that are being rebuilt
 	// hints describes the hints stored on this node, one entry per target.
 	hints []*pb.HintStatus
 }
 
-// lagLimits holds the thresholds above which a repair lag or the age of a hint is reported as a
+// lagThresholds holds the thresholds above which a repair lag or the age of a hint is reported as a
 // warning (yellow) or an alarm (red).
-type lagLimits struct{ warn, alarm time.Duration }
+type lagThresholds struct{ warn, alarm time.Duration }
 
-func (l lagLimits) severity(age time.Duration) pb.Severity {
+func (l lagThresholds) severity(age time.Duration) pb.Severity {
 	switch {
 	case age > l.alarm:
 		return pb.Severity_SEVERITY_RED
@@ -38,7 +38,7 @@ func (l lagLimits) severity(age time.Duration) pb.Severity {
 
 // evaluateLag returns the overall severity and the warnings (yellow) and alarms (red), most severe
 // first. It is a pure function.
-func evaluateLag(f lagInputs, limits lagLimits) (pb.Severity, []*pb.LagFinding) {
+func evaluateLag(f lagInputs, limits lagThresholds) (pb.Severity, []*pb.LagFinding) {
 	var findings []*pb.LagFinding
 	add := func(s pb.Severity, kind pb.LagFinding_Kind, reason, format string, args ...any) {
 		if s > pb.Severity_SEVERITY_GREEN {
@@ -47,18 +47,18 @@ func evaluateLag(f lagInputs, limits lagLimits) (pb.Severity, []*pb.LagFinding) 
 			})
 		}
 	}
-	if f.worst != nil && f.roundsEnabled {
-		age := milliseconds(f.worst.GetAgeMs())
-		add(limits.severity(age), pb.LagFinding_KIND_WATERMARK, f.worst.GetReason(),
+	if f.worstPartition != nil && f.periodicRepairEnabled {
+		age := milliseconds(f.worstPartition.GetAgeMs())
+		add(limits.severity(age), pb.LagFinding_KIND_WATERMARK, f.worstPartition.GetReason(),
 			"the replicas of partition %d (N=%d%s) have not been fully repaired for %s",
-			f.worst.GetPartition(), f.worst.GetN(), bucketSuffix(f.worst.GetBucket()), roundAge(age))
+			f.worstPartition.GetPartition(), f.worstPartition.GetN(), bucketSuffix(f.worstPartition.GetBucket()), roundAge(age))
 	}
-	if f.rebuilding > 0 {
+	if f.numRebuilding > 0 {
 		summary := "this node is rebuilding its replica of one partition; " +
 			"that replica is excluded from quorums until the rebuild finishes"
-		if f.rebuilding > 1 {
+		if f.numRebuilding > 1 {
 			summary = fmt.Sprintf("this node is rebuilding its replicas of %d partitions; "+
-				"those replicas are excluded from quorums until the rebuild finishes", f.rebuilding)
+				"those replicas are excluded from quorums until the rebuild finishes", f.numRebuilding)
 		}
 		add(pb.Severity_SEVERITY_YELLOW, pb.LagFinding_KIND_REBUILDING, "", "%s", summary)
 	}

@@ -14,7 +14,7 @@ func TestJudge(t *testing.T) {
 		yellow = pb.Severity_SEVERITY_YELLOW
 		red    = pb.Severity_SEVERITY_RED
 	)
-	limits := lagLimits{warn: 30 * time.Minute, alarm: 24 * time.Hour}
+	limits := lagThresholds{warn: 30 * time.Minute, alarm: 24 * time.Hour}
 	at := func(age time.Duration, why string) *pb.PartitionLag {
 		return &pb.PartitionLag{N: 3, Partition: 17, AgeMs: age.Milliseconds(), Reason: why}
 	}
@@ -26,33 +26,33 @@ func TestJudge(t *testing.T) {
 		want  pb.Severity
 		lines []string
 	}{
-		"nothing is owned":        {lagInputs{roundsEnabled: true}, green, nil},
-		"all is fresh":            {lagInputs{roundsEnabled: true, worst: at(time.Minute, "")}, green, nil},
-		"at the limit":            {lagInputs{roundsEnabled: true, worst: at(30*time.Minute, "")}, green, nil},
-		"a failure, but no delay": {lagInputs{roundsEnabled: true, worst: at(time.Minute, "n4 did not take part in the watermark round")}, green, nil},
+		"nothing is owned":        {lagInputs{periodicRepairEnabled: true}, green, nil},
+		"all is fresh":            {lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Minute, "")}, green, nil},
+		"at the limit":            {lagInputs{periodicRepairEnabled: true, worstPartition: at(30*time.Minute, "")}, green, nil},
+		"a failure, but no delay": {lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Minute, "n4 did not take part in the watermark round")}, green, nil},
 		"above the limit": {
-			lagInputs{roundsEnabled: true, worst: at(30*time.Minute+time.Millisecond, "")}, yellow,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(30*time.Minute+time.Millisecond, "")}, yellow,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 30m0s"},
 		},
 		"with a reason": {
-			lagInputs{roundsEnabled: true, worst: at(31*time.Minute, "n4 did not take part in the watermark round: gone")}, yellow,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(31*time.Minute, "n4 did not take part in the watermark round: gone")}, yellow,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 31m0s: n4 did not take part in the watermark round: gone"},
 		},
 		"at the alarm": {
-			lagInputs{roundsEnabled: true, worst: at(24*time.Hour, "")}, yellow,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(24*time.Hour, "")}, yellow,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 24h0m0s"},
 		},
 		"above the alarm": {
-			lagInputs{roundsEnabled: true, worst: at(25*time.Hour, "")}, red,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(25*time.Hour, "")}, red,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 25h0m0s"},
 		},
-		"no rounds, no colour by age": {lagInputs{worst: at(1000*time.Hour, "")}, green, nil},
+		"no rounds, no colour by age": {lagInputs{worstPartition: at(1000*time.Hour, "")}, green, nil},
 		"rebuilding": {
-			lagInputs{roundsEnabled: true, worst: at(0, ""), rebuilding: 12}, yellow,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(0, ""), numRebuilding: 12}, yellow,
 			[]string{"this node is rebuilding its replicas of 12 partitions; those replicas are excluded from quorums until the rebuild finishes"},
 		},
 		"rebuilding without rounds": {
-			lagInputs{rebuilding: 1}, yellow, []string{"this node is rebuilding its replica of one partition; that replica is excluded from quorums until the rebuild finishes"},
+			lagInputs{numRebuilding: 1}, yellow, []string{"this node is rebuilding its replica of one partition; that replica is excluded from quorums until the rebuild finishes"},
 		},
 		"fresh hints": {lagInputs{hints: []*pb.HintStatus{hint("n4", time.Second)}}, green, nil},
 		"old hints without rounds": {
@@ -62,7 +62,7 @@ func TestJudge(t *testing.T) {
 			lagInputs{hints: []*pb.HintStatus{hint("n4", 25*time.Hour)}}, red, []string{"hints for n4 (12 pending) are up to 25h0m0s old"},
 		},
 		"all at once, the worst first": {
-			lagInputs{roundsEnabled: true, worst: at(time.Hour, ""), rebuilding: 2, hints: []*pb.HintStatus{hint("n4", 25*time.Hour), hint("n5", time.Hour)}}, red,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Hour, ""), numRebuilding: 2, hints: []*pb.HintStatus{hint("n4", 25*time.Hour), hint("n5", time.Hour)}}, red,
 			[]string{
 				"hints for n4 (12 pending) are up to 25h0m0s old",
 				"the replicas of partition 17 (N=3) have not been fully repaired for 1h0m0s",

@@ -33,7 +33,7 @@ func (s *securityHandler) wasRemoved(name string) bool {
 // authenticated by the node certificate that TLS has verified.
 func (s *securityHandler) Sign(ctx context.Context, req *pb.SignRequest) (*pb.SignResponse, error) {
 	c := tlsconn.FromContext(ctx)
-	if c == nil || !c.Secured || c.Identity.Kind != identity.Node || !c.Expires.After(s.clock.Physical()) {
+	if c == nil || !c.UsesTLS || c.Identity.Kind != identity.Node || !c.Expires.After(s.clock.Physical()) {
 		return nil, &rpcerr.Fault{
 			Code: codes.Unauthenticated, Reason: pb.Reason_REASON_UNAUTHENTICATED,
 			Message: "certificate renewal requires a valid node certificate",
@@ -47,7 +47,7 @@ func (s *securityHandler) Sign(ctx context.Context, req *pb.SignRequest) (*pb.Si
 	}
 	reply, err := s.certs.Sign(c.PeerCert, req.GetPublicKey())
 	switch {
-	case errors.Is(err, certs.ErrNoAuthority):
+	case errors.Is(err, certs.ErrNoCAKey):
 		return nil, &rpcerr.Fault{
 			Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT, Message: err.Error(),
 		}

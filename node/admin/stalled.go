@@ -29,19 +29,19 @@ const (
 	remedyRestart
 )
 
-// outage describes the unreachable members during a rebalance.
-type outage struct {
+// rebalanceOutage describes the unreachable members during a rebalance.
+type rebalanceOutage struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums
 	// down is the set of unreachable members, and declaredDead is the set that operators declared
 	// dead.
-	down, dead map[ring.NodeID]bool
-	departed   map[ring.NodeID]metadata.Departure
+	down, declaredDead map[ring.NodeID]bool
+	departed           map[ring.NodeID]metadata.Departure
 }
 
 // remedies returns the operator action for each unreachable node that blocks the rebalance. blocked
 // lists the unmet conditions that keep the rebalance from committing.
-func (o outage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
+func (o rebalanceOutage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 	out := make(map[ring.NodeID]remedy)
 	for _, b := range blocked {
 		for _, id := range o.blockingNodes(b) {
@@ -60,13 +60,13 @@ func (o outage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 // blockingNodes returns the unreachable nodes that b, a condition that blocks the rebalance, is
 // waiting for. It returns nil if the reachable owners suffice. It omits the nodes that are leaving
 // the ring if restarting the other nodes is enough.
-func (o outage) blockingNodes(b ring.Block) []ring.NodeID {
+func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
 	down := o.filterDown(b.Missing)
 	shortfall := b.Need - b.Have - (len(b.Missing) - len(down))
 	if shortfall <= 0 {
 		return nil
 	}
-	staying := slices.DeleteFunc(slices.Clone(down), func(id ring.NodeID) bool { return !o.stays(id) })
+	staying := slices.DeleteFunc(slices.Clone(down), func(id ring.NodeID) bool { return !o.remainsMember(id) })
 	if len(staying) >= shortfall {
 		return staying
 	}
@@ -76,7 +76,7 @@ func (o outage) blockingNodes(b ring.Block) []ring.NodeID {
 // missingSources returns the unreachable owners of partition p from which its new owners need to
 // stream data, or nil if the reachable owners suffice. It also returns the remedy that applies to
 // any of the returned nodes that is leaving the ring.
-func (o outage) missingSources(p, group int) ([]ring.NodeID, remedy) {
+func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	need := 0
 	for _, q := range o.quorums {
 		if q.N == group {
@@ -89,38 +89,38 @@ func (o outage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	if len(sources)-len(down) >= need {
 		return nil, noRemedy
 	}
-	leaving := func(id ring.NodeID) bool { return o.dead[id] || o.down[id] && !o.stays(id) }
-	if transfer.Dispensable(o.epoch, p, group, o.quorums, leaving) {
-		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.dead[id] }), remedySkip
+	leaving := func(id ring.NodeID) bool { return o.declaredDead[id] || o.down[id] && !o.remainsMember(id) }
+	if transfer.CanStreamWithoutDead(o.epoch, p, group, o.quorums, leaving) {
+		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.declaredDead[id] }), remedySkip
 	}
 	return down, remedyAcceptLoss
 }
 
-func (o outage) filterDown(ids []ring.NodeID) []ring.NodeID {
+func (o rebalanceOutage) filterDown(ids []ring.NodeID) []ring.NodeID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id ring.NodeID) bool { return !o.down[id] })
 }
 
-// stays reports whether id is still a member after the rebalance.
-func (o outage) stays(id ring.NodeID) bool {
+// remainsMember reports whether id is still a member after the rebalance.
+func (o rebalanceOutage) remainsMember(id ring.NodeID) bool {
 	_, member := o.epoch.Next.Member(id)
 	return member
 }
 
 // remedyFor returns remedyRestart if id remains a member, and ifLeaving otherwise.
-func (o outage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
-	if o.stays(id) {
+func (o rebalanceOutage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
+	if o.remainsMember(id) {
 		return remedyRestart
 	}
 	return ifLeaving
 }
 
-// advice returns instructions for the operator, one line per remedy, for the unreachable nodes that
+// adviceForBlockers returns instructions for the operator, one line per remedy, for the unreachable nodes that
 // block the rebalance in joint epoch e.
-func (s *topologyHandler) advice(
+func (s *topologyHandler) adviceForBlockers(
 	snap *metadata.Snapshot, e *ring.Epoch, quorums []ring.Quorums, blocked []ring.Block,
 ) []string {
-	o := outage{
-		epoch: e, quorums: quorums, down: map[ring.NodeID]bool{}, dead: snap.DeclaredDead(e), departed: snap.Departed,
+	o := rebalanceOutage{
+		epoch: e, quorums: quorums, down: map[ring.NodeID]bool{}, declaredDead: snap.DeclaredDead(e), departed: snap.Departed,
 	}
 	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
 		o.down[m.ID] = m.ID != s.self && s.detector.State(m.ID) != membership.Alive
@@ -132,13 +132,13 @@ func (s *topologyHandler) advice(
 	var out []string
 	for _, r := range slices.Sorted(maps.Keys(names)) {
 		slices.Sort(names[r])
-		out = append(out, r.text(names[r]))
+		out = append(out, r.instructions(names[r]))
 	}
 	return out
 }
 
-// text returns the instructions for applying r to the named nodes.
-func (r remedy) text(names []string) string {
+// instructions returns the instructions for applying r to the named nodes.
+func (r remedy) instructions(names []string) string {
 	nodes, args := strings.Join(names, ", "), strings.Join(names, " ")
 	switch r {
 	case remedySkip:
@@ -157,20 +157,20 @@ func (r remedy) text(names []string) string {
 		nodes)
 }
 
-// planAdvice returns instructions for the operator about the unreachable nodes that would block a
+// adviceForPlan returns instructions for the operator about the unreachable nodes that would block a
 // rebalance that has not started yet.
-func (s *topologyHandler) planAdvice(snap *metadata.Snapshot, joint *ring.Epoch) []string {
+func (s *topologyHandler) adviceForPlan(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	var quorums []ring.Quorums
 	for _, b := range snap.Buckets() {
 		if q := (ring.Quorums{N: joint.Column(b.ID, b.Group), R: b.R, W: b.W}); !slices.Contains(quorums, q) {
 			quorums = append(quorums, q)
 		}
 	}
-	known := transfer.NewTracker(joint, quorums)
+	tracker := transfer.NewTracker(joint, quorums)
 	for id, d := range snap.Departed {
 		if d.Gone {
-			known.IgnoreEpoch(id)
+			tracker.StopWaitingForEpoch(id)
 		}
 	}
-	return s.advice(snap, joint, quorums, known.CommitBlockers())
+	return s.adviceForBlockers(snap, joint, quorums, tracker.CommitBlockers())
 }

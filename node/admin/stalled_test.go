@@ -44,14 +44,14 @@ func TestRemedies(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			e := replaceFirst(t, c.zones)
-			o := outage{
+			o := rebalanceOutage{
 				epoch: e, quorums: c.quorums,
-				down: map[ring.NodeID]bool{old: true, other: c.otherDown}, dead: map[ring.NodeID]bool{old: !c.leaving},
+				down: map[ring.NodeID]bool{old: true, other: c.otherDown}, declaredDead: map[ring.NodeID]bool{old: !c.leaving},
 				departed: map[ring.NodeID]metadata.Departure{old: {Gone: c.skipped, DataLost: c.lost}},
 			}
 			known := transfer.NewTracker(e, c.quorums)
 			if c.skipped {
-				known.IgnoreEpoch(old)
+				known.StopWaitingForEpoch(old)
 			}
 			want := map[ring.NodeID]remedy{}
 			if c.want != noRemedy {

@@ -29,31 +29,31 @@ import (
 // statusHandler reports the state of the nodes and the ring, pending hints, repair lag and slow
 // requests.
 type statusHandler struct {
-	cfg        config.Config
-	self       ring.NodeID
-	readiness  *cluster.Status
-	version    string
-	store      *storage.Store
-	clock      *causal.Clock
-	admission  *admission.Gate
-	slowLog    *slowlog.Requests
-	state      *metadata.Manager
-	view       *cluster.View
-	buckets    *cluster.Buckets
-	gossip     *membership.Membership
-	detector   *membership.Detector
-	peers      *peers.Peers
-	sessions   *repair.Sessions
-	rounds     *repair.Rounds
-	watermarks *watermark.Table
-	exposure   *security.Exposure
+	cfg             config.Config
+	self            ring.NodeID
+	readiness       *cluster.Status
+	version         string
+	store           *storage.Store
+	clock           *causal.Clock
+	admission       *admission.Gate
+	slowLog         *slowlog.Recorder
+	state           *metadata.Manager
+	view            *cluster.View
+	buckets         *cluster.Buckets
+	gossip          *membership.Membership
+	detector        *membership.Detector
+	peers           *peers.Peers
+	repairSessions  *repair.Sessions
+	watermarkRounds *repair.Rounds
+	watermarks      *watermark.Table
+	exposure        *security.ExposurePolicy
 
 	bucketHandler *bucketHandler
 }
 
-// shareReplicationFactor is the replication factor that is assumed when reporting how many
+// assumedReplicationFactor is the replication factor that is assumed when reporting how many
 // partitions a node owns. Most buckets use this value.
-const shareReplicationFactor = 3
+const assumedReplicationFactor = 3
 
 // Status returns the state of all known nodes. It also works on a node that is not ready, so that
 // operators can diagnose that node.
@@ -61,7 +61,7 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	snap := s.state.Snapshot()
 	resp := &pb.StatusResponse{
 		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.Physical().UnixMilli(),
-		OpenTo: s.exposure.UnauthenticatedAudience(),
+		OpenTo: s.exposure.DescribeOpenAccess(),
 	}
 	if snap.Bootstrapped() {
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
@@ -78,7 +78,7 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 		resp.Nodes = append(resp.Nodes, node)
 	}
 	if req.GetPartitions() {
-		resp.Lags = s.partitionLags(reports.failures)
+		resp.Lags = s.partitionLags(reports.repairFailures)
 	}
 	slices.SortFunc(resp.Nodes, func(a, b *pb.NodeStatus) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), bytes.Compare(a.Id, b.Id))
@@ -94,13 +94,13 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 		LatencyUs: s.detector.Latency(id).Microseconds(),
 	}
 	if snap.Bootstrapped() {
-		partitions, share := snap.Epoch.Base.Share(id, min(shareReplicationFactor, len(snap.Members())))
+		partitions, share := snap.Epoch.Base.Share(id, min(assumedReplicationFactor, len(snap.Members())))
 		out.Partitions, out.Share = uint32(partitions), share
 	}
 	if id == s.self {
 		out.Ready = s.readiness.NotReadyReason() == ""
 	} else if peer, ok := s.view.Node(id); ok {
-		_, unready := s.view.Unready(id)
+		_, unready := s.view.NotReadySince(id)
 		out.Ready = !unready && out.Liveness == pb.Liveness_LIVENESS_ALIVE
 		if out.Liveness != pb.Liveness_LIVENESS_ALIVE {
 			out.SilentMs = s.clock.Physical().Sub(peer.Since).Milliseconds()
@@ -193,7 +193,7 @@ func (s *statusHandler) Locate(ctx context.Context, req *pb.LocateRequest) (*pb.
 // Hints lists the pending hints on all nodes that respond.
 func (s *statusHandler) Hints(ctx context.Context, req *pb.HintsRequest) (*pb.HintsResponse, error) {
 	reports := s.collectReports(ctx, false, req.GetLocal())
-	return &pb.HintsResponse{Hints: reports.hints, Missing: reports.missing}, nil
+	return &pb.HintsResponse{Hints: reports.hints, Missing: reports.unresponsiveNodes}, nil
 }
 
 // LocalHints returns statistics of the hints stored on this node, one entry per target.
@@ -204,7 +204,7 @@ func (s *statusHandler) LocalHints() []*pb.HintStatus {
 		target := ring.NodeID(h.Target)
 		out = append(out, &pb.HintStatus{
 			HolderId: s.self[:], Holder: s.cfg.Name, TargetId: target[:], Target: s.view.Name(target),
-			Items: uint64(h.Items), Bytes: uint64(h.Bytes), OldestMs: max(0, now.Sub(h.Oldest.Time())).Milliseconds(),
+			Items: uint64(h.Items), Bytes: uint64(h.Bytes), OldestMs: max(0, now.Sub(h.OldestCreatedAt.Time())).Milliseconds(),
 		})
 	}
 	return out
@@ -213,23 +213,23 @@ func (s *statusHandler) LocalHints() []*pb.HintStatus {
 // nodeReports aggregates the nodes' reports of their hints and, optionally, their repair lag.
 // unresponsiveNodes names the nodes that did not respond.
 type nodeReports struct {
-	hints    []*pb.HintStatus
-	lags     map[ring.NodeID]*pb.NodeLag
-	replies  map[ring.NodeID]*pb.ListHintsReply
-	failures failureReasons
-	missing  []string
+	hints             []*pb.HintStatus
+	lags              map[ring.NodeID]*pb.NodeLag
+	replies           map[ring.NodeID]*pb.ListHintsReply
+	repairFailures    repairFailureReasons
+	unresponsiveNodes []string
 }
 
 // collectReports collects this node's report and, unless local is set, those of all other nodes.
 func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nodeReports {
 	out := nodeReports{
 		lags: make(map[ring.NodeID]*pb.NodeLag), replies: make(map[ring.NodeID]*pb.ListHintsReply),
-		failures: make(failureReasons),
+		repairFailures: make(repairFailureReasons),
 	}
 	req := &pb.ListHints{Lag: lag}
 	out.add(s.self, s.ListHints(req))
 	if !local {
-		out.missing = s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: req}},
+		out.unresponsiveNodes = s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: req}},
 			func(id ring.NodeID, reply *pb.PeerReply) { out.add(id, reply.GetListHints()) })
 	}
 	return out
@@ -240,7 +240,7 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	gossip := s.gossip.Stats()
 	out := &pb.NodeTroubles{
-		Stalls: s.detector.Stalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
+		Stalls: s.detector.NumStalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
 	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {

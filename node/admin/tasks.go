@@ -32,20 +32,20 @@ import (
 // taskHandler starts repair tasks and undo tasks (which revert a bucket's changes in a time
 // window), and lists, awaits and cancels tasks on any node.
 type taskHandler struct {
-	cfg      config.Config
-	self     ring.NodeID
-	log      *slog.Logger
-	stopping context.Context
-	clock    *causal.Clock
-	tasks    *task.Registry
-	state    *metadata.Manager
-	view     *cluster.View
-	buckets  *cluster.Buckets
-	detector *membership.Detector
-	peers    *peers.Peers
-	sessions *repair.Sessions
-	backup   *backup.Service
-	undo     *undo.Runner
+	cfg            config.Config
+	self           ring.NodeID
+	log            *slog.Logger
+	stopping       context.Context
+	clock          *causal.Clock
+	tasks          *task.Registry
+	state          *metadata.Manager
+	view           *cluster.View
+	buckets        *cluster.Buckets
+	detector       *membership.Detector
+	peers          *peers.Peers
+	repairSessions *repair.Sessions
+	backup         *backup.Service
+	undoRunner     *undo.Runner
 
 	// undoMu is held from the check for a conflicting undo task until the new one has started, so
 	// that two requests cannot both pass the check.
@@ -85,7 +85,7 @@ func (s *taskHandler) GetTask(ctx context.Context, req *pb.GetTaskRequest) (*pb.
 	if s.findRestore(req.GetId()) != nil {
 		return s.awaitRestoreTask(ctx, req)
 	}
-	nodeID, err := s.taskNode(req.GetId())
+	nodeID, err := s.nodeRunningTask(req.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (s *taskHandler) CancelTask(ctx context.Context, req *pb.CancelTaskRequest)
 	if r := s.findRestore(req.GetId()); r != nil {
 		return s.cancelRestoreTask(ctx, r)
 	}
-	nodeID, err := s.taskNode(req.GetId())
+	nodeID, err := s.nodeRunningTask(req.GetId())
 	if err != nil {
 		return nil, err
 	}
@@ -112,9 +112,9 @@ func (s *taskHandler) CancelTask(ctx context.Context, req *pb.CancelTaskRequest)
 	return reply.GetCancelTask(), err
 }
 
-// taskNode returns the member named in a task ID, or an unknown-task error if there is none.
-func (s *taskHandler) taskNode(id string) (ring.NodeID, error) {
-	name, ok := task.ParseNode(id)
+// nodeRunningTask returns the member named in a task ID, or an unknown-task error if there is none.
+func (s *taskHandler) nodeRunningTask(id string) (ring.NodeID, error) {
+	name, ok := task.NodeNameFromID(id)
 	switch {
 	case ok && name == s.cfg.Name:
 		return s.self, nil
@@ -125,7 +125,7 @@ func (s *taskHandler) taskNode(id string) (ring.NodeID, error) {
 			}
 		}
 	}
-	return ring.NodeID{}, errUnknownTask("task " + rpcerr.Quote(id) + " was not found on any member " +
+	return ring.NodeID{}, errUnknownTask("task " + rpcerr.QuoteTruncated(id) + " was not found on any member " +
 		"(starling task list shows all tasks)")
 }
 
@@ -159,9 +159,9 @@ func taskRPCError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, task.ErrUnknown):
+	case errors.Is(err, task.ErrNotFound):
 		return errUnknownTask(err.Error())
-	case errors.Is(err, task.ErrTooMany):
+	case errors.Is(err, task.ErrTooManyRunning):
 		return &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED, Message: err.Error()}
 	case errors.Is(err, task.ErrClosed):
 		return rpcerr.NotReady("the node is stopping")
@@ -224,7 +224,7 @@ func (s *taskHandler) taskProto(t task.Task) *pb.Task {
 		Id: t.ID, Kind: t.Kind, NodeId: s.self[:], Node: s.cfg.Name, State: taskStates[t.State],
 		StartedMs: t.Started.UnixMilli(),
 		Counters:  countersProto(t.Counters), PartsLeftOut: uint32(t.PartsOmitted), Error: t.Error, Version: t.Version,
-		ArchiveIncomplete: errors.Is(t.Cause, history.ErrNoCut) || errors.As(t.Cause, new(*archive.DamagedError)),
+		ArchiveIncomplete: errors.Is(t.Cause, history.ErrNotRestorable) || errors.As(t.Cause, new(*archive.DamagedError)),
 	}
 	if !t.Ended.IsZero() {
 		out.EndedMs = t.Ended.UnixMilli()
@@ -247,9 +247,9 @@ func countersProto(counters []task.Counter) (out []*pb.TaskCounter) {
 
 // Compare runs an anti-entropy session between two members, neither of which has to be this node.
 func (s *taskHandler) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.CompareResponse, error) {
-	initiator, err := s.sessions.ParseMemberID(req.GetNodeId())
+	initiator, err := s.repairSessions.ParseMemberID(req.GetNodeId())
 	if err != nil {
 		return nil, err
 	}
-	return s.sessions.CompareOn(ctx, initiator, req)
+	return s.repairSessions.CompareOnNode(ctx, initiator, req)
 }

@@ -31,17 +31,17 @@ import (
 // topologyHandler stages, applies and describes topology changes, and recovers a cluster that has
 // lost its quorum.
 type topologyHandler struct {
-	clock    *causal.Clock
-	self     ring.NodeID
-	log      *slog.Logger
-	tasks    *task.Registry
-	state    *metadata.Manager
-	view     *cluster.View
-	buckets  *cluster.Buckets
-	detector *membership.Detector
-	decider  *consensus.Decider
-	topology *topology.Manager
-	mover    *transfer.Mover
+	clock          *causal.Clock
+	self           ring.NodeID
+	log            *slog.Logger
+	tasks          *task.Registry
+	state          *metadata.Manager
+	view           *cluster.View
+	buckets        *cluster.Buckets
+	detector       *membership.Detector
+	epochConsensus *consensus.Decider
+	topology       *topology.Manager
+	rangeStreamer  *transfer.Mover
 }
 
 // StageChanges validates and stages topology changes, or withdraws staged ones.
@@ -53,10 +53,10 @@ func (s *topologyHandler) StageChanges(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "too many topology changes (maximum %d)",
 			ring.MaxMembers+metadata.MaxBuckets)
 	}
-	view := s.topology.RingView(snap, s.topology.CollectLiveness(ctx))
+	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
 	changes := make([]*pb.RingChange, len(req.GetChanges()))
 	for i, requested := range req.GetChanges() {
-		change, err := view.Stage(requested, req.GetForce())
+		change, err := view.ValidateChange(requested, req.GetForce())
 		if err != nil {
 			return nil, topologyRPCError(err)
 		}
@@ -130,7 +130,7 @@ func withdrawnChangeKeys(staged []*pb.RingChange, req *pb.StageChangesRequest) (
 		if i < 0 {
 			return nil, &rpcerr.Fault{
 				Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_NODE,
-				Message: "no change is staged for " + rpcerr.Quote(name),
+				Message: "no change is staged for " + rpcerr.QuoteTruncated(name),
 			}
 		}
 		keys = append(keys, metadata.StageKey(staged[i]))
@@ -152,7 +152,7 @@ func (s *topologyHandler) buildJointEpoch(ctx context.Context) (*ring.Epoch, err
 		if snap.Epoch.Joint() {
 			return nil, topologyRPCError(metadata.ErrRebalancing)
 		}
-		joint, err := s.topology.RingView(snap, reports).Begin()
+		joint, err := s.topology.PlannerView(snap, reports).PlanRebalance()
 		switch {
 		case err == nil:
 			return joint, nil
@@ -188,9 +188,9 @@ func (s *topologyHandler) ApplyChanges(
 	if plan := planner.PlanID(joint); req.GetPlan() != "" && req.GetPlan() != plan {
 		return nil, topologyRPCError(&planner.Error{Err: planner.ErrRefused, Message: fmt.Sprintf(
 			"plan %s is out of date because the ring or the staged topology changes were modified; "+
-				"create a new plan (starling cluster plan)", rpcerr.Quote(req.GetPlan()))})
+				"create a new plan (starling cluster plan)", rpcerr.QuoteTruncated(req.GetPlan()))})
 	}
-	if _, err := s.decider.Propose(ctx, joint); err != nil {
+	if _, err := s.epochConsensus.Propose(ctx, joint); err != nil {
 		return nil, topologyRPCError(err)
 	}
 	s.log.Info("rebalance started", "epoch", joint.Number, "layout", joint.Next.Version())
@@ -230,8 +230,8 @@ func topologyRPCError(err error) *rpcerr.Fault {
 		}
 	case errors.Is(err, consensus.ErrOutcomeUnknown):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
-	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing), errors.Is(err, consensus.ErrLost),
-		errors.Is(err, ring.ErrChange), errors.Is(err, ring.ErrPlan), errors.Is(err, ring.ErrSuccession):
+	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing), errors.Is(err, consensus.ErrProposalLost),
+		errors.Is(err, ring.ErrChange), errors.Is(err, ring.ErrPlan), errors.Is(err, ring.ErrInvalidTransition):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
 	case errors.Is(err, metadata.ErrMalformed):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT

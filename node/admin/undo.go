@@ -51,7 +51,7 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 		window.Close()
 		return &pb.StartUndoResponse{Task: running}, err
 	}
-	started, err := s.undo.Start(undo.Request{
+	started, err := s.undoRunner.Start(undo.Request{
 		Bucket: b, Window: window, Prefix: req.GetPrefix(), Fence: causal.HLC(req.GetFence()), Apply: req.GetApply(),
 		Admit: func(ctx context.Context, id string) error { return s.awaitExclusiveUndo(ctx, id, arguments) },
 	}, arguments)
@@ -75,7 +75,7 @@ func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest,
 			formatUTC(to), formatUTC(now))
 	case req.GetFence() != 0 && b.Policy != causal.Linear:
 		return rpcerr.Invalid(invalid, "bucket %s is not linearizable, so its items have no fencing tokens",
-			rpcerr.Quote(b.Name))
+			rpcerr.QuoteTruncated(b.Name))
 	}
 	return nil
 }
@@ -177,7 +177,7 @@ func (s *taskHandler) awaitExclusiveUndo(ctx context.Context, id string, argumen
 func (s *taskHandler) ListUndoItems(
 	ctx context.Context, req *pb.ListUndoItemsRequest,
 ) (*pb.ListUndoItemsResponse, error) {
-	nodeID, err := s.taskNode(req.GetTaskId())
+	nodeID, err := s.nodeRunningTask(req.GetTaskId())
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +186,7 @@ func (s *taskHandler) ListUndoItems(
 	}
 	// A member of an earlier release would not understand the request, and has no undo tasks.
 	if s.view.Attributes(nodeID).FeatureLevel < metadata.FeatureCheckedRestore {
-		return nil, taskRPCError(task.ErrUnknown)
+		return nil, taskRPCError(task.ErrNotFound)
 	}
 	reply, err := s.forwardToTaskNode(ctx, nodeID, &pb.PeerRequest{
 		Body: &pb.PeerRequest_ListUndoItems{ListUndoItems: req},
@@ -196,6 +196,6 @@ func (s *taskHandler) ListUndoItems(
 
 // ListLocalUndoItems is ListUndoItems for a task of this node.
 func (s *taskHandler) ListLocalUndoItems(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
-	page, err := s.undo.List(req)
+	page, err := s.undoRunner.List(req)
 	return page, taskRPCError(err)
 }

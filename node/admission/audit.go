@@ -62,10 +62,10 @@ func wholeRequest[R any](r R) R { return r }
 
 // auditTargetFunc builds an entry of auditTargets for requests of type R. The entry computes the
 // audit log's target field as format(extract(req)).
-func auditTargetFunc[R, P any](part func(R) P, text func(P) string) func(any) string {
+func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(any) string {
 	return func(req any) string {
 		if r, ok := req.(R); ok {
-			return text(part(r))
+			return format(extract(r))
 		}
 		return ""
 	}
@@ -130,8 +130,8 @@ func callerInfo(ctx context.Context) (user, addr string) {
 // denialLog rate-limits audit entries for denied calls to one per denialLogInterval. Each entry
 // includes the number of denials since the previous one.
 type denialLog struct {
-	count   atomic.Int64
-	limiter rate.Sometimes
+	numSinceLastEntry atomic.Int64
+	limiter           rate.Sometimes
 }
 
 const denialLogInterval = 10 * time.Second
@@ -142,11 +142,11 @@ func (g *Gate) recordDenial(ctx context.Context, method string, cause error) {
 }
 
 func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string, cause error) {
-	r.count.Add(1)
+	r.numSinceLastEntry.Add(1)
 	r.limiter.Do(func() {
 		user, addr := callerInfo(ctx)
 		g.opts.Audit.Warn("audit", "event", event, "target", method, "user", user, "addr", addr,
-			"why", rpcerr.Truncate(cause.Error(), maxAuditFieldBytes), "since_last_line", r.count.Swap(0))
+			"why", rpcerr.Truncate(cause.Error(), maxAuditFieldBytes), "since_last_line", r.numSinceLastEntry.Swap(0))
 	})
 }
 
@@ -157,7 +157,7 @@ func (g *Gate) dryRunAuth(ctx context.Context, method string, req any) {
 		return
 	}
 	var cause error
-	if c := tlsconn.FromContext(ctx); c == nil || !c.Secured {
+	if c := tlsconn.FromContext(ctx); c == nil || !c.UsesTLS {
 		cause = errors.New("the connection does not use TLS")
 	} else if user, reason := g.checkCredentials(ctx, c); reason != "" {
 		cause = errors.New(reason)

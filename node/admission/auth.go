@@ -25,9 +25,9 @@ var unauthenticatedMethods = []string{
 	pb.Cluster_Login_FullMethodName, // verifies a password
 }
 
-// identify authenticates the caller and records a denial on failure. It returns the user whose
+// authenticateOrDeny authenticates the caller and records a denial on failure. It returns the user whose
 // permissions apply, or "" if the call needs no authentication.
-func (g *Gate) identify(ctx context.Context, method string) (user string, err error) {
+func (g *Gate) authenticateOrDeny(ctx context.Context, method string) (user string, err error) {
 	if user, err = g.authenticate(ctx, method); err != nil {
 		g.recordDenial(ctx, method, err)
 	}
@@ -43,11 +43,11 @@ func (g *Gate) IsAuthenticated(ctx context.Context) bool {
 
 func (g *Gate) authenticate(ctx context.Context, method string) (user string, err error) {
 	c := tlsconn.FromContext(ctx)
-	if !g.opts.RequireAuth && (c == nil || !c.Public || !g.opts.Exposure.RequiresTLS()) {
+	if !g.opts.RequireAuth && (c == nil || !c.FromPublicAddr || !g.opts.Exposure.RequiresTLS()) {
 		return "", nil
 	}
 	reason := "requires TLS; connect with the cluster's certificates (--cert-dir)"
-	if c != nil && c.Secured {
+	if c != nil && c.UsesTLS {
 		if slices.Contains(unauthenticatedMethods, method) {
 			return "", nil
 		}
@@ -91,7 +91,7 @@ func (g *Gate) checkCredentials(ctx context.Context, c *tlsconn.Conn) (user, rea
 // of calls that carry passwords or tokens call it first.
 func (g *Gate) RequireTLS(ctx context.Context) (addr string, err error) {
 	c := tlsconn.FromContext(ctx)
-	if c == nil || !c.Secured {
+	if c == nil || !c.UsesTLS {
 		return "", g.unauthenticatedError(
 			"requires TLS for requests that involve passwords, tokens or permissions; connect with the cluster's certificates (--cert-dir)")
 	}
@@ -151,7 +151,7 @@ func callerName(ctx context.Context) string {
 // authorize authenticates the caller and checks its permissions. The call must continue with the
 // returned context, which identifies the caller.
 func (g *Gate) authorize(ctx context.Context, method string, req any) (context.Context, error) {
-	user, err := g.identify(ctx, method)
+	user, err := g.authenticateOrDeny(ctx, method)
 	if err != nil || user == "" {
 		return ctx, err
 	}

@@ -12,14 +12,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// checkCluster rejects a call whose gRPC metadata names another cluster. It accepts calls without a
+// checkClusterID rejects a call whose gRPC metadata names another cluster. It accepts calls without a
 // cluster ID. A node's cluster never changes while it runs, so a stream is checked only when it
 // opens.
 //
 // The check precedes authentication: a client must learn that it reached the wrong node, and not
 // that its token is invalid. Because the caller is not authenticated yet, the error does not reveal
 // this node's cluster ID.
-func (g *Gate) checkCluster(ctx context.Context) error {
+func (g *Gate) checkClusterID(ctx context.Context) error {
 	for _, text := range metadata.ValueFromIncomingContext(ctx, frames.ClusterHeader) {
 		wanted, err := hex.DecodeString(text)
 		own, known := g.opts.Cluster.ClusterID()

@@ -66,7 +66,7 @@ func (l *LimitListener) Accept() (net.Conn, error) {
 // publicRemoteAddr returns the remote address of c, or the zero value if it is not public. IPv6
 // addresses are masked to /64, because a single customer is assigned a whole network.
 func publicRemoteAddr(c net.Conn) netip.Addr {
-	if !tlsconn.FromPublic(c) {
+	if !tlsconn.IsFromPublicAddr(c) {
 		return netip.Addr{}
 	}
 	addrPort, err := netip.ParseAddrPort(c.RemoteAddr().String())
@@ -129,9 +129,9 @@ type trackedConn struct {
 	listener   *LimitListener
 	publicAddr netip.Addr // see publicRemoteAddr
 	// lastActive is the monotonic time of the last read or write.
-	lastActive  atomic.Int64
-	established atomic.Bool // the client has sent data; see onRead
-	wrote       atomic.Bool // the server has written to the connection
+	lastActive       atomic.Int64
+	established      atomic.Bool // the client has sent data; see onRead
+	serverHasWritten atomic.Bool // the server has written to the connection
 	// readStarted is set after the first read. Only the reading goroutine accesses it.
 	readStarted bool
 }
@@ -141,7 +141,7 @@ type trackedConn struct {
 // once the client has answered the server, so that clients that stall in the handshake are evicted
 // first.
 func (c *trackedConn) onRead(first byte) {
-	if c.wrote.Load() || !c.readStarted && first != tlsconn.HandshakeRecordType {
+	if c.serverHasWritten.Load() || !c.readStarted && first != tlsconn.HandshakeRecordType {
 		c.established.Store(true)
 	}
 	c.readStarted = true
@@ -168,8 +168,8 @@ func (c *trackedConn) Read(b []byte) (int, error) {
 // Write implements net.Conn.
 func (c *trackedConn) Write(b []byte) (int, error) {
 	c.lastActive.Store(int64(c.listener.elapsed()))
-	if !c.wrote.Load() {
-		c.wrote.Store(true)
+	if !c.serverHasWritten.Load() {
+		c.serverHasWritten.Store(true)
 	}
 	return c.Conn.Write(b)
 }

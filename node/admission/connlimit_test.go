@@ -124,7 +124,7 @@ func TestPerAddressConnectionLimit(t *testing.T) {
 				}
 				open = append(open, conn)
 			}
-			if got := l.rejections.count[rejectAddressLimit].Load(); got != c.rejected {
+			if got := l.rejections.countByReason[rejectAddressLimit].Load(); got != c.rejected {
 				t.Errorf("%d were rejected, want %d", got, c.rejected)
 			}
 			_ = far[0].SetReadDeadline(time.Now().Add(10 * time.Millisecond))

@@ -37,9 +37,9 @@ import (
 // HTTP requests and writes forwarded by other nodes. It is safe for concurrent use.
 type Gate struct {
 	opts                   Options
-	requests               *inflight.Gate
+	inFlightLimiter        *inflight.Gate
 	userLimits             *inflight.UserLimiter // per-user concurrency limits
-	undecodedPool          *inflight.MemoryPool  // memory for large requests that have not been decoded yet
+	undecodedRequestPool   *inflight.MemoryPool  // memory for large requests that have not been decoded yet
 	adaptiveLimit          *adaptive.Limiter     // adaptive concurrency limit for short requests
 	denials, dryRunDenials denialLog
 	numWaitChangeCalls     atomic.Int64 // WaitChange calls in flight
@@ -116,12 +116,12 @@ func New(o Options) *Gate {
 		o.Audit = o.Log
 	}
 	return &Gate{
-		opts:          o,
-		requests:      inflight.New(int64(o.MaxInFlight), o.MaxInFlightBytes),
-		userLimits:    inflight.NewUserLimiter(),
-		undecodedPool: inflight.NewMemoryPool(o.MaxInFlightBytes),
-		denials:       denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
-		dryRunDenials: denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
+		opts:                 o,
+		inFlightLimiter:      inflight.New(int64(o.MaxInFlight), o.MaxInFlightBytes),
+		userLimits:           inflight.NewUserLimiter(),
+		undecodedRequestPool: inflight.NewMemoryPool(o.MaxInFlightBytes),
+		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
+		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
 			Min: minAdaptiveLimit, Start: initialAdaptiveLimit, Max: o.MaxInFlight,
 		}, o.Now),
@@ -129,7 +129,7 @@ func New(o Options) *Gate {
 }
 
 // InFlight returns the number and total size of the admitted requests.
-func (g *Gate) InFlight() (requests, bytes int64) { return g.requests.InFlight() }
+func (g *Gate) InFlight() (requests, bytes int64) { return g.inFlightLimiter.InFlight() }
 
 // MemoryPool returns the pool that provides the memory quotas of large requests.
 func (g *Gate) MemoryPool() *inflight.MemoryPool { return g.opts.MemoryPool }
@@ -191,7 +191,7 @@ func (g *Gate) RecordCachedRead(req any, elapsed time.Duration) {
 		g.reportCall(&Call{traced: traced}, op, req, elapsed, "ok")
 	}
 	g.opts.Latency.ObserveLatency(elapsed)
-	g.opts.Metrics.Request(op, LevelName(level), "ok", elapsed)
+	g.opts.Metrics.RecordRequest(op, LevelName(level), "ok", elapsed)
 }
 
 // allowedWhenNotReady lists the methods that a node serves even when it is not ready. Operators
@@ -256,7 +256,7 @@ func (g *Gate) enterDataRequest(
 	now, call := g.opts.Now(), ClientCall(ctx)
 	start := now
 	if call != nil {
-		call.entered = true
+		call.passedThroughEnter = true
 		call.traced = g.shouldTrace(call.Traceparent)
 	}
 	if call != nil && !call.ReceivedAt.IsZero() {
@@ -266,11 +266,11 @@ func (g *Gate) enterDataRequest(
 		var f *rpcerr.Fault
 		result := "ok"
 		if err != nil {
-			f = rpcerr.WithNames(rpcerr.From(err), g.opts.Cluster.Name)
+			f = rpcerr.WithNodeNames(rpcerr.From(err), g.opts.Cluster.Name)
 			result = rpcerr.ReasonName(f.Reason)
 		}
 		elapsed := g.opts.Now().Sub(start)
-		g.opts.Metrics.Request(op, LevelName(level), result, elapsed)
+		g.opts.Metrics.RecordRequest(op, LevelName(level), result, elapsed)
 		g.reportCall(call, op, req, elapsed, result)
 		if f == nil {
 			return nil
@@ -280,21 +280,21 @@ func (g *Gate) enterDataRequest(
 	if err := g.CheckServing(); err != nil {
 		return nil, nil, finish(err)
 	}
-	share, err := g.acquireUserSlot(ctx, op, size, now)
+	userSlot, err := g.acquireUserSlot(ctx, op, size, now)
 	if err != nil {
 		return nil, nil, finish(err)
 	}
 	release, err := g.Admit(call, size, isShortRequest(op, size))
 	if err != nil {
-		share.Reject(g.concurrencyLimitFunc(requestKind(op, size)), now)
+		userSlot.Reject(g.concurrencyLimitFunc(requestKind(op, size)), now)
 		return nil, nil, finish(err)
 	}
 	ctx, cancel := g.WithDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		release(err)
-		share.Release()
-		if isShortRequest(op, size) && (call == nil || !call.large.Load()) {
+		userSlot.Release()
+		if isShortRequest(op, size) && (call == nil || !call.needsMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
 			g.opts.Latency.ObserveLatency(g.opts.Now().Sub(start))
@@ -310,13 +310,13 @@ const (
 	initialAdaptiveLimit = 256
 )
 
-// MaxShortBytes is the largest value size for which a single-item request counts as short.
-const MaxShortBytes = 64 << 10
+// MaxSmallValueBytes is the largest value size for which a single-item request counts as short.
+const MaxSmallValueBytes = 64 << 10
 
 // isShortRequest reports whether a request is a single-item operation with a small value. Such
 // requests have similar costs, so their latency indicates the node's load.
 func isShortRequest(op string, size int) bool {
-	return size <= MaxShortBytes &&
+	return size <= MaxSmallValueBytes &&
 		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch")
 }
 
@@ -346,9 +346,9 @@ func (g *Gate) WithDeadline(ctx context.Context) (context.Context, context.Cance
 // (see isShortRequest), the request also counts against the adaptive concurrency limit. On success,
 // the caller must call release with the request's result. call may be nil.
 func (g *Gate) Admit(call *Call, size int, short bool) (release func(error), err error) {
-	free, err := g.requests.TryAcquire(int64(size))
+	free, err := g.inFlightLimiter.TryAcquire(int64(size))
 	if err != nil {
-		return nil, g.Overloaded(err)
+		return nil, g.RejectOverloaded(err)
 	}
 	if !short {
 		return func(error) { free() }, nil
@@ -356,14 +356,14 @@ func (g *Gate) Admit(call *Call, size int, short bool) (release func(error), err
 	slot, err := g.adaptiveLimit.TryAcquire()
 	if err != nil {
 		free()
-		return nil, g.Overloaded(err)
+		return nil, g.RejectOverloaded(err)
 	}
 	done := adaptive.Done
 	if call != nil {
-		call.slot = slot
+		call.limiterPermit = slot
 		if !call.ReceivedAt.IsZero() {
 			slot.AddQueueTime(time.Since(call.ReceivedAt))
-			done = adaptive.Brief
+			done = adaptive.DoneFastPath
 		}
 	}
 	return func(err error) {
@@ -382,8 +382,8 @@ func (g *Gate) ShedStats() (uint64, time.Time) {
 	return uint64(g.numShed.Load()), time.Unix(0, g.lastShedNanos.Load())
 }
 
-// Overloaded counts a shed request and converts err to an OVERLOADED client error.
-func (g *Gate) Overloaded(err error) error {
+// RejectOverloaded counts a shed request and converts err to an OVERLOADED client error.
+func (g *Gate) RejectOverloaded(err error) error {
 	g.opts.Metrics.Shed()
 	g.numShed.Add(1)
 	g.lastShedNanos.Store(time.Now().UnixNano())

@@ -11,7 +11,7 @@ import (
 
 // Unary is the unary gRPC interceptor of the client port. It passes each call through Enter.
 func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
-	if err := g.checkCluster(ctx); err != nil {
+	if err := g.checkClusterID(ctx); err != nil {
 		return nil, err
 	}
 	ctx, done, err := g.Enter(ctx, info.FullMethod, req)
@@ -29,10 +29,10 @@ func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 // Session streams are only authenticated here. A session admits each of its calls itself and drains
 // them at shutdown.
 func (g *Gate) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
-	if err := g.checkCluster(stream.Context()); err != nil {
+	if err := g.checkClusterID(stream.Context()); err != nil {
 		return err
 	}
-	if _, err := g.identify(stream.Context(), info.FullMethod); err != nil {
+	if _, err := g.authenticateOrDeny(stream.Context(), info.FullMethod); err != nil {
 		return err
 	}
 	if info.FullMethod == pb.KV_Session_FullMethodName {

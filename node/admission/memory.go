@@ -21,15 +21,15 @@ import (
 )
 
 // A large value exists in several copies while it is read or written, so a few requests could
-// exhaust the node's memory. A request that carries or reads more than LargeThreshold bytes
+// exhaust the node's memory. A request that carries or reads more than LargeMessageBytes bytes
 // therefore waits for a quota from --max-in-flight-bytes. For a read, the replicas report the
 // item's size first, and send the item only after the quota is reserved. A write waits after it is
 // received and before it is decoded.
 
 const (
-	// LargeThreshold is the message size above which a request needs a memory quota. Smaller
+	// LargeMessageBytes is the message size above which a request needs a memory quota. Smaller
 	// messages are bounded by the limit on the number of requests.
-	LargeThreshold = 1 << 20
+	LargeMessageBytes = 1 << 20
 	// memoryAmplification is the number of in-memory copies of a large value: the wire message, the
 	// decoded message, the storage record and the encoding for other replicas.
 	memoryAmplification = 4
@@ -48,19 +48,19 @@ type Call struct {
 	context.Context
 	// Quota is the memory reserved for the request's large messages.
 	Quota inflight.Quota
-	// Due, if nonzero, is the time that the Deadline method returns. Call starts no timer for it.
+	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. Call starts no timer for it.
 	// The deadline is enforced by the child context that Gate.Enter creates.
-	Due time.Time
+	ReportedDeadline time.Time
 	// ReceivedAt, if nonzero, is when the node read the request, and latency is measured from then.
 	// It is set for client-coordinated reads, which execute so quickly that only their queueing
 	// time indicates the node's load.
 	ReceivedAt time.Time
-	// slot is the request's permit from the adaptive concurrency limiter. It is released early if
+	// limiterPermit is the request's permit from the adaptive concurrency limiter. It is released early if
 	// the request turns out to be large, because waiting for memory would distort the latency
 	// signal.
-	slot *adaptive.Permit
-	// large is set once the request has asked to wait for a memory quota.
-	large atomic.Bool
+	limiterPermit *adaptive.Permit
+	// needsMemoryQuota is set once the request has asked to wait for a memory quota.
+	needsMemoryQuota atomic.Bool
 	// RejectLarge makes a read of a large item fail instead of waiting for memory. It is set for
 	// reads on a Session stream, whose replies must be small.
 	RejectLarge bool
@@ -69,13 +69,13 @@ type Call struct {
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
 	traced                bool
-	entered               bool          // Enter has admitted or rejected the request
+	passedThroughEnter    bool          // Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
 
-	reportMu     sync.Mutex
-	report       *pb.SlowRequest // nil until there is something to report
-	explainSetAt time.Time       // when report.Explain was last set
-	reported     bool            // the report was emitted; later updates are ignored
+	reportMu      sync.Mutex
+	report        *pb.SlowRequest // nil until there is something to report
+	explainSetAt  time.Time       // when report.Explain was last set
+	reportEmitted bool            // the report was emitted; later updates are ignored
 }
 
 type clientCallKey struct{}
@@ -91,10 +91,10 @@ func (c *Call) Value(key any) any {
 // Deadline implements context.Context. It returns ReportedDeadline if set, and otherwise the
 // parent's deadline.
 func (c *Call) Deadline() (time.Time, bool) {
-	if c.Due.IsZero() {
+	if c.ReportedDeadline.IsZero() {
 		return c.Context.Deadline()
 	}
-	return c.Due, true
+	return c.ReportedDeadline, true
 }
 
 // timeLeft returns the time until the call's deadline, or fallback if it has none.
@@ -109,7 +109,7 @@ func (c *Call) timeLeft(fallback time.Duration) time.Duration {
 // small reply releases it immediately. A large one holds it until the reply has been sent, but at
 // most for maxHold, because the client may be slow or gone.
 func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
-	if proto.Size(reply) <= LargeThreshold {
+	if proto.Size(reply) <= LargeMessageBytes {
 		c.Quota.Release()
 		return reply
 	}
@@ -147,8 +147,8 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 	case c.RejectLarge:
 		return TooLargeForSession(size)
 	}
-	c.large.Store(true)
-	c.slot.End(adaptive.Failed)
+	c.needsMemoryQuota.Store(true)
+	c.limiterPermit.End(adaptive.Failed)
 	return g.waitForQuota(ctx, c, &c.Quota, g.opts.MemoryPool, quotaBytes(size))
 }
 
@@ -161,13 +161,13 @@ func (g *Gate) TryReserveMemory(ctx context.Context, size int) bool {
 // quotaBytes returns the quota for a message of size bytes. It rounds up, because the replicas of
 // an item may differ slightly in size.
 func quotaBytes(size int) int64 {
-	return memoryAmplification * int64(size/LargeThreshold+1) * LargeThreshold
+	return memoryAmplification * int64(size/LargeMessageBytes+1) * LargeMessageBytes
 }
 
 // waitForQuota blocks until it has grown the given quota from pool, for at most half of the
 // request's remaining time.
 func (g *Gate) waitForQuota(
-	ctx context.Context, c *Call, share *inflight.Quota, pool *inflight.MemoryPool, bytes int64,
+	ctx context.Context, c *Call, quota *inflight.Quota, pool *inflight.MemoryPool, bytes int64,
 ) error {
 	left := c.timeLeft(g.opts.RequestTimeout)
 	// ctx may belong to a scan page, or to a replica message that outlives the request.
@@ -180,10 +180,10 @@ func (g *Gate) waitForQuota(
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	start := time.Now()
-	err := share.Grow(wait, pool, bytes)
+	err := quota.Grow(wait, pool, bytes)
 	c.recordQuotaWait(time.Since(start))
-	if err != nil && !errors.Is(err, inflight.ErrEnded) {
-		return g.Overloaded(err)
+	if err != nil && !errors.Is(err, inflight.ErrQuotaEnded) {
+		return g.RejectOverloaded(err)
 	}
 	return err
 }
@@ -204,22 +204,22 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 		handle, method := desc.Methods[i].Handler, "/"+desc.ServiceName+"/"+desc.Methods[i].MethodName
 		desc.Methods[i].Handler = func(srv any, ctx context.Context, receive func(any) error,
 			in grpc.UnaryServerInterceptor) (any, error) {
-			if err := g.checkCluster(ctx); err != nil {
+			if err := g.checkClusterID(ctx); err != nil {
 				return nil, err
 			}
 			// Authenticate first, so that unauthenticated callers cannot reserve memory.
-			if _, err := g.identify(ctx, method); err != nil {
+			if _, err := g.authenticateOrDeny(ctx, method); err != nil {
 				return nil, err
 			}
 			call := &Call{Context: ctx}
 			if g.opts.Tracer != nil {
 				call.Traceparent = incomingTraceparent(ctx)
 			}
-			reply, err := handle(srv, call, func(req any) error { return g.receive(call, req, receive) }, in)
+			reply, err := handle(srv, call, func(req any) error { return g.receiveRequest(call, req, receive) }, in)
 			if err != nil {
 				call.Quota.Release()
-				if !call.entered { // the request failed before Enter, typically for lack of memory
-					g.ReportEnd(call, opName(method), nil, time.Now(), err)
+				if !call.passedThroughEnter { // the request failed before Enter, typically for lack of memory
+					g.ReportIfSlowOrTraced(call, opName(method), nil, time.Now(), err)
 				}
 				return nil, err
 			}
@@ -229,19 +229,19 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 	return &desc
 }
 
-// receive reads and decodes a request. Large requests that are being received or are waiting for
-// their quota share undecodedPool, a second pool of size --max-in-flight-bytes. A request counts
+// receiveRequest reads and decodes a request. Large requests that are being received or are waiting for
+// their quota share undecodedRequestPool, a second pool of size --max-in-flight-bytes. A request counts
 // against that pool while it is being received only if the client declared its size in the gRPC
 // metadata.
-func (g *Gate) receive(call *Call, req any, receive func(any) error) error {
+func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
 	var declaredQuota, actualQuota inflight.Quota
 	defer declaredQuota.Release()
 	defer actualQuota.Release()
-	if size := declaredSize(call); size > LargeThreshold {
+	if size := declaredSize(call); size > LargeMessageBytes {
 		if err := g.CheckServing(); err != nil {
 			return err
 		}
-		if err := g.waitForQuota(call, call, &declaredQuota, g.undecodedPool,
+		if err := g.waitForQuota(call, call, &declaredQuota, g.undecodedRequestPool,
 			receiveAmplification*int64(size)); err != nil {
 			return err
 		}
@@ -253,12 +253,12 @@ func (g *Gate) receive(call *Call, req any, receive func(any) error) error {
 		return err
 	}
 	defer arrived.Free()
-	if size := arrived.Len(); size > LargeThreshold {
+	if size := arrived.Len(); size > LargeMessageBytes {
 		// TryGrow can fail if the client did not declare the size, or sent the request so slowly
 		// that the quota expired.
-		if need := receiveAmplification * int64(size); !declaredQuota.TryGrow(g.undecodedPool, need) {
+		if need := receiveAmplification * int64(size); !declaredQuota.TryGrow(g.undecodedRequestPool, need) {
 			declaredQuota.Release()
-			if err := g.waitForQuota(call, call, &actualQuota, g.undecodedPool, need); err != nil {
+			if err := g.waitForQuota(call, call, &actualQuota, g.undecodedRequestPool, need); err != nil {
 				return err
 			}
 		}

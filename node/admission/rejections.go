@@ -29,10 +29,10 @@ const rejectionLogInterval = 10 * time.Second
 
 // RejectionCounter counts and logs the connections that a port closed because of a limit.
 type RejectionCounter struct {
-	port       string
-	log        *slog.Logger
-	count      [numRejectReasons]atomic.Uint64
-	logLimiter rate.Sometimes
+	port          string
+	log           *slog.Logger
+	countByReason [numRejectReasons]atomic.Uint64
+	logLimiter    rate.Sometimes
 }
 
 // NewRejectionCounter returns a counter for the named port.
@@ -42,7 +42,7 @@ func NewRejectionCounter(port string, log *slog.Logger) *RejectionCounter {
 
 // record counts one rejected connection. from is nil if the remote address is unknown.
 func (r *RejectionCounter) record(reason rejectReason, from net.Addr) {
-	closed := r.count[reason].Add(1)
+	closed := r.countByReason[reason].Add(1)
 	r.logLimiter.Do(func() {
 		args := []any{"port", r.port, "limit", rejectReasonNames[reason], "closed_so_far", closed}
 		if from != nil {
@@ -53,9 +53,9 @@ func (r *RejectionCounter) record(reason rejectReason, from net.Addr) {
 }
 
 // Stats returns the number of closed connections for each limit.
-func (r *RejectionCounter) Stats() (out []telemetry.Rejected) {
+func (r *RejectionCounter) Stats() (out []telemetry.RejectedConnections) {
 	for reason, name := range rejectReasonNames {
-		out = append(out, telemetry.Rejected{Port: r.port, Reason: name, Connections: r.count[reason].Load()})
+		out = append(out, telemetry.RejectedConnections{Port: r.port, Reason: name, Connections: r.countByReason[reason].Load()})
 	}
 	return out
 }

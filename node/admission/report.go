@@ -56,8 +56,8 @@ func (g *Gate) WantsExplain(ctx context.Context, elapsed time.Duration) bool {
 	return c != nil && (c.traced || g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold/2)
 }
 
-// Traced reports whether the request that ctx belongs to is traced.
-func Traced(ctx context.Context) bool {
+// IsTraced reports whether the request that ctx belongs to is traced.
+func IsTraced(ctx context.Context) bool {
 	c := callFromContext(ctx)
 	return c != nil && c.traced
 }
@@ -76,8 +76,8 @@ func RecordExplain(ctx context.Context, x *pb.Explain) {
 	})
 }
 
-// maxTraceReplicas is the maximum number of replica messages in a merged coordinator trace.
-const maxTraceReplicas = 32
+// maxTraceMessages is the maximum number of replica messages in a merged coordinator trace.
+const maxTraceMessages = 32
 
 // mergeExplains combines two coordinator traces of one request. gap is the time from the end of
 // first to the end of second. Sequential traces are concatenated; examples are the read before a
@@ -86,7 +86,7 @@ const maxTraceReplicas = 32
 func mergeExplains(first, second *pb.Explain, gap time.Duration) *pb.Explain {
 	totalUs := first.GetDurationUs() + uint64(gap.Microseconds())
 	if uint64(gap.Microseconds()) < second.GetDurationUs() ||
-		len(first.GetReplicas())+len(second.GetReplicas()) > maxTraceReplicas {
+		len(first.GetReplicas())+len(second.GetReplicas()) > maxTraceMessages {
 		if second.GetDurationUs() > first.GetDurationUs() {
 			return second
 		}
@@ -118,7 +118,7 @@ func (c *Call) recordQuotaWait(d time.Duration) {
 	}
 	c.updateReport(func(c *Call) {
 		c.report.RoomUs += uint64(d.Microseconds())
-		if !c.entered {
+		if !c.passedThroughEnter {
 			c.memoryWaitBeforeAdmit += d
 		}
 	})
@@ -132,7 +132,7 @@ func (c *Call) updateReport(change func(*Call)) {
 	}
 	c.reportMu.Lock()
 	defer c.reportMu.Unlock()
-	if c.reported {
+	if c.reportEmitted {
 		return
 	}
 	if c.report == nil {
@@ -141,9 +141,9 @@ func (c *Call) updateReport(change func(*Call)) {
 	change(c)
 }
 
-// ReportEnd emits the slow-request or trace report for an operation that has no request metrics of
+// ReportIfSlowOrTraced emits the slow-request or trace report for an operation that has no request metrics of
 // its own, such as one page of a scan or a forwarded write.
-func (g *Gate) ReportEnd(c *Call, op string, req any, start time.Time, err error) {
+func (g *Gate) ReportIfSlowOrTraced(c *Call, op string, req any, start time.Time, err error) {
 	outcome := "ok"
 	if err != nil {
 		outcome = rpcerr.ReasonName(rpcerr.From(err).Reason)
@@ -159,7 +159,7 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 	now := time.Now()
 	c.reportMu.Lock()
 	r := c.report
-	c.report, c.reported = nil, true
+	c.report, c.reportEmitted = nil, true
 	c.reportMu.Unlock()
 	if r == nil {
 		r = &pb.SlowRequest{}

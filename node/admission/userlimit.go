@@ -16,7 +16,7 @@ func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now tim
 	kind := requestKind(op, size)
 	slot, err := g.userLimits.Acquire(callerName(ctx), kind, g.concurrencyLimitFunc(kind), now)
 	if err != nil {
-		return slot, g.Overloaded(err)
+		return slot, g.RejectOverloaded(err)
 	}
 	return slot, nil
 }
@@ -25,9 +25,9 @@ func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now tim
 func requestKind(op string, size int) inflight.Kind {
 	switch {
 	case op == "watch":
-		return inflight.Watching
+		return inflight.ChangeFeed
 	case op == "wait_change":
-		return inflight.Waiting
+		return inflight.WaitChange
 	case op == "scan":
 		return inflight.Streaming
 	case isShortRequest(op, size):
@@ -45,10 +45,10 @@ func (g *Gate) concurrencyLimitFunc(kind inflight.Kind) func() int {
 	switch kind {
 	case inflight.Short:
 		return g.adaptiveLimit.Limit
-	case inflight.Watching:
+	case inflight.ChangeFeed:
 		return func() int { return min(g.opts.MaxInFlight, MaxWatchers) }
-	case inflight.Waiting:
-		return func() int { return MaxWaiting }
+	case inflight.WaitChange:
+		return func() int { return MaxWaitChangeCalls }
 	}
 	return func() int { return g.opts.MaxInFlight }
 }

@@ -7,45 +7,45 @@ import (
 	"github.com/starling-db/starling/internal/rpcerr"
 )
 
-// MaxWaiting is the maximum number of concurrent WaitChange calls per node.
-const MaxWaiting = 10_000
+// MaxWaitChangeCalls is the maximum number of concurrent WaitChange calls per node.
+const MaxWaitChangeCalls = 10_000
 
 // enterWaitChange implements Enter for WaitChange. These calls are mostly idle, so they count
-// against MaxWaiting instead of the in-flight request limit.
+// against MaxWaitChangeCalls instead of the in-flight request limit.
 func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done func(error) error, _ error) {
 	const op = "wait_change"
 	if call := ClientCall(ctx); call != nil {
-		call.entered = true
+		call.passedThroughEnter = true
 	}
 	start := g.opts.Now()
 	finish := func(err error) error {
 		result := "ok"
 		if err != nil {
-			f := rpcerr.WithNames(rpcerr.From(err), g.opts.Cluster.Name)
+			f := rpcerr.WithNodeNames(rpcerr.From(err), g.opts.Cluster.Name)
 			result, err = rpcerr.ReasonName(f.Reason), f
 		}
-		g.opts.Metrics.Request(op, LevelName(nil), result, g.opts.Now().Sub(start))
+		g.opts.Metrics.RecordRequest(op, LevelName(nil), result, g.opts.Now().Sub(start))
 		return err
 	}
 	if err := g.CheckServing(); err != nil {
 		return nil, nil, finish(err)
 	}
-	share, err := g.acquireUserSlot(ctx, op, 0, start)
+	userSlot, err := g.acquireUserSlot(ctx, op, 0, start)
 	if err != nil {
 		return nil, nil, finish(err)
 	}
-	if waiting := g.numWaitChangeCalls.Add(1); waiting > MaxWaiting {
+	if waiting := g.numWaitChangeCalls.Add(1); waiting > MaxWaitChangeCalls {
 		g.numWaitChangeCalls.Add(-1)
-		share.Release()
-		return nil, nil, finish(g.Overloaded(&inflight.OverloadError{
-			Bound: inflight.Requests, InUse: waiting - 1, Limit: MaxWaiting, Requested: 1,
+		userSlot.Release()
+		return nil, nil, finish(g.RejectOverloaded(&inflight.OverloadError{
+			Bound: inflight.Requests, InUse: waiting - 1, Limit: MaxWaitChangeCalls, Requested: 1,
 		}))
 	}
 	ctx, cancel := g.WithDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		g.numWaitChangeCalls.Add(-1)
-		share.Release()
+		userSlot.Release()
 		return finish(err)
 	}, nil
 }

@@ -16,7 +16,7 @@ func TestWaitChangeTakesNoRequestSlot(t *testing.T) {
 		return done, err
 	}
 	var ends []func(error) error
-	for range MaxWaiting {
+	for range MaxWaitChangeCalls {
 		done, err := enter()
 		if err != nil {
 			t.Fatalf("after %d calls: %v", len(ends), err)

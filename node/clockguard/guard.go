@@ -31,7 +31,7 @@ type Guard struct {
 	elapsed func() time.Duration
 	// raiseTimeout limits how long NowAfter waits for a new upper bound to be persisted.
 	raiseTimeout time.Duration
-	peers        Confirmer // see ConfirmWith; guarded by sem
+	confirmer    Confirmer // see SetConfirmer; guarded by sem
 
 	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
 	// 0 until the first one. Guarded by sem.
@@ -60,21 +60,21 @@ func New(
 	}
 }
 
-// ConfirmWith registers the peers that confirm a wall clock jump. They cannot be passed to New,
+// SetConfirmer registers the peers that confirm a wall clock jump. They cannot be passed to New,
 // because the cluster metadata, which lists them, needs timestamps from the guard.
-func (g *Guard) ConfirmWith(peers Confirmer) {
+func (g *Guard) SetConfirmer(peers Confirmer) {
 	g.sem <- struct{}{}
 	defer func() { <-g.sem }()
-	g.peers = peers
+	g.confirmer = peers
 }
 
-// confirm reports whether the wall clock is correct after a jump. If no Confirmer is registered, it
+// confirmWallClock reports whether the wall clock is correct after a jump. If no Confirmer is registered, it
 // only compares the wall clock with the hybrid clock. The caller must hold sem.
-func (g *Guard) confirm(ctx context.Context) bool {
-	if g.peers == nil {
+func (g *Guard) confirmWallClock(ctx context.Context) bool {
+	if g.confirmer == nil {
 		return localClockProblem(g.clock) == ""
 	}
-	return g.peers.ConfirmClock(ctx)
+	return g.confirmer.ConfirmClock(ctx)
 }
 
 // Physical returns the wall time.
@@ -117,7 +117,7 @@ func (g *Guard) Observe(h uint64) error {
 func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
 	now, at := g.clock.Physical().UnixMilli(), g.elapsed()
 	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedElapsed)
-	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirm(ctx) {
+	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirmWallClock(ctx) {
 		return 0, fmt.Errorf("%w (by %v)", rpcerr.ErrClockJumped, jump.Round(time.Millisecond))
 	}
 	g.verifiedWallMs, g.verifiedElapsed = now, at
@@ -147,8 +147,8 @@ func (g *Guard) AcceptWallClock() {
 // raised.
 const boundCheckInterval = 50 * time.Millisecond
 
-// headroom returns how far ahead of the current time Raise sets the clock's upper bound.
-func (g *Guard) headroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
+// boundHeadroom returns how far ahead of the current time Raise sets the clock's upper bound.
+func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
 // Raise persists a new upper bound for the hybrid clock. The bound is ahead of the current time and
 // greater than wanted, unless wanted is further ahead than the maximum clock offset. Concurrent
@@ -170,7 +170,7 @@ func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
 	base := max(nowMs, g.clock.Latest().Millis())
 	// wanted may have been read while the wall clock was wrong, so cap it at the maximum clock
 	// offset. The caller reads the clock again when it retries.
-	ms := max(base+g.headroom().Milliseconds(), min(wanted.Millis(), base+g.clock.MaxOffset().Milliseconds())+1)
+	ms := max(base+g.boundHeadroom().Milliseconds(), min(wanted.Millis(), base+g.clock.MaxOffset().Milliseconds())+1)
 	bound := causal.NewHLC(ms, 0)
 	if bound <= before {
 		return nil
@@ -188,7 +188,7 @@ func (g *Guard) Run(ctx context.Context) {
 	for workers.Sleep(ctx, boundCheckInterval) {
 		latest := g.clock.Latest().Millis()
 		active := g.clock.Physical().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
-		if active && g.clock.Bound().Millis()-latest < g.headroom().Milliseconds()/2 {
+		if active && g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {
 			// The next tick retries. A write that needs the bound reports the error to its client.
 			_ = g.Raise(ctx, 0)
 		}

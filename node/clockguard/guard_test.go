@@ -31,7 +31,7 @@ func TestBoundOfAWrongClock(t *testing.T) {
 		return begun
 	}, offset, 0)
 	k := New(clock, store, nil, func() time.Duration { return 0 }, time.Second)
-	k.ConfirmWith(disagreeingPeers{})
+	k.SetConfirmer(disagreeingPeers{})
 	most := causal.NewHLC(begun.Add(2*offset).UnixMilli(), 0)
 	right.Store(1)
 	if err := k.Raise(t.Context(), 0); err != nil || clock.Bound() > most {

@@ -53,8 +53,8 @@ func (s *Skew) RecordReading(id ring.NodeID, wall time.Time, roundTrip time.Dura
 	}
 }
 
-// NumKnown returns the number of members with a recorded offset.
-func (s *Skew) NumKnown() int {
+// NumOffsets returns the number of members with a recorded offset.
+func (s *Skew) NumOffsets() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.offsets)
@@ -67,11 +67,11 @@ func (s *Skew) Reset() {
 	clear(s.offsets)
 }
 
-// Problem returns the reason why this node's clock cannot be trusted, or "" if it can. The clock is
+// ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The clock is
 // considered wrong if it differs too much from those of a majority of the compared nodes, where
 // this node counts as agreeing with itself.
-func (s *Skew) Problem() string {
-	ahead, disagree, votes := s.tally()
+func (s *Skew) ClockProblem() string {
+	ahead, disagree, votes := s.compareClocks()
 	if 2*disagree <= votes+1 {
 		return localClockProblem(s.clock)
 	}
@@ -80,10 +80,10 @@ func (s *Skew) Problem() string {
 		ahead.Round(time.Millisecond), disagree, votes, s.clock.MaxOffset())
 }
 
-// tally compares this node's clock with those of the live members. votes is the number of members
+// compareClocks compares this node's clock with those of the live members. votes is the number of members
 // compared, and disagree is the number whose clocks differ by more than the maximum offset. ahead
 // is how far this node is ahead of one disagreeing member (negative if it is behind).
-func (s *Skew) tally() (ahead time.Duration, disagree, votes int) {
+func (s *Skew) compareClocks() (ahead time.Duration, disagree, votes int) {
 	limit := s.clock.MaxOffset()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -100,11 +100,11 @@ func (s *Skew) tally() (ahead time.Duration, disagree, votes int) {
 	return ahead, disagree, votes
 }
 
-// StartupProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock may be
+// StartupClockProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock may be
 // ahead of the wall clock. A restarted node's hybrid clock resumes at its persisted upper bound
 // (see Guard), and the node must wait for the wall clock to catch up.
-func (s *Skew) StartupProblem() string {
-	if reason := s.Problem(); reason != "" {
+func (s *Skew) StartupClockProblem() string {
+	if reason := s.ClockProblem(); reason != "" {
 		return reason
 	}
 	if ahead := s.clock.Ahead(); ahead > s.clock.MaxOffset() {

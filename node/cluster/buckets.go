@@ -56,14 +56,14 @@ func (c *Buckets) Bucket(ctx context.Context, name string) (*metadata.Bucket, er
 	}
 	if ok && b.Restore != nil {
 		return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_RESTORING,
-			Message: "bucket " + rpcerr.Quote(name) + " is being restored; " +
+			Message: "bucket " + rpcerr.QuoteTruncated(name) + " is being restored; " +
 				"wait for the restore to finish (starling bucket list)"}
 	}
 	if ok {
 		return b, nil
 	}
 	return nil, &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
-		Message: "bucket " + rpcerr.Quote(name) + " does not exist; create it first (starling bucket create)"}
+		Message: "bucket " + rpcerr.QuoteTruncated(name) + " does not exist; create it first (starling bucket create)"}
 }
 
 // HasBucket reports whether Bucket would succeed without contacting peers.

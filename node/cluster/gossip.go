@@ -32,7 +32,7 @@ func (v *View) ValidatePeer(meta *pb.GossipMeta) error {
 	if snap.IsMember(a.ID) {
 		return nil
 	}
-	if member, ok := snap.MemberNamed(a.Name); ok && !snap.ToBeReplaced(member, a.ID) {
+	if member, ok := snap.MemberNamed(a.Name); ok && !snap.IsStagedReplacement(member, a.ID) {
 		return fmt.Errorf("the name %q belongs to the member with id %v, but this node has id %v; "+
 			"if that member lost its disk, replace the member with this node "+
 			"(starling cluster replace %s)", a.Name, member, a.ID, a.Name)

@@ -23,7 +23,7 @@ func (v *View) Latency(id ring.NodeID) time.Duration { return v.detector.Latency
 
 // ProbeJoiners wakes ProbeJoinersLoop, which pings the nodes that are ready but not yet members.
 // Reachable returns true for such a node once it has answered.
-func (v *View) ProbeJoiners() { workers.Notify(v.probeJoiners) }
+func (v *View) ProbeJoiners() { workers.Notify(v.probeJoinersCh) }
 
 // Responsive reports whether a peer is answering requests, even if slowly.
 func (v *View) Responsive(id ring.NodeID) bool {
@@ -45,7 +45,7 @@ func (v *View) Reachable(id ring.NodeID) bool {
 	if v.state.Snapshot().IsMember(id) {
 		return true
 	}
-	_, unready := v.readiness.unready(id)
+	_, unready := v.readiness.notReadySince(id)
 	_, connected := v.connectedJoiners.Load(id)
 	return connected && !unready
 }
@@ -65,7 +65,7 @@ func (v *View) LivePeers() iter.Seq[ring.NodeID] {
 // ready, for example because of clock skew, counts as down. During notReadyGracePeriod it counts
 // only as slow, because it may become ready before gossip says so.
 func (v *View) Health(id ring.NodeID) coordinator.Health {
-	if since, unready := v.readiness.unready(id); unready {
+	if since, unready := v.readiness.notReadySince(id); unready {
 		if v.elapsed()-since < notReadyGracePeriod {
 			return coordinator.Slow
 		}
@@ -86,11 +86,11 @@ func (v *View) Health(id ring.NodeID) coordinator.Health {
 const notReadyGracePeriod = time.Second
 
 // Bounds of the automatic delay before a hedged read. Without the minimum, a very low p95 latency
-// would cause nearly every read to be sent twice. noHedge is long enough to disable hedging.
+// would cause nearly every read to be sent twice. disabledHedgeDelay is long enough to disable hedging.
 const (
-	minHedge = 2 * time.Millisecond
-	maxHedge = 100 * time.Millisecond
-	noHedge  = 24 * time.Hour
+	minHedgeDelay      = 2 * time.Millisecond
+	maxHedgeDelay      = 100 * time.Millisecond
+	disabledHedgeDelay = 24 * time.Hour
 )
 
 // HedgeDelay returns how long a read waits for a replica before it also asks another one.
@@ -99,12 +99,12 @@ func (v *View) HedgeDelay(id ring.NodeID) time.Duration {
 	case h.Auto:
 		p95 := v.detector.LatencyP95(id)
 		if p95 == 0 {
-			p95 = maxHedge / 4
+			p95 = maxHedgeDelay / 4
 		}
-		return min(max(2*p95, minHedge), maxHedge)
+		return min(max(2*p95, minHedgeDelay), maxHedgeDelay)
 	case h.After > 0:
 		return h.After
 	default:
-		return noHedge
+		return disabledHedgeDelay
 	}
 }

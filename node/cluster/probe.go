@@ -20,7 +20,7 @@ func (v *View) VerifyReadinessLoop(ctx context.Context, p Prober) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-v.readiness.wake:
+		case <-v.readiness.verifyCh:
 			v.readiness.verify(func(id ring.NodeID) { p.Probe(ctx, id) }, v.elapsed)
 		}
 	}
@@ -34,7 +34,7 @@ func (v *View) ProbeJoinersLoop(ctx context.Context, p Prober) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-v.probeJoiners:
+		case <-v.probeJoinersCh:
 		}
 		for _, peer := range v.gossip.Nodes() {
 			_, connected := v.connectedJoiners.Load(peer.ID)

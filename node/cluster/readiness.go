@@ -11,8 +11,8 @@ import (
 // readiness tracks whether peers serve data requests. Peers report this in ping replies and through
 // gossip, which can be delayed and reordered.
 type readiness struct {
-	reports sync.Map      // ring.NodeID -> *readyReport
-	wake    chan struct{} // signaled when a report needs verification; capacity 1
+	reports  sync.Map      // ring.NodeID -> *readyReport
+	verifyCh chan struct{} // signaled when a report needs verification; capacity 1
 }
 
 // readyReport is the last known readiness of a peer. It is immutable.
@@ -23,23 +23,23 @@ type readyReport struct {
 	needsVerify bool
 	// reportedAt is the time of the report, and notReadySince is when the peer first reported not
 	// ready. Both are readings of Options.Elapsed.
-	at, since time.Duration
+	reportedAt, notReadySince time.Duration
 }
 
 // record stores a peer's readiness as of time at, unless a later report exists.
 func (r *readiness) record(id ring.NodeID, ready bool, at time.Duration) {
 	for {
-		next := &readyReport{ready: ready, at: at, since: at}
+		next := &readyReport{ready: ready, reportedAt: at, notReadySince: at}
 		last, known := r.reports.LoadOrStore(id, next)
 		if !known {
 			return
 		}
 		prev := last.(*readyReport)
-		if at < prev.at {
+		if at < prev.reportedAt {
 			return
 		}
 		if !ready && !prev.ready {
-			next.since = prev.since
+			next.notReadySince = prev.notReadySince
 		}
 		if r.reports.CompareAndSwap(id, prev, next) {
 			return
@@ -54,7 +54,7 @@ func (r *readiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
 		flagged := *last.(*readyReport)
 		flagged.needsVerify = true
 		if r.reports.CompareAndSwap(id, last, &flagged) {
-			workers.Notify(r.wake)
+			workers.Notify(r.verifyCh)
 		}
 		return // if the swap failed, a newer report has arrived
 	}
@@ -77,29 +77,29 @@ func (r *readiness) verify(probe func(ring.NodeID), now func() time.Duration) {
 	})
 }
 
-// unready reports whether a peer last reported not ready, and since when.
-func (r *readiness) unready(id ring.NodeID) (since time.Duration, unready bool) {
+// notReadySince reports whether a peer last reported not ready, and since when.
+func (r *readiness) notReadySince(id ring.NodeID) (since time.Duration, unready bool) {
 	last, known := r.reports.Load(id)
 	if !known {
 		return 0, false
 	}
 	s := last.(*readyReport)
-	return s.since, !s.ready
+	return s.notReadySince, !s.ready
 }
 
 // UnreadyPeers returns the live peers that report not ready.
 func (v *View) UnreadyPeers() (ids []ring.NodeID) {
 	for id := range v.LivePeers() {
-		if _, unready := v.readiness.unready(id); unready {
+		if _, unready := v.readiness.notReadySince(id); unready {
 			ids = append(ids, id)
 		}
 	}
 	return ids
 }
 
-// Unready reports whether a peer last reported not ready, and since when on the monotonic clock.
-func (v *View) Unready(id ring.NodeID) (since time.Duration, unready bool) {
-	return v.readiness.unready(id)
+// NotReadySince reports whether a peer last reported not ready, and since when on the monotonic clock.
+func (v *View) NotReadySince(id ring.NodeID) (since time.Duration, unready bool) {
+	return v.readiness.notReadySince(id)
 }
 
 // RecordReadiness records the readiness in the reply to a ping that was sent at sentAt.

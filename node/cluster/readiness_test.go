@@ -34,7 +34,7 @@ func TestReadiness(t *testing.T) {
 		for _, s := range test.said {
 			r.record(id, s.ready, s.at)
 		}
-		if since, unready := r.unready(id); unready != test.unready || since != test.since {
+		if since, unready := r.notReadySince(id); unready != test.unready || since != test.since {
 			t.Errorf("%s: unready %v since %v, want %v since %v", name, unready, since, test.unready, test.since)
 		}
 	}
@@ -51,14 +51,14 @@ func TestOldGossipIsChecked(t *testing.T) {
 		"not ready":     {answers: true, unready: true},
 		"gives no sign": {unready: true},
 	} {
-		r := readiness{wake: make(chan struct{}, 1)}
+		r := readiness{verifyCh: make(chan struct{}, 1)}
 		id, other := ring.NodeID{1}, ring.NodeID{2}
 		r.recordGossip(other, false, 1)
 		r.recordGossip(other, true, 2)
 		r.record(id, true, 2)
 		r.recordGossip(id, false, 3)
-		if _, unready := r.unready(id); unready || len(r.wake) != 1 {
-			t.Errorf("%s: unready %v, %d in doubt; want a ready node in doubt", name, unready, len(r.wake))
+		if _, unready := r.notReadySince(id); unready || len(r.verifyCh) != 1 {
+			t.Errorf("%s: unready %v, %d in doubt; want a ready node in doubt", name, unready, len(r.verifyCh))
 		}
 		var asked []ring.NodeID
 		r.verify(func(id ring.NodeID) {
@@ -67,10 +67,10 @@ func TestOldGossipIsChecked(t *testing.T) {
 				r.record(id, test.ready, 4)
 			}
 		}, now)
-		if _, unready := r.unready(id); unready != test.unready || !slices.Equal(asked, []ring.NodeID{id}) {
+		if _, unready := r.notReadySince(id); unready != test.unready || !slices.Equal(asked, []ring.NodeID{id}) {
 			t.Errorf("%s: unready %v after asking %v, want %v after asking %v alone", name, unready, asked, test.unready, id)
 		}
-		if _, unready := r.unready(other); unready {
+		if _, unready := r.notReadySince(other); unready {
 			t.Errorf("%s: a node that gossip called ready isn't", name)
 		}
 		r.verify(func(id ring.NodeID) { t.Errorf("%s: %v is asked again", name, id) }, now)

@@ -33,11 +33,11 @@ type Status struct {
 	stopping   context.Context
 	autoJoin   bool
 
-	// phase is the reason why the node serves no data requests, or nil if it serves them. Writers
-	// hold phaseMu.
-	phase      atomic.Pointer[string]
-	phaseMu    sync.Mutex
-	phaseFinal bool // set during shutdown; the reason no longer changes
+	// notServingReason is the reason why the node serves no data requests, or nil if it serves them. Writers
+	// hold reasonMu.
+	notServingReason atomic.Pointer[string]
+	reasonMu         sync.Mutex
+	reasonIsFinal    bool // set during shutdown; the reason no longer changes
 	// acceptingClients is set once the node serves clients as well as peers.
 	acceptingClients atomic.Bool
 	ready            chan struct{} // closed when acceptingClients is set
@@ -51,7 +51,7 @@ func NewStatus(o StatusOptions) *Status {
 		store: o.Store, state: o.State, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
 		autoJoin: o.AutoJoin, ready: make(chan struct{}),
 	}
-	s.SetPhase("starting")
+	s.SetNotServing("starting")
 	return s
 }
 
@@ -73,44 +73,44 @@ func (s *Status) NotServingPeersReason() string {
 	if err := s.store.Err(); err != nil {
 		return err.Error()
 	}
-	if phase := s.phase.Load(); phase != nil {
+	if phase := s.notServingReason.Load(); phase != nil {
 		if reason := s.state.BootstrapStatus(); reason != "" {
 			return reason
 		}
 		return *phase
 	}
-	return s.skew.Problem()
+	return s.skew.ClockProblem()
 }
 
-// SetPhase stops serving data requests and records the reason, such as "starting". Once a reason
+// SetNotServing stops serving data requests and records the reason, such as "starting". Once a reason
 // has been set during shutdown, later calls have no effect.
-func (s *Status) SetPhase(reason string) {
-	s.phaseMu.Lock()
-	defer s.phaseMu.Unlock()
-	if s.phaseFinal {
+func (s *Status) SetNotServing(reason string) {
+	s.reasonMu.Lock()
+	defer s.reasonMu.Unlock()
+	if s.reasonIsFinal {
 		return
 	}
-	s.phaseFinal = s.stopping.Err() != nil
-	s.phase.Store(&reason)
+	s.reasonIsFinal = s.stopping.Err() != nil
+	s.notServingReason.Store(&reason)
 }
 
 // StartServingPeers starts serving data requests from peers. It returns false during shutdown.
 func (s *Status) StartServingPeers() bool {
-	s.phaseMu.Lock()
-	defer s.phaseMu.Unlock()
+	s.reasonMu.Lock()
+	defer s.reasonMu.Unlock()
 	if s.stopping.Err() != nil {
 		return false
 	}
-	s.phase.Store(nil)
+	s.notServingReason.Store(nil)
 	return true
 }
 
 // StartServingClients marks the node ready for clients. It returns false during shutdown. It calls
-// announce while holding phaseMu, so the node never announces readiness after SetPhase has recorded
+// announce while holding reasonMu, so the node never announces readiness after SetNotServing has recorded
 // the shutdown.
 func (s *Status) StartServingClients(announce func()) bool {
-	s.phaseMu.Lock()
-	defer s.phaseMu.Unlock()
+	s.reasonMu.Lock()
+	defer s.reasonMu.Unlock()
 	if s.stopping.Err() != nil {
 		return false
 	}
@@ -125,7 +125,9 @@ func (s *Status) Stopping() bool { return s.stopping.Err() != nil }
 
 // HasStartedServing reports whether the node may have written items, which is the case once it
 // serves peers or has begun to shut down.
-func (s *Status) HasStartedServing() bool { return s.phase.Load() == nil || s.stopping.Err() != nil }
+func (s *Status) HasStartedServing() bool {
+	return s.notServingReason.Load() == nil || s.stopping.Err() != nil
+}
 
 // CheckClock returns an error if the wall clock cannot be trusted. That includes startup, before
 // the clock has been compared with those of peers.

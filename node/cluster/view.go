@@ -42,14 +42,14 @@ type View struct {
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil
-	probeJoiners     chan struct{} // capacity 1
+	probeJoinersCh   chan struct{} // capacity 1
 }
 
 // NewView returns a view that reads from the sources in o.
 func NewView(o Options) *View {
 	return &View{
 		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge, elapsed: o.Elapsed,
-		readiness: readiness{wake: make(chan struct{}, 1)}, probeJoiners: make(chan struct{}, 1),
+		readiness: readiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
 	}
 }
 

@@ -32,8 +32,8 @@ var serviceLinkPattern = regexp.MustCompile(
 // maxFileBytes limits the size of the configuration file, in case the wrong file is given.
 const maxFileBytes = 1 << 20
 
-// layer holds the settings from one source: the file, the environment or the flags.
-type layer struct {
+// settingSource holds the settings from one source: the file, the environment or the flags.
+type settingSource struct {
 	values map[string]any
 	// formatKey spells a key as the user writes it in this source, for error messages.
 	formatKey func(key string) string
@@ -52,7 +52,7 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	if path == "" {
 		path = lookupEnv(environ, EnvFile)
 	}
-	layers := []layer{}
+	layers := []settingSource{}
 	if path != "" {
 		l, err := fileLayer(path)
 		if err != nil {
@@ -78,7 +78,7 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 }
 
 // apply copies the layer's values into c and returns an error for each invalid key.
-func (l layer) apply(c *Config) []error {
+func (l settingSource) apply(c *Config) []error {
 	var errs []error
 	setBy := make(map[string]string) // the spelling under which this layer set each setting
 	for _, key := range slices.Sorted(maps.Keys(l.values)) {
@@ -112,7 +112,7 @@ func (l layer) apply(c *Config) []error {
 	return errs
 }
 
-func (l layer) unknownKeyError(key string) error {
+func (l settingSource) unknownKeyError(key string) error {
 	e := &UnknownKeyError{Source: l.errPrefix, Key: l.formatKey(key)}
 	if best := closestSetting(key); best != "" {
 		e.Nearest = l.formatKey(best)
@@ -136,31 +136,31 @@ func (e *UnknownKeyError) Error() string {
 	return msg
 }
 
-func fileLayer(path string) (layer, error) {
+func fileLayer(path string) (settingSource, error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return layer{}, fmt.Errorf("failed to read configuration file: %w", err)
+		return settingSource{}, fmt.Errorf("failed to read configuration file: %w", err)
 	}
 	if info.Size() > maxFileBytes {
-		return layer{}, fmt.Errorf("configuration file %s is too large: %d bytes (maximum %d)", path,
+		return settingSource{}, fmt.Errorf("configuration file %s is too large: %d bytes (maximum %d)", path,
 			info.Size(), maxFileBytes)
 	}
 	raw, err := os.ReadFile(path)
 	if err != nil {
-		return layer{}, fmt.Errorf("failed to read configuration file: %w", err)
+		return settingSource{}, fmt.Errorf("failed to read configuration file: %w", err)
 	}
 	var tree map[string]any
 	if err := yaml.Unmarshal(raw, &tree); err != nil {
-		return layer{}, fmt.Errorf("invalid configuration file %s: %w", path, err)
+		return settingSource{}, fmt.Errorf("invalid configuration file %s: %w", path, err)
 	}
-	l := layer{values: make(map[string]any), errPrefix: path + ": ", formatKey: func(key string) string { return key }}
+	l := settingSource{values: make(map[string]any), errPrefix: path + ": ", formatKey: func(key string) string { return key }}
 	l.flatten("", tree)
 	return l, nil
 }
 
 // flatten adds the values of a YAML tree to the layer. Settings are flat, so nested keys are joined
 // with dots and later reported as unknown.
-func (l layer) flatten(prefix string, tree map[string]any) {
+func (l settingSource) flatten(prefix string, tree map[string]any) {
 	for key, v := range tree {
 		if subtree, nested := v.(map[string]any); nested && len(subtree) > 0 {
 			l.flatten(prefix+key+".", subtree)
@@ -170,8 +170,8 @@ func (l layer) flatten(prefix string, tree map[string]any) {
 	}
 }
 
-func envLayer(environ []string) layer {
-	l := layer{values: make(map[string]any), formatKey: envName}
+func envLayer(environ []string) settingSource {
+	l := settingSource{values: make(map[string]any), formatKey: envName}
 	for _, pair := range environ {
 		name, v, _ := strings.Cut(pair, "=")
 		if strings.HasPrefix(name, EnvPrefix) && name != EnvPrefix && v != "" &&
@@ -183,8 +183,8 @@ func envLayer(environ []string) layer {
 }
 
 // flagLayer collects the flags that were set. They have been parsed, so their text forms are valid.
-func flagLayer(flags *pflag.FlagSet) layer {
-	l := layer{values: make(map[string]any), formatKey: func(key string) string { return "--" + key }}
+func flagLayer(flags *pflag.FlagSet) settingSource {
+	l := settingSource{values: make(map[string]any), formatKey: func(key string) string { return "--" + key }}
 	if flags == nil {
 		return l
 	}

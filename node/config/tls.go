@@ -46,7 +46,7 @@ func (c Config) RightsLater() bool {
 	return c.PortTLS() == TLSAccept && c.PeerTLS() == TLSRequire && c.Auth != AuthOff
 }
 
-func checkTLS(key, value, certs string) error {
+func checkTLSMode(key, value, certs string) error {
 	switch value {
 	case "", TLSOff:
 		return nil

@@ -65,7 +65,7 @@ func (c Config) checkNames() error {
 		c.checkArchiveAccess(),
 		require(c.Drills == DrillsOff || c.Drills == DrillsOn || c.Drills == DrillsKill,
 			"drills: invalid value %q: must be off, on or kill", truncate(c.Drills)),
-		checkTLS("tls", c.TLS, c.Certs), checkTLS("client-tls", c.ClientTLS, c.Certs),
+		checkTLSMode("tls", c.TLS, c.Certs), checkTLSMode("client-tls", c.ClientTLS, c.Certs),
 		require(c.Auth == "" || c.Auth == AuthOff || c.Auth == AuthRequire,
 			"auth: invalid value %q: must be require or off", truncate(c.Auth)),
 		require(c.Auth != AuthRequire || c.Rights(), "auth: permissions can be enforced only if TLS is required "+

@@ -18,9 +18,9 @@ import (
 // "10MB".
 type Bytes int64
 
-// units lists the size suffixes in lower case. The binary units must stay first, because
+// sizeUnits lists the size suffixes in lower case. The binary units must stay first, because
 // Bytes.String looks them up by index.
-var units = []struct {
+var sizeUnits = []struct {
 	suffix string
 	size   int64
 }{
@@ -37,7 +37,7 @@ const maxInputLen = 64
 func ParseBytes(text string) (Bytes, error) {
 	number := strings.ToLower(strings.TrimSpace(text))
 	size := int64(1)
-	for _, u := range units {
+	for _, u := range sizeUnits {
 		if rest, found := strings.CutSuffix(number, u.suffix); found {
 			number, size = strings.TrimSpace(rest), u.size
 			break
@@ -65,7 +65,7 @@ func ParseBytes(text string) (Bytes, error) {
 func (b Bytes) String() string {
 	names := []string{"TiB", "GiB", "MiB", "KiB"}
 	for i, name := range names {
-		if size := Bytes(units[i].size); b >= size && b%size == 0 {
+		if size := Bytes(sizeUnits[i].size); b >= size && b%size == 0 {
 			return strconv.FormatInt(int64(b/size), 10) + name
 		}
 	}

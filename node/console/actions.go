@@ -10,18 +10,18 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// action performs the action of a submitted form and returns the path to redirect to.
-type action func(*http.Request) (to string, err error)
+// formAction performs the action of a submitted form and returns the path to redirect to.
+type formAction func(*http.Request) (to string, err error)
 
 // errRemoteChange rejects changes from remote browsers when the node does not enforce permissions.
 var errRemoteChange = errors.New("this node does not enforce permissions, so the console accepts changes only " +
 	"from a browser on the same machine; " +
 	"enable access control (see --certs and --auth) or use the command line")
 
-// mayChange reports whether the console accepts form submissions from this browser. The user's
+// acceptsChangesFrom reports whether the console accepts form submissions from this browser. The user's
 // permissions are checked separately, by the call that makes the change.
-func (c *console) mayChange(r *http.Request) bool {
-	if c.Rights {
+func (c *console) acceptsChangesFrom(r *http.Request) bool {
+	if c.EnforcePermissions {
 		return true
 	}
 	host, _, err := net.SplitHostPort(r.RemoteAddr)
@@ -32,16 +32,16 @@ func (c *console) mayChange(r *http.Request) bool {
 	return err == nil && addr.Unmap().IsLoopback()
 }
 
-func (c *console) handleAction(w http.ResponseWriter, r *http.Request, do action) {
-	if !c.mayChange(r) {
-		c.write(w, r, http.StatusForbidden, frame{
+func (c *console) handleAction(w http.ResponseWriter, r *http.Request, do formAction) {
+	if !c.acceptsChangesFrom(r) {
+		c.render(w, r, http.StatusForbidden, pageLayout{
 			Title: "Action not allowed", Body: errRemoteChange.Error(),
 		}, "problem")
 		return
 	}
 	to, err := do(r)
 	if err != nil {
-		c.serveError(w, r, frame{Title: "Action failed"}, err)
+		c.serveError(w, r, pageLayout{Title: "Action failed"}, err)
 		return
 	}
 	http.Redirect(w, r, to, http.StatusSeeOther)

@@ -45,8 +45,8 @@ type drillRow struct {
 // maxListedDrills is the number of drill reports listed.
 const maxListedDrills = 20
 
-func (c *console) backups(r *http.Request) (frame, string, error) {
-	f := frame{
+func (c *console) backups(r *http.Request) (pageLayout, string, error) {
+	f := pageLayout{
 		Title: "Backups and drills", MenuPath: "/backups",
 		Commands: []string{"starling backup status", "starling drill list"},
 	}
@@ -58,7 +58,7 @@ func (c *console) backups(r *http.Request) (frame, string, error) {
 		Archive: a, Restore: "-", Since: "-", Lost: cmp.Or(formatDuration(a.Loss), "none"),
 		State: badge{classOK, "archiving is healthy"},
 	}
-	body.showCheck(a.Check)
+	body.applyArchiveCheck(a.Check)
 	for _, n := range a.Nodes {
 		if n.Problem == "" && n.Name != a.HeldBackBy {
 			continue
@@ -98,8 +98,8 @@ func (c *console) backups(r *http.Request) (frame, string, error) {
 	return f, "backups", nil
 }
 
-// showCheck sets the restorable times and the page's state from an archive check, which may be nil.
-func (p *backupsPage) showCheck(check *client.ArchiveCheck) {
+// applyArchiveCheck sets the restorable times and the page's state from an archive check, which may be nil.
+func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	if check == nil || check.Time.IsZero() || check.Error != "" {
 		p.State = badge{classWarning, "the restorable times are unknown"}
 		if check != nil && check.Error != "" {
@@ -150,8 +150,8 @@ type accessPage struct {
 
 type grantRow struct{ Grantee, Permission, Scope string }
 
-func (c *console) access(r *http.Request) (frame, string, error) {
-	f := frame{Title: "Access", MenuPath: "/access", Commands: []string{"starling user list"}}
+func (c *console) access(r *http.Request) (pageLayout, string, error) {
+	f := pageLayout{Title: "Access", MenuPath: "/access", Commands: []string{"starling user list"}}
 	grants, err := c.Cluster.ListRights(r.Context())
 	if err != nil {
 		return f, "", err

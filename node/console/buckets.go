@@ -23,17 +23,17 @@ type bucketList struct {
 	Previous, Next string // links to the adjacent pages
 }
 
-func (c *console) buckets(r *http.Request) (frame, string, error) {
+func (c *console) buckets(r *http.Request) (pageLayout, string, error) {
 	buckets, err := c.Cluster.ListBuckets(r.Context(), client.WithUsage())
 	if err != nil {
-		return frame{Title: "Buckets", MenuPath: "/buckets"}, "", err
+		return pageLayout{Title: "Buckets", MenuPath: "/buckets"}, "", err
 	}
 	from, to, previous, next := paginate(r.URL, len(buckets))
 	body := bucketList{First: from + 1, Last: to, All: len(buckets), Previous: previous, Next: next}
 	for _, b := range buckets[from:to] {
 		body.Rows = append(body.Rows, newBucketRow(b))
 	}
-	return frame{
+	return pageLayout{
 		Title: "Buckets", MenuPath: "/buckets", Commands: []string{"starling bucket list"}, Body: body,
 	}, "buckets", nil
 }

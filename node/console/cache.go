@@ -55,7 +55,7 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.status.get(ctx, c.Now(), fingerprint(s), func(ctx context.Context) (*client.Status, error) {
+	all, err := c.statusCache.get(ctx, c.Now(), statusFingerprint(s), func(ctx context.Context) (*client.Status, error) {
 		return c.Cluster.Status(ctx)
 	})
 	if err != nil {
@@ -86,8 +86,8 @@ func (c *console) localStatus(ctx context.Context) *client.Status {
 	return s
 }
 
-// fingerprint returns a hash of s that changes whenever the ring or a node's state changes.
-func fingerprint(s *client.Status) uint64 {
+// statusFingerprint returns a hash of s that changes whenever the ring or a node's state changes.
+func statusFingerprint(s *client.Status) uint64 {
 	h := fnv.New64a()
 	fmt.Fprintln(h, s.Epoch, len(s.ClusterID))
 	for i := range s.Nodes {
@@ -114,5 +114,5 @@ func (c *console) serveFingerprint(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
-	fmt.Fprintf(w, "%x", fingerprint(s))
+	fmt.Fprintf(w, "%x", statusFingerprint(s))
 }

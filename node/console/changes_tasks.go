@@ -44,8 +44,8 @@ type eventRow struct {
 	Time, Kind, Changes string
 }
 
-func (c *console) changes(r *http.Request) (frame, string, error) {
-	f := frame{
+func (c *console) topologyChanges(r *http.Request) (pageLayout, string, error) {
+	f := pageLayout{
 		Title: "Topology changes", MenuPath: "/changes",
 		Commands: []string{"starling cluster status", "starling cluster history"},
 	}
@@ -53,9 +53,9 @@ func (c *console) changes(r *http.Request) (frame, string, error) {
 	if err != nil {
 		return f, "", err
 	}
-	body := changesPage{RingDescription: d, MayChange: c.mayChange(r)}
+	body := changesPage{RingDescription: d, MayChange: c.acceptsChangesFrom(r)}
 	for _, change := range d.Staged {
-		body.Changes = append(body.Changes, humanize.Change(change))
+		body.Changes = append(body.Changes, humanize.RingChange(change))
 	}
 	if len(d.Staged) > 0 && !d.Moving {
 		f.Commands = []string{"starling cluster plan", "starling cluster apply"}
@@ -74,11 +74,11 @@ func (c *console) changes(r *http.Request) (frame, string, error) {
 	body.First, body.Last, body.All, body.Previous, body.Next = from+1, to, len(members), previous, next
 	for _, m := range members[from:to] {
 		row := memberRow{Name: m.Name, Zone: m.Zone, Weight: m.Weight, Now: m.Partitions, After: m.NextPartitions}
-		row.Fetched, row.Left = humanize.Progress(m)
+		row.Fetched, row.Left = humanize.RebalanceProgress(m)
 		body.Members = append(body.Members, row)
 	}
 	for _, e := range slices.Backward(d.History) {
-		body.Events = append(body.Events, eventRow{e.Epoch, formatMinute(e.Time), e.Kind.String(), humanize.Event(e)})
+		body.Events = append(body.Events, eventRow{e.Epoch, formatMinute(e.Time), e.Kind.String(), humanize.RingEvent(e)})
 	}
 	if f.Status = c.localStatus(r.Context()); f.Status != nil {
 		for i := range f.Status.Nodes {
@@ -107,7 +107,7 @@ func newTaskRow(t *client.Task, now time.Time) taskRow {
 	counter := humanize.MainCounter(t)
 	row := taskRow{
 		ID: t.ID, Kind: t.Kind, Started: formatMinute(t.Started),
-		Arguments: cmp.Or(humanize.Arguments(t), "all data"),
+		Arguments: cmp.Or(humanize.TaskArguments(t), "all data"),
 		Done:      humanize.Counter(counter) + " " + humanize.CounterName(counter),
 		Part:      counter.Done, Whole: counter.Total, State: badge{classInactive, t.State.String()},
 	}
@@ -138,8 +138,8 @@ type taskList struct {
 	Previous, Next string
 }
 
-func (c *console) tasks(r *http.Request) (frame, string, error) {
-	f := frame{Title: "Tasks", MenuPath: "/tasks", Commands: []string{"starling task list"}}
+func (c *console) tasks(r *http.Request) (pageLayout, string, error) {
+	f := pageLayout{Title: "Tasks", MenuPath: "/tasks", Commands: []string{"starling task list"}}
 	tasks, err := c.Cluster.Tasks(r.Context())
 	if err != nil {
 		return f, "", err
@@ -149,7 +149,7 @@ func (c *console) tasks(r *http.Request) (frame, string, error) {
 		First: from + 1, Last: to, All: len(tasks.Tasks), Previous: previous, Next: next,
 		Missing: joinTruncated(tasks.Missing),
 	}
-	if body.MayChange = c.mayChange(r); body.MayChange {
+	if body.MayChange = c.acceptsChangesFrom(r); body.MayChange {
 		buckets, err := c.Cluster.ListBuckets(r.Context())
 		if err != nil {
 			return f, "", err
@@ -180,22 +180,22 @@ type taskPage struct {
 	MayCancel bool
 	Error     string
 	Counters  []labeledValue
-	Parts     []partRow
+	Parts     []subtaskRow
 	LeftOut   int // number of subtasks that are not listed
 }
 
-// partRow is one row of the subtask table.
-type partRow struct{ Nodes, Done, Error string }
+// subtaskRow is one row of the subtask table.
+type subtaskRow struct{ Nodes, Done, Error string }
 
-func (c *console) task(r *http.Request) (frame, string, error) {
-	f := frame{Title: "Task", MenuPath: "/tasks"}
+func (c *console) task(r *http.Request) (pageLayout, string, error) {
+	f := pageLayout{Title: "Task", MenuPath: "/tasks"}
 	t, err := c.Cluster.Task(r.Context(), r.PathValue("id"))
 	if err != nil {
 		return f, "", err
 	}
 	f.Title, f.Commands = "Task "+t.ID, []string{"starling task show " + t.ID}
 	body := taskPage{
-		taskRow: newTaskRow(t, c.Now()), MayCancel: t.State == client.TaskRunning && c.mayChange(r),
+		taskRow: newTaskRow(t, c.Now()), MayCancel: t.State == client.TaskRunning && c.acceptsChangesFrom(r),
 		Error: t.Error, LeftOut: t.PartsLeftOut,
 	}
 	for _, counter := range t.Counters {
@@ -206,7 +206,7 @@ func (c *console) task(r *http.Request) (frame, string, error) {
 	slices.SortStableFunc(parts, func(a, b client.TaskPart) int { return cmp.Compare(b.Error, a.Error) })
 	body.LeftOut += max(len(parts)-rowsPerPage, 0)
 	for _, p := range parts[:min(len(parts), rowsPerPage)] {
-		body.Parts = append(body.Parts, partRow{strings.Join(p.Nodes, " and "), humanize.Counters(p.Counters), p.Error})
+		body.Parts = append(body.Parts, subtaskRow{strings.Join(p.Nodes, " and "), humanize.Counters(p.Counters), p.Error})
 	}
 	f.Body, f.Status = body, c.localStatus(r.Context())
 	return f, "task", nil

@@ -56,8 +56,8 @@ type chartRow struct {
 
 // series describes one line of a chart and how to extract its value from a metrics sample.
 type series struct {
-	class, name string
-	read        func(Moment) float64
+	class, name  string
+	extractValue func(Moment) float64
 }
 
 // charts builds the request rate, latency and disk usage charts.
@@ -91,14 +91,14 @@ func newChart(title string, moments []Moment, text func(float64) string, allSeri
 	top := 0.0
 	for _, f := range allSeries {
 		for _, m := range moments {
-			top = max(top, f.read(m))
+			top = max(top, f.extractValue(m))
 		}
 	}
 	for _, f := range allSeries {
 		var path strings.Builder
 		peak := 0.0
 		for i, m := range moments {
-			v := f.read(m)
+			v := f.extractValue(m)
 			peak = max(peak, v)
 			x, y := chartWidth*(1-float64(end.Sub(m.End))/float64(length)), 0.0
 			if top > 0 {
@@ -107,7 +107,7 @@ func newChart(title string, moments []Moment, text func(float64) string, allSeri
 			fmt.Fprintf(&path, "%c%.0f %.0f", "ML"[min(i, 1)], max(x, 0), chartHeight-2-(chartHeight-6)*y)
 		}
 		c.Lines = append(c.Lines,
-			chartLine{f.class, f.name, text(f.read(moments[len(moments)-1])), text(peak), path.String()})
+			chartLine{f.class, f.name, text(f.extractValue(moments[len(moments)-1])), text(peak), path.String()})
 	}
 	step := (len(moments) + maxChartRows - 1) / maxChartRows
 	for from := 0; from < len(moments); from += step {
@@ -116,7 +116,7 @@ func newChart(title string, moments []Moment, text func(float64) string, allSeri
 		for _, f := range allSeries {
 			peak := 0.0
 			for _, m := range part {
-				peak = max(peak, f.read(m))
+				peak = max(peak, f.extractValue(m))
 			}
 			row.Values = append(row.Values, text(peak))
 		}

@@ -46,28 +46,28 @@ type Options struct {
 	Cluster Cluster
 	// History returns the node's metrics for the last hour, oldest first.
 	History func() []Moment
-	// Private reports whether the connection of a request is encrypted.
-	Private func(context.Context) bool
+	// IsEncrypted reports whether the connection of a request is encrypted.
+	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
 	User func(context.Context) string
-	// Rights is true if the node enforces permissions. If it is false, the console accepts changes
+	// EnforcePermissions is true if the node enforces permissions. If it is false, the console accepts changes
 	// only from loopback addresses.
-	Rights bool
+	EnforcePermissions bool
 	// Hosts lists the host names of the node's machine.
 	Hosts []string
-	// Name is the cluster name, and Node is the name of the local node.
-	Name, Node string
-	Now        func() time.Time // defaults to time.Now
+	// ClusterName is the cluster name, and Node is the name of the local node.
+	ClusterName, Node string
+	Now               func() time.Time // defaults to time.Now
 }
 
 // console holds the state that the HTTP handlers share.
 type console struct {
 	Options
-	status   cache[*client.Status]
-	findings cache[[]doctor.Finding]
-	// downloads is a semaphore that limits concurrent downloads. Each value stays in memory until
+	statusCache   cache[*client.Status]
+	findingsCache cache[[]doctor.Finding]
+	// downloadSem is a semaphore that limits concurrent downloads. Each value stays in memory until
 	// the browser, which may be slow, has received it.
-	downloads chan struct{}
+	downloadSem chan struct{}
 }
 
 // maxDownloads is the maximum number of concurrent value downloads.
@@ -79,19 +79,19 @@ func New(o Options) http.Handler {
 		o.Now = time.Now
 	}
 	c := &console{
-		Options: o, status: newCache[*client.Status](), findings: newCache[[]doctor.Finding](),
-		downloads: make(chan struct{}, maxDownloads),
+		Options: o, statusCache: newCache[*client.Status](), findingsCache: newCache[[]doctor.Finding](),
+		downloadSem: make(chan struct{}, maxDownloads),
 	}
 	mux := http.NewServeMux()
-	for pattern, p := range map[string]page{
+	for pattern, p := range map[string]pageLoader{
 		"GET /{$}": c.overview, "GET /nodes": c.nodes, "GET /nodes/{name}": c.node, "GET /ring": c.ring,
 		"GET /buckets": c.buckets, "GET /key": c.key,
-		"GET /changes": c.changes, "GET /tasks": c.tasks, "GET /tasks/{id}": c.task, "GET /backups": c.backups,
+		"GET /changes": c.topologyChanges, "GET /tasks": c.tasks, "GET /tasks/{id}": c.task, "GET /backups": c.backups,
 		"GET /access": c.access, "GET /": c.notFound,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, p) })
 	}
-	for pattern, change := range map[string]action{
+	for pattern, change := range map[string]formAction{
 		"POST /changes/stage": c.stageChange, "POST /changes/withdraw": c.withdrawChanges, "POST /changes/apply": c.applyChanges,
 		"POST /changes/abort": c.abortRebalance,
 		"POST /tasks":         c.startRepair, "POST /tasks/{id}/cancel": c.cancelTask,

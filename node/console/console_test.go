@@ -197,7 +197,7 @@ func TestRights(t *testing.T) {
 		!strings.Contains(w.Body.String(), "lets in only users") {
 		t.Errorf("in plaintext: %d %s", w.Code, w.Body)
 	}
-	o.Private = func(context.Context) bool { return true }
+	o.IsEncrypted = func(context.Context) bool { return true }
 	h := console.New(o)
 	if w := ask(h, "GET", "/nodes?zone=a"); w.Code != http.StatusSeeOther ||
 		w.Header().Get("Location") != "/login?to=%2Fnodes%3Fzone%3Da" {
@@ -251,7 +251,7 @@ func TestLogin(t *testing.T) {
 		!strings.Contains(page, "Logging in requires TLS") {
 		t.Error("a password is asked for in plaintext")
 	}
-	o.Private = func(context.Context) bool { return true }
+	o.IsEncrypted = func(context.Context) bool { return true }
 	h := console.New(o)
 	body := url.Values{"user": {"ann"}, "password": {"wrong password"}, "to": {"/nodes"}}.Encode()
 	w := ask(h, "POST", "/login", func(r *http.Request) {

@@ -11,7 +11,7 @@ import (
 // formatDuration formats a duration without trailing zero units, for example 24h instead of
 // 24h0m0s. It returns "" for a zero duration.
 func formatDuration(d time.Duration) string {
-	text := humanize.Age(d)
+	text := humanize.Duration(d)
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")
 	}

@@ -43,7 +43,7 @@ func (c *console) securityMiddleware(next http.Handler) http.Handler {
 		for name, value := range securityHeaders {
 			w.Header().Set(name, value)
 		}
-		if !c.Private(r.Context()) && !c.allowedHost(r.Host) {
+		if !c.IsEncrypted(r.Context()) && !c.allowedHost(r.Host) {
 			http.Error(w,
 				"Unrecognized host name "+r.Host+". Open the console using the node's IP address, or enable TLS.",
 				http.StatusMisdirectedRequest)
@@ -89,19 +89,19 @@ type loginForm struct {
 }
 
 func (c *console) loginPage(w http.ResponseWriter, r *http.Request) {
-	c.write(w, r, http.StatusOK, frame{
+	c.render(w, r, http.StatusOK, pageLayout{
 		Title: "Log in", Bare: true,
-		Body: loginForm{To: localPath(r.FormValue("to")), Private: c.Private(r.Context())},
+		Body: loginForm{To: safeRedirectPath(r.FormValue("to")), Private: c.IsEncrypted(r.Context())},
 	}, "login")
 }
 
 func (c *console) login(w http.ResponseWriter, r *http.Request) {
-	form := loginForm{To: localPath(r.FormValue("to")), User: r.PostFormValue("user"), Private: c.Private(r.Context())}
+	form := loginForm{To: safeRedirectPath(r.FormValue("to")), User: r.PostFormValue("user"), Private: c.IsEncrypted(r.Context())}
 	ctx := metadata.NewIncomingContext(r.Context(), nil) // an expired token must not block the login
 	token, err := c.Cluster.Login(ctx, form.User, r.PostFormValue("password"))
 	if err != nil {
 		form.Problem = errorMessage(err)
-		c.write(w, r, httpStatus(err), frame{Title: "Log in", Bare: true, Body: form}, "login")
+		c.render(w, r, httpStatus(err), pageLayout{Title: "Log in", Bare: true, Body: form}, "login")
 		return
 	}
 	http.SetCookie(w, sessionCookie(token.Text(), token.Expires))
@@ -122,9 +122,9 @@ func sessionCookie(token string, until time.Time) *http.Cookie {
 	}
 }
 
-// localPath returns its argument if that is a path within the console, and "/" otherwise. This
+// safeRedirectPath returns its argument if that is a path within the console, and "/" otherwise. This
 // prevents open redirects.
-func localPath(to string) string {
+func safeRedirectPath(to string) string {
 	u, err := url.Parse(to)
 	if err != nil || u.IsAbs() || u.Host != "" || !strings.HasPrefix(u.Path, "/") ||
 		strings.HasPrefix(u.Path, "//") || strings.Contains(to, "\\") {

@@ -23,7 +23,7 @@ func TestShowValue(t *testing.T) {
 		{"long text", strings.Repeat("ü", 60), "text", strings.Repeat("ü", 50), true},
 		{"a character that is cut", "x" + strings.Repeat("ü", 60), "text", "x" + strings.Repeat("ü", 49), true},
 	} {
-		if got := showValue([]byte(c.value), 100); got != (shownValue{c.form, c.text, c.cut}) {
+		if got := formatValue([]byte(c.value), 100); got != (formattedValue{c.form, c.text, c.cut}) {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}

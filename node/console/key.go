@@ -42,7 +42,7 @@ type keyPage struct {
 type versionView struct {
 	Time, Dot, Expires, Size string
 	Deleted                  bool
-	shownValue
+	formattedValue
 	Download string
 }
 
@@ -56,10 +56,10 @@ type itemRow struct {
 // itemsPerPage is the number of items per page.
 const itemsPerPage = 50
 
-func (c *console) key(r *http.Request) (frame, string, error) {
+func (c *console) key(r *http.Request) (pageLayout, string, error) {
 	q := r.URL.Query()
 	body := keyPage{Bucket: q.Get("bucket"), Key: q.Get("key"), Sort: q.Get("sort"), Form: q.Get("form")}
-	f := frame{
+	f := pageLayout{
 		Title: "Key lookup", MenuPath: "/key",
 		Commands: []string{"starling get KEY --explain", "starling query KEY"},
 	}
@@ -143,19 +143,19 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		return err
 	}
 	body.Siblings, body.Answered = result.Siblings(), result.Answered
-	shown := result.Versions[max(len(result.Versions)-maxVersions, 0):] // keep the newest versions
+	shown := result.Versions[max(len(result.Versions)-maxShownVersions, 0):] // keep the newest versions
 	body.Older = len(result.Versions) - len(shown)
 	for _, v := range shown {
 		view := versionView{
 			Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
-			Size:       humanize.Bytes(uint64(len(v.Value))),
-			shownValue: showValue(v.Value, pageValueBudget/len(shown)),
+			Size:           humanize.Bytes(uint64(len(v.Value))),
+			formattedValue: formatValue(v.Value, pageValueBudget/len(shown)),
 		}
 		if !v.Expires.IsZero() {
 			view.Expires = humanize.Time(v.Expires)
 		}
 		values := keyQueryParams(body.Bucket, key, keyEncoding(key))
-		values.Set("version", dotName(v.Dot))
+		values.Set("version", formatDot(v.Dot))
 		view.Download = "/value?" + values.Encode()
 		body.Versions = append(body.Versions, view)
 	}
@@ -227,13 +227,13 @@ func (c *console) listItems(r *http.Request, body *keyPage, key client.Key) {
 	}
 }
 
-func dotName(d client.Dot) string { return fmt.Sprintf("%x-%x", uint64(d.Actor), uint64(d.HLC)) }
+func formatDot(d client.Dot) string { return fmt.Sprintf("%x-%x", uint64(d.Actor), uint64(d.HLC)) }
 
 // serveValue serves one version of an item as a file download.
 func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 	select {
-	case c.downloads <- struct{}{}:
-		defer func() { <-c.downloads }()
+	case c.downloadSem <- struct{}{}:
+		defer func() { <-c.downloadSem }()
 	default:
 		http.Error(w, "Too many concurrent downloads from this node. Try again shortly.", http.StatusServiceUnavailable)
 		return
@@ -249,7 +249,7 @@ func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	for _, v := range result.Versions {
-		if dotName(v.Dot) != q.Get("version") {
+		if formatDot(v.Dot) != q.Get("version") {
 			continue
 		}
 		w.Header().Set("Content-Type", "application/octet-stream")

@@ -42,28 +42,28 @@ type zoneRow struct {
 	Nodes, Alive int
 }
 
-func (c *console) overview(r *http.Request) (frame, string, error) {
+func (c *console) overview(r *http.Request) (pageLayout, string, error) {
 	s, err := c.clusterStatus(r.Context())
 	if err != nil {
-		return frame{}, "", err
+		return pageLayout{}, "", err
 	}
 	body := overviewPage{Zones: zones(s.Nodes), Charts: charts(c.History()), Node: c.Node}
 	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
 		body.Tiles = statTiles(s)
 	}
 	examine := func(ctx context.Context) ([]doctor.Finding, error) { return doctor.Examine(ctx, c.Cluster) }
-	found, err := c.findings.get(r.Context(), c.Now(), fingerprint(s), examine)
+	found, err := c.findingsCache.get(r.Context(), c.Now(), statusFingerprint(s), examine)
 	if err != nil {
 		body.Unknown = errorMessage(err)
 	}
 	body.Failing, body.Passing = groupFindings(found)
 	body.Headline = headline(found, body.Unknown)
-	nodes := humanize.WorstFirst(s.Nodes)
+	nodes := humanize.LeastHealthyFirst(s.Nodes)
 	body.More = max(len(nodes)-maxListedNodes, 0)
 	for i := range nodes[:len(nodes)-body.More] {
 		body.Nodes = append(body.Nodes, newNodeRow(&nodes[i]))
 	}
-	return frame{
+	return pageLayout{
 		Title: "Overview", MenuPath: "/", Commands: []string{"starling doctor", "starling status"}, Body: body,
 		Status: s,
 	}, "overview", nil
@@ -134,7 +134,7 @@ func statTiles(s *client.Status) []statTile {
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		hints += n.HintsWaiting
-		oldest, lag = max(oldest, n.OldestHint), max(lag, humanize.LagAge(n.Lag))
+		oldest, lag = max(oldest, n.OldestHint), max(lag, humanize.MaxRepairLag(n.Lag))
 		if n.Member {
 			members++
 			if n.Liveness == client.Alive && n.Ready {

@@ -42,14 +42,14 @@ type ownerView struct {
 	State      badge
 }
 
-func (c *console) ring(r *http.Request) (frame, string, error) {
+func (c *console) ring(r *http.Request) (pageLayout, string, error) {
 	s, err := c.clusterStatus(r.Context())
 	if err != nil {
-		return frame{}, "", err
+		return pageLayout{}, "", err
 	}
 	ringInfo, err := c.Cluster.Ring(r.Context())
 	if err != nil || ringInfo.Epoch == nil {
-		return frame{Title: "Ring", MenuPath: "/ring", Status: s}, "", err
+		return pageLayout{Title: "Ring", MenuPath: "/ring", Status: s}, "", err
 	}
 	q, e := r.URL.Query(), ringInfo.Epoch
 	nodes := make(map[client.NodeID]*client.NodeStatus, len(s.Nodes))
@@ -84,7 +84,7 @@ func (c *console) ring(r *http.Request) (frame, string, error) {
 		body.Chosen = &one
 		body.Map.selectPartition(p)
 	}
-	return frame{
+	return pageLayout{
 		Title: "Ring", MenuPath: "/ring", Status: s, Body: body,
 		Commands: []string{"starling cluster status", "starling ring KEY"},
 	}, "ring", nil

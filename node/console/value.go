@@ -18,8 +18,8 @@ const (
 	// size budget for all values on a page. Complete values can be downloaded.
 	maxShownBytes   = 64 << 10
 	pageValueBudget = 120 << 10
-	// maxVersions is the maximum number of siblings shown.
-	maxVersions = 20
+	// maxShownVersions is the maximum number of siblings shown.
+	maxShownVersions = 20
 	// maxHexDumpBytes is the maximum number of bytes shown of a binary value, whose hex dump is
 	// five times as large.
 	maxHexDumpBytes = 8 << 10
@@ -27,27 +27,27 @@ const (
 	maxPreviewBytes = 80
 )
 
-// shownValue is a value formatted for display. Form is "JSON", "text" or "bytes" (a hex dump).
-type shownValue struct {
+// formattedValue is a value formatted for display. Form is "JSON", "text" or "bytes" (a hex dump).
+type formattedValue struct {
 	Form, Text string
 	Cut        bool // true if Text is truncated
 }
 
-// showValue formats a value as JSON, text or a hex dump, using at most budget bytes of HTML.
-func showValue(value []byte, budget int) shownValue {
+// formatValue formats a value as JSON, text or a hex dump, using at most budget bytes of HTML.
+func formatValue(value []byte, budget int) formattedValue {
 	part := value[:min(len(value), maxShownBytes)]
 	if len(part) < len(value) {
 		part = trimPartialRune(part)
 	}
-	shown := shownValue{Form: "text", Text: string(part)}
+	shown := formattedValue{Form: "text", Text: string(part)}
 	var out bytes.Buffer
 	switch {
 	case len(part) == len(value) && len(part) > 0 &&
 		(part[0] == '{' || part[0] == '[') && json.Indent(&out, part, "", "  ") == nil:
-		shown = shownValue{Form: "JSON", Text: out.String()}
+		shown = formattedValue{Form: "JSON", Text: out.String()}
 	case !isReadableText(part):
 		part = value[:min(len(value), maxHexDumpBytes, budget/6)] // a hex dump uses five characters per byte
-		shown = shownValue{Form: "bytes", Text: hex.Dump(part)}
+		shown = formattedValue{Form: "bytes", Text: hex.Dump(part)}
 	}
 	whole := len(shown.Text)
 	shown.Text = truncateEscaped(shown.Text, budget)
@@ -132,7 +132,7 @@ func newTraceView(x *client.Explain) *traceView {
 	}
 	for _, r := range x.Replicas {
 		b := timelineBar{
-			Node: r.Node, Zone: r.Zone, Role: humanize.Role(r), Action: r.Action, Outcome: humanize.Outcome(r),
+			Node: r.Node, Zone: r.Zone, Role: humanize.ReplicaRole(r), Action: r.Action, Outcome: humanize.ReplicaOutcome(r),
 			Answered: r.Answered.String(), Class: classOK,
 		}
 		end := r.Answered

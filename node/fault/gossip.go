@@ -20,8 +20,8 @@ type faultTransport struct {
 	// The loop must run in between, because the inner Shutdown blocks unless its channels are
 	// drained.
 	closing, closed chan struct{}
-	once            sync.Once
-	loop            sync.WaitGroup
+	shutdownOnce    sync.Once
+	receiveWG       sync.WaitGroup
 }
 
 // WrapGossip wraps a gossip transport. The caller must shut the result down.
@@ -30,7 +30,7 @@ func (d *Injector) WrapGossip(inner memberlist.Transport) memberlist.Transport {
 		Transport: inner, faults: d, packets: make(chan *memberlist.Packet), streams: make(chan net.Conn),
 		closing: make(chan struct{}), closed: make(chan struct{}),
 	}
-	g.loop.Go(g.receive)
+	g.receiveWG.Go(g.receive)
 	return g
 }
 
@@ -87,11 +87,11 @@ func (g *faultTransport) DialTimeout(addr string, timeout time.Duration) (net.Co
 }
 
 func (g *faultTransport) Shutdown() (err error) {
-	g.once.Do(func() {
+	g.shutdownOnce.Do(func() {
 		close(g.closing)
 		err = g.Transport.Shutdown()
 		close(g.closed)
-		g.loop.Wait()
+		g.receiveWG.Wait()
 	})
 	return err
 }

@@ -26,9 +26,9 @@ const (
 
 // Injector isolates a node from the network. Traffic passes freely while no fault is active.
 type Injector struct {
-	log    *slog.Logger
-	kill   func()
-	active atomic.Pointer[injectedFault]
+	log         *slog.Logger
+	kill        func()
+	activeFault atomic.Pointer[injectedFault]
 }
 
 // NewInjector returns an injector that calls kill to simulate a crash.
@@ -42,7 +42,7 @@ func (d *Injector) Inject(kind pb.Disturbance, duration time.Duration) error {
 		time.AfterFunc(faultDelay, d.kill)
 		return nil
 	}
-	return d.begin(kind == pb.Disturbance_DISTURBANCE_PAUSE, faultDelay, duration)
+	return d.scheduleFault(kind == pb.Disturbance_DISTURBANCE_PAUSE, faultDelay, duration)
 }
 
 type injectedFault struct {
@@ -52,16 +52,16 @@ type injectedFault struct {
 
 var errFaultActive = errors.New("a drill is already running on this node; wait for it to finish")
 
-// begin schedules a fault that starts after delay and lasts for duration.
-func (d *Injector) begin(blockClients bool, delay, duration time.Duration) error {
-	if d.active.Load() != nil {
+// scheduleFault schedules a fault that starts after delay and lasts for duration.
+func (d *Injector) scheduleFault(blockClients bool, delay, duration time.Duration) error {
+	if d.activeFault.Load() != nil {
 		return errFaultActive
 	}
 	time.AfterFunc(delay, func() {
 		fault := &injectedFault{blockClients, make(chan struct{})}
-		if d.active.CompareAndSwap(nil, fault) {
+		if d.activeFault.CompareAndSwap(nil, fault) {
 			time.AfterFunc(min(duration, maxFaultDuration), func() {
-				d.active.Store(nil)
+				d.activeFault.Store(nil)
 				close(fault.done)
 			})
 		}
@@ -72,7 +72,7 @@ func (d *Injector) begin(blockClients bool, delay, duration time.Duration) error
 // blockedUntil returns a channel that is closed when the active fault ends, or nil if the traffic
 // is not blocked. isPeer selects peer traffic (true) or client traffic (false).
 func (d *Injector) blockedUntil(isPeer bool) <-chan struct{} {
-	if fault := d.active.Load(); fault != nil && (isPeer || fault.blockClients) {
+	if fault := d.activeFault.Load(); fault != nil && (isPeer || fault.blockClients) {
 		return fault.done
 	}
 	return nil
@@ -142,21 +142,21 @@ func (d *Injector) wrapConn(c net.Conn, isPeer bool) net.Conn {
 
 func (c *faultConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if waitErr := c.wait(&c.readDeadline); waitErr != nil {
+	if waitErr := c.waitForFaultEnd(&c.readDeadline); waitErr != nil {
 		return 0, waitErr
 	}
 	return n, err
 }
 
 func (c *faultConn) Write(b []byte) (int, error) {
-	if err := c.wait(&c.writeDeadline); err != nil {
+	if err := c.waitForFaultEnd(&c.writeDeadline); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)
 }
 
-// wait blocks until the active fault ends, the connection is closed or the deadline passes.
-func (c *faultConn) wait(deadline *atomic.Int64) error {
+// waitForFaultEnd blocks until the active fault ends, the connection is closed or the deadline passes.
+func (c *faultConn) waitForFaultEnd(deadline *atomic.Int64) error {
 	done := c.faults.blockedUntil(c.isPeer)
 	if done == nil {
 		return nil

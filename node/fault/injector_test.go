@@ -19,7 +19,7 @@ func TestInjectedFaultEnds(t *testing.T) {
 		defer func() { _ = far.Close() }()
 		go func() { _, _ = io.Copy(io.Discard, far) }()
 		c, client := d.wrapConn(peer, true), d.wrapConn(peer, false)
-		if err := d.begin(false, time.Second, time.Hour); err != nil {
+		if err := d.scheduleFault(false, time.Second, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
@@ -27,7 +27,7 @@ func TestInjectedFaultEnds(t *testing.T) {
 			t.Errorf("before it begins: %v after %v", err, time.Since(began))
 		}
 		time.Sleep(2 * time.Second)
-		if err := d.begin(true, 0, time.Second); !errors.Is(err, errFaultActive) {
+		if err := d.scheduleFault(true, 0, time.Second); !errors.Is(err, errFaultActive) {
 			t.Errorf("a second one: %v", err)
 		}
 		if _, err := client.Write([]byte("b")); err != nil || time.Since(began) != 2*time.Second {
@@ -45,7 +45,7 @@ func TestInjectedFaultEnds(t *testing.T) {
 		if _, err := c.Write([]byte("d")); err != nil || time.Since(began) != time.Second+maxFaultDuration {
 			t.Errorf("it ended after %v: %v", time.Since(began), err)
 		}
-		if err := d.begin(false, 0, time.Minute); err != nil {
+		if err := d.scheduleFault(false, 0, time.Minute); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

@@ -21,14 +21,14 @@ type HintLister interface {
 // the writes that it missed while down. A rolling restart waits for this check; otherwise two
 // owners of an item could miss the same write.
 type DrainCheck struct {
-	view    *cluster.View
-	hints   HintLister
-	gate    *admission.Gate
-	started time.Duration // when the node started, on the monotonic clock
+	view      *cluster.View
+	hints     HintLister
+	gate      *admission.Gate
+	startTime time.Duration // when the node started, on the monotonic clock
 
-	mu        sync.Mutex
-	lastCheck time.Duration // when peers were last queried, on the monotonic clock
-	err       error         // result of the last query
+	mu            sync.Mutex
+	lastCheckTime time.Duration // when peers were last queried, on the monotonic clock
+	cachedErr     error         // result of the last query
 }
 
 const (
@@ -44,7 +44,7 @@ var errHintsPending = errors.New("other nodes still hold hints for this node")
 
 // NewDrainCheck returns the check for a node that starts now.
 func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *DrainCheck {
-	return &DrainCheck{view: view, hints: hints, gate: gate, started: view.Elapsed()}
+	return &DrainCheck{view: view, hints: hints, gate: gate, startTime: view.Elapsed()}
 }
 
 // Check returns an error while other nodes may hold hints for this node from before it started.
@@ -53,18 +53,18 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 	defer s.mu.Unlock()
 	now := s.view.Elapsed()
 	switch {
-	case now-s.started > maxHintDrainWait:
+	case now-s.startTime > maxHintDrainWait:
 		return nil
-	case s.lastCheck == 0 || now-s.lastCheck >= hintDrainCacheTTL:
+	case s.lastCheckTime == 0 || now-s.lastCheckTime >= hintDrainCacheTTL:
 		// The result is cached for other callers, so this caller's cancellation must not abort the
 		// query. The query has its own timeout.
-		s.err = s.findPendingHints(context.WithoutCancel(ctx), now-s.started)
-		s.lastCheck = s.view.Elapsed()
+		s.cachedErr = s.findPendingHints(context.WithoutCancel(ctx), now-s.startTime)
+		s.lastCheckTime = s.view.Elapsed()
 	}
-	if s.err != nil && !s.gate.IsAuthenticated(ctx) {
+	if s.cachedErr != nil && !s.gate.IsAuthenticated(ctx) {
 		return errHintsPending // hide node names from unauthenticated callers
 	}
-	return s.err
+	return s.cachedErr
 }
 
 // findPendingHints returns an error if a peer holds hints for this node from before it started, or

@@ -61,7 +61,7 @@ func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Ha
 func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff) error {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(h.Hint.Key.Bucket)
-	if snap.Dropped(h.Hint.Key.Bucket) {
+	if snap.IsBucketDropped(h.Hint.Key.Bucket) {
 		return nil // the bucket was dropped, so the hint is obsolete
 	}
 	if !ok {
@@ -70,7 +70,7 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	item := causal.ItemKey{Bucket: h.Hint.Key.Bucket, Partition: h.Hint.Key.Partition, Sort: h.Hint.Key.Sort}
-	if s.Moved(h.Hint) {
+	if s.OwnersChanged(h.Hint) {
 		w := b.W
 		if !snap.RemainsMember(s.view.Self()) {
 			w = ring.All
@@ -90,10 +90,10 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 	return err
 }
 
-// Moved reports whether a hint must go to the current owners instead of its target,
+// OwnersChanged reports whether a hint must go to the current owners instead of its target,
 // because the owners have changed or this node is no longer a member. A hint for a bucket that this
 // node does not know yet keeps waiting for its target.
-func (s *Sender) Moved(h storage.Hint) bool {
+func (s *Sender) OwnersChanged(h storage.Hint) bool {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(h.Key.Bucket)
 	return ok && snap.Bootstrapped() &&

@@ -93,9 +93,9 @@ func New(o Options) *Prober {
 	}
 }
 
-// Piggyback registers the subsystems whose state is piggybacked on pings. They cannot be passed to
+// SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be passed to
 // New, because they use the Prober to announce changes.
-func (p *Prober) Piggyback(archive Archive, access AccessList, rollback RollbackDetector) {
+func (p *Prober) SetPiggybackSources(archive Archive, access AccessList, rollback RollbackDetector) {
 	p.archive, p.access, p.rollback = archive, access, rollback
 }
 
@@ -107,7 +107,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	p.archive.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
 	return &pb.PingReply{
 		WallMs: p.clock.Physical().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
-		HlcBound: uint64(p.store.HLCBound()), Process: p.store.Process(),
+		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.archive.Report(), Access: p.access.Fingerprint(),
 	}
@@ -125,7 +125,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	p.pool.ResetBackoff(transport.NodeID(id))
 	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
-		HlcBound: uint64(p.store.HLCBound()), Process: p.store.Process(), Archive: p.archive.Report(),
+		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.archive.Report(),
 		Access: p.access.Fingerprint(),
 	}}})
 	took := p.now().Sub(start)
@@ -202,11 +202,11 @@ func (p *Prober) ExchangeReports(ctx context.Context) {
 // ProbeLive probes all live peers concurrently.
 func (p *Prober) ProbeLive(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
 
-// ClocksKnown reports whether a majority of the live peers have reported their clocks. Until then a
+// HasMajorityOfClockReadings reports whether a majority of the live peers have reported their clocks. Until then a
 // wrong clock goes undetected, and its timestamps would persist after it is corrected.
-func (p *Prober) ClocksKnown() bool {
+func (p *Prober) HasMajorityOfClockReadings() bool {
 	alive := len(slices.Collect(p.view.LivePeers()))
-	return alive == 0 || 2*p.skew.NumKnown() > alive
+	return alive == 0 || 2*p.skew.NumOffsets() > alive
 }
 
 // ConfirmClock pings all live peers and reports whether at least half of them respond and the newly
@@ -223,7 +223,7 @@ func (p *Prober) ConfirmClock(ctx context.Context) bool {
 		wg.Go(func() { p.Ping(ctx, id) })
 	}
 	wg.Wait()
-	return 2*p.skew.NumKnown() >= asked && p.skew.Problem() == ""
+	return 2*p.skew.NumOffsets() >= asked && p.skew.ClockProblem() == ""
 }
 
 // Gossip publishes the metadata of the local node.

@@ -36,14 +36,14 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		item, err := budget.read(func() (*pb.GetResponse, error) {
 			return s.Get(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()})
 		})
-		if used := budget.bytes(); used > admission.LargeThreshold &&
+		if used := budget.bytes(); used > admission.LargeMessageBytes &&
 			!s.gate.TryReserveMemory(ctx, 1<<bits.Len(uint(used))) {
 			budget.markFull() // the client requests the remaining keys again
 		}
 		if err != nil {
 			resp.Results[i] = &pb.BatchGetResult{
 				Result: &pb.BatchGetResult_Error{
-					Error: status.Convert(rpcerr.WithNames(rpcerr.From(err), s.cluster.Name)).Proto(),
+					Error: status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto(),
 				},
 			}
 			return
@@ -57,19 +57,19 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 // items are read. It assumes that each in-flight read returns an item as large as the largest so
 // far, and starts only as many reads as fit in the remaining budget.
 type batchBudget struct {
-	limit int
+	limitBytes int
 
 	mu            sync.Mutex
 	readDone      sync.Cond // broadcast when a read completes or the response is marked full
 	readsInFlight int
 	usedBytes     int  // size of the items in the response
 	maxItemBytes  int  // largest item read so far, or the initial estimate
-	measured      bool // at least one item has been read
+	hasReadItem   bool // at least one item has been read
 	full          bool // the response is full, so no more reads start
 }
 
 func newBatchBudget(limit int) *batchBudget {
-	r := &batchBudget{limit: limit, maxItemBytes: min(initialItemBytesEstimate, limit)}
+	r := &batchBudget{limitBytes: limit, maxItemBytes: min(initialItemBytesEstimate, limit)}
 	r.readDone.L = &r.mu
 	return r
 }
@@ -77,22 +77,22 @@ func newBatchBudget(limit int) *batchBudget {
 // read calls get once its result is likely to fit in the response. It returns an OVERLOADED error
 // if the response is full or the result does not fit.
 func (r *batchBudget) read(get func() (*pb.GetResponse, error)) (*pb.GetResponse, error) {
-	if !r.begin() {
+	if !r.beginRead() {
 		return nil, r.overflowError()
 	}
 	resp, err := get()
-	if !r.end(resp, err) {
+	if !r.endRead(resp, err) {
 		return nil, r.overflowError()
 	}
 	return resp, err
 }
 
-// begin blocks until another read may start, and returns false if the response is full. A read may
+// beginRead blocks until another read may start, and returns false if the response is full. A read may
 // always start when no other is in flight, because only its result shows whether the item fits.
-func (r *batchBudget) begin() bool {
+func (r *batchBudget) beginRead() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for !r.full && r.readsInFlight > 0 && r.usedBytes+(r.readsInFlight+1)*r.maxItemBytes > r.limit {
+	for !r.full && r.readsInFlight > 0 && r.usedBytes+(r.readsInFlight+1)*r.maxItemBytes > r.limitBytes {
 		r.readDone.Wait()
 	}
 	if r.full {
@@ -102,9 +102,9 @@ func (r *batchBudget) begin() bool {
 	return true
 }
 
-// end accounts for a completed read and reports whether its result fits. The first item always
+// endRead accounts for a completed read and reports whether its result fits. The first item always
 // fits, so a client that retries the remaining keys makes progress.
-func (r *batchBudget) end(resp *pb.GetResponse, err error) bool {
+func (r *batchBudget) endRead(resp *pb.GetResponse, err error) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.readsInFlight--
@@ -113,16 +113,16 @@ func (r *batchBudget) end(resp *pb.GetResponse, err error) bool {
 		return true
 	}
 	size := proto.Size(resp)
-	if !r.measured {
-		r.measured, r.maxItemBytes = true, 0
+	if !r.hasReadItem {
+		r.hasReadItem, r.maxItemBytes = true, 0
 	}
 	r.maxItemBytes = max(r.maxItemBytes, size)
-	if r.usedBytes > 0 && r.usedBytes+size > r.limit {
+	if r.usedBytes > 0 && r.usedBytes+size > r.limitBytes {
 		r.full = true
 		return false
 	}
 	r.usedBytes += size
-	r.full = r.full || r.usedBytes >= r.limit
+	r.full = r.full || r.usedBytes >= r.limitBytes
 	return true
 }
 
@@ -146,6 +146,6 @@ func (r *batchBudget) overflowError() error {
 		Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED,
 		Message: fmt.Sprintf(
 			"the response reached its size limit of %d MiB; read this key again in another request",
-			r.limit>>20),
+			r.limitBytes>>20),
 	}
 }

@@ -21,8 +21,8 @@ import (
 // response or in a WaitChange response.
 const maxCurrentValueBytes = 64 << 10
 
-// change is a validated conditional write to an item in a linearizable bucket.
-type change struct {
+// conditionalWrite is a validated conditional write to an item in a linearizable bucket.
+type conditionalWrite struct {
 	*write
 	coordinator.Change
 }
@@ -39,7 +39,7 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 		done(nil, err)
 		return
 	}
-	ch, err := s.checkChange(ctx, req)
+	ch, err := s.validateConditionalWrite(ctx, req)
 	if err != nil {
 		done(nil, err)
 		return
@@ -55,8 +55,8 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 		})
 }
 
-func (s *Service) checkChange(ctx context.Context, req *pb.ChangeRequest) (ch *change, err error) {
-	ch = new(change)
+func (s *Service) validateConditionalWrite(ctx context.Context, req *pb.ChangeRequest) (ch *conditionalWrite, err error) {
+	ch = new(conditionalWrite)
 	if err = s.checkValueSize(len(req.GetPut())); err != nil {
 		return nil, err
 	}
@@ -68,9 +68,9 @@ func (s *Service) checkChange(ctx context.Context, req *pb.ChangeRequest) (ch *c
 	if ch.bucket.Policy != causal.Linear {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"bucket %s is not linearizable; conditional writes, counters and leases require a bucket created with --conflict linearizable",
-			rpcerr.Quote(ch.bucket.Name))
+			rpcerr.QuoteTruncated(ch.bucket.Name))
 	}
-	ch.Fence = causal.HLC(req.GetFence())
+	ch.FencingToken = causal.HLC(req.GetFence())
 	if ch.If, err = parseCondition(req.GetCondition()); err != nil {
 		return nil, err
 	}
@@ -79,13 +79,13 @@ func (s *Service) checkChange(ctx context.Context, req *pb.ChangeRequest) (ch *c
 	case *pb.ChangeRequest_Put:
 		ch.Change.Write.Value = action.Put
 	case *pb.ChangeRequest_Add:
-		ch.Adds, ch.Add = true, action.Add
+		ch.IsIncrement, ch.Delta = true, action.Add
 	case *pb.ChangeRequest_Touch:
 		if !action.Touch {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"invalid request: the \"touch\" field must be true if set")
 		}
-		ch.Touches = true
+		ch.IsTouch = true
 		ch.Change.Write.TTL, err = resolveTTL(ch.bucket, req.GetTtl())
 		return ch, err
 	case *pb.ChangeRequest_Delete:
@@ -117,7 +117,7 @@ func parseCondition(c *pb.Condition) (out coordinator.Condition, err error) {
 	case *pb.Condition_Value:
 		out.Kind, out.Value = coordinator.IfValue, is.Value
 	case *pb.Condition_Context:
-		out.Kind = coordinator.IfSeen
+		out.Kind = coordinator.IfLatestSeen
 	case *pb.Condition_AtLeast:
 		out.Kind, out.Min = coordinator.IfAtLeast, is.AtLeast
 	default:
@@ -135,7 +135,7 @@ func parseCondition(c *pb.Condition) (out coordinator.Condition, err error) {
 
 // request returns the coordinator request for ch. isRetry means that the request was sent before,
 // so an earlier attempt may have taken effect.
-func (ch *change) request(isRetry bool) coordinator.ChangeRequest {
+func (ch *conditionalWrite) request(isRetry bool) coordinator.ChangeRequest {
 	return coordinator.ChangeRequest{
 		Item: ch.item, Group: ch.bucket.Group, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
 	}
@@ -143,7 +143,7 @@ func (ch *change) request(isRetry bool) coordinator.ChangeRequest {
 
 // finishChange passes the outcome of a conditional write that this node coordinated to done.
 func (s *Service) finishChange(
-	ctx context.Context, ch *change, res coordinator.ChangeResult, err error, done func(*pb.ChangeResponse, error),
+	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error, done func(*pb.ChangeResponse, error),
 ) {
 	explain := s.recordTrace(ctx, res.Trace, ch.explain)
 	if err != nil {
@@ -154,44 +154,44 @@ func (s *Service) finishChange(
 }
 
 // changeResponse builds the client response for an applied or rejected conditional write.
-func (s *Service) changeResponse(ch *change, res *coordinator.ChangeResult, explain *pb.Explain) *pb.ChangeResponse {
+func (s *Service) changeResponse(ch *conditionalWrite, res *coordinator.ChangeResult, explain *pb.Explain) *pb.ChangeResponse {
 	resp := &pb.ChangeResponse{
-		Context: s.sealContext(causal.Linear, ch.item, res.State), Repeated: res.Repeated,
+		Context: s.sealContext(causal.Linear, ch.item, res.State), Repeated: res.IsDuplicate,
 		ClockOffsetMs: uint32(s.clock.MaxOffset().Milliseconds()),
-		Acknowledged:  uint32(ring.NeedOf(ring.Majority, ch.bucket.N)), Explain: explain,
+		Acknowledged:  uint32(ring.RequiredResponses(ring.Majority, ch.bucket.N)), Explain: explain,
 	}
 	var last *causal.Version
 	if len(res.State.Versions) > 0 {
 		last = &res.State.Versions[0]
 	}
-	if res.Refused != coordinator.NotRefused {
-		resp.Refused, resp.Message = rejections[res.Refused].reason, rejections[res.Refused].text
-		if visible := versionsAt(res.State, res.AsOf); len(visible) > 0 {
+	if res.RefusalReason != coordinator.NotRefused {
+		resp.Refused, resp.Message = conditionalWriteRejections[res.RefusalReason].reason, conditionalWriteRejections[res.RefusalReason].text
+		if visible := visibleVersionsAt(res.State, res.AsOf); len(visible) > 0 {
 			if resp.Present = visible[0]; len(resp.GetPresent().GetValue()) > maxCurrentValueBytes {
 				resp.Present.Value, resp.PresentCut = nil, true
 			}
-		} else if res.Refused == coordinator.ConditionFalse {
+		} else if res.RefusalReason == coordinator.ConditionFalse {
 			resp.Message += ": the item has no value"
 		}
 		return resp
 	}
 	if res.Dot != (causal.Dot{}) {
 		resp.Dot, resp.ExpiresAtMs = dotProto(res.Dot), last.ExpiresAt.Millis()
-		if ch.Adds {
+		if ch.IsIncrement {
 			resp.Number, _ = strconv.ParseInt(string(last.Value), 10, 64) // cannot fail: this write produced the value
 		}
 	}
 	return resp
 }
 
-// rejections maps each cause of a rejected conditional write to the reason and message that the
+// conditionalWriteRejections maps each cause of a rejected conditional write to the reason and message that the
 // client receives.
-var rejections = [...]struct {
+var conditionalWriteRejections = [...]struct {
 	reason pb.Reason
 	text   string
 }{
 	coordinator.ConditionFalse: {pb.Reason_REASON_PRECONDITION_FAILED, "write condition not met"},
-	coordinator.StaleToken: {pb.Reason_REASON_STALE_TOKEN,
+	coordinator.StaleFencingToken: {pb.Reason_REASON_STALE_TOKEN,
 		"stale fencing token: the item was written under a newer lease"},
 	coordinator.NotANumber: {pb.Reason_REASON_PRECONDITION_FAILED, "the item's value is not a 64-bit integer"},
 	coordinator.NumberTooLarge: {pb.Reason_REASON_PRECONDITION_FAILED,
@@ -201,11 +201,11 @@ var rejections = [...]struct {
 		"write condition not met on an earlier attempt of this request"},
 }
 
-// startLinearWrite runs a Put or Delete in a linearizable bucket as a conditional write, on the
+// startLinearizableWrite runs a Put or Delete in a linearizable bucket as a conditional write, on the
 // condition that the item has not changed since the request's causal context was read. Put and
 // Delete requests have no retry flag, so every request with a client-supplied id is treated as a
 // possible retry.
-func (s *Service) startLinearWrite(
+func (s *Service) startLinearizableWrite(
 	ctx context.Context, m *pb.ChangeRequest, context []byte, done func(*pb.PutResponse, error),
 ) {
 	if len(context) > 0 && !bytes.Equal(context, wildcardContext) {
@@ -242,20 +242,20 @@ func (s *Service) isLinearizable(ctx context.Context, bucket string) bool {
 	return err == nil && b.Policy == causal.Linear
 }
 
-// checkLinearLevel validates and normalizes a consistency level. Linearizable buckets require a
+// checkLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require a
 // majority, except that a read may use R=1 and accept a stale value or a proposal that never
 // commits. For other buckets it returns level unchanged.
-func checkLinearLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
+func checkLinearizableLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
 	switch {
 	case b.Policy != causal.Linear, level == ring.Majority, level == 1 && forRead && b.N > 1:
 		return level, nil
-	case level == ring.NeedOf(ring.Majority, b.N):
+	case level == ring.RequiredResponses(ring.Majority, b.N):
 		return ring.Majority, nil
 	case forRead:
 		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_CONSISTENCY,
 			"bucket %s is linearizable: R must be \"quorum\" (or \"one\", which allows stale reads)",
-			rpcerr.Quote(b.Name))
+			rpcerr.QuoteTruncated(b.Name))
 	}
 	return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_CONSISTENCY,
-		"bucket %s is linearizable: W must be \"quorum\"", rpcerr.Quote(b.Name))
+		"bucket %s is linearizable: W must be \"quorum\"", rpcerr.QuoteTruncated(b.Name))
 }

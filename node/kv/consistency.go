@@ -27,7 +27,7 @@ func (s *Service) resolveRequestLevel(
 			Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
 			Message: fmt.Sprintf(
 				"the local consistency level for %s requires a coordinator in datacenter %s, but node %s is in datacenter %s",
-				param, rpcerr.Quote(datacenter), s.cfg.Name, rpcerr.Quote(localDC)),
+				param, rpcerr.QuoteTruncated(datacenter), s.cfg.Name, rpcerr.QuoteTruncated(localDC)),
 		}
 	}
 	return level, nil
@@ -41,7 +41,7 @@ func resolveLevel(param string, c *pb.Consistency, def, n int) (int, error) {
 		ok && level.Level == pb.Level_LEVEL_UNSPECIFIED {
 		return def, nil
 	}
-	got, ok := metadata.Resolve(c, n)
+	got, ok := metadata.ResolveConsistency(c, n)
 	if !ok {
 		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_CONSISTENCY,
 			"consistency level %s=%s is not possible with N=%d", param, formatLevel(c), n)

@@ -28,7 +28,7 @@ func (s *Service) tryCachedRead(
 		return nil, false, nil
 	}
 	result, ok := s.replicas.ReadCached(read)
-	if !ok || result.State.Size() > admission.MaxShortBytes {
+	if !ok || result.State.Size() > admission.MaxSmallValueBytes {
 		return nil, false, nil
 	}
 	if err := s.gate.CheckAccess(ctx, auth.LocalReadMethod, req); err != nil {
@@ -87,7 +87,7 @@ func (s *Service) directReadReply(
 			at = 0
 		}
 		alloc.reply.Item = &pb.GetResponse{
-			Versions: versionsAt(result.State, at), Context: s.sealContext(policy, item, result.State),
+			Versions: visibleVersionsAt(result.State, at), Context: s.sealContext(policy, item, result.State),
 			Answered: req.GetOwners(),
 		}
 	}
@@ -127,8 +127,8 @@ func (s *Service) planDirectRead(
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
 	}
 	owners := len(epoch.Owners(partition, group))
-	if _, err := checkLinearLevel(b, r, true); err != nil || ring.ByDatacenter(r) ||
-		ring.NeedOf(r, owners) != int(req.GetOwners()) {
+	if _, err := checkLinearizableLevel(b, r, true); err != nil || ring.IsPerDatacenter(r) ||
+		ring.RequiredResponses(r, owners) != int(req.GetOwners()) {
 		return nil, read, staleClientError("the read consistency level of bucket", b.Name)
 	}
 	if epoch.Moves(partition, group) || !epoch.IsOwner(partition, group, s.self) {
@@ -141,14 +141,14 @@ func (s *Service) planDirectRead(
 			"this node's replica is still incomplete, so it cannot serve reads at a consistency level below quorum")
 	}
 	return b, coordinator.ReadRequest{
-		Item: item, Group: group, Digest: req.GetDigestOnly(), Epoch: req.GetEpoch(),
-		MaxBytes: admission.LargeThreshold,
+		Item: item, Group: group, DigestOnly: req.GetDigestOnly(), Epoch: req.GetEpoch(),
+		MaxBytes: admission.LargeMessageBytes,
 	}, nil
 }
 
 // staleClientError reports that the client planned its read with outdated cluster metadata.
 func staleClientError(subject, name string) error {
-	return rpcerr.NotReady("the client has outdated information about %s %s", subject, rpcerr.Quote(name))
+	return rpcerr.NotReady("the client has outdated information about %s %s", subject, rpcerr.QuoteTruncated(name))
 }
 
 // redirectToGet marks err so that the client retries with an ordinary Get, whose coordinator can

@@ -19,11 +19,11 @@ import (
 // forward sends a client's write to node id, which is eligible to coordinate it, and waits up to
 // timeout for the reply. If timeout is zero, only the deadline of ctx limits the wait.
 func (s *Service) forward(
-	ctx context.Context, id ring.NodeID, req *pb.Forward, budget time.Duration,
+	ctx context.Context, id ring.NodeID, req *pb.Forward, timeout time.Duration,
 ) (*pb.ForwardReply, error) {
-	if budget > 0 {
+	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, budget)
+		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
 	start := time.Now()
@@ -62,7 +62,7 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 	case *pb.ForwardReply_Delete:
 		f.response = deleteToPutResponse(r.Delete)
 	default:
-		return rpcerr.Malformed(f.s.cluster.Name(to), "an empty reply to a forwarded write")
+		return rpcerr.MalformedReply(f.s.cluster.Name(to), "an empty reply to a forwarded write")
 	}
 	if x := f.response.GetExplain(); x != nil {
 		x.ReceivedBy = f.s.cfg.Name
@@ -77,7 +77,7 @@ func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time
 // withExplainIfTraced returns a copy of m that requests the remote coordinator's trace if the call
 // is traced, and m itself otherwise.
 func withExplainIfTraced(ctx context.Context, m *pb.Forward) *pb.Forward {
-	if !admission.Traced(ctx) {
+	if !admission.IsTraced(ctx) {
 		return m
 	}
 	m = proto.CloneOf(m)
@@ -109,7 +109,7 @@ func (f *changeForwarder) Forward(ctx context.Context, to ring.NodeID, timeout t
 		return err
 	}
 	if f.response = reply.GetChange(); f.response == nil {
-		return rpcerr.Malformed(f.s.cluster.Name(to), "an empty reply to a forwarded conditional write")
+		return rpcerr.MalformedReply(f.s.cluster.Name(to), "an empty reply to a forwarded conditional write")
 	}
 	if x := f.response.GetExplain(); x != nil {
 		x.ReceivedBy = f.s.cfg.Name
@@ -132,7 +132,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		return nil, err
 	}
 	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()))
-	release, err := s.gate.Admit(nil, size, size <= admission.MaxShortBytes)
+	release, err := s.gate.Admit(nil, size, size <= admission.MaxSmallValueBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -141,18 +141,18 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	defer func() {
 		switch {
 		case m.GetDelete() != nil:
-			s.gate.ReportEnd(call, "delete", m.GetDelete(), start, err)
+			s.gate.ReportIfSlowOrTraced(call, "delete", m.GetDelete(), start, err)
 		case m.GetTouch() != nil:
-			s.gate.ReportEnd(call, "touch", m.GetTouch(), start, err)
+			s.gate.ReportIfSlowOrTraced(call, "touch", m.GetTouch(), start, err)
 		case m.GetChange() != nil:
-			s.gate.ReportEnd(call, "change", m.GetChange(), start, err)
+			s.gate.ReportIfSlowOrTraced(call, "change", m.GetChange(), start, err)
 		default:
-			s.gate.ReportEnd(call, "put", m.GetPut(), start, err)
+			s.gate.ReportIfSlowOrTraced(call, "put", m.GetPut(), start, err)
 		}
 	}()
 	switch req := m.GetRequest().(type) {
 	case *pb.Forward_Change:
-		ch, err := s.checkChange(ctx, req.Change)
+		ch, err := s.validateConditionalWrite(ctx, req.Change)
 		if err != nil {
 			return nil, err
 		}

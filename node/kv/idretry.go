@@ -24,7 +24,7 @@ func (s *Service) retryWithNewID(
 	ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {
 	return func(resp *pb.PutResponse, err error) {
-		if err == nil || !rpcerr.From(err).Evicted() {
+		if err == nil || !rpcerr.From(err).RequestIDEvicted() {
 			done(resp, err)
 			return
 		}
@@ -40,6 +40,6 @@ func (s *Service) retryWithNewID(
 		} else {
 			forward.GetPut().RequestId = id
 		}
-		s.workers.Go(func() { s.dispatch(ctx, &next, forward, done) })
+		s.workers.Go(func() { s.dispatchWrite(ctx, &next, forward, done) })
 	}
 }

@@ -39,7 +39,7 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 		if err != nil {
 			resp.Results[i] = &pb.BatchPutResult{
 				Result: &pb.BatchPutResult_Error{
-					Error: status.Convert(rpcerr.WithNames(rpcerr.From(err), s.cluster.Name)).Proto(),
+					Error: status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto(),
 				},
 			}
 			return
@@ -75,7 +75,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 		}
 		s.runInlineIfSmall(res.State.Size(), func() {
 			done(&pb.GetResponse{
-				Versions: versionsAt(res.State, res.AsOf), Context: s.sealContext(get.Policy, get.Item, res.State),
+				Versions: visibleVersionsAt(res.State, res.AsOf), Context: s.sealContext(get.Policy, get.Item, res.State),
 				Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
 			}, nil)
 		})
@@ -95,16 +95,16 @@ func (s *Service) checkGet(ctx context.Context, req *pb.GetRequest) (get coordin
 		get.R, err = s.resolveRequestLevel("R", req.GetOptions().GetR(), b.R, b.N, req.GetOptions().GetDatacenter())
 	}
 	if err == nil {
-		get.R, err = checkLinearLevel(b, get.R, true)
+		get.R, err = checkLinearizableLevel(b, get.R, true)
 	}
 	return get, err
 }
 
-// versionsAt returns the versions of s that a client sees at time now, or nil if s has only
+// visibleVersionsAt returns the versions of s that a client sees at time now, or nil if s has only
 // tombstones and expired versions. A tombstone next to a live version is included because it shows
 // a concurrent delete. Expired versions are omitted because they carry no information and would
 // make a single value appear to have siblings.
-func versionsAt(s causal.State, now causal.HLC) []*pb.Version {
+func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 	if !s.LiveAt(now) {
 		return nil
 	}
@@ -156,12 +156,12 @@ func (s *Service) recordTrace(ctx context.Context, t *coordinator.Trace, request
 		return nil
 	}
 	if s.gate.WantsExplain(ctx, t.Duration) {
-		admission.RecordExplain(ctx, redactExplain(s.explain(t)))
+		admission.RecordExplain(ctx, redactExplain(s.traceToProto(t)))
 	}
 	if !requested {
 		return nil
 	}
-	return s.explain(t)
+	return s.traceToProto(t)
 }
 
 // unredactedOutcomes lists the values of ReplicaTrace.Outcome that cannot contain a key, so
@@ -181,8 +181,8 @@ func redactExplain(x *pb.Explain) *pb.Explain {
 	return x
 }
 
-// explain converts a coordinator trace to its protobuf form, resolving node ids to names.
-func (s *Service) explain(t *coordinator.Trace) *pb.Explain {
+// traceToProto converts a coordinator trace to its protobuf form, resolving node ids to names.
+func (s *Service) traceToProto(t *coordinator.Trace) *pb.Explain {
 	self := s.self
 	out := &pb.Explain{
 		CoordinatorId: self[:], Coordinator: s.cluster.Name(self), Token: uint64(t.Token),
@@ -204,13 +204,13 @@ func (s *Service) replicaTrace(m coordinator.Message) *pb.ReplicaTrace {
 	out := &pb.ReplicaTrace{
 		NodeId: m.Node[:], Node: s.cluster.Name(m.Node), Zone: s.cluster.Zone(m.Node), Fallback: m.Fallback,
 		Hedged: m.Hedged, Action: m.Action,
-		AskedUs: uint64(m.Asked.Microseconds()), Repaired: m.Repaired, Outcome: "pending",
+		AskedUs: uint64(m.SentAfter.Microseconds()), Repaired: m.Repaired, Outcome: "pending",
 	}
 	if !m.HintFor.IsZero() {
 		out.HintFor = s.cluster.Name(m.HintFor)
 	}
-	if m.Answered > 0 {
-		out.AnsweredUs = uint64(max(m.Answered, time.Microsecond).Microseconds())
+	if m.AnsweredAfter > 0 {
+		out.AnsweredUs = uint64(max(m.AnsweredAfter, time.Microsecond).Microseconds())
 		out.Outcome = "ok"
 	}
 	if m.Err != nil {

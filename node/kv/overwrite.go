@@ -33,7 +33,7 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 		return read(ctx, quorum)
 	case requested && !lower:
 		return read(ctx, r)
-	case !lower && (r == quorum || !ring.ByDatacenter(r) && !ring.ByDatacenter(quorum)):
+	case !lower && (r == quorum || !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(quorum)):
 		return read(ctx, quorum) // a read at R would fail too
 	}
 	// Replicas behind a network partition time out rather than fail, so reserve half of the
@@ -72,5 +72,5 @@ func isWeakerLevel(r, quorum, n int) bool {
 	case quorum == ring.EachQuorum:
 		return ring.IsLocal(r) || r == 1
 	}
-	return !ring.ByDatacenter(r) && ring.NeedOf(r, n) < ring.NeedOf(quorum, n)
+	return !ring.IsPerDatacenter(r) && ring.RequiredResponses(r, n) < ring.RequiredResponses(quorum, n)
 }

@@ -26,7 +26,7 @@ const (
 	defaultQueryLimit = 1000
 	maxQueryLimit     = 10000
 	// targetResponseBytes is the response size at which a query stops reading and replies. Each
-	// replica reply holds at most admission.LargeThreshold bytes, or a single item.
+	// replica reply holds at most admission.LargeMessageBytes bytes, or a single item.
 	targetResponseBytes = 2 << 20
 	// maxResponseBytes limits the encoded size of a response, unless it has a single item. It is
 	// below gRPC's default message limit of 4 MiB.
@@ -66,7 +66,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	}
 	read.Token, read.Reverse, read.Explain = ring.TokenOf(item.Bucket, item.Partition),
 		req.GetReverse(), req.GetOptions().GetExplain()
-	read.Start, read.End = storage.QueryBounds(uint64(read.Token), item.Partition, optional(req.From), optional(req.To))
+	read.Start, read.End = storage.QueryBounds(uint64(read.Token), item.Partition, ptrOrNil(req.From), ptrOrNil(req.To))
 	fingerprint := queryFingerprint(b.ID, req)
 	if len(req.GetPageToken()) > 0 {
 		if err := resumeFromToken(&read, fingerprint, req.GetPageToken()); err != nil {
@@ -95,7 +95,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 			return nil, err
 		}
 		if len(items) > 0 || !truncated {
-			last = page.Last
+			last = page.LastKey
 		}
 		resp.Items, resp.Explain = append(resp.Items, items...), explain
 		if page.Done {
@@ -103,14 +103,14 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 		}
 		maxPageTime = max(maxPageTime, time.Since(start))
 		full := len(resp.Items) >= limit || size >= targetResponseBytes ||
-			size > admission.LargeThreshold && !s.gate.TryReserveMemory(ctx, size+admission.LargeThreshold)
+			size > admission.LargeMessageBytes && !s.gate.TryReserveMemory(ctx, size+admission.LargeMessageBytes)
 		if truncated || full || pageNum == maxQueryPages || deadlineWithin(ctx, 2*maxPageTime) {
 			resp.NextPageToken = encodePageToken(fingerprint, last)
 			return resp, nil
 		}
-		resumeAfter(&read, page.Last)
+		resumeAfter(&read, page.LastKey)
 		// The range holds mostly deleted or expired items, so read further ahead.
-		read.Slack = min(max(8*read.Slack, read.LimitItems), maxQueryLimit)
+		read.ExtraItems = min(max(8*read.ExtraItems, read.LimitItems), maxQueryLimit)
 	}
 }
 
@@ -120,8 +120,8 @@ func deadlineWithin(ctx context.Context, need time.Duration) bool {
 	return ok && time.Until(deadline) < need
 }
 
-// optional returns a pointer to b, or nil if b is nil.
-func optional(b []byte) *[]byte {
+// ptrOrNil returns a pointer to b, or nil if b is nil.
+func ptrOrNil(b []byte) *[]byte {
 	if b == nil {
 		return nil
 	}
@@ -141,20 +141,20 @@ func queryLimit(req *pb.QueryRequest) (int, error) {
 }
 
 // newRangeRead returns the request parameters that all pages of a query or scan share.
-func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinator.ReadRange, error) {
+func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinator.PageRequest, error) {
 	r, err := s.resolveRequestLevel("R", o.GetR(), b.R, b.N, o.GetDatacenter())
 	if err == nil {
-		r, err = checkLinearLevel(b, r, true)
+		r, err = checkLinearizableLevel(b, r, true)
 	}
-	return coordinator.ReadRange{
+	return coordinator.PageRequest{
 		Bucket: b.ID, Group: b.Group, R: r, Policy: b.Policy, Strict: isStrict(o.GetMode()),
-		Sync: b.Sync, LimitBytes: admission.LargeThreshold,
+		Sync: b.Sync, LimitBytes: admission.LargeMessageBytes,
 	}, err
 }
 
 // resumeFromToken advances read past the position in a page token. Clients can forge tokens, so the
 // position is checked against the query's bounds.
-func resumeFromToken(read *coordinator.ReadRange, fingerprint, token []byte) error {
+func resumeFromToken(read *coordinator.PageRequest, fingerprint, token []byte) error {
 	last, err := decodePageToken(fingerprint, token)
 	if err != nil {
 		return err
@@ -167,7 +167,7 @@ func resumeFromToken(read *coordinator.ReadRange, fingerprint, token []byte) err
 }
 
 // resumeAfter advances read past the key last, in the direction of the read.
-func resumeAfter(read *coordinator.ReadRange, last []byte) {
+func resumeAfter(read *coordinator.PageRequest, last []byte) {
 	if read.Reverse {
 		read.End = last
 		return
@@ -189,7 +189,7 @@ func (s *Service) pageItems(
 		}
 		pbItem := &pb.Item{
 			Key:      &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort},
-			Versions: versionsAt(item.State, page.AsOf),
+			Versions: visibleVersionsAt(item.State, page.AsOf),
 		}
 		if !keysOnly {
 			pbItem.Context = s.sealContext(b.Policy, key, item.State)
@@ -203,7 +203,7 @@ func (s *Service) pageItems(
 		if *size > 0 && *size+itemSize > maxResponseBytes {
 			page.Items, page.Done = page.Items[:i], false
 			if i > 0 {
-				page.Last = page.Items[i-1].Key
+				page.LastKey = page.Items[i-1].Key
 			}
 			return out, true, nil
 		}
@@ -226,7 +226,7 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 		return err
 	}
 	scan := &scan{
-		kv: s, bucket: b, read: read, keysOnly: req.GetKeysOnly(), remaining: req.GetLimit(),
+		kv: s, bucket: b, read: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream,
 	}
 	scan.fingerprint = scanFingerprint(b.ID)
@@ -260,15 +260,15 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 // scan is the state of one Scan call. It tracks its position by ring token rather than by partition
 // number, because the number of partitions and their owners can change during the scan.
 type scan struct {
-	kv          *Service
-	bucket      *metadata.Bucket
-	read        coordinator.ReadRange
-	fingerprint []byte
-	keysOnly    bool
-	remaining   uint64     // items left before the limit; 0 if there is no limit
-	startToken  ring.Token // ring token at which the next partition starts or resumes
-	lastKey     []byte     // key to resume after; nil to start at startToken
-	stream      grpc.ServerStream
+	kv             *Service
+	bucket         *metadata.Bucket
+	read           coordinator.PageRequest
+	fingerprint    []byte
+	keysOnly       bool
+	remainingItems uint64     // items left before the limit; 0 if there is no limit
+	startToken     ring.Token // ring token at which the next partition starts or resumes
+	lastKey        []byte     // key to resume after; nil to start at startToken
+	stream         grpc.ServerStream
 }
 
 // sendPartition sends the items from the current position to the end of its ring partition. more is
@@ -276,35 +276,35 @@ type scan struct {
 func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 	read := s.read
 	read.Token = s.startToken
-	read.Start, read.End = storage.PartitionBounds(uint64(s.startToken), math.MaxUint64)
+	read.Start, read.End = storage.TokenRangeBounds(uint64(s.startToken), math.MaxUint64)
 	if s.lastKey != nil {
 		resumeAfter(&read, s.lastKey)
 		s.lastKey = nil
 	}
 	for {
 		read.LimitItems = scanPageItems
-		if s.remaining > 0 {
-			read.LimitItems = int(min(s.remaining, scanPageItems))
+		if s.remainingItems > 0 {
+			read.LimitItems = int(min(s.remainingItems, scanPageItems))
 		}
 		page, sent, err := s.sendPage(&admission.Call{Context: ctx}, read)
 		if err != nil {
 			return false, err
 		}
-		if s.remaining > 0 {
-			if s.remaining -= uint64(sent); s.remaining == 0 {
+		if s.remainingItems > 0 {
+			if s.remainingItems -= uint64(sent); s.remainingItems == 0 {
 				return false, nil
 			}
 		}
 		if page.Done {
-			s.startToken = page.Through + 1
-			return page.Through < math.MaxUint64, nil
+			s.startToken = page.PartitionEndToken + 1
+			return page.PartitionEndToken < math.MaxUint64, nil
 		}
 		if sent == 0 { // every item was deleted or expired, so read further ahead
-			read.Slack = min(max(8*read.Slack, read.LimitItems), maxQueryLimit)
+			read.ExtraItems = min(max(8*read.ExtraItems, read.LimitItems), maxQueryLimit)
 		}
-		resumeAfter(&read, page.Last)
+		resumeAfter(&read, page.LastKey)
 		// The token falls in a different partition if this one was split during the scan.
-		read.Token = ring.Token(binary.BigEndian.Uint64(page.Last))
+		read.Token = ring.Token(binary.BigEndian.Uint64(page.LastKey))
 	}
 }
 
@@ -313,7 +313,7 @@ var maxKeySuffix = []byte{0xff, 0xff}
 
 // sendPage reads one page, sends its items and returns their count. It also sends empty pages,
 // which report the scan's progress to the client.
-func (s *scan) sendPage(call *admission.Call, read coordinator.ReadRange) (page coordinator.Page, sent int, err error) {
+func (s *scan) sendPage(call *admission.Call, read coordinator.PageRequest) (page coordinator.Page, sent int, err error) {
 	defer func() {
 		if err != nil {
 			call.Quota.Release()
@@ -327,36 +327,36 @@ func (s *scan) sendPage(call *admission.Call, read coordinator.ReadRange) (page 
 	if err != nil {
 		return page, 0, err
 	}
-	position := page.Last
+	position := page.LastKey
 	if page.Done {
-		position = binary.BigEndian.AppendUint64(nil, uint64(page.Through))
+		position = binary.BigEndian.AppendUint64(nil, uint64(page.PartitionEndToken))
 		position = append(position, maxKeySuffix...)
 	}
 	reply := &pb.ScanResponse{
 		Items: items, ResumeToken: encodePageToken(s.fingerprint, position),
-		Progress: progress(position, page),
+		Progress: scanProgress(position, page),
 	}
 	return page, len(items), s.stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))
 }
 
-func (s *scan) readPage(call *admission.Call, read coordinator.ReadRange) (coordinator.Page, error) {
+func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coordinator.Page, error) {
 	ctx, cancel := context.WithTimeout(call, s.kv.cfg.RequestTimeout)
 	defer cancel()
 	start := time.Now()
 	page, err := s.kv.coordinator.Range(ctx, read)
-	if s.kv.state.Snapshot().Dropped(s.bucket.ID) { // its remaining pages would be empty
+	if s.kv.state.Snapshot().IsBucketDropped(s.bucket.ID) { // its remaining pages would be empty
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
-			Message: "bucket " + rpcerr.Quote(s.bucket.Name) + " was dropped during the scan"}
+			Message: "bucket " + rpcerr.QuoteTruncated(s.bucket.Name) + " was dropped during the scan"}
 	}
 	s.kv.recordTrace(ctx, page.Trace, false)
-	s.kv.gate.ReportEnd(call, "scan", &pb.ScanRequest{Bucket: s.bucket.Name}, start, err)
+	s.kv.gate.ReportIfSlowOrTraced(call, "scan", &pb.ScanRequest{Bucket: s.bucket.Name}, start, err)
 	return page, err
 }
 
-// progress returns the fraction of the ring, from 0 to 1, that a scan has covered after page.
-func progress(position []byte, page coordinator.Page) float64 {
+// scanProgress returns the fraction of the ring, from 0 to 1, that a scan has covered after page.
+func scanProgress(position []byte, page coordinator.Page) float64 {
 	if page.Done {
-		return (float64(page.Through) + 1) / (1 << 64)
+		return (float64(page.PartitionEndToken) + 1) / (1 << 64)
 	}
 	return float64(binary.BigEndian.Uint64(position)) / (1 << 64)
 }

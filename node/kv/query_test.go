@@ -35,7 +35,7 @@ func TestForgedPageToken(t *testing.T) {
 		{"start of the bucket", []byte{0}, false},
 	} {
 		for _, reverse := range []bool{false, true} {
-			read := coordinator.ReadRange{Reverse: reverse}
+			read := coordinator.PageRequest{Reverse: reverse}
 			read.Start, read.End = storage.QueryBounds(7, query.GetPartitionKey(), &from, &to)
 			start, end := read.Start, read.End
 			query.Reverse = reverse

@@ -31,28 +31,28 @@ import (
 type Service struct {
 	pb.UnimplementedKVServer
 
-	cfg         config.Config
-	self        ring.NodeID
-	rand        io.Reader
-	clock       *causal.Clock
-	state       *metadata.Manager
-	cluster     Cluster
-	buckets     Buckets
-	keys        Keys
-	gate        *admission.Gate
-	coordinator *coordinator.Coordinator
-	replicas    *replica.Replicas
-	peers       Peers
-	backup      *backup.Feed
-	workers     *workers.Pool
-	waits       *WaitRegistry
-	ready       <-chan struct{}
-	stopping    context.Context
+	cfg           config.Config
+	self          ring.NodeID
+	rand          io.Reader
+	clock         *causal.Clock
+	state         *metadata.Manager
+	cluster       Cluster
+	buckets       Buckets
+	keys          Keys
+	gate          *admission.Gate
+	coordinator   *coordinator.Coordinator
+	replicas      *replica.Replicas
+	peers         Peers
+	changeFeed    *backup.Feed
+	workers       *workers.Pool
+	changeWaiters *WaitRegistry
+	ready         <-chan struct{}
+	stopping      context.Context
 
 	queuedReplyBytes atomic.Int64 // total size of unsent replies across all sessions
 	sessionCounts    sessionCounts
-	sessions         sync.WaitGroup // tracks the reader and writer goroutines of all sessions
-	watchers         atomic.Int64   // number of open Watch streams
+	sessionWG        sync.WaitGroup // tracks the reader and writer goroutines of all sessions
+	numWatchers      atomic.Int64   // number of open Watch streams
 }
 
 // Options holds the dependencies of a Service.
@@ -106,7 +106,7 @@ func New(o Options) *Service {
 	return &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.State, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
-		peers: o.Peers, backup: o.Backup, workers: o.Workers, waits: o.Waits, ready: o.Ready, stopping: o.Stopping,
+		peers: o.Peers, changeFeed: o.Backup, workers: o.Workers, changeWaiters: o.Waits, ready: o.Ready, stopping: o.Stopping,
 	}
 }
 
@@ -119,7 +119,7 @@ func (s *Service) canEvictRequestIDs() bool {
 // runInlineIfSmall runs f, which builds a reply from size bytes of state. Large replies are built
 // on a worker, so that they do not delay other callbacks on the calling goroutine.
 func (s *Service) runInlineIfSmall(size int, f func()) {
-	if size > admission.MaxShortBytes {
+	if size > admission.MaxSmallValueBytes {
 		s.workers.Go(f)
 	} else {
 		f()
@@ -128,8 +128,8 @@ func (s *Service) runInlineIfSmall(size int, f func()) {
 
 // Wait blocks until all session goroutines and WaitChange pollers have exited.
 func (s *Service) Wait() {
-	s.sessions.Wait()
-	s.waits.pollers.Wait()
+	s.sessionWG.Wait()
+	s.changeWaiters.pollers.Wait()
 }
 
 var _ pb.KVServer = (*Service)(nil)

@@ -27,7 +27,7 @@ const (
 	maxSessionCalls      = 1024 // maximum calls in flight, and maximum calls per frame
 	maxSessionFrameBytes = 1 << 20
 	maxFieldsPerCall     = 8 // maximum protobuf fields per call
-	maxSessionItemBytes  = admission.LargeThreshold
+	maxSessionItemBytes  = admission.LargeMessageBytes
 	maxSessionReplyBytes = 32 << 20
 	// maxNodeReplyBytes limits the total size of queued and in-transit replies across all sessions.
 	// Without it, a client could multiply the per-session limit by opening many sessions and
@@ -51,7 +51,7 @@ type session struct {
 
 	mu          sync.Mutex
 	inFlight    map[uint64]struct{} // ids of admitted calls whose replies have not been dequeued
-	queue       []queuedReply       // at most one reply per in-flight call, plus two frames of rejections
+	replyQueue  []queuedReply       // at most one reply per in-flight call, plus two frames of rejections
 	queuedBytes int                 // total size of the replies in replyQueue
 	draining    bool                // new calls are rejected
 	closed      bool                // no more calls are admitted or replies queued
@@ -70,7 +70,7 @@ type sessionCounts struct {
 func (s *Service) SessionStats() telemetry.Sessions {
 	c := &s.sessionCounts
 	return telemetry.Sessions{
-		Open: c.open.Load(), Waiting: s.queuedReplyBytes.Load(), Frames: c.frames.Load(),
+		Open: c.open.Load(), UnsentReplyBytes: s.queuedReplyBytes.Load(), Frames: c.frames.Load(),
 		Calls: c.calls.Load(),
 	}
 }
@@ -102,8 +102,8 @@ func (s *session) run() error {
 	defer s.shutdown()
 	svc := s.kv
 	readErr, writeErr := make(chan error, 1), make(chan error, 1)
-	svc.sessions.Go(func() { readErr <- s.readLoop() })
-	svc.sessions.Go(func() { writeErr <- s.writeLoop() })
+	svc.sessionWG.Go(func() { readErr <- s.readLoop() })
+	svc.sessionWG.Go(func() { writeErr <- s.writeLoop() })
 	stopping := svc.stopping.Done()
 	var drainErr error // status returned to the client after draining
 	for {
@@ -147,7 +147,7 @@ func (s *session) shutdown() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kv.queuedReplyBytes.Add(-int64(s.queuedBytes)) // closed is set, so no more replies are queued
-	s.queuedBytes, s.queue = 0, nil
+	s.queuedBytes, s.replyQueue = 0, nil
 }
 
 // readLoop receives frames and starts their calls. It returns nil when the client half-closes the
@@ -166,7 +166,7 @@ func (s *session) readLoop() error {
 		}
 		s.kv.sessionCounts.frames.Add(1)
 		s.kv.sessionCounts.calls.Add(uint64(len(in.requests)))
-		s.accept(in.requests)
+		s.startCalls(in.requests)
 	}
 	return status.FromContextError(s.ctx.Err()).Err()
 }
@@ -175,13 +175,13 @@ func (s *session) readLoop() error {
 func (s *session) queueFull() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return len(s.queue) >= maxSessionCalls
+	return len(s.replyQueue) >= maxSessionCalls
 }
 
-// accept admits and starts the calls of a frame. Reads of known buckets start inline because they
+// startCalls admits and starts the calls of a frame. Reads of known buckets start inline because they
 // do not block. Other calls start on workers; a write, for example, waits for the item's latch in
 // the local replica.
-func (s *session) accept(requests []*pb.SessionRequest) {
+func (s *session) startCalls(requests []*pb.SessionRequest) {
 	now := time.Now()
 	serving := s.kv.gate.CheckServing() == nil
 	for _, m := range s.admit(requests) {
@@ -227,7 +227,7 @@ func (s *session) admit(requests []*pb.SessionRequest) (admitted []*pb.SessionRe
 	admitted = requests[:0]
 	for _, m := range requests {
 		if err := s.checkCallLocked(m); err != nil {
-			s.queue = append(s.queue, queuedReply{reply: errorReply(m, err)})
+			s.replyQueue = append(s.replyQueue, queuedReply{reply: errorReply(m, err)})
 			continue
 		}
 		s.inFlight[m.GetId()] = struct{}{}
@@ -255,7 +255,7 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 			m.GetId())
 	}
 	if used := len(s.inFlight); used >= maxSessionCalls {
-		return svc.gate.Overloaded(&inflight.OverloadError{
+		return svc.gate.RejectOverloaded(&inflight.OverloadError{
 			Bound: inflight.Requests, InUse: int64(used), Limit: maxSessionCalls, Requested: 1,
 		})
 	}
@@ -267,7 +267,7 @@ func (s *session) startCall(m *pb.SessionRequest, receivedAt time.Time) {
 	call := &admission.Call{Context: s.ctx, RejectLarge: m.GetGet() != nil, Traceparent: m.GetTraceparent()}
 	if m.GetTimeoutUs() > 0 {
 		timeout := min(m.GetTimeoutUs(), uint64(maxSessionTimeout.Microseconds()))
-		call.Due = receivedAt.Add(time.Duration(timeout) * time.Microsecond)
+		call.ReportedDeadline = receivedAt.Add(time.Duration(timeout) * time.Microsecond)
 	}
 	end := func(body *pb.SessionReply, err error) {
 		defer s.calls.Done()

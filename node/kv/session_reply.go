@@ -43,7 +43,7 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	if sessionFull || nodeFull {
 		out = substituteReply(m, replyBufferFullError(m))
 	}
-	s.queue = append(s.queue, out)
+	s.replyQueue = append(s.replyQueue, out)
 	s.queuedBytes += out.size
 	nodeBytes.Add(int64(out.size))
 	workers.Notify(s.wakeWriter)
@@ -98,15 +98,15 @@ func (s *session) writeLoop() error {
 func (s *session) nextFrame() (frame *pb.SessionReplies, size int, drained bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.queue) == 0 {
+	if len(s.replyQueue) == 0 {
 		// Setting closed also stops admit, so no call starts whose reply would never be sent.
 		s.closed = s.closed || s.draining && len(s.inFlight) == 0
 		return nil, 0, s.closed
 	}
-	count, size := frames.BatchSize(s.queue, maxSessionCalls, maxSessionFrameBytes,
+	count, size := frames.BatchSize(s.replyQueue, maxSessionCalls, maxSessionFrameBytes,
 		func(out queuedReply) int { return out.size })
 	frame = &pb.SessionReplies{Replies: make([]*pb.SessionReply, count)}
-	for i, out := range s.queue[:count] {
+	for i, out := range s.replyQueue[:count] {
 		frame.Replies[i] = out.reply
 		if out.admitted {
 			// Free the id before sending, because the client may reuse it as soon as it has the
@@ -115,7 +115,7 @@ func (s *session) nextFrame() (frame *pb.SessionReplies, size int, drained bool)
 		}
 	}
 	s.queuedBytes -= size
-	s.queue = slices.Delete(s.queue, 0, count)
+	s.replyQueue = slices.Delete(s.replyQueue, 0, count)
 	workers.Notify(s.wakeReader)
 	return frame, size, false
 }
@@ -147,11 +147,11 @@ func decodeCalls(b []byte) ([]*pb.SessionRequest, error) {
 	if len(b) > maxSessionFrameBytes {
 		maxCalls = 1
 	}
-	err := frames.Walk(b, maxCalls, func(field protowire.Number, call []byte) error {
+	err := frames.WalkFields(b, maxCalls, func(field protowire.Number, call []byte) error {
 		if field != requestsField { // unknown field from a newer client
 			return nil
 		}
-		return frames.Walk(call, maxFieldsPerCall, nil)
+		return frames.WalkFields(call, maxFieldsPerCall, nil)
 	})
 	if err != nil {
 		return nil, err

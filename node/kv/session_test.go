@@ -165,7 +165,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 		for _, c := range s.admit(gets(0, 30)) { // 27 MiB, which fit into the session
 			s.enqueueReply(c, &pb.SessionReply{Id: c.GetId(), Body: &pb.SessionReply_Get{Get: &pb.GetResponse{Context: make([]byte, 900<<10)}}})
 		}
-		for _, out := range s.queue {
+		for _, out := range s.replyQueue {
 			if reasonOfReply(out.reply) == pb.Reason_REASON_OVERLOADED {
 				refused++
 			}
@@ -212,7 +212,7 @@ func TestSessionDrains(t *testing.T) {
 	if _, _, drained := s.nextFrame(); !drained {
 		t.Error("not drained though all is answered")
 	}
-	if len(s.admit(gets(20, 1))) != 0 || len(s.queue) != 0 {
+	if len(s.admit(gets(20, 1))) != 0 || len(s.replyQueue) != 0 {
 		t.Error("a call is taken though the session is over")
 	}
 }

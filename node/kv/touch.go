@@ -36,10 +36,10 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	// A request with a fencing token also takes the linearizable path, where Change rejects it if
 	// the bucket is not linearizable.
 	if w.bucket.Policy == causal.Linear || req.GetFence() != 0 {
-		resp, err = s.touchLinear(ctx, req)
+		resp, err = s.touchLinearizable(ctx, req)
 	} else {
 		resp, err = workers.Await(func(done func(*pb.PutResponse, error)) {
-			s.dispatch(ctx, w, &pb.Forward{Request: &pb.Forward_Touch{Touch: req}}, done)
+			s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Touch{Touch: req}}, done)
 		})
 	}
 	if err == nil && (len(req.GetVersions()) == 0 || resp.GetDot() == nil) {
@@ -64,15 +64,15 @@ func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 	w.ttlUpdate = &causal.TTLUpdate{Touch: true}
 	for _, d := range req.GetVersions() {
 		dot := causal.Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())}
-		w.ttlUpdate.Only = append(w.ttlUpdate.Only, dot)
+		w.ttlUpdate.OnlyDots = append(w.ttlUpdate.OnlyDots, dot)
 	}
 	w.TTL, err = resolveTTL(w.bucket, req.GetTtl())
 	return w, err
 }
 
-// touchLinear runs a touch (TTL update) in a linearizable bucket. It uses a conditional write, so
+// touchLinearizable runs a touch (TTL update) in a linearizable bucket. It uses a conditional write, so
 // that Paxos orders the touch among the item's other writes.
-func (s *Service) touchLinear(ctx context.Context, req *pb.TouchRequest) (*pb.PutResponse, error) {
+func (s *Service) touchLinearizable(ctx context.Context, req *pb.TouchRequest) (*pb.PutResponse, error) {
 	m := &pb.ChangeRequest{
 		Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Touch{Touch: true}, Ttl: req.GetTtl(),
 		Fence: req.GetFence(), RequestId: req.GetRequestId(), Again: req.GetAgain(), Options: req.GetOptions(),

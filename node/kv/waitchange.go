@@ -37,7 +37,7 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 	if b.Policy != causal.Linear {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"bucket %s is not linearizable; waiting for a change requires a bucket created with --conflict linearizable",
-			rpcerr.Quote(b.Name))
+			rpcerr.QuoteTruncated(b.Name))
 	}
 	item, err := ItemKey(b, req.GetKey())
 	if err != nil {
@@ -47,7 +47,7 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 	defer cancel()
 	defer context.AfterFunc(s.stopping, cancel)()
 	known := causal.Dot{Actor: causal.Actor(req.GetKnown().GetActor()), HLC: causal.HLC(req.GetKnown().GetHlc())}
-	result, err := s.waits.await(wait, item, known, func() (pollResult, error) { return s.pollItem(b.Name, item) })
+	result, err := s.changeWaiters.await(wait, item, known, func() (pollResult, error) { return s.pollItem(b.Name, item) })
 	switch {
 	case err != nil:
 		return nil, err
@@ -71,7 +71,7 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	result.nextPollDelay = nonOwnerPollInterval
 	b, err := s.buckets.Bucket(ctx, bucket)
 	if err == nil && b.ID != item.Bucket {
-		err = rpcerr.NotReady("bucket %s was dropped and recreated; retry the request", rpcerr.Quote(bucket))
+		err = rpcerr.NotReady("bucket %s was dropped and recreated; retry the request", rpcerr.QuoteTruncated(bucket))
 	}
 	if err != nil {
 		return result, err
@@ -83,7 +83,7 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	if s.owns(b, item) {
 		result.nextPollDelay = ownerPollInterval
 	}
-	if visible := versionsAt(res.State, res.AsOf); len(visible) > 0 {
+	if visible := visibleVersionsAt(res.State, res.AsOf); len(visible) > 0 {
 		result.current = visible[0]
 		if len(result.current.GetValue()) > maxCurrentValueBytes {
 			result.current.Value, result.valueOmitted = nil, true

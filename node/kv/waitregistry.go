@@ -29,7 +29,7 @@ type itemMapKey struct {
 // polledItem is an item with waiters. WaitRegistry.mu protects numWaiters and nextPoll.
 type polledItem struct {
 	numWaiters int
-	next       *poll         // the next poll, which has not started yet
+	nextPoll   *poll         // the next poll, which has not started yet
 	wakeCh     chan struct{} // requests an immediate poll
 }
 
@@ -83,7 +83,7 @@ func (w *WaitRegistry) register(item causal.ItemKey, read func() (pollResult, er
 	defer w.mu.Unlock()
 	it := w.items[key]
 	if it == nil {
-		it = &polledItem{next: &poll{done: make(chan struct{})}, wakeCh: make(chan struct{}, 1)}
+		it = &polledItem{nextPoll: &poll{done: make(chan struct{})}, wakeCh: make(chan struct{}, 1)}
 		if w.items == nil {
 			w.items = make(map[itemMapKey]*polledItem)
 		}
@@ -93,7 +93,7 @@ func (w *WaitRegistry) register(item causal.ItemKey, read func() (pollResult, er
 	}
 	it.numWaiters++
 	workers.Notify(it.wakeCh)
-	return it, it.next
+	return it, it.nextPoll
 }
 
 func (w *WaitRegistry) unregister(it *polledItem) {
@@ -134,9 +134,9 @@ func (w *WaitRegistry) beginPoll(key itemMapKey, it *polledItem) *poll {
 		w.numItems.Add(-1)
 		return nil
 	}
-	cur := it.next
-	it.next = &poll{done: make(chan struct{})}
-	cur.next = it.next
+	cur := it.nextPoll
+	it.nextPoll = &poll{done: make(chan struct{})}
+	cur.next = it.nextPoll
 	return cur
 }
 

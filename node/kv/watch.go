@@ -33,8 +33,8 @@ const (
 
 // Watch streams a bucket's change feed.
 func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[pb.WatchResponse]) error {
-	defer s.watchers.Add(-1)
-	if s.watchers.Add(1) > admission.MaxWatchers {
+	defer s.numWatchers.Add(-1)
+	if s.numWatchers.Add(1) > admission.MaxWatchers {
 		return &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED,
 			Message: fmt.Sprintf(
 				"this node has reached its limit of %d change feed clients; use another node",
@@ -49,12 +49,12 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	since, first, err := s.adjustForRecreation(ctx, b, req, since)
+	since, first, err := s.adjustStartForRecreatedBucket(ctx, b, req, since)
 	if err != nil {
 		return err
 	}
 	w := &watcher{s, ctx, b, stream}
-	watch := s.backup.Watch(b.ID, req.GetPrefix(), since, w.sendEntries)
+	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w.sendEntries)
 	for lastSent := causal.HLC(0); ; {
 		if now := max(watch.Checkpoint(), first); now != lastSent {
 			if err := stream.Send(&pb.WatchResponse{UntilMs: now.Next().Millis()}); err != nil {
@@ -85,7 +85,7 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 		err = bucketRestoredError(current)
 	case current.ID != b.ID:
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
-			Message: "the change feed cannot continue because bucket " + rpcerr.Quote(b.Name) +
+			Message: "the change feed cannot continue because bucket " + rpcerr.QuoteTruncated(b.Name) +
 				" was dropped and recreated; " +
 				"start again with --from beginning, which reads all existing items and then streams new changes"}
 	}
@@ -112,7 +112,7 @@ func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.Wa
 	case req.GetBeforeScan():
 		margin = scanReplayMargin
 	}
-	since, err := s.backup.WatchStart(ctx, from, margin)
+	since, err := s.changeFeed.WatchStart(ctx, from, margin)
 	if restored := b.RestoredAt(); err == nil && since < restored {
 		if from.IsZero() {
 			since = causal.NewHLC(restored.Millis()+1000, 0).Boundary()
@@ -128,7 +128,7 @@ func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.Wa
 	return since, err
 }
 
-// adjustForRecreation handles a watch on a bucket that may have been dropped and recreated under
+// adjustStartForRecreatedBucket handles a watch on a bucket that may have been dropped and recreated under
 // the same name. It rejects a start time before the bucket's creation: dropping a bucket emits no
 // events, so the client would keep the dropped items.
 //
@@ -136,7 +136,7 @@ func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.Wa
 // bucket must be the first whole second after its creation. The method waits until then and returns
 // that checkpoint as first. start is the timestamp after which the feed reads changes; it may
 // precede first, so that the feed includes writes made in the second of the creation.
-func (s *Service) adjustForRecreation(
+func (s *Service) adjustStartForRecreatedBucket(
 	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {
 	first = causal.NewHLC(b.Created.Millis()+1000, 0).Boundary()
@@ -147,7 +147,7 @@ func (s *Service) adjustForRecreation(
 		return 0, 0, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD,
 			Message: fmt.Sprintf("cannot start the change feed at the requested time because bucket %s was created later, at %s (it may have been dropped and recreated); "+
 				"start again with --from beginning, which reads all existing items and then streams new changes",
-				rpcerr.Quote(b.Name), b.Created.Time().Format(time.RFC3339))}
+				rpcerr.QuoteTruncated(b.Name), b.Created.Time().Format(time.RFC3339))}
 	}
 	if !workers.Sleep(ctx, first.Next().Time().Sub(s.clock.Physical())) {
 		return 0, 0, ctx.Err()
@@ -163,7 +163,7 @@ func bucketRestoredError(b *metadata.Bucket) error {
 	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
 		"the change feed cannot continue because bucket %s was restored from a backup at %s; "+
 			"start again with --from beginning, which reads all existing items and then streams new changes",
-		rpcerr.Quote(b.Name), b.RestoredAt().Time().Format(time.RFC3339))}
+		rpcerr.QuoteTruncated(b.Name), b.RestoredAt().Time().Format(time.RFC3339))}
 }
 
 // watcher sends changes to a client.
@@ -180,7 +180,7 @@ func (w *watcher) sendEntries(entries []*pb.RangeItem) error {
 	items, err := decodeItems(w.bucket.ID, entries)
 	switch {
 	case err != nil:
-		return fmt.Errorf("failed to read a change in bucket %s: %w", rpcerr.Quote(w.bucket.Name), err)
+		return fmt.Errorf("failed to read a change in bucket %s: %w", rpcerr.QuoteTruncated(w.bucket.Name), err)
 	case w.bucket.Policy == causal.Linear:
 		return w.sendLinearizableChanges(items)
 	}
@@ -200,7 +200,7 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 		return nil
 	}
 	call := &admission.Call{Context: w.ctx}
-	if size := proto.Size(reply); size > admission.LargeThreshold {
+	if size := proto.Size(reply); size > admission.LargeMessageBytes {
 		if err := w.s.gate.ReserveMemory(call, size); err != nil {
 			call.Quota.Release()
 			return err

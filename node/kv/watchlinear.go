@@ -53,7 +53,7 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 		reads, ctx := errgroup.WithContext(w.ctx)
 		for i := range batch {
 			reads.Go(func() (err error) {
-				batch[i].state, err = w.readDecided(ctx, batch[i])
+				batch[i].state, err = w.readChosenState(ctx, batch[i])
 				return err
 			})
 		}
@@ -73,8 +73,8 @@ func isCommitRecordFor(record, proposal archivedItem) bool {
 		bytes.Equal(record.key.Partition, proposal.key.Partition) && bytes.Equal(record.key.Sort, proposal.key.Sort)
 }
 
-// readDecided returns the current state of the item that a proposal was made for.
-func (w *watcher) readDecided(ctx context.Context, proposal archivedItem) (causal.State, error) {
+// readChosenState returns the current state of the item that a proposal was made for.
+func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (causal.State, error) {
 	for deadline := time.Now().Add(quorumReadRetryTimeout); ; {
 		b, err := w.s.refreshBucket(ctx, w.bucket) // the replication group can change during a watch
 		if err != nil {

@@ -16,12 +16,12 @@ import (
 
 // write is a validated put, delete or touch (TTL update).
 type write struct {
-	bucket  *metadata.Bucket
-	item    causal.ItemKey
-	w       int // write consistency level: a replica count or one of package ring's symbolic levels
-	strict  bool
-	sync    bool
-	explain bool
+	bucket     *metadata.Bucket
+	item       causal.ItemKey
+	writeLevel int // write consistency level: a replica count or one of package ring's symbolic levels
+	strict     bool
+	sync       bool
+	explain    bool
 	// idRetriesLeft is the number of remaining retries with a new request id. It is zero if the
 	// client supplied the id.
 	idRetriesLeft int
@@ -43,7 +43,7 @@ func (s *Service) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse,
 // but may block on a preliminary read or on the local replica.
 func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*pb.PutResponse, error)) {
 	if s.isLinearizable(ctx, req.GetBucket()) {
-		s.startLinearWrite(ctx, &pb.ChangeRequest{
+		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(),
 			Action: &pb.ChangeRequest_Put{Put: req.GetValue()}, Ttl: req.GetTtl(),
 			RequestId: req.GetRequestId(), Options: req.GetOptions(),
@@ -55,7 +55,7 @@ func (s *Service) startPut(ctx context.Context, req *pb.PutRequest, done func(*p
 		done(nil, err)
 		return
 	}
-	s.dispatch(ctx, w, &pb.Forward{Request: &pb.Forward_Put{Put: req}}, done)
+	s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Put{Put: req}}, done)
 }
 
 func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write, err error) {
@@ -93,7 +93,7 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 	if err != nil {
 		return nil, err
 	}
-	if _, retry := got.State.Known(w.RequestID); retry || w.Unbounded {
+	if _, retry := got.State.FindRequest(w.RequestID); retry || w.KeepFullHistory {
 		w.Context = got.State.OverwriteContext(w.RequestID)
 	} else {
 		w.Context = got.State.BoundedContext()
@@ -111,7 +111,7 @@ func (s *Service) Delete(ctx context.Context, req *pb.DeleteRequest) (*pb.Delete
 
 func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done func(*pb.DeleteResponse, error)) {
 	if s.isLinearizable(ctx, req.GetBucket()) {
-		s.startLinearWrite(ctx, &pb.ChangeRequest{
+		s.startLinearizableWrite(ctx, &pb.ChangeRequest{
 			Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Delete{Delete: true},
 			RequestId: req.GetRequestId(), Options: req.GetOptions(),
 		}, req.GetContext(), func(resp *pb.PutResponse, err error) { done(putToDeleteResponse(resp), err) })
@@ -122,7 +122,7 @@ func (s *Service) startDelete(ctx context.Context, req *pb.DeleteRequest, done f
 		done(nil, err)
 		return
 	}
-	s.dispatch(ctx, w, &pb.Forward{
+	s.dispatchWrite(ctx, w, &pb.Forward{
 		Request: &pb.Forward_Delete{Delete: req},
 	}, func(resp *pb.PutResponse, err error) {
 		done(putToDeleteResponse(resp), err)
@@ -151,10 +151,10 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 // reads at that level. All other writes read at a majority.
 func (w *write) preReadLevel() int {
 	switch {
-	case ring.IsLocal(w.w):
+	case ring.IsLocal(w.writeLevel):
 		return ring.LocalQuorum
-	case ring.ByDatacenter(w.w):
-		return w.w
+	case ring.IsPerDatacenter(w.writeLevel):
+		return w.writeLevel
 	}
 	return ring.Majority
 }
@@ -243,19 +243,19 @@ func (s *Service) checkWrite(
 		return nil, err
 	}
 	w := &write{bucket: b, strict: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
-	w.Unbounded = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
+	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
 	if w.item, err = ItemKey(b, key); err != nil {
 		return nil, err
 	}
-	if w.w, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
-		w.w, err = checkLinearLevel(b, w.w, false)
+	if w.writeLevel, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
+		w.writeLevel, err = checkLinearizableLevel(b, w.writeLevel, false)
 	}
 	if err != nil {
 		return nil, err
 	}
 	if d := o.GetDurability(); d == pb.Durability_DURABILITY_MEMORY && b.Policy == causal.Linear {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"bucket %s is linearizable: durability must be \"sync\"", rpcerr.Quote(b.Name))
+			"bucket %s is linearizable: durability must be \"sync\"", rpcerr.QuoteTruncated(b.Name))
 	} else if d != pb.Durability_DURABILITY_UNSPECIFIED {
 		w.sync = d == pb.Durability_DURABILITY_SYNC
 	}
@@ -274,13 +274,13 @@ func (s *Service) checkWrite(
 	return w, nil
 }
 
-// dispatch passes w to the coordinator, which either runs the write on this node or sends
+// dispatchWrite passes w to the coordinator, which either runs the write on this node or sends
 // forwardReq to a node that is eligible to coordinate it.
-func (s *Service) dispatch(ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error)) {
+func (s *Service) dispatchWrite(ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error)) {
 	if w.idRetriesLeft > 0 {
-		done = s.retryWithNewID(ctx, w, forward, done)
+		done = s.retryWithNewID(ctx, w, forwardReq, done)
 	}
-	f := &putForwarder{forwarder: forwarder{s}, request: forward, explain: w.explain}
+	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain}
 	s.coordinator.DispatchPut(ctx, s.putRequest(w), f, func(res coordinator.PutResult, err error) {
 		if f.response != nil {
 			done(f.response, nil)
@@ -293,8 +293,8 @@ func (s *Service) dispatch(ctx context.Context, w *write, forward *pb.Forward, d
 // putRequest returns the coordinator request for w.
 func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
-		Item: w.item, Group: w.bucket.Group, N: w.bucket.N, W: w.w, Policy: w.bucket.Policy, Strict: w.strict,
-		Sync: w.sync, Write: w.Write, Explain: w.explain, Retime: w.ttlUpdate,
+		Item: w.item, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strict,
+		Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
 	}
 	if w.ttlUpdate != nil {
 		req.PreRead = preReader{s, w}
@@ -318,7 +318,7 @@ func (s *Service) finishPut(
 func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *pb.Explain) *pb.PutResponse {
 	resp := &pb.PutResponse{
 		Dot: dotProto(res.Version.Dot), Acknowledged: uint32(res.Received), Fallbacks: uint32(res.Fallbacks),
-		Versions: uint32(len(res.State.Versions)), Repeated: res.Repeated, Explain: explain,
+		Versions: uint32(len(res.State.Versions)), Repeated: res.IsDuplicate, Explain: explain,
 		ExpiresAtMs: res.Version.ExpiresAt.Millis(),
 	}
 	// Return a causal context only if this write is the item's sole version. With siblings, the

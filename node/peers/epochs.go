@@ -35,8 +35,8 @@ func (p *Peers) FetchEpoch(ctx context.Context, from ring.NodeID, epoch uint64) 
 		return nil
 	}
 	select {
-	case p.fetchSem <- struct{}{}:
-		defer func() { <-p.fetchSem }()
+	case p.fetchEpochSem <- struct{}{}:
+		defer func() { <-p.fetchEpochSem }()
 	case <-ctx.Done():
 		return rpcerr.NotReady("timed out fetching ring epoch %d; this node is still at epoch %d",
 			epoch, p.EpochNumber())
@@ -85,7 +85,7 @@ func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeI
 // reqEpoch, and counts the rejection in the metrics.
 func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
 	p.metrics.StaleEpoch()
-	return &coordinator.StaleError{Node: p.view.Self(), Epoch: epoch.Number, Err: &rpcerr.Fault{
+	return &coordinator.StaleEpochError{Node: p.view.Self(), Epoch: epoch.Number, Err: &rpcerr.Fault{
 		Code: codes.Aborted, Reason: pb.Reason_REASON_STALE_EPOCH,
 		Message: fmt.Sprintf("the request uses outdated ring epoch %d; the current epoch is %d",
 			reqEpoch, epoch.Number),
@@ -93,7 +93,7 @@ func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
 	}}
 }
 
-// ConvertStaleError converts a stale-epoch error from node id to a *coordinator.StaleError, and
+// ConvertStaleError converts a stale-epoch error from node id to a *coordinator.StaleEpochError, and
 // returns other errors unchanged. If the peer's epoch is newer, it wakes the background metadata
 // fetcher, so this node catches up regardless of how the caller handles the error.
 func (p *Peers) ConvertStaleError(id ring.NodeID, err error) error {
@@ -106,9 +106,9 @@ func (p *Peers) ConvertStaleError(id ring.NodeID, err error) error {
 		return err
 	}
 	if epoch > p.EpochNumber() {
-		p.fetcher.Wake()
+		p.metadataFetcher.Wake()
 	}
-	return &coordinator.StaleError{Node: id, Epoch: epoch, Err: f}
+	return &coordinator.StaleEpochError{Node: id, Epoch: epoch, Err: f}
 }
 
 // RequireSameEpoch returns an error unless reqEpoch, the sender's ring epoch, equals the current

@@ -28,9 +28,9 @@ type Peers struct {
 	now            func() time.Time
 	requestTimeout time.Duration
 
-	fetcher   Waker         // see SetFetcher
-	lastReply sync.Map      // ring.NodeID -> time.Time of the last reply
-	fetchSem  chan struct{} // semaphore that lets concurrent FetchEpoch calls share one metadata sync
+	metadataFetcher Waker         // see SetFetcher
+	lastReplyTimes  sync.Map      // ring.NodeID -> time.Time of the last reply
+	fetchEpochSem   chan struct{} // semaphore that lets concurrent FetchEpoch calls share one metadata sync
 }
 
 // Options holds the dependencies of Peers.
@@ -54,14 +54,14 @@ type Waker interface{ Wake() }
 func New(o Options) *Peers {
 	return &Peers{
 		view: o.View, state: o.State, detector: o.Detector, pool: o.Pool, metrics: o.Metrics, now: o.Now,
-		requestTimeout: o.RequestTimeout, fetchSem: make(chan struct{}, 1),
+		requestTimeout: o.RequestTimeout, fetchEpochSem: make(chan struct{}, 1),
 	}
 }
 
 // SetFetcher registers the metadata fetcher, which is woken when a peer reports an epoch that this
 // node does not have. The fetcher sends its requests through p, so it is created later. SetFetcher
 // must be called before the first request.
-func (p *Peers) SetFetcher(f Waker) { p.fetcher = f }
+func (p *Peers) SetFetcher(f Waker) { p.metadataFetcher = f }
 
 // Call sends one request to a peer and waits for its answer.
 func (p *Peers) Call(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
@@ -104,7 +104,7 @@ func (p *Peers) recordOutcome(
 	end := p.now()
 	outcome := p.ClassifyOutcome(err, req, end.Sub(start))
 	if outcome == membership.OK {
-		p.lastReply.Store(id, end)
+		p.lastReplyTimes.Store(id, end)
 	}
 	// The latency of these requests depends on how much work they involve, not on the peer's
 	// health, so the failure detector is told only if the peer is unreachable.
@@ -162,23 +162,23 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 	}
 	expired, ok := errors.AsType[*transport.ExpiredError](err)
 	if ok && expired.Sent && errors.Is(err, context.DeadlineExceeded) && req.GetForward() == nil &&
-		elapsed >= silenceThreshold {
+		elapsed >= unresponsiveAfter {
 		return membership.Timeout
 	}
 	return membership.Ignored
 }
 
 // RecordReply records that node id has just replied.
-func (p *Peers) RecordReply(id ring.NodeID) { p.lastReply.Store(id, p.now()) }
+func (p *Peers) RecordReply(id ring.NodeID) { p.lastReplyTimes.Store(id, p.now()) }
 
 // ReportSlow is called when a replica exceeds the latency budget of a write. Under load, every
 // replica is occasionally slow. The failure detector is therefore told of a timeout only if the
-// peer has not replied to any request within silenceThreshold.
+// peer has not replied to any request within unresponsiveAfter.
 func (p *Peers) ReportSlow(id ring.NodeID) {
-	if last, ok := p.lastReply.Load(id); !ok || p.now().Sub(last.(time.Time)) >= silenceThreshold {
+	if last, ok := p.lastReplyTimes.Load(id); !ok || p.now().Sub(last.(time.Time)) >= unresponsiveAfter {
 		p.detector.Report(id, membership.Timeout, 0)
 	}
 }
 
-// silenceThreshold is how long a node may take to reply before requests are routed around it.
-const silenceThreshold = 400 * time.Millisecond
+// unresponsiveAfter is how long a node may take to reply before requests are routed around it.
+const unresponsiveAfter = 400 * time.Millisecond

@@ -25,48 +25,50 @@ const (
 // These messages may arrive in any order. Relaying is best effort: if it fails, the coordinator
 // sends the write to the owner directly.
 type relayBuffer struct {
-	mu      sync.Mutex
-	entries map[causal.Digest]*relay
-	order   []relayQueueEntry // oldest first; may include entries that were already removed
-	bytes   int
+	mu            sync.Mutex
+	entries       map[causal.Digest]*bufferedWrite
+	evictionQueue []relayQueueEntry // oldest first; may include entries that were already removed
+	bufferedBytes int
 }
 
-// relay is a buffered write, or a placeholder for one that a relay request is waiting for.
-type relay struct {
-	arrived   chan struct{} // closed once request is set
-	request   *pb.PeerRequest
-	remaining int // number of owners to which the write has yet to be relayed
+// bufferedWrite is a buffered write, or a placeholder for one that a relay request is waiting for.
+type bufferedWrite struct {
+	arrived          chan struct{} // closed once request is set
+	request          *pb.PeerRequest
+	remainingTargets int // number of owners to which the write has yet to be relayed
 }
 
 type relayQueueEntry struct {
-	digest  causal.Digest
-	entry   *relay
-	created time.Time
+	digest    causal.Digest
+	entry     *bufferedWrite
+	createdAt time.Time
 }
 
-func newRelayBuffer() *relayBuffer { return &relayBuffer{entries: make(map[causal.Digest]*relay)} }
+func newRelayBuffer() *relayBuffer {
+	return &relayBuffer{entries: make(map[causal.Digest]*bufferedWrite)}
+}
 
 // getOrCreateLocked evicts expired entries and returns the entry for d, creating a placeholder if
 // needed. It returns nil if the buffer is full. r.mu must be held.
-func (r *relayBuffer) getOrCreateLocked(d causal.Digest) *relay {
-	for len(r.order) > 0 &&
-		(r.entries[r.order[0].digest] != r.order[0].entry || time.Since(r.order[0].created) > relayTimeout) {
-		r.removeLocked(r.order[0].digest, r.order[0].entry)
-		r.order = r.order[1:]
+func (r *relayBuffer) getOrCreateLocked(d causal.Digest) *bufferedWrite {
+	for len(r.evictionQueue) > 0 &&
+		(r.entries[r.evictionQueue[0].digest] != r.evictionQueue[0].entry || time.Since(r.evictionQueue[0].createdAt) > relayTimeout) {
+		r.removeLocked(r.evictionQueue[0].digest, r.evictionQueue[0].entry)
+		r.evictionQueue = r.evictionQueue[1:]
 	}
 	w := r.entries[d]
-	if w == nil && len(r.order) < maxBufferedRelays {
-		w = &relay{arrived: make(chan struct{})}
+	if w == nil && len(r.evictionQueue) < maxBufferedRelays {
+		w = &bufferedWrite{arrived: make(chan struct{})}
 		r.entries[d] = w
-		r.order = append(r.order, relayQueueEntry{d, w, time.Now()})
+		r.evictionQueue = append(r.evictionQueue, relayQueueEntry{d, w, time.Now()})
 	}
 	return w
 }
 
-func (r *relayBuffer) removeLocked(d causal.Digest, w *relay) {
+func (r *relayBuffer) removeLocked(d causal.Digest, w *bufferedWrite) {
 	if r.entries[d] == w {
 		delete(r.entries, d)
-		r.bytes -= len(w.request.GetWrite().GetState())
+		r.bufferedBytes -= len(w.request.GetWrite().GetState())
 	}
 }
 
@@ -76,13 +78,13 @@ func (r *relayBuffer) offer(d causal.Digest, request *pb.PeerRequest, numTargets
 	defer r.mu.Unlock()
 	size := len(request.GetWrite().GetState())
 	w := r.getOrCreateLocked(d)
-	if w == nil || r.bytes+size > maxRelayBytes {
+	if w == nil || r.bufferedBytes+size > maxRelayBytes {
 		return
 	}
-	w.remaining += numTargets
+	w.remainingTargets += numTargets
 	if w.request == nil {
 		w.request = request
-		r.bytes += size
+		r.bufferedBytes += size
 		close(w.arrived)
 	}
 }
@@ -105,7 +107,7 @@ func (r *relayBuffer) take(ctx context.Context, d causal.Digest) (*pb.PeerReques
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if w.remaining--; w.remaining == 0 {
+	if w.remainingTargets--; w.remainingTargets == 0 {
 		r.removeLocked(d, w)
 	}
 	return w.request, nil

@@ -34,12 +34,12 @@ func TestRelayOfferAndTakeInAnyOrder(t *testing.T) {
 		if <-got != want {
 			t.Error("who came first got another write")
 		}
-		if r.bytes != 10 {
-			t.Errorf("%d bytes are held for the second", r.bytes)
+		if r.bufferedBytes != 10 {
+			t.Errorf("%d bytes are held for the second", r.bufferedBytes)
 		}
 		take()
-		if <-got != want || r.bytes != 0 || len(r.entries) != 0 {
-			t.Errorf("%d bytes in %d writes are held for nobody", r.bytes, len(r.entries))
+		if <-got != want || r.bufferedBytes != 0 || len(r.entries) != 0 {
+			t.Errorf("%d bytes in %d writes are held for nobody", r.bufferedBytes, len(r.entries))
 		}
 	})
 }
@@ -52,8 +52,8 @@ func TestRelaysAreBounded(t *testing.T) {
 		for i := range 6 {
 			r.offer(causal.Digest{byte(i)}, writeRequest(size), 1)
 		}
-		if r.bytes != 4*size {
-			t.Errorf("%d bytes are held", r.bytes)
+		if r.bufferedBytes != 4*size {
+			t.Errorf("%d bytes are held", r.bufferedBytes)
 		}
 		start := time.Now()
 		if _, err := r.take(t.Context(), causal.Digest{5}); err == nil || time.Since(start) != relayTimeout {
@@ -61,15 +61,15 @@ func TestRelaysAreBounded(t *testing.T) {
 		}
 		time.Sleep(time.Millisecond)
 		r.offer(causal.Digest{7}, writeRequest(1), 1)
-		if r.bytes != 1 || len(r.entries) != 1 {
-			t.Errorf("%d bytes in %d writes are left", r.bytes, len(r.entries))
+		if r.bufferedBytes != 1 || len(r.entries) != 1 {
+			t.Errorf("%d bytes in %d writes are left", r.bufferedBytes, len(r.entries))
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		for i := range 2 * maxBufferedRelays {
 			_, _ = r.take(ctx, causal.Digest{8, byte(i), byte(i >> 8)}) // nobody waits for it any more
 		}
-		if len(r.entries) != maxBufferedRelays || len(r.order) != maxBufferedRelays {
+		if len(r.entries) != maxBufferedRelays || len(r.evictionQueue) != maxBufferedRelays {
 			t.Errorf("%d places for writes that are to come, want %d", len(r.entries), maxBufferedRelays)
 		}
 	})

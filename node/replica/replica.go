@@ -58,9 +58,9 @@ func (r *replica) CreateVersion(
 	}
 	put := storage.Put{
 		Key: StorageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
-		Group: req.Group, Above: req.Above, Epoch: req.Epoch,
+		Group: req.Group, TimestampAbove: req.AfterTimestamp, Epoch: req.Epoch,
 	}
-	put.Retime = req.Retime
+	put.TTLUpdate = req.TTLUpdate
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}
@@ -89,7 +89,7 @@ func (r *replica) CreateVersion(
 	if err != nil {
 		return coordinator.CreatedVersion{}, err
 	}
-	if res.Repeated {
+	if res.AlreadyApplied {
 		r.metrics.RepeatedPut()
 	}
 	durable := func(_ context.Context, done func(error)) {
@@ -102,7 +102,7 @@ func (r *replica) CreateVersion(
 		})
 	}
 	return coordinator.CreatedVersion{
-		State: res.State, Version: res.Version, Repeated: res.Repeated, Durable: durable,
+		State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable,
 	}, nil
 }
 
@@ -208,7 +208,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		}
 		merges = append(merges, storage.Merge{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
-			Group: req.Group, NewWrite: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch, From: from,
+			Group: req.Group, NewWrite: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch, SenderProcessID: from,
 		})
 		reqIndex = append(reqIndex, i)
 	}
@@ -222,7 +222,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 				errs[i] = r.recheckEpoch(epoch, req.Epoch,
 					ring.TokenOf(req.Item.Bucket, req.Item.Partition), req.Item.Bucket, req.Group)
 			}
-			out[reqIndex[i]] = rpcerr.ConvertWriteError(errs[i])
+			out[reqIndex[i]] = rpcerr.ConvertLateWriteError(errs[i])
 			if errs[i] == nil && reqs[reqIndex[i]].Policy == causal.Linear {
 				r.waiters.OnAccepted(reqs[reqIndex[i]].Item)
 			}
@@ -281,25 +281,25 @@ func (r *replica) startRead(
 		return reply, commit, rebuildingError()
 	}
 	reply.Incomplete = r.Incomplete(epoch, partition, req.Group)
-	late := false
+	unvoted := false
 	switch {
 	case opts.cachedOnly:
 		var ok bool
-		if reply.State, reply.Digest, commit, ok = r.store.Cached(key, req.Digest); !ok {
+		if reply.State, reply.Digest, commit, ok = r.store.Cached(key, req.DigestOnly); !ok {
 			return reply, commit, errNotCached
 		}
-	case req.Digest:
-		reply.Digest, late, commit, err = r.store.Digest(key)
+	case req.DigestOnly:
+		reply.Digest, unvoted, commit, err = r.store.Digest(key)
 	default:
-		reply.State, late, commit, err = r.store.Read(key, req.MaxBytes)
+		reply.State, unvoted, commit, err = r.store.Read(key, req.MaxBytes)
 		reply.Digest = reply.State.Digest()
 	}
 	// unvoted means that this replica stored the version without accepting it in a Paxos round.
 	// Salt the digest so that it matches no other replica's and is not counted as a vote.
-	if late {
+	if unvoted {
 		reply.Digest = reply.Digest.Salted(r.self)
 	}
-	if !req.Digest {
+	if !req.DigestOnly {
 		reply.State = storage.WithWatermarks(before, r.store.WatermarksFor(req.Group, key.Token), reply.State)
 	}
 	return reply, commit, err

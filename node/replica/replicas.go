@@ -62,9 +62,9 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 		p.replica.write(ctx, req, done)
 		return
 	}
-	if !req.Via.IsZero() {
+	if !req.RelayVia.IsZero() {
 		digest := req.State.Digest()
-		p.peers.Start(ctx, req.Via, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
+		p.peers.Start(ctx, req.RelayVia, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
 			Relay: &pb.RelayState{Digest: digest[:], To: id[:]},
 		}}, func(_ *pb.PeerReply, err error) { done(err) })
 		return
@@ -72,7 +72,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	if req.Encoded == nil {
 		// Encode large states on a worker, because this goroutine may have other replies to
 		// deliver.
-		if req.State.Size() > admission.MaxShortBytes {
+		if req.State.Size() > admission.MaxSmallValueBytes {
 			p.workers.Go(func() {
 				req.Encoded = causal.AppendState(nil, req.State)
 				p.Write(ctx, id, req, done)
@@ -84,7 +84,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	msg := &pb.WriteState{
 		Item: ItemAddress(req.Item), State: req.Encoded, Conflict: metadata.PolicyToProto(req.Policy),
 		Durability: durabilityProto(req.Sync), N: uint32(req.Group), Fresh: uint64(req.NewVersionHLC),
-		Relays: uint32(req.Relays),
+		Relays: uint32(req.NumRelayTargets),
 	}
 	if !req.HintFor.IsZero() {
 		msg.HintFor = req.HintFor[:]
@@ -92,7 +92,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	p.peers.Start(ctx, id, &pb.PeerRequest{
 		Epoch: req.Epoch, Body: &pb.PeerRequest_Write{Write: msg},
 	}, func(_ *pb.PeerReply, err error) {
-		done(rpcerr.ConvertWriteError(err))
+		done(rpcerr.ConvertLateWriteError(err))
 	})
 }
 
@@ -103,11 +103,11 @@ func (p *Replicas) Read(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest,
 	done func(coordinator.ReadReply, error),
 ) {
-	if admission.ClientCall(ctx) == nil || req.Digest {
+	if admission.ClientCall(ctx) == nil || req.DigestOnly {
 		p.readReplica(ctx, id, req, done)
 		return
 	}
-	req.MaxBytes = admission.LargeThreshold
+	req.MaxBytes = admission.LargeMessageBytes
 	p.readReplica(ctx, id, req, func(reply coordinator.ReadReply, err error) {
 		size := rpcerr.OversizedRecordBytes(err)
 		if size == 0 {
@@ -160,7 +160,7 @@ func (p *Replicas) ReadRemote(
 	done func(coordinator.ReadReply, error),
 ) {
 	p.peers.Start(ctx, id, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: &pb.ReadState{
-		Item: ItemAddress(req.Item), DigestOnly: req.Digest, N: uint32(req.Group),
+		Item: ItemAddress(req.Item), DigestOnly: req.DigestOnly, N: uint32(req.Group),
 		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes),
 	}}}, func(reply *pb.PeerReply, err error) {
 		if err != nil {
@@ -177,9 +177,9 @@ func (p *Replicas) decodeReadReply(
 	out := coordinator.ReadReply{Incomplete: reply.GetRead().GetIncomplete()}
 	var err error
 	if copy(out.Digest[:], reply.GetRead().GetDigest()) != len(out.Digest) {
-		return out, rpcerr.Malformed(p.cluster.Name(id), "a digest of the wrong size")
+		return out, rpcerr.MalformedReply(p.cluster.Name(id), "a digest of the wrong size")
 	}
-	if req.Digest {
+	if req.DigestOnly {
 		return out, nil
 	}
 	if out.State, err = p.DecodeState(id, reply.GetRead().GetState()); err != nil {
@@ -193,7 +193,7 @@ func (p *Replicas) decodeReadReply(
 func (p *Replicas) DecodeState(id ring.NodeID, b []byte) (causal.State, error) {
 	s, err := causal.DecodeState(b)
 	if err != nil {
-		return s, rpcerr.Malformed(p.cluster.Name(id), err.Error())
+		return s, rpcerr.MalformedReply(p.cluster.Name(id), err.Error())
 	}
 	return s, p.clock.Observe(s.MaxHLC())
 }
@@ -206,7 +206,7 @@ func (p *Replicas) Range(
 	if admission.ClientCall(ctx) == nil {
 		return p.scanReplica(ctx, id, req)
 	}
-	req.MaxItemBytes = admission.LargeThreshold
+	req.MaxItemBytes = admission.LargeMessageBytes
 	reply, err := p.scanReplica(ctx, id, req)
 	size := rpcerr.OversizedRecordBytes(err)
 	if size == 0 {
@@ -244,14 +244,14 @@ func (p *Replicas) scanReplica(
 	}
 	for _, item := range reply.GetRange().GetItems() {
 		if !isValidNextKey(req, out.Items, item.GetKey()) {
-			return out, rpcerr.Malformed(p.cluster.Name(id),
+			return out, rpcerr.MalformedReply(p.cluster.Name(id),
 				"an item that is out of order or outside the requested range")
 		}
 		s, err := p.DecodeState(id, item.GetState())
 		if err != nil {
 			return out, err
 		}
-		out.Items = append(out.Items, coordinator.RangeItem{Key: item.GetKey(), State: s, Late: item.GetLate()})
+		out.Items = append(out.Items, coordinator.RangeItem{Key: item.GetKey(), State: s, Unvoted: item.GetLate()})
 	}
 	return out, nil
 }

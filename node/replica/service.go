@@ -42,7 +42,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 		}
 		writes, pending = append(writes, w), append(pending, req)
 	}
-	s.replica.writeAll(ctx, from.Process, writes, func(errs []error) {
+	s.replica.writeAll(ctx, from.ProcessID, writes, func(errs []error) {
 		for i, err := range errs {
 			switch {
 			case err != nil:
@@ -85,7 +85,7 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 
 func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 	out := causal.ItemKey{Bucket: a.GetBucketId(), Partition: a.GetPartitionKey(), Sort: a.GetSortKey()}
-	if s.cluster.Snapshot().Dropped(out.Bucket) {
+	if s.cluster.Snapshot().IsBucketDropped(out.Bucket) {
 		return out, &rpcerr.Fault{
 			Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "the bucket was dropped",
@@ -116,27 +116,27 @@ func (s *Service) ServeCachedRead(req *transport.Request) bool { return s.read(r
 
 // read serves a replica read, replying once the state that it read is durable. If cachedOnly is set
 // and the read would miss the cache or fail, it returns false without replying.
-func (s *Service) read(req *transport.Request, cached bool) bool {
+func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	m := req.Message.GetRead()
 	item, err := s.checkRead(m)
 	if err != nil {
-		if !cached {
+		if !cachedOnly {
 			req.Fail(rpcerr.ToPeer(err))
 		}
-		return !cached
+		return !cachedOnly
 	}
 	readReq := coordinator.ReadRequest{
-		Item: item, Group: int(m.GetN()), Digest: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
+		Item: item, Group: int(m.GetN()), DigestOnly: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
 		MaxBytes: int(m.GetMostBytes()),
 	}
 	var replied atomic.Bool
-	handled := s.replica.read(readReq, readOptions{m.GetRebuilding(), cached},
+	handled := s.replica.read(readReq, readOptions{m.GetRebuilding(), cachedOnly},
 		func(got coordinator.ReadReply, err error) {
 			replied.Store(true)
 			switch {
 			case err != nil:
 				req.Fail(rpcerr.ToPeer(err))
-			case got.State.Size() > admission.MaxShortBytes:
+			case got.State.Size() > admission.MaxSmallValueBytes:
 				// Encode large states on a worker, because other replies are waiting for this
 				// goroutine.
 				s.workers.Go(func() { replyRead(req, m, got) })
@@ -193,7 +193,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
 	for i, item := range got.Items {
-		reply.Items[i] = &pb.RangeItem{Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.Late}
+		reply.Items[i] = &pb.RangeItem{Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.Unvoted}
 	}
 	return &pb.PeerReply{Body: &pb.PeerReply_Range{Range: reply}}, nil
 }

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// voteReply is an owner's reply to a Paxos request.
-type voteReply = register.Answer[causal.State]
+// paxosReply is an owner's reply to a Paxos request.
+type paxosReply = register.Answer[causal.State]
 
 // CheckSize returns a client error if changing an item from before to after would exceed the state
 // size limit.
@@ -39,14 +39,14 @@ func (r *replica) ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen b
 // Vote sends a Paxos request for an item in a linearizable bucket to the owner id, and passes the
 // reply to callback.
 func (p *Replicas) Vote(
-	ctx context.Context, id ring.NodeID, req *coordinator.VoteRequest, callback func(voteReply, error),
+	ctx context.Context, id ring.NodeID, req *coordinator.VoteRequest, callback func(paxosReply, error),
 ) {
 	if id == p.self {
-		done := func(a voteReply, err error) { callback(a, rpcerr.ConvertVoteError(err)) }
+		done := func(a paxosReply, err error) { callback(a, rpcerr.ConvertPaxosDiskFullError(err)) }
 		if req.Kind == register.Accept {
-			p.vote(ctx, 0, req, done)
+			p.runPaxosRequest(ctx, 0, req, done)
 		} else {
-			p.workers.Go(func() { p.vote(ctx, 0, req, done) })
+			p.workers.Go(func() { p.runPaxosRequest(ctx, 0, req, done) })
 		}
 		return
 	}
@@ -63,18 +63,18 @@ func (p *Replicas) Vote(
 	p.peers.Start(ctx, id, &pb.PeerRequest{
 		Epoch: req.Epoch, Body: &pb.PeerRequest_Vote{Vote: message},
 	}, func(reply *pb.PeerReply, err error) {
-		var answer voteReply
+		var answer paxosReply
 		if err == nil {
 			answer, err = p.decodeVoteReply(id, req, reply.GetVote())
 		}
-		callback(answer, rpcerr.ConvertVoteError(err))
+		callback(answer, rpcerr.ConvertPaxosDiskFullError(err))
 	})
 }
 
 func (p *Replicas) decodeVoteReply(
 	id ring.NodeID, req *coordinator.VoteRequest, m *pb.VoteItemReply,
-) (voteReply, error) {
-	answer := voteReply{Granted: m.GetDone()}
+) (paxosReply, error) {
+	answer := paxosReply{Granted: m.GetDone()}
 	answer.Promised = decodeBallot(m.GetPromised())
 	// A successful accept reply omits the value, which is the one that was proposed.
 	if answer.Granted && req.Kind == register.Accept {
@@ -83,7 +83,7 @@ func (p *Replicas) decodeVoteReply(
 	}
 	state, err := p.DecodeState(id, m.GetState())
 	if err != nil {
-		return voteReply{}, err
+		return paxosReply{}, err
 	}
 	answer.Unvoted, answer.Value, answer.Accepted = m.GetLate(), state.WithoutWatermarks(), state.Ballot()
 	answer.LowWatermark, answer.GCThreshold = state.Floor, state.PurgeLevel
@@ -94,28 +94,28 @@ func decodeBallot(b *pb.Ballot) causal.Ballot {
 	return causal.Ballot{Number: b.GetNumber(), Actor: b.GetActor()}
 }
 
-// vote runs a Paxos request on the local replica. It calls done once the result is durable and the
+// runPaxosRequest runs a Paxos request on the local replica. It calls done once the result is durable and the
 // epoch has been rechecked. from identifies the proposing process, and is 0 for this one.
 //
 // If this node is the proposer, vote records the proposed value in the current segment of the
 // backup log before it returns, even if the local replica rejects the proposal. Other owners may
 // still accept the proposal, and they rely on the proposer to back it up.
-func (r *replica) vote(ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(voteReply, error)) {
+func (r *replica) runPaxosRequest(ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error)) {
 	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
-	answer, commit, err := r.startVote(ctx, epoch, storage.Vote{
-		Key: key, Group: req.Group, Message: req.Message, From: from,
+	answer, commit, err := r.startPaxosRequest(ctx, epoch, storage.Vote{
+		Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from,
 	}, req.Epoch)
 	if from == 0 && req.Kind == register.Accept && !answer.Granted {
 		r.store.SegmentLog().RecordState(key, req.Value)
 	}
 	if err != nil {
-		done(voteReply{}, err)
+		done(paxosReply{}, err)
 		return
 	}
 	commit.Then(func(err error) {
 		if err = errors.Join(err,
 			r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group)); err != nil {
-			done(voteReply{}, err)
+			done(paxosReply{}, err)
 			return
 		}
 		if answer.Granted && req.Kind == register.Accept {
@@ -125,10 +125,10 @@ func (r *replica) vote(ctx context.Context, from uint64, req *coordinator.VoteRe
 	})
 }
 
-// startVote validates the epoch, the placement and the timestamps, then applies v to the store.
-func (r *replica) startVote(
+// startPaxosRequest validates the epoch, the placement and the timestamps, then applies v to the store.
+func (r *replica) startPaxosRequest(
 	ctx context.Context, epoch *ring.Epoch, v storage.Vote, reqEpoch uint64,
-) (answer voteReply, c storage.Commit, err error) {
+) (answer paxosReply, c storage.Commit, err error) {
 	partition := epoch.PartitionOf(ring.Token(v.Key.Token))
 	if err = r.checkEpoch(epoch, reqEpoch, partition, v.Key.Bucket, v.Group); err == nil {
 		err = r.checkPlacement(epoch, partition, v.Group, ring.NodeID{})
@@ -170,7 +170,7 @@ func (s *Service) ServeVote(from transport.Peer, req *transport.Request) {
 		req.Fail(rpcerr.ToPeer(err))
 		return
 	}
-	s.replica.vote(req.Context(), from.Process, vote, func(answer voteReply, err error) {
+	s.replica.runPaxosRequest(req.Context(), from.ProcessID, vote, func(answer paxosReply, err error) {
 		if err != nil {
 			req.Fail(rpcerr.ToPeer(err))
 			return

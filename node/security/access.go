@@ -29,7 +29,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// catchUpTimeout is how long CatchUp waits for each peer.
+// catchUpTimeout is how long SyncFromPeer waits for each peer.
 const catchUpTimeout = 2 * time.Second
 
 // Options holds the dependencies of Access and Keys.
@@ -47,43 +47,43 @@ type Options struct {
 	Prober             *heartbeat.Prober
 	// Background tracks the goroutines that notify peers of access list changes. They exit when
 	// Stopping is canceled.
-	Background *sync.WaitGroup
-	Stopping   context.Context
-	Now        func() time.Time
-	Rand       io.Reader
-	Log        *slog.Logger
+	Background  *sync.WaitGroup
+	ShutdownCtx context.Context
+	Now         func() time.Time
+	Rand        io.Reader
+	Log         *slog.Logger
 }
 
 // Access holds the access list (users and permissions) and keeps it in sync with the peers.
 type Access struct {
-	opts   Options
-	list   *auth.Manager
-	logins *auth.Logins
-	sharer *auth.Sharer
+	opts    Options
+	manager *auth.Manager
+	logins  *auth.Logins
+	syncer  *auth.Syncer
 }
 
 // OpenAccess loads the access list.
 func OpenAccess(o Options) (_ *Access, err error) {
 	a := &Access{opts: o}
-	a.list, err = auth.Open(auth.Options{
-		Self: o.View.Self(), Store: o.Store, Clock: o.ClockGuard, Buckets: a, Changed: a.notifyChange,
+	a.manager, err = auth.Open(auth.Options{
+		Self: o.View.Self(), Store: o.Store, Clock: o.ClockGuard, Buckets: a, OnChange: a.notifyChange,
 	})
 	if err != nil {
 		return nil, err
 	}
-	a.logins = auth.NewLogins(a.list, runtime.GOMAXPROCS(0), o.Now, o.Rand)
-	a.sharer = auth.NewSharer(auth.ShareOptions{
-		Manager: a.list, Peers: a, Log: o.Log,
-		Rand: mathrand.New(mathrand.NewPCG(o.Store.Process(), 1)),
+	a.logins = auth.NewLogins(a.manager, runtime.GOMAXPROCS(0), o.Now, o.Rand)
+	a.syncer = auth.NewSyncer(auth.SyncerOptions{
+		Manager: a.manager, Peers: a, Log: o.Log,
+		Rand: mathrand.New(mathrand.NewPCG(o.Store.ProcessID(), 1)),
 	})
 	return a, nil
 }
 
-// List returns the local copy of the access list.
-func (a *Access) List() *auth.Manager { return a.list }
+// Manager returns the local copy of the access list.
+func (a *Access) Manager() *auth.Manager { return a.manager }
 
 // Run merges the access lists of peers whose fingerprint differs, until ctx is canceled.
-func (a *Access) Run(ctx context.Context) { a.sharer.Run(ctx) }
+func (a *Access) Run(ctx context.Context) { a.syncer.Run(ctx) }
 
 // SharedDocument returns the encoded access list to send to a peer. It returns nil if peer
 // connections are not authenticated, because anyone could then request the list.
@@ -91,7 +91,7 @@ func (a *Access) SharedDocument() []byte {
 	if !a.opts.PeersAuthenticated {
 		return nil
 	}
-	return a.list.Document()
+	return a.manager.Document()
 }
 
 // VerifyToken returns the user that a token authenticates.
@@ -99,7 +99,7 @@ func (a *Access) VerifyToken(token string) (string, error) {
 	if !a.opts.PeersAuthenticated { // this node would not learn of revocations
 		return "", errRequiresPeerTLS("tokens")
 	}
-	return a.list.VerifyToken(token, a.opts.Now())
+	return a.manager.VerifyToken(token, a.opts.Now())
 }
 
 // Logins returns the password authenticator. It fails if peer connections are not authenticated,
@@ -114,7 +114,7 @@ func (a *Access) Logins() (*auth.Logins, error) {
 // Authorize returns an error if user may not make a client call.
 func (a *Access) Authorize(ctx context.Context, user, method string, req any) error {
 	err := a.AuthorizeLocally(user, method, req)
-	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Need.Bucket != "" && denied.Need.ID == 0 {
+	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Missing.Bucket != "" && denied.Missing.BucketID == 0 {
 		a.opts.Buckets.Refresh(ctx) // the bucket may have just been created
 		err = a.AuthorizeLocally(user, method, req)
 	}
@@ -123,7 +123,7 @@ func (a *Access) Authorize(ctx context.Context, user, method string, req any) er
 
 // AuthorizeLocally is like Authorize, but does not ask other nodes about an unknown bucket.
 func (a *Access) AuthorizeLocally(user, method string, req any) error {
-	return a.list.Permissions().Authorize(user, method, req, a)
+	return a.manager.Permissions().Authorize(user, method, req, a)
 }
 
 // BucketID implements auth.Buckets.
@@ -140,13 +140,13 @@ func (a *Access) Fingerprint() uint64 {
 	if !a.opts.PeersAuthenticated {
 		return 0
 	}
-	return a.list.Fingerprint()
+	return a.manager.Fingerprint()
 }
 
 // RecordFingerprint records the access list fingerprint from a peer's ping or ping reply.
 func (a *Access) RecordFingerprint(id ring.NodeID, fingerprint uint64) {
 	if a.opts.PeersAuthenticated {
-		a.sharer.ObserveFingerprint(id, fingerprint)
+		a.syncer.ObserveFingerprint(id, fingerprint)
 	}
 }
 
@@ -164,7 +164,7 @@ func (a *Access) PullAccess(ctx context.Context, id ring.NodeID) ([]byte, error)
 // notifyChange pings all live peers so that they learn of an access list change immediately.
 func (a *Access) notifyChange() {
 	if a.opts.PeersAuthenticated {
-		a.opts.Background.Go(func() { a.opts.Prober.ProbeLive(a.opts.Stopping) })
+		a.opts.Background.Go(func() { a.opts.Prober.ProbeLive(a.opts.ShutdownCtx) })
 	}
 }
 
@@ -180,12 +180,12 @@ func (a *Access) ChangePermissions(ctx context.Context, grants []*pb.Grant, revo
 		return errRequiresPeerTLS("permissions")
 	}
 	a.opts.Buckets.Refresh(ctx) // a bucket may have just been created or dropped
-	return a.list.Change(grants, revoke)
+	return a.manager.GrantOrRevoke(grants, revoke)
 }
 
-// CatchUp merges the access list of one live peer. It runs before the node serves clients,
+// SyncFromPeer merges the access list of one live peer. It runs before the node serves clients,
 // because a permission may have been revoked while the node was down.
-func (a *Access) CatchUp(ctx context.Context) {
+func (a *Access) SyncFromPeer(ctx context.Context) {
 	if !a.opts.PeersAuthenticated {
 		return
 	}
@@ -193,7 +193,7 @@ func (a *Access) CatchUp(ctx context.Context) {
 		pullCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 		raw, err := a.PullAccess(pullCtx, id)
 		cancel()
-		if err == nil && a.list.Merge(raw) == nil {
+		if err == nil && a.manager.Merge(raw) == nil {
 			return
 		}
 	}

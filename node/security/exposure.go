@@ -14,25 +14,25 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// Exposure determines who can connect to a node without a certificate.
-type Exposure struct {
+// ExposurePolicy determines who can connect to a node without a certificate.
+type ExposurePolicy struct {
 	cfg        config.Config
 	state      *metadata.Manager
 	clientAddr string
 }
 
-// NewExposure returns the policy for a node whose client port is bound to clientAddr.
-func NewExposure(cfg config.Config, state *metadata.Manager, clientAddr string) *Exposure {
-	return &Exposure{cfg: cfg, state: state, clientAddr: clientAddr}
+// NewExposurePolicy returns the policy for a node whose client port is bound to clientAddr.
+func NewExposurePolicy(cfg config.Config, state *metadata.Manager, clientAddr string) *ExposurePolicy {
+	return &ExposurePolicy{cfg: cfg, state: state, clientAddr: clientAddr}
 }
 
 // RequiresTLS reports whether connections from public addresses must use TLS. It is false until the
 // node has bootstrapped or joined a cluster, so that the traffic for doing so is accepted.
-func (e *Exposure) RequiresTLS() bool { return !e.cfg.Insecure && e.state.Snapshot().RequiresTLS }
+func (e *ExposurePolicy) RequiresTLS() bool { return !e.cfg.Insecure && e.state.Snapshot().RequiresTLS }
 
-// UnauthenticatedAudience describes who can read and write data without authentication. It returns
+// DescribeOpenAccess describes who can read and write data without authentication. It returns
 // "" if no remote client can.
-func (e *Exposure) UnauthenticatedAudience() string {
+func (e *ExposurePolicy) DescribeOpenAccess() string {
 	host, _, err := net.SplitHostPort(e.clientAddr)
 	ip, parseErr := netip.ParseAddr(host)
 	switch {
@@ -49,14 +49,14 @@ const openAccessWarnInterval = time.Hour
 
 // WarnLoop logs a periodic warning while remote clients need no authentication. It starts once
 // ready is closed.
-func (e *Exposure) WarnLoop(ctx context.Context, ready <-chan struct{}, log *slog.Logger) {
+func (e *ExposurePolicy) WarnLoop(ctx context.Context, ready <-chan struct{}, log *slog.Logger) {
 	select {
 	case <-ctx.Done():
 		return
 	case <-ready:
 	}
 	for {
-		if audience := e.UnauthenticatedAudience(); audience != "" {
+		if audience := e.DescribeOpenAccess(); audience != "" {
 			log.Warn("authentication is disabled: clients can read and modify all data without a certificate; "+
 				"see starling cert --help", "anybody", audience)
 		}
@@ -73,7 +73,7 @@ func ValidateBootstrap(cfg config.Config, members []metadata.Candidate) error {
 		return nil
 	}
 	for _, m := range members {
-		if tlsconn.Public(m.PeerAddr) {
+		if tlsconn.IsPublicAddr(m.PeerAddr) {
 			return fmt.Errorf("node %s has the public address %s, so all nodes must use TLS; "+
 				"start them with --certs (see starling cert init), or with --insecure on",
 				m.Name, m.PeerAddr)

@@ -27,10 +27,10 @@ const (
 	// contextKeyGracePeriod is how long a client's causal context stays valid after the key that
 	// signed it has been replaced.
 	contextKeyGracePeriod = time.Hour
-	// unsharedMetaKey is the storage metadata key of keySharing.lastUnshared, the last time that a
-	// member lacked the shared keys. The value is written at most once per unsharedSaveInterval.
-	unsharedMetaKey      = "access/apart"
-	unsharedSaveInterval = time.Minute
+	// keysMissingMetaKey is the storage metadata key of keySharing.keysLastMissingAt, the last time that a
+	// member lacked the shared keys. The value is written at most once per keysMissingSaveInterval.
+	keysMissingMetaKey      = "access/apart"
+	keysMissingSaveInterval = time.Minute
 )
 
 // Gossip encrypts gossip with the shared keys.
@@ -40,23 +40,23 @@ type Gossip interface {
 
 // Keys applies the cluster's shared keys to gossip and to the causal contexts of clients.
 type Keys struct {
-	opts      Options
-	access    *Access
-	sharing   keySharing
-	keySealer atomic.Pointer[causal.Sealer]
-	idSealer  atomic.Pointer[clusterIDSealer]
+	opts            Options
+	access          *Access
+	sharing         keySharing
+	sharedKeySealer atomic.Pointer[causal.Sealer]
+	idSealer        atomic.Pointer[clusterIDSealer]
 }
 
 // OpenKeys returns the node's Keys. It loads from storage only the last time at which a member
 // lacked the shared keys, because the keys themselves are part of the access list.
 func OpenKeys(access *Access) (*Keys, error) {
 	k := &Keys{opts: access.opts, access: access}
-	raw, err := k.opts.Store.Meta(unsharedMetaKey)
+	raw, err := k.opts.Store.Meta(keysMissingMetaKey)
 	if err != nil {
 		return nil, err
 	}
 	if len(raw) == 8 {
-		k.sharing.lastUnshared = time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
+		k.sharing.keysLastMissingAt = time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
 	}
 	return k, nil
 }
@@ -66,10 +66,10 @@ func OpenKeys(access *Access) (*Keys, error) {
 // contexts that are signed with the cluster ID instead of a shared key.
 type keySharing struct {
 	mu sync.Mutex
-	// unsharedSince is the start of the current period in which some member lacks the keys, or zero
-	// if there is none. lastUnshared is the last time a member lacked them, or zero if none ever
-	// did. lastSaved is the persisted value of lastUnshared.
-	unsharedSince, lastUnshared, lastSaved time.Time
+	// keysMissingSince is the start of the current period in which some member lacks the keys, or zero
+	// if there is none. keysLastMissingAt is the last time a member lacked them, or zero if none ever
+	// did. lastSaved is the persisted value of keysLastMissingAt.
+	keysMissingSince, keysLastMissingAt, lastSaved time.Time
 }
 
 // Run calls Apply periodically until ctx is canceled.
@@ -89,46 +89,46 @@ func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 // are known to support key sharing.
 func (k *Keys) Apply(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
-	keys, now := k.access.list.Keys(), k.opts.Now()
+	keys, now := k.access.manager.Keys(), k.opts.Now()
 	since, last, save := k.sharing.record(unshared, now)
 	// Other nodes learn only after a delay that a member lacks the keys, and keep encrypting and
 	// signing with the shared keys until then. This node does the same for that period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
-		Seal: seal, Distribute: k.opts.PeersAuthenticated, AllNodes: !unshared, LastUnshared: last,
+		Encrypt: seal, Distribute: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastUnsharedKeyTime: last,
 	})
 	if k.opts.View.Snapshot().Bootstrapped() {
 		k.updateSealer(keys, now, seal, !unshared && now.Sub(last) > contextKeyGracePeriod)
 	}
 	if save && len(keys) > 0 {
-		return k.opts.Store.SetMeta(unsharedMetaKey, binary.BigEndian.AppendUint64(nil, uint64(last.UnixMilli())))
+		return k.opts.Store.SetMeta(keysMissingMetaKey, binary.BigEndian.AppendUint64(nil, uint64(last.UnixMilli())))
 	}
 	if len(keys) > 0 || missing != "" || !k.shouldCreateFirstKey() {
 		return nil
 	}
-	k.access.CatchUp(ctx) // another node may have created a key and then stopped
-	if err := k.access.list.RotateKeys(now, k.opts.Rand); !errors.Is(err, auth.ErrRotationInProgress) {
+	k.access.SyncFromPeer(ctx) // another node may have created a key and then stopped
+	if err := k.access.manager.RotateKeys(now, k.opts.Rand); !errors.Is(err, auth.ErrRotationInProgress) {
 		return err
 	}
 	return nil
 }
 
-// record notes whether some member currently lacks the keys, and returns the updated unsharedSince
-// and lastUnshared. If save is true, the caller should persist the latter.
+// record notes whether some member currently lacks the keys, and returns the updated keysMissingSince
+// and keysLastMissingAt. If save is true, the caller should persist the latter.
 func (s *keySharing) record(unshared bool, now time.Time) (since, last time.Time, save bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !unshared {
-		s.unsharedSince = time.Time{}
-		return s.unsharedSince, s.lastUnshared, false
+		s.keysMissingSince = time.Time{}
+		return s.keysMissingSince, s.keysLastMissingAt, false
 	}
-	if s.unsharedSince.IsZero() {
-		s.unsharedSince = now
+	if s.keysMissingSince.IsZero() {
+		s.keysMissingSince = now
 	}
-	if s.lastUnshared = now; now.Sub(s.lastSaved).Abs() >= unsharedSaveInterval {
+	if s.keysLastMissingAt = now; now.Sub(s.lastSaved).Abs() >= keysMissingSaveInterval {
 		s.lastSaved, save = now, true
 	}
-	return s.unsharedSince, s.lastUnshared, save
+	return s.keysMissingSince, s.keysLastMissingAt, save
 }
 
 // memberWithoutKeys returns the name of a member that is not known to share the keys, or "".
@@ -141,7 +141,7 @@ func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 		if m.ID == k.opts.View.Self() {
 			continue
 		}
-		shares, known := k.access.sharer.Shares(m.ID)
+		shares, known := k.access.syncer.SharesDocument(m.ID)
 		if !shares {
 			missing = k.opts.View.Name(m.ID)
 		}
@@ -177,7 +177,7 @@ func (k *Keys) RotateKeys() (activeAt, oldRejectedAt time.Time, err error) {
 		}
 	}
 	now := k.opts.Now()
-	if err := k.access.list.RotateKeys(now, k.opts.Rand); err != nil {
+	if err := k.access.manager.RotateKeys(now, k.opts.Rand); err != nil {
 		return activeAt, oldRejectedAt, err
 	}
 	activeAt = now.Add(keyring.PropagationDelay)
@@ -196,19 +196,19 @@ func (k *Keys) updateSealer(keys keyring.Ring, now time.Time, seal, keysOnly boo
 	} else {
 		secrets = append(secrets, id[:])
 	}
-	for _, key := range keys.Valid(now, contextKeyGracePeriod) {
+	for _, key := range keys.AcceptedKeys(now, contextKeyGracePeriod) {
 		secrets = append(secrets, key.Derive("contexts"))
 	}
 	if !keysOnly || !keys.KeyRequired(now, contextKeyGracePeriod) {
 		secrets = append(secrets, id[:])
 	}
 	s := causal.NewSealer(secrets...)
-	k.keySealer.Store(&s)
+	k.sharedKeySealer.Store(&s)
 }
 
 // Sealer returns the causal.Sealer that authenticates the causal contexts handed to clients.
 func (k *Keys) Sealer() *causal.Sealer {
-	if s := k.keySealer.Load(); s != nil {
+	if s := k.sharedKeySealer.Load(); s != nil {
 		return s
 	}
 	id := k.opts.View.Snapshot().ClusterID

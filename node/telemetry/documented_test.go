@@ -109,7 +109,7 @@ func table(t *testing.T) []byte {
 
 // fill counts everything once, and samples everything.
 func fill(m *Metrics) {
-	m.Request("get", "quorum", "ok", time.Millisecond)
+	m.RecordRequest("get", "quorum", "ok", time.Millisecond)
 	m.PaxosRound(true)
 	for _, method := range reflect.ValueOf(m).Methods() {
 		if method.Type().NumIn() == 0 && method.Type().NumOut() == 0 {
@@ -122,7 +122,7 @@ func fill(m *Metrics) {
 			field.Set(reflect.MakeSlice(field.Type(), 1, 1))
 		}
 	}
-	m.Observe(s)
+	m.SetSource(s)
 }
 
 // describedNames are the metrics of ours that the registry knows, whether or not anything was counted.

@@ -10,11 +10,11 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// A History records one sample (Moment) every historyStep and retains historyLength samples, which
+// A History records one sample (Moment) every historyInterval and retains historyLength samples, which
 // cover one hour.
 const (
-	historyStep   = 10 * time.Second
-	historyLength = 360
+	historyInterval = 10 * time.Second
+	historyLength   = 360
 )
 
 // Moment summarizes the node's activity during one interval.
@@ -50,9 +50,9 @@ func NewHistory(m *Metrics, disk Disk) *History {
 // Moments returns the recorded samples, oldest first. The caller must not modify the slice.
 func (h *History) Moments() []Moment { return *h.moments.Load() }
 
-// Run records a sample every historyStep until ctx is canceled.
+// Run records a sample every historyInterval until ctx is canceled.
 func (h *History) Run(ctx context.Context, now func() time.Time) {
-	ticker := time.NewTicker(historyStep)
+	ticker := time.NewTicker(historyInterval)
 	defer ticker.Stop()
 	for before := h.metrics.totals(); ; {
 		select {
@@ -61,7 +61,7 @@ func (h *History) Run(ctx context.Context, now func() time.Time) {
 		case <-ticker.C:
 		}
 		after := h.metrics.totals()
-		m := after.since(before, historyStep)
+		m := after.since(before, historyInterval)
 		m.End, m.DiskBytes = now(), h.disk.DiskBytes()
 		all := append(slices.Clone(h.Moments()), m)
 		all = all[max(len(all)-historyLength, 0):]
@@ -72,14 +72,14 @@ func (h *History) Run(ctx context.Context, now func() time.Time) {
 
 // requestTotals holds the cumulative request counts since the node started.
 type requestTotals struct {
-	all, failed float64
-	buckets     []uint64 // cumulative latency histogram, with the bounds in requestBuckets
+	total, failed float64
+	buckets       []uint64 // cumulative latency histogram, with the bounds in latencyBucketBounds
 }
 
 func (m *Metrics) totals() requestTotals {
-	t := requestTotals{buckets: make([]uint64, len(requestBuckets))}
+	t := requestTotals{buckets: make([]uint64, len(latencyBucketBounds))}
 	forEachMetric(m.requests, func(d *dto.Metric) {
-		t.all += d.GetCounter().GetValue()
+		t.total += d.GetCounter().GetValue()
 		for _, l := range d.GetLabel() {
 			if l.GetName() == "result" && l.GetValue() != "ok" {
 				t.failed += d.GetCounter().GetValue()
@@ -117,7 +117,7 @@ func (t requestTotals) since(before requestTotals, length time.Duration) Moment 
 	for i := range buckets {
 		buckets[i] = float64(t.buckets[i] - before.buckets[i])
 	}
-	all := t.all - before.all
+	all := t.total - before.total
 	return Moment{
 		Requests: all / length.Seconds(), Failed: (t.failed - before.failed) / length.Seconds(),
 		Typical: latencyAtRank(buckets, all*.5), Slow: latencyAtRank(buckets, all*.99),
@@ -125,7 +125,7 @@ func (t requestTotals) since(before requestTotals, length time.Duration) Moment 
 }
 
 // latencyAtRank estimates the latency of the rank-th fastest request by linear interpolation.
-// buckets is a cumulative histogram whose upper bounds are requestBuckets.
+// buckets is a cumulative histogram whose upper bounds are latencyBucketBounds.
 func latencyAtRank(buckets []float64, rank float64) time.Duration {
 	if rank <= 0 {
 		return 0
@@ -134,9 +134,9 @@ func latencyAtRank(buckets []float64, rank float64) time.Duration {
 	for i, n := range buckets {
 		if n >= rank {
 			return time.Duration((lowerBound +
-				(requestBuckets[i]-lowerBound)*(rank-lowerCount)/(n-lowerCount)) * float64(time.Second))
+				(latencyBucketBounds[i]-lowerBound)*(rank-lowerCount)/(n-lowerCount)) * float64(time.Second))
 		}
-		lowerBound, lowerCount = requestBuckets[i], n
+		lowerBound, lowerCount = latencyBucketBounds[i], n
 	}
 	return time.Duration(lowerBound * float64(time.Second))
 }

@@ -11,7 +11,7 @@ import (
 func TestHistory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := NewMetrics("test")
-		m.Request("get", "quorum", "ok", time.Second) // before the history
+		m.RecordRequest("get", "quorum", "ok", time.Second) // before the history
 		h := NewHistory(m, fixedDisk(4711))
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
@@ -23,21 +23,21 @@ func TestHistory(t *testing.T) {
 				if i < 10 {
 					result, took = "OVERLOADED", 150*time.Millisecond
 				}
-				m.Request("put", "quorum", result, took)
+				m.RecordRequest("put", "quorum", result, took)
 			}
-			time.Sleep(historyStep)
+			time.Sleep(historyInterval)
 			synctest.Wait()
 		}
 		all := h.Moments()
 		last := all[len(all)-1]
-		if len(all) != historyLength || last.End != time.Now() || last.End.Sub(all[0].End) != (historyLength-1)*historyStep {
+		if len(all) != historyLength || last.End != time.Now() || last.End.Sub(all[0].End) != (historyLength-1)*historyInterval {
 			t.Errorf("%d moments until %v", len(all), last.End)
 		}
 		if last.Requests != 10 || last.Failed != 1 || last.DiskBytes != 4711 || last.Typical < time.Millisecond || last.Typical > 2*time.Millisecond ||
 			last.Slow < 100*time.Millisecond || last.Slow > 200*time.Millisecond {
 			t.Errorf("%+v", last)
 		}
-		time.Sleep(historyStep)
+		time.Sleep(historyInterval)
 		synctest.Wait()
 		if idle := h.Moments()[historyLength-1]; idle.Requests != 0 || idle.Slow != 0 {
 			t.Errorf("without requests: %+v", idle)

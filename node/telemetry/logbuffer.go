@@ -21,9 +21,9 @@ const (
 // LogBuffer holds the latest log lines, with item keys redacted so that they can be shared for
 // debugging.
 type LogBuffer struct {
-	mu    sync.Mutex
-	lines [][]byte
-	bytes int
+	mu        sync.Mutex
+	lines     [][]byte
+	sizeBytes int
 }
 
 // WithLogBuffer returns a logger that writes to both log and the returned buffer.
@@ -57,9 +57,9 @@ func (k *LogBuffer) Write(line []byte) (int, error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.lines = append(k.lines, bytes.Clone(line))
-	k.bytes += len(line)
-	for len(k.lines) > maxBufferedLines || k.bytes > maxBufferedBytes {
-		k.bytes -= len(k.lines[0])
+	k.sizeBytes += len(line)
+	for len(k.lines) > maxBufferedLines || k.sizeBytes > maxBufferedBytes {
+		k.sizeBytes -= len(k.lines[0])
 		k.lines[0] = nil
 		k.lines = k.lines[1:]
 	}

@@ -17,10 +17,10 @@ type rotatingFile struct {
 	maxBytes   int64
 	maxBackups int
 
-	file        *os.File // nil until the next write opens it
-	size        int64
-	partialLine bool // the last line is not complete
-	reopen      atomic.Bool
+	file            *os.File // nil until the next write opens it
+	size            int64
+	partialLine     bool // the last line is not complete
+	reopenRequested atomic.Bool
 }
 
 // openRotatingFile opens or creates the file. An invalid path is an error, but a disk that is
@@ -52,7 +52,7 @@ func (r *rotatingFile) open() error {
 
 // Write implements io.Writer for one line at a time.
 func (r *rotatingFile) Write(line []byte) (int, error) {
-	if r.reopen.Swap(false) {
+	if r.reopenRequested.Swap(false) {
 		_ = r.Close() // writes are unbuffered, so nothing is lost
 	}
 	if r.file != nil && r.size > 0 && r.size+int64(len(line)) > r.maxBytes {
@@ -89,7 +89,7 @@ func (r *rotatingFile) rotate() {
 func (r *rotatingFile) backupPath(i int) string { return fmt.Sprintf("%s.%d", r.path, i) }
 
 // Reopen reopens the file before the next write. It is safe for concurrent use.
-func (r *rotatingFile) Reopen() { r.reopen.Store(true) }
+func (r *rotatingFile) Reopen() { r.reopenRequested.Store(true) }
 
 // Close closes the file. A later write reopens it.
 func (r *rotatingFile) Close() error {

@@ -37,8 +37,8 @@ func newSampler() *sampler {
 	return s
 }
 
-// Observe sets the source to sample. Nothing is sampled until it is called.
-func (m *Metrics) Observe(s Source) { m.sampler.source.Store(&s) }
+// SetSource sets the source to sample. Nothing is sampled until it is called.
+func (m *Metrics) SetSource(s Source) { m.sampler.source.Store(&s) }
 
 // Describe sends the descriptions of all metrics.
 func (s *sampler) Describe(ch chan<- *prometheus.Desc) {
@@ -56,18 +56,18 @@ func (s *sampler) Collect(ch chan<- prometheus.Metric) {
 	seen := make(map[string]bool)
 	for _, stats := range reflect.ValueOf((*source).Sample()).Fields() {
 		if stats.Kind() != reflect.Slice {
-			s.sample(ch, stats, seen)
+			s.collectStruct(ch, stats, seen)
 			continue
 		}
 		for i := range stats.Len() {
-			s.sample(ch, stats.Index(i), seen)
+			s.collectStruct(ch, stats.Index(i), seen)
 		}
 	}
 }
 
-// sample sends a metric for each field of a struct. It skips samples already in seen, because a
+// collectStruct sends a metric for each field of a struct. It skips samples already in seen, because a
 // duplicate, such as from two nodes with the same name, would fail the whole scrape.
-func (s *sampler) sample(ch chan<- prometheus.Metric, stats reflect.Value, seen map[string]bool) {
+func (s *sampler) collectStruct(ch chan<- prometheus.Metric, stats reflect.Value, seen map[string]bool) {
 	var labels []string
 	for f, v := range stats.Fields() {
 		name, ok := f.Tag.Lookup("metric")

@@ -15,24 +15,24 @@ type Source interface {
 // metrics of the same struct. A metric whose name ends in _total is a counter. Durations are
 // exported in seconds.
 type Sample struct {
-	Info       []Info
-	Node       Node
-	Peers      []Peers
-	Hints      []Hints
-	Replay     Replay
-	Repairs    Repairs
-	Watermarks []Watermark
-	Lag        Lag
-	Archive    Archive
-	Rebalance  Rebalance
-	Scrubs     Scrubs
-	Gossip     Gossip
-	Storage    Storage
-	Transport  Transport
-	Streams    []Stream
-	Sessions   Sessions
-	Rejected   []Rejected
-	Traces     Traces
+	Info                []Info
+	Node                Node
+	Peers               []Peers
+	Hints               []Hints
+	HintedHandoff       HintedHandoff
+	Repairs             Repairs
+	Watermarks          []Watermark
+	Lag                 Lag
+	Archive             Archive
+	Rebalance           Rebalance
+	Scrubs              Scrubs
+	Gossip              Gossip
+	Storage             Storage
+	Transport           Transport
+	Streams             []Stream
+	Sessions            Sessions
+	RejectedConnections []RejectedConnections
+	Traces              Traces
 }
 
 // Traces counts the traces of sampled requests.
@@ -41,8 +41,8 @@ type Traces struct {
 	Dropped uint64 `metric:"traces_dropped_total" help:"Request traces that were dropped because the trace collector did not accept them in time."`
 }
 
-// Rejected counts the connections that were closed for exceeding a limit, per port and limit.
-type Rejected struct {
+// RejectedConnections counts the connections that were closed for exceeding a limit, per port and limit.
+type RejectedConnections struct {
 	Port        string `label:"port"`
 	Reason      string `label:"limit"`
 	Connections uint64 `metric:"connections_rejected_total" help:"Connections that this node closed because there were too many connections (in total or from one public address), or because TLS handshakes were too slow or too numerous."`
@@ -59,14 +59,14 @@ type Info struct {
 
 // Node holds node-wide metrics.
 type Node struct {
-	Ready            bool          `metric:"ready" help:"1 if the node is ready to serve requests."`
-	Epoch            uint64        `metric:"epoch" help:"Current ring epoch (the version number of the cluster topology)."`
-	ClockAhead       time.Duration `metric:"clock_ahead_seconds" help:"Amount by which the hybrid logical clock is ahead of the physical clock."`
-	Requests         int64         `metric:"requests_in_flight" help:"Client requests in flight."`
-	RequestBytes     int64         `metric:"request_bytes_in_flight" help:"Total size of the client requests in flight, in bytes."`
-	ConcurrencyLimit int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
-	AuditDropped     uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
-	Certificate      time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
+	Ready                bool          `metric:"ready" help:"1 if the node is ready to serve requests."`
+	Epoch                uint64        `metric:"epoch" help:"Current ring epoch (the version number of the cluster topology)."`
+	ClockAhead           time.Duration `metric:"clock_ahead_seconds" help:"Amount by which the hybrid logical clock is ahead of the physical clock."`
+	RequestsInFlight     int64         `metric:"requests_in_flight" help:"Client requests in flight."`
+	RequestBytesInFlight int64         `metric:"request_bytes_in_flight" help:"Total size of the client requests in flight, in bytes."`
+	ConcurrencyLimit     int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
+	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
+	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
 }
 
 // Peers counts the other nodes in one state.
@@ -83,8 +83,8 @@ type Hints struct {
 	Oldest time.Duration `metric:"hint_oldest_seconds" help:"Age of the oldest pending hint stored on this node, by target node."`
 }
 
-// Replay holds the hinted handoff metrics.
-type Replay struct {
+// HintedHandoff holds the hinted handoff metrics.
+type HintedHandoff struct {
 	Delivered uint64 `metric:"hints_settled_total" help:"Number of hints that this node delivered and then deleted."`
 	Bytes     uint64 `metric:"hint_settled_bytes_total" help:"Bytes delivered by hinted handoff."`
 	Failed    uint64 `metric:"hint_failures_total" help:"Failed attempts to deliver a hint. The hint is retained for a retry."`
@@ -93,20 +93,20 @@ type Replay struct {
 
 // Repairs holds the anti-entropy metrics.
 type Repairs struct {
-	Sessions   uint64        `metric:"repair_exchanges_total" help:"Anti-entropy exchanges started by this node."`
-	Failed     uint64        `metric:"repair_exchanges_failed_total" help:"Anti-entropy exchanges that were started by this node and failed."`
-	Partitions uint64        `metric:"repair_partitions_total" help:"Partitions compared by anti-entropy."`
-	Differed   uint64        `metric:"repair_partitions_differed_total" help:"Partitions in which anti-entropy found differences between replicas."`
-	Leaves     uint64        `metric:"repair_leaves_total" help:"Merkle tree leaves whose items were compared by anti-entropy."`
-	Items      uint64        `metric:"repair_items_total" help:"Items compared by anti-entropy."`
-	Fetched    uint64        `metric:"repair_items_fetched_total" help:"Items fetched from other nodes during anti-entropy repair."`
-	Pushed     uint64        `metric:"repair_items_pushed_total" help:"Items sent to other nodes during anti-entropy repair."`
-	Refused    uint64        `metric:"repair_items_refused_total" help:"Number of items that this node or its peer refused to store during anti-entropy exchanges."`
-	Recounted  uint64        `metric:"repair_leaves_recounted_total" help:"Incorrect Merkle tree leaf hashes that this node detected and recomputed."`
-	Bytes      uint64        `metric:"repair_bytes_total" help:"Total size, in bytes, of the items that anti-entropy sent and fetched."`
-	Rate       float64       `metric:"repair_rate_bytes_per_second" help:"Current rate limit for automatic repair. The limit falls when client latency rises."`
-	Throttled  time.Duration `metric:"repair_held_seconds_total" help:"Total time during which repair was throttled to protect client latency."`
-	Oldest     time.Duration `metric:"repair_oldest_seconds" help:"Time since this node's last anti-entropy exchange with a peer (the maximum over all peers)."`
+	Exchanges          uint64        `metric:"repair_exchanges_total" help:"Anti-entropy exchanges started by this node."`
+	Failed             uint64        `metric:"repair_exchanges_failed_total" help:"Anti-entropy exchanges that were started by this node and failed."`
+	Partitions         uint64        `metric:"repair_partitions_total" help:"Partitions compared by anti-entropy."`
+	PartitionsDiffered uint64        `metric:"repair_partitions_differed_total" help:"Partitions in which anti-entropy found differences between replicas."`
+	Leaves             uint64        `metric:"repair_leaves_total" help:"Merkle tree leaves whose items were compared by anti-entropy."`
+	Items              uint64        `metric:"repair_items_total" help:"Items compared by anti-entropy."`
+	Fetched            uint64        `metric:"repair_items_fetched_total" help:"Items fetched from other nodes during anti-entropy repair."`
+	Pushed             uint64        `metric:"repair_items_pushed_total" help:"Items sent to other nodes during anti-entropy repair."`
+	ItemsRefused       uint64        `metric:"repair_items_refused_total" help:"Number of items that this node or its peer refused to store during anti-entropy exchanges."`
+	LeavesRehashed     uint64        `metric:"repair_leaves_recounted_total" help:"Incorrect Merkle tree leaf hashes that this node detected and recomputed."`
+	Bytes              uint64        `metric:"repair_bytes_total" help:"Total size, in bytes, of the items that anti-entropy sent and fetched."`
+	Rate               float64       `metric:"repair_rate_bytes_per_second" help:"Current rate limit for automatic repair. The limit falls when client latency rises."`
+	ThrottledTime      time.Duration `metric:"repair_held_seconds_total" help:"Total time during which repair was throttled to protect client latency."`
+	MaxExchangeAge     time.Duration `metric:"repair_oldest_seconds" help:"Time since this node's last anti-entropy exchange with a peer (the maximum over all peers)."`
 }
 
 // Watermark describes the low watermark of one partition in one replication group.
@@ -119,23 +119,23 @@ type Watermark struct {
 // Lag holds the metrics of repair lag, of the anti-entropy rounds that advance the low watermarks,
 // and of tombstone garbage collection.
 type Lag struct {
-	Oldest     time.Duration `metric:"watermark_oldest_seconds" help:"Largest repair lag (age of the low watermark) among this node's partitions, or 0 if the node owns no partitions."`
-	Rebuilding int           `metric:"rebuilding_partitions" help:"Partitions whose local replica is excluded from quorums until the replica has been rebuilt from all other replicas."`
-	Rounds     uint64        `metric:"rounds_total" help:"Anti-entropy rounds that this node has led to advance the low watermarks of partitions."`
-	Advanced   uint64        `metric:"round_partitions_total" help:"Number of times that an anti-entropy round led by this node advanced a partition's low watermark."`
-	Failed     uint64        `metric:"round_partitions_failed_total" help:"Number of times that an anti-entropy round led by this node failed to advance a partition's low watermark."`
-	Purged     uint64        `metric:"purged_items_total" help:"Items from which garbage collection purged a tombstone, old causal history or an expired value."`
-	Removed    uint64        `metric:"purged_items_removed_total" help:"Items that garbage collection removed entirely."`
-	PurgeDue   uint64        `metric:"purge_leaves" help:"Merkle tree leaves that contain data awaiting garbage collection, including data that cannot be removed yet."`
+	MaxWatermarkAge      time.Duration `metric:"watermark_oldest_seconds" help:"Largest repair lag (age of the low watermark) among this node's partitions, or 0 if the node owns no partitions."`
+	RebuildingPartitions int           `metric:"rebuilding_partitions" help:"Partitions whose local replica is excluded from quorums until the replica has been rebuilt from all other replicas."`
+	Rounds               uint64        `metric:"rounds_total" help:"Anti-entropy rounds that this node has led to advance the low watermarks of partitions."`
+	WatermarksAdvanced   uint64        `metric:"round_partitions_total" help:"Number of times that an anti-entropy round led by this node advanced a partition's low watermark."`
+	AdvanceFailures      uint64        `metric:"round_partitions_failed_total" help:"Number of times that an anti-entropy round led by this node failed to advance a partition's low watermark."`
+	ItemsPurged          uint64        `metric:"purged_items_total" help:"Items from which garbage collection purged a tombstone, old causal history or an expired value."`
+	ItemsRemoved         uint64        `metric:"purged_items_removed_total" help:"Items that garbage collection removed entirely."`
+	LeavesAwaitingGC     uint64        `metric:"purge_leaves" help:"Merkle tree leaves that contain data awaiting garbage collection, including data that cannot be removed yet."`
 }
 
 // Archive holds the backup metrics. All gauges are 0 while backups are disabled.
 type Archive struct {
-	Loss          time.Duration `metric:"archive_loss_seconds" help:"Potential data loss: how many seconds of recent writes would be lost if all nodes were destroyed now, or 0 if every write is archived."`
-	SpoolBytes    uint64        `metric:"archive_spool_bytes" help:"Total size, in bytes, of the changes that are queued on this node's disk for upload to the backup archive."`
-	Uploads       uint64        `metric:"archive_uploads_total" help:"Objects uploaded to the backup archive by this node."`
-	Failed        uint64        `metric:"archive_uploads_failed_total" help:"Failed attempts by this node to reach the backup archive or upload to it."`
-	FullBackupAge time.Duration `metric:"archive_base_age_seconds" help:"Longest time since the last full backup, among the partitions that this node backs up."`
+	DataLossWindow time.Duration `metric:"archive_loss_seconds" help:"Potential data loss: how many seconds of recent writes would be lost if all nodes were destroyed now, or 0 if every write is archived."`
+	SpoolBytes     uint64        `metric:"archive_spool_bytes" help:"Total size, in bytes, of the changes that are queued on this node's disk for upload to the backup archive."`
+	Uploads        uint64        `metric:"archive_uploads_total" help:"Objects uploaded to the backup archive by this node."`
+	Failed         uint64        `metric:"archive_uploads_failed_total" help:"Failed attempts by this node to reach the backup archive or upload to it."`
+	FullBackupAge  time.Duration `metric:"archive_base_age_seconds" help:"Longest time since the last full backup, among the partitions that this node backs up."`
 
 	Unrestorable bool `metric:"archive_unrestorable" help:"1 if the last archive check found that the latest writes cannot be restored. One node runs the check; the others report 0."`
 	CheckFailed  bool `metric:"archive_check_failed" help:"1 if this node runs the archive check and could not list or read the archive."`
@@ -148,31 +148,31 @@ type Archive struct {
 
 // Rebalance describes this node's rebalance progress.
 type Rebalance struct {
-	InProgress bool   `metric:"ring_moving" help:"1 while a rebalance is in progress."`
-	Ranges     int    `metric:"transfer_ranges" help:"Token ranges that this node must stream from other nodes in the current ring epoch."`
-	Done       int    `metric:"transfer_ranges_done" help:"Token ranges that this node has finished streaming from other nodes in the current ring epoch."`
-	Left       int64  `metric:"transfer_bytes_left" help:"Estimated number of bytes that this node still has to stream from other nodes."`
-	Bytes      uint64 `metric:"transfer_bytes_total" help:"Total size, in bytes, of the items that this node received during rebalances."`
-	Items      uint64 `metric:"transfer_items_total" help:"Items streamed to this node during rebalances."`
-	Errors     uint64 `metric:"transfer_errors_total" help:"Failed attempts to stream a token range from a node that owns it."`
+	InProgress     bool   `metric:"ring_moving" help:"1 while a rebalance is in progress."`
+	Ranges         int    `metric:"transfer_ranges" help:"Token ranges that this node must stream from other nodes in the current ring epoch."`
+	RangesDone     int    `metric:"transfer_ranges_done" help:"Token ranges that this node has finished streaming from other nodes in the current ring epoch."`
+	BytesRemaining int64  `metric:"transfer_bytes_left" help:"Estimated number of bytes that this node still has to stream from other nodes."`
+	Bytes          uint64 `metric:"transfer_bytes_total" help:"Total size, in bytes, of the items that this node received during rebalances."`
+	Items          uint64 `metric:"transfer_items_total" help:"Items streamed to this node during rebalances."`
+	Errors         uint64 `metric:"transfer_errors_total" help:"Failed attempts to stream a token range from a node that owns it."`
 }
 
 // Scrubs holds the scrub and quarantine metrics.
 type Scrubs struct {
 	Bytes             uint64        `metric:"scrub_bytes_total" help:"Total size, in bytes, of the stored records that scrubbing has verified."`
 	Records           uint64        `metric:"scrub_records_total" help:"Stored records verified by scrubbing."`
-	Damaged           uint64        `metric:"scrub_damaged_total" help:"Corrupt records that were detected and quarantined."`
+	Quarantined       uint64        `metric:"scrub_damaged_total" help:"Corrupt records that were detected and quarantined."`
 	Repaired          uint64        `metric:"scrub_mended_total" help:"Corrupt items that were repaired from the other replicas."`
-	Waiting           uint64        `metric:"scrub_waiting" help:"Corrupt items whose last repair attempt failed. This node's replicas of these items are excluded from quorums."`
+	AwaitingRepair    uint64        `metric:"scrub_waiting" help:"Corrupt items whose last repair attempt failed. This node's replicas of these items are excluded from quorums."`
 	QuarantineBytes   uint64        `metric:"scrub_quarantine_bytes" help:"Bytes of corrupt records held in quarantine."`
 	QuarantineDropped uint64        `metric:"scrub_quarantine_dropped_total" help:"Corrupt records that were discarded because the quarantine had no space for them."`
-	Age               time.Duration `metric:"scrub_age_seconds" help:"Time since the last complete scrub pass, or since the first pass began if none has completed."`
+	TimeSinceLastPass time.Duration `metric:"scrub_age_seconds" help:"Time since the last complete scrub pass, or since the first pass began if none has completed."`
 }
 
 // Gossip counts rejected gossip and process stalls.
 type Gossip struct {
 	ForeignCluster   uint64 `metric:"gossip_foreign_total" help:"Gossip packets and streams that were rejected because they came from another cluster."`
-	Garbage          uint64 `metric:"gossip_garbage_total" help:"Packets and streams that were rejected because they were not valid gossip messages."`
+	InvalidMessages  uint64 `metric:"gossip_garbage_total" help:"Packets and streams that were rejected because they were not valid gossip messages."`
 	RefusedNodes     uint64 `metric:"gossip_refused_nodes_total" help:"Incoming gossip announcements that this node rejected."`
 	AddressConflicts uint64 `metric:"gossip_address_conflicts_total" help:"Number of times that nodes at two different addresses announced the same node ID."`
 	Rejoins          uint64 `metric:"gossip_rejoins_total" help:"Successful reconnections to nodes that had been unreachable."`
@@ -182,29 +182,29 @@ type Gossip struct {
 
 // Storage holds the metrics of the storage engine and its disk.
 type Storage struct {
-	DiskBytes         uint64        `metric:"storage_disk_bytes" help:"Disk space used by the storage engine."`
-	WALBytes          uint64        `metric:"storage_wal_bytes" help:"Size of the write-ahead log."`
-	MemTableBytes     uint64        `metric:"storage_memtable_bytes" help:"Memory used by the memtables."`
-	CacheBytes        int64         `metric:"storage_cache_bytes" help:"Memory used by the block cache."`
-	CacheHits         int64         `metric:"storage_cache_hits_total" help:"Block cache hits."`
-	CacheMisses       int64         `metric:"storage_cache_misses_total" help:"Block cache misses."`
-	ItemCacheBytes    int64         `metric:"storage_item_cache_bytes" help:"Memory used by the item cache."`
-	ItemCacheHits     int64         `metric:"storage_item_cache_hits_total" help:"Item cache hits."`
-	ItemCacheMisses   int64         `metric:"storage_item_cache_misses_total" help:"Item cache misses."`
-	Flushes           int64         `metric:"storage_flushes_total" help:"Memtables flushed to disk."`
-	Compactions       int64         `metric:"storage_compactions_total" help:"Completed compactions."`
-	ReadAmplification int           `metric:"storage_read_amplification" help:"Read amplification: the maximum number of sorted runs that a read must check."`
-	L0Files           int64         `metric:"storage_l0_files" help:"Files in level 0 of the LSM tree, waiting for compaction."`
-	DebtBytes         uint64        `metric:"storage_compaction_debt_bytes" help:"Estimated bytes of pending compaction work."`
-	WALWritten        uint64        `metric:"storage_wal_written_bytes_total" help:"Bytes written to the write-ahead log."`
-	FlushWritten      uint64        `metric:"storage_flush_written_bytes_total" help:"Bytes written by memtable flushes."`
-	CompactionWritten uint64        `metric:"storage_compaction_written_bytes_total" help:"Bytes written by compactions."`
-	Fsyncs            uint64        `metric:"storage_fsyncs_total" help:"Number of fsync calls on the write-ahead log."`
-	FsyncTime         time.Duration `metric:"storage_fsync_seconds_total" help:"Time spent in fsync calls on the write-ahead log."`
-	DiskFree          uint64        `metric:"disk_free_bytes" help:"Free space on the disk that holds the data directory, or 0 if unknown."`
-	DiskFull          bool          `metric:"disk_full" help:"1 if the node is rejecting writes because free disk space is below the reserved minimum."`
-	DiskRefusals      uint64        `metric:"disk_full_refusals_total" help:"Writes that this node rejected because its disk was full. Includes writes from both clients and other nodes."`
-	Failed            bool          `metric:"storage_failed" help:"1 if the storage engine has stopped after a fatal disk error."`
+	DiskBytes           uint64        `metric:"storage_disk_bytes" help:"Disk space used by the storage engine."`
+	WALBytes            uint64        `metric:"storage_wal_bytes" help:"Size of the write-ahead log."`
+	MemTableBytes       uint64        `metric:"storage_memtable_bytes" help:"Memory used by the memtables."`
+	CacheBytes          int64         `metric:"storage_cache_bytes" help:"Memory used by the block cache."`
+	CacheHits           int64         `metric:"storage_cache_hits_total" help:"Block cache hits."`
+	CacheMisses         int64         `metric:"storage_cache_misses_total" help:"Block cache misses."`
+	ItemCacheBytes      int64         `metric:"storage_item_cache_bytes" help:"Memory used by the item cache."`
+	ItemCacheHits       int64         `metric:"storage_item_cache_hits_total" help:"Item cache hits."`
+	ItemCacheMisses     int64         `metric:"storage_item_cache_misses_total" help:"Item cache misses."`
+	Flushes             int64         `metric:"storage_flushes_total" help:"Memtables flushed to disk."`
+	Compactions         int64         `metric:"storage_compactions_total" help:"Completed compactions."`
+	ReadAmplification   int           `metric:"storage_read_amplification" help:"Read amplification: the maximum number of sorted runs that a read must check."`
+	L0Files             int64         `metric:"storage_l0_files" help:"Files in level 0 of the LSM tree, waiting for compaction."`
+	CompactionDebtBytes uint64        `metric:"storage_compaction_debt_bytes" help:"Estimated bytes of pending compaction work."`
+	WALWritten          uint64        `metric:"storage_wal_written_bytes_total" help:"Bytes written to the write-ahead log."`
+	FlushWritten        uint64        `metric:"storage_flush_written_bytes_total" help:"Bytes written by memtable flushes."`
+	CompactionWritten   uint64        `metric:"storage_compaction_written_bytes_total" help:"Bytes written by compactions."`
+	Fsyncs              uint64        `metric:"storage_fsyncs_total" help:"Number of fsync calls on the write-ahead log."`
+	FsyncTime           time.Duration `metric:"storage_fsync_seconds_total" help:"Time spent in fsync calls on the write-ahead log."`
+	DiskFree            uint64        `metric:"disk_free_bytes" help:"Free space on the disk that holds the data directory, or 0 if unknown."`
+	DiskFull            bool          `metric:"disk_full" help:"1 if the node is rejecting writes because free disk space is below the reserved minimum."`
+	DiskFullRejections  uint64        `metric:"disk_full_refusals_total" help:"Writes that this node rejected because its disk was full. Includes writes from both clients and other nodes."`
+	Failed              bool          `metric:"storage_failed" help:"1 if the storage engine has stopped after a fatal disk error."`
 }
 
 // Transport holds the metrics of requests between nodes.
@@ -228,8 +228,8 @@ type Stream struct {
 
 // Sessions holds the metrics of client sessions, which multiplex calls on one stream.
 type Sessions struct {
-	Open    int64  `metric:"sessions" help:"Open client sessions."`
-	Waiting int64  `metric:"session_reply_bytes" help:"Total size, in bytes, of the replies that are waiting to be sent on client sessions."`
-	Frames  uint64 `metric:"session_frames_total" help:"Number of frames (batches of API calls) that this node received on client sessions."`
-	Calls   uint64 `metric:"session_calls_total" help:"API calls received on client sessions. Divide by the number of frames received to get the average batch size."`
+	Open             int64  `metric:"sessions" help:"Open client sessions."`
+	UnsentReplyBytes int64  `metric:"session_reply_bytes" help:"Total size, in bytes, of the replies that are waiting to be sent on client sessions."`
+	Frames           uint64 `metric:"session_frames_total" help:"Number of frames (batches of API calls) that this node received on client sessions."`
+	Calls            uint64 `metric:"session_calls_total" help:"API calls received on client sessions. Divide by the number of frames received to get the average batch size."`
 }

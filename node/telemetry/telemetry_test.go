@@ -74,9 +74,9 @@ func (n *fakeNode) Health() error {
 	return nil
 }
 
-func (n *fakeNode) Warnings(context.Context) []string { return n.warnings }
-func (n *fakeNode) Settled(context.Context) error     { return nil }
-func (n *fakeNode) Diagnostics() any                  { return nil }
+func (n *fakeNode) Warnings(context.Context) []string   { return n.warnings }
+func (n *fakeNode) CheckCaughtUp(context.Context) error { return nil }
+func (n *fakeNode) Diagnostics() any                    { return nil }
 
 type fixedSource Sample
 
@@ -125,11 +125,11 @@ func TestProbes(t *testing.T) {
 
 // Profiles tell what is in memory: nobody gets them who was not meant to.
 func TestProfilesOnlyIfAskedFor(t *testing.T) {
-	for want, o := range map[int]ServerOptions{http.StatusNotFound: {}, http.StatusOK: {Profiles: true}} {
+	for want, o := range map[int]ServerOptions{http.StatusNotFound: {}, http.StatusOK: {EnablePprof: true}} {
 		addr := serve(t, o)
 		for _, path := range []string{"/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/profile?seconds=1"} {
 			if code, _ := get(t, addr, path); code != want {
-				t.Errorf("%s with %t: %d, want %d", path, o.Profiles, code, want)
+				t.Errorf("%s with %t: %d, want %d", path, o.EnablePprof, code, want)
 			}
 		}
 	}
@@ -138,8 +138,8 @@ func TestProfilesOnlyIfAskedFor(t *testing.T) {
 func TestMetricsAreServed(t *testing.T) {
 	m := NewMetrics("v1.2.3")
 	addr := serve(t, ServerOptions{Metrics: m})
-	m.Request("put", "quorum", "ok", 3*time.Millisecond)
-	m.Request("put", "quorum", "QUORUM_UNAVAILABLE", time.Millisecond)
+	m.RecordRequest("put", "quorum", "ok", 3*time.Millisecond)
+	m.RecordRequest("put", "quorum", "QUORUM_UNAVAILABLE", time.Millisecond)
 	m.Shed()
 	m.WriteBack()
 	m.ReadRepair()
@@ -153,14 +153,14 @@ func TestMetricsAreServed(t *testing.T) {
 	if code, body := get(t, addr, "/metrics"); code != http.StatusOK || strings.Contains(body, "starling_hints{") {
 		t.Errorf("before there is anything to sample: %d", code)
 	}
-	m.Observe(fixedSource{
-		Node:  Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, Requests: 3, RequestBytes: 4096, ConcurrencyLimit: 48},
+	m.SetSource(fixedSource{
+		Node:  Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3, RequestBytesInFlight: 4096, ConcurrencyLimit: 48},
 		Peers: []Peers{{"alive", 3}, {"suspect", 1}},
 		// Two nodes of one name must not break the scrape.
-		Hints:   []Hints{{Target: "n2", Items: 5, Bytes: 500, Oldest: 90 * time.Second}, {Target: "n2", Items: 1}},
-		Replay:  Replay{Delivered: 11},
-		Gossip:  Gossip{ForeignCluster: 4, Stalls: 1},
-		Storage: Storage{WALBytes: 1234, Failed: true, DiskFree: 77, DiskFull: true, DiskRefusals: 5},
+		Hints:         []Hints{{Target: "n2", Items: 5, Bytes: 500, Oldest: 90 * time.Second}, {Target: "n2", Items: 1}},
+		HintedHandoff: HintedHandoff{Delivered: 11},
+		Gossip:        Gossip{ForeignCluster: 4, Stalls: 1},
+		Storage:       Storage{WALBytes: 1234, Failed: true, DiskFree: 77, DiskFull: true, DiskFullRejections: 5},
 	})
 	_, body := get(t, addr, "/metrics")
 	for _, line := range []string{

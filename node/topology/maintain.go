@@ -39,7 +39,7 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 	tracker := transfer.NewTracker(e, quorums)
 	pendingTicks := 0
 	for tick := 0; ctx.Err() == nil; tick++ {
-		if pending := m.opts.Decider.Accepted(ctx); pending == nil {
+		if pending := m.opts.Decider.AcceptedEpoch(ctx); pending == nil {
 			pendingTicks = 0
 		} else if pendingTicks++; pendingTicks >= reproposeAfterTicks {
 			pendingTicks = 0
@@ -71,7 +71,7 @@ func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfe
 
 func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.Epoch) {
 	_, err := m.opts.Decider.Propose(ctx, e)
-	if err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrLost) {
+	if err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrProposalLost) {
 		m.opts.Logger.Warn("failed to commit a new ring epoch", "what", description, "epoch", e.Number, "error", err)
 	}
 }
@@ -84,7 +84,7 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 		return
 	}
 	m.opts.View.ProbeJoiners()
-	view := m.RingView(snap, LivenessReports{})
+	view := m.PlannerView(snap, LivenessReports{})
 	var joining []membership.Node
 	for _, node := range m.opts.View.Nodes() {
 		addedBefore := slices.ContainsFunc(snap.History,
@@ -92,7 +92,7 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 		if !node.Meta.GetAutoJoin() || addedBefore || !m.opts.View.Reachable(node.ID) || snap.IsMember(node.ID) {
 			continue
 		}
-		c, err := view.Stage(&pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: node.ID[:]}, false)
+		c, err := view.ValidateChange(&pb.RingChange{Kind: pb.RingChange_KIND_ADD, NodeId: node.ID[:]}, false)
 		if err != nil {
 			m.opts.Logger.Debug("a new node cannot join the ring automatically",
 				"node", m.opts.View.Name(node.ID), "error", err)
@@ -104,7 +104,7 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	if !isJoinBatchReady(joining, m.opts.Clock.Physical()) {
 		return
 	}
-	joint, err := view.Begin()
+	joint, err := view.PlanRebalance()
 	if err != nil {
 		m.opts.Logger.Warn("failed to plan the automatic join of new nodes", "error", err)
 		return

@@ -42,9 +42,9 @@ type Options struct {
 	Decider *consensus.Decider
 	Mover   *transfer.Mover
 	Archive Archive
-	// Manual disables automatic commits, joins and retirement.
-	Manual         bool
-	RequestTimeout time.Duration
+	// DisableAutomation disables automatic commits, joins and retirement.
+	DisableAutomation bool
+	RequestTimeout    time.Duration
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger
@@ -86,7 +86,7 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 		wg.Go(func() { m.opts.Mover.CleanUpRanges(ctx, e, quorums) })
 	}
 	switch {
-	case m.opts.Manual:
+	case m.opts.DisableAutomation:
 	case snap.IsMember(m.opts.Self) && !snap.Departed[m.opts.Self].Gone:
 		wg.Go(func() { m.maintainRing(ctx, e, quorums) })
 	default:

@@ -16,11 +16,11 @@ type LivenessReports struct {
 	responders []string                 // names of the members that responded
 }
 
-// RingView returns the cluster state against which the planner validates topology changes. reports
+// PlannerView returns the cluster state against which the planner validates topology changes. reports
 // may be the zero value if no members were queried.
-func (m *Manager) RingView(snap *metadata.Snapshot, reports LivenessReports) *planner.View {
+func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) *planner.View {
 	v := &planner.View{
-		Epoch: snap.Epoch, Staged: snap.Staged, Responders: reports.responders,
+		Epoch: snap.Epoch, Staged: snap.Staged, LivenessResponders: reports.responders,
 		Departed: make(map[ring.NodeID]bool), HandoffPending: make(map[ring.NodeID]bool),
 	}
 	for id := range snap.Departed {

@@ -55,7 +55,7 @@ func run(dir, docs string) error {
 			return fmt.Errorf("%s: %w", plugin, err)
 		}
 	}
-	for path, content := range pages(files) {
+	for path, content := range renderPages(files) {
 		path = filepath.Join(docs, path)
 		if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 			return err
@@ -73,7 +73,7 @@ func compile(dir string, sources []string) (linker.Files, error) {
 		SourceInfoMode: protocompile.SourceInfoStandard,
 		Resolver: protocompile.CompositeResolver{
 			&protocompile.SourceResolver{ImportPaths: []string{dir}},
-			protocompile.ResolverFunc(registered),
+			protocompile.ResolverFunc(resolveLinkedImport),
 		},
 	}
 	files, err := compiler.Compile(context.Background(), sources...)
@@ -83,8 +83,8 @@ func compile(dir string, sources []string) (linker.Files, error) {
 	return files, nil
 }
 
-// registered resolves the imports that are linked into this binary: google/rpc and google/protobuf.
-func registered(path string) (protocompile.SearchResult, error) {
+// resolveLinkedImport resolves the imports that are linked into this binary: google/rpc and google/protobuf.
+func resolveLinkedImport(path string) (protocompile.SearchResult, error) {
 	file, err := protoregistry.GlobalFiles.FindFileByPath(path)
 	if err != nil {
 		return protocompile.SearchResult{}, err

@@ -48,18 +48,18 @@ the messages that they persist or gossip. The protocol is private, and applicati
 // as a status detail, so no RPC refers to it.
 var publicRoots = []protoreflect.Name{"KV", "Cluster", "Reason", "ErrorInfo"}
 
-// order lists the files that come first on a page. The other files follow in alphabetical order.
-var order = []string{
+// fileOrder lists the files that come first on a page. The other files follow in alphabetical order.
+var fileOrder = []string{
 	"kv.proto", "cluster.proto", "ring.proto", "errors.proto", "replica.proto", "state.proto",
 }
 
-// pages renders the Markdown documentation of files and returns it keyed by page path.
-func pages(files linker.Files) map[string][]byte {
+// renderPages renders the Markdown documentation of files and returns it keyed by page path.
+func renderPages(files linker.Files) map[string][]byte {
 	files = slices.Clone(files)
 	rank := func(f linker.File) int {
-		at := slices.Index(order, baseName(f))
+		at := slices.Index(fileOrder, baseName(f))
 		if at < 0 {
-			return len(order)
+			return len(fileOrder)
 		}
 		return at
 	}
@@ -74,9 +74,9 @@ func pages(files linker.Files) map[string][]byte {
 	}
 	out := map[string][]byte{}
 	for path, preamble := range preambles {
-		w := &writer{path: path, public: public}
+		w := &pageWriter{path: path, public: public}
 		w.WriteString(preamble)
-		w.page(files)
+		w.writePage(files)
 		out[path] = w.Bytes()
 	}
 	return out
@@ -88,11 +88,11 @@ func declarations(f protoreflect.FileDescriptor) []protoreflect.Descriptor {
 	for i := range f.Services().Len() {
 		all = append(all, f.Services().Get(i))
 	}
-	return append(all, types(f.Messages(), f.Enums())...)
+	return append(all, messagesAndEnums(f.Messages(), f.Enums())...)
 }
 
-// types returns the messages followed by the enums.
-func types(m protoreflect.MessageDescriptors, e protoreflect.EnumDescriptors) []protoreflect.Descriptor {
+// messagesAndEnums returns the messages followed by the enums.
+func messagesAndEnums(m protoreflect.MessageDescriptors, e protoreflect.EnumDescriptors) []protoreflect.Descriptor {
 	var all []protoreflect.Descriptor
 	for i := range m.Len() {
 		all = append(all, m.Get(i))
@@ -123,7 +123,7 @@ func (s declarationSet) addReachable(d protoreflect.Descriptor) {
 			s.addReachable(d.Methods().Get(i).Output())
 		}
 	case protoreflect.MessageDescriptor:
-		for _, nested := range types(d.Messages(), d.Enums()) {
+		for _, nested := range messagesAndEnums(d.Messages(), d.Enums()) {
 			s.addReachable(nested)
 		}
 		for i := range d.Fields().Len() {
@@ -137,47 +137,47 @@ func (s declarationSet) addReachable(d protoreflect.Descriptor) {
 	}
 }
 
-// writer renders one page.
-type writer struct {
+// pageWriter renders one page.
+type pageWriter struct {
 	bytes.Buffer
 	path   string         // the page being rendered
 	public declarationSet // the declarations on the public page
 	source linker.File    // the file being rendered
 }
 
-func (w *writer) line(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) }
+func (w *pageWriter) writeLine(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) }
 
 // pageOf returns the path of the page that documents d.
-func (w *writer) pageOf(d protoreflect.Descriptor) string {
+func (w *pageWriter) pageOf(d protoreflect.Descriptor) string {
 	if w.public[d.FullName()] {
 		return publicPage
 	}
 	return peerPage
 }
 
-// onPage returns the top-level declarations of f that belong on this page.
-func (w *writer) onPage(f linker.File) []protoreflect.Descriptor {
+// declarationsOnPage returns the top-level declarations of f that belong on this page.
+func (w *pageWriter) declarationsOnPage(f linker.File) []protoreflect.Descriptor {
 	return slices.DeleteFunc(declarations(f), func(d protoreflect.Descriptor) bool {
 		return w.pageOf(d) != w.path
 	})
 }
 
-// page writes a table of contents and one section for each file that has declarations on this page.
-func (w *writer) page(files linker.Files) {
+// writePage writes a table of contents and one section for each file that has declarations on this page.
+func (w *pageWriter) writePage(files linker.Files) {
 	files = slices.DeleteFunc(slices.Clone(files), func(f linker.File) bool {
-		return len(w.onPage(f)) == 0
+		return len(w.declarationsOnPage(f)) == 0
 	})
 	for _, f := range files {
-		w.line("- [%s](#%s): %s", baseName(f), anchor(baseName(f)), cell(syntaxComment(f)))
+		w.writeLine("- [%s](#%s): %s", baseName(f), anchor(baseName(f)), tableCell(syntaxComment(f)))
 	}
 	for _, f := range files {
 		w.source = f
-		w.line("\n## %s\n\n%s", baseName(f), syntaxComment(f))
-		w.declarations(w.onPage(f))
+		w.writeLine("\n## %s\n\n%s", baseName(f), syntaxComment(f))
+		w.declarations(w.declarationsOnPage(f))
 	}
 }
 
-func (w *writer) declarations(all []protoreflect.Descriptor) {
+func (w *pageWriter) declarations(all []protoreflect.Descriptor) {
 	for _, d := range all {
 		switch d := d.(type) {
 		case protoreflect.ServiceDescriptor:
@@ -190,57 +190,57 @@ func (w *writer) declarations(all []protoreflect.Descriptor) {
 	}
 }
 
-func (w *writer) service(s protoreflect.ServiceDescriptor) {
-	w.line("\n### Service %s\n\n%s", s.Name(), w.comment(s))
+func (w *pageWriter) service(s protoreflect.ServiceDescriptor) {
+	w.writeLine("\n### Service %s\n\n%s", s.Name(), w.comment(s))
 	for i := range s.Methods().Len() {
 		m := s.Methods().Get(i)
-		w.line("\n#### %s.%s\n", s.Name(), m.Name())
-		w.line("%s(%s%s) returns (%s%s)\n\n%s", m.Name(), stream(m.IsStreamingClient()), w.link(m.Input()),
-			stream(m.IsStreamingServer()), w.link(m.Output()), w.comment(m))
+		w.writeLine("\n#### %s.%s\n", s.Name(), m.Name())
+		w.writeLine("%s(%s%s) returns (%s%s)\n\n%s", m.Name(), streamKeyword(m.IsStreamingClient()), w.link(m.Input()),
+			streamKeyword(m.IsStreamingServer()), w.link(m.Output()), w.comment(m))
 	}
 }
 
-func stream(yes bool) string {
+func streamKeyword(yes bool) string {
 	if yes {
 		return "stream "
 	}
 	return ""
 }
 
-func (w *writer) message(m protoreflect.MessageDescriptor) {
+func (w *pageWriter) message(m protoreflect.MessageDescriptor) {
 	if m.IsMapEntry() {
 		return
 	}
 	w.heading(m)
 	if m.Fields().Len() > 0 {
-		w.line("\n| Field | Type | Number | Description |\n| --- | --- | --- | --- |")
+		w.writeLine("\n| Field | Type | Number | Description |\n| --- | --- | --- | --- |")
 	}
 	for i := range m.Fields().Len() {
 		f := m.Fields().Get(i)
-		w.line("| `%s` | %s | %d | %s |", f.Name(), w.typeOf(f), f.Number(), cell(w.comment(f)))
+		w.writeLine("| `%s` | %s | %d | %s |", f.Name(), w.typeOf(f), f.Number(), tableCell(w.comment(f)))
 	}
-	w.declarations(types(m.Messages(), m.Enums()))
+	w.declarations(messagesAndEnums(m.Messages(), m.Enums()))
 }
 
-func (w *writer) enum(e protoreflect.EnumDescriptor) {
+func (w *pageWriter) enum(e protoreflect.EnumDescriptor) {
 	w.heading(e)
-	w.line("\n| Name | Number | Description |\n| --- | --- | --- |")
+	w.writeLine("\n| Name | Number | Description |\n| --- | --- | --- |")
 	for i := range e.Values().Len() {
 		v := e.Values().Get(i)
-		w.line("| `%s` | %d | %s |", v.Name(), v.Number(), cell(w.comment(v)))
+		w.writeLine("| `%s` | %d | %s |", v.Name(), v.Number(), tableCell(w.comment(v)))
 	}
 }
 
 // heading writes the heading and the comment of a message or enum.
-func (w *writer) heading(d protoreflect.Descriptor) {
-	w.line("\n### %s", nameIn(d))
+func (w *pageWriter) heading(d protoreflect.Descriptor) {
+	w.writeLine("\n### %s", relativeName(d))
 	if c := w.comment(d); c != "" {
-		w.line("\n%s", c)
+		w.writeLine("\n%s", c)
 	}
 }
 
 // typeOf returns the type of a field, including its cardinality.
-func (w *writer) typeOf(f protoreflect.FieldDescriptor) string {
+func (w *pageWriter) typeOf(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.IsMap():
 		return fmt.Sprintf("map of %s to %s", w.plainType(f.MapKey()), w.plainType(f.MapValue()))
@@ -254,7 +254,7 @@ func (w *writer) typeOf(f protoreflect.FieldDescriptor) string {
 	return w.plainType(f)
 }
 
-func (w *writer) plainType(f protoreflect.FieldDescriptor) string {
+func (w *pageWriter) plainType(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.Message() != nil:
 		return w.link(f.Message())
@@ -266,7 +266,7 @@ func (w *writer) plainType(f protoreflect.FieldDescriptor) string {
 
 // link returns a Markdown link to a message or enum, which may be on the other page. For a type
 // from another package, it returns only the full name.
-func (w *writer) link(d protoreflect.Descriptor) string {
+func (w *pageWriter) link(d protoreflect.Descriptor) string {
 	if d.ParentFile().Package() != w.source.Package() {
 		return string(d.FullName())
 	}
@@ -274,26 +274,26 @@ func (w *writer) link(d protoreflect.Descriptor) string {
 	if path := w.pageOf(d); path != w.path {
 		page = "../" + path
 	}
-	return fmt.Sprintf("[%s](%s#%s)", nameIn(d), page, anchor(nameIn(d)))
+	return fmt.Sprintf("[%s](%s#%s)", relativeName(d), page, anchor(relativeName(d)))
 }
 
 // anchor returns the anchor that GitHub assigns to a heading that consists of a type or file name.
 func anchor(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "")) }
 
 // comment returns the leading comment of a declaration as Markdown.
-func (w *writer) comment(d protoreflect.Descriptor) string {
-	return text(w.source.SourceLocations().ByDescriptor(d).LeadingComments)
+func (w *pageWriter) comment(d protoreflect.Descriptor) string {
+	return commentToMarkdown(w.source.SourceLocations().ByDescriptor(d).LeadingComments)
 }
 
 // syntaxComment returns the comment above a file's syntax statement, which describes the file.
 func syntaxComment(f linker.File) string {
 	const syntax = 12 // the field number of FileDescriptorProto.syntax
-	return text(f.SourceLocations().ByPath(protoreflect.SourcePath{syntax}).LeadingComments)
+	return commentToMarkdown(f.SourceLocations().ByPath(protoreflect.SourcePath{syntax}).LeadingComments)
 }
 
-// text converts a comment to Markdown. It removes the leading space of each line, inserts a blank
+// commentToMarkdown converts a comment to Markdown. It removes the leading space of each line, inserts a blank
 // line before each list, and escapes HTML tags.
-func text(comment string) string {
+func commentToMarkdown(comment string) string {
 	var lines []string
 	inList := false
 	for line := range strings.SplitSeq(strings.TrimSpace(comment), "\n") {
@@ -308,13 +308,13 @@ func text(comment string) string {
 	return strings.ReplaceAll(strings.Join(lines, "\n"), "<", "&lt;")
 }
 
-// cell formats s as a single line that is safe to use in a table cell.
-func cell(s string) string {
+// tableCell formats s as a single line that is safe to use in a table cell.
+func tableCell(s string) string {
 	return strings.ReplaceAll(strings.Join(strings.Fields(s), " "), "|", `\|`)
 }
 
-// nameIn returns the name of d relative to its package, such as Outer.Inner.
-func nameIn(d protoreflect.Descriptor) string {
+// relativeName returns the name of d relative to its package, such as Outer.Inner.
+func relativeName(d protoreflect.Descriptor) string {
 	return strings.TrimPrefix(string(d.FullName()), string(d.ParentFile().Package())+".")
 }
 

@@ -144,7 +144,7 @@ func TestPages(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	generated := pages(files)
+	generated := renderPages(files)
 	for page, want := range map[string]string{publicPage: wantPublic, peerPage: wantPeer} {
 		got := strings.TrimPrefix(string(generated[page]), preambles[page])
 		if want := strings.ReplaceAll(want, "¬", "`"); got != want {
@@ -171,7 +171,7 @@ func repositoryFiles(t *testing.T) linker.Files {
 }
 
 func TestPagesAreUpToDate(t *testing.T) {
-	for page, want := range pages(repositoryFiles(t)) {
+	for page, want := range renderPages(repositoryFiles(t)) {
 		got, err := os.ReadFile("../../docs/" + page)
 		if err != nil {
 			t.Fatal(err)
@@ -187,7 +187,7 @@ func TestAnchorsResolve(t *testing.T) {
 	headings := regexp.MustCompile(`(?m)^#+ (.*)$`)
 	punctuation := regexp.MustCompile(`[^\w -]`)
 	links := regexp.MustCompile(`\]\(([^)#]*)#([^)]*)\)`)
-	generated := pages(repositoryFiles(t))
+	generated := renderPages(repositoryFiles(t))
 	anchors := map[string]bool{}
 	for page, content := range generated {
 		for _, heading := range headings.FindAllStringSubmatch(string(content), -1) {
@@ -217,7 +217,7 @@ func TestAnchorsResolve(t *testing.T) {
 }
 
 func TestPeerProtocolIsSeparate(t *testing.T) {
-	generated := pages(repositoryFiles(t))
+	generated := renderPages(repositoryFiles(t))
 	for heading, want := range map[string]string{
 		"Service KV": publicPage, "Service Cluster": publicPage, "Grant": publicPage,
 		"Reason": publicPage, "ErrorInfo": publicPage, "ItemAddress": publicPage,
@@ -234,7 +234,7 @@ func TestPeerProtocolIsSeparate(t *testing.T) {
 
 // TestPublicAPIIsDocumented checks that no field or enum value on the public page lacks a comment.
 func TestPublicAPIIsDocumented(t *testing.T) {
-	for line := range strings.Lines(string(pages(repositoryFiles(t))[publicPage])) {
+	for line := range strings.Lines(string(renderPages(repositoryFiles(t))[publicPage])) {
 		if strings.HasSuffix(line, "|  |\n") {
 			t.Errorf("missing description: %s", line)
 		}

@@ -108,7 +108,7 @@ func (v *victim) set(s seam.Settings) error {
 	}
 	select {
 	case <-v.acks:
-	case <-v.Ended():
+	case <-v.Exited():
 	case <-time.After(ackTimeout):
 	}
 	return nil

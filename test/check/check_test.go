@@ -273,9 +273,9 @@ func TestLong(t *testing.T) {
 			}
 		}
 		if policy == history.Siblings {
-			s.End("side", last).Copies = nil
+			s.SetFinalState("side", last).Copies = nil
 		} else {
-			s.End(last)
+			s.SetFinalState(last)
 		}
 		start := time.Now()
 		if got := check.All(s.Run()); len(got) > 0 {

@@ -12,8 +12,8 @@ import (
 // Console returns the options for a console that shows the cluster without authentication.
 func (c *Cluster) Console() console.Options {
 	return console.Options{
-		Cluster: c, Name: "webshop", Node: c.nodes[0].Name, Now: c.Now, Hosts: []string{"db1.example"},
-		Private: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
+		Cluster: c, ClusterName: "webshop", Node: c.nodes[0].Name, Now: c.Now, Hosts: []string{"db1.example"},
+		IsEncrypted: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
 		History: func() (all []console.Moment) {
 			for i := range 360 {
 				wave := 1 + math.Sin(float64(i)/25)*.6 + math.Sin(float64(i)/3)*.1

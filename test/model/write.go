@@ -44,7 +44,7 @@ func (w *world) put(n, coordinator int, reach set) {
 	wr, c := &w.writes[n], &w.nodes[coordinator]
 	r := w.record(coordinator, wr.item)
 	s := causal.State{Versions: r.versions}
-	_, known := s.Known(wr.id)
+	_, known := s.FindRequest(wr.id)
 	if !known && !w.createVersion(n, coordinator, r) {
 		return
 	}

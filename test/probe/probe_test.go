@@ -32,7 +32,7 @@ func TestCrashed(t *testing.T) {
 		t.Error(err)
 	}
 	for _, s := range c.Servers {
-		<-s.Ended()
+		<-s.Exited()
 		if crash := CrashReport(s); crash != "panic: at the disco\n" {
 			t.Errorf("%q", crash)
 		}

@@ -67,7 +67,7 @@ func prepare(t testing.TB, o Options) *Cluster {
 // join this cluster. Later arguments override earlier ones.
 func (c *Cluster) NewExtraNode(name string, args ...string) *Node {
 	c.t.Helper()
-	n, err := c.Server(name, args...)
+	n, err := c.NewServer(name, args...)
 	if err != nil {
 		c.t.Fatal(err)
 	}

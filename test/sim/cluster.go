@@ -67,7 +67,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 	c.network = memnet.New(memnet.Options{
 		MinLatency: 200 * time.Microsecond, MaxLatency: 800 * time.Microsecond, Loss: p.GossipLoss,
 		Duplicate: p.GossipDuplicate,
-		Rand:      p.rng("network"), Tap: c.tapInto,
+		Rand:      p.rng("network"), Intercept: c.tapInto,
 	})
 	for i := range p.maxNodes() {
 		m := &member{

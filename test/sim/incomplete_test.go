@@ -281,7 +281,7 @@ func (d *damager) damage() {
 			n, _ := archive.ParseName(strings.TrimPrefix(text, d.cluster+"/"))
 			names = append(names, n)
 		}
-		for i, packed := range archive.Packed(names) {
+		for i, packed := range archive.ContainedInPacks(names) {
 			if packed {
 				d.rec.place.Change(d.cluster+"/"+names[i].String(), func([]byte) []byte { return nil })
 			}

@@ -22,7 +22,7 @@ type link struct{ from, to hostID }
 
 // set replaces the state of a link.
 func (c *cluster) set(l link, w memnet.LinkState) {
-	c.network.Change(l.from.ip(), l.to.ip(), func(now *memnet.LinkState) { *now = w })
+	c.network.UpdateLink(l.from.ip(), l.to.ip(), func(now *memnet.LinkState) { *now = w })
 }
 
 // tapInto returns the filters that attach the tap, if any, to a peer connection.

@@ -67,7 +67,7 @@ func (r *run) enableArchive() error {
 	if err != nil {
 		return err
 	}
-	r.c.archive.Change(archive.Marker, func([]byte) []byte { return b })
+	r.c.archive.Change(archive.MarkerName, func([]byte) []byte { return b })
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if _, err := r.c.admin(0).SetArchiving(ctx, &pb.SetArchivingRequest{On: true}); err != nil {

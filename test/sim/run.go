@@ -495,9 +495,9 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 		return nil // a departed node no longer repairs its Merkle trees
 	}
 	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil })
-	if err == nil && found.Corrected+found.Corrupt+found.Damaged > 0 {
+	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {
 		r.violate("of the items of %s %d are damaged, and %d leaves of its trees are wrong", nodeName(i),
-			found.Corrupt+found.Damaged, found.Corrected)
+			found.CorruptItems+found.QuarantinedItems, found.CorrectedLeaves)
 	}
 	return err
 }

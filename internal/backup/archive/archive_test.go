@@ -47,8 +47,8 @@ func pack(t testing.TB, name string, items []Item) []byte {
 		must(t, p.Add(i))
 	}
 	must(t, p.End())
-	slice := Segment{From: boundary(6), End: boundary(7), Process: 99, Blocks: p.Blocks}
-	about := LogHeader{Frontier: boundary(5), Archived: boundary(7), Members: []Member{{Node: [16]byte{7}, Archived: boundary(4)}, {Node: [16]byte{8}}}, Segments: []Segment{slice}}.Append(nil)
+	slice := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: p.BlockCounts}
+	about := LogHeader{Frontier: boundary(5), ArchivedUntil: boundary(7), Members: []Member{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}}, Segments: []Segment{slice}}.Append(nil)
 	object, size, err := key.Seal(name, fixedRand(), about, Blocks{p.Sizes, &packed})
 	if err != nil {
 		t.Fatal(err)
@@ -172,8 +172,8 @@ func TestNames(t *testing.T) {
 	}
 	first := Name{Kind: KindFullBackup, Number: 1, End: boundary(6)}
 	pack := n
-	if pack.NumEarlier = 299; pack.String() != want+"+299" || pack.First() != 17043 {
-		t.Errorf("%s from %d on", pack, pack.First())
+	if pack.NumEarlierMerged = 299; pack.String() != want+"+299" || pack.FirstNumber() != 17043 {
+		t.Errorf("%s from %d on", pack, pack.FirstNumber())
 	}
 	for _, n := range []Name{n, first, pack} {
 		if got, ok := ParseName(n.String()); !ok || got != n {
@@ -194,10 +194,10 @@ func TestNames(t *testing.T) {
 // TestPacked names objects of two processes, some of which are in packs.
 func TestPacked(t *testing.T) {
 	name := func(process, number, with uint64) Name {
-		return Name{Kind: KindLog, Process: process, Number: number, NumEarlier: with}
+		return Name{Kind: KindLog, Process: process, Number: number, NumEarlierMerged: with}
 	}
 	names := []Name{name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0), name(2, 2, 0), name(1, 6, 4), name(1, 9, 1), {Kind: KindFullBackup, Process: 1, Number: 3}}
-	if got, want := Packed(names), []bool{false, true, true, true, true, false, false, false, false}; !slices.Equal(got, want) {
+	if got, want := ContainedInPacks(names), []bool{false, true, true, true, true, false, false, false, false}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }
@@ -251,7 +251,7 @@ func TestGolden(t *testing.T) {
 		}
 	}
 	log, got, err := unpack(key, name, object)
-	want := Segment{From: boundary(6), End: boundary(7), Process: 99, Blocks: [NumSections]int{1: 1, 15: 1}}
+	want := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: [NumSections]int{1: 1, 15: 1}}
 	if err != nil || !reflect.DeepEqual(got, items) || !slices.Equal(log.Segments, []Segment{want}) {
 		t.Errorf("%v, %+v, %v", got, log, err)
 	}
@@ -264,7 +264,7 @@ func FuzzItems(f *testing.F) {
 	if err := errors.Join(p.Begin(&packed), p.Add(makeItems(1, 10)[0]), p.End()); err != nil {
 		f.Fatal(err)
 	}
-	f.Add(packed.Bytes(), LogHeader{Segments: []Segment{{Blocks: [NumSections]int{1}}}}.Append(nil))
+	f.Add(packed.Bytes(), LogHeader{Segments: []Segment{{BlockCounts: [NumSections]int{1}}}}.Append(nil))
 	f.Fuzz(func(t *testing.T, block, about []byte) {
 		object, _, err := key.Seal("a", fixedRand(), about, Blocks{[]int{len(block)}, bytes.NewReader(block)})
 		if err != nil {

@@ -13,9 +13,9 @@ import (
 type indexCache struct {
 	// prefetched holds the leading bytes of the object that Open read. They often include the
 	// index.
-	prefetched []byte
-	loading    singleflight.Group
-	loaded     atomic.Pointer[bucketIndex]
+	prefetched   []byte
+	loadGroup    singleflight.Group
+	decodedIndex atomic.Pointer[bucketIndex]
 }
 
 // BucketItems is like Items, but yields only the items of one bucket. It reads only the blocks
@@ -48,20 +48,20 @@ func (o *Object) hasIndex() bool {
 
 // bucketBlockRuns returns the runs of consecutive blocks in [first, end) that may hold items of the
 // bucket.
-func (o *Object) bucketBlockRuns(bucket uint64, first, end int) (out []span, err error) {
+func (o *Object) bucketBlockRuns(bucket uint64, first, end int) (out []indexRange, err error) {
 	if first >= end || !o.hasIndex() {
-		return []span{{first, end}}, nil
+		return []indexRange{{first, end}}, nil
 	}
 	first = max(first, numIndexBlocks)
 	x, err := o.loadIndex()
 	if err != nil || x == nil {
-		return []span{{first, end}}, err
+		return []indexRange{{first, end}}, err
 	}
-	for _, r := range x.runsFrom(bucket, first-numIndexBlocks) {
+	for _, r := range x.blockRunsFrom(bucket, first-numIndexBlocks) {
 		if r.first+numIndexBlocks >= end {
 			break
 		}
-		out = append(out, span{max(first, r.first+numIndexBlocks), min(end, r.end+numIndexBlocks)})
+		out = append(out, indexRange{max(first, r.first+numIndexBlocks), min(end, r.end+numIndexBlocks)})
 	}
 	return out, nil
 }
@@ -69,20 +69,20 @@ func (o *Object) bucketBlockRuns(bucket uint64, first, end int) (out []span, err
 // loadIndex returns the bucket index, reading it on first use, or nil if it is damaged or has a
 // newer format version. Errors of the store are not cached.
 func (o *Object) loadIndex() (bucketIndex, error) {
-	_, err, _ := o.index.loading.Do("", func() (any, error) {
-		if o.index.loaded.Load() != nil {
+	_, err, _ := o.index.loadGroup.Do("", func() (any, error) {
+		if o.index.decodedIndex.Load() != nil {
 			return nil, nil
 		}
 		x, err := o.readIndex()
 		if err == nil {
-			o.index.loaded.Store(&x)
+			o.index.decodedIndex.Store(&x)
 		}
 		return nil, err
 	})
 	if err != nil {
 		return nil, err
 	}
-	return *o.index.loaded.Load(), nil
+	return *o.index.decodedIndex.Load(), nil
 }
 
 func (o *Object) readIndex() (bucketIndex, error) {
@@ -124,7 +124,7 @@ func (c *indexChecker) checkItem(block int, i Item) error {
 		return nil
 	}
 	block -= numIndexBlocks
-	if runs := c.index.runsFrom(i.Bucket, block); len(runs) == 0 || runs[0].first > block {
+	if runs := c.index.blockRunsFrom(i.Bucket, block); len(runs) == 0 || runs[0].first > block {
 		return fmt.Errorf("bucket %016x: %w", i.Bucket, errNotIndexed)
 	}
 	return nil

@@ -64,8 +64,8 @@ func (d *decoder) count(minSize int) int { return int(d.uvarint(uint64(len(d.b) 
 
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }
 
-// sizes decodes the output of AppendSizes.
-func (d *decoder) sizes() []int {
+// blockSizes decodes the output of AppendSizes.
+func (d *decoder) blockSizes() []int {
 	sizes := make([]int, d.count(1))
 	for i := range sizes {
 		sizes[i] = int(d.uvarint(maxBlockSize))

@@ -15,8 +15,8 @@ func DrillName(start time.Time) string {
 	return DrillPrefix + start.UTC().Format("20060102T150405.000Z")
 }
 
-// DrillBucketTime is the layout of the start time in the name of a drill's temporary bucket.
-const DrillBucketTime = "20060102T150405Z"
+// DrillBucketTimeLayout is the layout of the start time in the name of a drill's temporary bucket.
+const DrillBucketTimeLayout = "20060102T150405Z"
 
 var drillBucketPattern = regexp.MustCompile(`^drill-(?:restore|failover)-(\d{8}T\d{6}Z)(?:-[0-9a-f]{8})?$`)
 
@@ -27,7 +27,7 @@ func ParseDrillBucket(name string) (start time.Time, ok bool) {
 	if match == nil {
 		return time.Time{}, false
 	}
-	start, err := time.Parse(DrillBucketTime, match[1])
+	start, err := time.Parse(DrillBucketTimeLayout, match[1])
 	return start, err == nil
 }
 

@@ -15,13 +15,13 @@ const NumLeaves = 1 << 16
 //
 //	range = first(2) last(2) low watermark(8) end(8) blocks(varint)
 type Range struct {
-	First, Last uint16
+	FirstLeaf, LastLeaf uint16
 	// LowWatermark is the time up to which every write is either in the range or superseded. A
 	// restore replays the log from this time.
 	LowWatermark causal.HLC
 	// End is a segment boundary. No version in the range is newer.
-	End    causal.HLC
-	Blocks int
+	End       causal.HLC
+	NumBlocks int
 }
 
 // FullBackupHeader is the header payload of a full backup object, which is a snapshot of one or
@@ -42,11 +42,11 @@ func (b FullBackupHeader) Append(dst []byte) []byte {
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(b.Ranges)))
 	for _, r := range b.Ranges {
-		dst = binary.BigEndian.AppendUint16(dst, r.First)
-		dst = binary.BigEndian.AppendUint16(dst, r.Last)
+		dst = binary.BigEndian.AppendUint16(dst, r.FirstLeaf)
+		dst = binary.BigEndian.AppendUint16(dst, r.LastLeaf)
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.LowWatermark))
 		dst = binary.BigEndian.AppendUint64(dst, uint64(r.End))
-		dst = binary.AppendUvarint(dst, uint64(r.Blocks))
+		dst = binary.AppendUvarint(dst, uint64(r.NumBlocks))
 	}
 	return dst
 }
@@ -59,9 +59,9 @@ func (o *Object) FullBackupHeader() (b FullBackupHeader, err error) {
 	}
 	blocks := 0
 	for range d.count(2 + 2 + 8 + 8 + 1) {
-		r := Range{First: d.uint16(), Last: d.uint16(), LowWatermark: causal.HLC(d.uint64()),
-			End: causal.HLC(d.uint64()), Blocks: int(d.uvarint(uint64(o.NumBlocks())))}
-		if blocks += r.Blocks; d.err == nil && (r.First > r.Last || r.LowWatermark > r.End) {
+		r := Range{FirstLeaf: d.uint16(), LastLeaf: d.uint16(), LowWatermark: causal.HLC(d.uint64()),
+			End: causal.HLC(d.uint64()), NumBlocks: int(d.uvarint(uint64(o.NumBlocks())))}
+		if blocks += r.NumBlocks; d.err == nil && (r.FirstLeaf > r.LastLeaf || r.LowWatermark > r.End) {
 			d.fail("a range in the full backup ends before it starts")
 		}
 		b.Ranges = append(b.Ranges, r)

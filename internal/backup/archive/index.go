@@ -32,9 +32,9 @@ const (
 
 // bucketIndex maps bucket fingerprints to ascending, non-adjacent runs of blocks. Block 0 is the
 // first block after the index.
-type bucketIndex map[uint32][]span
+type bucketIndex map[uint32][]indexRange
 
-func fingerprint(bucket uint64) uint32 {
+func bucketFingerprint(bucket uint64) uint32 {
 	return uint32(bucket * 0x9E3779B97F4A7C15 >> (64 - fingerprintBits))
 }
 
@@ -42,22 +42,22 @@ func newIndex(contents []BlockContent) bucketIndex {
 	x := make(bucketIndex)
 	for block, c := range contents {
 		for _, bucket := range c.Buckets {
-			f := fingerprint(bucket)
+			f := bucketFingerprint(bucket)
 			if runs := x[f]; len(runs) > 0 && runs[len(runs)-1].end >= block {
 				runs[len(runs)-1].end = block + 1
 			} else {
-				x[f] = append(runs, span{block, block + 1})
+				x[f] = append(runs, indexRange{block, block + 1})
 			}
 		}
 	}
 	return x
 }
 
-// coalesce joins one bucket's runs of consecutive blocks across the smallest gaps, so that a reader
+// coalesceBlockRuns joins one bucket's runs of consecutive blocks across the smallest gaps, so that a reader
 // needs fewer requests. The bytes to read may grow by a quarter, or to 1/NumLanes of the object's
 // size if that is more. offsets holds the byte offset of each block, followed by the end of the
 // last block.
-func coalesce(runs []span, offsets []int) []span {
+func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	bucketBytes := 0
 	for _, r := range runs {
 		bucketBytes += offsets[r.end] - offsets[r.first]
@@ -76,7 +76,7 @@ func coalesce(runs []span, offsets []int) []span {
 		}
 		joined[i] = true
 	}
-	var out []span
+	var out []indexRange
 	for i, r := range runs {
 		if joined[i] {
 			out[len(out)-1].end = r.end
@@ -87,17 +87,17 @@ func coalesce(runs []span, offsets []int) []span {
 	return out
 }
 
-// Body is the unencrypted blocks of an object. Sizes and Contents have an entry for each block.
-type Body struct {
+// ObjectBody is the unencrypted blocks of an object. Sizes and Contents have an entry for each block.
+type ObjectBody struct {
 	Sizes    []int
 	Contents []BlockContent
 	Blocks   io.ReaderAt
 }
 
-// IndexLog returns the header, block sizes and blocks of a log object with a bucket index. An
+// EncodeIndexedLog returns the header, block sizes and blocks of a log object with a bucket index. An
 // object without blocks gets no index. The arguments are not modified.
-func IndexLog(l LogHeader, body Body) (payload []byte, sizes []int, blocks io.ReaderAt) {
-	first := slices.IndexFunc(l.Segments, func(s Segment) bool { return s.Blocks != [NumSections]int{} })
+func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
+	first := slices.IndexFunc(l.Segments, func(s Segment) bool { return s.BlockCounts != [NumSections]int{} })
 	if first < 0 {
 		return l.Append(nil), body.Sizes, body.Blocks
 	}
@@ -107,29 +107,29 @@ func IndexLog(l LogHeader, body Body) (payload []byte, sizes []int, blocks io.Re
 	}
 	x := newIndex(body.Contents)
 	for f, runs := range x {
-		x[f] = coalesce(runs, offsets)
+		x[f] = coalesceBlockRuns(runs, offsets)
 	}
 	l.Segments = slices.Clone(l.Segments)
-	l.Segments[first].Blocks[0] += numIndexBlocks
-	sizes, blocks = x.prepend(body)
+	l.Segments[first].BlockCounts[0] += numIndexBlocks
+	sizes, blocks = x.prependTo(body)
 	return l.Append(nil), sizes, blocks
 }
 
-// IndexFullBackup returns the header, block sizes and blocks of a full backup with a bucket index.
-// Unlike in IndexLog, the runs of blocks are not coalesced, because each range is read with its own
+// EncodeIndexedFullBackup returns the header, block sizes and blocks of a full backup with a bucket index.
+// Unlike in EncodeIndexedLog, the runs of blocks are not coalesced, because each range is read with its own
 // request.
-func IndexFullBackup(b FullBackupHeader, body Body) (payload []byte, sizes []int, blocks io.ReaderAt) {
-	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.Blocks > 0 })
+func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
+	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.NumBlocks > 0 })
 	if first < 0 {
 		return b.Append(nil), body.Sizes, body.Blocks
 	}
 	b.Ranges = slices.Clone(b.Ranges)
-	b.Ranges[first].Blocks += numIndexBlocks
-	sizes, blocks = newIndex(body.Contents).prepend(body)
+	b.Ranges[first].NumBlocks += numIndexBlocks
+	sizes, blocks = newIndex(body.Contents).prependTo(body)
 	return b.Append(nil), sizes, blocks
 }
 
-func (x bucketIndex) prepend(body Body) (sizes []int, blocks io.ReaderAt) {
+func (x bucketIndex) prependTo(body ObjectBody) (sizes []int, blocks io.ReaderAt) {
 	frame := x.encode()
 	return append([]int{0, len(frame)}, body.Sizes...), prefixedReader{frame, body.Blocks}
 }
@@ -191,7 +191,7 @@ func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 		if f >= 1<<fingerprintBits {
 			d.fail("invalid fingerprint %d in the bucket index", f)
 		}
-		x[uint32(f)], next = d.runs(blocks), f+1
+		x[uint32(f)], next = d.blockRuns(blocks), f+1
 	}
 	if len(d.b) > 0 {
 		d.fail("%d unexpected trailing bytes in the bucket index", len(d.b))
@@ -202,10 +202,10 @@ func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 	return x, nil
 }
 
-func (d *decoder) runs(blocks int) (runs []span) {
+func (d *decoder) blockRuns(blocks int) (runs []indexRange) {
 	for block, more := 0, true; more && d.err == nil; {
 		v := int(d.uvarint(4 * uint64(blocks)))
-		r := span{block + v/4, block + v/4 + 1}
+		r := indexRange{block + v/4, block + v/4 + 1}
 		if v&1 != 0 {
 			r.end += 1 + int(d.uvarint(uint64(blocks)))
 		}
@@ -217,10 +217,10 @@ func (d *decoder) runs(blocks int) (runs []span) {
 	return runs
 }
 
-// runsFrom returns the runs of consecutive blocks that hold a bucket's items and end after the
+// blockRunsFrom returns the runs of consecutive blocks that hold a bucket's items and end after the
 // given block.
-func (x bucketIndex) runsFrom(bucket uint64, block int) []span {
-	runs := x[fingerprint(bucket)]
-	i, _ := slices.BinarySearchFunc(runs, block+1, func(r span, end int) int { return r.end - end })
+func (x bucketIndex) blockRunsFrom(bucket uint64, block int) []indexRange {
+	runs := x[bucketFingerprint(bucket)]
+	i, _ := slices.BinarySearchFunc(runs, block+1, func(r indexRange, end int) int { return r.end - end })
 	return runs[i:]
 }

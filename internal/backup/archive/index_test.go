@@ -24,8 +24,8 @@ func indexedFullBackup(t testing.TB, items []Item, edit func([]BlockContent)) []
 	if edit != nil {
 		edit(p.Contents)
 	}
-	base := FullBackupHeader{Ranges: []Range{{}, {Blocks: len(p.Sizes)}}}
-	about, sizes, blocks := IndexFullBackup(base, Body{p.Sizes, p.Contents, bytes.NewReader(packed.Bytes())})
+	base := FullBackupHeader{Ranges: []Range{{}, {NumBlocks: len(p.Sizes)}}}
+	about, sizes, blocks := EncodeIndexedFullBackup(base, ObjectBody{p.Sizes, p.Contents, bytes.NewReader(packed.Bytes())})
 	object, _, err := key.Seal("base/a", fixedRand(), about, Blocks{sizes, io.NewSectionReader(blocks, 0, 1<<40)})
 	must(t, err)
 	b, err := io.ReadAll(object)
@@ -139,17 +139,17 @@ func TestFailedIndexReadIsRetried(t *testing.T) {
 func TestCoalesce(t *testing.T) {
 	for name, c := range map[string]struct {
 		sizes      []int
-		runs, want []span
+		runs, want []indexRange
 	}{
-		"smallest gaps first": {[]int{10, 50, 10, 20, 10, 1200}, []span{{0, 1}, {2, 3}, {4, 5}}, []span{{0, 1}, {2, 5}}},
-		"large bucket":        {[]int{500, 200, 500}, []span{{0, 1}, {2, 3}}, []span{{0, 3}}},
-		"large gap":           {[]int{1, maxCoalescedGapBytes + 1, 1, 1 << 28}, []span{{0, 1}, {2, 3}}, []span{{0, 1}, {2, 3}}},
+		"smallest gaps first": {[]int{10, 50, 10, 20, 10, 1200}, []indexRange{{0, 1}, {2, 3}, {4, 5}}, []indexRange{{0, 1}, {2, 5}}},
+		"large bucket":        {[]int{500, 200, 500}, []indexRange{{0, 1}, {2, 3}}, []indexRange{{0, 3}}},
+		"large gap":           {[]int{1, maxCoalescedGapBytes + 1, 1, 1 << 28}, []indexRange{{0, 1}, {2, 3}}, []indexRange{{0, 1}, {2, 3}}},
 	} {
 		offsets := []int{0}
 		for i, size := range c.sizes {
 			offsets = append(offsets, offsets[i]+size)
 		}
-		if got := coalesce(c.runs, offsets); !slices.Equal(got, c.want) {
+		if got := coalesceBlockRuns(c.runs, offsets); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

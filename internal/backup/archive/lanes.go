@@ -18,8 +18,8 @@ const weightDecayPerBatch = 1 - 1.0/256
 // carry similar amounts of data. A bucket rarely changes its lane, which lets a pack (a merged log
 // object) store all of the bucket's blocks next to each other.
 type laneBalancer struct {
-	buckets map[uint64]*laneAssignment
-	load    [NumLanes]float64 // sum of the weights in each lane
+	buckets     map[uint64]*laneAssignment
+	laneWeights [NumLanes]float64 // sum of the weights in each lane
 }
 
 type laneAssignment struct {
@@ -33,13 +33,13 @@ func (b *laneBalancer) observe(sizes map[uint64]int) {
 	if b.buckets == nil {
 		b.buckets = make(map[uint64]*laneAssignment)
 	}
-	b.load = [NumLanes]float64{}
+	b.laneWeights = [NumLanes]float64{}
 	for id, a := range b.buckets {
 		if a.weight = a.weight*weightDecayPerBatch + float64(sizes[id]); a.weight < 1 {
 			delete(b.buckets, id)
 			continue
 		}
-		b.load[a.lane] += a.weight
+		b.laneWeights[a.lane] += a.weight
 	}
 	var added []uint64
 	for id := range sizes {
@@ -52,28 +52,30 @@ func (b *laneBalancer) observe(sizes map[uint64]int) {
 	for _, id := range added {
 		a := &laneAssignment{b.lightestLane(), float64(sizes[id])}
 		b.buckets[id] = a
-		b.load[a.lane] += a.weight
+		b.laneWeights[a.lane] += a.weight
 	}
 }
 
-func (b *laneBalancer) lightestLane() int { return slices.Index(b.load[:], slices.Min(b.load[:])) }
+func (b *laneBalancer) lightestLane() int {
+	return slices.Index(b.laneWeights[:], slices.Min(b.laneWeights[:]))
+}
 
 // rebalance moves buckets out of lanes (groups of buckets that share blocks) that carry clearly
 // more than their share of the data. The margins keep random variation from moving buckets back and
 // forth.
 func (b *laneBalancer) rebalance() {
 	total := 0.0
-	for _, load := range b.load {
+	for _, load := range b.laneWeights {
 		total += load
 	}
 	for _, id := range slices.Sorted(maps.Keys(b.buckets)) {
 		a := b.buckets[id]
-		if b.load[a.lane] <= 1.25*total/NumLanes {
+		if b.laneWeights[a.lane] <= 1.25*total/NumLanes {
 			continue
 		}
-		if to := b.lightestLane(); b.load[to]+a.weight < 0.9*b.load[a.lane] {
-			b.load[a.lane] -= a.weight
-			b.load[to] += a.weight
+		if to := b.lightestLane(); b.laneWeights[to]+a.weight < 0.9*b.laneWeights[a.lane] {
+			b.laneWeights[a.lane] -= a.weight
+			b.laneWeights[to] += a.weight
 			a.lane = to
 		}
 	}

@@ -32,8 +32,8 @@ type Segment struct {
 	From, End causal.HLC
 	// Process identifies the server process (one run of a node) that made the changes. It differs
 	// from the object's writer if that process exited before archiving them.
-	Process uint64
-	Blocks  [NumSections]int
+	Process     uint64
+	BlockCounts [NumSections]int
 }
 
 // LogHeader is the header payload of a log object.
@@ -44,15 +44,15 @@ type LogHeader struct {
 	// Frontier is the segment boundary up to which all nodes had archived their writes, as known to
 	// the writer.
 	Frontier causal.HLC
-	// Archived is the segment boundary up to which all writes of the writer's node are in the
+	// ArchivedUntil is the segment boundary up to which all writes of the writer's node are in the
 	// archive, counting this object.
-	Archived causal.HLC
+	ArchivedUntil causal.HLC
 	// Members lists the nodes whose changes must be in the archive. It omits nodes that have left,
 	// and dead nodes whose writes their peers have archived. The list is empty if an older release
 	// had too many members to list.
 	Members []Member
-	// Partial is set if Members lists only some of the members, because there are too many.
-	Partial bool
+	// MembersTruncated is set if Members lists only some of the members, because there are too many.
+	MembersTruncated bool
 	// Metadata identifies, by its fingerprint, the latest cluster metadata that the writer knew to
 	// be in the archive. Metadata.At is when the writer learned that it was archived. Metadata is
 	// zero if unknown.
@@ -63,25 +63,25 @@ type LogHeader struct {
 // Member records the boundary up to which a node had archived its writes, as known to the writer of
 // a log header.
 type Member struct {
-	Node     [16]byte
-	Archived causal.HLC
+	Node          [16]byte
+	ArchivedUntil causal.HLC
 }
 
 // Frontier returns the time up to which the archive holds all writes, given each node's latest log
 // header. The result is at least the highest Frontier field of any header. It is later if every
 // current member has archived its writes beyond that time.
-func Frontier(last map[[16]byte]LogHeader) (h causal.HLC) {
-	archivedByNode := make(map[[16]byte]causal.HLC, len(last))
-	for node, log := range last {
+func Frontier(latestHeaders map[[16]byte]LogHeader) (h causal.HLC) {
+	archivedByNode := make(map[[16]byte]causal.HLC, len(latestHeaders))
+	for node, log := range latestHeaders {
 		h = max(h, log.Frontier)
-		archivedByNode[node] = max(archivedByNode[node], log.Archived)
+		archivedByNode[node] = max(archivedByNode[node], log.ArchivedUntil)
 		for _, m := range log.Members {
-			archivedByNode[m.Node] = max(archivedByNode[m.Node], m.Archived)
+			archivedByNode[m.Node] = max(archivedByNode[m.Node], m.ArchivedUntil)
 		}
 	}
 	minArchived := causal.MaxHLC
-	for _, log := range last {
-		if log.Archived < h {
+	for _, log := range latestHeaders {
+		if log.ArchivedUntil < h {
 			continue // the node has left the cluster
 		}
 		if !log.listsAllMembers() {
@@ -100,12 +100,12 @@ func Frontier(last map[[16]byte]LogHeader) (h causal.HLC) {
 // Append appends the encoded header to dst.
 func (l LogHeader) Append(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, uint64(l.Frontier))
-	dst = binary.BigEndian.AppendUint64(dst, uint64(l.Archived))
+	dst = binary.BigEndian.AppendUint64(dst, uint64(l.ArchivedUntil))
 	entries := l.memberEntries()
 	dst = binary.AppendUvarint(dst, uint64(len(entries)))
 	for _, m := range entries {
 		dst = append(dst, m.Node[:]...)
-		dst = binary.BigEndian.AppendUint64(dst, uint64(m.Archived))
+		dst = binary.BigEndian.AppendUint64(dst, uint64(m.ArchivedUntil))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(l.Segments)))
 	for _, s := range l.Segments {
@@ -119,7 +119,7 @@ func (s Segment) Append(dst []byte) []byte {
 	for _, v := range []uint64{uint64(s.From), uint64(s.End), s.Process} {
 		dst = binary.BigEndian.AppendUint64(dst, v)
 	}
-	for _, n := range s.Blocks {
+	for _, n := range s.BlockCounts {
 		dst = binary.AppendUvarint(dst, uint64(n))
 	}
 	return dst
@@ -135,7 +135,7 @@ func (o *Object) LogHeader() (l LogHeader, err error) {
 	blocks := 0
 	for range d.count(minSegmentSize) {
 		s := d.segment(o.NumBlocks())
-		for _, n := range s.Blocks {
+		for _, n := range s.BlockCounts {
 			blocks += n
 		}
 		l.Segments = append(l.Segments, s)
@@ -145,18 +145,18 @@ func (o *Object) LogHeader() (l LogHeader, err error) {
 
 // logHeaderPrefix decodes the fields of a log header that precede the segments.
 func (d *decoder) logHeaderPrefix() (l LogHeader) {
-	l.Frontier, l.Archived = causal.HLC(d.uint64()), causal.HLC(d.uint64())
+	l.Frontier, l.ArchivedUntil = causal.HLC(d.uint64()), causal.HLC(d.uint64())
 	for range d.count(16 + 8) {
 		var m Member
 		copy(m.Node[:], d.take(16))
-		m.Archived = causal.HLC(d.uint64())
-		l.addEntry(m)
+		m.ArchivedUntil = causal.HLC(d.uint64())
+		l.addMemberEntry(m)
 	}
 	return l
 }
 
-// DecodeLog decodes a log header that has no segments.
-func DecodeLog(b []byte) (LogHeader, error) {
+// DecodeLogHeader decodes a log header that has no segments.
+func DecodeLogHeader(b []byte) (LogHeader, error) {
 	d := decoder{b: b}
 	l := d.logHeaderPrefix()
 	if d.count(minSegmentSize); d.err == nil && len(d.b) > 0 {
@@ -181,9 +181,9 @@ func (o *Object) headerError(d *decoder, blocks int) error {
 func DecodeSegment(b []byte) (Segment, []int, error) {
 	d := decoder{b: b}
 	s := d.segment(maxHeaderSize)
-	sizes := d.sizes()
+	sizes := d.blockSizes()
 	count := 0
-	for _, n := range s.Blocks {
+	for _, n := range s.BlockCounts {
 		count += n
 	}
 	if d.err == nil && (len(d.b) > 0 || count != len(sizes)) {
@@ -194,8 +194,8 @@ func DecodeSegment(b []byte) (Segment, []int, error) {
 
 func (d *decoder) segment(maxBlocks int) (s Segment) {
 	s.From, s.End, s.Process = causal.HLC(d.uint64()), causal.HLC(d.uint64()), d.uint64()
-	for i := range s.Blocks {
-		s.Blocks[i] = int(d.uvarint(uint64(maxBlocks)))
+	for i := range s.BlockCounts {
+		s.BlockCounts[i] = int(d.uvarint(uint64(maxBlocks)))
 	}
 	if d.err == nil && s.From > s.End {
 		d.fail("the log segment's end time is earlier than its start time")

@@ -19,31 +19,31 @@ func (l LogHeader) HasMember(node [16]byte) bool {
 	return slices.ContainsFunc(l.Members, func(m Member) bool { return m.Node == node })
 }
 
-// Omits reports whether the header lists all members and the node is not among them.
-func (l LogHeader) Omits(node [16]byte) bool { return l.listsAllMembers() && !l.HasMember(node) }
+// OmitsMember reports whether the header lists all members and the node is not among them.
+func (l LogHeader) OmitsMember(node [16]byte) bool { return l.listsAllMembers() && !l.HasMember(node) }
 
-// Retracts reports whether the header omits a member that an earlier header lists, or records less
+// RetractsMemberProgress reports whether the header omits a member that an earlier header lists, or records less
 // progress for it. This happens when the member goes down or restarts.
-func (l LogHeader) Retracts(earlier LogHeader) bool {
+func (l LogHeader) RetractsMemberProgress(earlier LogHeader) bool {
 	return slices.ContainsFunc(earlier.Members, func(prev Member) bool {
 		return !slices.ContainsFunc(l.Members, func(m Member) bool {
-			return m.Node == prev.Node && m.Archived >= prev.Archived
+			return m.Node == prev.Node && m.ArchivedUntil >= prev.ArchivedUntil
 		})
 	})
 }
 
-func (l LogHeader) listsAllMembers() bool { return len(l.Members) > 0 && !l.Partial }
+func (l LogHeader) listsAllMembers() bool { return len(l.Members) > 0 && !l.MembersTruncated }
 
 // memberEntries returns the member list to encode: l.Members, followed by the pseudo-members that
 // represent l.MembersTruncated and l.Metadata.
 func (l LogHeader) memberEntries() []Member {
 	out := slices.Clip(l.Members)
 	hasMetadata := l.Metadata != MetadataName{}
-	if l.Partial || hasMetadata && len(out) == 0 {
+	if l.MembersTruncated || hasMetadata && len(out) == 0 {
 		out = append(out, Member{})
 	}
 	if hasMetadata {
-		m := Member{Archived: causal.MaxHLC}
+		m := Member{ArchivedUntil: causal.MaxHLC}
 		binary.BigEndian.PutUint64(m.Node[:], uint64(l.Metadata.At))
 		binary.BigEndian.PutUint64(m.Node[8:], l.Metadata.Fingerprint)
 		out = append(out, m)
@@ -51,13 +51,13 @@ func (l LogHeader) memberEntries() []Member {
 	return out
 }
 
-// addEntry applies a decoded entry of the member list to l. The entry is a member, or a
+// addMemberEntry applies a decoded entry of the member list to l. The entry is a member, or a
 // pseudo-member that sets l.MembersTruncated or l.Metadata.
-func (l *LogHeader) addEntry(m Member) {
+func (l *LogHeader) addMemberEntry(m Member) {
 	switch {
 	case m == Member{}:
-		l.Partial = true
-	case m.Archived == causal.MaxHLC:
+		l.MembersTruncated = true
+	case m.ArchivedUntil == causal.MaxHLC:
 		l.Metadata = MetadataName{causal.HLC(binary.BigEndian.Uint64(m.Node[:])),
 			binary.BigEndian.Uint64(m.Node[8:])}
 	default:

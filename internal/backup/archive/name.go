@@ -30,27 +30,27 @@ type Name struct {
 	Process, Number uint64
 	// From and End are the segment boundaries that delimit the object's time range.
 	From, End causal.HLC
-	// NumEarlier is the number of preceding log objects that a pack (a merge of consecutive log
+	// NumEarlierMerged is the number of preceding log objects that a pack (a merge of consecutive log
 	// objects) also contains, so that readers can skip them. It is 0 if the object is not a pack.
-	NumEarlier uint64
+	NumEarlierMerged uint64
 }
 
 const nameTimeLayout = "20060102T150405Z"
 
 // String formats the name as KIND/NODE/PROCESS/NUMBER-FROM-END. For a pack (a merge of consecutive
-// log objects), it appends "+" and NumEarlier.
+// log objects), it appends "+" and NumEarlierMerged.
 func (n Name) String() string {
 	s := fmt.Sprintf("%s/%x/%016x/%010d-%s-%s", n.Kind, n.Node, n.Process, n.Number, formatNameTime(n.From),
 		formatNameTime(n.End))
-	if n.NumEarlier > 0 {
-		s += fmt.Sprintf("+%d", n.NumEarlier)
+	if n.NumEarlierMerged > 0 {
+		s += fmt.Sprintf("+%d", n.NumEarlierMerged)
 	}
 	return s
 }
 
-// First returns the number of the first log object that this object contains. It differs from
+// FirstNumber returns the number of the first log object that this object contains. It differs from
 // Number only for a pack, which merges consecutive log objects.
-func (n Name) First() uint64 { return n.Number - n.NumEarlier }
+func (n Name) FirstNumber() uint64 { return n.Number - n.NumEarlierMerged }
 
 func formatNameTime(boundary causal.HLC) string { return boundary.Next().Time().Format(nameTimeLayout) }
 
@@ -79,8 +79,8 @@ func ParseName(name string) (n Name, ok bool) {
 	n.Process, n.Number = binary.BigEndian.Uint64(id[:]), p.decimal(number, 10)
 	n.From, n.End = p.boundary(from), p.boundary(end)
 	if isPack {
-		n.NumEarlier = p.decimal(numEarlier, 1)
-		p.require(n.Kind == KindLog && n.NumEarlier > 0 && n.NumEarlier < n.Number)
+		n.NumEarlierMerged = p.decimal(numEarlier, 1)
+		p.require(n.Kind == KindLog && n.NumEarlierMerged > 0 && n.NumEarlierMerged < n.Number)
 	}
 	return n, !p.failed
 }

@@ -20,14 +20,14 @@ func TestPackedMatchesDefinition(t *testing.T) {
 			case 0:
 				n.Kind = KindFullBackup
 			case 1, 2:
-				n.NumEarlier = r.Uint64N(n.Number)
+				n.NumEarlierMerged = r.Uint64N(n.Number)
 			}
 			names[i] = n
 		}
-		for i, got := range Packed(names) {
+		for i, got := range ContainedInPacks(names) {
 			n := names[i]
 			want := n.Kind == KindLog && slices.ContainsFunc(names, func(p Name) bool {
-				return p.Process == n.Process && p.NumEarlier > n.NumEarlier && p.First() <= n.First() && n.Number <= p.Number
+				return p.Process == n.Process && p.NumEarlierMerged > n.NumEarlierMerged && p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
 			})
 			if got != want {
 				t.Fatalf("Packed reports %v for %v among %v", got, n, names)
@@ -41,7 +41,7 @@ func TestPackedMatchesDefinition(t *testing.T) {
 func FuzzNameRoundTrip(f *testing.F) {
 	end := BoundaryBefore(time.Date(2028, 2, 29, 23, 59, 59, 0, time.UTC))
 	for _, n := range []Name{
-		{Kind: KindLog, Node: [16]byte{0xab}, Process: 0xcd, Number: 300, End: end, NumEarlier: 29},
+		{Kind: KindLog, Node: [16]byte{0xab}, Process: 0xcd, Number: 300, End: end, NumEarlierMerged: 29},
 		{Kind: KindFullBackup, Process: math.MaxUint64, Number: math.MaxUint64, From: end, End: end},
 	} {
 		name := n.String()

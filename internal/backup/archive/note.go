@@ -104,9 +104,9 @@ func ValidateRuleName(name string) error {
 	return nil
 }
 
-// Times returns the restore points that the rule retains, newest first. Daily and monthly rules
+// RestorePoints returns the restore points that the rule retains, newest first. Daily and monthly rules
 // count back from latest.
-func (k RetentionRule) Times(latest causal.HLC) (out []causal.HLC) {
+func (k RetentionRule) RestorePoints(latest causal.HLC) (out []causal.HLC) {
 	if k.Kind == RetainPoint {
 		return []causal.HLC{k.At}
 	}

@@ -60,7 +60,7 @@ func TestRetentionRuleTimes(t *testing.T) {
 		{RetentionRule{RetainMonthly, 0, 4}, "2026-03-01T00:00:00 2026-02-01T00:00:00 2026-01-01T00:00:00 2025-12-01T00:00:00"},
 	} {
 		var got []string
-		for _, h := range c.keep.Times(latest) {
+		for _, h := range c.keep.RestorePoints(latest) {
 			if h != h.Next().Boundary() {
 				t.Errorf("%v is no boundary", h)
 			}
@@ -70,7 +70,7 @@ func TestRetentionRuleTimes(t *testing.T) {
 			t.Errorf("%+v: %s, want %s", c.keep, got, c.want)
 		}
 	}
-	if n := len(RetentionRule{RetainMonthly, 0, MaxRetentionCount}.Times(latest)); n != 56*12+2 {
+	if n := len(RetentionRule{RetainMonthly, 0, MaxRetentionCount}.RestorePoints(latest)); n != 56*12+2 {
 		t.Errorf("%d months since 1970", n)
 	}
 }

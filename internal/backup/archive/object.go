@@ -83,7 +83,7 @@ func (k Key) Seal(name string, rand io.Reader, payload []byte, blocks Blocks) (i
 		return nil, 0, err
 	}
 	header = aead.Seal(header, nonce(0), nil, nil)
-	return &encryptingReader{Blocks: blocks, cipher: aead, pending: header}, int64(len(header)) + size, nil
+	return &encryptingReader{Blocks: blocks, cipher: aead, unread: header}, int64(len(header)) + size, nil
 }
 
 // AppendSizes appends the number of blocks and the size of each to dst.
@@ -105,13 +105,13 @@ type encryptingReader struct {
 	Blocks
 	cipher    cipher.AEAD
 	numSealed int    // number of blocks encrypted so far
-	pending   []byte // unread part of the header or the current block
+	unread    []byte // unread part of the header or the current block
 	buf       []byte
 }
 
 // Read implements io.Reader.
 func (s *encryptingReader) Read(p []byte) (int, error) {
-	for len(s.pending) == 0 {
+	for len(s.unread) == 0 {
 		if s.numSealed == len(s.Sizes) {
 			return 0, io.EOF
 		}
@@ -121,10 +121,10 @@ func (s *encryptingReader) Read(p []byte) (int, error) {
 				errors.Join(err, io.ErrUnexpectedEOF))
 		}
 		s.numSealed++
-		s.pending = s.cipher.Seal(s.buf[:0], nonce(s.numSealed), s.buf, nil)
+		s.unread = s.cipher.Seal(s.buf[:0], nonce(s.numSealed), s.buf, nil)
 	}
-	n := copy(p, s.pending)
-	s.pending = s.pending[n:]
+	n := copy(p, s.unread)
+	s.unread = s.unread[n:]
 	return n, nil
 }
 
@@ -218,7 +218,7 @@ func (o *Object) open(k Key, sealed []byte) (err error) {
 	r := decoder{b: header[headerPrefixSize:]}
 	offset := int64(len(sealed))
 	o.offsets = []int64{offset}
-	for _, n := range r.sizes() {
+	for _, n := range r.blockSizes() {
 		offset += int64(n) + tagSize
 		o.offsets = append(o.offsets, offset)
 	}
@@ -276,7 +276,7 @@ func (o *Object) Items(first, end int) iter.Seq2[Item, error] {
 
 // readBlock fills sealed with the next block of r and decrypts it.
 func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error) {
-	n, err := fill(r, sealed)
+	n, err := readUntilFull(r, sealed)
 	if err != nil {
 		return nil, err
 	}
@@ -290,10 +290,10 @@ func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error
 	return packed, nil
 }
 
-// fill reads until p is full or r ends, and returns only the errors of r other than io.EOF. Unlike
+// readUntilFull reads until p is full or r ends, and returns only the errors of r other than io.EOF. Unlike
 // io.ReadFull, it distinguishes a truncated object from a broken connection, for which net/http
 // returns io.ErrUnexpectedEOF.
-func fill(r io.Reader, p []byte) (n int, err error) {
+func readUntilFull(r io.Reader, p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		var read int
 		read, err = r.Read(p[n:])

@@ -6,25 +6,25 @@ import (
 	"sort"
 )
 
-// Packed reports, for each name, whether it is a log object whose contents are also in a larger
+// ContainedInPacks reports, for each name, whether it is a log object whose contents are also in a larger
 // pack (a merge of consecutive log objects) among names. It takes O(n log n) time.
-func Packed(names []Name) []bool {
+func ContainedInPacks(names []Name) []bool {
 	packs := make(map[uint64]packIndex) // by process
 	for _, n := range names {
-		if n.NumEarlier > 0 {
-			packs[n.Process] = append(packs[n.Process], packEntry{n.First(), n.Number})
+		if n.NumEarlierMerged > 0 {
+			packs[n.Process] = append(packs[n.Process], packEntry{n.FirstNumber(), n.Number})
 		}
 	}
 	for _, index := range packs {
-		slices.SortFunc(index, func(a, b packEntry) int { return cmp.Compare(a.first, b.first) })
+		slices.SortFunc(index, func(a, b packEntry) int { return cmp.Compare(a.firstNumber, b.firstNumber) })
 		for i := 1; i < len(index); i++ {
-			index[i].last = max(index[i].last, index[i-1].last)
+			index[i].maxLastNumber = max(index[i].maxLastNumber, index[i-1].maxLastNumber)
 		}
 	}
 	out := make([]bool, len(names))
 	for i, n := range names {
 		// A larger pack extends beyond n on at least one side.
-		index, first := packs[n.Process], n.First()
+		index, first := packs[n.Process], n.FirstNumber()
 		out[i] = n.Kind == KindLog && first > 0 &&
 			(index.maxNumber(first-1) >= n.Number || index.maxNumber(first) > n.Number)
 	}
@@ -36,15 +36,15 @@ func Packed(names []Name) []bool {
 type packIndex []packEntry
 
 type packEntry struct {
-	first uint64
-	last  uint64 // the highest object number in this pack or in any earlier entry
+	firstNumber   uint64
+	maxLastNumber uint64 // the highest object number in this pack or in any earlier entry
 }
 
 // maxNumber returns the highest object number in the packs that start at or before first, or 0.
 func (x packIndex) maxNumber(first uint64) uint64 {
-	i := sort.Search(len(x), func(i int) bool { return x[i].first > first })
+	i := sort.Search(len(x), func(i int) bool { return x[i].firstNumber > first })
 	if i == 0 {
 		return 0
 	}
-	return x[i-1].last
+	return x[i-1].maxLastNumber
 }

@@ -22,8 +22,8 @@ type BlockContent struct {
 // bucket. The items of one bucket keep their order. A Packer should be reused, because it learns
 // which buckets can share blocks. It is not safe for concurrent use.
 type Packer struct {
-	// Blocks counts the blocks written since Begin, in the form of Segment.BlockCounts.
-	Blocks [NumSections]int
+	// BlockCounts counts the blocks written since Begin, in the form of Segment.BlockCounts.
+	BlockCounts [NumSections]int
 	// Sizes and Contents have an entry for each of these blocks.
 	Sizes    []int
 	Contents []BlockContent
@@ -35,13 +35,13 @@ type Packer struct {
 	// move buckets between lanes.
 	lanesPinned bool
 
-	batch             []byte            // encoded items
-	itemSpans         map[uint64][]span // positions in batch, by bucket
-	block, compressed []byte
+	batch              []byte                  // encoded items
+	itemRangesByBucket map[uint64][]indexRange // positions in batch, by bucket
+	block, compressed  []byte
 }
 
-// span is the half-open interval [first, end).
-type span struct{ first, end int }
+// indexRange is the half-open interval [first, end).
+type indexRange struct{ first, end int }
 
 // Begin starts a new sequence of blocks that is written to out.
 func (p *Packer) Begin(out io.Writer) (err error) {
@@ -49,8 +49,8 @@ func (p *Packer) Begin(out io.Writer) (err error) {
 		p.zstd, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
 			zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(BlockSize))
 	}
-	p.Blocks, p.Sizes, p.Contents = [NumSections]int{}, nil, nil
-	p.out, p.lanesPinned, p.batch, p.itemSpans = out, false, p.batch[:0], make(map[uint64][]span)
+	p.BlockCounts, p.Sizes, p.Contents = [NumSections]int{}, nil, nil
+	p.out, p.lanesPinned, p.batch, p.itemRangesByBucket = out, false, p.batch[:0], make(map[uint64][]indexRange)
 	return err
 }
 
@@ -66,7 +66,7 @@ func (p *Packer) Add(i Item) error {
 	}
 	first := len(p.batch)
 	p.batch = appendItem(p.batch, i)
-	p.itemSpans[i.Bucket] = append(p.itemSpans[i.Bucket], span{first, len(p.batch)})
+	p.itemRangesByBucket[i.Bucket] = append(p.itemRangesByBucket[i.Bucket], indexRange{first, len(p.batch)})
 	return nil
 }
 
@@ -85,8 +85,8 @@ func (p *Packer) flush() error {
 	if len(p.batch) == 0 {
 		return nil
 	}
-	sizes := make(map[uint64]int, len(p.itemSpans))
-	for id, items := range p.itemSpans {
+	sizes := make(map[uint64]int, len(p.itemRangesByBucket))
+	for id, items := range p.itemRangesByBucket {
 		size := 0
 		for _, item := range items {
 			size += item.end - item.first
@@ -109,7 +109,7 @@ func (p *Packer) flush() error {
 		}
 	}
 	p.batch = p.batch[:0]
-	clear(p.itemSpans)
+	clear(p.itemRangesByBucket)
 	return nil
 }
 
@@ -117,7 +117,7 @@ func (p *Packer) writeLane(lane int, buckets []uint64) error {
 	p.block = p.block[:0]
 	first := 0 // index of the first bucket in the current block
 	for i, id := range buckets {
-		for j, item := range p.itemSpans[id] {
+		for j, item := range p.itemRangesByBucket[id] {
 			if len(p.block) >= BlockSize {
 				if err := p.writeBlock(BlockContent{lane, buckets[first : i+min(j, 1)]}); err != nil {
 					return err
@@ -135,7 +135,7 @@ func (p *Packer) writeLane(lane int, buckets []uint64) error {
 
 func (p *Packer) writeBlock(c BlockContent) error {
 	p.compressed, p.block = p.zstd.EncodeAll(p.block, p.compressed[:0]), p.block[:0]
-	p.Blocks[0]++
+	p.BlockCounts[0]++
 	p.Sizes, p.Contents = append(p.Sizes, len(p.compressed)), append(p.Contents, c)
 	_, err := p.out.Write(p.compressed)
 	return err

@@ -25,9 +25,9 @@ type SegmentBlocks struct {
 	Contents []BlockContent
 }
 
-// Piece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous part of
+// StripePiece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous part of
 // a merged log object that holds the blocks of a subset of the buckets.
-type Piece struct {
+type StripePiece struct {
 	Segment int
 	Blocks  []int // block indexes within the segment, ascending
 }
@@ -35,15 +35,15 @@ type Piece struct {
 // laneSet is a bit set of lanes (see NumLanes).
 type laneSet uint32
 
-// Stripe returns the order in which to store the blocks of segments. Each block is in exactly
+// ArrangeInStripes returns the order in which to store the blocks of segments. Each block is in exactly
 // one piece, each segment has at least one piece, and the blocks of each bucket keep their order.
-func Stripe(segments []SegmentBlocks) (pieces []Piece) {
+func ArrangeInStripes(segments []SegmentBlocks) (pieces []StripePiece) {
 	stripeOf := chooseStripes(segments)
-	var stripes [NumLanes][]Piece
+	var stripes [NumLanes][]StripePiece
 	current := make(map[uint64]int) // the stripe of each bucket since the last flush
 	flush := func() {
 		pieces = append(pieces, slices.Concat(stripes[:]...)...)
-		stripes = [NumLanes][]Piece{}
+		stripes = [NumLanes][]StripePiece{}
 		clear(current)
 	}
 	for i, s := range segments {
@@ -60,7 +60,7 @@ func Stripe(segments []SegmentBlocks) (pieces []Piece) {
 		}
 		for stripe, b := range blocks {
 			if len(b) > 0 || stripe == 0 && len(s.Contents) == 0 {
-				stripes[stripe] = append(stripes[stripe], Piece{i, b})
+				stripes[stripe] = append(stripes[stripe], StripePiece{i, b})
 			}
 		}
 	}

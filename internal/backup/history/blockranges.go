@@ -12,7 +12,7 @@ func blockRanges(segments []archive.Segment, at causal.HLC) (out [][2]int) {
 	end := 0
 	for _, segment := range segments {
 		first := end
-		for _, blocks := range segment.Blocks {
+		for _, blocks := range segment.BlockCounts {
 			end += blocks
 		}
 		switch last := len(out) - 1; {

@@ -26,7 +26,7 @@ func Changes(
 	if err != nil {
 		return err
 	}
-	packed := archive.Packed(names)
+	packed := archive.ContainedInPacks(names)
 	for i, n := range names {
 		if packed[i] {
 			continue

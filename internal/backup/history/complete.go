@@ -21,7 +21,7 @@ const maxDescribedGaps = 8
 const noFullBackup = "the time is before the first full backup, or a full backup is missing"
 
 // IncompleteError reports that a restore needs parts of the archive that are missing or damaged.
-// It matches ErrNoCut.
+// It matches ErrNotRestorable.
 type IncompleteError struct {
 	At   causal.HLC
 	Gaps []Gap
@@ -36,19 +36,19 @@ func (e *IncompleteError) Error() string {
 		strings.Join(DescribeGaps(e.Gaps), "; "))
 }
 
-// Unwrap returns ErrNoCut.
-func (e *IncompleteError) Unwrap() error { return ErrNoCut }
+// Unwrap returns ErrNotRestorable.
+func (e *IncompleteError) Unwrap() error { return ErrNotRestorable }
 
 // LastCompleteTime returns an earlier restore time that avoids the gaps at the ends of nodes' logs.
 // ok is false if there is no such time, or if another gap starts before it.
 func (e *IncompleteError) LastCompleteTime() (at causal.HLC, ok bool) {
 	at = e.At
 	for _, g := range e.Gaps {
-		if g.AtTail {
+		if g.AtLogTail {
 			at = min(at, g.Span.From.Next().Boundary())
 		}
 	}
-	needed := func(g Gap) bool { return g.Span.From < at && !g.AtTail && !g.informational }
+	needed := func(g Gap) bool { return g.Span.From < at && !g.AtLogTail && !g.informational }
 	return at, at > 0 && at < e.At && !slices.ContainsFunc(e.Gaps, needed)
 }
 
@@ -77,9 +77,9 @@ func (h *History) cut(ctx context.Context, b Bucket, at, logStart causal.HLC, pa
 			text = fmt.Sprintf("%s cannot be restored: %s", archive.FormatBoundary(at),
 				strings.Join(DescribeGaps(gaps), "; "))
 		}
-		return nil, fmt.Errorf("%s: %w", text, ErrNoCut)
+		return nil, fmt.Errorf("%s: %w", text, ErrNotRestorable)
 	}
-	if !h.reports.hasMetadata() {
+	if !h.evidence.hasMetadata() {
 		b.successorCheckEnd = at
 	}
 	c := &Cut{h: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
@@ -88,7 +88,7 @@ func (h *History) cut(ctx context.Context, b Bucket, at, logStart causal.HLC, pa
 		return nil, err
 	}
 	c.minWatermark = slices.Min(c.backups.watermarks)
-	c.lacksFullBackup = c.minWatermark < logStart || b.Restored > 0 && slices.Contains(c.backups.rangeByLeaf[:], 0)
+	c.lacksFullBackup = c.minWatermark < logStart || b.RestoredAt > 0 && slices.Contains(c.backups.rangeByLeaf[:], 0)
 	if partial && len(c.Missing()) > 0 {
 		c.backups.useDamagedBackups()
 	}
@@ -124,17 +124,17 @@ func (c *Cut) Missing() (out []Gap) {
 			Span: archive.Span{From: h.Frontier, End: c.at}})
 	}
 	needed := archive.Union(archive.Span{From: replayFrom, End: c.at})
-	for _, pruned := range needed.Subtract(h.retained) {
+	for _, pruned := range needed.Subtract(h.completeLogSpans) {
 		description := "the archive is missing some of the changes, because they were pruned or not copied"
 		out = append(out, Gap{Description: description, Span: pruned})
 	}
 	for _, g := range h.Gaps() {
-		if g.Affects(replayFrom, c.at) && (g.Metadata || h.retained.Intersect(needed).Overlaps(g.Span)) {
+		if g.Affects(replayFrom, c.at) && (g.Metadata || h.completeLogSpans.Intersect(needed).Overlaps(g.Span)) {
 			out = append(out, g)
 		}
 	}
 	if len(out) > 0 {
-		for _, err := range c.backups.damaged {
+		for _, err := range c.backups.damageErrs {
 			out = append(out, Gap{Description: err.Error(), Span: archive.AllTime[0], informational: true})
 		}
 	}
@@ -194,7 +194,7 @@ func (c *Cut) WithFallback(ctx context.Context, read func(*Cut) error) (*Cut, er
 		}
 		var next *Cut
 		if c.logOnly {
-			next, err = h.Between(ctx, c.bucket, c.minWatermark, c.at)
+			next, err = h.CutBetween(ctx, c.bucket, c.minWatermark, c.at)
 		} else {
 			next, err = h.cut(ctx, c.bucket, c.at, c.logStart, c.allowGaps)
 		}
@@ -227,7 +227,7 @@ func (h *History) Damaged() (out []*archive.DamagedError) {
 
 // Damaged returns the damaged objects that were found while the cut was planned and read.
 func (c *Cut) Damaged() (out []error) {
-	out = slices.Clone(c.backups.damaged)
+	out = slices.Clone(c.backups.damageErrs)
 	for _, damaged := range c.h.Damaged() {
 		if !slices.Contains(out, error(damaged)) {
 			out = append(out, damaged)
@@ -242,7 +242,7 @@ func (c *Cut) Damaged() (out []error) {
 func (b *backupSet) useDamagedBackups() {
 	for _, p := range b.damagedRanges {
 		b.ranges = append(b.ranges, p)
-		for leaf := int(p.First); leaf <= int(p.Last); leaf++ {
+		for leaf := int(p.FirstLeaf); leaf <= int(p.LastLeaf); leaf++ {
 			if b.rangeByLeaf[leaf] == 0 {
 				b.rangeByLeaf[leaf] = len(b.ranges)
 			}

@@ -25,13 +25,13 @@ type Bucket struct {
 	ID uint64
 	// Created is the bucket's creation time. No version in the bucket is older.
 	Created causal.HLC
-	// Restored is when a restore into the bucket started, if that was before the time of the cut.
+	// RestoredAt is when a restore into the bucket started, if that was before the time of the cut.
 	// The log lacks restored items, so the cut needs full backups from after that time.
-	Restored causal.HLC
-	// Successor, if not 0, is the ID that a bucket would get if it were created under the same name
+	RestoredAt causal.HLC
+	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same name
 	// after this one was dropped. Reading the Cut fails if the log shows that such a bucket already
 	// existed at the restore time.
-	Successor         uint64
+	SuccessorID       uint64
 	successorCheckEnd causal.HLC // bucketItems looks for writes to SuccessorID up to this time
 	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
 	// that were rejected later.
@@ -56,7 +56,7 @@ type Cut struct {
 }
 
 // Cut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The error
-// matches ErrNoCut if the archive does not cover that time, and is an *IncompleteError if parts of
+// matches ErrNotRestorable if the archive does not cover that time, and is an *IncompleteError if parts of
 // the archive are missing or damaged.
 func (h *History) Cut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	c, err := h.cut(ctx, b, at, logStart, false)
@@ -91,7 +91,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 	group.SetLimit(maxConcurrentReads)
 	for i, p := range backups.ranges {
 		group.Go(func() error {
-			return c.damage.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.Blocks, b,
+			return c.damage.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.NumBlocks, b,
 				func(leaf int, key []byte, s causal.State) error {
 					if backups.rangeByLeaf[leaf] != i+1 {
 						return nil // a newer full backup covers this item's token range
@@ -192,7 +192,7 @@ type backupSet struct {
 	watermarks  []causal.HLC
 	// damageErrs describes the full backups that were skipped, and damagedRanges holds their ranges
 	// if their headers are intact.
-	damaged       []error
+	damageErrs    []error
 	damagedRanges []backupRange
 }
 
@@ -203,7 +203,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 	out := &backupSet{watermarks: make([]causal.HLC, archive.NumLeaves)}
 	missing := archive.NumLeaves
 	for _, n := range h.fullBackups {
-		if missing == 0 || n.End <= max(b.Created, b.Restored) {
+		if missing == 0 || n.End <= max(b.Created, b.RestoredAt) {
 			break
 		}
 		if n.From >= at {
@@ -217,7 +217,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 			return nil, err
 		}
 		if err = cmp.Or(err, h.damaged[n]); err != nil {
-			out.damaged, out.damagedRanges = append(out.damaged, err), append(out.damagedRanges, ranges...)
+			out.damageErrs, out.damagedRanges = append(out.damageErrs, err), append(out.damagedRanges, ranges...)
 			continue
 		}
 		for _, p := range ranges {
@@ -252,10 +252,10 @@ func (h *History) usableRanges(
 	}
 	first := 0
 	for _, r := range header.Ranges {
-		if b.Restored < r.End && r.End <= at {
+		if b.RestoredAt < r.End && r.End <= at {
 			out = append(out, backupRange{r, o, first})
 		}
-		first += r.Blocks
+		first += r.NumBlocks
 	}
 	return out, nil
 }
@@ -263,7 +263,7 @@ func (h *History) usableRanges(
 // assignLeaves assigns the leaves (see archive.NumLeaves) of r that no newer backup covers to the
 // last entry of b.ranges, and returns their number.
 func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
-	for leaf := int(r.First); leaf <= int(r.Last); leaf++ {
+	for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 		if b.rangeByLeaf[leaf] == 0 {
 			b.rangeByLeaf[leaf], b.watermarks[leaf] = len(b.ranges), r.LowWatermark
 			numAssigned++
@@ -272,10 +272,10 @@ func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	return numAssigned
 }
 
-// Inexact reports whether at falls strictly inside a log segment. A restore to such a time can
+// IsInexactAt reports whether at falls strictly inside a log segment. A restore to such a time can
 // return an older state of an item that changed both before and after it. If inexact is true, until
 // is the next time that may be exact.
-func (h *History) Inexact(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
+func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	type nodeSegment struct {
 		node  [16]byte
 		slice archive.Segment
@@ -300,7 +300,7 @@ func (h *History) Inexact(ctx context.Context, at causal.HLC) (until causal.HLC,
 		}
 	}
 	for _, wide := range segments {
-		if wide.slice.End == at || wide.slice.Blocks == ([archive.NumSections]int{}) {
+		if wide.slice.End == at || wide.slice.BlockCounts == ([archive.NumSections]int{}) {
 			continue
 		}
 		// If a process crashed, its peers may have archived its writes with exact boundaries.

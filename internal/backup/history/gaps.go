@@ -26,11 +26,11 @@ type Gap struct {
 	Description string
 	// Span is the period whose changes may be missing.
 	Span archive.Span
-	// AtTail is set if the archive has no later readable log object of the node.
-	AtTail bool
-	// Resumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
+	// AtLogTail is set if the archive has no later readable log object of the node.
+	AtLogTail bool
+	// LogResumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
 	// can also mean that backups were disabled until Span.End.
-	Resumes bool
+	LogResumes bool
 	// Metadata is set if the missing part is cluster metadata. Such a gap affects only restores to
 	// times within Span.
 	Metadata bool
@@ -65,19 +65,19 @@ func (g Gap) Affects(replayFrom, at causal.HLC) bool {
 type nodeLog struct {
 	node      [16]byte
 	names     []archive.Name // sorted by CompareLogs
-	processes []processRun
-	holes     []hole
+	processes []processRange
+	holes     []logHole
 }
 
-// processRun holds the indexes in nodeLog.names of the first and last log object that one server
+// processRange holds the indexes in nodeLog.names of the first and last log object that one server
 // process wrote.
-type processRun struct{ first, last int }
+type processRange struct{ first, last int }
 
-// hole is a break in a node's log before the object at nextIndex. prevIndex is the index of the
+// logHole is a break in a node's log before the object at nextIndex. prevIndex is the index of the
 // preceding object, or -1. firstMissing and lastMissing delimit the missing object numbers; if none
 // is missing, firstMissing is greater than lastMissing.
-type hole struct {
-	prev, next                int
+type logHole struct {
+	prevIndex, nextIndex      int
 	firstMissing, lastMissing uint64
 }
 
@@ -97,28 +97,28 @@ func (l *nodeLog) findHoles() {
 	for i, n := range l.names {
 		r, known := runByProcess[n.Process]
 		if !known {
-			runByProcess[n.Process], l.processes = len(l.processes), append(l.processes, processRun{i, i})
+			runByProcess[n.Process], l.processes = len(l.processes), append(l.processes, processRange{i, i})
 			continue
 		}
 		// A damaged pack (merged log object) sorts after the objects that were merged into it, but
 		// can still hold the process's first object.
-		if n.NumEarlier > 0 && n.First() <= l.names[l.processes[r].first].First() {
+		if n.NumEarlierMerged > 0 && n.FirstNumber() <= l.names[l.processes[r].first].FirstNumber() {
 			l.processes[r].first = i
 		}
 		prev := l.names[l.processes[r].last]
-		if n.First() > prev.Number+1 || n.From > prev.End {
-			l.holes = append(l.holes, hole{l.processes[r].last, i, prev.Number + 1, n.First() - 1})
+		if n.FirstNumber() > prev.Number+1 || n.From > prev.End {
+			l.holes = append(l.holes, logHole{l.processes[r].last, i, prev.Number + 1, n.FirstNumber() - 1})
 		}
 		l.processes[r].last = i
 	}
 	// After a disk rollback, the logs of two processes overlap.
-	slices.SortStableFunc(l.processes, func(a, b processRun) int {
+	slices.SortStableFunc(l.processes, func(a, b processRange) int {
 		return cmp.Or(cmp.Compare(l.names[a.first].From, l.names[b.first].From), cmp.Compare(a.last, b.last))
 	})
 	prev := -1
 	for _, r := range l.processes {
-		if n := l.names[r.first]; n.First() > 1 || prev >= 0 && n.From > l.names[prev].End {
-			l.holes = append(l.holes, hole{prev, r.first, 1, n.First() - 1})
+		if n := l.names[r.first]; n.FirstNumber() > 1 || prev >= 0 && n.From > l.names[prev].End {
+			l.holes = append(l.holes, logHole{prev, r.first, 1, n.FirstNumber() - 1})
 		}
 		prev = max(prev, r.last)
 	}
@@ -135,28 +135,28 @@ func (l *nodeLog) end() causal.HLC   { return l.names[len(l.names)-1].End }
 // Gaps returns the missing and damaged parts of the archive, including those that were pruned. It
 // takes all log headers into account that the history has read so far. Gaps performs no I/O.
 func (h *History) Gaps() []Gap {
-	h.reports.mu.Lock()
-	defer h.reports.mu.Unlock()
+	h.evidence.mu.Lock()
+	defer h.evidence.mu.Unlock()
 	gaps := slices.Concat(h.coverageGaps, h.rollbackGaps())
 	start := causal.MaxHLC
-	for i := range h.nodes {
-		l := &h.nodes[i]
+	for i := range h.nodeLogs {
+		l := &h.nodeLogs[i]
 		start = min(start, l.start())
 		gaps = slices.Concat(gaps, h.holeGaps(l), h.peerReportGaps(l), h.damageGaps(l))
 	}
-	if len(h.nodes) > 0 &&
+	if len(h.nodeLogs) > 0 &&
 		!slices.ContainsFunc(gaps, func(g Gap) bool { return g.Span.From == 0 && g.Span.End >= start }) {
 		gaps = append(gaps,
-			Gap{Description: "the start of the log is missing", Span: archive.Span{End: start}, Resumes: true})
+			Gap{Description: "the start of the log is missing", Span: archive.Span{End: start}, LogResumes: true})
 	}
-	for node, reports := range h.reports.archivedTimes {
+	for node, reports := range h.evidence.archivedTimes {
 		if h.findNodeLog(node) == nil {
 			span := archive.Span{From: h.joinedAfter(node), End: slices.Max(slices.Collect(maps.Keys(reports)))}
 			gaps = append(gaps,
 				Gap{Description: fmt.Sprintf("log/%x: the node's entire log is missing", node), Span: span})
 		}
 	}
-	gaps = slices.Concat(gaps, h.metadataGaps(), h.reports.overflowGaps())
+	gaps = slices.Concat(gaps, h.metadataGaps(), h.evidence.overflowGaps())
 	gaps = slices.DeleteFunc(gaps, func(g Gap) bool { return g.Span.From >= g.Span.End })
 	slices.SortFunc(gaps, func(a, b Gap) int {
 		return cmp.Or(cmp.Compare(a.Span.From, b.Span.From), cmp.Compare(a.Description, b.Description))
@@ -165,55 +165,55 @@ func (h *History) Gaps() []Gap {
 }
 
 func (h *History) findNodeLog(node [16]byte) *nodeLog {
-	i, found := slices.BinarySearchFunc(h.nodes, node, func(l nodeLog, node [16]byte) int {
+	i, found := slices.BinarySearchFunc(h.nodeLogs, node, func(l nodeLog, node [16]byte) int {
 		return slices.Compare(l.node[:], node[:])
 	})
 	if !found {
 		return nil
 	}
-	return &h.nodes[i]
+	return &h.nodeLogs[i]
 }
 
 func (h *History) holeGaps(l *nodeLog) (out []Gap) {
 	for _, x := range l.holes {
-		next := l.names[x.next]
-		g := Gap{Span: archive.Span{From: min(h.completeUntil(l, x.prev), next.From), End: next.End}}
+		next := l.names[x.nextIndex]
+		g := Gap{Span: archive.Span{From: min(h.completeUntil(l, x.prevIndex), next.From), End: next.End}}
 		switch {
 		case x.firstMissing == x.lastMissing:
 			g.Description = fmt.Sprintf("log/%x/%016x: log segment %d is missing", l.node, next.Process, x.firstMissing)
 		case x.firstMissing < x.lastMissing:
 			g.Description = fmt.Sprintf("log/%x/%016x: log segments %d to %d are missing", l.node, next.Process,
 				x.firstMissing, x.lastMissing)
-		case h.downWhenDisabled(l, x):
+		case h.wasDownWhenBackupsDisabled(l, x):
 			continue
 		default:
 			g.Description = fmt.Sprintf(
 				"log/%x: the log segments before %016x/%010d are missing, or backups were disabled",
-				l.node, next.Process, next.First())
-			g.Span.End, g.Resumes = next.From, true
+				l.node, next.Process, next.FirstNumber())
+			g.Span.End, g.LogResumes = next.From, true
 		}
 		out = append(out, g)
 	}
 	return out
 }
 
-// downWhenDisabled reports whether the hole x in a node's log is harmless. Disabling backups leaves
+// wasDownWhenBackupsDisabled reports whether the hole x in a node's log is harmless. Disabling backups leaves
 // a hole in every node's log, and all logs resume at the same time. If the node was already down
 // then, its hole starts earlier than those of its peers, but nothing is missing because the peers
 // archived its writes.
-func (h *History) downWhenDisabled(l *nodeLog, x hole) bool {
-	if h.maxReportWithin(l.node, l.names[x.prev].End, l.names[x.next].From) > 0 {
+func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
+	if h.maxReportedTimeWithin(l.node, l.names[x.prevIndex].End, l.names[x.nextIndex].From) > 0 {
 		return false
 	}
-	for i := range h.nodes {
-		peer := &h.nodes[i]
+	for i := range h.nodeLogs {
+		peer := &h.nodeLogs[i]
 		for _, y := range peer.holes {
-			if y.prev < 0 || y.firstMissing <= y.lastMissing || peer.names[y.next].From != l.names[x.next].From {
+			if y.prevIndex < 0 || y.firstMissing <= y.lastMissing || peer.names[y.nextIndex].From != l.names[x.nextIndex].From {
 				continue
 			}
-			last := peer.names[y.prev]
-			if header := h.sampledHeaders[last]; header != nil && last.End > l.names[x.prev].End &&
-				header.Omits(l.node) {
+			last := peer.names[y.prevIndex]
+			if header := h.sampledHeaders[last]; header != nil && last.End > l.names[x.prevIndex].End &&
+				header.OmitsMember(l.node) {
 				return true
 			}
 		}
@@ -221,10 +221,10 @@ func (h *History) downWhenDisabled(l *nodeLog, x hole) bool {
 	return false
 }
 
-// maxReportWithin returns the highest archived time that peers reported for a node strictly between
+// maxReportedTimeWithin returns the highest archived time that peers reported for a node strictly between
 // from and end, or 0.
-func (h *History) maxReportWithin(node [16]byte, from, end causal.HLC) (highest causal.HLC) {
-	for reported := range h.reports.archivedTimes[node] {
+func (h *History) maxReportedTimeWithin(node [16]byte, from, end causal.HLC) (highest causal.HLC) {
+	for reported := range h.evidence.archivedTimes[node] {
 		if from < reported && reported < end {
 			highest = max(highest, reported)
 		}
@@ -235,31 +235,31 @@ func (h *History) maxReportWithin(node [16]byte, from, end causal.HLC) (highest 
 // peerReportGaps compares the start and end of a node's log with the progress that its peers
 // reported.
 func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
-	if l.names[l.processes[0].first].First() == 1 && h.maxReportWithin(l.node, 0, l.start()) > 0 {
+	if l.names[l.processes[0].first].FirstNumber() == 1 && h.maxReportedTimeWithin(l.node, 0, l.start()) > 0 {
 		out = append(out, Gap{
 			Description: fmt.Sprintf("log/%x: the oldest log segments are missing", l.node),
 			Span:        archive.Span{From: h.joinedAfter(l.node), End: l.start()},
 		})
 	}
-	if reported := h.maxReportBeyond(l); reported > 0 {
+	if reported := h.maxReportedTimeBeyond(l); reported > 0 {
 		last := l.names[len(l.names)-1]
 		out = append(out, Gap{
 			Description: fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing", l.node, last.Process,
 				last.Number),
-			Span: archive.Span{From: h.completeUntil(l, len(l.names)-1), End: reported}, AtTail: true,
+			Span: archive.Span{From: h.completeUntil(l, len(l.names)-1), End: reported}, AtLogTail: true,
 		})
 	}
 	return out
 }
 
-// maxReportBeyond returns the highest archived time that peers reported for a node, if that is
+// maxReportedTimeBeyond returns the highest archived time that peers reported for a node, if that is
 // after the end of the node's log, or 0.
-func (h *History) maxReportBeyond(l *nodeLog) causal.HLC {
+func (h *History) maxReportedTimeBeyond(l *nodeLog) causal.HLC {
 	end := l.end()
 	if header := h.sampledHeaders[l.names[len(l.names)-1]]; header != nil {
-		end = max(end, header.Archived) // a starting process reports that it has written nothing yet
+		end = max(end, header.ArchivedUntil) // a starting process reports that it has written nothing yet
 	}
-	return h.maxReportWithin(l.node, end, causal.MaxHLC)
+	return h.maxReportedTimeWithin(l.node, end, causal.MaxHLC)
 }
 
 func (h *History) damageGaps(l *nodeLog) (out []Gap) {
@@ -270,7 +270,7 @@ func (h *History) damageGaps(l *nodeLog) (out []Gap) {
 	for i, n := range l.names {
 		if err := h.damaged[n]; err != nil {
 			out = append(out, Gap{Description: err.Error(), Span: archive.Span{From: n.From, End: n.End},
-				AtTail: last >= 0 && i > last})
+				AtLogTail: last >= 0 && i > last})
 		}
 	}
 	return out
@@ -289,14 +289,14 @@ func (h *History) lastReadable(l *nodeLog, i int) int {
 // suffice. This can be earlier than the object's end, because a later object can hold the last
 // writes of a process that crashed before then.
 func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
-	if i >= 0 && !h.retained.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
+	if i >= 0 && !h.completeLogSpans.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
 		return l.names[i].End // prune and copy account for later objects that hold earlier writes
 	}
 	if i = h.lastReadable(l, i); i < 0 {
 		return h.joinedAfter(l.node)
 	}
 	header := h.sampledHeaders[l.names[i]]
-	until := min(header.Archived, l.names[i].End)
+	until := min(header.ArchivedUntil, l.names[i].End)
 	if j, _ := slices.BinarySearch(h.processEnds, header.Frontier); j < len(h.processEnds) {
 		until = min(until, h.processEnds[j])
 	}
@@ -320,7 +320,7 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 			firstListed = min(firstListed, n.End)
 		}
 	}
-	if first, ok := h.reports.firstListed[node]; ok && firstListed == causal.MaxHLC {
+	if first, ok := h.evidence.firstListedAt[node]; ok && firstListed == causal.MaxHLC {
 		firstListed = first
 	} else if ok {
 		// A header outside the sample can name the node much earlier. The sampled headers since
@@ -331,7 +331,7 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 		// A header that names only some members does not prove that the node was absent. However,
 		// prune keeps an object of every node that was a member during a retained time range.
 		if n.End < firstListed &&
-			(header.Omits(node) || !h.retained.Contains(archive.Span{From: n.End, End: firstListed})) {
+			(header.OmitsMember(node) || !h.completeLogSpans.Contains(archive.Span{From: n.End, End: firstListed})) {
 			after = max(after, n.From)
 		}
 	}
@@ -347,10 +347,10 @@ func (h *History) metadataGaps() (out []Gap) {
 	for _, n := range h.metadata {
 		present[n.Fingerprint] = true
 	}
-	for fingerprint, at := range h.reports.metadata {
+	for fingerprint, at := range h.evidence.metadataFirstSeen {
 		n := archive.MetadataName{At: at, Fingerprint: fingerprint}
 		// A copy can lack metadata that was written while the original was being listed.
-		if present[n.Fingerprint] || n.At >= h.retained.End() {
+		if present[n.Fingerprint] || n.At >= h.completeLogSpans.End() {
 			continue
 		}
 		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-metadataDelay)), End: causal.MaxHLC}

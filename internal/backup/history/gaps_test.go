@@ -26,9 +26,9 @@ func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 		if s < join || s > leave {
 			active = writers[:2]
 		}
-		head := archive.LogHeader{Frontier: second(s), Archived: second(s + 1)}
+		head := archive.LogHeader{Frontier: second(s), ArchivedUntil: second(s + 1)}
 		for _, w := range active {
-			head.Members = append(head.Members, archive.Member{Node: [16]byte{w.node}, Archived: second(s)})
+			head.Members = append(head.Members, archive.Member{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
 		}
 		for _, w := range active {
 			if w.node == 3 && s == leave {
@@ -102,7 +102,7 @@ func TestReadingRevealsAMissingLog(t *testing.T) {
 	if err == nil {
 		err = cut.Items(t.Context(), func([]byte, causal.State) error { return nil })
 	}
-	if !errors.Is(err, ErrNoCut) || !strings.Contains(err.Error(), "log/03") {
+	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "log/03") {
 		t.Error(err)
 	}
 }
@@ -141,8 +141,8 @@ func TestListingRace(t *testing.T) {
 func TestPartialMemberLists(t *testing.T) {
 	place := memarchive.New()
 	for node := range byte(20) {
-		head := archive.LogHeader{Frontier: second(4), Archived: second(5), Partial: true}
-		head.Members = []archive.Member{{Node: [16]byte{(node+1)%20 + 1}, Archived: second(5)}}
+		head := archive.LogHeader{Frontier: second(4), ArchivedUntil: second(5), MembersTruncated: true}
+		head.Members = []archive.Member{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: second(5)}}
 		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, Process: uint64(node), Number: 1, From: second(0), End: second(5)}
 		(&writer{t: t, place: place}).seal(name, head.Append(nil), nil, nil)
 	}
@@ -159,8 +159,8 @@ func TestPartialMemberLists(t *testing.T) {
 func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(0, 9): {{1, "in bucket 7", in(4)}}})
-	for at, want := range map[int]error{4: nil, 5: ErrNoCut} {
-		cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 6, Created: in(0), Successor: 7}, second(at), second(0))
+	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
+		cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at), second(0))
 		must(t, err)
 		err = cut.Items(t.Context(), func([]byte, causal.State) error { return errors.New("an item of another bucket") })
 		if !errors.Is(err, want) {
@@ -173,7 +173,7 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(6, 7): {{2, "logged", in(6)}}})
-	w.fullBackup(archive.Range{Last: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)}, write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
+	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)}, write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
 	name := w.place.Names()[0]
 	w.place.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
 	cut, err := read(t, w.place).PartialCut(t.Context(), Bucket{ID: 7, Created: in(-9)}, second(9), second(0))
@@ -199,9 +199,9 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
 	for s := range 40 {
-		w.members = []archive.Member{{Node: [16]byte{1}, Archived: second(s)}}
+		w.members = []archive.Member{{Node: [16]byte{1}, ArchivedUntil: second(s)}}
 		if s >= 5 && s < 10 || s >= 30 {
-			w.members = append(w.members, archive.Member{Node: [16]byte{2}, Archived: second(s)})
+			w.members = append(w.members, archive.Member{Node: [16]byte{2}, ArchivedUntil: second(s)})
 		}
 		w.log(second(s), second(s+1), nil)
 	}

@@ -28,8 +28,8 @@ type byteRange struct {
 	from, size int64
 }
 
-// recording returns a view of s that adds the result of each successful read to the cache.
-func (c *headerCache) recording(s *store.Store) *store.Store {
+// recordingView returns a view of s that adds the result of each successful read to the cache.
+func (c *headerCache) recordingView(s *store.Store) *store.Store {
 	return s.WithBackend(headerRecorder{s.Backend, c})
 }
 
@@ -51,8 +51,8 @@ func (h headerRecorder) Read(ctx context.Context, name string, from, size int64)
 	return io.NopCloser(bytes.NewReader(b)), nil
 }
 
-// replaying returns a view of s that serves reads from the cache where possible.
-func (c *headerCache) replaying(s *store.Store) *store.Store {
+// replayingView returns a view of s that serves reads from the cache where possible.
+func (c *headerCache) replayingView(s *store.Store) *store.Store {
 	return s.WithBackend(headerReplayer{s.Backend, c})
 }
 

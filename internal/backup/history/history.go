@@ -30,16 +30,16 @@ type History struct {
 	listedLogs, logs []archive.Name
 	fullBackups      []archive.Name // sorted by CompareFullBackups
 	metadata         []archive.MetadataName
-	retained         archive.Spans // time ranges whose log is complete
+	completeLogSpans archive.Spans // time ranges whose log is complete
 
-	nodes       []nodeLog    // the log objects in logs, grouped by node
+	nodeLogs    []nodeLog    // the log objects in logs, grouped by node
 	processEnds []causal.HLC // where the log of each process ends, sorted
 	downtimes   []downtime
 	// sampledHeaders holds the headers that sampleHeaders has read, each with only its first
 	// segments (see openingSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
-	reports        *peerReports
+	evidence       *headerEvidence
 	damaged        map[archive.Name]error // also holds log objects that were deleted after the listing
 	// lateObjects holds the log objects that were written after the listing.
 	lateObjects map[archive.Name]bool
@@ -102,14 +102,14 @@ func FromListing(
 func (h *History) load(
 	ctx context.Context, names []archive.Name, retained archive.Spans, damaged []*archive.DamagedError,
 ) error {
-	h.retained, h.damaged = retained, make(map[archive.Name]error)
+	h.completeLogSpans, h.damaged = retained, make(map[archive.Name]error)
 	h.sampledHeaders = make(map[archive.Name]*archive.LogHeader)
 	h.headerCache = &headerCache{entries: make(map[byteRange][]byte)}
-	h.reports = &peerReports{
-		archivedTimes: make(map[[16]byte]map[causal.HLC]struct{}),
-		uploadTimes:   make(map[[16]byte]map[causal.HLC]causal.HLC),
-		firstListed:   make(map[[16]byte]causal.HLC),
-		metadata:      make(map[uint64]causal.HLC),
+	h.evidence = &headerEvidence{
+		archivedTimes:     make(map[[16]byte]map[causal.HLC]struct{}),
+		uploadTimes:       make(map[[16]byte]map[causal.HLC]causal.HLC),
+		firstListedAt:     make(map[[16]byte]causal.HLC),
+		metadataFirstSeen: make(map[uint64]causal.HLC),
 	}
 	h.listedLogs = make([]archive.Name, 0, len(names))
 	for _, n := range names {
@@ -166,7 +166,7 @@ func (h *History) open(ctx context.Context, name string) (*archive.Object, error
 
 // openLog opens a log object. It reuses the header if sampleHeaders has already downloaded it.
 func (h *History) openLog(ctx context.Context, n archive.Name) (archive.LogHeader, *archive.Object, error) {
-	return h.openLogFrom(ctx, h.headerCache.replaying(h.store), n)
+	return h.openLogFrom(ctx, h.headerCache.replayingView(h.store), n)
 }
 
 // openLogFrom opens a log object in s and passes its header to ObserveHeader.
@@ -209,5 +209,5 @@ func (h *History) ReadMetadata(ctx context.Context, n archive.MetadataName) ([]b
 	return o.Payload, nil
 }
 
-// ErrNoCut is wrapped by the errors for a time that cannot be restored from the archive.
-var ErrNoCut = errors.New("the archive does not cover the requested time")
+// ErrNotRestorable is wrapped by the errors for a time that cannot be restored from the archive.
+var ErrNotRestorable = errors.New("the archive does not cover the requested time")

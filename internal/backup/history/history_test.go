@@ -69,7 +69,7 @@ func (w *writer) seal(name archive.Name, about []byte, sizes []int, blocks io.Re
 func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment][]write) {
 	w.t.Helper()
 	w.number++
-	l := archive.LogHeader{Frontier: frontier, Archived: archived, Members: w.members}
+	l := archive.LogHeader{Frontier: frontier, ArchivedUntil: archived, Members: w.members}
 	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: archived, End: archived}
 	var blocks bytes.Buffer
 	var sizes []int
@@ -83,7 +83,7 @@ func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment
 			must(w.t, p.Add(x.item()))
 		}
 		must(w.t, p.End())
-		s.Blocks = p.Blocks
+		s.BlockCounts = p.BlockCounts
 		if s.Process == 0 {
 			s.Process = w.process
 		}
@@ -116,7 +116,7 @@ func (w *writer) fullBackup(r archive.Range, writes ...write) {
 		must(w.t, p.Add(x.item()))
 	}
 	must(w.t, p.End())
-	r.Blocks = len(p.Sizes)
+	r.NumBlocks = len(p.Sizes)
 	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: r.LowWatermark, End: r.End}
 	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.Sizes, &blocks)
 }
@@ -171,10 +171,10 @@ func TestCutContainsAllEarlierWrites(t *testing.T) {
 			t.Errorf("at %d: %v, %v, want %v", at, got, err, want)
 		}
 	}
-	if _, err := values(t, h, second(3), second(0)+1, second(0)); !errors.Is(err, ErrNoCut) {
+	if _, err := values(t, h, second(3), second(0)+1, second(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("behind the frontier: %v", err)
 	}
-	if _, err := values(t, h, second(1), second(0)-5, second(0)); !errors.Is(err, ErrNoCut) {
+	if _, err := values(t, h, second(1), second(0)-5, second(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("a bucket that is older than the log, without a base: %v", err)
 	}
 }
@@ -188,7 +188,7 @@ func TestMissingObjectIsDetected(t *testing.T) {
 	place.Change(place.Names()[1], func([]byte) []byte { return nil })
 	h := read(t, place)
 	for at, whole := range map[int]bool{1: true, 2: false, 4: false} {
-		if _, err := values(t, h, second(at), second(0)+1, second(0)); (err == nil) != whole || err != nil && !errors.Is(err, ErrNoCut) {
+		if _, err := values(t, h, second(at), second(0)+1, second(0)); (err == nil) != whole || err != nil && !errors.Is(err, ErrNotRestorable) {
 			t.Errorf("at %d: %v", at, err)
 		}
 	}
@@ -202,9 +202,9 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	w.log(second(9), second(9), map[archive.Segment][]write{
 		slice(0, 1): {{1, "replaced", in(0)}, {40000, "gone", in(0)}}, slice(4, 5): {{1, "new", in(4)}}, slice(8, 9): {{1, "newer", in(8)}},
 	})
-	w.fullBackup(archive.Range{First: 0, Last: 4095, LowWatermark: second(3), End: second(5)}, write{1, "kept", in(0)}, write{1, "new", in(4)})
-	w.fullBackup(archive.Range{First: 36864, Last: 40959, LowWatermark: second(3), End: second(6)})
-	w.fullBackup(archive.Range{First: 0, Last: 4095, LowWatermark: second(7), End: second(8)}, write{1, "later", in(0)})
+	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(3), End: second(5)}, write{1, "kept", in(0)}, write{1, "new", in(4)})
+	w.fullBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: second(3), End: second(6)})
+	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(7), End: second(8)}, write{1, "later", in(0)})
 	h := read(t, place)
 	for at, want := range map[int]map[uint16][]string{
 		4: {1: {"replaced"}, 40000: {"gone"}}, 5: {1: {"kept", "new", "new"}, 40000: {"gone"}}, 6: {1: {"kept", "new", "new"}}, 9: {1: {"later", "newer"}},
@@ -267,7 +267,7 @@ func TestInexact(t *testing.T) {
 		}
 		h := read(t, place)
 		for at, want := range c.want {
-			until, vague, err := h.Inexact(t.Context(), second(at))
+			until, vague, err := h.IsInexactAt(t.Context(), second(at))
 			if err != nil || vague != (want > 0) || vague && until != second(want) {
 				t.Errorf("%s: at %d: %v %t %v, want %d", name, at, until, vague, err, want)
 			}
@@ -321,7 +321,7 @@ func TestObjectsWithEqualEnds(t *testing.T) {
 		a.log(second(n/5), second(3), map[archive.Segment][]write{slice(2, 3): {{1, "one", in(2)}}})
 	}
 	h := read(t, place)
-	if _, err := h.Between(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {
+	if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {
 		t.Error(err)
 	}
 	for i, n := range h.logs {

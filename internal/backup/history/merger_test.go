@@ -19,7 +19,7 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	w := &writer{t, place, 1, 11, 0, nil}
 	kept, deleted := write{1, "kept", in(0)}, write{2, "deleted", in(0)}
 	w.log(0, second(3), map[archive.Segment][]write{slice(0, 3): {kept, deleted}})
-	w.fullBackup(archive.Range{Last: 1<<16 - 1, LowWatermark: second(2), End: second(3)}, kept)
+	w.fullBackup(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: second(2), End: second(3)}, kept)
 
 	var blocks bytes.Buffer
 	var p archive.Packer
@@ -34,8 +34,8 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	}
 	must(t, p.End())
 	s := slice(3, 4)
-	s.Blocks, s.Process = p.Blocks, w.process
-	log := archive.LogHeader{Frontier: s.End, Archived: s.End, Segments: []archive.Segment{s}}
+	s.BlockCounts, s.Process = p.BlockCounts, w.process
+	log := archive.LogHeader{Frontier: s.End, ArchivedUntil: s.End, Segments: []archive.Segment{s}}
 	name := archive.Name{
 		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: 2, From: s.From, End: s.End,
 	}

@@ -127,7 +127,7 @@ func CheckKey(ctx context.Context, s *store.Store, k archive.Key) error {
 // ReadArchiveID is CheckKey that also returns the archive's ID, which is the random salt of its
 // marker object.
 func ReadArchiveID(ctx context.Context, s *store.Store, k archive.Key) (id string, err error) {
-	marker, err := Open(ctx, s, k, archive.Marker)
+	marker, err := Open(ctx, s, k, archive.MarkerName)
 	if errors.Is(err, archive.ErrDecrypt) {
 		return "", fmt.Errorf("%w: %w", archive.ErrWrongKey, err)
 	}

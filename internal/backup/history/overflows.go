@@ -14,7 +14,7 @@ type overflow struct {
 }
 
 // recordOverflows records the overflow segments of a log header. The caller holds c.mu.
-func (c *peerReports) recordOverflows(n archive.Name, header archive.LogHeader) {
+func (c *headerEvidence) recordOverflows(n archive.Name, header archive.LogHeader) {
 	for _, s := range header.Segments {
 		if !s.Overflowed() {
 			continue
@@ -27,7 +27,7 @@ func (c *peerReports) recordOverflows(n archive.Name, header archive.LogHeader) 
 }
 
 // overflowGaps returns a gap for each known overflow. The caller holds c.mu.
-func (c *peerReports) overflowGaps() (out []Gap) {
+func (c *headerEvidence) overflowGaps() (out []Gap) {
 	for o := range c.overflows {
 		description := fmt.Sprintf("log/%x: the node's spool overflowed, so its log may lack some changes", o.node)
 		out = append(out, Gap{Description: description, Span: o.span})

@@ -23,7 +23,7 @@ func TestReadingRevealsAnOverflow(t *testing.T) {
 	cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(5), second(0))
 	must(t, err)
 	err = cut.Items(t.Context(), func([]byte, causal.State) error { return nil })
-	if !errors.Is(err, ErrNoCut) || !strings.Contains(err.Error(), "spool overflowed") {
+	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "spool overflowed") {
 		t.Errorf("reading the cut returned %v", err)
 	}
 }

@@ -17,9 +17,9 @@ import (
 func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 	place := memarchive.New()
 	rng := rand.New(rand.NewPCG(1, 1))
-	n := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, NumEarlier: size - 1}
+	n := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, NumEarlierMerged: size - 1}
 	for from := 0; from < 3600; from += seconds {
-		l := archive.LogHeader{Frontier: second(from), Archived: second(from + seconds)}
+		l := archive.LogHeader{Frontier: second(from), ArchivedUntil: second(from + seconds)}
 		var blocks bytes.Buffer
 		var sizes []int
 		for s := from; s < from+seconds; s++ {
@@ -29,7 +29,7 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 				must(t, p.Add(write{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), in(s)}.item()))
 			}
 			must(t, p.End())
-			l.Segments, sizes = append(l.Segments, archive.Segment{From: second(s), End: second(s + 1), Process: 1, Blocks: p.Blocks}), append(sizes, p.Sizes...)
+			l.Segments, sizes = append(l.Segments, archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
 		}
 		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
 		(&writer{t: t, place: place}).seal(n, l.Append(nil), sizes, &blocks)
@@ -73,16 +73,16 @@ func TestPacksReplaceOriginals(t *testing.T) {
 	w.log(0, second(2), map[archive.Segment][]write{slice(1, 2): {{1, "two", in(1)}}})
 	singles := place.Names()
 	var blocks bytes.Buffer
-	l := archive.LogHeader{Frontier: second(2), Archived: second(2)}
+	l := archive.LogHeader{Frontier: second(2), ArchivedUntil: second(2)}
 	var sizes []int
 	for i, x := range []write{{1, "one", in(0)}, {1, "two", in(1)}} {
 		var p archive.Packer
 		must(t, p.Begin(&blocks))
 		must(t, p.Add(x.item()))
 		must(t, p.End())
-		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11, Blocks: p.Blocks}), append(sizes, p.Sizes...)
+		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
 	}
-	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlier: 1, From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)
+	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlierMerged: 1, From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)
 	for _, name := range singles {
 		place.Change(name, func([]byte) []byte { return []byte("damaged") })
 	}

@@ -66,12 +66,12 @@ func (r pinnedView) List(ctx context.Context, prefix, after string) iter.Seq2[st
 	}
 }
 
-// WithHidden calls plan with a cluster's store. If plan reports missing data, and delete markers
-// hide objects, WithHidden calls it again with a view that includes those objects. If that fails
+// RetryWithHiddenObjects calls plan with a cluster's store. If plan reports missing data, and delete markers
+// hide objects, RetryWithHiddenObjects calls it again with a view that includes those objects. If that fails
 // too, it returns the first result. Listing versions is too slow for the first attempt.
-func WithHidden[T any](ctx context.Context, s *store.Store, plan func(*store.Store) (T, error)) (T, error) {
+func RetryWithHiddenObjects[T any](ctx context.Context, s *store.Store, plan func(*store.Store) (T, error)) (T, error) {
 	first, err := plan(s)
-	if s.Versions == nil || !errors.Is(err, ErrNoCut) && !errors.Is(err, store.ErrNotFound) {
+	if s.Versions == nil || !errors.Is(err, ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {
 		return first, err
 	}
 	if shadowed, listErr := FindShadowed(ctx, s); listErr == nil && len(shadowed.Hidden) > 0 {

@@ -34,12 +34,12 @@ type rejectionFilter struct {
 // later log lists as refused.
 type contestedItem struct {
 	// refusedBallots maps each refused request id to the highest ballot of a state that lists it.
-	refused map[causal.RequestID]causal.Ballot
-	// firstRejecting is the oldest state after the cut that lists a refused request.
-	firstRejecting causal.State
+	refusedBallots map[causal.RequestID]causal.Ballot
+	// firstRejectingState is the oldest state after the cut that lists a refused request.
+	firstRejectingState causal.State
 	// newestRejected is the newest rejected proposal in the cut, and newestSurviving is the newest
 	// other state.
-	rejected, surviving causal.State
+	newestRejected, newestSurviving causal.State
 	// inFullBackup is set if a full backup contains a rejected proposal in place of its
 	// predecessor.
 	inFullBackup bool
@@ -52,7 +52,7 @@ func lookaheadEnd(at causal.HLC) causal.HLC {
 // LookaheadGaps returns the missing and damaged parts of the log that could reject linearizable
 // writes from before a time. It omits parts that were pruned.
 func (h *History) LookaheadGaps(at causal.HLC) []Gap {
-	retained := h.retained.Intersect(archive.Spans{{From: at, End: lookaheadEnd(at)}})
+	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: lookaheadEnd(at)}})
 	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.Metadata || !retained.Overlaps(g.Span) })
 }
 
@@ -109,20 +109,20 @@ func (r *rejectionFilter) add(key []byte, s causal.State, at causal.HLC) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, id := range s.Versions[0].Order.Refused {
+	for _, id := range s.Versions[0].Paxos.RejectedIDs {
 		if id.Millis() > at.Millis() {
 			break // the ids ascend, and a version is never older than its request id
 		}
 		item := r.items[string(key)]
 		if item == nil {
-			item = &contestedItem{refused: make(map[causal.RequestID]causal.Ballot), firstRejecting: s}
+			item = &contestedItem{refusedBallots: make(map[causal.RequestID]causal.Ballot), firstRejectingState: s}
 			r.items[string(key)] = item
 		}
-		if s.Ballot().Compare(item.refused[id]) > 0 {
-			item.refused[id] = s.Ballot()
+		if s.Ballot().Compare(item.refusedBallots[id]) > 0 {
+			item.refusedBallots[id] = s.Ballot()
 		}
-		if s.Ballot().Compare(item.firstRejecting.Ballot()) < 0 {
-			item.firstRejecting = s
+		if s.Ballot().Compare(item.firstRejectingState.Ballot()) < 0 {
+			item.firstRejectingState = s
 		}
 	}
 }
@@ -132,23 +132,23 @@ func (r *rejectionFilter) filter(
 	inFullBackup bool, visit func([]byte, causal.State) error,
 ) func([]byte, causal.State) error {
 	return func(key []byte, s causal.State) error {
-		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 && r.reject(item, s, inFullBackup) {
+		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 && r.checkRejected(item, s, inFullBackup) {
 			return nil
 		}
 		return visit(key, s)
 	}
 }
 
-// reject reports whether s contains a rejected write. One proposal can apply several writes.
-func (r *rejectionFilter) reject(item *contestedItem, s causal.State, inFullBackup bool) bool {
+// checkRejected reports whether s contains a rejected write. One proposal can apply several writes.
+func (r *rejectionFilter) checkRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	refused := func(id causal.RequestID) bool { return item.refused[id].Compare(s.Ballot()) > 0 }
+	refused := func(id causal.RequestID) bool { return item.refusedBallots[id].Compare(s.Ballot()) > 0 }
 	if v := &s.Versions[0]; !refused(v.RequestID) && !slices.ContainsFunc(v.Past.Replaced(), refused) {
-		item.surviving = causal.Merge(causal.Linear, item.surviving, s)
+		item.newestSurviving = causal.Merge(causal.Linear, item.newestSurviving, s)
 		return false
 	}
-	item.rejected, item.inFullBackup = causal.Merge(causal.Linear, item.rejected, s),
+	item.newestRejected, item.inFullBackup = causal.Merge(causal.Linear, item.newestRejected, s),
 		item.inFullBackup || inFullBackup
 	return true
 }
@@ -161,7 +161,7 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 		if !item.lacksPredecessor() {
 			continue
 		}
-		if err := visit([]byte(key), item.firstRejecting); err != nil {
+		if err := visit([]byte(key), item.firstRejectingState); err != nil {
 			return err
 		}
 	}
@@ -171,16 +171,16 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 // lacksPredecessor reports whether the item's newest state in the cut is a rejected proposal, and
 // the cut lacks the state that this proposal replaced.
 func (c *contestedItem) lacksPredecessor() bool {
-	if c.rejected.Ballot().Compare(c.surviving.Ballot()) <= 0 {
+	if c.newestRejected.Ballot().Compare(c.newestSurviving.Ballot()) <= 0 {
 		return false
 	}
 	var survivor causal.Version
-	if len(c.surviving.Versions) > 0 {
-		survivor = c.surviving.Versions[0]
+	if len(c.newestSurviving.Versions) > 0 {
+		survivor = c.newestSurviving.Versions[0]
 	} else if c.inFullBackup {
 		return true
 	}
-	return slices.ContainsFunc(c.rejected.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
-		return c.refused[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
+	return slices.ContainsFunc(c.newestRejected.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
+		return c.refusedBallots[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
 	})
 }

@@ -33,8 +33,8 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 	end := causal.NewHLC(from.Millis()+1001, 0).Boundary()
 	p, blocks := packState(t, s)
 	w.number++
-	l := archive.LogHeader{Frontier: second(100), Archived: second(100)}
-	l.Segments = []archive.Segment{{From: from, End: end, Process: w.process, Blocks: p.Blocks}}
+	l := archive.LogHeader{Frontier: second(100), ArchivedUntil: second(100)}
+	l.Segments = []archive.Segment{{From: from, End: end, Process: w.process, BlockCounts: p.BlockCounts}}
 	name := archive.Name{
 		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number,
 		From: min(from, w.reached()), End: end,
@@ -45,7 +45,7 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 // fullBackupState writes a full backup with one state, which ends at second 5 and has its floor at 3.
 func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
-	r := archive.Range{Last: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5), Blocks: len(p.Sizes)}
+	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5), NumBlocks: len(p.Sizes)}
 	name := archive.Name{
 		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.LowWatermark, End: r.End,
 	}

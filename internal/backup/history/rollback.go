@@ -28,17 +28,17 @@ import (
 // maxOpeningObjects is the number of a process's objects that are searched for its first segment.
 const maxOpeningObjects = 8
 
-// restartSlack is how far the writes of a process can extend beyond the first segment of its
+// maxRestartOverlap is how far the writes of a process can extend beyond the first segment of its
 // successor after a quick restart. That segment ends at a boundary before the successor's HLC,
 // which can lag by a second, and the nodes' clocks differ.
-const restartSlack = 3 * time.Second
+const maxRestartOverlap = 3 * time.Second
 
 // downtime is a period in which a node uploaded nothing, according to its remaining objects.
 type downtime struct {
 	archive.Span
 	log *nodeLog
-	// prev is the index of the last object of the earlier processes, or -1.
-	prev int
+	// prevIndex is the index of the last object of the earlier processes, or -1.
+	prevIndex int
 	// process is the process whose log spans the period.
 	process uint64
 }
@@ -68,10 +68,10 @@ func isOwnSegment(n archive.Name, s archive.Segment) bool {
 // readOpeningSegments returns the first segments that a server process uploaded: any that earlier
 // processes left in the spool, followed by its own first segment. It returns nil if they are
 // unknown or the process ran an older release. It calls probe for the headers that it needs.
-func (h *History) readOpeningSegments(l *nodeLog, r processRun, probe func(archive.Name)) (segments []archive.Segment) {
+func (h *History) readOpeningSegments(l *nodeLog, r processRange, probe func(archive.Name)) (segments []archive.Segment) {
 	first := l.names[r.first]
-	last := l.names[h.lastReadableInRun(l, r)]
-	if first.First() != 1 {
+	last := l.names[h.lastReadableOfProcess(l, r)]
+	if first.FirstNumber() != 1 {
 		return nil
 	}
 	if probe(last); h.sampledHeaders[last] == nil || h.sampledHeaders[last].Metadata.At == 0 {
@@ -83,7 +83,7 @@ func (h *History) readOpeningSegments(l *nodeLog, r processRun, probe func(archi
 		if n.Process != first.Process {
 			continue
 		}
-		if probe(n); h.sampledHeaders[n] == nil || n.First() > next {
+		if probe(n); h.sampledHeaders[n] == nil || n.FirstNumber() > next {
 			return nil
 		}
 		segments = append(segments, h.sampledHeaders[n].Segments...)
@@ -95,9 +95,9 @@ func (h *History) readOpeningSegments(l *nodeLog, r processRun, probe func(archi
 	return nil
 }
 
-// lastReadableInRun returns the index in l.names of the last object of the process r that is not
+// lastReadableOfProcess returns the index in l.names of the last object of the process r that is not
 // known to be damaged, or r.first if there is none.
-func (h *History) lastReadableInRun(l *nodeLog, r processRun) int {
+func (h *History) lastReadableOfProcess(l *nodeLog, r processRange) int {
 	i := r.last
 	for i > r.first && (l.names[i].Process != l.names[r.last].Process || h.damaged[l.names[i]] != nil) {
 		i--
@@ -142,18 +142,18 @@ func (h *History) probeDowntimes() (out []archive.Name) {
 		}
 	}
 	h.downtimes = nil
-	if len(h.nodes) < 2 {
+	if len(h.nodeLogs) < 2 {
 		return nil
 	}
-	for i := range h.nodes {
-		h.downtimes = append(h.downtimes, h.findDowntimes(&h.nodes[i], probe)...)
+	for i := range h.nodeLogs {
+		h.downtimes = append(h.downtimes, h.findDowntimes(&h.nodeLogs[i], probe)...)
 	}
 	for _, d := range h.downtimes {
-		if i := h.lastReadable(d.log, d.prev); i >= 0 {
+		if i := h.lastReadable(d.log, d.prevIndex); i >= 0 {
 			probe(d.log.names[i])
 		}
-		for i, count := 0, 0; i < len(h.nodes) && count < maxSampledPeers; i++ {
-			if peer := &h.nodes[i]; peer != d.log && peer.start() < d.End && d.From < peer.end() {
+		for i, count := 0, 0; i < len(h.nodeLogs) && count < maxSampledPeers; i++ {
+			if peer := &h.nodeLogs[i]; peer != d.log && peer.start() < d.End && d.From < peer.end() {
 				h.searchLastReport(d, h.objectsWithin(peer.node, d.Span), probe)
 				count++
 			}
@@ -191,8 +191,8 @@ func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(
 			return
 		}
 		i := slices.IndexFunc(header.Members, func(m archive.Member) bool { return m.Node == d.log.node })
-		if i >= 0 && header.Members[i].Archived >= highest {
-			highest, names = header.Members[i].Archived, names[middle+1:]
+		if i >= 0 && header.Members[i].ArchivedUntil >= highest {
+			highest, names = header.Members[i].ArchivedUntil, names[middle+1:]
 		} else {
 			names = names[:middle]
 		}
@@ -204,20 +204,20 @@ func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(
 // The caller must hold h.reports.mu.
 func (h *History) rollbackGaps() (out []Gap) {
 	for _, d := range h.downtimes {
-		for reported, headerEnd := range h.reports.uploadTimes[d.log.node] {
+		for reported, headerEnd := range h.evidence.uploadTimes[d.log.node] {
 			if !d.contradictedBy(reported, headerEnd) {
 				continue
 			}
 			description := fmt.Sprintf(
 				"log/%x: the log segments from before process %016x started are missing", d.log.node, d.process)
-			if d.prev >= 0 {
-				last := d.log.names[d.prev]
+			if d.prevIndex >= 0 {
+				last := d.log.names[d.prevIndex]
 				description = fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing",
 					d.log.node, last.Process, last.Number)
 			}
-			span := archive.Span{From: min(h.completeUntil(d.log, d.prev), d.From), End: d.End}
-			if h.retained.Overlaps(d.Span) { // otherwise the objects were pruned
-				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(restartSlack))
+			span := archive.Span{From: min(h.completeUntil(d.log, d.prevIndex), d.From), End: d.End}
+			if h.completeLogSpans.Overlaps(d.Span) { // otherwise the objects were pruned
+				span.End = archive.BoundaryBefore(d.End.Next().Time().Add(maxRestartOverlap))
 			}
 			out = append(out, Gap{Description: description, Span: span})
 			break

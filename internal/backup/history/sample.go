@@ -26,9 +26,9 @@ const (
 	maxConcurrentHeaderReads = 32
 )
 
-// peerReports accumulates the information in log headers that reveals missing objects: how far the
+// headerEvidence accumulates the information in log headers that reveals missing objects: how far the
 // other nodes had archived, and which cluster metadata existed.
-type peerReports struct {
+type headerEvidence struct {
 	mu sync.Mutex
 	// archivedTimes holds, for each node, the times up to which its peers recorded it as archived.
 	archivedTimes map[[16]byte]map[causal.HLC]struct{}
@@ -36,12 +36,12 @@ type peerReports struct {
 	// uploaded log objects (see rollback.go). Each time maps to the end time of the earliest peer
 	// object that reports it.
 	uploadTimes map[[16]byte]map[causal.HLC]causal.HLC
-	// firstListed holds, for each node, the end of the earliest peer object that reports its
+	// firstListedAt holds, for each node, the end of the earliest peer object that reports its
 	// progress.
-	firstListed map[[16]byte]causal.HLC
+	firstListedAt map[[16]byte]causal.HLC
 	// metadataFirstSeen maps the fingerprints of cluster metadata to the earliest time they were
 	// recorded.
-	metadata map[uint64]causal.HLC
+	metadataFirstSeen map[uint64]causal.HLC
 	// overflows holds the spool overflows that the headers record.
 	overflows map[overflow]struct{}
 }
@@ -49,7 +49,7 @@ type peerReports struct {
 // ObserveHeader records a log header as evidence for later calls to Gaps. It is safe for concurrent
 // use.
 func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
-	c := h.reports
+	c := h.evidence
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.recordOverflows(n, header)
@@ -57,24 +57,24 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 		return // it may refer to objects that are newer than the listing
 	}
 	for _, m := range header.Members {
-		if m.Node == n.Node || m.Archived == 0 {
+		if m.Node == n.Node || m.ArchivedUntil == 0 {
 			continue
 		}
 		if c.archivedTimes[m.Node] == nil {
 			c.archivedTimes[m.Node] = make(map[causal.HLC]struct{})
 		}
-		c.archivedTimes[m.Node][m.Archived] = struct{}{}
-		c.firstListed[m.Node] = min(n.End, cmp.Or(c.firstListed[m.Node], n.End))
+		c.archivedTimes[m.Node][m.ArchivedUntil] = struct{}{}
+		c.firstListedAt[m.Node] = min(n.End, cmp.Or(c.firstListedAt[m.Node], n.End))
 		if header.Metadata.At == 0 {
 			continue
 		}
 		if c.uploadTimes[m.Node] == nil {
 			c.uploadTimes[m.Node] = make(map[causal.HLC]causal.HLC)
 		}
-		c.uploadTimes[m.Node][m.Archived] = min(n.End, cmp.Or(c.uploadTimes[m.Node][m.Archived], n.End))
+		c.uploadTimes[m.Node][m.ArchivedUntil] = min(n.End, cmp.Or(c.uploadTimes[m.Node][m.ArchivedUntil], n.End))
 	}
 	if d := header.Metadata; d.At > 0 {
-		c.metadata[d.Fingerprint] = min(d.At, cmp.Or(c.metadata[d.Fingerprint], d.At))
+		c.metadataFirstSeen[d.Fingerprint] = min(d.At, cmp.Or(c.metadataFirstSeen[d.Fingerprint], d.At))
 	}
 }
 
@@ -96,7 +96,7 @@ func (h *History) sampleHeaders(ctx context.Context) error {
 		}
 		relisted = true
 		h.findFrontier()
-		if err := h.relist(ctx); err != nil {
+		if err := h.relistLaggingLogs(ctx); err != nil {
 			return err
 		}
 	}
@@ -109,25 +109,25 @@ func (h *History) selectLogs() {
 	names := h.listedLogs
 	var damagedPacks []archive.Name
 	for n := range h.damaged {
-		if n.NumEarlier > 0 {
+		if n.NumEarlierMerged > 0 {
 			damagedPacks = append(damagedPacks, n)
 		}
 	}
 	if len(damagedPacks) > 0 {
 		names = slices.DeleteFunc(slices.Clone(names), func(n archive.Name) bool {
-			return n.NumEarlier > 0 && h.damaged[n] != nil
+			return n.NumEarlierMerged > 0 && h.damaged[n] != nil
 		})
 	}
 	h.logs = nil
-	for i, packed := range archive.Packed(names) {
+	for i, packed := range archive.ContainedInPacks(names) {
 		if !packed {
 			h.logs = append(h.logs, names[i])
 		}
 	}
 	h.logs = append(h.logs, irreplaceablePacks(damagedPacks, h.logs)...)
 	slices.SortFunc(h.logs, CompareLogs)
-	h.nodes, h.processEnds = splitLogs(h.logs), nil
-	for _, l := range h.nodes {
+	h.nodeLogs, h.processEnds = splitLogs(h.logs), nil
+	for _, l := range h.nodeLogs {
 		for _, r := range l.processes {
 			h.processEnds = append(h.processEnds, l.names[r.last].End)
 		}
@@ -144,10 +144,10 @@ func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 	type object struct{ process, number uint64 }
 	last := make(map[object]uint64, len(logs)) // maps the first number of an object to its last
 	for _, n := range logs {
-		last[object{n.Process, n.First()}] = max(last[object{n.Process, n.First()}], n.Number)
+		last[object{n.Process, n.FirstNumber()}] = max(last[object{n.Process, n.FirstNumber()}], n.Number)
 	}
 	return slices.DeleteFunc(packs, func(p archive.Name) bool {
-		number := p.First()
+		number := p.FirstNumber()
 		for number <= p.Number && last[object{p.Process, number}] > 0 {
 			number = last[object{p.Process, number}] + 1
 		}
@@ -168,8 +168,8 @@ func (h *History) wantedHeaders() []archive.Name {
 	for _, n := range h.metadata[max(0, len(h.metadata)-maxSampledMetadata):] {
 		times = append(times, n.At) // every membership change writes metadata
 	}
-	for i := range h.nodes {
-		l := &h.nodes[i]
+	for i := range h.nodeLogs {
+		l := &h.nodeLogs[i]
 		for j := range l.names {
 			if l.mayHoldOverflow(j) { // this includes the first object
 				probe(l, j)
@@ -177,13 +177,13 @@ func (h *History) wantedHeaders() []archive.Name {
 		}
 		probe(l, len(l.names)-1)
 		for _, x := range l.holes {
-			probe(l, x.prev)
+			probe(l, x.prevIndex)
 		}
 		times = append(times, l.start(), l.end())
 	}
 	for _, t := range times {
-		for i, count := 0, 0; i < len(h.nodes) && count < maxSampledPeers; i++ {
-			if l := &h.nodes[i]; l.start() < t && t < l.end() {
+		for i, count := 0, 0; i < len(h.nodeLogs) && count < maxSampledPeers; i++ {
+			if l := &h.nodeLogs[i]; l.start() < t && t < l.end() {
 				probe(l, l.lastBefore(t))
 				count++
 			}
@@ -233,7 +233,7 @@ func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 	group.SetLimit(maxConcurrentHeaderReads)
 	for i, n := range names {
 		group.Go(func() error {
-			headers[i], _, errs[i] = h.openLogFrom(ctx, h.headerCache.recording(h.store), n)
+			headers[i], _, errs[i] = h.openLogFrom(ctx, h.headerCache.recordingView(h.store), n)
 			headers[i].Segments = openingSegments(n, headers[i].Segments)
 			if isDamaged(errs[i]) || errors.Is(errs[i], store.ErrNotFound) {
 				return nil
@@ -250,7 +250,7 @@ func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 			h.sampledHeaders[n] = &headers[i]
 			continue
 		}
-		h.damaged[n], rearrange = errs[i], rearrange || n.NumEarlier > 0
+		h.damaged[n], rearrange = errs[i], rearrange || n.NumEarlierMerged > 0
 	}
 	if rearrange {
 		h.selectLogs()
@@ -261,27 +261,27 @@ func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 // findFrontier computes h.Frontier from the last readable header of each node.
 func (h *History) findFrontier() {
 	last := make(map[[16]byte]archive.LogHeader)
-	for i := range h.nodes {
-		l := &h.nodes[i]
+	for i := range h.nodeLogs {
+		l := &h.nodeLogs[i]
 		if j := h.lastReadable(l, len(l.names)-1); j >= 0 {
 			last[l.node] = *h.sampledHeaders[l.names[j]]
 		}
 	}
-	h.Frontier = max(h.Frontier, min(archive.Frontier(last), h.retained.End()))
+	h.Frontier = max(h.Frontier, min(archive.Frontier(last), h.completeLogSpans.End()))
 }
 
-// relist lists a node's log again if it ends earlier than its peers report. A listing is not
+// relistLaggingLogs lists a node's log again if it ends earlier than its peers report. A listing is not
 // atomic, so a header can refer to an object that was written after its folder was listed.
-func (h *History) relist(ctx context.Context) error {
+func (h *History) relistLaggingLogs(ctx context.Context) error {
 	if h.lateObjects != nil {
 		return nil
 	}
 	h.lateObjects = make(map[archive.Name]bool)
-	for node := range h.reports.archivedTimes {
+	for node := range h.evidence.archivedTimes {
 		l, folder := h.findNodeLog(node), fmt.Sprintf("%s/%x/", archive.KindLog, node)
 		if l == nil {
 			l = new(nodeLog)
-		} else if reported := h.maxReportBeyond(l); reported == 0 {
+		} else if reported := h.maxReportedTimeBeyond(l); reported == 0 {
 			continue
 		} else if end, err := h.listLateObjects(ctx, l, folder, l.names[len(l.names)-1].String()); err != nil {
 			return err

@@ -86,8 +86,8 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 			s, err = spool.Open(options)
 			must(w.t, err)
 		}
-		l := archive.LogHeader{Frontier: second(end), Archived: second(end), Members: make([]archive.Member, 5)}
-		about, sizes, blocks := s.Contents(l, s.Pending())
+		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end), Members: make([]archive.Member, 5)}
+		about, sizes, blocks := s.LogObjectContents(l, s.Pending())
 		w.number++
 		w.upload(archive.Name{Kind: archive.KindLog, Process: 1, Number: w.number, From: s.Pending()[0].From, End: second(end)},
 			about, sizes, blocks)
@@ -109,12 +109,12 @@ func (w *workload) writeBase(perPartition int) {
 		must(w.t, p.End())
 		first := uint16(partition << 8)
 		base.Ranges = append(base.Ranges,
-			archive.Range{First: first, Last: first + 255, LowWatermark: second(1), End: second(1), Blocks: len(p.Sizes) - before})
+			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1), NumBlocks: len(p.Sizes) - before})
 	}
 	for bucket := range w.sums {
 		base.Buckets = append(base.Buckets, bucket)
 	}
-	about, sizes, blocks := archive.IndexFullBackup(base, archive.Body{Sizes: p.Sizes, Contents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
+	about, sizes, blocks := archive.EncodeIndexedFullBackup(base, archive.ObjectBody{Sizes: p.Sizes, Contents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
 	w.upload(archive.Name{Kind: archive.KindFullBackup, Number: 1, From: second(0), End: second(1)}, about, sizes, blocks)
 	w.writeLog(2, 0, 2, false)
 }

@@ -53,7 +53,7 @@ func (f *shadowFinder) add(v store.Version) {
 	f.prevName = v.Name
 	// A pack (merged log object) sorts next to the last of the objects that were merged into it.
 	// Removing those objects from Hidden right away bounds memory use.
-	if n, ok := archive.ParseName(v.Name); ok && n.NumEarlier > 0 {
+	if n, ok := archive.ParseName(v.Name); ok && n.NumEarlierMerged > 0 {
 		f.pack = n
 		for len(f.Hidden) > 0 && f.inPack(f.Hidden[len(f.Hidden)-1].Name) {
 			f.Hidden = f.Hidden[:len(f.Hidden)-1]
@@ -69,6 +69,6 @@ func (f *shadowFinder) add(v store.Version) {
 func (f *shadowFinder) inPack(name string) bool {
 	n, ok := archive.ParseName(name)
 	p := f.pack
-	return ok && n.Kind == archive.KindLog && n.Process == p.Process && n.NumEarlier < p.NumEarlier &&
-		p.First() <= n.First() && n.Number <= p.Number
+	return ok && n.Kind == archive.KindLog && n.Process == p.Process && n.NumEarlierMerged < p.NumEarlierMerged &&
+		p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
 }

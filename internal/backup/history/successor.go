@@ -8,10 +8,10 @@ import (
 )
 
 // hasMetadata reports whether any header has named cluster metadata.
-func (c *peerReports) hasMetadata() bool {
+func (c *headerEvidence) hasMetadata() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.metadata) > 0
+	return len(c.metadataFirstSeen) > 0
 }
 
 // bucketItems returns the items of a bucket in the blocks [first, end).
@@ -20,12 +20,12 @@ func (c *peerReports) hasMetadata() bool {
 // a bucket's replacement is missing, the only evidence is a write to the new bucket with the same
 // name, b.SuccessorID. bucketItems fails if it finds such a write up to b.successorCheckEnd.
 func bucketItems(o *archive.Object, first, end int, b Bucket) iter.Seq2[archive.Item, error] {
-	if b.Successor == 0 || b.successorCheckEnd == 0 {
+	if b.SuccessorID == 0 || b.successorCheckEnd == 0 {
 		return o.BucketItems(b.ID, first, end)
 	}
 	return func(yield func(archive.Item, error) bool) {
 		for item, err := range o.Items(first, end) {
-			if err == nil && item.Bucket == b.Successor {
+			if err == nil && item.Bucket == b.SuccessorID {
 				if s, decodeErr := causal.DecodeState(item.State); decodeErr == nil &&
 					s.MaxHLC() <= b.successorCheckEnd {
 					description := archive.MetadataPrefix +

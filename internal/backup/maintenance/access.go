@@ -19,24 +19,24 @@ const kindAccess archive.Kind = "access"
 // with those in recorded, the names that the cluster metadata refers to.
 func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	names := slices.Clone(recorded)
-	for _, o := range s.access {
+	for _, o := range s.accessCopyObjects {
 		names = append(names, o.Path())
 	}
 	return archive.ParseAccessCopies(names)
 }
 
-// checkAccess reports the copies of the users and permissions that the cluster metadata names but
+// checkAccessCopies reports the copies of the users and permissions that the cluster metadata names but
 // the archive lacks, unless they were pruned. If readAll is set, it also reads the listed copies
 // and reports damaged ones.
-func (s *inventory) checkAccess(ctx context.Context, recorded []string, readAll bool) (problems []Problem, err error) {
+func (s *inventory) checkAccessCopies(ctx context.Context, recorded []string, readAll bool) (problems []Problem, err error) {
 	listed := make(map[string]bool)
-	for _, o := range s.access {
+	for _, o := range s.accessCopyObjects {
 		listed[o.Path()] = true
 	}
 	copies := s.accessCopies(recorded...)
 	for i, n := range copies {
 		name := n.String()
-		if listed[name] && !readAll || !listed[name] && !s.coverage.Overlaps(copies.Needed(i)) {
+		if listed[name] && !readAll || !listed[name] && !s.coverage.Overlaps(copies.RestoreTimesUsing(i)) {
 			continue
 		}
 		const effect = "users and permissions cannot be restored to the times that need this copy"
@@ -59,13 +59,13 @@ func (s *inventory) checkAccess(ctx context.Context, recorded []string, readAll 
 	return problems, nil
 }
 
-// unneededAccess returns the copies of the users and permissions that no restore to a retained time
+// unneededAccessCopies returns the copies of the users and permissions that no restore to a retained time
 // reads. The newest copy is never among them.
-func (s *inventory) unneededAccess(retained archive.Spans) (out []Object) {
+func (s *inventory) unneededAccessCopies(retained archive.Spans) (out []Object) {
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {
-		if !retained.Overlaps(copies.Needed(i)) {
-			out = append(out, s.access[i]) // both are sorted by name
+		if !retained.Overlaps(copies.RestoreTimesUsing(i)) {
+			out = append(out, s.accessCopyObjects[i]) // both are sorted by name
 		}
 	}
 	return out

@@ -16,7 +16,7 @@ type backupUse struct {
 	// watermark is the time after which these restores replay the log.
 	watermark causal.HLC
 	// targetTimes holds the target times of these restores.
-	times archive.Span
+	targetTimes archive.Span
 }
 
 // findBackupUses returns the full backups from which restores of a bucket start, and for which
@@ -31,7 +31,7 @@ func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b his
 		supersededAt[leaf] = causal.MaxHLC
 	}
 	for i, header := range headers {
-		if backups[i].End <= max(created, b.Restored) {
+		if backups[i].End <= max(created, b.RestoredAt) {
 			break
 		}
 		if header == nil {
@@ -41,11 +41,11 @@ func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b his
 			continue
 		}
 		for _, r := range header.Ranges {
-			if r.End <= b.Restored {
+			if r.End <= b.RestoredAt {
 				continue
 			}
 			times := archive.Span{From: max(r.End.Boundary(), backups[i].From)}
-			for leaf := int(r.First); leaf <= int(r.Last); leaf++ {
+			for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 				if supersededAt[leaf] > times.From {
 					times.End = max(times.End, supersededAt[leaf])
 					supersededAt[leaf] = times.From

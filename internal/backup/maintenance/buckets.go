@@ -25,16 +25,16 @@ type bucketKey struct {
 	created causal.HLC
 }
 
-// bucketTimes collects the restorable times of buckets.
-type bucketTimes map[bucketKey]archive.Spans
+// restorableTimesByBucket collects the restorable times of buckets.
+type restorableTimesByBucket map[bucketKey]archive.Spans
 
-func (t bucketTimes) add(b history.Bucket, times archive.Spans) {
+func (t restorableTimesByBucket) add(b history.Bucket, times archive.Spans) {
 	key := bucketKey{b.ID, b.Created}
 	t[key] = archive.Union(slices.Concat(t[key], times)...)
 }
 
 // reports returns a report for each bucket, sorted by name and then by creation time.
-func (t bucketTimes) reports(buckets map[bucketKey]Bucket) (out []BucketReport) {
+func (t restorableTimesByBucket) reports(buckets map[bucketKey]Bucket) (out []BucketReport) {
 	for key, b := range buckets {
 		out = append(out, BucketReport{b, t[key]})
 	}

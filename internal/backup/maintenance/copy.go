@@ -55,7 +55,7 @@ func (a *Archive) OpenCopy(ctx context.Context, dest *store.Store) (*Archive, er
 	}
 	object, size, err := a.opts.Key.NewMarker(a.opts.Rand)
 	if err == nil {
-		err = dest.Create(ctx, archive.Marker, object, size)
+		err = dest.Create(ctx, archive.MarkerName, object, size)
 	}
 	if err != nil && !errors.Is(err, store.ErrExists) { // Open checks the key of a concurrent copy
 		return nil, err
@@ -84,10 +84,10 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 		// A listing is not atomic, so it may lack some objects from before the latest restorable
 		// time that is computed from it. Compute that time from one listing, and copy from the
 		// next, which is certain to include those objects.
-		if err := src.findLatest(ctx); err != nil {
+		if err := src.findLatestRestorable(ctx); err != nil {
 			return nil, err
 		}
-		c := &copyPass{result: out, latest: src.latest}
+		c := &copyPass{result: out, srcCompleteUntil: src.latestRestorable}
 		if src, err = a.list(ctx, cluster); err != nil {
 			return nil, err
 		}
@@ -101,9 +101,9 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 
 // copyPass is one pass of Copy, based on one listing of each archive.
 type copyPass struct {
-	src, dst *inventory
-	result   *CopyResult
-	latest   causal.HLC // src is complete up to this time
+	src, dst         *inventory
+	result           *CopyResult
+	srcCompleteUntil causal.HLC // src is complete up to this time
 	// initialCoverage holds the time ranges for which the destination's log is already complete,
 	// and finalCoverage holds those for which it will be complete after the pass.
 	initialCoverage, finalCoverage archive.Spans
@@ -115,7 +115,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 	if c.dst, err = to.list(ctx, cluster); err != nil {
 		return 0, err
 	}
-	if err = c.dst.findLatest(ctx); err != nil {
+	if err = c.dst.findLatestRestorable(ctx); err != nil {
 		return 0, err
 	}
 	c.initialCoverage, c.finalCoverage = c.dst.coverage, c.src.coverage
@@ -123,16 +123,16 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 		return 0, err
 	}
 	missing := c.missingObjects()
-	if slices.ContainsFunc(missing, func(o Object) bool { return o.End > c.dst.latest }) {
+	if slices.ContainsFunc(missing, func(o Object) bool { return o.End > c.dst.latestRestorable }) {
 		// This pass adds newer objects, so the destination's log is complete only up to its current
 		// latest restorable time. (If no missing object is newer than that, nodes are writing to
 		// the destination themselves, and the pass only replaces lost objects.)
-		c.initialCoverage = c.initialCoverage.Intersect(archive.Spans{{End: c.dst.latest}})
+		c.initialCoverage = c.initialCoverage.Intersect(archive.Spans{{End: c.dst.latestRestorable}})
 	}
 	if len(missing) == 0 {
 		// There are no new objects, so the destination matches the source as of the start of this
 		// pass, and its coverage needs no upper limit.
-		c.result.Latest = c.latest
+		c.result.Latest = c.srcCompleteUntil
 		return 0, c.dst.writeCoverage(ctx, archive.Union(append(c.initialCoverage, c.finalCoverage...)...))
 	}
 	if err := c.dst.writeCoverage(ctx, c.initialCoverage); err != nil {
@@ -143,7 +143,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 			return 0, err
 		}
 		n += len(batch)
-		upTo := c.latest
+		upTo := c.srcCompleteUntil
 		if n < len(missing) {
 			upTo = min(upTo, missing[n].From) // no remaining object starts earlier
 		}
@@ -160,12 +160,12 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 // Metadata and access copies come first, followed by the other objects in order of start time.
 func (c *copyPass) missingObjects() (out []Object) {
 	present := make(map[archive.Name]bool)
-	for _, objects := range [][]Object{c.dst.access, c.dst.metadata, c.dst.fullBackups, c.dst.logs, c.dst.packedLogs} {
+	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs, c.dst.packedLogs} {
 		for _, o := range objects {
 			present[o.Name] = true
 		}
 	}
-	for _, o := range slices.Concat(c.src.access, c.src.metadata, c.src.fullBackups, c.src.logs) {
+	for _, o := range slices.Concat(c.src.accessCopyObjects, c.src.metadata, c.src.fullBackups, c.src.logs) {
 		if present[o.Name] {
 			continue
 		}

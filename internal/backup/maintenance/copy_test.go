@@ -104,7 +104,7 @@ func TestCopyRecordsCoverage(t *testing.T) {
 // TestCopyIsComplete copies an archive to which nothing goes any more. Then the copy is like it.
 func TestCopyIsComplete(t *testing.T) {
 	w := newWorld(t, 120, 60)
-	must(t, w.open(w.memory).SetRule(t.Context(), folder, NamedRule{Daily, archive.RetentionRule{Kind: archive.RetainDaily, Count: 3}}))
+	must(t, w.open(w.memory).SetRule(t.Context(), folder, NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 3}}))
 	w.memory.put(folder+"/pack/of/tomorrow", []byte("what"))
 	to := newMemory()
 	to.now = w.memory.now
@@ -117,8 +117,8 @@ func TestCopyIsComplete(t *testing.T) {
 	if err != nil || again.Objects != 0 || first.Objects != len(w.memory.Names())-1 || len(first.Skipped) > 0 || first.Latest != again.Latest {
 		t.Errorf("%+v, then %+v, %v", first, again, err)
 	}
-	to.remove(archive.Marker) // it has a salt of its own
-	w.memory.remove(archive.Marker)
+	to.remove(archive.MarkerName) // it has a salt of its own
+	w.memory.remove(archive.MarkerName)
 	if !maps.Equal(to.all(), w.memory.all()) {
 		t.Errorf("%d objects are %d in the copy", len(w.memory.Names()), len(to.Names()))
 	}
@@ -206,7 +206,7 @@ func TestCopyToInvalidDestination(t *testing.T) {
 	foreign := newMemory()
 	object, size, err := archive.Key{9}.NewMarker(w)
 	must(t, err)
-	must(t, foreign.store().Create(t.Context(), archive.Marker, object, size))
+	must(t, foreign.store().Create(t.Context(), archive.MarkerName, object, size))
 	if _, err := w.copyTo(foreign); !errors.Is(err, archive.ErrWrongKey) {
 		t.Errorf("an archive with another key: %v", err)
 	}

@@ -57,7 +57,7 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 			}
 		})
 		m.Fail(func(operation, name string) error {
-			if operation == "read" && name != archive.Marker {
+			if operation == "read" && name != archive.MarkerName {
 				apply()
 			}
 			return nil

@@ -48,8 +48,8 @@ type inventory struct {
 	// packedLogs holds the log objects whose contents are also in a pack (a merge of consecutive
 	// log objects).
 	packedLogs []Object
-	// access holds the archived copies of the users and permissions, sorted by name.
-	access []Object
+	// accessCopyObjects holds the archived copies of the users and permissions, sorted by name.
+	accessCopyObjects []Object
 	// otherEntries holds retention rules and objects that this release does not recognize.
 	otherEntries []store.Entry
 	// rules holds the decoded retention rules.
@@ -59,8 +59,8 @@ type inventory struct {
 	coverage      archive.Spans
 	coverageNotes []string
 	// latestRestorable is the last time that can be restored.
-	latest causal.HLC
-	// history is set by findLatest.
+	latestRestorable causal.HLC
+	// history is set by findLatestRestorable.
 	history *history.History
 	// damaged maps the paths of unreadable objects to their errors.
 	damaged map[string]*archive.DamagedError
@@ -82,7 +82,7 @@ func (a *Archive) list(ctx context.Context, cluster string) (*inventory, error) 
 		}
 		s.add(entry)
 	}
-	s.splitPacked(s.logs)
+	s.splitLogsByPackMembership(s.logs)
 	slices.SortFunc(s.fullBackups, func(a, b Object) int { return history.CompareFullBackups(a.Name, b.Name) })
 	if s.rules, err = a.listRules(ctx, s.store); err != nil {
 		return nil, err
@@ -92,15 +92,15 @@ func (a *Archive) list(ctx context.Context, cluster string) (*inventory, error) 
 	return s, err
 }
 
-// splitPacked sorts log objects and divides them between s.logs and s.packedLogs.
-func (s *inventory) splitPacked(logs []Object) {
+// splitLogsByPackMembership sorts log objects and divides them between s.logs and s.packedLogs.
+func (s *inventory) splitLogsByPackMembership(logs []Object) {
 	slices.SortFunc(logs, func(a, b Object) int { return history.CompareLogs(a.Name, b.Name) })
 	names := make([]archive.Name, len(logs))
 	for i, o := range logs {
 		names[i] = o.Name
 	}
 	s.logs, s.packedLogs = nil, nil
-	for i, packed := range archive.Packed(names) {
+	for i, packed := range archive.ContainedInPacks(names) {
 		if packed {
 			s.packedLogs = append(s.packedLogs, logs[i])
 		} else {
@@ -112,12 +112,12 @@ func (s *inventory) splitPacked(logs []Object) {
 // checkPacks reads the headers of all packs (merged log objects), and replaces damaged packs in
 // s.logs with the log objects that were merged into them.
 func (s *inventory) checkPacks(ctx context.Context) error {
-	packs := slices.DeleteFunc(slices.Clone(s.logs), func(o Object) bool { return o.NumEarlier == 0 })
+	packs := slices.DeleteFunc(slices.Clone(s.logs), func(o Object) bool { return o.NumEarlierMerged == 0 })
 	found, err := readHeaders(ctx, s, "reading merged log segments", packs, checkHeader)
 	if err != nil || !slices.Contains(found, nil) {
 		return err
 	}
-	s.splitPacked(slices.DeleteFunc(slices.Concat(s.logs, s.packedLogs), func(o Object) bool {
+	s.splitLogsByPackMembership(slices.DeleteFunc(slices.Concat(s.logs, s.packedLogs), func(o Object) bool {
 		return s.damaged[o.Path()] != nil
 	}))
 	return nil
@@ -133,7 +133,7 @@ func (s *inventory) add(e store.Entry) {
 	}
 	if n, ok := archive.ParseAccessName(e.Name); ok {
 		o.Name = archive.Name{Kind: kindAccess, Number: n.Fingerprint, From: n.At, End: n.At}
-		s.access = append(s.access, o)
+		s.accessCopyObjects = append(s.accessCopyObjects, o)
 		return
 	}
 	var ok bool
@@ -149,9 +149,9 @@ func (s *inventory) add(e store.Entry) {
 	}
 }
 
-// findLatest builds the history of the listed objects and sets s.latestRestorable, the last time
+// findLatestRestorable builds the history of the listed objects and sets s.latestRestorable, the last time
 // that can be restored.
-func (s *inventory) findLatest(ctx context.Context) error {
+func (s *inventory) findLatestRestorable(ctx context.Context) error {
 	names := make([]archive.Name, 0, len(s.logs)+len(s.packedLogs)+len(s.fullBackups))
 	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups} {
 		for _, o := range objects {
@@ -164,7 +164,7 @@ func (s *inventory) findLatest(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("failed to determine the latest restorable time: %w", err)
 	}
-	s.history, s.latest = h, min(h.Frontier, archive.BoundaryBefore(s.archive.opts.Now()))
+	s.history, s.latestRestorable = h, min(h.Frontier, archive.BoundaryBefore(s.archive.opts.Now()))
 	for _, damaged := range h.Damaged() {
 		s.damaged[damaged.Name] = damaged
 	}

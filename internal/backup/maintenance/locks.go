@@ -20,7 +20,7 @@ func (p *Plan) ExtendLocks(ctx context.Context, period time.Duration) (int, erro
 	for _, o := range slices.Concat(p.FullBackups, p.Logs, p.Metadata, s.packedLogs) {
 		unneeded[o.Path()] = true
 	}
-	names := []string{archive.Marker}
+	names := []string{archive.MarkerName}
 	for e, err := range s.store.List(ctx, "", "") {
 		if err != nil {
 			return 0, err

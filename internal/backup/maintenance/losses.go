@@ -14,19 +14,19 @@ import (
 // This file computes, for all times at once, whether a restore is possible. History.Cut makes the
 // same decision for one bucket and time. Both use History.Gaps.
 
-// firstBackupGrace is how long after backups were enabled a missing full backup becomes a problem.
-const firstBackupGrace = time.Minute
+// firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a problem.
+const firstBackupGracePeriod = time.Minute
 
-// loss is a period whose log is missing.
-type loss struct {
+// logLoss is a period whose log is missing.
+type logLoss struct {
 	logSpan archive.Span
 	// affectedTimes is the range of restore target times that the loss can affect.
-	times archive.Span
+	affectedTimes archive.Span
 	// problemIndex is an index into the report's problems, or -1 if the period was pruned or was
 	// never archived.
 	problemIndex int
 	// unrestorableTimes holds the times that cannot be restored.
-	unrestorable archive.Spans
+	unrestorableTimes archive.Spans
 }
 
 // allTime is the span that covers all times.
@@ -36,7 +36,7 @@ var allTime = archive.AllTime[0]
 // unrestorable regardless of full backups.
 func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.Span) {
 	v.report.Problems = append(v.report.Problems, Problem{Description: problem})
-	v.losses = append(v.losses, &loss{log, allTime, len(v.report.Problems) - 1, lost})
+	v.losses = append(v.losses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
 }
 
 // recordGaps records the gaps that pruning and the disabling of backups do not explain.
@@ -47,8 +47,8 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 		case !v.coverage.Overlaps(g.Span):
 		case g.Metadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
-		case g.Resumes && slices.ContainsFunc(periods, enabled):
-			v.losses = append(v.losses, &loss{g.Span, allTime, -1, nil})
+		case g.LogResumes && slices.ContainsFunc(periods, enabled):
+			v.losses = append(v.losses, &logLoss{g.Span, allTime, -1, nil})
 		default:
 			v.addProblem(g.Description, g.Span)
 			v.gaps = append(v.gaps, g.Span)
@@ -84,10 +84,10 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 		if !l.enabled {
 			unarchived = l.times
 		}
-		v.losses = append(v.losses, &loss{archive.Span{End: l.logStart}, l.times, -1, archive.Union(unarchived)})
+		v.losses = append(v.losses, &logLoss{archive.Span{End: l.logStart}, l.times, -1, archive.Union(unarchived)})
 	}
 	for _, pruned := range archive.AllTime.Subtract(v.coverage) {
-		v.losses = append(v.losses, &loss{pruned, allTime, -1, nil})
+		v.losses = append(v.losses, &logLoss{pruned, allTime, -1, nil})
 	}
 }
 
@@ -96,14 +96,14 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timeline) {
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {
-		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created), cmp.Compare(a.Restored, b.Restored))
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created), cmp.Compare(a.RestoredAt, b.RestoredAt))
 	})
 	var noBackup []archive.Span // times at which a restored bucket has no full backup
-	anyBucket := archive.Union(archive.Span{End: v.latest})
+	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
 	for _, x := range v.losses {
-		anyBucket = anyBucket.Subtract(x.unrestorable)
+		anyBucket = anyBucket.Subtract(x.unrestorableTimes)
 	}
-	restorable := make(bucketTimes)
+	restorable := make(restorableTimesByBucket)
 	for len(lifetimes) > 0 {
 		b := lifetimes[0].Bucket
 		var openSpans []archive.Span
@@ -122,24 +122,24 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 		for _, x := range v.losses {
 			bucketSpans = bucketSpans.Subtract(x.addUnrestorable(times, backupUses))
 		}
-		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.Restored > 0 {
-			noBackup = append(noBackup, times.Intersect(archive.Spans{last.times})...)
-			bucketSpans = bucketSpans.Subtract(archive.Spans{last.times})
+		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.RestoredAt > 0 {
+			noBackup = append(noBackup, times.Intersect(archive.Spans{last.targetTimes})...)
+			bucketSpans = bucketSpans.Subtract(archive.Spans{last.targetTimes})
 		}
 		restorable.add(b, bucketSpans)
 	}
 	v.report.Buckets = restorable.reports(tl.buckets)
-	expected := archive.Union(archive.Span{End: v.latest}).Subtract(archive.Union(noBackup...))
+	expected := archive.Union(archive.Span{End: v.latestRestorable}).Subtract(archive.Union(noBackup...))
 	for _, x := range v.losses {
 		if x.problemIndex < 0 {
-			expected = expected.Subtract(x.unrestorable)
+			expected = expected.Subtract(x.unrestorableTimes)
 		}
 	}
 	v.report.Restorable = expected
 	for _, x := range v.losses {
 		if x.problemIndex >= 0 {
-			v.report.Problems[x.problemIndex].Lost = expected.Intersect(x.unrestorable)
-			v.report.Restorable = v.report.Restorable.Subtract(x.unrestorable)
+			v.report.Problems[x.problemIndex].Lost = expected.Intersect(x.unrestorableTimes)
+			v.report.Restorable = v.report.Restorable.Subtract(x.unrestorableTimes)
 		}
 	}
 	v.checkFullBackups(expected, tl.periods)
@@ -148,39 +148,39 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 
 // addUnrestorable finds the target times for which a restore of a bucket needs the missing part of
 // the log. It adds them to x.unrestorableTimes and returns them.
-func (x *loss) addUnrestorable(times archive.Spans, backupUses []backupUse) archive.Spans {
-	times = times.Intersect(archive.Spans{x.times}).Intersect(archive.Spans{{From: x.logSpan.From, End: causal.MaxHLC}})
+func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []backupUse) archive.Spans {
+	times = times.Intersect(archive.Spans{x.affectedTimes}).Intersect(archive.Spans{{From: x.logSpan.From, End: causal.MaxHLC}})
 	if len(times) == 0 {
 		return nil
 	}
 	var affected []archive.Span
 	for _, u := range backupUses {
 		if u.watermark < x.logSpan.End {
-			affected = append(affected, u.times)
+			affected = append(affected, u.targetTimes)
 		}
 	}
 	times = times.Intersect(archive.Union(affected...))
-	x.unrestorable = archive.Union(slices.Concat(x.unrestorable, times)...)
+	x.unrestorableTimes = archive.Union(slices.Concat(x.unrestorableTimes, times)...)
 	return times
 }
 
 // checkFullBackups reports a problem if the latest time could not be restored even with an intact
 // log. covered holds the times for which the full backups suffice.
 func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPeriod) {
-	if v.latest > 0 && len(v.metadata) == 0 {
+	if v.latestRestorable > 0 && len(v.metadata) == 0 {
 		v.report.Problems = append(v.report.Problems,
 			Problem{Description: "the cluster metadata is missing", Lost: covered})
 		v.report.Restorable = nil
 	}
 	for _, l := range periods {
-		if !l.enabled || v.latest <= l.times.From || v.latest > l.times.End || covered.End() == v.latest {
+		if !l.enabled || v.latestRestorable <= l.times.From || v.latestRestorable > l.times.End || covered.End() == v.latestRestorable {
 			continue
 		}
-		if l.logStart < boundaryMinus(v.latest, firstBackupGrace) || covered.End() > l.logStart {
+		if l.logStart < boundaryMinus(v.latestRestorable, firstBackupGracePeriod) || covered.End() > l.logStart {
 			description := fmt.Sprintf(
 				"a full backup that is needed to restore %s is missing or damaged, or has not been taken yet",
-				archive.FormatBoundary(v.latest))
-			lost := archive.Span{From: max(covered.End(), l.logStart.Boundary()), End: v.latest}
+				archive.FormatBoundary(v.latestRestorable))
+			lost := archive.Span{From: max(covered.End(), l.logStart.Boundary()), End: v.latestRestorable}
 			v.report.Problems = append(v.report.Problems,
 				Problem{Description: description, Lost: archive.Spans{lost}, NoFullBackup: true})
 		}
@@ -191,7 +191,7 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 func (v *verifier) checkRestorePoints() {
 	for _, k := range v.rules {
 		point := archive.Span{From: k.At.Boundary(), End: k.At}
-		if k.Kind == archive.RetainPoint && k.At <= v.latest && !v.report.Restorable.Contains(point) {
+		if k.Kind == archive.RetainPoint && k.At <= v.latestRestorable && !v.report.Restorable.Contains(point) {
 			v.report.Problems = append(v.report.Problems,
 				Problem{Description: fmt.Sprintf("%s (retained as %q) cannot be restored",
 					archive.FormatBoundary(k.At), k.Name)})

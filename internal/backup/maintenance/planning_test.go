@@ -59,7 +59,7 @@ func newBusyArchive(b *testing.B, days int) *busyArchive {
 				add(n, n.End)
 			}
 			if pack := n; number%logsPerPack == 0 {
-				pack.From, pack.NumEarlier = a.at(2*(number-logsPerPack)), logsPerPack-1
+				pack.From, pack.NumEarlierMerged = a.at(2*(number-logsPerPack)), logsPerPack-1
 				add(pack, n.End)
 			}
 		}
@@ -77,15 +77,15 @@ func (a *busyArchive) header(name string) ([]byte, error) {
 	n, _ := archive.ParseName(name)
 	switch n.Kind {
 	case archive.KindLog:
-		log := archive.LogHeader{Frontier: n.From, Archived: n.End}
+		log := archive.LogHeader{Frontier: n.From, ArchivedUntil: n.End}
 		for node := range busyNodes {
-			log.Members = append(log.Members, archive.Member{Node: [16]byte{byte(node)}, Archived: n.From})
+			log.Members = append(log.Members, archive.Member{Node: [16]byte{byte(node)}, ArchivedUntil: n.From})
 		}
 		return log.Append(nil), nil
 	case archive.KindFullBackup:
 		base := archive.FullBackupHeader{Buckets: []uint64{busyBucket}}
 		for p := int(n.Node[0]); p < 256; p += busyNodes {
-			base.Ranges = append(base.Ranges, archive.Range{First: uint16(p << 8), Last: uint16(p<<8 | 0xff), LowWatermark: n.From, End: n.End})
+			base.Ranges = append(base.Ranges, archive.Range{FirstLeaf: uint16(p << 8), LastLeaf: uint16(p<<8 | 0xff), LowWatermark: n.From, End: n.End})
 		}
 		return base.Append(nil), nil
 	}
@@ -154,7 +154,7 @@ func BenchmarkPlanning(b *testing.B) {
 			if _, err := h.Cut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier, busy.at(0)); err != nil {
 				return err
 			}
-			_, _, err = h.Inexact(ctx, h.Frontier)
+			_, _, err = h.IsInexactAt(ctx, h.Frontier)
 			return err
 		})
 		run("verify", func(ctx context.Context) error {

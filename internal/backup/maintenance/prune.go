@@ -35,7 +35,7 @@ type Plan struct {
 
 	inventory *inventory
 	gaps      []archive.Span // periods whose log is missing
-	required  *requirements
+	required  *requiredObjects
 }
 
 // PlanPrune finds the objects that no retained time needs, without modifying the archive. The
@@ -48,18 +48,18 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 		return nil, err
 	}
 	p := &Plan{Cluster: cluster, inventory: s,
-		NumRetained: len(s.logs) + len(s.packedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.access)}
+		NumRetained: len(s.logs) + len(s.packedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.accessCopyObjects)}
 	if err := s.checkPacks(ctx); err != nil {
 		return nil, err
 	}
-	if err := s.findLatest(ctx); err != nil {
+	if err := s.findLatestRestorable(ctx); err != nil {
 		return nil, err
 	}
-	p.Latest = s.latest
+	p.Latest = s.latestRestorable
 	switch {
 	case len(s.fullBackups) == 0:
 		p.Reason = "there is no full backup yet, so all log segments are needed"
-	case len(s.metadata) == 0 || s.latest == 0:
+	case len(s.metadata) == 0 || s.latestRestorable == 0:
 		p.Reason = "the archive does not yet cover any point in time that can be restored"
 	}
 	if p.Reason != "" {
@@ -79,7 +79,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	if err != nil {
 		return nil, err
 	}
-	if p.Name, p.Damaged = tl.clusterName, s.allDamaged(); len(tl.damaged) > 0 {
+	if p.Name, p.Damaged = tl.clusterName, s.allDamaged(); len(tl.damagedTimes) > 0 {
 		p.Reason = "the archived cluster metadata is corrupt, " +
 			"so the command cannot determine which buckets were backed up"
 		return p, nil
@@ -122,7 +122,7 @@ func boundaryMinus(h causal.HLC, d time.Duration) causal.HLC {
 // selectUnneeded selects the objects to delete.
 func (p *Plan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	s := p.inventory
-	cutoff := boundaryMinus(s.latest, MinRetention)
+	cutoff := boundaryMinus(s.latestRestorable, MinRetention)
 	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.Written) > MinRetention }
 	newest := newestFullBackups(headers)
 	for i, o := range s.fullBackups {
@@ -149,7 +149,7 @@ func (p *Plan) selectUnneeded(headers []*archive.FullBackupHeader) {
 			p.Metadata = append(p.Metadata, o)
 		}
 	}
-	for _, o := range s.unneededAccess(p.required.logSpans) {
+	for _, o := range s.unneededAccessCopies(p.required.logSpans) {
 		if isOld(o) {
 			p.Metadata = append(p.Metadata, o)
 		}

@@ -55,7 +55,7 @@ func (w retentionPolicy) setRules(t *testing.T, a *Archive) retentionPolicy {
 	}
 	w.points = points
 	if w.days > 0 {
-		must(t, a.SetRule(t.Context(), folder, NamedRule{Daily, archive.RetentionRule{Kind: archive.RetainDaily, Count: w.days}}))
+		must(t, a.SetRule(t.Context(), folder, NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: w.days}}))
 	}
 	return w
 }
@@ -144,7 +144,7 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	w.memory.read = make(map[string]bool)
 	for i := range w.now + 1 {
 		if at(i) >= p.From {
-			if _, err := restored(t.Context(), w.memory, at(i)); err != nil && !errors.Is(err, history.ErrNoCut) {
+			if _, err := restored(t.Context(), w.memory, at(i)); err != nil && !errors.Is(err, history.ErrNotRestorable) {
 				t.Fatal(err)
 			}
 		}
@@ -205,7 +205,7 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 		b, err := o.FullBackupHeader()
 		must(t, err)
 		for _, r := range b.Ranges {
-			if column := int(r.First) * columns / archive.NumLeaves; n.End > newest[column].End {
+			if column := int(r.FirstLeaf) * columns / archive.NumLeaves; n.End > newest[column].End {
 				newest[column] = n
 			}
 		}
@@ -325,7 +325,7 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 	var single string
 	for _, name := range w.memory.Names() { // some pack that is needed, and an object that is in it
 		n, ok := archive.ParseName(strings.TrimPrefix(name, folder+"/"))
-		if ok && n.NumEarlier > 0 && n.End > at(w.now-36) && n.End < at(w.now-13) && !slices.Contains(before, n.String()) {
+		if ok && n.NumEarlierMerged > 0 && n.End > at(w.now-36) && n.End < at(w.now-13) && !slices.Contains(before, n.String()) {
 			pack = n
 		}
 	}
@@ -364,7 +364,7 @@ func TestFindBackupUses(t *testing.T) {
 		var heads []*archive.FullBackupHeader
 		for end := 40; end > 1; end -= 1 + rng.IntN(6) {
 			first := rng.IntN(3)
-			r := archive.Range{First: uint16(first * 20000), Last: uint16((first+1+rng.IntN(2))*20000 - 1), End: at(end), LowWatermark: at(end - 1)}
+			r := archive.Range{FirstLeaf: uint16(first * 20000), LastLeaf: uint16((first+1+rng.IntN(2))*20000 - 1), End: at(end), LowWatermark: at(end - 1)}
 			bases = append(bases, Object{Name: archive.Name{From: r.LowWatermark, End: r.End}})
 			heads = append(heads, &archive.FullBackupHeader{Buckets: []uint64{uint64(rng.IntN(2))}, Ranges: []archive.Range{r}})
 		}
@@ -374,13 +374,13 @@ func TestFindBackupUses(t *testing.T) {
 			for _, leaf := range []uint16{0, 20000, 40000, 65535} {
 				i := slices.IndexFunc(heads, func(b *archive.FullBackupHeader) bool {
 					r := b.Ranges[0]
-					return b.Buckets[0] == 1 && r.End <= at(now) && r.First <= leaf && leaf <= r.Last
+					return b.Buckets[0] == 1 && r.End <= at(now) && r.FirstLeaf <= leaf && leaf <= r.LastLeaf
 				})
 				want[i] = true
 			}
 			got := make(map[int]bool)
 			for _, u := range all {
-				if u.times.From < at(now) && at(now) <= u.times.End {
+				if u.targetTimes.From < at(now) && at(now) <= u.targetTimes.End {
 					got[u.backupIndex] = true
 				}
 			}

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// requirements holds the full backups and log ranges that restores to the retained times read.
-type requirements struct {
+// requiredObjects holds the full backups and log ranges that restores to the retained times read.
+type requiredObjects struct {
 	fullBackups []bool // indexed like inventory.fullBackups
 	logSpans    archive.Spans
 }
@@ -19,9 +19,9 @@ type requirements struct {
 // the given times.
 func (s *inventory) findRequirements(
 	headers []*archive.FullBackupHeader, lifetimes []bucketLifetime, times archive.Spans,
-) *requirements {
+) *requiredObjects {
 	usesByBucket := make(map[history.Bucket][]backupUse)
-	n := &requirements{fullBackups: make([]bool, len(s.fullBackups))}
+	n := &requiredObjects{fullBackups: make([]bool, len(s.fullBackups))}
 	log := slices.Clone(times)
 	for _, l := range lifetimes {
 		bucketSpans := times.Intersect(archive.Spans{l.times})
@@ -33,7 +33,7 @@ func (s *inventory) findRequirements(
 			usesByBucket[b] = findBackupUses(s.fullBackups, headers, b)
 		}
 		for _, u := range usesByBucket[b] {
-			for _, span := range bucketSpans.Intersect(archive.Spans{u.times}) {
+			for _, span := range bucketSpans.Intersect(archive.Spans{u.targetTimes}) {
 				if u.backupIndex >= 0 {
 					n.fullBackups[u.backupIndex] = true
 				}
@@ -55,7 +55,7 @@ func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 			continue
 		}
 		for _, r := range header.Ranges {
-			for leaf := int(r.First); leaf <= int(r.Last); leaf++ {
+			for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 				out[i] = out[i] || !covered[leaf]
 				covered[leaf] = true
 			}

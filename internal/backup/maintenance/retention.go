@@ -22,8 +22,8 @@ type NamedRule struct {
 
 // The names of the daily and monthly retention rules.
 const (
-	Daily   = "daily"
-	Monthly = "monthly"
+	DailyRuleName   = "daily"
+	MonthlyRuleName = "monthly"
 )
 
 var (
@@ -68,7 +68,7 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 const maxArchiveLag = time.Hour
 
 // SetRule creates a retention rule, or changes the count of a daily or monthly rule. It rejects a
-// restore point that cannot be restored with an error that matches history.ErrNoCut. If the name
+// restore point that cannot be restored with an error that matches history.ErrNotRestorable. If the name
 // belongs to another restore point or kind of rule, the error matches ErrRuleExists.
 func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) error {
 	if err := archive.ValidateRuleName(k.Name); err != nil {
@@ -122,7 +122,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	if err != nil {
 		return err
 	}
-	if err := s.findLatest(ctx); err != nil {
+	if err := s.findLatestRestorable(ctx); err != nil {
 		return err
 	}
 	h := s.history
@@ -146,7 +146,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 		}
 	}
 	if logStart == causal.MaxHLC {
-		return fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNoCut)
+		return fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
 	}
 	for _, l := range tl.lifetimes {
 		if max(l.times.From, tl.restoringUntil(l.Bucket)) < at && at <= l.times.End {
@@ -175,7 +175,7 @@ func (a *Archive) DeleteRule(ctx context.Context, cluster, name string) error {
 func retainedTimes(from, latest causal.HLC, rules []NamedRule) archive.Spans {
 	spans := []archive.Span{{From: from.Boundary(), End: causal.MaxHLC}}
 	for _, k := range rules {
-		for _, at := range k.Times(latest) {
+		for _, at := range k.RestorePoints(latest) {
 			spans = append(spans, archive.Span{From: at.Boundary(), End: at})
 		}
 	}

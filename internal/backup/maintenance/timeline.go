@@ -46,7 +46,7 @@ type timeline struct {
 	lifetimes       []bucketLifetime
 	periods         []archivingPeriod
 	accessCopyNames []string      // names of access copies
-	damaged         archive.Spans // target times whose metadata is damaged
+	damagedTimes    archive.Spans // target times whose metadata is damaged
 	// restoreEnds holds, for each restored bucket, the time of the first metadata in which the
 	// restore has ended.
 	restoreEnds map[history.Bucket]causal.HLC
@@ -56,7 +56,7 @@ type timeline struct {
 // bucket has no contents to restore. The full backups that end a restore can be dated slightly
 // after the metadata.
 func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
-	if b.Restored == 0 {
+	if b.RestoredAt == 0 {
 		return 0
 	}
 	if at, ok := t.restoreEnds[b]; ok {
@@ -89,7 +89,7 @@ func (s *inventory) readMetadata(ctx context.Context, wanted archive.Spans) (*ti
 	var prev *Metadata
 	for n, t := range parsed {
 		if t == nil {
-			out.damaged = archive.Union(append(out.damaged, metadataSpan(s.metadata, indexes[n]))...)
+			out.damagedTimes = archive.Union(append(out.damagedTimes, metadataSpan(s.metadata, indexes[n]))...)
 		} else {
 			var following *Metadata
 			if n+1 < len(parsed) {
@@ -102,9 +102,9 @@ func (s *inventory) readMetadata(ctx context.Context, wanted archive.Spans) (*ti
 	return out, nil
 }
 
-// droppedBy returns a time by which b had been dropped, given a later entry for its name, or
+// droppedByTime returns a time by which b had been dropped, given a later entry for its name, or
 // causal.MaxHLC if the entry does not show a drop.
-func droppedBy(b, later Bucket) causal.HLC {
+func droppedByTime(b, later Bucket) causal.HLC {
 	switch {
 	case later.ID == b.ID:
 		return later.Dropped
@@ -129,14 +129,14 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 		lifetime := archive.Span{From: max(times.From, b.Created.Boundary()),
 			End: min(times.End, boundaryOrMax(b.Dropped))}
 		if later, ok := next[b.Name]; ok { // restores to later times also read the next metadata
-			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(droppedBy(b, later))))
+			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(droppedByTime(b, later))))
 		}
 		bucket := history.Bucket{ID: b.ID, Created: b.Created}
 		restored := max(lifetime.From, min(lifetime.End, boundaryOrMax(cmp.Or(b.Restored, causal.MaxHLC))))
 		if lifetime.From < restored {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: lifetime.From, End: restored}})
 		}
-		if bucket.Restored = b.Restored; restored < lifetime.End {
+		if bucket.RestoredAt = b.Restored; restored < lifetime.End {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: restored, End: lifetime.End}})
 		}
 		if _, known := t.restoreEnds[bucket]; b.Restored > 0 && !b.Restoring && !known {

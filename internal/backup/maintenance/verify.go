@@ -67,7 +67,7 @@ func (a *Archive) report(ctx context.Context, cluster string, sampled func(name 
 	}
 	s.deleted = make(map[archive.Name]bool)
 	r := &Report{Cluster: cluster}
-	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups, s.metadata, s.access} {
+	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups, s.metadata, s.accessCopyObjects} {
 		for _, o := range objects {
 			r.Objects++
 			r.Bytes += o.Size
@@ -81,7 +81,7 @@ func (a *Archive) report(ctx context.Context, cluster string, sampled func(name 
 	}
 	v := &verifier{inventory: s, report: r}
 	if sampled == nil {
-		err = v.findLatest(ctx)
+		err = v.findLatestRestorable(ctx)
 	} else {
 		err = v.readLogs(ctx, check)
 	}
@@ -103,7 +103,7 @@ func (a *Archive) report(ctx context.Context, cluster string, sampled func(name 
 	}
 	r.Name, s.coverage = tl.clusterName, s.coverage.Intersect(retained)
 	v.assess(headers, tl)
-	problems, err := s.checkAccess(ctx, tl.accessCopyNames, sampled != nil)
+	problems, err := s.checkAccessCopies(ctx, tl.accessCopyNames, sampled != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -135,7 +135,7 @@ func readData(o *archive.Object) error {
 type verifier struct {
 	*inventory
 	report *Report
-	losses []*loss
+	losses []*logLoss
 	gaps   []archive.Span // periods whose log is unexpectedly missing
 }
 
@@ -167,20 +167,20 @@ func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) err
 	}
 	damagedPacks := make(map[uint64][]Object) // damaged packs by process
 	for i, o := range v.logs {
-		if logHeaders[i] == nil && o.NumEarlier > 0 {
+		if logHeaders[i] == nil && o.NumEarlierMerged > 0 {
 			damagedPacks[o.Process] = append(damagedPacks[o.Process], o)
 		}
 	}
 	originals := slices.DeleteFunc(slices.Clone(v.packedLogs), func(o Object) bool {
 		return !slices.ContainsFunc(damagedPacks[o.Process], func(p Object) bool {
-			return p.First() <= o.First() && o.Number <= p.Number
+			return p.FirstNumber() <= o.FirstNumber() && o.Number <= p.Number
 		})
 	})
 	originalHeaders, err := readHeaders(ctx, v.inventory, "reading unmerged log segments", originals, read)
 	if err != nil {
 		return err
 	}
-	if err := v.findLatest(ctx); err != nil {
+	if err := v.findLatestRestorable(ctx); err != nil {
 		return err
 	}
 	objects := slices.Concat(v.logs, originals)

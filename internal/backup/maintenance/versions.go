@@ -62,10 +62,10 @@ func olderVersionProblem(name, condition string) Problem {
 // overwritten, so that Open had to read an older version.
 func (a *Archive) checkMarker(ctx context.Context) ([]Problem, error) {
 	err := archive.CheckMarker(a.opts.Key, func(from, size int64) (io.ReadCloser, error) {
-		return a.opts.Store.Read(ctx, archive.Marker, from, size)
+		return a.opts.Store.Read(ctx, archive.MarkerName, from, size)
 	})
 	if errors.Is(err, store.ErrNotFound) || errors.As(err, new(*archive.DamagedError)) {
-		return []Problem{olderVersionProblem(fmt.Sprintf("%q", archive.Marker), "was deleted or overwritten")}, nil
+		return []Problem{olderVersionProblem(fmt.Sprintf("%q", archive.MarkerName), "was deleted or overwritten")}, nil
 	}
 	return nil, err
 }

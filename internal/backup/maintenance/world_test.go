@@ -101,7 +101,7 @@ func newWorld(t testing.TB, seed uint64, ticks int) *world {
 	}
 	object, size, err := worldKey.NewMarker(w)
 	must(t, err)
-	must(t, w.memory.store().Create(t.Context(), archive.Marker, object, size))
+	must(t, w.memory.store().Create(t.Context(), archive.MarkerName, object, size))
 	for id := range uint64(2) { // one of them is older than the archive
 		w.buckets = append(w.buckets, Bucket{ID: id + 1, Created: at(0).Next() - causal.HLC(1-id)*1e9, Dropped: causal.MaxHLC})
 	}
@@ -243,7 +243,7 @@ func (w *world) pack(parts []part) (blocks archive.Blocks, sliced []archive.Segm
 			must(w.t, p.Add(i))
 		}
 		must(w.t, p.End())
-		s.Blocks = p.Blocks
+		s.BlockCounts = p.BlockCounts
 		sliced, blocks.Sizes = append(sliced, s.Segment), append(blocks.Sizes, p.Sizes...)
 	}
 	blocks.Bytes = &packed
@@ -262,10 +262,10 @@ func (w *world) upload(n *writer) {
 
 // createLog writes some slices, and that all up to the end of the name is there.
 func (w *world) createLog(name archive.Name, parts []part) {
-	log := archive.LogHeader{Frontier: w.nodes[0].archived, Archived: name.End}
+	log := archive.LogHeader{Frontier: w.nodes[0].archived, ArchivedUntil: name.End}
 	for _, o := range w.nodes {
 		log.Frontier = min(log.Frontier, o.archived)
-		log.Members = append(log.Members, archive.Member{Node: o.id, Archived: o.archived})
+		log.Members = append(log.Members, archive.Member{Node: o.id, ArchivedUntil: o.archived})
 	}
 	var blocks archive.Blocks
 	blocks, log.Segments = w.pack(parts)
@@ -281,7 +281,7 @@ func (w *world) writePack(n *writer) {
 	for _, o := range n.unpacked {
 		name.From = min(name.From, o.From)
 	}
-	name.NumEarlier = uint64(len(n.unpacked) - 1)
+	name.NumEarlierMerged = uint64(len(n.unpacked) - 1)
 	w.createLog(name, n.parts)
 	n.unpacked, n.parts = nil, nil
 }
@@ -307,13 +307,13 @@ func (w *world) fullBackup(column int) {
 	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, Process: n.process, Number: n.bases + 1, From: causal.MaxHLC}
 	var parts []part
 	for ; column < columns; column++ {
-		r := archive.Range{First: uint16(column * archive.NumLeaves / columns), Last: uint16((column+1)*archive.NumLeaves/columns - 1), End: at(w.now - w.rng.IntN(2))}
+		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / columns), LastLeaf: uint16((column+1)*archive.NumLeaves/columns - 1), End: at(w.now - w.rng.IntN(2))}
 		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tick/time.Millisecond)<<16)), at(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 		copied := w.copied(b.Buckets, r)
 		_, sliced := w.pack([]part{copied})
-		for _, n := range sliced[0].Blocks {
-			r.Blocks += n
+		for _, n := range sliced[0].BlockCounts {
+			r.NumBlocks += n
 		}
 		b.Ranges, parts = append(b.Ranges, r), append(parts, copied)
 		if w.rng.IntN(2) == 0 {
@@ -333,7 +333,7 @@ func (w *world) copied(buckets []uint64, r archive.Range) (p part) {
 		for _, key := range slices.Sorted(maps.Keys(have[id])) {
 			s := have[id][key]
 			leaf := binary.BigEndian.Uint16([]byte(key))
-			if leaf >= r.First && leaf <= r.Last && (!s.Versions[0].Tombstone || s.Versions[0].Dot.HLC > r.LowWatermark) {
+			if leaf >= r.FirstLeaf && leaf <= r.LastLeaf && (!s.Versions[0].Tombstone || s.Versions[0].Dot.HLC > r.LowWatermark) {
 				p.items = append(p.items, archive.Item{Bucket: id, Key: []byte(key), State: causal.AppendState(nil, s)})
 			}
 		}
@@ -422,9 +422,9 @@ func restored(ctx context.Context, m *memory, h causal.HLC) (map[string]string, 
 		}
 	}
 	if h <= at(0) {
-		return nil, history.ErrNoCut
+		return nil, history.ErrNotRestorable
 	}
-	until, vague, err := past.Inexact(ctx, h)
+	until, vague, err := past.IsInexactAt(ctx, h)
 	if err != nil {
 		return nil, err
 	}
@@ -490,7 +490,7 @@ func (w *world) restores(m *memory) []map[string]string {
 	out := make([]map[string]string, w.now+1)
 	for i := 0; i < len(out); i += looked {
 		got, err := restored(w.t.Context(), m, at(i))
-		if err != nil && !errors.Is(err, history.ErrNoCut) && !errors.Is(err, store.ErrNotFound) {
+		if err != nil && !errors.Is(err, history.ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {
 			w.t.Fatalf("restore to %s: %v", archive.FormatBoundary(at(i)), err)
 		}
 		out[i] = got

@@ -34,7 +34,7 @@ func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 	if len(described) != 1000 {
 		t.Errorf("%d files have their contents in memory, want 1000", len(described))
 	}
-	if _, sizes, _ := s.Contents(archive.LogHeader{}, s.Pending()[1000:]); sizes[0] != 0 {
+	if _, sizes, _ := s.LogObjectContents(archive.LogHeader{}, s.Pending()[1000:]); sizes[0] != 0 {
 		t.Error("the rest of the backlog has no bucket index")
 	}
 	must(t, s.MarkArchived(s.Pending(), boundary(1200).Time()))
@@ -51,9 +51,9 @@ func TestRetriesDoNotInspectAgain(t *testing.T) {
 	must(t, err)
 	s := open(t, onOpen(fs, func() error { opened++; return nil }))
 	files := s.Pending()
-	about, sizes, _ := s.Contents(archive.LogHeader{}, files)
+	about, sizes, _ := s.LogObjectContents(archive.LogHeader{}, files)
 	opened = 0
-	again, sizesAgain, _ := s.Contents(archive.LogHeader{}, files)
+	again, sizesAgain, _ := s.LogObjectContents(archive.LogHeader{}, files)
 	if !bytes.Equal(about, again) || !slices.Equal(sizes, sizesAgain) || opened > 0 {
 		t.Errorf("the retry opened %d files, and has blocks of %v instead of %v", opened, sizesAgain, sizes)
 	}

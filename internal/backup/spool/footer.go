@@ -27,7 +27,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 func appendFooter(dst []byte, f *File) []byte {
 	start := len(dst)
 	more := byte(0)
-	if f.More {
+	if f.SegmentContinues {
 		more = 1
 	}
 	dst = f.Segment.Append(append(dst, more))
@@ -74,7 +74,7 @@ func (s *Spool) readFooter(f *File) (err error) {
 	if len(footer) == 0 || footer[0] > 1 {
 		return errors.New("file is corrupt: invalid footer")
 	}
-	f.More = footer[0] == 1
+	f.SegmentContinues = footer[0] == 1
 	if f.Segment, f.Sizes, err = archive.DecodeSegment(footer[1:]); err != nil {
 		return err
 	}

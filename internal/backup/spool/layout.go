@@ -17,7 +17,7 @@ const maxFilesWithCachedContents = 1000
 // layout arranges the blocks of files in a log object, and returns the header's segment entries and
 // the blocks. If some blocks could not be inspected, the blocks stay in time order and
 // body.Contents is nil.
-func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Body) {
+func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.ObjectBody) {
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {
 		contents, err := s.blockContents(f)
@@ -33,11 +33,11 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Bo
 			segments[i].Contents = make([]archive.BlockContent, len(f.Sizes))
 		}
 	}
-	blocks, end := &extents{spool: s}, int64(0)
-	for _, p := range archive.Stripe(segments) {
+	blocks, end := &extentReader{spool: s}, int64(0)
+	for _, p := range archive.ArrangeInStripes(segments) {
 		segment := &segments[p.Segment]
 		entry := segment.Segment
-		entry.Blocks = [archive.NumSections]int{len(p.Blocks)}
+		entry.BlockCounts = [archive.NumSections]int{len(p.Blocks)}
 		entries = append(entries, entry)
 		for _, block := range p.Blocks {
 			size := segment.Sizes[block]
@@ -58,7 +58,7 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Bo
 // because a failed upload is retried every few seconds.
 func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	s.mu.Lock()
-	if at, found := s.position(f); found {
+	if at, found := s.fileIndex(f); found {
 		f.contents = s.files[at].contents
 	}
 	s.mu.Unlock()
@@ -71,7 +71,7 @@ func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if at, found := s.position(f); found {
+	if at, found := s.fileIndex(f); found {
 		s.files[at].contents = contents
 	}
 	return contents, nil
@@ -84,7 +84,7 @@ func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
 	defer u.Close()
 	contents := make([]archive.BlockContent, len(f.Sizes))
 	for block := range contents {
-		compressed, err := s.Block(f, block)
+		compressed, err := s.ReadBlock(f, block)
 		if err != nil {
 			return nil, err
 		}
@@ -101,8 +101,8 @@ func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
 	return contents, nil
 }
 
-// extents is the concatenation of blocks from spool files.
-type extents struct {
+// extentReader is the concatenation of blocks from spool files.
+type extentReader struct {
 	spool *Spool
 	list  []extent
 }
@@ -115,7 +115,7 @@ type extent struct {
 }
 
 // ReadAt implements io.ReaderAt.
-func (e *extents) ReadAt(p []byte, offset int64) (n int, err error) {
+func (e *extentReader) ReadAt(p []byte, offset int64) (n int, err error) {
 	first := sort.Search(len(e.list), func(i int) bool { return e.list[i].end > offset })
 	for _, x := range e.list[first:] {
 		if n == len(p) {

@@ -27,7 +27,7 @@ func TestUnreadableBlockDisablesTheIndex(t *testing.T) {
 	must(t, file.Close())
 	s = open(t, fs)
 	files := s.Pending()
-	_, sizes, blocks := s.Contents(archive.LogHeader{}, files)
+	_, sizes, blocks := s.LogObjectContents(archive.LogHeader{}, files)
 	b, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64))
 	must(t, err)
 	if want := slices.Concat(files[0].Sizes, files[1].Sizes); !slices.Equal(sizes, want) || len(b) != want[0]+want[1] {

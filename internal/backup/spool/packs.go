@@ -37,19 +37,19 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 		packPeriodIndex(name) == packPeriodIndex(current.Name)
 	// A pack keeps only the header of its last log object, so the pack must end before a header
 	// that lowers or drops the progress recorded for a failed peer.
-	contiguous = contiguous && !log.Retracts(current.Log)
+	contiguous = contiguous && !log.RetractsMemberProgress(current.Log)
 	// A log object that records a spool overflow starts a new pack. Restores recognize such an
 	// object by the start time in its name, and the pack's name then has the same start time.
 	if current.Name.Number > 0 &&
 		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.Overflowed)) {
-		if current.Name.NumEarlier > 0 {
+		if current.Name.NumEarlierMerged > 0 {
 			done = &current
 		}
 		p.current = Pack{}
 	}
 	n := &p.current
 	if prev := n.Name; prev.Number > 0 {
-		name.From, name.NumEarlier = min(name.From, prev.From), prev.NumEarlier+1
+		name.From, name.NumEarlierMerged = min(name.From, prev.From), prev.NumEarlierMerged+1
 	}
 	n.Name, n.Log, n.Files = name, log, append(n.Files, files...)
 	for _, f := range files {

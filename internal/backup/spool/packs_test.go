@@ -17,7 +17,7 @@ func TestPacks(t *testing.T) {
 			files = []File{{Bytes: 10, number: uint64(2 * n)}, {Bytes: 10, number: uint64(2*n + 1)}}
 		}
 		name := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(n), From: boundary(2 * (n - 1)), End: boundary(2 * n)}
-		if pack := p.Add(name, archive.LogHeader{Archived: name.End}, files); pack != nil {
+		if pack := p.Add(name, archive.LogHeader{ArchivedUntil: name.End}, files); pack != nil {
 			got = append(got, pack)
 		}
 	}
@@ -33,8 +33,8 @@ func TestPacks(t *testing.T) {
 	for i, pack := range got {
 		// The boundary before a time is from the ten minutes before.
 		last := 300 * (i + 1)
-		want := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(last), From: boundary(600 * i), End: boundary(600 * (i + 1)), NumEarlier: 299}
-		if pack.Name != want || pack.Log.Archived != want.End || len(pack.Files) != 400 || !slices.IsSorted(numbers(pack)) {
+		want := archive.Name{Kind: archive.KindLog, Process: 5, Number: uint64(last), From: boundary(600 * i), End: boundary(600 * (i + 1)), NumEarlierMerged: 299}
+		if pack.Name != want || pack.Log.ArchivedUntil != want.End || len(pack.Files) != 400 || !slices.IsSorted(numbers(pack)) {
 			t.Errorf("pack %d: %s with %d files, want %s", i, pack.Name, len(pack.Files), want)
 		}
 	}
@@ -67,7 +67,7 @@ func TestPackHasNoGaps(t *testing.T) {
 		if (pack != nil) != (number == 4) {
 			t.Fatalf("object %d ends the pack %v", number, pack)
 		}
-		if pack != nil && (pack.Name.Number != 2 || pack.Name.NumEarlier != 1 || len(pack.Files) != 2) {
+		if pack != nil && (pack.Name.Number != 2 || pack.Name.NumEarlierMerged != 1 || len(pack.Files) != 2) {
 			t.Errorf("the pack is %s with %d files", pack.Name, len(pack.Files))
 		}
 	}
@@ -80,7 +80,7 @@ func TestPackEndsBeforeAClaimIsRetracted(t *testing.T) {
 		name := archive.Name{Kind: archive.KindLog, Number: uint64(i + 1), End: boundary(i + 1)}
 		var head archive.LogHeader
 		if claim > 0 {
-			head.Members = []archive.Member{{Node: [16]byte{2}, Archived: boundary(claim)}}
+			head.Members = []archive.Member{{Node: [16]byte{2}, ArchivedUntil: boundary(claim)}}
 		}
 		if pack := p.Add(name, head, nil); (pack != nil) != (i == 2 || i == 6) {
 			t.Errorf("object %d ends the pack %v", i+1, pack)

@@ -13,18 +13,20 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxReorder is how much earlier a segment may end than one that was written before it.
-const maxReorder = time.Minute
+// maxEndSkew is how much earlier a segment may end than one that was written before it.
+const maxEndSkew = time.Minute
 
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
 type removedFiles struct {
-	number uint64     // highest file number deleted since Open
-	end    causal.HLC // latest end time deleted since Open
+	maxNumber uint64     // highest file number deleted since Open
+	maxEnd    causal.HLC // latest end time deleted since Open
 	// priorEnd is an upper bound on the end times of files that earlier processes deleted.
 	priorEnd causal.HLC
 }
 
-func (r *removedFiles) record(f File) { r.number, r.end = max(r.number, f.number), max(r.end, f.End) }
+func (r *removedFiles) record(f File) {
+	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
+}
 
 // SetPriorEnd sets an upper bound on the end times of the files that earlier server processes may
 // have deleted. from is the time up to which those processes wrote segments. If the spool still has
@@ -33,7 +35,7 @@ func (s *Spool) SetPriorEnd(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed.priorEnd = from; len(s.files) > 0 && s.numQuarantined == 0 {
-		s.removed.priorEnd = min(from, causal.NewHLC(s.files[0].End.Millis()+maxReorder.Milliseconds(), 0))
+		s.removed.priorEnd = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndSkew.Milliseconds(), 0))
 	}
 }
 
@@ -41,33 +43,33 @@ func (s *Spool) SetPriorEnd(from causal.HLC) {
 // when it is opened.
 func (f File) Number() uint64 { return f.number }
 
-// Next returns the number of the next file to be written.
-func (s *Spool) Next() uint64 {
+// NextFileNumber returns the number of the next file to be written.
+func (s *Spool) NextFileNumber() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.next
+	return s.nextFileNumber
 }
 
-// From returns the files numbered number or higher, in write order. complete is false if any of
+// FilesFromNumber returns the files numbered number or higher, in write order. complete is false if any of
 // them has been deleted.
-func (s *Spool) From(number uint64) (files []File, complete bool) {
+func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return f.number >= number })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return files, s.removed.number < number
+	return files, s.removed.maxNumber < number
 }
 
-// FromOrSince returns, in write order, the files that are numbered number or higher (unless number
+// FilesFromNumberOrSince returns, in write order, the files that are numbered number or higher (unless number
 // is 0) or that end after h. complete is false if a file that ends after h may have been deleted.
-func (s *Spool) FromOrSince(number uint64, h causal.HLC) (files []File, complete bool) {
+func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return number > 0 && f.number >= number || f.End > h })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return files, max(s.removed.end, s.removed.priorEnd) <= h
+	return files, max(s.removed.maxEnd, s.removed.priorEnd) <= h
 }
 
-// Block reads one compressed block of a file.
-func (s *Spool) Block(f File, block int) ([]byte, error) {
+// ReadBlock reads one compressed block of a file.
+func (s *Spool) ReadBlock(f File, block int) ([]byte, error) {
 	file, err := s.open(f)
 	if err != nil {
 		return nil, err
@@ -86,8 +88,8 @@ func (s *Spool) Block(f File, block int) ([]byte, error) {
 	return compressed, nil
 }
 
-// position returns the index of a file in s.files. The caller holds mu.
-func (s *Spool) position(f File) (at int, found bool) {
+// fileIndex returns the index of a file in s.files. The caller holds mu.
+func (s *Spool) fileIndex(f File) (at int, found bool) {
 	return slices.BinarySearchFunc(s.files, f.number, func(o File, number uint64) int {
 		return cmp.Compare(o.number, number)
 	})
@@ -96,7 +98,7 @@ func (s *Spool) position(f File) (at int, found bool) {
 func (s *Spool) open(f File) (vfs.File, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	at, found := s.position(f)
+	at, found := s.fileIndex(f)
 	if !found {
 		return nil, fmt.Errorf("spool: log segment %d is no longer retained", f.number)
 	}

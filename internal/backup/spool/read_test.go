@@ -33,24 +33,24 @@ func TestReadersDetectRemovedFiles(t *testing.T) {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
-	files, whole := s.From(3)
+	files, whole := s.FilesFromNumber(3)
 	wantFiles(t, "from 3", files, whole, 3, 5, true)
-	files, whole = s.FromOrSince(0, boundary(1))
+	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
 	wantFiles(t, "behind second 1", files, whole, 2, 5, true)
-	files, whole = s.FromOrSince(3, boundary(4))
+	files, whole = s.FilesFromNumberOrSince(3, boundary(4))
 	wantFiles(t, "from 3, or behind second 4", files, whole, 3, 5, true)
-	if s.Next() != 6 {
-		t.Errorf("the next file is %d", s.Next())
+	if s.NextFileNumber() != 6 {
+		t.Errorf("the next file is %d", s.NextFileNumber())
 	}
 
 	must(t, s.MarkArchived(s.Pending()[:2], boundary(2).Time().Add(time.Hour+time.Millisecond)))
-	files, whole = s.From(3)
+	files, whole = s.FilesFromNumber(3)
 	wantFiles(t, "from 3, without 1 and 2", files, whole, 3, 5, true)
-	files, whole = s.From(2)
+	files, whole = s.FilesFromNumber(2)
 	wantFiles(t, "from 2, without 1 and 2", files, whole, 3, 5, false)
-	files, whole = s.FromOrSince(0, boundary(2))
+	files, whole = s.FilesFromNumberOrSince(0, boundary(2))
 	wantFiles(t, "behind second 2, without it", files, whole, 3, 5, true)
-	files, whole = s.FromOrSince(0, boundary(1))
+	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
 	wantFiles(t, "behind second 1, without second 2", files, whole, 3, 5, false)
 }
 
@@ -69,7 +69,7 @@ func TestSingleBlocks(t *testing.T) {
 	var u archive.Unpacker
 	defer u.Close()
 	for i, want := range two {
-		packed, err := s.Block(f, i)
+		packed, err := s.ReadBlock(f, i)
 		must(t, err)
 		count := 0
 		for got, err := range u.Items(packed) {
@@ -83,7 +83,7 @@ func TestSingleBlocks(t *testing.T) {
 		}
 	}
 	must(t, s.MarkArchived([]File{f}, f.End.Time().Add(2*time.Hour)))
-	if _, err := s.Block(f, 0); err == nil {
+	if _, err := s.ReadBlock(f, 0); err == nil {
 		t.Error("a file that is gone was read")
 	}
 }
@@ -97,7 +97,7 @@ func TestReadAfterRestart(t *testing.T) {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
-	_, whole := s.FromOrSince(0, boundary(0))
+	_, whole := s.FilesFromNumberOrSince(0, boundary(0))
 	if !whole {
 		t.Error("nothing was removed yet")
 	}
@@ -105,16 +105,16 @@ func TestReadAfterRestart(t *testing.T) {
 
 	again := open(t, fs)
 	again.SetPriorEnd(boundary(200))
-	files, whole := again.FromOrSince(0, boundary(50))
+	files, whole := again.FilesFromNumberOrSince(0, boundary(50))
 	wantFiles(t, "from where the slices begin", files, whole, 51, 200, false)
-	files, whole = again.FromOrSince(0, boundary(51+60)+1)
+	files, whole = again.FilesFromNumberOrSince(0, boundary(51+60)+1)
 	wantFiles(t, "a minute later", files, whole, 112, 200, true)
 
 	must(t, again.MarkArchived(again.Pending(), boundary(200).Time().Add(2*time.Hour)))
 	empty := open(t, fs)
 	empty.SetPriorEnd(boundary(200))
 	for at, want := range map[int]bool{199: false, 200: true} {
-		if _, whole := empty.FromOrSince(0, boundary(at)); whole != want {
+		if _, whole := empty.FilesFromNumberOrSince(0, boundary(at)); whole != want {
 			t.Errorf("behind second %d nothing is missing: %t", at, whole)
 		}
 	}

@@ -43,8 +43,8 @@ type File struct {
 	// Sizes holds the size of each block in bytes.
 	Sizes []int
 	Bytes int64 // total size of the blocks
-	// More is set if the segment continues in the next file.
-	More bool
+	// SegmentContinues is set if the segment continues in the next file.
+	SegmentContinues bool
 
 	number   uint64
 	archived bool
@@ -59,7 +59,7 @@ type Spool struct {
 
 	mu             sync.Mutex
 	files          []File // in write order
-	next           uint64
+	nextFileNumber uint64
 	pendingBytes   int64 // size of the files that await upload
 	retainedBytes  int64 // size of the uploaded files
 	numQuarantined int   // files that Open could not read
@@ -88,7 +88,7 @@ const defaultMaxFileBytes = 256 << 20
 // Open opens or creates a spool. It quarantines unreadable files; see NumQuarantined.
 func Open(o Options) (*Spool, error) {
 	o.MaxFileBytes = cmp.Or(o.MaxFileBytes, defaultMaxFileBytes)
-	s := &Spool{Options: o, next: 1}
+	s := &Spool{Options: o, nextFileNumber: 1}
 	if err := errors.Join(o.FS.MkdirAll(o.Dir, 0o755), s.syncDir(o.FS.PathDir(o.Dir))); err != nil {
 		return nil, fmt.Errorf("spool: %w", err)
 	}
@@ -103,7 +103,7 @@ func Open(o Options) (*Spool, error) {
 	}
 	slices.SortFunc(s.files, func(a, b File) int { return cmp.Compare(a.number, b.number) })
 	// Delete a segment that a crash left incomplete. It will be written again.
-	for n := len(s.files); n > 0 && s.files[n-1].More; n = len(s.files) {
+	for n := len(s.files); n > 0 && s.files[n-1].SegmentContinues; n = len(s.files) {
 		if err := o.FS.Remove(s.path(s.files[n-1])); err != nil {
 			return nil, fmt.Errorf("spool: %w", err)
 		}
@@ -127,7 +127,7 @@ func (s *Spool) loadFile(name string) error {
 		return nil // not a spool file, or already quarantined
 	}
 	f := File{number: number, archived: "."+suffix == archivedSuffix}
-	s.next = max(s.next, number+1)
+	s.nextFileNumber = max(s.nextFileNumber, number+1)
 	if err := s.readFooter(&f); err != nil {
 		s.numQuarantined++
 		return s.FS.Rename(path, path+quarantineSuffix)
@@ -169,7 +169,7 @@ func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) 
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
 	s.mu.Lock()
-	w := &writer{s: s, segment: segment, next: s.next, remainingBytes: s.MaxPendingBytes - s.pendingBytes}
+	w := &writer{s: s, segment: segment, nextFileNumber: s.nextFileNumber, remainingBytes: s.MaxPendingBytes - s.pendingBytes}
 	s.mu.Unlock()
 	if w.remainingBytes <= 0 {
 		return nil, &FullError{s.MaxPendingBytes - w.remainingBytes, s.MaxPendingBytes}
@@ -188,7 +188,7 @@ func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) 
 			w.files[i].contents = nil
 		}
 	}
-	s.files, s.next = append(s.files, w.files...), w.next
+	s.files, s.nextFileNumber = append(s.files, w.files...), w.nextFileNumber
 	for _, f := range w.files {
 		s.addUsage(f, 1)
 	}
@@ -215,8 +215,8 @@ func (s *Spool) Pending() []File {
 	return s.list(func(f File) bool { return !f.archived })
 }
 
-// Since returns the files that end after h, oldest first.
-func (s *Spool) Since(h causal.HLC) []File {
+// FilesSince returns the files that end after h, oldest first.
+func (s *Spool) FilesSince(h causal.HLC) []File {
 	return s.list(func(f File) bool { return f.End > h })
 }
 

@@ -63,7 +63,7 @@ func (s *Spool) check(t testing.TB) (seconds []int) {
 		seconds = append(seconds, int(f.End.Next().Millis()/1000-1777896000))
 	}
 	var key archive.Key
-	about, sizes, blocks := s.Contents(archive.LogHeader{Frontier: boundary(0)}, files)
+	about, sizes, blocks := s.LogObjectContents(archive.LogHeader{Frontier: boundary(0)}, files)
 	object, size, err := key.Seal("o", bytes.NewReader(make([]byte, 16)), about,
 		archive.Blocks{Sizes: sizes, Bytes: io.NewSectionReader(blocks, 0, math.MaxInt64)})
 	must(t, err)
@@ -81,7 +81,7 @@ func (s *Spool) check(t testing.TB) (seconds []int) {
 	indexed := false
 	for i, f := range files {
 		if !indexed && len(f.Sizes) > 0 {
-			f.Blocks[0], indexed = f.Blocks[0]+2, true // the blocks of the bucket index
+			f.BlockCounts[0], indexed = f.BlockCounts[0]+2, true // the blocks of the bucket index
 		}
 		if got.Frontier != boundary(0) || got.Segments[i] != f.Segment {
 			t.Errorf("%+v, want %+v", got, files)
@@ -117,20 +117,20 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 		if got := s.check(t); !slices.Equal(got, []int{3, 4, 5}) {
 			t.Errorf("%v wait", got)
 		}
-		if got := s.Since(boundary(1)); len(got) != 4 || got[0].End != boundary(2) {
+		if got := s.FilesSince(boundary(1)); len(got) != 4 || got[0].End != boundary(2) {
 			t.Errorf("since the first second: %+v", got)
 		}
 		s = open(t, fs)
 	}
 	must(t, s.MarkArchived(s.Pending()[:1], boundary(1).Time().Add(time.Hour+time.Millisecond)))
-	if got := s.Since(0); len(got) != 4 || got[0].End != boundary(2) {
+	if got := s.FilesSince(0); len(got) != 4 || got[0].End != boundary(2) {
 		t.Errorf("an hour later there are %+v", got)
 	}
 	names, err := fs.List("/data/spool")
 	if err != nil || len(names) != 4 {
 		t.Errorf("%q, %v", names, err)
 	}
-	_, _, blocks := s.Contents(archive.LogHeader{}, all[:1])
+	_, _, blocks := s.LogObjectContents(archive.LogHeader{}, all[:1])
 	if _, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64)); err == nil {
 		t.Error("a file that is gone was read")
 	}
@@ -179,7 +179,7 @@ func TestRetentionIsBounded(t *testing.T) {
 	}
 	s.MaxRetainedBytes = 2 * s.PendingBytes() / 5
 	must(t, s.MarkArchived(s.Pending(), boundary(5).Time()))
-	if got := s.Since(0); len(got) != 2 || got[0].End != boundary(4) {
+	if got := s.FilesSince(0); len(got) != 2 || got[0].End != boundary(4) {
 		t.Errorf("%+v are kept", got)
 	}
 }

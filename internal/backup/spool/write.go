@@ -14,17 +14,17 @@ import (
 type writer struct {
 	s              *Spool
 	segment        archive.Segment
-	next           uint64 // number of the next file
+	nextFileNumber uint64 // number of the next file
 	remainingBytes int64
 	files          []File
 
-	file     vfs.File // the file being written, or nil
-	tempPath string   // path of file until it is complete
-	bytes    int64    // uncompressed size of the items in file
+	file              vfs.File // the file being written, or nil
+	tempPath          string   // path of file until it is complete
+	uncompressedBytes int64    // uncompressed size of the items in file
 }
 
 func (w *writer) add(i archive.Item) error {
-	if w.bytes >= w.s.MaxFileBytes {
+	if w.uncompressedBytes >= w.s.MaxFileBytes {
 		if err := w.finishFile(true); err != nil {
 			return err
 		}
@@ -32,7 +32,7 @@ func (w *writer) add(i archive.Item) error {
 	if err := w.openFile(); err != nil {
 		return err
 	}
-	w.bytes += int64(len(i.Key) + len(i.State))
+	w.uncompressedBytes += int64(len(i.Key) + len(i.State))
 	return w.s.packer.Add(i)
 }
 
@@ -40,12 +40,12 @@ func (w *writer) openFile() (err error) {
 	if w.file != nil {
 		return nil
 	}
-	w.tempPath = w.s.FS.PathJoin(w.s.Dir, fmt.Sprintf("%010d%s", w.next, tempSuffix))
+	w.tempPath = w.s.FS.PathJoin(w.s.Dir, fmt.Sprintf("%010d%s", w.nextFileNumber, tempSuffix))
 	if w.file, err = w.s.FS.Create(w.tempPath, vfs.WriteCategoryUnspecified); err != nil {
 		w.file = nil
 		return err
 	}
-	w.bytes = 0
+	w.uncompressedBytes = 0
 	return w.s.packer.Begin(w.file)
 }
 
@@ -56,8 +56,8 @@ func (w *writer) finishFile(more bool) error {
 		return err
 	}
 	err := w.s.packer.End()
-	f := File{Segment: w.segment, Sizes: w.s.packer.Sizes, More: more, number: w.next}
-	f.Blocks, f.contents = w.s.packer.Blocks, w.s.packer.Contents
+	f := File{Segment: w.segment, Sizes: w.s.packer.Sizes, SegmentContinues: more, number: w.nextFileNumber}
+	f.BlockCounts, f.contents = w.s.packer.BlockCounts, w.s.packer.Contents
 	for _, n := range f.Sizes {
 		f.Bytes += int64(n)
 	}
@@ -75,7 +75,7 @@ func (w *writer) finishFile(more bool) error {
 	if err := errors.Join(w.s.FS.Rename(w.tempPath, w.s.path(f)), w.s.syncDir(w.s.Dir)); err != nil {
 		return err
 	}
-	w.files, w.next = append(w.files, f), w.next+1
+	w.files, w.nextFileNumber = append(w.files, f), w.nextFileNumber+1
 	if w.remainingBytes -= f.Bytes; more && w.remainingBytes <= 0 {
 		return &FullError{w.s.MaxPendingBytes - w.remainingBytes, w.s.MaxPendingBytes}
 	}

@@ -22,9 +22,9 @@ const (
 )
 
 const (
-	// renewAhead is how long before their expiration credentials are renewed. Short-lived
+	// renewBeforeExpiry is how long before their expiration credentials are renewed. Short-lived
 	// credentials are renewed halfway through their lifetime.
-	renewAhead = 5 * time.Minute
+	renewBeforeExpiry = 5 * time.Minute
 	// renewRetryInterval is the time between attempts to renew credentials that are still valid.
 	renewRetryInterval = 10 * time.Second
 )
@@ -84,7 +84,7 @@ func newCredentialSource(
 type credentialCache struct {
 	source     credentialSource
 	opts       Options
-	loading    chan struct{} // mutex that a waiter can abandon when its context ends
+	loadLock   chan struct{} // mutex that a waiter can abandon when its context ends
 	current    atomic.Pointer[cachedCredentials]
 	lastServed atomic.Pointer[cachedCredentials] // the value last returned to minio-go
 }
@@ -98,7 +98,7 @@ type cachedCredentials struct {
 }
 
 func newCredentialCache(source credentialSource, o Options) *credentialCache {
-	return &credentialCache{source: source, opts: o, loading: make(chan struct{}, 1)}
+	return &credentialCache{source: source, opts: o, loadLock: make(chan struct{}, 1)}
 }
 
 // sourceVersion returns a value that changes when the source does. Only a file can change.
@@ -109,9 +109,9 @@ func (c *credentialCache) sourceVersion() string {
 	return ""
 }
 
-// ensure returns usable credentials, and loads them if necessary. While the cached credentials are
+// ensureValid returns usable credentials, and loads them if necessary. While the cached credentials are
 // valid, only one caller waits for their renewal, and a failed renewal is not an error.
-func (c *credentialCache) ensure(ctx context.Context) (*cachedCredentials, error) {
+func (c *credentialCache) ensureValid(ctx context.Context) (*cachedCredentials, error) {
 	old := c.current.Load()
 	if !c.valid(old) {
 		return c.load(ctx, old)
@@ -136,9 +136,9 @@ func (c *credentialCache) valid(creds *cachedCredentials) bool {
 		(creds.Expiration.IsZero() || c.opts.Now().Before(creds.Expiration))
 }
 
-// replace reloads credentials that the store has rejected, and reports whether the new credentials
+// reloadRejected reloads credentials that the store has rejected, and reports whether the new credentials
 // differ from them.
-func (c *credentialCache) replace(ctx context.Context, rejected *cachedCredentials) bool {
+func (c *credentialCache) reloadRejected(ctx context.Context, rejected *cachedCredentials) bool {
 	creds, err := c.load(ctx, rejected)
 	return err == nil && (creds.AccessKeyID != rejected.AccessKeyID || creds.SessionToken != rejected.SessionToken)
 }
@@ -152,8 +152,8 @@ func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*ca
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	select {
-	case c.loading <- struct{}{}:
-		defer func() { <-c.loading }()
+	case c.loadLock <- struct{}{}:
+		defer func() { <-c.loadLock }()
 	case <-ctx.Done():
 		return nil, c.wrapError(ctx, ctx.Err())
 	}
@@ -165,7 +165,7 @@ func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*ca
 	if creds.Value, err = c.source.load(ctx); err != nil {
 		return nil, c.wrapError(ctx, err)
 	}
-	creds.renewAt = creds.Expiration.Add(-min(renewAhead, creds.Expiration.Sub(c.opts.Now())/2))
+	creds.renewAt = creds.Expiration.Add(-min(renewBeforeExpiry, creds.Expiration.Sub(c.opts.Now())/2))
 	c.current.Store(creds)
 	return creds, nil
 }

@@ -39,7 +39,7 @@ func credentialsClient(transport *http.Transport) *http.Client {
 	transport = transport.Clone()
 	transport.DisableKeepAlives = true
 	return &http.Client{
-		Transport:     &watchedTransport{next: transport},
+		Transport:     &stallDetectingTransport{next: transport},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 }

@@ -75,11 +75,11 @@ func (d *dirBackend) wrapError(err error) error {
 // directory and calls the function first. All paths are resolved relative to the open root, so the
 // operation stays on the file system on which begin found the archive's marker file. The caller
 // must close the session unless begin fails.
-func (d *dirBackend) begin(ctx context.Context, first func(*session, *os.Root) error) (*session, error) {
+func (d *dirBackend) begin(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
 	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
 	}
-	s := &session{ctx: ctx, root: d.root, timeout: d.timeout}
+	s := &fsSession{ctx: ctx, root: d.root, timeout: d.timeout}
 	err := s.do(func() error {
 		root, err := d.openRoot(d.root)
 		if err != nil {
@@ -114,7 +114,7 @@ func (d *dirBackend) checkUnmounted(err error) error {
 
 func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
 	r := &fileReader{d: d, offset: from}
-	s, err := d.begin(ctx, func(s *session, root *os.Root) (err error) {
+	s, err := d.begin(ctx, func(s *fsSession, root *os.Root) (err error) {
 		// Without O_NONBLOCK, opening a FIFO waits for a writer.
 		if r.file, err = root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
 			return err
@@ -142,7 +142,7 @@ func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (i
 // fsSession) may still write to the buffer later.
 type fileReader struct {
 	d                 *dirBackend
-	session           *session
+	session           *fsSession
 	file              *os.File
 	offset, remaining int64 // the part of the range that has not been buffered
 	buffer, pending   []byte
@@ -182,7 +182,7 @@ func (r *fileReader) Close() error {
 }
 
 func (d *dirBackend) Delete(ctx context.Context, name string) error {
-	s, err := d.begin(ctx, func(_ *session, root *os.Root) error { return root.Remove(name) })
+	s, err := d.begin(ctx, func(_ *fsSession, root *os.Root) error { return root.Remove(name) })
 	if err == nil {
 		s.close()
 	} else if !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,7 @@ const statBatchSize = 256
 func (d *dirBackend) List(ctx context.Context, prefix, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		l := &dirWalker{prefix: prefix, after: after}
-		s, err := d.begin(ctx, func(_ *session, root *os.Root) error { l.root = root; return nil })
+		s, err := d.begin(ctx, func(_ *fsSession, root *os.Root) error { l.root = root; return nil })
 		if err == nil {
 			defer s.close()
 			l.session = s
@@ -32,7 +32,7 @@ func (d *dirBackend) List(ctx context.Context, prefix, after string) iter.Seq2[E
 
 // dirWalker is one walk over a directory tree. It visits only regular files and directories.
 type dirWalker struct {
-	session       *session
+	session       *fsSession
 	root          *os.Root
 	prefix, after string
 }
@@ -96,7 +96,7 @@ func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
 		return nil, wrapListError(dir, err)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool {
-		return isForeign(name) || !l.wantsFile(dir+name) && !l.wantsDirectory(dir+name+"/")
+		return isForeignName(name) || !l.wantsFile(dir+name) && !l.wantsDirectory(dir+name+"/")
 	})
 	var entries []Entry
 	for batch := range slices.Chunk(names, statBatchSize) {

@@ -13,9 +13,9 @@ const (
 	// stepTimeout is how long one step (a short group of system calls) of a directory operation may
 	// block.
 	stepTimeout = 30 * time.Second
-	// cancelGrace is how long a canceled operation waits for its current step, so that it can clean
+	// cancelGracePeriod is how long a canceled operation waits for its current step, so that it can clean
 	// up after itself on a healthy file system.
-	cancelGrace = 250 * time.Millisecond
+	cancelGracePeriod = 250 * time.Millisecond
 	// maxStuckSteps is the number of timed-out, still blocked steps (see fsSession) at which
 	// operations on a directory fail immediately.
 	maxStuckSteps = 32
@@ -40,13 +40,13 @@ func (c *counterMap) add(key string, delta int) int {
 	return n
 }
 
-// session runs the system calls of one operation. A call on a hung mount cannot be interrupted, so
+// fsSession runs the system calls of one operation. A call on a hung mount cannot be interrupted, so
 // each step runs in its own goroutine, which the session abandons on timeout or cancellation. The
 // abandoned goroutine releases the session's resources if its call ever returns. A step must
 // therefore not use the caller's memory, and its results are valid only if it returned nil.
 //
 // A session is not safe for concurrent use.
-type session struct {
+type fsSession struct {
 	ctx     context.Context
 	root    string
 	timeout time.Duration
@@ -57,9 +57,9 @@ type session struct {
 }
 
 // do runs step in its own goroutine, and abandons it after s.timeout or when s.ctx is done.
-func (s *session) do(step func() error) error { return s.doWithin(s.timeout, step) }
+func (s *fsSession) do(step func() error) error { return s.doWithin(s.timeout, step) }
 
-func (s *session) doWithin(timeout time.Duration, step func() error) error {
+func (s *fsSession) doWithin(timeout time.Duration, step func() error) error {
 	if s.endErr != nil {
 		return s.endErr
 	}
@@ -69,7 +69,7 @@ func (s *session) doWithin(timeout time.Duration, step func() error) error {
 	return s.await(timeout, step)
 }
 
-func (s *session) await(timeout time.Duration, step func() error) error {
+func (s *fsSession) await(timeout time.Duration, step func() error) error {
 	result, abandoned := make(chan error), make(chan struct{})
 	go func() {
 		err := step()
@@ -88,7 +88,7 @@ func (s *session) await(timeout time.Duration, step func() error) error {
 			return err
 		case <-canceled:
 			canceled = nil
-			timer.Reset(cancelGrace)
+			timer.Reset(cancelGracePeriod)
 		case <-timer.C:
 			s.endErr = fmt.Errorf("%w: the file system did not respond within %v", ErrUnavailable, timeout)
 			if err := s.ctx.Err(); err != nil {
@@ -102,9 +102,9 @@ func (s *session) await(timeout time.Duration, step func() error) error {
 }
 
 // onClose registers a cleanup. It must be called from a step.
-func (s *session) onClose(f func()) { s.cleanups = append(s.cleanups, f) }
+func (s *fsSession) onClose(f func()) { s.cleanups = append(s.cleanups, f) }
 
-func (s *session) cleanUp() {
+func (s *fsSession) cleanUp() {
 	for _, f := range slices.Backward(s.cleanups) {
 		f()
 	}
@@ -112,7 +112,7 @@ func (s *session) cleanUp() {
 }
 
 // close releases the session's resources, even if its context is done.
-func (s *session) close() {
+func (s *fsSession) close() {
 	if s.endErr == nil {
 		// The operation's outcome does not depend on its cleanup.
 		_ = s.await(s.timeout, func() error { s.cleanUp(); return nil })

@@ -20,13 +20,13 @@ import (
 
 // s3Backend stores objects in an S3 bucket. All requests go through retry or a retrier.
 type s3Backend struct {
-	location     string
-	client       *minio.Client
-	name, prefix string
-	opts         Options
-	credentials  *credentialCache
-	transport    *watchedTransport
-	policy       retryPolicy
+	location       string
+	client         *minio.Client
+	bucket, prefix string
+	opts           Options
+	credentials    *credentialCache
+	transport      *stallDetectingTransport
+	policy         retryPolicy
 	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for FailFast operations. It
 	// replaces policy.shortTimeout after such an operation has stalled, so that the caller's next
 	// attempt waits longer.
@@ -70,7 +70,7 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 	if endpointURL.User != nil {
 		return invalid(noCredentials)
 	}
-	b := &s3Backend{location: strings.TrimSuffix("s3://"+address.Host+address.Path, "/"), name: address.Host, opts: o}
+	b := &s3Backend{location: strings.TrimSuffix("s3://"+address.Host+address.Path, "/"), bucket: address.Host, opts: o}
 	if err := b.connect(endpointURL, region, o); err != nil {
 		return invalid("%v", err)
 	}
@@ -96,7 +96,7 @@ func (b *s3Backend) connect(endpoint *url.URL, region string, o Options) error {
 	if err != nil {
 		return err
 	}
-	b.credentials, b.transport = newCredentialCache(source, o), &watchedTransport{next: transport}
+	b.credentials, b.transport = newCredentialCache(source, o), &stallDetectingTransport{next: transport}
 	b.policy = cmp.Or(o.retry, defaultRetryPolicy)
 	b.client, err = minio.New(endpoint.Host, &minio.Options{
 		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region,
@@ -135,12 +135,12 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 		}
 		r := b.newRetrier(ctx)
 		err := r.run(func(ctx context.Context) error {
-			for object := range b.client.ListObjectsIter(ctx, b.name, o) {
+			for object := range b.client.ListObjectsIter(ctx, b.bucket, o) {
 				if object.Err != nil {
 					return object.Err
 				}
 				name := strings.TrimPrefix(object.Key, b.prefix)
-				if !isForeign(name) && !yield(Entry{Name: name, Size: object.Size, ModTime: object.LastModified}, nil) {
+				if !isForeignName(name) && !yield(Entry{Name: name, Size: object.Size, ModTime: object.LastModified}, nil) {
 					return nil
 				}
 				o.StartAfter = object.Key
@@ -156,6 +156,6 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 
 func (b *s3Backend) Delete(ctx context.Context, name string) error {
 	return b.wrapError(b.retry(ctx, func(ctx context.Context) error {
-		return b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+		return b.client.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
 	}))
 }

@@ -51,7 +51,7 @@ func (r *resumingReader) request(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	body, info, header, err := minio.Core{Client: r.b.client}.GetObject(ctx, r.b.name, r.b.prefix+r.name, o)
+	body, info, header, err := minio.Core{Client: r.b.client}.GetObject(ctx, r.b.bucket, r.b.prefix+r.name, o)
 	switch status := minio.ToErrorResponse(err).StatusCode; {
 	case status == http.StatusRequestedRangeNotSatisfiable && !r.endKnown:
 		r.end = r.offset // the object ends before the range
@@ -61,7 +61,7 @@ func (r *resumingReader) request(ctx context.Context) error {
 	case err != nil:
 		return err
 	}
-	if err := r.accept(info, header); err != nil {
+	if err := r.acceptResponse(info, header); err != nil {
 		_ = body.Close() // the response is discarded
 		return classifiedError{fmt.Errorf("%s: %w", r.name, err), permanent}
 	}
@@ -69,8 +69,8 @@ func (r *resumingReader) request(ctx context.Context) error {
 	return nil
 }
 
-// accept validates a response, and records the object's ETag and the end of the range.
-func (r *resumingReader) accept(info minio.ObjectInfo, header http.Header) error {
+// acceptResponse validates a response, and records the object's ETag and the end of the range.
+func (r *resumingReader) acceptResponse(info minio.ObjectInfo, header http.Header) error {
 	if r.etag != "" && info.ETag != r.etag {
 		return errReplaced
 	}

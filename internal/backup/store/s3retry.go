@@ -21,17 +21,17 @@ func init() { minio.DefaultRetryUnit = 0 }
 type retryPolicy struct {
 	// The backoff starts at minBackoff and doubles up to maxBackoff.
 	minBackoff, maxBackoff time.Duration
-	// retryBudget is how long an operation is retried after its first failure. shortBudget replaces
+	// retryBudget is how long an operation is retried after its first failure. shortRetryBudget replaces
 	// it under FailFast, and for failures that are more likely to be a configuration error.
-	budget, shortBudget time.Duration
-	// timeout is how long a request may stall; see watchedTransport. shortTimeout replaces it under
+	retryBudget, shortRetryBudget time.Duration
+	// timeout is how long a request may stall; see stallDetectingTransport. shortTimeout replaces it under
 	// FailFast. Both double after each stall, up to maxTimeout, so that a slow store still works.
 	timeout, shortTimeout, maxTimeout time.Duration
 }
 
 var defaultRetryPolicy = retryPolicy{
 	minBackoff: 20 * time.Millisecond, maxBackoff: 2 * time.Second,
-	budget: time.Minute, shortBudget: 2 * time.Second,
+	retryBudget: time.Minute, shortRetryBudget: 2 * time.Second,
 	timeout: 10 * time.Second, shortTimeout: 3 * time.Second, maxTimeout: time.Minute,
 }
 
@@ -137,7 +137,7 @@ func (r *retrier) run(request func(context.Context) error) error {
 	for {
 		start := time.Now()
 		ctx := withStallTimeout(r.ctx, r.timeout)
-		used, err := r.b.credentials.ensure(ctx)
+		used, err := r.b.credentials.ensureValid(ctx)
 		if err == nil {
 			err = request(ctx)
 		}
@@ -148,7 +148,7 @@ func (r *retrier) run(request func(context.Context) error) error {
 			return nil
 		}
 		if rejectsCredentials(err) && !r.credentialsReloaded {
-			if r.credentialsReloaded = true; r.b.credentials.replace(ctx, used) {
+			if r.credentialsReloaded = true; r.b.credentials.reloadRejected(ctx, used) {
 				continue
 			}
 		}
@@ -179,10 +179,10 @@ func (r *retrier) wait(cause error) error {
 	if stalled {
 		r.timeout = min(2*r.timeout, p.maxTimeout)
 	}
-	budget := p.budget
+	budget := p.retryBudget
 	// If the endpoint has never responded, its address is probably wrong.
-	if kind == maybeTransient || isFailFast(r.ctx) || !r.b.transport.responded.Load() {
-		budget = p.shortBudget
+	if kind == maybeTransient || isFailFast(r.ctx) || !r.b.transport.everResponded.Load() {
+		budget = p.shortRetryBudget
 	}
 	if stalled && isFailFast(r.ctx) {
 		r.b.failFastTimeout.Store(int64(r.timeout))

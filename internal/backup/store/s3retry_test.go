@@ -21,13 +21,13 @@ import (
 // quickRetries gives up soon on errors. Its timeouts are long, because the machine may be busy.
 var quickRetries = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond,
-	budget: 100 * time.Millisecond, shortBudget: 100 * time.Millisecond,
+	retryBudget: 100 * time.Millisecond, shortRetryBudget: 100 * time.Millisecond,
 	timeout: time.Minute, shortTimeout: time.Minute, maxTimeout: time.Minute,
 }
 
 // persistentRetries detects stalls soon and does not give up.
 var persistentRetries = retryPolicy{
-	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, budget: time.Minute, shortBudget: time.Minute,
+	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, retryBudget: time.Minute, shortRetryBudget: time.Minute,
 	timeout: 100 * time.Millisecond, shortTimeout: 100 * time.Millisecond, maxTimeout: time.Minute,
 }
 
@@ -81,7 +81,7 @@ func TestLockIsRetried(t *testing.T) {
 		}
 		return true
 	})
-	o.retry.budget = time.Minute
+	o.retry.retryBudget = time.Minute
 	s := open(t, address, o)
 	create(t, s, "a", "a")
 	if err := s.Lock(t.Context(), "a", time.Now().Add(time.Hour)); err != nil || requests.Load() != 3 {
@@ -92,7 +92,7 @@ func TestLockIsRetried(t *testing.T) {
 func TestUploadWhoseResponseIsLost(t *testing.T) {
 	for _, size := range []int{10, maxBufferedBytes + 1} {
 		policy := quickRetries
-		policy.budget, policy.shortBudget = time.Minute, time.Minute
+		policy.retryBudget, policy.shortRetryBudget = time.Minute, time.Minute
 		s, server := faultyStore(t, policy)
 		object := randomObject(size)
 		reopen := func() (io.Reader, error) { return strings.NewReader(object), nil }

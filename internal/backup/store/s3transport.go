@@ -34,7 +34,7 @@ func newTransport(o Options) (*http.Transport, error) {
 	if err != nil {
 		return nil, err
 	}
-	t.ResponseHeaderTimeout = 0 // watchedTransport enforces the deadlines
+	t.ResponseHeaderTimeout = 0 // stallDetectingTransport enforces the deadlines
 	if o.dial != nil {
 		t.DialContext = o.dial
 	}
@@ -69,17 +69,17 @@ func stallTimeout(ctx context.Context) time.Duration {
 	return defaultRetryPolicy.maxTimeout
 }
 
-// watchedTransport cancels a request that makes no progress for the stall timeout in its context,
+// stallDetectingTransport cancels a request that makes no progress for the stall timeout in its context,
 // whether it is connecting, sending, awaiting the response or receiving. Only time spent waiting
 // for the server counts, so objects may be of any size, and their producers and consumers may be
 // slow.
-type watchedTransport struct {
-	next      *http.Transport
-	responded atomic.Bool // whether any request has received a response
+type stallDetectingTransport struct {
+	next          *http.Transport
+	everResponded atomic.Bool // whether any request has received a response
 }
 
 // RoundTrip implements http.RoundTripper.
-func (t *watchedTransport) RoundTrip(req *http.Request) (*http.Response, error) {
+func (t *stallDetectingTransport) RoundTrip(req *http.Request) (*http.Response, error) {
 	w := &watchdog{timeout: stallTimeout(req.Context())}
 	w.ctx, w.cancel = context.WithCancelCause(req.Context())
 	w.timer = time.AfterFunc(w.timeout, func() { w.cancel(errStalled) })
@@ -95,7 +95,7 @@ func (t *watchedTransport) RoundTrip(req *http.Request) (*http.Response, error) 
 		w.cancel(nil)
 		return nil, err
 	}
-	t.responded.Store(true)
+	t.everResponded.Store(true)
 	resp.Body = &watchedResponseBody{ReadCloser: resp.Body, w: w}
 	return resp, nil
 }

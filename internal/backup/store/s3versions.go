@@ -39,12 +39,12 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 		}
 		err := r.run(func(ctx context.Context) error {
 			var group []Version
-			for object := range b.client.ListObjectsIter(ctx, b.name, o) {
+			for object := range b.client.ListObjectsIter(ctx, b.bucket, o) {
 				name := strings.TrimPrefix(object.Key, b.prefix)
 				switch {
 				case object.Err != nil:
 					return object.Err
-				case object.IsDeleteMarker || isForeign(name):
+				case object.IsDeleteMarker || isForeignName(name):
 					continue
 				case len(group) > 0 && group[0].Name != name:
 					if !flush(group) {
@@ -87,7 +87,7 @@ func (b *s3Backend) Lock(ctx context.Context, name string, until time.Time) erro
 		}
 		o := minio.PutObjectRetentionOptions{Mode: &mode, RetainUntilDate: &until}
 		err = b.retry(ctx, func(ctx context.Context) error {
-			return b.client.PutObjectRetention(ctx, b.name, b.prefix+name, o)
+			return b.client.PutObjectRetention(ctx, b.bucket, b.prefix+name, o)
 		})
 	}
 	if err != nil {

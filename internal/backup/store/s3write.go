@@ -29,7 +29,7 @@ func (b *s3Backend) putOptions(size int64) minio.PutObjectOptions {
 
 func (b *s3Backend) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
 	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body io.Reader) error {
-		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, body, size, b.putOptions(size))
+		_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, b.putOptions(size))
 		return err
 	}))
 }
@@ -42,7 +42,7 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 		o := b.putOptions(size)
 		o.UserMetadata = map[string]string{uploadIDHeader: id}
 		if deleted {
-			_, err := b.client.PutObject(ctx, b.name, b.prefix+name, body, size, o)
+			_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, o)
 			return err
 		}
 		err := b.putIfAbsent(ctx, name, body, size, o)
@@ -73,12 +73,12 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 // comes from the store or from a proxy, so stat confirms it with a GET.
 func (b *s3Backend) stat(ctx context.Context, name string) (info minio.ObjectInfo, err error) {
 	err = b.retry(ctx, func(ctx context.Context) (err error) {
-		info, err = b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
+		info, err = b.client.StatObject(ctx, b.bucket, b.prefix+name, minio.StatObjectOptions{})
 		if minio.ToErrorResponse(err).StatusCode != http.StatusNotFound {
 			return err
 		}
 		var body io.ReadCloser
-		body, info, _, err = minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+name,
+		body, info, _, err = minio.Core{Client: b.client}.GetObject(ctx, b.bucket, b.prefix+name,
 			minio.GetObjectOptions{})
 		if err == nil {
 			_ = body.Close() // only the headers are needed
@@ -97,7 +97,7 @@ func (b *s3Backend) putIfAbsent(
 	if conditional {
 		o.SetMatchETagExcept("*")
 	}
-	_, err := b.client.PutObject(ctx, b.name, b.prefix+name, body, size, o)
+	_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, o)
 	switch {
 	case conditional && notImplemented(err):
 		b.lacksConditionalPut.Store(true)

@@ -47,8 +47,8 @@ func TestRetryDoesNotClaimAnotherWritersObject(t *testing.T) {
 
 // patientRetries neither gives up nor times out on a busy machine.
 var patientRetries = retryPolicy{
-	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, budget: quickRetries.timeout,
-	shortBudget: quickRetries.timeout, timeout: quickRetries.timeout, shortTimeout: quickRetries.timeout, maxTimeout: quickRetries.timeout,
+	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, retryBudget: quickRetries.timeout,
+	shortRetryBudget: quickRetries.timeout, timeout: quickRetries.timeout, shortTimeout: quickRetries.timeout, maxTimeout: quickRetries.timeout,
 }
 
 func TestServerWithoutConditionalWritesOrVersions(t *testing.T) {

@@ -12,20 +12,20 @@ import (
 
 // The outcomes of an item. They are part of the API, and also name the counters of the task.
 const (
-	wouldRevert     = "would-revert"
-	reverted        = "reverted"
-	alreadyReverted = "already-reverted"
+	outcomeWouldRevert     = "would-revert"
+	outcomeReverted        = "reverted"
+	outcomeAlreadyReverted = "already-reverted"
 	// outcomeOverwrote means that the revert replaced a concurrent last-write-wins write.
-	overwrote = "overwrote"
-	skipped   = "skipped"
-	failed    = "failed"
+	outcomeOverwrote = "overwrote"
+	outcomeSkipped   = "skipped"
+	outcomeFailed    = "failed"
 )
 
 // The reasons to skip an item. They are part of the API.
 const (
 	writtenSince = "written-since"
-	fenced       = "fenced"
-	leased       = "lease"
+	reasonFenced = "fenced"
+	reasonLease  = "lease"
 )
 
 // rules are the parameters of an undo that decisions depend on.
@@ -33,7 +33,7 @@ type rules struct {
 	// The window contains the timestamps after from, up to and including to.
 	from, to causal.HLC
 	// fencingToken is the operator's fencing token, or 0.
-	fence causal.HLC
+	fencingToken causal.HLC
 }
 
 // item is the archived history of an item that was written in the undo's time window.
@@ -45,18 +45,18 @@ type item struct {
 	writtenSince bool
 }
 
-// decision is the action to take for an item. If outcome is wouldRevert, the live versions must be
+// decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions must be
 // replaced with versions, or deleted if there are none.
 type decision struct {
 	outcome, reason string
 	versions        []causal.Version
-	fence           causal.HLC
+	fencingToken    causal.HLC
 }
 
-// change returns "created", "updated" or "deleted" for an item, or "" if the undo's time window had
+// changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window had
 // no visible effect. Both states are evaluated at the end of the window, because expiration is not
 // a change.
-func (r rules) change(it *item) string {
+func (r rules) changeKind(it *item) string {
 	after := visibleVersions(it.after, r.to)
 	switch {
 	case sameSiblings(after, visibleVersions(it.before, r.to), func(*causal.Version) bool { return false }):
@@ -77,21 +77,21 @@ func (r rules) decide(it *item, live causal.State, now causal.HLC) decision {
 	// A revert is a write of old data, so it uses the fencing token that the data was written with.
 	fence, highest := fencingToken(it.before), max(fencingToken(live), fencingToken(it.after))
 	if highest != 0 {
-		fence = max(fence, r.fence)
+		fence = max(fence, r.fencingToken)
 	}
 	switch {
 	case sameSiblings(visibleVersions(live, now), want, isOwnRevert):
-		return decision{outcome: alreadyReverted}
+		return decision{outcome: outcomeAlreadyReverted}
 	case isLease(it.before) || isLease(it.after):
-		return decision{outcome: skipped, reason: leased}
+		return decision{outcome: outcomeSkipped, reason: reasonLease}
 	case it.writtenSince, r.hasLaterWrite(it.key, live), r.hasUnarchivedValue(it, live),
 		len(live.Versions) == 0 && it.after.LiveAt(now): // deleted, and the tombstone was purged
-		return decision{outcome: skipped, reason: writtenSince}
+		return decision{outcome: outcomeSkipped, reason: writtenSince}
 	case fence < highest:
-		return decision{outcome: skipped, reason: fenced}
+		return decision{outcome: outcomeSkipped, reason: reasonFenced}
 	}
 	sortForWriting(want, live)
-	return decision{outcome: wouldRevert, versions: want, fence: fence}
+	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
 }
 
 // sortForWriting puts the values that are still live first, and tombstones last. A revert writes
@@ -121,7 +121,7 @@ func (r rules) hasWindowWrite(s causal.State) bool {
 // hasLaterWrite reports whether a client wrote or touched a version of s after the window.
 func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
-		if v.Order != nil && v.Tombstone && v.RequestID.IsZero() {
+		if v.Paxos != nil && v.Tombstone && v.RequestID.IsZero() {
 			return false // it only records a rejected request; see causal.Note
 		}
 		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)
@@ -167,16 +167,16 @@ func sameSiblings(have, want []causal.Version, isOwnRevert func(*causal.Version)
 }
 
 func fencingToken(s causal.State) causal.HLC {
-	if len(s.Versions) == 0 || s.Versions[0].Order == nil {
+	if len(s.Versions) == 0 || s.Versions[0].Paxos == nil {
 		return 0
 	}
-	return s.Versions[0].Order.Fence
+	return s.Versions[0].Paxos.FencingToken
 }
 
 // isLease reports whether s holds a record of package lease. Restoring one would return a lease to
 // a former holder, and deleting one would let a second holder acquire it.
 func isLease(s causal.State) bool {
-	if len(s.Versions) == 0 || s.Versions[0].Order == nil || s.Versions[0].ExpiresAt == 0 {
+	if len(s.Versions) == 0 || s.Versions[0].Paxos == nil || s.Versions[0].ExpiresAt == 0 {
 		return false
 	}
 	var record struct{ Holder, TTL string }
@@ -202,11 +202,11 @@ func isRevert(key causal.ItemKey, v *causal.Version) bool {
 	return v.Touched == 0 && markRevertID(key, v.RequestID) == v.RequestID
 }
 
-// replacedUnseen reports whether the causal history of a last-write-wins revert names a client's
+// overwroteUnseenWrite reports whether the causal history of a last-write-wins revert names a client's
 // write that the preceding read did not return, which means that the revert overwrote it.
-func (r rules) replacedUnseen(key causal.ItemKey, read causal.State, history causal.Past) bool {
+func (r rules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
 	return slices.ContainsFunc(history.Replaced(), func(id causal.RequestID) bool {
-		_, seen := read.Known(id)
+		_, seen := read.FindRequest(id)
 		return !seen && id.Millis() > r.to.Millis() && markRevertID(key, id) != id
 	})
 }

@@ -17,15 +17,15 @@ import (
 // the number of the read attempt that produced it.
 const headerBytes = 1 + 4
 
-// source identifies the part of the archive (a cut of backup.Window) that a sorter record was read
+// recordSource identifies the part of the archive (a cut of backup.Window) that a sorter record was read
 // from.
-type source byte
+type recordSource byte
 
 const (
-	inWindow source = iota // header only
-	atStart                // followed by a partial item state
-	atEnd                  // followed by a partial item state
-	sinceEnd               // header only
+	sourceInWindow recordSource = iota // header only
+	sourceAtStart                      // followed by a partial item state
+	sourceAtEnd                        // followed by a partial item state
+	sourceSinceEnd                     // header only
 )
 
 // keyFilter is a Bloom filter with one hash function and a fixed size of 8 MiB. It keeps most
@@ -62,7 +62,7 @@ type collector struct {
 	filter *keyFilter
 	// attempts counts how often each source was read. A damaged object restarts the read with other
 	// objects, and only the partial states of the last attempt are valid.
-	attempts [sinceEnd + 1]uint32
+	attempts [sourceSinceEnd + 1]uint32
 }
 
 // forEachWritten calls visit for each item that was written in the window. It joins the archived
@@ -77,10 +77,10 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) 
 	if err := c.readArchive(ctx); err != nil {
 		return err
 	}
-	var parts [sinceEnd + 1]history.Merger
-	var found [sinceEnd + 1]bool
+	var parts [sourceSinceEnd + 1]history.Merger
+	var found [sourceSinceEnd + 1]bool
 	add := func(record []byte) error {
-		from := source(record[0])
+		from := recordSource(record[0])
 		found[from] = true
 		if len(record) == headerBytes || binary.BigEndian.Uint32(record[1:]) != c.attempts[from] {
 			return nil
@@ -92,8 +92,8 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) 
 		return err
 	}
 	return c.sorter.Each(ctx, add, func(key []byte) (err error) {
-		it := &item{before: parts[atStart].Take(), after: parts[atEnd].Take(), writtenSince: found[sinceEnd]}
-		written := found[inWindow]
+		it := &item{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(), writtenSince: found[sourceSinceEnd]}
+		written := found[sourceInWindow]
 		if clear(found[:]); !written {
 			return nil // a false positive of the filter, or only written after the window
 		}
@@ -104,20 +104,20 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) 
 	})
 }
 
-func (c *collector) header(from source) []byte {
+func (c *collector) header(from recordSource) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.attempts[from])
 }
 
 // read calls visit concurrently for the items of a cut (an archived view of the bucket) that match
 // the request's prefix.
 func (c *collector) read(
-	ctx context.Context, from source, cut *history.Cut,
+	ctx context.Context, from recordSource, cut *history.Cut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
 	_, err := cut.WithFallback(ctx, func(cut *history.Cut) error {
 		c.attempts[from]++
 		return cut.Items(ctx, func(key []byte, s causal.State) error {
-			if from != inWindow && !c.filter.mayContain(key) {
+			if from != sourceInWindow && !c.filter.mayContain(key) {
 				return nil
 			}
 			item, err := storage.ParseItemKey(c.Bucket.ID, key)
@@ -134,19 +134,19 @@ func (c *collector) read(
 // c.sorter.
 func (c *collector) readArchive(ctx context.Context) error {
 	var written atomic.Bool
-	err := c.read(ctx, inWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
+	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
 		// The window can end in the middle of a log segment.
 		if err := c.addIfLater(key, item, s); err != nil || !c.rules.hasWindowWrite(s) {
 			return err
 		}
 		c.filter.add(key)
 		written.Store(true)
-		return c.sorter.Add(key, c.header(inWindow))
+		return c.sorter.Add(key, c.header(sourceInWindow))
 	})
 	if err != nil || !written.Load() {
 		return err
 	}
-	for from, cut := range map[source]*history.Cut{atStart: c.Window.Start, atEnd: c.Window.End} {
+	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.Start, sourceAtEnd: c.Window.End} {
 		err := c.read(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
 			return c.sorter.Add(key, causal.AppendState(c.header(from), s))
 		})
@@ -156,7 +156,7 @@ func (c *collector) readArchive(ctx context.Context) error {
 	}
 	// Read the later log too, because the live item cannot reveal a later write that was deleted or
 	// expired and then purged.
-	return c.read(ctx, sinceEnd, c.Window.Since, c.addIfLater)
+	return c.read(ctx, sourceSinceEnd, c.Window.Since, c.addIfLater)
 }
 
 // addIfLater records that a client wrote an item after the window, if s shows that.
@@ -164,5 +164,5 @@ func (c *collector) addIfLater(key []byte, item causal.ItemKey, s causal.State) 
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}
-	return c.sorter.Add(key, c.header(sinceEnd))
+	return c.sorter.Add(key, c.header(sourceSinceEnd))
 }

@@ -32,10 +32,10 @@ var errBucketReplaced = errors.New("the bucket was dropped or restored while the
 type job struct {
 	*Options
 	Request
-	rules    rules
-	progress *task.Progress
-	report   *report
-	failures atomic.Int64
+	rules       rules
+	progress    *task.Progress
+	report      *report
+	numFailures atomic.Int64
 }
 
 // run processes all changed items, and keeps its temporary files in dir.
@@ -52,7 +52,7 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	group.SetLimit(maxInFlightItems)
 	memory := semaphore.NewWeighted(maxInFlightBytes)
 	err = j.forEachWritten(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *item) error {
-		change := j.rules.change(it)
+		change := j.rules.changeKind(it)
 		if change == "" {
 			return nil
 		}
@@ -70,7 +70,7 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	if err := cmp.Or(group.Wait(), err); err != nil {
 		return err
 	}
-	if n := j.failures.Load(); n > 0 {
+	if n := j.numFailures.Load(); n > 0 {
 		return fmt.Errorf("%d items failed; run the undo again to retry them", n)
 	}
 	return nil
@@ -86,14 +86,14 @@ func (j *job) process(ctx context.Context, it *item, change string) error {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	default:
-		d = decision{outcome: failed, reason: err.Error()}
+		d = decision{outcome: outcomeFailed, reason: err.Error()}
 	}
 	key := &pb.ItemKey{PartitionKey: it.key.Partition, SortKey: it.key.Sort}
 	if err := j.report.add(&pb.UndoItem{Key: key, Change: change, Outcome: d.outcome, Reason: d.reason}); err != nil {
 		return err
 	}
 	j.progress.Add(task.Counter{Name: changedCounter, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
-	if err != nil && j.failures.Add(1) >= maxFailures {
+	if err != nil && j.numFailures.Add(1) >= maxFailures {
 		// The text of the error may contain a key, which users who can list tasks must not see.
 		return fmt.Errorf("stopped after %d items failed, the last one with %s; run the undo again to continue",
 			maxFailures, rpcerr.ReasonName(rpcerr.From(err).Reason))

@@ -55,10 +55,10 @@ func (j *job) revert(ctx context.Context, it *item) (d decision, err error) {
 		if err != nil {
 			return err
 		}
-		if d = j.rules.decide(it, live, now); d.outcome == alreadyReverted && wrote {
-			d.outcome = reverted // by an attempt whose outcome was unknown
+		if d = j.rules.decide(it, live, now); d.outcome == outcomeAlreadyReverted && wrote {
+			d.outcome = outcomeReverted // by an attempt whose outcome was unknown
 		}
-		if d.outcome != wouldRevert || !j.Apply {
+		if d.outcome != outcomeWouldRevert || !j.Apply {
 			return nil
 		}
 		wrote = true
@@ -86,15 +86,15 @@ func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State
 		if v.ExpiresAt != 0 {
 			w.TTL = min(max(v.ExpiresAt.Time().Sub(now), time.Millisecond), causal.MaxTTL)
 		}
-		history, err := j.write(ctx, key, live, w, d.fence)
+		history, err := j.write(ctx, key, live, w, d.fencingToken)
 		if err != nil {
 			return "", err
 		}
-		if j.Bucket.Policy == causal.LastWriteWins && j.rules.replacedUnseen(key, live, history) {
-			return overwrote, nil
+		if j.Bucket.Policy == causal.LastWriteWins && j.rules.overwroteUnseenWrite(key, live, history) {
+			return outcomeOverwrote, nil
 		}
 	}
-	return reverted, nil
+	return outcomeReverted, nil
 }
 
 // write sends one write. Canceling the task does not abort it, so that the report stays accurate

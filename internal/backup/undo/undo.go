@@ -78,13 +78,13 @@ type Request struct {
 type Runner struct {
 	o Options
 
-	mu         sync.Mutex
-	numStarted int
-	runs       []*run // oldest first
+	mu          sync.Mutex
+	numStarted  int
+	taskRecords []*taskRecord // oldest first
 }
 
-// run holds the ID and the temporary directory of one undo task.
-type run struct {
+// taskRecord holds the ID and the temporary directory of one undo task.
+type taskRecord struct {
 	taskID, dir string
 	ended       bool
 }
@@ -102,7 +102,7 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.numStarted++
-	current := &run{dir: r.o.FS.PathJoin(r.o.Dir, strconv.Itoa(r.numStarted))}
+	current := &taskRecord{dir: r.o.FS.PathJoin(r.o.Dir, strconv.Itoa(r.numStarted))}
 	t, err := r.o.Tasks.Start(Kind, arguments, func(ctx context.Context, p *task.Progress) error {
 		defer r.finish(current)
 		defer req.Window.Close()
@@ -122,18 +122,18 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 		req.Window.Close()
 		return t, err
 	}
-	current.taskID, r.runs = t.ID, append(r.runs, current)
+	current.taskID, r.taskRecords = t.ID, append(r.taskRecords, current)
 	return t, nil
 }
 
 // finish makes the report of a run available, and deletes the oldest one if there are too many.
-func (r *Runner) finish(current *run) {
+func (r *Runner) finish(current *taskRecord) {
 	r.mu.Lock()
 	current.ended = true
-	r.runs = append(slices.DeleteFunc(r.runs, func(o *run) bool { return o == current }), current)
-	ended := slices.DeleteFunc(slices.Clone(r.runs), func(o *run) bool { return !o.ended })
+	r.taskRecords = append(slices.DeleteFunc(r.taskRecords, func(o *taskRecord) bool { return o == current }), current)
+	ended := slices.DeleteFunc(slices.Clone(r.taskRecords), func(o *taskRecord) bool { return !o.ended })
 	old := ended[:max(0, len(ended)-maxReports)]
-	r.runs = slices.DeleteFunc(r.runs, func(o *run) bool { return slices.Contains(old, o) })
+	r.taskRecords = slices.DeleteFunc(r.taskRecords, func(o *taskRecord) bool { return slices.Contains(old, o) })
 	r.mu.Unlock()
 	for _, o := range old {
 		r.remove(o.dir)
@@ -146,18 +146,18 @@ func (r *Runner) remove(dir string) {
 	}
 }
 
-// List returns a page of the items that a finished task processed. It returns task.ErrUnknown if
+// List returns a page of the items that a finished task processed. It returns task.ErrNotFound if
 // this node has no such report.
 func (r *Runner) List(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
-	var found run
+	var found taskRecord
 	r.mu.Lock()
-	if i := slices.IndexFunc(r.runs, func(o *run) bool { return o.taskID == req.GetTaskId() }); i >= 0 {
-		found = *r.runs[i]
+	if i := slices.IndexFunc(r.taskRecords, func(o *taskRecord) bool { return o.taskID == req.GetTaskId() }); i >= 0 {
+		found = *r.taskRecords[i]
 	}
 	r.mu.Unlock()
 	switch {
 	case found.dir == "":
-		return nil, task.ErrUnknown
+		return nil, task.ErrNotFound
 	case !found.ended:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"task %s is still running; wait for it to end", found.taskID)

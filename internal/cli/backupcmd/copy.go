@@ -69,7 +69,7 @@ func copyArchive(ctx context.Context, env *cmdenv.Env, from, to *maintenance.Arc
 		}
 		j := jsonCopyResult{ID: c.Cluster, Objects: c.Objects, Bytes: c.Bytes, NotCopied: make(map[string]string)}
 		if c.Latest > 0 {
-			j.UpTo = render.Second(c.Latest.Next().Time())
+			j.UpTo = render.FormatSecond(c.Latest.Next().Time())
 		}
 		for _, name := range slices.Sorted(maps.Keys(c.Skipped)) {
 			j.NotCopied[name] = c.Skipped[name].Error()

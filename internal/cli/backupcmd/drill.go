@@ -85,7 +85,7 @@ func dropTempBucket(ctx context.Context, c *client.Client, bucket string) error 
 func drillRow(d client.Drill) []any {
 	began := "-"
 	if !d.Began.IsZero() {
-		began = render.Second(d.Began)
+		began = render.FormatSecond(d.Began)
 	}
 	result := cmp.Or(strings.Join(d.Problems, "; "), "passed")
 	if r := d.Restore; r != nil {
@@ -111,8 +111,8 @@ func formatMeasuredDuration(d time.Duration) string {
 	return d.Round(time.Second).String()
 }
 
-// showDrill prints the report of a drill.
-func showDrill(env *cmdenv.Env, d client.Drill) error {
+// showDrillReport prints the report of a drill.
+func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(d)
 	}
@@ -120,7 +120,7 @@ func showDrill(env *cmdenv.Env, d client.Drill) error {
 		fmt.Fprintf(env.Stdout, "%-8s  %s\n", name, fmt.Sprintf(format, args...))
 	}
 	if r := d.Restore; r != nil {
-		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.Second(r.At))
+		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.FormatSecond(r.At))
 		line("loss", "%s%s", formatMeasuredDuration(r.Loss), objectiveSuffix(r.RPO))
 		line("restore", "took %s for %s (%d items)%s",
 			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), r.Items, objectiveSuffix(r.RTO))
@@ -131,8 +131,8 @@ func showDrill(env *cmdenv.Env, d client.Drill) error {
 			formatMeasuredDuration(r.ClusterTook), humanize.Bytes(uint64(r.ClusterBytes)))
 	}
 	if f := d.Failover; f != nil {
-		line("node", "%s, %s", f.Node, failureText(f))
-		line("detected", "%s", detectionText(f))
+		line("node", "%s, %s", f.Node, describeFault(f))
+		line("detected", "%s", describeDetectionTime(f))
 		line("gap", "%s (longest time between two successful requests of the same type)", formatMeasuredDuration(f.Gap))
 		line("requests", "%d writes, %d reads; %d requests failed", f.Writes, f.Reads, f.Failed)
 		line("missing", "%d of the acknowledged writes", f.Missing)
@@ -140,15 +140,15 @@ func showDrill(env *cmdenv.Env, d client.Drill) error {
 	for _, problem := range d.Problems {
 		line("problem", "%s", problem)
 	}
-	line("result", "%s", resultText(d))
+	line("result", "%s", drillResultText(d))
 	return nil
 }
 
 // drillSummary returns a one-line summary of a drill.
 func drillSummary(d client.Drill) string {
-	text := resultText(d)
+	text := drillResultText(d)
 	if !d.Began.IsZero() {
-		text += " at " + render.Second(d.Began)
+		text += " at " + render.FormatSecond(d.Began)
 	}
 	if f := d.Failover; f != nil {
 		text += fmt.Sprintf(": %s of node %s, at most %s between successful requests",
@@ -179,8 +179,8 @@ func showObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
 		case w.RTO > 0 && w.Restore == 0:
 			result = "no drill yet"
 		}
-		t.Add(humanize.Printable([]byte(w.Bucket)), render.Objective(w.RPO), formatMeasuredDuration(w.Loss),
-			render.Objective(w.RTO), restore, result)
+		t.Add(humanize.Printable([]byte(w.Bucket)), render.FormatObjective(w.RPO), formatMeasuredDuration(w.Loss),
+			render.FormatObjective(w.RTO), restore, result)
 	}
 	fmt.Fprintln(env.Stdout)
 	t.Write(env.Stdout, nil)
@@ -190,10 +190,10 @@ func objectiveSuffix(objective time.Duration) string {
 	if objective == 0 {
 		return ""
 	}
-	return fmt.Sprintf(" (objective: %s)", render.Duration(objective))
+	return fmt.Sprintf(" (objective: %s)", render.FormatDuration(objective))
 }
 
-func resultText(d client.Drill) string {
+func drillResultText(d client.Drill) string {
 	if len(d.Problems) > 0 {
 		return "failed"
 	}

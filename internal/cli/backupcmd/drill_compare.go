@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// compare checks each item of the original bucket against the restored copy. It skips items that
+// compareWithOriginal checks each item of the original bucket against the restored copy. It skips items that
 // were written, had their TTL changed, or expired after the restore point.
-func (d *restoreDrill) compare(ctx context.Context) error {
+func (d *restoreDrill) compareWithOriginal(ctx context.Context) error {
 	bar := d.env.NewProgress("comparing", 100, false)
 	defer bar.Finish()
 	for page, err := range d.c.Scan(ctx, d.report.Bucket, client.ScanOptions{}) {
@@ -31,7 +31,7 @@ func (d *restoreDrill) comparePage(ctx context.Context, items []client.Item) err
 	total := len(items)
 	items = slices.DeleteFunc(items, func(i client.Item) bool { return writtenSince(i.Versions, d.report.At) })
 	d.report.Changed += int64(total - len(items))
-	var suspects []client.Item
+	var mismatched []client.Item
 	for i, restored := range d.c.BatchGet(ctx, d.tempBucket, itemKeys(items)) {
 		switch {
 		case restored.Err != nil:
@@ -39,29 +39,29 @@ func (d *restoreDrill) comparePage(ctx context.Context, items []client.Item) err
 		case sameVersions(items[i].Versions, restored.Result.Versions):
 			d.report.Compared++
 		default:
-			suspects = append(suspects, items[i])
+			mismatched = append(mismatched, items[i])
 		}
 	}
-	return d.recheckMismatches(ctx, suspects)
+	return d.recheckMismatches(ctx, mismatched)
 }
 
 // recheckMismatches rereads the original items that did not match their restored copies, to rule
 // out false mismatches: a version can expire after the scan and before its copy is read. A copy
 // never expires before its original, so in that case the original has expired too, and the item is
 // counted as changed rather than different.
-func (d *restoreDrill) recheckMismatches(ctx context.Context, suspects []client.Item) error {
+func (d *restoreDrill) recheckMismatches(ctx context.Context, mismatched []client.Item) error {
 	sameWrite := func(a, b client.Version) bool { return a.Dot == b.Dot && a.Touched.Equal(b.Touched) }
-	for i, current := range d.c.BatchGet(ctx, d.report.Bucket, itemKeys(suspects)) {
+	for i, current := range d.c.BatchGet(ctx, d.report.Bucket, itemKeys(mismatched)) {
 		if current.Err != nil {
 			return current.Err
 		}
-		if !slices.EqualFunc(suspects[i].Versions, current.Result.Versions, sameWrite) {
+		if !slices.EqualFunc(mismatched[i].Versions, current.Result.Versions, sameWrite) {
 			d.report.Changed++
 			continue
 		}
 		d.report.Compared++
 		if d.report.Different++; d.report.Different == 1 {
-			d.firstMismatchKey = suspects[i].Key
+			d.firstMismatchKey = mismatched[i].Key
 		}
 	}
 	return nil

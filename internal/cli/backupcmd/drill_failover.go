@@ -64,7 +64,7 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 			if err := d.run(ctx); err != nil {
 				return err
 			}
-			return endDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems, Failover: &d.report})
+			return saveAndShowDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems, Failover: &d.report})
 		}),
 	}
 	cmd.Flags().StringVar(&fault, "fault", "", "fault to inject: pause, isolate or kill")
@@ -172,10 +172,10 @@ func (d *failoverDrill) awaitRecovery(ctx context.Context, node client.NodeStatu
 
 // verify checks that all acknowledged writes are readable, copies the traffic statistics to the
 // report, and records any lost writes, stalled requests or undetected fault in d.problems.
-func (d *failoverDrill) verify(ctx context.Context, t *traffic) error {
+func (d *failoverDrill) verify(ctx context.Context, t *trafficGenerator) error {
 	r := &d.report
-	r.Writes, r.Reads, r.Failed, r.Gap = int64(len(t.ackedKeys)), t.reads.succeeded,
-		t.writes.failed+t.reads.failed, max(t.writes.longestGap, t.reads.longestGap)
+	r.Writes, r.Reads, r.Failed, r.Gap = int64(len(t.ackedKeys)), t.readStats.succeeded,
+		t.writeStats.failed+t.readStats.failed, max(t.writeStats.longestGap, t.readStats.longestGap)
 	deadline := time.Now().Add(readRetryTimeout)
 	for keys := range slices.Chunk(t.ackedKeys, 1000) {
 		for len(keys) > 0 {
@@ -190,7 +190,7 @@ func (d *failoverDrill) verify(ctx context.Context, t *traffic) error {
 	}
 	if r.Writes == 0 || r.Reads == 0 || r.Length > 0 && r.Gap > r.Length*9/10 {
 		d.problems = append(d.problems,
-			"requests stalled: the longest interval without a successful request was "+render.Duration(r.Gap))
+			"requests stalled: the longest interval without a successful request was "+render.FormatDuration(r.Gap))
 	}
 	if r.Avoided == 0 {
 		d.problems = append(d.problems, "the other nodes did not detect the failure")
@@ -216,14 +216,14 @@ func (d *failoverDrill) countMissing(ctx context.Context, keys []client.Key) (un
 	return unread, err
 }
 
-func failureText(f *client.FailoverDrill) string {
+func describeFault(f *client.FailoverDrill) string {
 	if f.How == client.Kill {
 		return "killed"
 	}
-	return fmt.Sprintf("%v for %s", f.How, render.Duration(f.Length))
+	return fmt.Sprintf("%v for %s", f.How, render.FormatDuration(f.Length))
 }
 
-func detectionText(f *client.FailoverDrill) string {
+func describeDetectionTime(f *client.FailoverDrill) string {
 	if f.Avoided == 0 {
 		return "never"
 	}

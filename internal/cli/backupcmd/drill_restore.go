@@ -77,7 +77,7 @@ restored items differ from the originals.`,
 				d.recordFailure(ctx, err)
 				return err
 			}
-			return endDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems(), Restore: &d.report})
+			return saveAndShowDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems(), Restore: &d.report})
 		}),
 	}
 	cmd.Flags().DurationVar(&rpo, "rpo", 0,
@@ -86,11 +86,11 @@ restored items differ from the originals.`,
 	return cmd
 }
 
-// endDrill saves a drill's report to the archive and prints it. It returns an error if the drill
+// saveAndShowDrill saves a drill's report to the archive and prints it. It returns an error if the drill
 // found problems or the report could not be saved.
-func endDrill(ctx context.Context, env *cmdenv.Env, c *client.Client, d client.Drill) error {
+func saveAndShowDrill(ctx context.Context, env *cmdenv.Env, c *client.Client, d client.Drill) error {
 	saveErr := c.RecordDrill(ctx, d)
-	if err := showDrill(env, d); err != nil {
+	if err := showDrillReport(env, d); err != nil {
 		return err
 	}
 	switch {
@@ -121,10 +121,10 @@ type restoreDrill struct {
 }
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
-	d.dropAbandoned(ctx)
+	d.dropAbandonedBuckets(ctx)
 	// The random suffix keeps drills that start in the same second from dropping each other's copy.
 	d.tempBucket = fmt.Sprintf("drill-restore-%s-%08x",
-		d.startTime.UTC().Format(archive.DrillBucketTime), rand.Uint32())
+		d.startTime.UTC().Format(archive.DrillBucketTimeLayout), rand.Uint32())
 	defer func() { err = errors.Join(err, d.cleanUp(ctx)) }()
 	written, err := d.writeMarkers(ctx)
 	if err != nil {
@@ -137,16 +137,16 @@ func (d *restoreDrill) run(ctx context.Context) (err error) {
 	if err := d.restore(ctx); err != nil {
 		return err
 	}
-	if err := d.compare(ctx); err != nil {
+	if err := d.compareWithOriginal(ctx); err != nil {
 		return err
 	}
 	return d.measureSizes(ctx)
 }
 
-// dropAbandoned drops the temporary buckets that killed drills left behind, which would accumulate
+// dropAbandonedBuckets drops the temporary buckets that killed drills left behind, which would accumulate
 // when drills run on a schedule. A failed cleanup does not indicate a problem with the backups, so
 // it does not fail the drill.
-func (d *restoreDrill) dropAbandoned(ctx context.Context) {
+func (d *restoreDrill) dropAbandonedBuckets(ctx context.Context) {
 	buckets, err := d.c.ListBuckets(ctx)
 	for _, b := range buckets {
 		if began, ok := archive.ParseDrillBucket(b.Name); ok && d.startTime.Sub(began) > abandonedBucketAge {
@@ -215,14 +215,14 @@ func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 // until the write is restorable. written is the cluster's timestamp of that write. The function
 // polls until the bucket can be restored exactly to a later time, and then records the window and
 // the restore point in d.report.
-func (d *restoreDrill) measureLossWindow(ctx context.Context, written, acknowledged time.Time) error {
+func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime time.Time) error {
 	bar := d.env.NewProgress("waiting for the archive", -1, false)
 	defer bar.Finish()
 	for reported := false; ; {
 		began := time.Now()
-		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false), client.Timeout(cmp.Or(d.env.Timeout, planTimeout)))
+		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false), client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout)))
 		if err == nil && plan.Exact.IsZero() && plan.At.After(written) { // only an exact restore matches the source
-			d.report.At, d.report.Loss = plan.At, began.Sub(acknowledged)
+			d.report.At, d.report.Loss = plan.At, began.Sub(ackTime)
 			return nil
 		}
 		// The bucket exists, but a newly created bucket may not be in the archive yet.
@@ -232,9 +232,9 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, acknowled
 			return err
 		}
 		if err == nil {
-			err = fmt.Errorf("the archive is complete only up to %s", render.Second(plan.At))
+			err = fmt.Errorf("the archive is complete only up to %s", render.FormatSecond(plan.At))
 		}
-		waited := time.Since(acknowledged)
+		waited := time.Since(ackTime)
 		if waited > restorableTimeout {
 			return fmt.Errorf(
 				"a write made %v ago still cannot be restored from the archive (see starling backup status): %w",
@@ -261,7 +261,7 @@ func (d *restoreDrill) restoreRequest(apply bool) client.RestoreRequest {
 func (d *restoreDrill) restore(ctx context.Context) error {
 	began := time.Now()
 	if _, err := d.c.RestoreBucket(ctx, d.restoreRequest(true),
-		client.Timeout(cmp.Or(d.env.Timeout, planTimeout))); err != nil {
+		client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout))); err != nil {
 		return err
 	}
 	bar := d.env.NewProgress("restoring", -1, false)

@@ -14,26 +14,26 @@ import (
 // trafficInterval is the delay between consecutive writes, and between consecutive reads.
 const trafficInterval = 10 * time.Millisecond
 
-// traffic runs one writer and one reader goroutine during a failover drill. Its results may be read
+// trafficGenerator runs one writer and one reader goroutine during a failover drill. Its results may be read
 // only after stop has returned.
-type traffic struct {
+type trafficGenerator struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
-	mu            sync.Mutex
-	ackedKeys     []client.Key // keys of the acknowledged writes
-	writes, reads callStats
+	mu                    sync.Mutex
+	ackedKeys             []client.Key // keys of the acknowledged writes
+	writeStats, readStats requestStats
 }
 
-// callStats holds the outcomes of either the reads or the writes of a failover drill. Only the
+// requestStats holds the outcomes of either the reads or the writes of a failover drill. Only the
 // goroutine that sends those requests may access it until trafficGenerator.stop returns.
-type callStats struct {
+type requestStats struct {
 	succeeded, failed int64
 	longestGap        time.Duration // longest interval without a successful call
 	lastSuccess       time.Time
 }
 
-func (c *callStats) record(ok bool) {
+func (c *requestStats) record(ok bool) {
 	now := time.Now()
 	c.longestGap = max(c.longestGap, now.Sub(c.lastSuccess))
 	if !ok {
@@ -44,29 +44,29 @@ func (c *callStats) record(ok bool) {
 	c.lastSuccess = now
 }
 
-func startTraffic(ctx context.Context, c *client.Client, bucket string) *traffic {
-	t := new(traffic)
+func startTraffic(ctx context.Context, c *client.Client, bucket string) *trafficGenerator {
+	t := new(trafficGenerator)
 	ctx, t.cancel = context.WithCancel(ctx)
-	t.writes.lastSuccess, t.reads.lastSuccess = time.Now(), time.Now()
+	t.writeStats.lastSuccess, t.readStats.lastSuccess = time.Now(), time.Now()
 	t.wg.Go(func() { t.writeLoop(ctx, c, bucket) })
 	t.wg.Go(func() { t.readLoop(ctx, c, bucket) })
 	return t
 }
 
 // stop stops the writer and the reader and waits for them. It is idempotent.
-func (t *traffic) stop() {
+func (t *trafficGenerator) stop() {
 	t.cancel()
 	t.wg.Wait()
 }
 
-func (t *traffic) writeLoop(ctx context.Context, c *client.Client, bucket string) {
+func (t *trafficGenerator) writeLoop(ctx context.Context, c *client.Client, bucket string) {
 	for i := 0; workers.Sleep(ctx, trafficInterval); i++ {
 		key := client.NewKey(fmt.Sprint("drill:", i), "")
 		_, err := c.Put(ctx, bucket, key, []byte("written by starling drill failover"))
 		if ctx.Err() != nil {
 			return
 		}
-		if t.writes.record(err == nil); err == nil {
+		if t.writeStats.record(err == nil); err == nil {
 			t.mu.Lock()
 			t.ackedKeys = append(t.ackedKeys, key)
 			t.mu.Unlock()
@@ -74,7 +74,7 @@ func (t *traffic) writeLoop(ctx context.Context, c *client.Client, bucket string
 	}
 }
 
-func (t *traffic) readLoop(ctx context.Context, c *client.Client, bucket string) {
+func (t *trafficGenerator) readLoop(ctx context.Context, c *client.Client, bucket string) {
 	for workers.Sleep(ctx, trafficInterval) {
 		t.mu.Lock()
 		n := len(t.ackedKeys)
@@ -90,6 +90,6 @@ func (t *traffic) readLoop(ctx context.Context, c *client.Client, bucket string)
 		if ctx.Err() != nil {
 			return
 		}
-		t.reads.record(err == nil && found.Found())
+		t.readStats.record(err == nil && found.Found())
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// keepFlags holds the flags of the "backup keep" command.
-type keepFlags struct {
+// retentionFlags holds the flags of the "backup keep" command.
+type retentionFlags struct {
 	archiveFlags
 	cluster, name, ruleToRemove string
 	daily, monthly              int
-	lock                        lockFlag
+	lock                        objectLockFlag
 }
 
 func backupKeepCommand(env *cmdenv.Env) *cobra.Command {
-	var f keepFlags
+	var f retentionFlags
 	cmd := &cobra.Command{
 		Use:   "keep LOCATION [TIME]",
 		Short: "Keep selected restore points from being pruned",
@@ -66,7 +66,7 @@ lists the current rules. It does not need a running cluster.
 
 // ruleChanges returns the retention rules to set or remove. A returned rule with a zero Kind means
 // that the rule of that name must be removed.
-func (f *keepFlags) ruleChanges(cmd *cobra.Command, times []string) (out []maintenance.NamedRule, err error) {
+func (f *retentionFlags) ruleChanges(cmd *cobra.Command, times []string) (out []maintenance.NamedRule, err error) {
 	if len(times) > 0 {
 		at, err := cmdflag.ParseTime(times[0], time.Now())
 		if err != nil {
@@ -83,9 +83,9 @@ func (f *keepFlags) ruleChanges(cmd *cobra.Command, times []string) (out []maint
 		return nil, cmdenv.Usagef("--name requires a TIME argument")
 	}
 	for _, rule := range []maintenance.NamedRule{
-		{Name: maintenance.Daily, RetentionRule: archive.RetentionRule{Kind: archive.RetainDaily, Count: f.daily}},
+		{Name: maintenance.DailyRuleName, RetentionRule: archive.RetentionRule{Kind: archive.RetainDaily, Count: f.daily}},
 		{
-			Name:          maintenance.Monthly,
+			Name:          maintenance.MonthlyRuleName,
 			RetentionRule: archive.RetentionRule{Kind: archive.RetainMonthly, Count: f.monthly},
 		},
 	} {
@@ -108,9 +108,9 @@ func (f *keepFlags) ruleChanges(cmd *cobra.Command, times []string) (out []maint
 
 // updateRetention applies changes to the retention rules, then lists the rules.
 func updateRetention(
-	ctx context.Context, env *cmdenv.Env, archive *maintenance.Archive, f *keepFlags, changes []maintenance.NamedRule,
+	ctx context.Context, env *cmdenv.Env, archive *maintenance.Archive, f *retentionFlags, changes []maintenance.NamedRule,
 ) error {
-	if err := f.lock.check(archive); err != nil {
+	if err := f.lock.checkSupported(archive); err != nil {
 		return err
 	}
 	clusters, err := listClusters(ctx, archive)
@@ -166,14 +166,14 @@ func showRetentionRules(ctx context.Context, env *cmdenv.Env, backups *maintenan
 			text := ""
 			switch k.Kind {
 			case archive.RetainPoint:
-				j.Time = render.Second(k.At.Next().Time())
+				j.Time = render.FormatSecond(k.At.Next().Time())
 				text = j.Time
 			case archive.RetainDaily:
 				j.Days = k.Count
-				text = "the start of each day for the last " + humanize.Counted(k.Count, "day", "days")
+				text = "the start of each day for the last " + humanize.Plural(k.Count, "day", "days")
 			case archive.RetainMonthly:
 				j.Months = k.Count
-				text = "the start of each month for the last " + humanize.Counted(k.Count, "month", "months")
+				text = "the start of each month for the last " + humanize.Plural(k.Count, "month", "months")
 			}
 			t.Add(cluster, k.Name, text)
 			list = append(list, j)

@@ -72,7 +72,7 @@ func newListedCluster(r *maintenance.Report) listedCluster {
 	for _, b := range r.Buckets {
 		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.Restorable)}
 		if b.WasDropped() {
-			listed.Dropped = render.Second(b.Dropped.Time())
+			listed.Dropped = render.FormatSecond(b.Dropped.Time())
 		}
 		if listed.Dropped == "" || len(listed.Restorable) > 0 {
 			out.Buckets = append(out.Buckets, listed)

@@ -13,27 +13,27 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// lockFlag is the value of --lock. It is the period, starting now, during which S3 Object Lock must
+// objectLockFlag is the value of --lock. It is the period, starting now, during which S3 Object Lock must
 // protect the archive's objects from deletion.
-type lockFlag daysDuration
+type objectLockFlag daysDuration
 
-func (l *lockFlag) register(cmd *cobra.Command, subject string) {
+func (l *objectLockFlag) register(cmd *cobra.Command, subject string) {
 	cmd.Flags().Var((*daysDuration)(l), "lock", "lock "+subject+" in S3 for at least this long from now, such as 14d")
 	cmd.Flags().Lookup("lock").DefValue = "0" // pflag hides a default of "0" in help, but would show "0s"
 }
 
-// check returns a usage error if --lock is set but the archive is a directory, which has no object
+// checkSupported returns a usage error if --lock is set but the archive is a directory, which has no object
 // locks. Commands call it before they change anything.
-func (l lockFlag) check(archive *maintenance.Archive) error {
+func (l objectLockFlag) checkSupported(archive *maintenance.Archive) error {
 	if l > 0 && strings.HasPrefix(archive.Location(), "file://") {
 		return cmdenv.Usagef("--lock requires an S3 bucket with object lock; directories have no locks")
 	}
 	return nil
 }
 
-// extendLocks extends the S3 object locks of all objects that the prune plans retain. It does
+// extendObjectLocks extends the S3 object locks of all objects that the prune plans retain. It does
 // nothing unless --lock is set.
-func extendLocks(ctx context.Context, env *cmdenv.Env, l lockFlag, plans ...*maintenance.Plan) error {
+func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, plans ...*maintenance.Plan) error {
 	if l == 0 {
 		return nil
 	}
@@ -43,7 +43,7 @@ func extendLocks(ctx context.Context, env *cmdenv.Env, l lockFlag, plans ...*mai
 			return fmt.Errorf("cluster %s: %w", p.Cluster, err)
 		}
 		env.FlushNotef("Cluster %s: locked %s for at least %s.",
-			p.Cluster, humanize.Counted(n, "object", "objects"), (*daysDuration)(&l))
+			p.Cluster, humanize.Plural(n, "object", "objects"), (*daysDuration)(&l))
 	}
 	return nil
 }
@@ -51,7 +51,7 @@ func extendLocks(ctx context.Context, env *cmdenv.Env, l lockFlag, plans ...*mai
 // lockRetainedObjects extends the S3 object locks of all objects that are needed to restore to a
 // retained restore point or to any time in the last day. It does nothing unless --lock is set.
 func lockRetainedObjects(
-	ctx context.Context, env *cmdenv.Env, l lockFlag, archive *maintenance.Archive, clusters []string,
+	ctx context.Context, env *cmdenv.Env, l objectLockFlag, archive *maintenance.Archive, clusters []string,
 ) error {
 	if l == 0 {
 		return nil
@@ -59,7 +59,7 @@ func lockRetainedObjects(
 	for _, cluster := range clusters {
 		p, err := archive.PlanPrune(ctx, cluster, maintenance.MinRetention)
 		if err == nil {
-			err = extendLocks(ctx, env, l, p)
+			err = extendObjectLocks(ctx, env, l, p)
 		}
 		if err != nil {
 			return err

@@ -17,7 +17,7 @@ import (
 
 func backupPruneCommand(env *cmdenv.Env) *cobra.Command {
 	var f archiveFlags
-	var lock lockFlag
+	var lock objectLockFlag
 	keep, apply := daysDuration(7*24*time.Hour), false
 	cmd := &cobra.Command{
 		Use:   "prune LOCATION",
@@ -39,7 +39,7 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 				return cmdenv.Usagef("--lock requires --apply")
 			}
 			return withArchive(cmd.Context(), env, &f, args[0], func(archive *maintenance.Archive) error {
-				if err := lock.check(archive); err != nil {
+				if err := lock.checkSupported(archive); err != nil {
 					return err
 				}
 				var plans []*maintenance.Plan
@@ -57,7 +57,7 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 				// Run both steps even if one fails: a failed prune must not let the object locks
 				// expire, and a failure to extend the locks must not prevent pruning.
 				return errors.Join(applyPrunePlans(cmd.Context(), env, plans),
-					extendLocks(cmd.Context(), env, lock, plans...))
+					extendObjectLocks(cmd.Context(), env, lock, plans...))
 			})
 		},
 	}
@@ -72,18 +72,18 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 // that remain restorable, Objects lists the objects to delete, and Reason is set if nothing can be
 // deleted.
 type jsonPrunePlan struct {
-	Cluster string       `json:"cluster"`
-	ID      string       `json:"cluster_id"`
-	From    string       `json:"keeps_from,omitempty"`
-	To      string       `json:"keeps_to,omitempty"`
-	Reason  string       `json:"nothing_because,omitempty"`
-	Kept    int          `json:"objects_kept"`
-	Objects []jsonObject `json:"not_needed"`
+	Cluster string              `json:"cluster"`
+	ID      string              `json:"cluster_id"`
+	From    string              `json:"keeps_from,omitempty"`
+	To      string              `json:"keeps_to,omitempty"`
+	Reason  string              `json:"nothing_because,omitempty"`
+	Kept    int                 `json:"objects_kept"`
+	Objects []jsonArchiveObject `json:"not_needed"`
 	// Problems lists archive damage that makes some of the retained times unrestorable.
 	Problems []jsonProblem `json:"problems,omitempty"`
 }
 
-type jsonObject struct {
+type jsonArchiveObject struct {
 	Name  string `json:"name"`
 	Bytes int64  `json:"bytes"`
 }
@@ -93,16 +93,16 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.Plan, apply bool) erro
 	t := render.NewTable("CLUSTER", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(2, 3)
 	for _, p := range plans {
 		j := jsonPrunePlan{
-			Cluster: p.Name, ID: p.Cluster, Reason: p.Reason, Kept: p.NumRetained, Objects: []jsonObject{},
+			Cluster: p.Name, ID: p.Cluster, Reason: p.Reason, Kept: p.NumRetained, Objects: []jsonArchiveObject{},
 		}
 		if p.Reason == "" {
-			j.From, j.To = render.Second(p.From.Next().Time()), render.Second(p.Latest.Next().Time())
+			j.From, j.To = render.FormatSecond(p.From.Next().Time()), render.FormatSecond(p.Latest.Next().Time())
 		}
 		for _, x := range p.Problems {
 			j.Problems = append(j.Problems, jsonProblem{x.Description, timeRangesJSON(x.Lost)})
 		}
 		for _, o := range slices.Concat(p.FullBackups, p.Logs, p.Metadata) {
-			j.Objects = append(j.Objects, jsonObject{p.Cluster + "/" + o.Path(), o.Size})
+			j.Objects = append(j.Objects, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})
 		}
 		out = append(out, j)
 		addExpiredRow(t, p.Name, "full backups", p.FullBackups)
@@ -122,7 +122,7 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.Plan, apply bool) erro
 		t.Write(env.Stdout, nil)
 	}
 	for _, p := range out {
-		notePrunePlan(env, p, apply)
+		printPruneSummary(env, p, apply)
 	}
 	return nil
 }
@@ -135,11 +135,11 @@ func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.
 	for _, o := range objects {
 		size, from, to = size+o.Size, min(from, o.From), max(to, o.End)
 	}
-	t.Add(cluster, kind, len(objects), humanize.Bytes(uint64(size)), render.Second(from.Next().Time()),
-		render.Second(to.Next().Time()))
+	t.Add(cluster, kind, len(objects), humanize.Bytes(uint64(size)), render.FormatSecond(from.Next().Time()),
+		render.FormatSecond(to.Next().Time()))
 }
 
-func notePrunePlan(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
+func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
 	if len(p.Problems) > 0 {
 		env.FlushNotef("Cluster %s: some retained times cannot be restored: %s. For details, "+
 			"run starling backup verify.", p.ID, p.Problems[0].Problem)
@@ -149,15 +149,15 @@ func notePrunePlan(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
 		env.FlushNotef("Cluster %s: nothing can be deleted: %s.", p.ID, p.Reason)
 	case len(p.Objects) == 0:
 		env.FlushNotef("Cluster %s: nothing to prune (the archive still needs %s).",
-			p.Cluster, humanize.Counted(p.Kept, "object", "objects"))
+			p.Cluster, humanize.Plural(p.Kept, "object", "objects"))
 	case !apply && len(p.Problems) > 0:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, "+
 			"the command would delete %s and retain the other %d.",
-			p.Cluster, humanize.Counted(len(p.Objects), "object", "objects"), p.Kept)
+			p.Cluster, humanize.Plural(len(p.Objects), "object", "objects"), p.Kept)
 	case !apply:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, the command would delete %s and retain the "+
 			"other %d. Afterward, you could still restore to any second since %s.",
-			p.Cluster, humanize.Counted(len(p.Objects), "object", "objects"), p.Kept, p.From)
+			p.Cluster, humanize.Plural(len(p.Objects), "object", "objects"), p.Kept, p.From)
 	}
 }
 
@@ -169,11 +169,11 @@ func applyPrunePlans(ctx context.Context, env *cmdenv.Env, plans []*maintenance.
 			return fmt.Errorf("cluster %s: %w", p.Cluster, err)
 		}
 		if deleted := len(p.FullBackups) + len(p.Logs) + len(p.Metadata) - skipped; deleted > 0 {
-			env.FlushNotef("Cluster %s: deleted %s.", p.Name, humanize.Counted(deleted, "object", "objects"))
+			env.FlushNotef("Cluster %s: deleted %s.", p.Name, humanize.Plural(deleted, "object", "objects"))
 		}
 		if skipped += len(p.Damaged); skipped > 0 {
 			env.FlushNotef("Cluster %s: skipped %s. For details, run starling backup verify.",
-				p.Name, humanize.Counted(skipped, "damaged object", "damaged objects"))
+				p.Name, humanize.Plural(skipped, "damaged object", "damaged objects"))
 		}
 	}
 	return nil

@@ -17,11 +17,11 @@ import (
 )
 
 const (
-	// latestSecond is the --at value that selects the most recent restorable second.
-	latestSecond = "latest"
-	// planTimeout is how long a node may take to read the archive and plan a restore. --timeout
+	// atLatest is the --at value that selects the most recent restorable second.
+	atLatest = "latest"
+	// restorePlanTimeout is how long a node may take to read the archive and plan a restore. --timeout
 	// overrides it.
-	planTimeout = 10 * time.Minute
+	restorePlanTimeout = 10 * time.Minute
 	// restorePollInterval is the polling interval for a restore in progress.
 	restorePollInterval = 500 * time.Millisecond
 )
@@ -55,12 +55,12 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 		Args: func(cmd *cobra.Command, args []string) error { return checkRestoreArguments(cmd, args, all) },
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if all && !cmd.Flags().Changed("at") {
-				at = latestSecond
+				at = atLatest
 			}
 			switch at {
 			case "":
-				return cmdenv.Usagef("--at is required: specify a time or %s", latestSecond)
-			case latestSecond:
+				return cmdenv.Usagef("--at is required: specify a time or %s", atLatest)
+			case atLatest:
 			default:
 				if r.At, err = cmdflag.ParseTime(at, time.Now()); err != nil {
 					return cmdenv.Usagef("--at: %w", err)
@@ -100,15 +100,15 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 }
 
 func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.RestoreRequest) error {
-	plan, err := c.RestoreBucket(ctx, r, client.Timeout(cmp.Or(env.Timeout, planTimeout)))
+	plan, err := c.RestoreBucket(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
 	if err != nil {
 		return err
 	}
 	if r.Apply {
-		env.Notef("Restoring %s into bucket %s.", describeSource(r, plan), humanize.Printable([]byte(r.To)))
-		noteDamage(env, plan, r.AllowPartial)
+		env.Notef("Restoring %s into bucket %s.", describeRestoreSource(r, plan), humanize.Printable([]byte(r.To)))
+		warnAboutDamage(env, plan, r.AllowPartial)
 		warnIfInexact(env, plan)
-		noteAdjustments(env, plan)
+		printSettingChanges(env, plan)
 		if err := finishRestore(ctx, env, c, plan); err != nil {
 			return err
 		}
@@ -122,16 +122,16 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 	case env.Output == cmdenv.JSON:
 		return env.WriteJSON(plan)
 	case env.Output == cmdenv.Raw:
-		fmt.Fprintln(env.Stdout, render.Second(plan.At))
+		fmt.Fprintln(env.Stdout, render.FormatSecond(plan.At))
 	case !r.Apply:
 		fmt.Fprintf(env.Stdout, "%s would be restored into bucket %s, with N=%d and conflict policy %s.\n",
-			describeSource(r, plan), humanize.Printable([]byte(r.To)), plan.Bucket.N,
-			render.Conflict(plan.Bucket.Conflict))
+			describeRestoreSource(r, plan), humanize.Printable([]byte(r.To)), plan.Bucket.N,
+			render.ConflictName(plan.Bucket.Conflict))
 	}
 	if !r.Apply {
-		noteDamage(env, plan, r.AllowPartial)
+		warnAboutDamage(env, plan, r.AllowPartial)
 		warnIfInexact(env, plan)
-		noteAdjustments(env, plan)
+		printSettingChanges(env, plan)
 		env.FlushNotef("This was a dry run. To restore the bucket, add --apply.")
 	}
 	return nil
@@ -143,20 +143,20 @@ func warnIfInexact(env *cmdenv.Env, plan *client.Restoration) {
 	if !plan.Exact.IsZero() {
 		env.FlushNotef("The bucket cannot be restored exactly to the requested time: an item that changed several "+
 			"times before %s may be restored with an older value than it had at the requested time."+
-			" The next exact restore point is %[1]s.", render.Second(plan.Exact))
+			" The next exact restore point is %[1]s.", render.FormatSecond(plan.Exact))
 	}
 }
 
-// noteAdjustments prints how the settings of a restored bucket differ from the archived settings.
-func noteAdjustments(env *cmdenv.Env, plan *client.Restoration) {
+// printSettingChanges prints how the settings of a restored bucket differ from the archived settings.
+func printSettingChanges(env *cmdenv.Env, plan *client.Restoration) {
 	for _, text := range plan.Adjustments {
 		env.FlushNotef("Bucket %s: %s.", humanize.Printable([]byte(plan.Bucket.Name)), humanize.Printable([]byte(text)))
 	}
 }
 
-// describeSource returns a phrase that names the source of a restore: the bucket, the cluster and
+// describeRestoreSource returns a phrase that names the source of a restore: the bucket, the cluster and
 // key prefix if requested, and the point in time.
-func describeSource(r client.RestoreRequest, plan *client.Restoration) string {
+func describeRestoreSource(r client.RestoreRequest, plan *client.Restoration) string {
 	text := humanize.Printable([]byte(r.Bucket))
 	if r.Cluster != "" {
 		text += " of cluster " + plan.Cluster
@@ -164,7 +164,7 @@ func describeSource(r client.RestoreRequest, plan *client.Restoration) string {
 	if len(r.Prefix) > 0 {
 		text += " (partition keys with prefix " + humanize.Printable(r.Prefix) + ")"
 	}
-	return text + " as of " + render.Second(plan.At)
+	return text + " as of " + render.FormatSecond(plan.At)
 }
 
 // awaitRestore shows the progress of a restore until the named bucket accepts requests, and then

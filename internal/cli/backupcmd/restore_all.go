@@ -18,11 +18,11 @@ import (
 // checkRestoreArguments rejects single-bucket arguments and flags if --all is set, and
 // whole-cluster flags if it is not.
 func checkRestoreArguments(cmd *cobra.Command, args []string, all bool) error {
-	foreign, problem := []string{"no-users", "enable-backups"}, "--%s requires --all"
+	disallowed, problem := []string{"no-users", "enable-backups"}, "--%s requires --all"
 	if all {
-		foreign, problem = []string{"to", "prefix"}, "--%s cannot be combined with --all"
+		disallowed, problem = []string{"to", "prefix"}, "--%s cannot be combined with --all"
 	}
-	for _, flag := range foreign {
+	for _, flag := range disallowed {
 		if cmd.Flags().Changed(flag) {
 			return cmdenv.Usagef(problem, flag)
 		}
@@ -41,13 +41,13 @@ func checkRestoreArguments(cmd *cobra.Command, args []string, all bool) error {
 func restoreAll(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, r client.ClusterRestoreRequest, enableBackups bool,
 ) error {
-	timeout := client.Timeout(cmp.Or(env.Timeout, planTimeout))
+	timeout := client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout))
 	plan, err := c.RestoreCluster(ctx, r, timeout)
 	if err != nil {
 		return err
 	}
 	source := fmt.Sprintf("cluster %s (%s) as of %s",
-		humanize.Printable([]byte(plan.Cluster)), plan.ClusterID, render.Second(plan.At))
+		humanize.Printable([]byte(plan.Cluster)), plan.ClusterID, render.FormatSecond(plan.At))
 	if r.Apply {
 		env.Notef("Restoring %s.", source)
 		warnAboutClusterPlan(env, plan, r.AllowPartial)
@@ -74,15 +74,15 @@ func restoreAll(
 	if len(plan.Users) > 0 {
 		env.Notef("Tokens are not restored. Users must log in again, and programs that use a token need a new one.")
 	}
-	return resumeBackups(ctx, env, c, enableBackups)
+	return enableBackupsOrWarn(ctx, env, c, enableBackups)
 }
 
 // warnAboutClusterPlan prints warnings about the ways in which the restored cluster differs from
 // the original, such as archive damage or adjusted bucket settings.
 func warnAboutClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, partial bool) {
 	for i := range plan.Buckets {
-		noteDamage(env, &plan.Buckets[i], partial && i == len(plan.Buckets)-1)
-		noteAdjustments(env, &plan.Buckets[i])
+		warnAboutDamage(env, &plan.Buckets[i], partial && i == len(plan.Buckets)-1)
+		printSettingChanges(env, &plan.Buckets[i])
 	}
 	if len(plan.Buckets) > 0 {
 		warnIfInexact(env, &plan.Buckets[0]) // all buckets share the restore time, so warn once
@@ -97,7 +97,7 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 	case cmdenv.JSON:
 		return env.WriteJSON(plan)
 	case cmdenv.Raw:
-		fmt.Fprintln(env.Stdout, render.Second(plan.At))
+		fmt.Fprintln(env.Stdout, render.FormatSecond(plan.At))
 		return nil
 	}
 	state, verb := "restored", "added"
@@ -114,7 +114,7 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 		if len(b.Missing) > 0 {
 			text += ", partial"
 		}
-		t.Add(humanize.Printable([]byte(b.Bucket.Name)), b.Bucket.N, render.Conflict(b.Bucket.Conflict), text)
+		t.Add(humanize.Printable([]byte(b.Bucket.Name)), b.Bucket.N, render.ConflictName(b.Bucket.Conflict), text)
 	}
 	t.Write(env.Stdout, nil)
 	if len(plan.Users) > 0 {
@@ -124,10 +124,10 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 	return nil
 }
 
-// resumeBackups enables backups if enable is set. If it is not, resumeBackups warns when backups
+// enableBackupsOrWarn enables backups if enable is set. If it is not, enableBackupsOrWarn warns when backups
 // are disabled. A restore does not enable backups by default, because a cluster restored as a
 // rehearsal must not write to the production archive.
-func resumeBackups(ctx context.Context, env *cmdenv.Env, c *client.Client, enable bool) error {
+func enableBackupsOrWarn(ctx context.Context, env *cmdenv.Env, c *client.Client, enable bool) error {
 	if enable {
 		if err := c.SetArchiving(ctx, true); err != nil {
 			return fmt.Errorf("the data has been restored, but backups are not enabled (starling backup enable): %w",

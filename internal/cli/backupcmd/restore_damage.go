@@ -10,21 +10,21 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// noteDamage prints the missing and damaged parts of the archive that planning a restore has found.
-func noteDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
+// warnAboutDamage prints the missing and damaged parts of the archive that planning a restore has found.
+func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	for _, text := range plan.Warnings {
 		env.FlushNotef("Bucket %s: %s.", name, humanize.Printable([]byte(text)))
 	}
-	noteMissing(env, name, plan.Missing)
+	warnAboutMissingParts(env, name, plan.Missing)
 	if partial {
 		env.FlushNotef("Nodes may find more damage while they read the data. It is listed when the restore ends.")
 	}
 }
 
-// noteMissing warns about the parts of the archive that a bucket's restore needs but that are
+// warnAboutMissingParts warns about the parts of the archive that a bucket's restore needs but that are
 // missing, if there are any.
-func noteMissing(env *cmdenv.Env, bucket string, missing []string) {
+func warnAboutMissingParts(env *cmdenv.Env, bucket string, missing []string) {
 	if len(missing) > 0 {
 		env.FlushNotef("Bucket %s: the archive is incomplete. Items may be missing or outdated, "+
 			"and deleted items may reappear:", bucket)
@@ -42,7 +42,7 @@ func finishRestore(ctx context.Context, env *cmdenv.Env, c *client.Client, plan 
 		return err
 	}
 	found := slices.DeleteFunc(b.RestoreMissing, func(text string) bool { return slices.Contains(plan.Missing, text) })
-	noteMissing(env, humanize.Printable([]byte(b.Name)), found)
+	warnAboutMissingParts(env, humanize.Printable([]byte(b.Name)), found)
 	plan.Bucket.Restoring, plan.Missing = false, append(plan.Missing, found...)
 	return nil
 }

@@ -43,7 +43,7 @@ recovery time objective (see --rpo and --rto of starling bucket create).`,
 }
 
 func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error {
-	archive, err := c.CheckArchive(ctx, client.Timeout(cmp.Or(env.Timeout, checkTimeout)))
+	archive, err := c.CheckArchive(ctx, client.Timeout(cmp.Or(env.Timeout, archiveCheckTimeout)))
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,7 @@ func backupStatus(ctx context.Context, env *cmdenv.Env, c *client.Client) error 
 	if env.Output == cmdenv.JSON {
 		err = env.WriteJSON(archive)
 	} else {
-		showArchive(env, archive)
+		showArchiveStatus(env, archive)
 	}
 	if err == nil && !isHealthy(archive) {
 		err = &cmdenv.SilentError{Code: cmdenv.ExitCheckFailed}
@@ -75,7 +75,7 @@ func isHealthy(archive *client.Archive) bool {
 		!slices.ContainsFunc(archive.Wishes, func(w client.RecoveryWish) bool { return !w.Met() })
 }
 
-func showArchive(env *cmdenv.Env, archive *client.Archive) {
+func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 	line := func(name, format string, args ...any) {
 		fmt.Fprintf(env.Stdout, "%-8s %s\n", name, fmt.Sprintf(format, args...))
 	}
@@ -85,11 +85,11 @@ func showArchive(env *cmdenv.Env, archive *client.Archive) {
 		return
 	}
 	line("archive", "%s", cmp.Or(archive.Place, "not configured on the connected node"))
-	for _, l := range restorableLines(archive) {
+	for _, l := range describeArchiveCheck(archive) {
 		line(l[0], "%s", humanize.Printable([]byte(l[1])))
 	}
 	if p := archive.FullBackup; p != nil && !p.Done {
-		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions, render.Second(p.Requested))
+		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions, render.FormatSecond(p.Requested))
 		if p.Problem != "" {
 			line("", "waiting: %s", humanize.Printable([]byte(p.Problem)))
 		}
@@ -106,7 +106,7 @@ func showArchive(env *cmdenv.Env, archive *client.Archive) {
 	for _, n := range archive.Nodes {
 		until := "-"
 		if n.Until.After(archive.From) {
-			until = render.Second(n.Until)
+			until = render.FormatSecond(n.Until)
 		}
 		t.Add(n.Name, until, humanize.Bytes(n.WaitingBytes), n.Problem)
 	}
@@ -128,12 +128,12 @@ func showRestores(env *cmdenv.Env, restores []client.RestoreProgress) {
 	t.Write(env.Stdout, nil)
 }
 
-// checkTimeout is the default request timeout of the "backup status" command. The node may spend
+// archiveCheckTimeout is the default request timeout of the "backup status" command. The node may spend
 // half of it checking the archive. --timeout overrides it.
-const checkTimeout = 2 * time.Minute
+const archiveCheckTimeout = 2 * time.Minute
 
-// restorableLines describes the result of an archive check, as pairs of a label and a text.
-func restorableLines(archive *client.Archive) (lines [][2]string) {
+// describeArchiveCheck describes the result of an archive check, as pairs of a label and a text.
+func describeArchiveCheck(archive *client.Archive) (lines [][2]string) {
 	add := func(label, format string, args ...any) {
 		lines = append(lines, [2]string{label, fmt.Sprintf(format, args...)})
 	}
@@ -143,7 +143,7 @@ func restorableLines(archive *client.Archive) (lines [][2]string) {
 		return lines
 	}
 	for _, r := range check.Restorable {
-		add("restore", "any second from %s to %s", render.Second(r.From), render.Second(r.Until))
+		add("restore", "any second from %s to %s", render.FormatSecond(r.From), render.FormatSecond(r.Until))
 	}
 	switch {
 	case check.Problem != "":
@@ -155,6 +155,6 @@ func restorableLines(archive *client.Archive) (lines [][2]string) {
 	for _, part := range check.Missing {
 		add("missing", "%s", part)
 	}
-	add("checked", "%s", render.Second(check.Time))
+	add("checked", "%s", render.FormatSecond(check.Time))
 	return lines
 }

@@ -81,7 +81,7 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 	}
 	if from, to = from.Truncate(time.Second), to.Truncate(time.Millisecond); !from.Before(to) {
 		return from, to, cmdenv.Usagef("--from (%s) must be before --to (%s)",
-			render.Second(from), formatTimeMillis(to))
+			render.FormatSecond(from), formatTimeMillis(to))
 	}
 	return from, to, nil
 }
@@ -90,7 +90,7 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 func formatTimeMillis(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
 func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
-	t, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, planTimeout)))
+	t, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
 	if err != nil {
 		return err
 	}
@@ -101,15 +101,15 @@ func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.Un
 		err = showUndo(ctx, env, c, r, t)
 	}
 	if err == nil {
-		if err = env.CheckTask(t); t.ArchiveIncomplete {
+		if err = env.CheckTaskResult(t); t.ArchiveIncomplete {
 			env.Notef("No items were changed. Repair the archive, then run the command again with --from %s --to %s.",
-				render.Second(r.From), formatTimeMillis(r.To))
+				render.FormatSecond(r.From), formatTimeMillis(r.To))
 			return &cmdenv.SilentError{Code: cmdenv.ExitNotFound}
 		}
 	}
 	if err != nil && r.Apply {
 		env.Notef("To finish the undo, run the command again with --from %s --to %s.",
-			render.Second(r.From), formatTimeMillis(r.To))
+			render.FormatSecond(r.From), formatTimeMillis(r.To))
 	}
 	return err
 }

@@ -20,7 +20,7 @@ import (
 // command prints.
 const maxUndoRowsPerOutcome = 50
 
-type undoItems = iter.Seq2[client.UndoItem, error]
+type undoItemSeq = iter.Seq2[client.UndoItem, error]
 
 // showUndo prints the items and the summary of an undo task that has ended.
 func showUndo(
@@ -38,7 +38,7 @@ func showUndo(
 		return err
 	}
 	env.FlushNotef("Bucket %s from %s to %s: %s.",
-		humanize.Printable([]byte(r.Bucket)), render.Second(r.From), formatTimeMillis(r.To), undoSummary(t))
+		humanize.Printable([]byte(r.Bucket)), render.FormatSecond(r.From), formatTimeMillis(r.To), undoSummary(t))
 	if t.Counter(string(client.UndoOverwrote)).Done > 0 {
 		env.Notef("Items with the outcome %s lost a concurrent write, because the bucket uses last-write-wins.",
 			client.UndoOverwrote)
@@ -49,7 +49,7 @@ func showUndo(
 	return nil
 }
 
-func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItems) error {
+func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
 	var wanted int64
 	for _, outcome := range undoOutcomes {
 		wanted += min(t.Counter(string(outcome)).Done, maxUndoRowsPerOutcome)
@@ -93,7 +93,7 @@ func printableOrEmpty(b []byte) string {
 
 // writeUndoLines prints one line per item, with tab-separated fields: the outcome, the reason, the
 // change, the partition key and the sort key.
-func writeUndoLines(env *cmdenv.Env, items undoItems) error {
+func writeUndoLines(env *cmdenv.Env, items undoItemSeq) error {
 	field := func(text string) string {
 		if quoted := strconv.Quote(text); quoted[1:len(quoted)-1] != text {
 			return quoted
@@ -127,14 +127,14 @@ type jsonUndoItem struct {
 
 // writeUndoJSON prints one JSON object. It streams the items, so that memory use does not grow
 // with their number.
-func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items undoItems) error {
+func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items undoItemSeq) error {
 	counts := render.Object{}.With("changed", t.Counter("changed").Done)
 	for _, outcome := range undoOutcomes {
 		counts = counts.With(strings.ReplaceAll(string(outcome), "-", "_"), t.Counter(string(outcome)).Done)
 	}
 	var line bytes.Buffer
 	err := render.EncodeJSON(&line, render.Object{}.
-		With("bucket", r.Bucket).With("from", render.Second(r.From)).With("to", formatTimeMillis(r.To)).
+		With("bucket", r.Bucket).With("from", render.FormatSecond(r.From)).With("to", formatTimeMillis(r.To)).
 		With("apply", r.Apply).With("task", t.ID).With("state", t.State.String()).With("counts", counts))
 	if err != nil {
 		return err

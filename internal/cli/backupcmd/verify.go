@@ -59,7 +59,7 @@ be restored. The command reads the header of every object and the full contents 
 			if err != nil {
 				return err
 			}
-			return showReports(env, reports)
+			return showVerifyReports(env, reports)
 		},
 	}
 	f.register(cmd)
@@ -91,12 +91,12 @@ func timeRangesJSON(spans archive.Spans) []jsonTimeRange {
 	out := make([]jsonTimeRange, len(spans))
 	for i, s := range spans {
 		first, last := maintenance.TimeRange(s)
-		out[i] = jsonTimeRange{render.Second(first), render.Second(last)}
+		out[i] = jsonTimeRange{render.FormatSecond(first), render.FormatSecond(last)}
 	}
 	return out
 }
 
-func showReports(env *cmdenv.Env, reports []*maintenance.Report) error {
+func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	out := make([]jsonVerifyReport, len(reports))
 	found := false
 	for i, r := range reports {
@@ -113,7 +113,7 @@ func showReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 			return err
 		}
 	} else {
-		writeReports(env, out)
+		writeVerifyTables(env, out)
 	}
 	if found {
 		return &cmdenv.SilentError{Code: cmdenv.ExitCheckFailed}
@@ -121,7 +121,7 @@ func showReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	return nil
 }
 
-func writeReports(env *cmdenv.Env, reports []jsonVerifyReport) {
+func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 	t := render.NewTable("CLUSTER", "CLUSTER ID", "RESTORABLE FROM", "TO", "OBJECTS", "SIZE").AlignRight(4, 5)
 	problems := render.NewTable("CLUSTER", "PROBLEM", "NOT RESTORABLE FROM", "TO")
 	for _, r := range reports {
@@ -144,7 +144,7 @@ func writeReports(env *cmdenv.Env, reports []jsonVerifyReport) {
 		}
 	}
 	t.Write(env.Stdout, nil)
-	if problems.Pending() > 0 {
+	if problems.NumPendingRows() > 0 {
 		fmt.Fprintln(env.Stdout)
 		problems.Write(env.Stdout, nil)
 	}

@@ -36,13 +36,13 @@ shop     log/1/2: number 3 is missing  2026-05-04T12:00:06Z  2026-05-04T12:00:08
 `
 	var out strings.Builder
 	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &out})
-	if err := showReports(env, reports); cmdenv.ExitCode(err) != cmdenv.ExitCheckFailed {
+	if err := showVerifyReports(env, reports); cmdenv.ExitCode(err) != cmdenv.ExitCheckFailed {
 		t.Errorf("%v", err)
 	}
 	if err := env.Stdout.Flush(); err != nil || out.String() != want {
 		t.Errorf("%v\n%s\nwant\n%s", err, out.String(), want)
 	}
-	if err := showReports(env, reports[1:]); err != nil {
+	if err := showVerifyReports(env, reports[1:]); err != nil {
 		t.Errorf("without a problem: %v", err)
 	}
 }

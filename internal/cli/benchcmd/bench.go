@@ -32,7 +32,7 @@ type benchFlags struct {
 	distribution string
 	items        uint64
 	valueBytes   int
-	clients      int
+	numWorkers   int
 	connections  int
 	duration     time.Duration
 	warmup       time.Duration
@@ -94,7 +94,7 @@ Ctrl-C prints the results so far. The exit code is 1 after Ctrl-C or if --max-er
 		"key distribution: zipfian, uniform or latest (default: set by the workload)")
 	flags.Uint64Var(&f.items, "items", 100_000, "number of items to load before the run")
 	flags.IntVar(&f.valueBytes, "value-bytes", 1024, "size of each value in bytes")
-	flags.IntVar(&f.clients, "clients", 64, "number of concurrent workers, each with one operation in flight")
+	flags.IntVar(&f.numWorkers, "clients", 64, "number of concurrent workers, each with one operation in flight")
 	flags.IntVar(&f.connections, "connections", 1, "number of connection pools that the workers share")
 	flags.DurationVar(&f.duration, "duration", 30*time.Second, "duration of the measured run")
 	flags.DurationVar(&f.warmup, "warmup", 5*time.Second, "how long to run the workload before measuring")
@@ -123,7 +123,7 @@ func workloadsHelp() string {
 	for _, w := range bench.Workloads() {
 		all = append(all, w.Name+" "+w.Description)
 	}
-	return render.Columns(all)
+	return render.FormatColumns(all)
 }
 
 // WorkloadCompletions returns the workloads for shell completion.
@@ -140,8 +140,8 @@ func (f *benchFlags) validate() error {
 		return cmdenv.Usagef("invalid --items %d: must be at least 1", f.items)
 	case f.valueBytes < 0 || f.valueBytes > maxBenchValueBytes:
 		return cmdenv.Usagef("invalid --value-bytes %d: must be 0 to %d", f.valueBytes, maxBenchValueBytes)
-	case f.clients < 1 || f.clients > maxBenchWorkers:
-		return cmdenv.Usagef("invalid --clients %d: must be 1 to %d", f.clients, maxBenchWorkers)
+	case f.numWorkers < 1 || f.numWorkers > maxBenchWorkers:
+		return cmdenv.Usagef("invalid --clients %d: must be 1 to %d", f.numWorkers, maxBenchWorkers)
 	case f.connections < 1 || f.connections > maxBenchConnections:
 		return cmdenv.Usagef("invalid --connections %d: must be 1 to %d", f.connections, maxBenchConnections)
 	case f.duration <= 0:
@@ -165,7 +165,7 @@ func (f *benchFlags) validate() error {
 // benchRun holds the configuration and the clients of one benchmark run.
 type benchRun struct {
 	env      *cmdenv.Env
-	f        *benchFlags
+	flags    *benchFlags
 	workload bench.Workload
 	// distribution is the workload's key distribution, unless --distribution overrides it.
 	distribution bench.Distribution
@@ -186,7 +186,7 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	if err := f.validate(); err != nil {
 		return nil, err
 	}
-	b := &benchRun{env: env, f: f}
+	b := &benchRun{env: env, flags: f}
 	var err error
 	if b.workload, err = bench.ParseWorkload(f.workload); err != nil {
 		return nil, cmdenv.Usagef("--workload: %w", err)
@@ -228,25 +228,25 @@ func (b *benchRun) run(ctx context.Context) (err error) {
 		return err
 	}
 	report := b.newReport()
-	if !b.f.skipLoad {
-		if report.Load, err = b.load(ctx); err != nil {
+	if !b.flags.skipLoad {
+		if report.Load, err = b.loadItems(ctx); err != nil {
 			return err
 		}
 		b.env.Notef("Loaded %d items in %.1f s (%.0f per second).",
 			report.Load.Items, report.Load.Seconds, report.Load.PerSecond)
 	}
-	if b.f.loadOnly {
-		return b.show(report)
+	if b.flags.loadOnly {
+		return b.showReport(report)
 	}
 	// Open the remaining clients only after the load phase. If opened earlier, they could contact
 	// nodes that have not yet learned about a newly created bucket.
-	if err := b.connect(ctx, b.f.connections); err != nil {
+	if err := b.connect(ctx, b.flags.connections); err != nil {
 		return err
 	}
 	if err := b.measure(ctx, report); err != nil {
 		return err
 	}
-	if err := b.show(report); err != nil {
+	if err := b.showReport(report); err != nil {
 		return err
 	}
 	return b.checkResult(ctx, report.Result)
@@ -274,25 +274,25 @@ func (b *benchRun) close() (err error) {
 func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	runner, err := bench.NewRunner(bench.Options{
 		Workload: b.workload, Distribution: b.distribution, Items: b.items, Values: b.values,
-		Workers: b.f.clients, Rate: b.f.rate, Even: b.f.fixedIntervals, Seed: b.f.seed,
+		Workers: b.flags.numWorkers, Rate: b.flags.rate, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
 		Do: b.executeOp, ErrorKind: benchErrorKind,
 	})
 	if err != nil {
 		return err
 	}
-	if b.f.warmup > 0 {
-		b.env.Notef("Warming up for %v.", b.f.warmup)
-		if warm := runner.Run(ctx, b.f.warmup); warm.Interrupted {
+	if b.flags.warmup > 0 {
+		b.env.Notef("Warming up for %v.", b.flags.warmup)
+		if warm := runner.Run(ctx, b.flags.warmup); warm.Interrupted {
 			return fmt.Errorf("bench interrupted before anything was measured: %w", ctx.Err())
 		}
 	}
 	nodes := newMetricsScraper(ctx, b.clients[0], b.env)
-	before, ownBefore := nodes.sample(ctx), bench.SelfMetrics()
-	b.env.Notef("Measuring for %v.", b.f.duration)
-	report.Result = runner.Run(ctx, b.f.duration)
+	before, ownBefore := nodes.scrapeAllNodes(ctx), bench.SelfMetrics()
+	b.env.Notef("Measuring for %v.", b.flags.duration)
+	report.Result = runner.Run(ctx, b.flags.duration)
 	report.ClientCPU, _ = bench.SelfMetrics().CPUSince(ownBefore)
 	// Collect the final sample even if the user has interrupted the run.
-	after := nodes.sample(context.WithoutCancel(ctx))
+	after := nodes.scrapeAllNodes(context.WithoutCancel(ctx))
 	report.Servers = bench.NewUsage(before, after)
 	if nodes.err != nil {
 		report.Servers.Notes = append(report.Servers.Notes, fmt.Sprintf("Node metrics are unavailable: %v.", nodes.err))
@@ -302,14 +302,14 @@ func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 
 // checkResult returns an error if the run was interrupted or too few operations succeeded.
 func (b *benchRun) checkResult(ctx context.Context, r *bench.Result) error {
-	switch share := r.ErrorShare(); {
+	switch share := r.ErrorFraction(); {
 	case r.Interrupted:
 		return fmt.Errorf("bench interrupted: %w", ctx.Err())
 	case r.Attempts() == 0:
-		return fmt.Errorf("bench: no operation completed within %v", b.f.duration)
-	case share > b.f.maxErrorFraction:
+		return fmt.Errorf("bench: no operation completed within %v", b.flags.duration)
+	case share > b.flags.maxErrorFraction:
 		return fmt.Errorf("bench: %.1f%% of the operations failed, but --max-errors allows only %.1f%%",
-			100*share, 100*b.f.maxErrorFraction)
+			100*share, 100*b.flags.maxErrorFraction)
 	}
 	return nil
 }

@@ -39,33 +39,33 @@ type loadResult struct {
 }
 
 func (b *benchRun) ensureBucket(ctx context.Context) error {
-	c, name := b.clients[0], b.f.bucket
+	c, name := b.clients[0], b.flags.bucket
 	found, err := cmdenv.FindBucket(ctx, c, name)
 	if err != nil {
 		return err
 	}
 	if found != nil {
-		if b.f.replicationFactor != 0 && b.f.replicationFactor != found.N ||
+		if b.flags.replicationFactor != 0 && b.flags.replicationFactor != found.N ||
 			b.conflict != client.ConflictDefault && b.conflict != found.Conflict {
 			return fmt.Errorf("bench: %w: %s has N=%d and %s; choose another --bucket",
-				client.ErrBucketExists, name, found.N, render.Conflict(found.Conflict))
+				client.ErrBucketExists, name, found.N, render.ConflictName(found.Conflict))
 		}
 		b.bucket = *found
 		return nil
 	}
-	if b.f.skipLoad {
+	if b.flags.skipLoad {
 		return fmt.Errorf("bench: %w %s: run bench without --skip-load first", client.ErrUnknownBucket, name)
 	}
-	wanted := client.Bucket{Name: name, N: b.f.replicationFactor, Conflict: cmp.Or(b.conflict, client.ConflictLWW)}
+	wanted := client.Bucket{Name: name, N: b.flags.replicationFactor, Conflict: cmp.Or(b.conflict, client.ConflictLWW)}
 	if b.bucket, b.createdBucket, err = c.CreateBucket(ctx, wanted); err != nil {
 		return err
 	}
-	b.env.Notef("Created bucket %s (N=%d, %s).", name, b.bucket.N, render.Conflict(b.bucket.Conflict))
+	b.env.Notef("Created bucket %s (N=%d, %s).", name, b.bucket.N, render.ConflictName(b.bucket.Conflict))
 	return nil
 }
 
-func (b *benchRun) load(ctx context.Context) (*loadResult, error) {
-	total, batch := b.items.Loaded(), uint64(min(loadBatchItems, max(1, loadBatchBytes/(b.f.valueBytes+1))))
+func (b *benchRun) loadItems(ctx context.Context) (*loadResult, error) {
+	total, batch := b.items.NumPreloaded(), uint64(min(loadBatchItems, max(1, loadBatchBytes/(b.flags.valueBytes+1))))
 	bar := b.env.NewProgress("loading items", int64(total), false)
 	defer bar.Finish()
 	began := time.Now()
@@ -98,7 +98,7 @@ func (b *benchRun) load(ctx context.Context) (*loadResult, error) {
 func (b *benchRun) loadBatch(ctx context.Context, from, to uint64) error {
 	batch := make([]client.PutItem, 0, to-from)
 	for i := from; i < to; i++ {
-		batch = append(batch, client.PutItem{Key: toClientKey(b.items.Key(i)), Value: b.values.At(i)})
+		batch = append(batch, client.PutItem{Key: toClientKey(b.items.Key(i)), Value: b.values.InitialValue(i)})
 	}
 	deadline := time.Now().Add(loadRetryTimeout)
 	delays := backoff.Policy{Min: minLoadBackoff, Max: maxLoadBackoff}.Start()

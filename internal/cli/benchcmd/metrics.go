@@ -44,24 +44,24 @@ func newMetricsScraper(ctx context.Context, c *client.Client, env *cmdenv.Env) *
 	return b
 }
 
-// sample scrapes the metrics of all nodes in order, and then again in the same order. Package bench
+// scrapeAllNodes scrapes the metrics of all nodes in order, and then again in the same order. Package bench
 // compares the two passes to detect nodes that run in the same OS process.
-func (b *metricsScraper) sample(ctx context.Context) []bench.Sample {
+func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.Sample {
 	out := make([]bench.Sample, len(b.nodes))
 	for i, n := range b.nodes {
 		out[i].Node = n.Name
 		out[i].Host, _, _ = net.SplitHostPort(n.HTTPAddr)
-		out[i].First, out[i].Err = b.metrics(ctx, n.HTTPAddr)
+		out[i].First, out[i].Err = b.fetchMetrics(ctx, n.HTTPAddr)
 	}
 	for i, n := range b.nodes {
 		if out[i].Err == nil {
-			out[i].Second, out[i].Err = b.metrics(ctx, n.HTTPAddr)
+			out[i].Second, out[i].Err = b.fetchMetrics(ctx, n.HTTPAddr)
 		}
 	}
 	return out
 }
 
-func (b *metricsScraper) metrics(ctx context.Context, addr string) (bench.Metrics, error) {
+func (b *metricsScraper) fetchMetrics(ctx context.Context, addr string) (bench.Metrics, error) {
 	page, err := b.http.Get(ctx, addr, "/metrics", maxMetricsBytes)
 	if err != nil {
 		return nil, err

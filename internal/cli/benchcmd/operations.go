@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// errNoItem means that a read or scan did not find an item that the load phase should have written.
-var errNoItem = errors.New("no item")
+// errItemNotFound means that a read or scan did not find an item that the load phase should have written.
+var errItemNotFound = errors.New("no item")
 
 // executeOp executes one operation of a workload.
 func (b *benchRun) executeOp(ctx context.Context, worker int, op bench.Op) error {
@@ -41,7 +41,7 @@ func (b *benchRun) executeOp(ctx context.Context, worker int, op bench.Op) error
 func (b *benchRun) read(ctx context.Context, c *client.Client, key client.Key) (*client.Result, error) {
 	found, err := c.Get(ctx, b.bucket.Name, key, b.readOpts...)
 	if err == nil && !found.Found() {
-		err = errNoItem
+		err = errItemNotFound
 	}
 	return found, err
 }
@@ -71,7 +71,7 @@ func (b *benchRun) scan(ctx context.Context, c *client.Client, from client.Key, 
 		items += len(page.Items)
 	}
 	if items == 0 {
-		return errNoItem
+		return errItemNotFound
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func (b *benchRun) scan(ctx context.Context, c *client.Client, from client.Key, 
 func benchErrorKind(err error) string {
 	var e *client.Error
 	switch {
-	case errors.Is(err, errNoItem):
+	case errors.Is(err, errItemNotFound):
 		return "no item"
 	case !errors.As(err, &e):
 		return "other"

@@ -46,13 +46,13 @@ type benchReport struct {
 func (b *benchRun) newReport() *benchReport {
 	return &benchReport{
 		Workload: b.workload.Name, Distribution: string(b.distribution), Bucket: b.bucket.Name, N: b.bucket.N,
-		Conflict: b.bucket.Conflict.String(), Items: b.f.items, ValueBytes: b.f.valueBytes, Clients: b.f.clients,
-		Connections: b.f.connections, Rate: b.f.rate, Seed: b.f.seed,
+		Conflict: b.bucket.Conflict.String(), Items: b.flags.items, ValueBytes: b.flags.valueBytes, Clients: b.flags.numWorkers,
+		Connections: b.flags.connections, Rate: b.flags.rate, Seed: b.flags.seed,
 	}
 }
 
-// computeDerived computes the per-operation CPU time and resource usage from the measured totals.
-func (r *benchReport) computeDerived() {
+// computePerOpStats computes the per-operation CPU time and resource usage from the measured totals.
+func (r *benchReport) computePerOpStats() {
 	if r.Result == nil {
 		return
 	}
@@ -65,8 +65,8 @@ func (r *benchReport) computeDerived() {
 	}
 }
 
-func (b *benchRun) show(r *benchReport) error {
-	r.computeDerived()
+func (b *benchRun) showReport(r *benchReport) error {
+	r.computePerOpStats()
 	switch b.env.Output {
 	case cmdenv.JSON:
 		return b.env.WriteJSON(r)
@@ -87,11 +87,11 @@ func (b *benchRun) show(r *benchReport) error {
 		"workload %s (%s), %s distribution over %d items of %s\n%d workers, %s, N=%d, %s, %.1f s\n\n",
 		r.Workload, b.workload.Description, r.Distribution, r.Items, humanize.Bytes(uint64(r.ValueBytes)),
 		r.Clients, loop, r.N,
-		render.Conflict(b.bucket.Conflict), r.Result.Seconds)
+		render.ConflictName(b.bucket.Conflict), r.Result.Seconds)
 	b.showLatencies(r.Result)
 	b.showHistogram(r.Result.All)
-	b.showServers(r)
-	b.showCost(r.PerOperation)
+	b.showResourceUsage(r)
+	b.showCostPerOp(r.PerOperation)
 	return nil
 }
 
@@ -119,7 +119,7 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 				f.Kind, f.Errors[kind], benchErrorLabel(kind))
 		}
 	}
-	if b.f.rate > 0 {
+	if b.flags.rate > 0 {
 		fmt.Fprintf(b.env.Stdout,
 			"Start delay (ms): p50 %.3f, p99 %.3f, max %.3f. Operations scheduled but not started: %d.\n",
 			r.Lag.P50, r.Lag.P99, r.Lag.Max, r.NotStarted)
@@ -151,7 +151,7 @@ func (b *benchRun) showHistogram(f bench.OpStats) {
 	t.Write(b.env.Stdout, nil)
 }
 
-func (b *benchRun) showServers(r *benchReport) {
+func (b *benchRun) showResourceUsage(r *benchReport) {
 	t := render.NewTable("PROCESS", "CPU SECONDS", "PER MILLION OPS", "RSS", "FSYNCS", "MS/FSYNC",
 		"MESSAGES/BATCH").AlignRight(1, 2, 3, 4, 5, 6)
 	ops := r.Result.All.Done
@@ -180,8 +180,8 @@ func (b *benchRun) showServers(r *benchReport) {
 	}
 }
 
-// showCost prints the average cost of one operation, summed over all nodes.
-func (b *benchRun) showCost(c *bench.Cost) {
+// showCostPerOp prints the average cost of one operation, summed over all nodes.
+func (b *benchRun) showCostPerOp(c *bench.Cost) {
 	number := func(value *float64, format string) string {
 		if value == nil {
 			return "-"

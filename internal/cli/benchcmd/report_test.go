@@ -55,10 +55,10 @@ func TestBenchReport(t *testing.T) {
 	var out, errs strings.Builder
 	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &errs})
 	b := &benchRun{
-		env: env, f: &benchFlags{rate: 500}, workload: bench.Workloads()[0],
+		env: env, flags: &benchFlags{rate: 500}, workload: bench.Workloads()[0],
 		bucket: client.Bucket{Conflict: client.ConflictLWW},
 	}
-	if err := b.show(r); err != nil {
+	if err := b.showReport(r); err != nil {
 		t.Fatal(err)
 	}
 	if err := env.Stdout.Flush(); err != nil {

@@ -245,7 +245,7 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 			replicas += " to " + humanize.Replicas(b.NextN, b.NextDatacenters)
 		}
 		row := []any{
-			humanize.Printable([]byte(b.Name)), replicas, b.R, b.W, render.Conflict(b.Conflict),
+			humanize.Printable([]byte(b.Name)), replicas, b.R, b.W, render.ConflictName(b.Conflict),
 			b.Durability, formatTTL(b.TTL), humanize.Time(b.Created),
 		}
 		switch {
@@ -256,7 +256,7 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 			row = append(row, "-", "-")
 		}
 		if hasObjectives {
-			row = append(row, render.Objective(b.RPO), render.Objective(b.RTO))
+			row = append(row, render.FormatObjective(b.RPO), render.FormatObjective(b.RTO))
 		}
 		t.Add(row...)
 	}

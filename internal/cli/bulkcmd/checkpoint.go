@@ -10,19 +10,19 @@ type checkpointTracker struct {
 	// endOffsets maps each completed line after the checkpoint to its end offset. Its size is
 	// bounded by the amount of work in flight.
 	endOffsets map[int]int64
-	// retryFrom is the first line that failed temporarily and must be retried when the import is
+	// firstRetryLine is the first line that failed temporarily and must be retried when the import is
 	// resumed, or 0 if there is none. The checkpoint never reaches it.
-	retryFrom int
+	firstRetryLine int
 }
 
-func newTracker(line int, offset int64) *checkpointTracker {
+func newCheckpointTracker(line int, offset int64) *checkpointTracker {
 	return &checkpointTracker{line: line, offset: offset, endOffsets: make(map[int]int64)}
 }
 
 // markComplete records that a line, which ends at the byte offset end, was stored, skipped or
 // permanently rejected. It advances the checkpoint as far as possible.
 func (t *checkpointTracker) markComplete(line int, end int64) {
-	if t.retryFrom > 0 && line > t.retryFrom {
+	if t.firstRetryLine > 0 && line > t.firstRetryLine {
 		return // the checkpoint cannot reach this line in this run
 	}
 	t.endOffsets[line] = end
@@ -40,10 +40,10 @@ func (t *checkpointTracker) markComplete(line int, end int64) {
 // markForRetry records that a line must be retried when the import is resumed, which keeps the
 // checkpoint before that line.
 func (t *checkpointTracker) markForRetry(line int) {
-	if t.retryFrom > 0 && t.retryFrom <= line {
+	if t.firstRetryLine > 0 && t.firstRetryLine <= line {
 		return
 	}
-	t.retryFrom = line
+	t.firstRetryLine = line
 	for completed := range t.endOffsets {
 		if completed > line {
 			delete(t.endOffsets, completed)

@@ -11,7 +11,7 @@ func TestTracker(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		const first, n = 10, 30
-		tr := newTracker(first, 100)
+		tr := newCheckpointTracker(first, 100)
 		state := make([]byte, n) // 0 pending, 1 completed, 2 marked for retry
 		for _, i := range rnd.Perm(n)[:rnd.IntN(n+1)] {
 			line := first + 1 + i

@@ -109,7 +109,7 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		return err
 	}
 	e := &exporter{
-		env: env, flags: f, out: out, startTime: time.Now(), lastSave: time.Now(),
+		env: env, flags: f, out: out, startTime: time.Now(), lastSaveTime: time.Now(),
 		writeFullItems: env.Output == cmdenv.JSON || out.state.Full,
 	}
 	if bucket.Conflict != client.ConflictSiblings {
@@ -123,7 +123,7 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		env.Notef("Only values were exported. Use -o json to include keys, " +
 			"TTLs and siblings in a format that starling import can read.")
 	}
-	env.Notef("Exported %s in %.1f s.", humanize.Counted(out.state.Records, "record", "records"),
+	env.Notef("Exported %s in %.1f s.", humanize.Plural(out.state.Records, "record", "records"),
 		time.Since(e.startTime).Seconds())
 	switch {
 	case err != nil:
@@ -134,7 +134,7 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	case out.state.Skipped > 0:
 		env.Notef("Skipped %s with siblings. To export such items, use --siblings latest or --siblings all. "+
 			"To see how to resolve an item's siblings, run starling get on that item.",
-			humanize.Counted(out.state.Skipped, "item", "items"))
+			humanize.Plural(out.state.Skipped, "item", "items"))
 		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
 	}
 	return nil
@@ -174,7 +174,7 @@ func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput,
 		return o, nil
 	}
 	if f.resume {
-		if found, err := o.reopen(f); found || err != nil {
+		if found, err := o.reopenForResume(f); found || err != nil {
 			return o, err
 		}
 	}
@@ -200,9 +200,9 @@ func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput,
 	return o, nil
 }
 
-// reopen opens the output of an interrupted export and truncates it to the offset in the state
+// reopenForResume opens the output of an interrupted export and truncates it to the offset in the state
 // file. found is false if there is no state file.
-func (o *exportOutput) reopen(f *exportFlags) (found bool, err error) {
+func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 	var old exportState
 	if found, err = o.stateFile.load(&old); err != nil || !found {
 		return found, err
@@ -243,9 +243,9 @@ func (o *exportOutput) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// save syncs the output file and then writes the state file, so that the saved position never
+// saveCheckpoint syncs the output file and then writes the state file, so that the saved position never
 // refers to unsynced output. It does nothing if the output is stdout.
-func (o *exportOutput) save() error {
+func (o *exportOutput) saveCheckpoint() error {
 	if o.file == nil {
 		return nil
 	}

@@ -19,12 +19,12 @@ const progressSteps = 1000
 
 // exporter writes the items of a bucket scan to the export's output, page by page.
 type exporter struct {
-	env       *cmdenv.Env
-	flags     *exportFlags
-	out       *exportOutput
-	bar       *cmdenv.Progress
-	startTime time.Time
-	lastSave  time.Time
+	env          *cmdenv.Env
+	flags        *exportFlags
+	out          *exportOutput
+	bar          *cmdenv.Progress
+	startTime    time.Time
+	lastSaveTime time.Time
 	// writeFullItems is set if whole items are written as JSON, rather than only their values.
 	writeFullItems bool
 	// conflictPolicy is the bucket's conflict policy, which is written to each JSON line. It is
@@ -32,11 +32,11 @@ type exporter struct {
 	conflictPolicy string
 }
 
-// The exporter buffers up to sampleItems items or sampleBytes bytes of values before it chooses the
+// The exporter buffers up to formatSampleItems items or formatSampleBytes bytes of values before it chooses the
 // output format. One page is not a large enough sample, because it may hold few items or none.
 const (
-	sampleItems = 1000
-	sampleBytes = 8 << 20
+	formatSampleItems = 1000
+	formatSampleBytes = 8 << 20
 )
 
 // run writes all pages of the bucket scan. It saves the scan position only between pages, so a
@@ -46,7 +46,7 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 	items, size := 0, 0
 	for page, err := range pages {
 		if err != nil {
-			return errors.Join(e.writeSample(sample), err)
+			return errors.Join(e.writeBufferedPages(sample), err)
 		}
 		if e.out.bytesWritten > 0 || e.writeFullItems || e.env.Output != "" ||
 			items+len(page.Items) == 0 { // no sampling needed
@@ -56,14 +56,14 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 			continue
 		}
 		sample, items, size = append(sample, page), items+len(page.Items), size+valueBytes(page)
-		if items >= sampleItems || size >= sampleBytes {
-			if err := e.writeSample(sample); err != nil {
+		if items >= formatSampleItems || size >= formatSampleBytes {
+			if err := e.writeBufferedPages(sample); err != nil {
 				return err
 			}
 			sample, items, size = nil, 0, 0
 		}
 	}
-	return e.writeSample(sample)
+	return e.writeBufferedPages(sample)
 }
 
 func valueBytes(page client.Page) (size int) {
@@ -75,8 +75,8 @@ func valueBytes(page client.Page) (size int) {
 	return size
 }
 
-// writeSample chooses the output format from the buffered first pages, and writes them.
-func (e *exporter) writeSample(pages []client.Page) error {
+// writeBufferedPages chooses the output format from the buffered first pages, and writes them.
+func (e *exporter) writeBufferedPages(pages []client.Page) error {
 	for _, page := range pages {
 		e.chooseFormat(page.Items)
 	}
@@ -96,11 +96,11 @@ func (e *exporter) writePage(page client.Page) error {
 	}
 	e.out.state.Resume, e.out.state.Offset = page.Resume, e.out.bytesWritten
 	e.bar.SetRows(int64(page.Progress*progressSteps), e.out.state.Records)
-	if time.Since(e.lastSave) < saveInterval {
+	if time.Since(e.lastSaveTime) < checkpointInterval {
 		return nil
 	}
-	e.lastSave = time.Now()
-	return e.out.save()
+	e.lastSaveTime = time.Now()
+	return e.out.saveCheckpoint()
 }
 
 // chooseFormat switches to JSON output if no format was requested and one of the values contains a
@@ -128,7 +128,7 @@ func (e *exporter) writeItem(item *client.Item) error {
 	}
 	versions, tooMany := cmdflag.SelectVersions(item.Versions, mode)
 	if tooMany {
-		e.skip(item)
+		e.skipItemWithSiblings(item)
 		return nil
 	}
 	if e.writeFullItems {
@@ -147,7 +147,7 @@ func (e *exporter) writeItem(item *client.Item) error {
 	return err
 }
 
-func (e *exporter) skip(item *client.Item) {
+func (e *exporter) skipItemWithSiblings(item *client.Item) {
 	e.out.state.Skipped++
 	if e.out.state.Skipped <= maxListedFailures {
 		e.bar.Notef("%s has %d siblings", item.Key, len(item.Versions))

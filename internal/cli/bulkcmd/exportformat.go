@@ -11,10 +11,10 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// exportFields names the JSON fields that hold the key in an exported item. An export needs no
+// exportKeyFields names the JSON fields that hold the key in an exported item. An export needs no
 // --partition-key or --sort-key flag to be imported, but the import still treats the file as an
 // export if those flags name these fields.
-var exportFields = keyFields{Partition: "partition_key", Sort: "sort_key"}
+var exportKeyFields = keyFields{Partition: "partition_key", Sort: "sort_key"}
 
 var errNotExportFormat = errors.New(
 	"row is not in the export format (starling export -o json) that the preceding rows use")

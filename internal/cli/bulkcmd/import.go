@@ -32,7 +32,7 @@ type importFlags struct {
 	bucket       string
 	consistency  cmdflag.Consistency
 	clusterID    string // ID of the target cluster, in hex
-	fields       keyFields
+	keyFields    keyFields
 	format       rows.Format
 	quotes       rows.Quotes
 	skipRows     int
@@ -86,8 +86,8 @@ is still failing after --retry-timeout.`,
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.fields.Partition, "partition-key", "", "field to use as the partition key")
-	flags.StringVar(&f.fields.Sort, "sort-key", "", "field to use as the sort key")
+	flags.StringVar(&f.keyFields.Partition, "partition-key", "", "field to use as the partition key")
+	flags.StringVar(&f.keyFields.Sort, "sort-key", "", "field to use as the sort key")
 	flags.StringVar(&format, "format", "", "input format: jsonl, json, csv or tsv (default: detected automatically)")
 	flags.StringVar(&quotes, "quotes", "",
 		"quoting style: csv (as in spreadsheets) or none (quotation marks are literal text) "+
@@ -109,7 +109,7 @@ is still failing after --retry-timeout.`,
 
 func (f *importFlags) validate(path string) error {
 	switch {
-	case f.fields.Sort != "" && f.fields.Partition == "":
+	case f.keyFields.Sort != "" && f.keyFields.Partition == "":
 		return cmdenv.Usagef("import: --sort-key requires --partition-key")
 	case f.workers < 1 || f.workers > 256 || f.batchSize < 1 || f.batchSize > 1000:
 		return cmdenv.Usagef("import: --workers must be 1 to 256 and --batch must be 1 to 1000 (got %d and %d)",
@@ -151,8 +151,8 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 		return err
 	}
 	defer in.close()
-	if in.line > 0 {
-		env.Notef("Resuming the interrupted import after %s %d.", in.positionUnit(), in.line)
+	if in.resumeLine > 0 {
+		env.Notef("Resuming the interrupted import after %s %d.", in.positionUnit(), in.resumeLine)
 	}
 	i := newImporter(env, c, f, opts, in)
 	began := time.Now()
@@ -186,19 +186,19 @@ type importReport struct {
 
 // reportImport prints the summary of an import. It removes the state file if the import is
 // complete, and otherwise saves it so that the next run can resume.
-func reportImport(env *cmdenv.Env, i *importer, in *input, took time.Duration, runErr error) error {
+func reportImport(env *cmdenv.Env, i *importer, in *importInput, took time.Duration, runErr error) error {
 	r := importReport{
 		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed,
-		Complete: runErr == nil && i.tracker.retryFrom == 0,
-		Expired:  i.numExpired, Collapsed: i.numCollapsed,
+		Complete: runErr == nil && i.tracker.firstRetryLine == 0,
+		Expired:  i.numExpired, Collapsed: i.numSiblingsDropped,
 		Seconds: took.Seconds(), RowsPerS: float64(i.numStored) / max(took.Seconds(), 1e-9),
 	}
 	var stateErr error
 	if r.Complete {
 		stateErr = in.removeState()
-	} else if in.state.path != "" && i.tracker.line > 0 {
+	} else if in.stateFile.path != "" && i.tracker.line > 0 {
 		if stateErr = in.saveState(i.tracker.position()); stateErr == nil {
-			r.StateFile = in.state.path
+			r.StateFile = in.stateFile.path
 		}
 	}
 	if env.Output == cmdenv.JSON {
@@ -210,13 +210,13 @@ func reportImport(env *cmdenv.Env, i *importer, in *input, took time.Duration, r
 		return runErr // the import never started
 	}
 	env.Notef("Imported %s in %.1f s (%.0f rows/s); %d replaced existing values, %d failed.",
-		humanize.Counted(r.Rows, "row", "rows"), r.Seconds, r.RowsPerS, r.Replaced, r.Failed)
+		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerS, r.Replaced, r.Failed)
 	if r.Expired > 0 {
-		env.Notef("Skipped %s that expired after being exported.", humanize.Counted(r.Expired, "item", "items"))
+		env.Notef("Skipped %s that expired after being exported.", humanize.Plural(r.Expired, "item", "items"))
 	}
 	if r.Collapsed > 0 {
 		env.Notef("Bucket %s does not keep siblings: for %s with siblings, only the latest value was imported.",
-			i.flags.bucket, humanize.Counted(r.Collapsed, "item", "items"))
+			i.flags.bucket, humanize.Plural(r.Collapsed, "item", "items"))
 	}
 	if stateErr != nil {
 		env.Notef("Failed to update the state file: %v", stateErr)
@@ -236,42 +236,42 @@ func reportImport(env *cmdenv.Env, i *importer, in *input, took time.Duration, r
 	return nil
 }
 
-// input is the file or stream that an import reads, together with its saved progress.
-type input struct {
-	rows  *rows.Reader
-	file  *os.File
-	state stateFile
+// importInput is the file or stream that an import reads, together with its saved progress.
+type importInput struct {
+	rows      *rows.Reader
+	file      *os.File
+	stateFile stateFile
 	// baseState holds the state file fields that identify this import, such as the bucket and the
 	// input's size. Its progress fields (Line and Offset) stay zero; saveState sets them in a copy.
 	baseState importState
-	// line is the number of the last row that an earlier, interrupted import completed.
+	// resumeLine is the number of the last row that an earlier, interrupted import completed.
 	// resumeOffset is the byte position after that row, or 0 if the input must be reread from the
 	// start.
-	line   int
-	offset int64
+	resumeLine   int
+	resumeOffset int64
 }
 
-func openInput(env *cmdenv.Env, path string, f *importFlags) (*input, error) {
-	in := &input{}
+func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
+	in := &importInput{}
 	from := env.In
 	if path != "-" {
 		file, err := os.Open(path)
 		if err != nil {
 			return nil, fmt.Errorf("import: %w", err)
 		}
-		from, in.file, in.state.path = file, file, cmp.Or(f.statePath, path+importStateSuffix)
-		if err := in.resume(env, f); err != nil {
+		from, in.file, in.stateFile.path = file, file, cmp.Or(f.statePath, path+importStateSuffix)
+		if err := in.seekToCheckpoint(env, f); err != nil {
 			return nil, errors.Join(fmt.Errorf("import: %w", err), file.Close())
 		}
 	}
-	if in.offset > 0 {
-		in.rows = rows.Resume(from, in.line, in.offset)
+	if in.resumeOffset > 0 {
+		in.rows = rows.Resume(from, in.resumeLine, in.resumeOffset)
 		return in, nil
 	}
-	opts := rows.Options{Format: f.format, Quotes: f.quotes, Skip: f.skipRows}
-	for _, field := range []string{f.fields.Partition, f.fields.Sort} {
+	opts := rows.Options{Format: f.format, Quotes: f.quotes, SkipLines: f.skipRows}
+	for _, field := range []string{f.keyFields.Partition, f.keyFields.Sort} {
 		if field != "" {
-			opts.Keys = append(opts.Keys, field)
+			opts.KeyFields = append(opts.KeyFields, field)
 		}
 	}
 	var err error
@@ -283,14 +283,14 @@ func openInput(env *cmdenv.Env, path string, f *importFlags) (*input, error) {
 }
 
 // positionUnit returns the word for a position in the input: "line" or "row".
-func (in *input) positionUnit() string {
+func (in *importInput) positionUnit() string {
 	if in.rows.Format == rows.Lines && in.baseState.SkipRows == 0 {
 		return "line"
 	}
 	return "row"
 }
 
-func (in *input) close() {
+func (in *importInput) close() {
 	if in.file != nil {
 		_ = in.file.Close() // opened read-only
 	}

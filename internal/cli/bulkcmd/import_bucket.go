@@ -22,28 +22,28 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 	if bucket == nil && i.flags.noCreate {
 		return fmt.Errorf("import: bucket %s: %w", name, client.ErrUnknownBucket)
 	}
-	policy := cmp.Or(i.conflict, client.ConflictSiblings)
+	policy := cmp.Or(i.exportedPolicy, client.ConflictSiblings)
 	if bucket != nil {
 		policy = bucket.Conflict
 	}
 	if i.flags.keepSiblings && policy != client.ConflictSiblings {
 		return cmdenv.Usagef(
 			"import: --keep-siblings requires a bucket that keeps siblings, but the conflict policy of bucket %s is %s",
-			name, render.Conflict(policy))
+			name, render.ConflictName(policy))
 	}
 	if bucket == nil {
 		created, _, err := i.client.CreateBucket(ctx, client.Bucket{Name: name, Conflict: policy})
 		if err != nil {
 			return err
 		}
-		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.Conflict(created.Conflict))
+		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.ConflictName(created.Conflict))
 	}
-	if i.conflict != client.ConflictDefault && i.conflict != policy {
+	if i.exportedPolicy != client.ConflictDefault && i.exportedPolicy != policy {
 		i.env.Notef("The export comes from a bucket with conflict policy %s, "+
 			"but the target bucket %s already exists and will keep its current policy (%s).",
-			render.Conflict(i.conflict), name, render.Conflict(policy))
+			render.ConflictName(i.exportedPolicy), name, render.ConflictName(policy))
 	}
-	i.latestOnly = policy != client.ConflictSiblings
-	i.replacesSiblings = !i.latestOnly && !i.flags.keepSiblings
+	i.keepLatestOnly = policy != client.ConflictSiblings
+	i.replacesSiblings = !i.keepLatestOnly && !i.flags.keepSiblings
 	return nil
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// headBytes is the length of the input prefix that is hashed to identify the file.
-const headBytes = 64 << 10
+// hashedPrefixBytes is the length of the input prefix that is hashed to identify the file.
+const hashedPrefixBytes = 64 << 10
 
 // importState identifies an import and records its progress.
 type importState struct {
@@ -35,9 +35,9 @@ type importState struct {
 	Offset int64 `json:"offset"`
 }
 
-// resume seeks to the saved position if the state file belongs to this import. Otherwise the import
+// seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise the import
 // starts from the beginning.
-func (in *input) resume(env *cmdenv.Env, f *importFlags) error {
+func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	info, err := in.file.Stat()
 	if err != nil {
 		return err
@@ -46,21 +46,21 @@ func (in *input) resume(env *cmdenv.Env, f *importFlags) error {
 		if f.statePath != "" {
 			return cmdenv.Usagef("--state requires a regular file: an import from a pipe cannot be resumed")
 		}
-		in.state.path = "" // a pipe is not seekable
+		in.stateFile.path = "" // a pipe is not seekable
 		return nil
 	}
-	head, err := io.ReadAll(io.NewSectionReader(in.file, 0, headBytes))
+	head, err := io.ReadAll(io.NewSectionReader(in.file, 0, hashedPrefixBytes))
 	if err != nil {
 		return err
 	}
 	sum := sha256.Sum256(head)
 	in.baseState = importState{
-		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.fields, Format: string(f.format), Size: info.Size(),
+		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format), Size: info.Size(),
 		Quotes: string(f.quotes), SkipRows: f.skipRows,
 		Modified: info.ModTime().UTC().Format(time.RFC3339Nano), Head: hex.EncodeToString(sum[:]),
 	}
 	var old importState
-	found, err := in.state.load(&old)
+	found, err := in.stateFile.load(&old)
 	if err != nil || !found {
 		return err
 	}
@@ -68,29 +68,29 @@ func (in *input) resume(env *cmdenv.Env, f *importFlags) error {
 	same.Line, same.Offset = 0, 0
 	if same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.Size {
 		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
-			in.state.path)
+			in.stateFile.path)
 		return nil
 	}
 	if _, err := in.file.Seek(old.Offset, io.SeekStart); err != nil {
 		return fmt.Errorf("failed to resume after row %d: %w", old.Line, err)
 	}
-	in.line, in.offset = old.Line, old.Offset
+	in.resumeLine, in.resumeOffset = old.Line, old.Offset
 	return nil
 }
 
 // saveState saves the position if the import has a state file.
-func (in *input) saveState(line int, offset int64) error {
-	if in.state.path == "" {
+func (in *importInput) saveState(line int, offset int64) error {
+	if in.stateFile.path == "" {
 		return nil
 	}
 	state := in.baseState
 	state.Line, state.Offset = line, offset
-	return in.state.save(state)
+	return in.stateFile.save(state)
 }
 
-func (in *input) removeState() error {
-	if in.state.path == "" {
+func (in *importInput) removeState() error {
+	if in.stateFile.path == "" {
 		return nil
 	}
-	return in.state.remove()
+	return in.stateFile.remove()
 }

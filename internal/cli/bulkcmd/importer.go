@@ -22,8 +22,8 @@ const (
 	maxListedFailures = 100
 	// importBatchBytes is the approximate size limit of a batch.
 	importBatchBytes = 4 << 20
-	// saveInterval is how often an import or export writes its progress to the state file.
-	saveInterval = time.Second
+	// checkpointInterval is how often an import or export writes its progress to the state file.
+	checkpointInterval = time.Second
 )
 
 // row is one record of the input, with the writes that store it.
@@ -44,25 +44,25 @@ type row struct {
 // importer writes rows to a bucket. The reader shards rows across workers by key, so rows with the
 // same key are written sequentially, in input order.
 type importer struct {
-	env    *cmdenv.Env
-	client *client.Client
-	flags  *importFlags
-	opts   importOptions
-	in     *input
-	bar    *cmdenv.Progress
-	seed   maphash.Seed
+	env       *cmdenv.Env
+	client    *client.Client
+	flags     *importFlags
+	opts      importOptions
+	in        *importInput
+	bar       *cmdenv.Progress
+	shardSeed maphash.Seed
 	// replacesSiblings is set if each written item is read back and, if it has siblings, rewritten
 	// so that only the imported value remains.
 	replacesSiblings bool
-	// latestOnly is set if the bucket does not keep siblings, so only an item's latest value is
+	// keepLatestOnly is set if the bucket does not keep siblings, so only an item's latest value is
 	// written.
-	latestOnly bool
+	keepLatestOnly bool
 	// formatKnown is set once the first row has been parsed. From then on, isExport reports whether
 	// the input was written by "starling export -o json".
 	formatKnown, isExport bool
-	// conflict is the conflict policy of the bucket that the input was exported from. It is
+	// exportedPolicy is the conflict policy of the bucket that the input was exported from. It is
 	// ConflictDefault if the input does not record a policy.
-	conflict client.Conflict
+	exportedPolicy client.Conflict
 
 	mu          sync.Mutex
 	tracker     *checkpointTracker
@@ -70,19 +70,19 @@ type importer struct {
 	numReplaced int
 	numFailed   int
 	// numExpired counts exported items that were skipped because all their values had expired.
-	// numCollapsed counts items of which only the latest sibling was stored.
-	numExpired, numCollapsed int
-	lastSave                 time.Time
+	// numSiblingsDropped counts items of which only the latest sibling was stored.
+	numExpired, numSiblingsDropped int
+	lastSaveTime                   time.Time
 }
 
-func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importOptions, in *input) *importer {
+func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importOptions, in *importInput) *importer {
 	size := int64(-1) // unknown
 	if in.rows.Seekable {
 		size = in.baseState.Size
 	}
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
-		seed: maphash.MakeSeed(), tracker: newTracker(in.line, in.offset), lastSave: time.Now(),
+		shardSeed: maphash.MakeSeed(), tracker: newCheckpointTracker(in.resumeLine, in.resumeOffset), lastSaveTime: time.Now(),
 	}
 }
 
@@ -124,16 +124,16 @@ func (i *importer) run(ctx context.Context) error {
 				close(queue)
 			}
 		}()
-		return i.distribute(ctx, first, queues)
+		return i.distributeRows(ctx, first, queues)
 	})
 	return group.Wait()
 }
 
-// distribute shards r and all remaining input rows across the worker queues by key, in batches.
-func (i *importer) distribute(ctx context.Context, r row, queues []chan []row) error {
+// distributeRows shards r and all remaining input rows across the worker queues by key, in batches.
+func (i *importer) distributeRows(ctx context.Context, r row, queues []chan []row) error {
 	builders := make([]batchBuilder, len(queues))
 	for {
-		w := maphash.Comparable(i.seed, r.key()) % uint64(len(queues))
+		w := maphash.Comparable(i.shardSeed, r.key()) % uint64(len(queues))
 		if full := builders[w].add(r, i.flags.batchSize); full != nil {
 			if err := sendBatch(ctx, queues[w], full); err != nil {
 				return err
@@ -168,7 +168,7 @@ func (i *importer) nextRow() (row, error) {
 		if read.Warning != "" {
 			i.warn(read.Warning)
 		}
-		if read.Number <= i.in.line {
+		if read.Number <= i.in.resumeLine {
 			continue // completed by an earlier run
 		}
 		r := row{number: read.Number, endOffset: read.End, position: fmt.Sprintf("line %d", read.Line)}
@@ -206,16 +206,16 @@ func (i *importer) warn(message string) {
 // parse converts a row to an item. The first row that is a JSON object determines whether the file
 // is an export.
 func (i *importer) parse(r *row, value []byte) error {
-	fields := i.flags.fields
+	fields := i.flags.keyFields
 	if !i.formatKnown {
 		var object map[string]json.RawMessage
 		if err := json.Unmarshal(value, &object); err != nil {
-			return fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err)) // the next row sets the format
+			return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err)) // the next row sets the format
 		}
 		i.formatKnown = true
 		_, err := parseExportLine(value)
 		i.isExport = err == nil &&
-			(fields == keyFields{} || fields == exportFields || fields == keyFields{Partition: exportFields.Partition})
+			(fields == keyFields{} || fields == exportKeyFields || fields == keyFields{Partition: exportKeyFields.Partition})
 		if !i.isExport && fields.Partition == "" {
 			return cmdenv.Usagef("import: --partition-key is required; available fields: %s", fieldNames(object))
 		}
@@ -230,8 +230,8 @@ func (i *importer) parse(r *row, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if item.Conflict != "" && i.conflict == client.ConflictDefault {
-		if i.conflict, err = client.ParseConflict(item.Conflict); err != nil {
+	if item.Conflict != "" && i.exportedPolicy == client.ConflictDefault {
+		if i.exportedPolicy, err = client.ParseConflict(item.Conflict); err != nil {
 			return err
 		}
 	}
@@ -316,15 +316,15 @@ func (i *importer) recordBatch(stored, replaced, collapsed int) {
 	defer i.mu.Unlock()
 	i.numStored += stored
 	i.numReplaced += replaced
-	i.numCollapsed += collapsed
+	i.numSiblingsDropped += collapsed
 	i.bar.SetRows(i.tracker.offset, i.numStored)
-	if time.Since(i.lastSave) < saveInterval {
+	if time.Since(i.lastSaveTime) < checkpointInterval {
 		return
 	}
-	i.lastSave = time.Now()
+	i.lastSaveTime = time.Now()
 	if err := i.in.saveState(i.tracker.position()); err != nil {
 		i.bar.Notef("Failed to save progress, so this import cannot be resumed if it is interrupted: %v. "+
 			"Use --state to choose another state file.", err)
-		i.in.state.path = ""
+		i.in.stateFile.path = ""
 	}
 }

@@ -27,9 +27,9 @@ type keyFields struct {
 func (f keyFields) key(line []byte) (client.Key, error) {
 	var object map[string]json.RawMessage
 	if err := json.Unmarshal(line, &object); err != nil {
-		return client.Key{}, fmt.Errorf("not a JSON object: %w", rows.ExplainJSON(err))
+		return client.Key{}, fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err))
 	}
-	partition, err := keyField(object, f.Partition)
+	partition, err := extractKeyField(object, f.Partition)
 	if err != nil {
 		return client.Key{}, err
 	}
@@ -38,14 +38,14 @@ func (f keyFields) key(line []byte) (client.Key, error) {
 	}
 	key := client.Key{Partition: partition}
 	if f.Sort != "" {
-		if key.Sort, err = keyField(object, f.Sort); err != nil {
+		if key.Sort, err = extractKeyField(object, f.Sort); err != nil {
 			return client.Key{}, err
 		}
 	}
 	return key, nil
 }
 
-func keyField(object map[string]json.RawMessage, name string) ([]byte, error) {
+func extractKeyField(object map[string]json.RawMessage, name string) ([]byte, error) {
 	raw, ok := lookupField(object, name)
 	if !ok {
 		return nil, fmt.Errorf("field %q not found; available fields: %s", name, fieldNames(object))
@@ -54,7 +54,7 @@ func keyField(object map[string]json.RawMessage, name string) ([]byte, error) {
 	case '{', '[', 'n':
 		return nil, fmt.Errorf("field %q is %s: must be a string, a number or a boolean", name, jsonKind(raw[0]))
 	case '"':
-		s, err := keyString(raw)
+		s, err := decodeKeyString(raw)
 		if err != nil {
 			return nil, fmt.Errorf("field %q: %w", name, err)
 		}
@@ -115,9 +115,9 @@ func jsonKind(first byte) string {
 	return map[byte]string{'{': "an object", '[': "an array", 'n': "null"}[first]
 }
 
-// keyString decodes a JSON string. It rejects invalid Unicode, because encoding/json would replace
+// decodeKeyString decodes a JSON string. It rejects invalid Unicode, because encoding/json would replace
 // it with U+FFFD and could map two different keys to the same one.
-func keyString(raw json.RawMessage) (string, error) {
+func decodeKeyString(raw json.RawMessage) (string, error) {
 	var s string
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return "", err

@@ -64,7 +64,7 @@ stages the node at --addr. Nodes started with --auto-join=on do not need this co
 			}
 			change := client.RingChange{Kind: client.AddNode, Zone: zone, Weight: weight}
 			if len(args) == 0 {
-				return joinSelf(cmd.Context(), env, change)
+				return stageJoinOfConnectedNode(cmd.Context(), env, change)
 			}
 			return stageChanges(cmd.Context(), env, client.Staging{Changes: changePerNode(change, args)})
 		},
@@ -126,7 +126,7 @@ directory. Run this command before you start the new node, or the cluster will r
   starling cluster replace n3 n9`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return stageOne(cmd.Context(), env,
+			return stageChange(cmd.Context(), env,
 				client.RingChange{Kind: client.ReplaceNode, Node: args[0], With: strings.Join(args[1:], "")})
 		},
 	}
@@ -145,7 +145,7 @@ partitions as a node with weight 1, unless the need to spread replicas across zo
 			if err != nil || weight < 1 {
 				return cmdenv.Usagef("invalid weight %q: must be a positive integer", args[1])
 			}
-			return stageOne(cmd.Context(), env,
+			return stageChange(cmd.Context(), env,
 				client.RingChange{Kind: client.WeighNode, Node: args[0], Weight: weight})
 		},
 	}
@@ -163,7 +163,7 @@ topology change.`,
   starling cluster zone n3 rack2`,
 		Args: cobra.RangeArgs(1, 2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return stageOne(cmd.Context(), env,
+			return stageChange(cmd.Context(), env,
 				client.RingChange{Kind: client.MoveNode, Node: args[0], Zone: strings.Join(args[1:], "")})
 		},
 	}
@@ -183,7 +183,7 @@ combined with other changes. The number of partitions cannot be reduced later.`,
 			if err != nil || count < 1 {
 				return cmdenv.Usagef("invalid partition count %q: must be a power of two, such as 512", args[0])
 			}
-			return stageOne(cmd.Context(), env, client.RingChange{Kind: client.SplitPartitions, Partitions: count})
+			return stageChange(cmd.Context(), env, client.RingChange{Kind: client.SplitPartitions, Partitions: count})
 		},
 	}
 }
@@ -208,7 +208,7 @@ its zone before the slash. Each datacenter needs at least one node for each of i
 			if err != nil {
 				return err
 			}
-			return stageOne(cmd.Context(), env,
+			return stageChange(cmd.Context(), env,
 				client.RingChange{Kind: client.ResizeBucket, Bucket: args[0], N: n, Datacenters: datacenters})
 		},
 	}
@@ -239,7 +239,7 @@ func changePerNode(change client.RingChange, nodes []string) []client.RingChange
 	return out
 }
 
-func stageOne(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
+func stageChange(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
 	return stageChanges(ctx, env, client.Staging{Changes: []client.RingChange{change}})
 }
 
@@ -255,12 +255,12 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 		if err != nil {
 			return err
 		}
-		if err := showStaged(env, staged); err != nil || env.Output == cmdenv.JSON {
+		if err := showStagingResult(env, staged); err != nil || env.Output == cmdenv.JSON {
 			return err
 		}
 		for _, replaced := range replacedChanges(before, staged) {
 			env.Notef("Warning: replaced the staged change \"%s\". Each node can have only one staged change.",
-				humanize.Change(replaced))
+				humanize.RingChange(replaced))
 		}
 		return nil
 	})
@@ -271,16 +271,18 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 func replacedChanges(before, after []client.RingChange) (replaced []client.RingChange) {
 	for _, b := range before {
 		if b.Node != "" && slices.ContainsFunc(after,
-			func(c client.RingChange) bool { return c.Node == b.Node && humanize.Change(c) != humanize.Change(b) }) {
+			func(c client.RingChange) bool {
+				return c.Node == b.Node && humanize.RingChange(c) != humanize.RingChange(b)
+			}) {
 			replaced = append(replaced, b)
 		}
 	}
 	return replaced
 }
 
-// joinSelf stages the addition of the node at --addr. Only members can stage changes, so joinSelf
+// stageJoinOfConnectedNode stages the addition of the node at --addr. Only members can stage changes, so stageJoinOfConnectedNode
 // gets their addresses from that node and sends the request to them.
-func joinSelf(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
+func stageJoinOfConnectedNode(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
 	var members []string
 	s, err := localStatus(ctx, env)
 	if err != nil {
@@ -306,7 +308,7 @@ func joinSelf(ctx context.Context, env *cmdenv.Env, change client.RingChange) er
 	if err != nil {
 		return err
 	}
-	return showStaged(env, staged)
+	return showStagingResult(env, staged)
 }
 
 // localStatus returns the cluster status as seen by the node that the client connects to.

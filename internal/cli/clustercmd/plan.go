@@ -74,7 +74,7 @@ again. The exit code is 7 if no rebalance is in progress, for example because it
 	}
 }
 
-func showStaged(env *cmdenv.Env, staged []client.RingChange) error {
+func showStagingResult(env *cmdenv.Env, staged []client.RingChange) error {
 	if env.Output == cmdenv.JSON {
 		return env.WriteJSON(map[string]any{"staged": staged})
 	}
@@ -90,7 +90,7 @@ func showStaged(env *cmdenv.Env, staged []client.RingChange) error {
 
 func printStagedChanges(env *cmdenv.Env, staged []client.RingChange) {
 	for _, c := range staged {
-		fmt.Fprintf(env.Stdout, "staged: %s\n", humanize.Change(c))
+		fmt.Fprintf(env.Stdout, "staged: %s\n", humanize.RingChange(c))
 	}
 }
 
@@ -126,7 +126,7 @@ func printPartitionMoves(env *cmdenv.Env, p *client.RingPlan) {
 		for _, n := range group.Nodes {
 			toReceive := "-"
 			if n.New > 0 {
-				toReceive = humanize.Counted(n.New, "partition", "partitions") + ", about " + humanize.Bytes(n.Bytes)
+				toReceive = humanize.Plural(n.New, "partition", "partitions") + ", about " + humanize.Bytes(n.Bytes)
 			}
 			t.Add(n.Name, n.Zone, n.Before, n.After, humanize.Percent(n.ShareBefore),
 				humanize.Percent(n.ShareAfter), toReceive)
@@ -163,16 +163,16 @@ func awaitRebalance(ctx context.Context, env *cmdenv.Env, c *client.Client, epoc
 		}
 	} else if done.State == client.TaskDone {
 		env.Notef("The rebalance finished in %s. The ring is at epoch %d.",
-			humanize.Age(done.Ended.Sub(done.Started)), epoch+1)
-		noteStragglers(ctx, env, c)
+			humanize.Duration(done.Ended.Sub(done.Started)), epoch+1)
+		warnIfStillStreaming(ctx, env, c)
 	}
-	return env.CheckTask(done)
+	return env.CheckTaskResult(done)
 }
 
-// noteStragglers lists the nodes that are still receiving data. A rebalance commits as soon as a
+// warnIfStillStreaming lists the nodes that are still receiving data. A rebalance commits as soon as a
 // quorum of replicas has the data, so the other replicas may still be incomplete. Operators need to
 // know this before they take another node down.
-func noteStragglers(ctx context.Context, env *cmdenv.Env, c *client.Client) {
+func warnIfStillStreaming(ctx context.Context, env *cmdenv.Env, c *client.Client) {
 	r, err := c.DescribeRing(ctx)
 	if err != nil {
 		return // the warning is optional, and the rebalance itself has succeeded

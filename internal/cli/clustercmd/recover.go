@@ -92,7 +92,7 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) er
 	for agree := false; !agree; { // repeat if a concurrent recovery made the survivors disagree
 		agree = true
 		for i, n := range nodes {
-			got, err := recoverOne(ctx, env, n, survivors, newest.Document)
+			got, err := recoverNode(ctx, env, n, survivors, newest.Document)
 			if err != nil {
 				return fmt.Errorf("%s: %w", n.Name, err)
 			}
@@ -110,7 +110,7 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) er
 	return nil
 }
 
-func recoverOne(
+func recoverNode(
 	ctx context.Context, env *cmdenv.Env, n client.NodeStatus, survivors []string, metadata []byte,
 ) (*client.Recovery, error) {
 	c, err := env.ConnectTo(ctx, n.ClientAddr)

@@ -42,7 +42,7 @@ the command, the rebalance continues; run the same command again to resume.`,
   starling cluster scale zone-a=2 zone-b=2 zone-c=2`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
-			sets, err := parseSets(args)
+			sets, err := parseNodeSets(args)
 			if err != nil {
 				return err
 			}
@@ -51,7 +51,7 @@ the command, the rebalance continues; run the same command again to resume.`,
 			}
 			s := scaler{env: env, c: c, target: scaleTarget{sets, leaveOnly}, joinDeadline: time.Now().Add(wait)}
 			if dryRun {
-				return s.preview(ctx)
+				return s.dryRun(ctx)
 			}
 			return s.run(ctx)
 		}),
@@ -76,8 +76,8 @@ type scaler struct {
 	lastMessage    string
 }
 
-// report prints a capitalized progress message, unless it repeats the previous one.
-func (s *scaler) report(line string) {
+// printProgress prints a capitalized progress message, unless it repeats the previous one.
+func (s *scaler) printProgress(line string) {
 	if line != s.lastMessage {
 		s.env.Notef("%s%s", strings.ToUpper(line[:1]), line[1:])
 	}
@@ -114,7 +114,7 @@ func (s *scaler) run(ctx context.Context) error {
 		done := false
 		if err == nil {
 			lastResponse = time.Now()
-			done, err = s.step(ctx, v)
+			done, err = s.runNextStep(ctx, v)
 		}
 		switch {
 		case done:
@@ -143,8 +143,8 @@ func isTransient(err error) bool {
 	return false
 }
 
-// step executes the next step and reports whether scaling is complete.
-func (s *scaler) step(ctx context.Context, v scaleState) (done bool, err error) {
+// runNextStep executes the next step and reports whether scaling is complete.
+func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err error) {
 	if s.rebalanceEpoch > 0 && v.ring.Epoch > s.rebalanceEpoch {
 		aborted := func(e client.RingEvent) bool {
 			return e.Epoch == s.rebalanceEpoch+1 && e.Kind == client.MoveAborted
@@ -153,7 +153,7 @@ func (s *scaler) step(ctx context.Context, v scaleState) (done bool, err error) 
 			return false, errors.New("the rebalance was aborted and the ring is unchanged; " +
 				"run this command again to retry")
 		}
-		s.report(fmt.Sprintf("The rebalance finished. The ring is at epoch %d.", s.rebalanceEpoch+1))
+		s.printProgress(fmt.Sprintf("The rebalance finished. The ring is at epoch %d.", s.rebalanceEpoch+1))
 		s.rebalanceEpoch = 0
 	}
 	next, err := s.target.nextStep(v)
@@ -169,7 +169,7 @@ func (s *scaler) step(ctx context.Context, v scaleState) (done bool, err error) 
 		return true, nil
 	}
 	if next.waitReason != "" {
-		s.report(next.waitReason)
+		s.printProgress(next.waitReason)
 		return false, nil
 	}
 	return false, s.startRebalance(ctx, next)
@@ -178,11 +178,11 @@ func (s *scaler) step(ctx context.Context, v scaleState) (done bool, err error) 
 // startRebalance stages and applies the topology changes in next. If the cluster rejects a plan
 // that adds nodes, it returns nil until s.joinDeadline, so that the next poll tries again.
 func (s *scaler) startRebalance(ctx context.Context, next scaleStep) error {
-	err := s.apply(ctx, next)
+	err := s.stageAndApply(ctx, next)
 	joins := slices.ContainsFunc(next.changes, func(c client.RingChange) bool { return c.Kind == client.AddNode })
 	if joins && (errors.Is(err, client.ErrRingChange) || errors.Is(err, client.ErrUnknownNode)) &&
 		time.Now().Before(s.joinDeadline) {
-		s.report("Waiting until the nodes can join: " + serverMessage(err)) // nodes are starting or wiping old data
+		s.printProgress("Waiting until the nodes can join: " + serverMessage(err)) // nodes are starting or wiping old data
 		return nil
 	}
 	return err
@@ -197,7 +197,7 @@ func serverMessage(err error) string {
 	return err.Error()
 }
 
-func (s *scaler) apply(ctx context.Context, next scaleStep) error {
+func (s *scaler) stageAndApply(ctx context.Context, next scaleStep) error {
 	if err := s.stage(ctx, next); err != nil || len(next.changes) == 0 {
 		return err
 	}
@@ -206,15 +206,15 @@ func (s *scaler) apply(ctx context.Context, next scaleStep) error {
 		return err
 	}
 	for _, c := range plan.Changes {
-		s.env.Notef("%s", humanize.Change(c))
+		s.env.Notef("%s", humanize.RingChange(c))
 	}
 	for _, w := range plan.Warnings {
-		s.report("Warning: " + w)
+		s.printProgress("Warning: " + w)
 	}
 	epoch, _, err := s.c.ApplyChanges(ctx, plan.ID)
 	if err == nil {
 		s.rebalanceEpoch = epoch
-		s.report(fmt.Sprintf("The rebalance started at ring epoch %d.", epoch))
+		s.printProgress(fmt.Sprintf("The rebalance started at ring epoch %d.", epoch))
 	}
 	return err
 }
@@ -233,16 +233,16 @@ func (s *scaler) stage(ctx context.Context, next scaleStep) error {
 // has staged changes concurrently; the scaler sees those changes when it next polls the cluster.
 func (s *scaler) plan(ctx context.Context, next scaleStep) (*client.RingPlan, error) {
 	plan, err := s.c.PlanChanges(ctx)
-	foreign := func(c client.RingChange) bool { return !s.target.isScalingChange(c) }
-	if err != nil || len(plan.Changes) != len(next.changes) || slices.ContainsFunc(plan.Changes, foreign) {
+	isUnrelated := func(c client.RingChange) bool { return !s.target.isScalingChange(c) }
+	if err != nil || len(plan.Changes) != len(next.changes) || slices.ContainsFunc(plan.Changes, isUnrelated) {
 		return nil, err
 	}
 	return plan, nil
 }
 
-// preview implements --dry-run: it prints the first rebalance plan that scaling would apply. To
+// dryRun implements --dry-run: it prints the first rebalance plan that scaling would apply. To
 // compute the plan, it stages the changes and then discards them.
-func (s *scaler) preview(ctx context.Context) error {
+func (s *scaler) dryRun(ctx context.Context) error {
 	v, err := s.fetchState(ctx)
 	if err != nil {
 		return err
@@ -294,7 +294,7 @@ func showScaleResult(ctx context.Context, env *cmdenv.Env, c *client.Client, r *
 			members++
 		}
 	}
-	env.Notef("Scaling is complete: the cluster has %s.", humanize.Counted(members, "member", "members"))
-	noteStragglers(ctx, env, c)
+	env.Notef("Scaling is complete: the cluster has %s.", humanize.Plural(members, "member", "members"))
+	warnIfStillStreaming(ctx, env, c)
 	return nil
 }

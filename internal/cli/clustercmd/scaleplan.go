@@ -26,8 +26,8 @@ type scaleTarget struct {
 	leaveOnly bool
 }
 
-// parseSets parses NAME=COUNT arguments.
-func parseSets(args []string) (sets []nodeSet, err error) {
+// parseNodeSets parses NAME=COUNT arguments.
+func parseNodeSets(args []string) (sets []nodeSet, err error) {
 	for _, arg := range args {
 		name, digits, _ := strings.Cut(arg, "=")
 		count, err := strconv.Atoi(digits)
@@ -99,15 +99,15 @@ func (s scaleTarget) nextStep(v scaleState) (scaleStep, error) {
 		if !s.isScalingChange(c) {
 			return scaleStep{}, fmt.Errorf("%w: another topology change is already staged (%s); "+
 				"apply it (starling cluster apply) or discard it (starling cluster unstage), then try again",
-				client.ErrRingChange, humanize.Change(c))
+				client.ErrRingChange, humanize.RingChange(c))
 		}
 	}
-	join, leave, departing, err := s.diff(v)
+	join, leave, departing, err := s.membershipDiff(v)
 	if err != nil {
 		return scaleStep{}, err
 	}
 	rejoining := slices.ContainsFunc(join, func(name string) bool { return departing[name] })
-	if step, err := s.changeStep(v, join, leave); !rejoining &&
+	if step, err := s.joinLeaveStep(v, join, leave); !rejoining &&
 		(err != nil || step.waitReason != "" || len(step.changes)+len(step.nodesToUnstage) > 0) {
 		return step, err
 	}
@@ -137,9 +137,9 @@ func (s scaleTarget) stepDuringRebalance(r *client.RingDescription) (scaleStep, 
 		slices.ContainsFunc(last.Added, foreign) || slices.ContainsFunc(last.Removed, foreign) {
 		return scaleStep{}, fmt.Errorf("%w: another rebalance is in progress: %s; "+
 			"wait for it to finish (starling cluster status) or abort it (starling cluster abort), "+
-			"then run this command again", client.ErrRingChange, humanize.Event(last))
+			"then run this command again", client.ErrRingChange, humanize.RingEvent(last))
 	}
-	return scaleStep{waitReason: "a rebalance is in progress: " + humanize.Event(last)}, nil
+	return scaleStep{waitReason: "a rebalance is in progress: " + humanize.RingEvent(last)}, nil
 }
 
 // isScalingChange reports whether c is a change that scaling itself could have staged: the addition
@@ -148,14 +148,14 @@ func (s scaleTarget) isScalingChange(c client.RingChange) bool {
 	return (c.Kind == client.AddNode || c.Kind == client.LeaveNode) && s.contains(c.Node)
 }
 
-// diff returns the nodes that must join, the nodes that must leave, and the departed nodes
+// membershipDiff returns the nodes that must join, the nodes that must leave, and the departed nodes
 // that are still handing off data.
-func (s scaleTarget) diff(v scaleState) (join, leave []string, departing map[string]bool, err error) {
-	members, known := make(map[string]bool), make(map[string]bool)
+func (s scaleTarget) membershipDiff(v scaleState) (join, leave []string, departing map[string]bool, err error) {
+	members, setHasNodes := make(map[string]bool), make(map[string]bool)
 	departing = make(map[string]bool)
 	for _, m := range v.ring.Members {
 		set, ordinal, ok := s.parseName(m.Name)
-		if known[set.name] = true; !ok {
+		if setHasNodes[set.name] = true; !ok {
 			continue
 		}
 		switch {
@@ -169,11 +169,11 @@ func (s scaleTarget) diff(v scaleState) (join, leave []string, departing map[str
 	}
 	for _, n := range v.nodes {
 		set, _, _ := s.parseName(n.Name)
-		known[set.name] = true
+		setHasNodes[set.name] = true
 	}
 	// A single node set may have no nodes because it is new. If no set has any nodes, the user has
 	// probably misspelled the set names.
-	if !slices.ContainsFunc(s.sets, func(set nodeSet) bool { return known[set.name] }) {
+	if !slices.ContainsFunc(s.sets, func(set nodeSet) bool { return setHasNodes[set.name] }) {
 		return nil, nil, nil, fmt.Errorf("%w: no node is named %s-0 or %[2]s-1; run starling status to list the nodes",
 			client.ErrUnknownNode, s.sets[0].name)
 	}
@@ -187,10 +187,10 @@ func (s scaleTarget) diff(v scaleState) (join, leave []string, departing map[str
 	return join, leave, departing, nil
 }
 
-// changeStep returns the scaling step that adds the nodes in join and removes those in leave. It
+// joinLeaveStep returns the scaling step that adds the nodes in join and removes those in leave. It
 // fails if too few nodes would remain or a leaving node is down. If a joining node is not running
 // yet, the returned step only waits.
-func (s scaleTarget) changeStep(v scaleState, join, leave []string) (step scaleStep, err error) {
+func (s scaleTarget) joinLeaveStep(v scaleState, join, leave []string) (step scaleStep, err error) {
 	remaining := len(join) - len(leave)
 	for _, m := range v.ring.Members {
 		if !m.Departing {
@@ -200,7 +200,7 @@ func (s scaleTarget) changeStep(v scaleState, join, leave []string) (step scaleS
 	if len(leave) > 0 && remaining < v.maxReplicas {
 		return step, fmt.Errorf("%w: only %s would remain, but bucket %s needs %d nodes; keep more nodes, "+
 			"or reduce the bucket's replication factor first (starling cluster replicas)",
-			client.ErrRingChange, humanize.Counted(remaining, "node", "nodes"),
+			client.ErrRingChange, humanize.Plural(remaining, "node", "nodes"),
 			humanize.Printable([]byte(v.maxReplicasBucket)), v.maxReplicas)
 	}
 	state := func(name string, member bool) (found client.NodeStatus) {

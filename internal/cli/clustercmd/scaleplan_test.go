@@ -11,14 +11,14 @@ import (
 )
 
 func TestParseSets(t *testing.T) {
-	sets, err := parseSets([]string{"starling=5", "eu-a=1"})
+	sets, err := parseNodeSets([]string{"starling=5", "eu-a=1"})
 	if err != nil || len(sets) != 2 || sets[0] != (nodeSet{"starling", 5}) || sets[1] != (nodeSet{"eu-a", 1}) {
 		t.Errorf("%v, %v", sets, err)
 	}
 	for _, bad := range []string{
 		"starling", "starling=", "=3", "starling=x", "starling=0", "starling=-1", "eu-a=1 eu-a=2",
 	} {
-		if _, err := parseSets(strings.Fields(bad)); cmdenv.ExitCode(err) != cmdenv.ExitUsage {
+		if _, err := parseNodeSets(strings.Fields(bad)); cmdenv.ExitCode(err) != cmdenv.ExitUsage {
 			t.Errorf("%s: %v", bad, err)
 		}
 	}
@@ -154,7 +154,7 @@ func TestScalingSteps(t *testing.T) {
 			scaleFixture{members: six, dead: "s-5"}, "s=5", "starling cluster remove s-5", client.ErrRingChange,
 		},
 	} {
-		sets, err := parseSets(strings.Fields(test.want))
+		sets, err := parseNodeSets(strings.Fields(test.want))
 		if err != nil {
 			t.Fatal(err)
 		}

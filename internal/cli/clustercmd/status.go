@@ -63,7 +63,7 @@ func showRing(env *cmdenv.Env, r *client.RingDescription) error {
 		if m.Departing {
 			weight = "-"
 		}
-		received, remaining := humanize.Progress(m)
+		received, remaining := humanize.RebalanceProgress(m)
 		t.Add(m.Name, m.Zone, weight, m.Partitions, after, received, remaining)
 	}
 	t.Write(env.Stdout, nil)
@@ -96,7 +96,7 @@ func showHistory(env *cmdenv.Env, r *client.RingDescription) error {
 	t := render.NewTable("EPOCH", "TIME", "EVENT", "LAYOUTS", "CHANGES").AlignRight(0)
 	for _, e := range r.History {
 		t.Add(e.Epoch, humanize.Time(e.Time), e.Kind, fmt.Sprintf("%d to %d", e.FromLayout, e.ToLayout),
-			humanize.Event(e))
+			humanize.RingEvent(e))
 	}
 	t.Write(env.Stdout, nil)
 	return nil

@@ -11,20 +11,20 @@ const (
 	Cyan   = "36"
 )
 
-// Paint applies an SGR code to text if stdout is a terminal and color is enabled
+// Colorize applies an SGR code to text if stdout is a terminal and color is enabled
 // (https://no-color.org).
-func (env *Env) Paint(sgr, text string) string {
+func (env *Env) Colorize(sgr, text string) string {
 	if !env.IsTerminal(env.Out) || env.Getenv("NO_COLOR") != "" || env.Getenv("TERM") == "dumb" {
 		return text
 	}
 	return "\x1b[" + sgr + "m" + text + "\x1b[0m"
 }
 
-// PaintSeverity colors text green, yellow or red to match the severity of a node's repair lag.
-func (env *Env) PaintSeverity(s client.Severity, text string) string {
+// ColorizeSeverity colors text green, yellow or red to match the severity of a node's repair lag.
+func (env *Env) ColorizeSeverity(s client.Severity, text string) string {
 	sgr, ok := map[client.Severity]string{client.Green: Green, client.Yellow: Yellow, client.Red: Red}[s]
 	if !ok {
 		return text
 	}
-	return env.Paint(sgr, text)
+	return env.Colorize(sgr, text)
 }

@@ -44,7 +44,7 @@ func (env *Env) ConnectTo(ctx context.Context, addrs ...string) (*client.Client,
 		}
 		opts = append(opts, client.WithTLS(tlsConfig))
 	}
-	credential, err := env.TokenOption(tlsConfig)
+	credential, err := env.TokenAuthOption(tlsConfig)
 	if err != nil {
 		return nil, err
 	}

@@ -18,9 +18,9 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// LoginFile returns the path of the saved login token. The file is named after the cluster's CA,
+// LoginTokenPath returns the path of the saved login token. The file is named after the cluster's CA,
 // not an address, because every node of the cluster accepts the token.
-func (env *Env) LoginFile() (string, error) {
+func (env *Env) LoginTokenPath() (string, error) {
 	if env.CertDir == "" {
 		return "", Usagef("passwords and tokens require TLS: " +
 			"set --cert-dir to a directory that contains the cluster's ca.crt")
@@ -58,11 +58,11 @@ func (env *Env) configDir() (string, error) {
 	return "", Usagef("cannot determine where to save the login token: set HOME or XDG_CONFIG_HOME")
 }
 
-// TokenOption returns a client option that authenticates with a token. The token comes from
+// TokenAuthOption returns a client option that authenticates with a token. The token comes from
 // --token-file or, if tlsConfig has no client certificate, from a saved login. The option is nil if
 // there is no token.
-func (env *Env) TokenOption(tlsConfig *tls.Config) (client.Option, error) {
-	if env.Anonymous {
+func (env *Env) TokenAuthOption(tlsConfig *tls.Config) (client.Option, error) {
+	if env.SkipToken {
 		return nil, nil
 	}
 	path := env.TokenFile
@@ -76,7 +76,7 @@ func (env *Env) TokenOption(tlsConfig *tls.Config) (client.Option, error) {
 		return nil, nil
 	case path == "":
 		var err error
-		if path, err = env.LoginFile(); err != nil {
+		if path, err = env.LoginTokenPath(); err != nil {
 			return nil, nil // no home directory, so no saved login
 		}
 		if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {

@@ -58,11 +58,11 @@ type Env struct {
 	Timeout    time.Duration
 	Output     Format
 
-	// Started is set once the command line has been parsed and the command has started. An error
+	// CommandStarted is set once the command line has been parsed and the command has started. An error
 	// that occurs before then is reported as a usage error.
-	Started bool
-	// Anonymous is set if the command must connect without an access token, as starling login does.
-	Anonymous bool
+	CommandStarted bool
+	// SkipToken is set if the command must connect without an access token, as starling login does.
+	SkipToken bool
 	// stdinConsumed is set once a "-" argument has consumed stdin.
 	stdinConsumed bool
 	// Response is the cluster's response to the command. Commands record it so that the guided demo

@@ -14,17 +14,17 @@ import (
 
 // Exit codes. They are a public interface, documented in docs/reference/errors.md.
 const (
-	ExitOK           = 0
-	ExitFailed       = 1
-	ExitUsage        = 2
-	ExitConnect      = 3
-	ExitPermission   = 4
-	ExitNotFound     = 5
-	ExitQuorum       = 6
-	ExitPrecondition = 7
-	ExitUnknown      = 8
-	ExitCheckFailed  = 9
-	ExitSiblings     = 10
+	ExitOK             = 0
+	ExitFailed         = 1
+	ExitUsage          = 2
+	ExitConnect        = 3
+	ExitPermission     = 4
+	ExitNotFound       = 5
+	ExitNoQuorum       = 6
+	ExitPrecondition   = 7
+	ExitOutcomeUnknown = 8
+	ExitCheckFailed    = 9
+	ExitSiblings       = 10
 )
 
 // UsageError reports an invalid command line. If Command is set, the message tells the user to run
@@ -53,20 +53,20 @@ type SilentError struct{ Code int }
 
 func (e *SilentError) Error() string { return fmt.Sprintf("exit code %d", e.Code) }
 
-// codedError is an error with an explicit exit code.
-type codedError struct {
+// exitCodeError is an error with an explicit exit code.
+type exitCodeError struct {
 	error
 	code int
 }
 
-func (e *codedError) Unwrap() error { return e.error }
+func (e *exitCodeError) Unwrap() error { return e.error }
 
 // WithExitCode returns an error that wraps err, has the same message and causes the given exit
 // code. A UsageError or SilentError in the same chain takes precedence.
-func WithExitCode(err error, code int) error { return &codedError{err, code} }
+func WithExitCode(err error, code int) error { return &exitCodeError{err, code} }
 
-// exitTable maps errors to exit codes. The first match wins.
-var exitTable = []struct {
+// exitCodesByError maps errors to exit codes. The first match wins.
+var exitCodesByError = []struct {
 	err  error
 	code int
 }{
@@ -84,8 +84,8 @@ var exitTable = []struct {
 	{client.ErrRestoring, ExitPrecondition},
 	{client.ErrArchive, ExitPrecondition},
 	{client.ErrDrill, ExitPrecondition},
-	{client.ErrOutcomeUnknown, ExitUnknown},
-	{client.ErrQuorum, ExitQuorum},
+	{client.ErrOutcomeUnknown, ExitOutcomeUnknown},
+	{client.ErrQuorum, ExitNoQuorum},
 	{client.ErrTooManySiblings, ExitPrecondition},
 	{client.ErrBucketExists, ExitPrecondition},
 	{client.ErrTooOld, ExitPrecondition},
@@ -104,13 +104,13 @@ func ExitCode(err error) int {
 	if errors.As(err, new(*UsageError)) {
 		return ExitUsage
 	}
-	if e, ok := errors.AsType[*codedError](err); ok {
+	if e, ok := errors.AsType[*exitCodeError](err); ok {
 		return e.code
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == codes.NotFound && e.Is(client.ErrArchive) {
 		return ExitNotFound // the archive does not cover the requested time
 	}
-	for _, row := range exitTable {
+	for _, row := range exitCodesByError {
 		if errors.Is(err, row.err) {
 			return row.code
 		}
@@ -118,8 +118,8 @@ func ExitCode(err error) int {
 	return ExitFailed
 }
 
-// Fail prints err to stderr, unless it is a SilentError, and returns the exit code for err.
-func (env *Env) Fail(err error) int {
+// ReportError prints err to stderr, unless it is a SilentError, and returns the exit code for err.
+func (env *Env) ReportError(err error) int {
 	code := ExitCode(err)
 	if errors.As(err, new(*SilentError)) {
 		return code
@@ -139,7 +139,7 @@ func (env *Env) Fail(err error) int {
 	}
 	env.Notef("starling: %s", strings.TrimSpace(err.Error()))
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Present != nil {
-		env.Notef("%s", render.CurrentValue(e.Present))
+		env.Notef("%s", render.DescribeCurrentValue(e.Present))
 	}
 	// Skip this advice if an address is malformed, because the error message already explains that.
 	if errors.Is(err, client.ErrConnect) && env.MalformedAddr() == "" {

@@ -18,8 +18,8 @@ import (
 func TestExitCodes(t *testing.T) {
 	for err, want := range map[error]int{
 		client.ErrConnect: ExitConnect, client.ErrPermission: ExitPermission, client.ErrNotFound: ExitNotFound,
-		client.ErrQuorum: ExitQuorum, client.ErrOutcomeUnknown: ExitUnknown, client.ErrTooOld: ExitPrecondition,
-		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown): ExitUnknown,
+		client.ErrQuorum: ExitNoQuorum, client.ErrOutcomeUnknown: ExitOutcomeUnknown, client.ErrTooOld: ExitPrecondition,
+		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown): ExitOutcomeUnknown,
 		Usagef("x"): ExitUsage, io.EOF: ExitFailed, &SilentError{Code: 5}: ExitNotFound,
 	} {
 		if got := ExitCode(err); got != want {

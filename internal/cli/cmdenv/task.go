@@ -29,10 +29,10 @@ func (env *Env) AwaitTask(
 	return t, err
 }
 
-// CheckTask returns an error unless the finished task t succeeded. It prints the reason for a
+// CheckTaskResult returns an error unless the finished task t succeeded. It prints the reason for a
 // failure, and, for a repair task, the error of each pair of nodes (t.Parts) that could not be
 // compared.
-func (env *Env) CheckTask(t *client.Task) error {
+func (env *Env) CheckTaskResult(t *client.Task) error {
 	for _, p := range t.Parts {
 		if p.Error != "" {
 			env.Notef("Failed to compare %s: %s", strings.Join(p.Nodes, " with "), p.Error)

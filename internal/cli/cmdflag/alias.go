@@ -12,10 +12,10 @@ import (
 // original flag as changed, and giving the two names different values is a usage error.
 func AddAlias(cmd *cobra.Command, name, alias string) {
 	flag := cmd.Flags().Lookup(name)
-	extendDuration(flag) // accept 7d now, because AcceptDays skips flags wrapped in aliasedValue
+	allowDaysInFlag(flag) // accept 7d now, because AllowDaysInDurations skips flags wrapped in aliasedValue
 	primary := &aliasedValue{Value: flag.Value, name: name, flag: flag}
-	secondary := &aliasedValue{Value: flag.Value, name: alias, flag: flag, other: primary}
-	primary.other = secondary
+	secondary := &aliasedValue{Value: flag.Value, name: alias, flag: flag, counterpart: primary}
+	primary.counterpart = secondary
 	flag.Value = primary
 	cmd.Flags().AddFlag(&pflag.Flag{
 		Name: alias, Usage: "alias of --" + name, Value: secondary,
@@ -28,10 +28,10 @@ func AddAlias(cmd *cobra.Command, name, alias string) {
 // conflicting values.
 type aliasedValue struct {
 	pflag.Value
-	name      string
-	flag      *pflag.Flag // the original flag, not the alias
-	other     *aliasedValue
-	lastValue *string // the last value given under this name, or nil
+	name        string
+	flag        *pflag.Flag // the original flag, not the alias
+	counterpart *aliasedValue
+	lastValue   *string // the last value given under this name, or nil
 }
 
 // Set parses the flag and records its value for CheckAliases.
@@ -48,9 +48,9 @@ func (v *aliasedValue) Set(text string) error {
 func CheckAliases(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		v, ok := f.Value.(*aliasedValue)
-		if ok && f != v.flag && v.lastValue != nil && v.other.lastValue != nil && *v.lastValue != *v.other.lastValue {
+		if ok && f != v.flag && v.lastValue != nil && v.counterpart.lastValue != nil && *v.lastValue != *v.counterpart.lastValue {
 			err = cmdenv.Usagef("--%s %s conflicts with --%s %s: they are two names for the same flag, so use only one",
-				v.name, *v.lastValue, v.other.name, *v.other.lastValue)
+				v.name, *v.lastValue, v.counterpart.name, *v.counterpart.lastValue)
 		}
 	})
 	return err

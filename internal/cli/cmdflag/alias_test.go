@@ -27,7 +27,7 @@ func TestFlagAlias(t *testing.T) {
 		cmd := &cobra.Command{}
 		got := cmd.Flags().Duration("new", time.Minute, "")
 		AddAlias(cmd, "new", "old")
-		AcceptDays(cmd)
+		AllowDaysInDurations(cmd)
 		err := errors.Join(cmd.ParseFlags(strings.Fields(test.args)), CheckAliases(cmd))
 		if test.wantErr != "" {
 			if err == nil || !strings.Contains(err.Error(), test.wantErr) {

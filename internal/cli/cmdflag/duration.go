@@ -22,11 +22,11 @@ func (f durationFlag) Set(text string) error {
 	return f.Value.Set(d.String())
 }
 
-// AcceptDays makes every DurationVar flag of root and its subcommands accept values such as 7d.
-func AcceptDays(root *cobra.Command) {
+// AllowDaysInDurations makes every DurationVar flag of root and its subcommands accept values such as 7d.
+func AllowDaysInDurations(root *cobra.Command) {
 	for _, cmd := range AllCommands(root) {
-		cmd.Flags().VisitAll(extendDuration)
-		cmd.PersistentFlags().VisitAll(extendDuration)
+		cmd.Flags().VisitAll(allowDaysInFlag)
+		cmd.PersistentFlags().VisitAll(allowDaysInFlag)
 	}
 }
 
@@ -37,8 +37,8 @@ var pflagDurationType = func() reflect.Type {
 	return reflect.TypeOf(sample.Lookup("sample").Value)
 }()
 
-// extendDuration wraps a DurationVar flag in a durationFlag. It leaves other flags unchanged.
-func extendDuration(f *pflag.Flag) {
+// allowDaysInFlag wraps a DurationVar flag in a durationFlag. It leaves other flags unchanged.
+func allowDaysInFlag(f *pflag.Flag) {
 	if reflect.TypeOf(f.Value) != pflagDurationType {
 		return
 	}

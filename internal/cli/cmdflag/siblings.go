@@ -30,7 +30,7 @@ func SelectVersions(versions []client.Version, mode string) (selected []client.V
 	case render.CountValues(versions) < 2:
 		return versions, false
 	case mode == SiblingsLatest:
-		return render.Latest(versions), false
+		return render.LatestLiveVersion(versions), false
 	}
 	return versions, mode == SiblingsError
 }

@@ -100,7 +100,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err != nil {
 		return err
 	}
-	ports, err := freeDevPorts(indexes[len(indexes)-1] + 1)
+	ports, err := findFreeDevPorts(indexes[len(indexes)-1] + 1)
 	if err != nil {
 		return err
 	}
@@ -136,7 +136,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err := d.awaitReady(ctx); err != nil || ctx.Err() != nil {
 		return err
 	}
-	if err := cmdenv.WriteFile(filepath.Join(f.dir, readyMarker), nil, 0o600); err != nil {
+	if err := cmdenv.WriteFile(filepath.Join(f.dir, readyMarkerFile), nil, 0o600); err != nil {
 		return err
 	}
 	if err := d.awaitDiscovery(ctx); err != nil {
@@ -158,7 +158,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	const mib = 1 << 20
 	c := config.Default()
-	c.Name = devName(i)
+	c.Name = devNodeName(i)
 	c.Dir = filepath.Join(f.dir, c.Name)
 	c.Cluster = "dev"
 	if f.datacenters > 1 {
@@ -186,12 +186,12 @@ func devArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error)
 	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
 }
 
-func devName(i int) string { return fmt.Sprintf("n%d", i+1) }
+func devNodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// readyMarker is the name of an empty file that is created in the data directory once the cluster
+// readyMarkerFile is the name of an empty file that is created in the data directory once the cluster
 // has become ready. If the file exists, a later run without --nodes starts one node for each node
 // directory that it finds.
-const readyMarker = "ready"
+const readyMarkerFile = "ready"
 
 // nodeIndexes returns the indexes of the nodes to start. For an existing cluster, these are the
 // nodes in the data directory, with gaps where nodes have left. For a new cluster, they are 0 to
@@ -199,7 +199,7 @@ const readyMarker = "ready"
 func nodeIndexes(f devFlags) ([]int, error) {
 	var found, fresh []int
 	for i := range maxDevNodes {
-		if _, err := os.Stat(filepath.Join(f.dir, devName(i))); err == nil {
+		if _, err := os.Stat(filepath.Join(f.dir, devNodeName(i))); err == nil {
 			found = append(found, i)
 		}
 		if i < f.nodes {
@@ -212,7 +212,7 @@ func nodeIndexes(f devFlags) ([]int, error) {
 	case len(found) == f.nodes:
 		return found, nil
 	}
-	if _, err := os.Stat(filepath.Join(f.dir, readyMarker)); f.nodesSet || err != nil {
+	if _, err := os.Stat(filepath.Join(f.dir, readyMarkerFile)); f.nodesSet || err != nil {
 		return nil, cmdenv.Usagef("%s contains a cluster of %d nodes: run starling dev --nodes %d, "+
 			"or choose another --dir", f.dir, len(found), len(found))
 	}

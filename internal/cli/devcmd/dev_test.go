@@ -21,7 +21,7 @@ func TestFirstSteps(t *testing.T) {
 }
 
 func TestDevPortsInUse(t *testing.T) {
-	p, err := freeDevPorts(1)
+	p, err := findFreeDevPorts(1)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -161,7 +161,7 @@ func (t *tour) run(ctx context.Context) error {
 			paused += t.pause
 			workers.Sleep(ctx, t.pause)
 		}
-		t.print("\n" + t.env.Paint(cmdenv.Bold, fmt.Sprintf("%d. %s", i+1, step.title)) + "\n")
+		t.print("\n" + t.env.Colorize(cmdenv.Bold, fmt.Sprintf("%d. %s", i+1, step.title)) + "\n")
 		if err := t.runStep(ctx, step); err != nil {
 			return t.stepError(ctx, i+1, step, err)
 		}
@@ -210,12 +210,12 @@ func (t *tour) narrate(format string, args ...any) {
 
 // printVerified prints a statement that the tour has verified.
 func (t *tour) printVerified(format string, args ...any) {
-	t.print(t.env.Paint(cmdenv.Green, "verified:") + " " + fmt.Sprintf(format, args...) + "\n")
+	t.print(t.env.Colorize(cmdenv.Green, "verified:") + " " + fmt.Sprintf(format, args...) + "\n")
 }
 
 // printCommand prints a command after a shell prompt.
 func (t *tour) printCommand(command string) {
-	t.print("\n" + t.env.Paint(cmdenv.Cyan, "$ "+command) + "\n")
+	t.print("\n" + t.env.Colorize(cmdenv.Cyan, "$ "+command) + "\n")
 }
 
 // runCommand runs a command line in this process, prints the command and its output, and returns

@@ -27,11 +27,11 @@ func checkAlive(s *client.Status, nodes int) error {
 	return nil
 }
 
-// checkStored checks that at least the given number of replicas acknowledged a write.
-func checkStored(w *client.Written, replicas int) error {
+// checkAckCount checks that at least the given number of replicas acknowledged a write.
+func checkAckCount(w *client.Written, replicas int) error {
 	if w.Acknowledged < replicas {
 		return fmt.Errorf("%s acknowledged the write, expected %d acknowledgments",
-			humanize.Counted(w.Acknowledged, "node", "nodes"), replicas)
+			humanize.Plural(w.Acknowledged, "node", "nodes"), replicas)
 	}
 	return nil
 }
@@ -89,7 +89,7 @@ func checkNoHints(h *client.Hints) error {
 	}
 	for _, s := range h.Hints {
 		return fmt.Errorf("%s still stores %s for %s",
-			s.Holder, humanize.Counted(int(s.Items), "hint", "hints"), s.Target)
+			s.Holder, humanize.Plural(int(s.Items), "hint", "hints"), s.Target)
 	}
 	return nil
 }
@@ -106,18 +106,18 @@ func checkOwnerHasVersion(r *client.Result, owner string, dot client.Dot) error 
 		}
 		if row.Outcome != "ok" || row.Repaired || !slices.Equal(row.Versions, []client.Dot{dot}) {
 			return fmt.Errorf("%s responded with status %s and versions %s, expected versions %s",
-				owner, humanize.Outcome(row), humanize.Dots(row.Versions), humanize.Dots([]client.Dot{dot}))
+				owner, humanize.ReplicaOutcome(row), humanize.Dots(row.Versions), humanize.Dots([]client.Dot{dot}))
 		}
 		return nil
 	}
 	return fmt.Errorf("the read did not query %s", owner)
 }
 
-// checkOwners checks that the given number of owners, and no fallbacks, responded to a read.
-func checkOwners(r *client.Result, owners int) error {
+// checkOwnersResponded checks that the given number of owners, and no fallbacks, responded to a read.
+func checkOwnersResponded(r *client.Result, owners int) error {
 	if r.Answered != owners || r.Fallbacks > 0 {
 		return fmt.Errorf("%s responded, %d of them as fallbacks; expected responses from %d owners",
-			humanize.Counted(r.Answered, "node", "nodes"), r.Fallbacks, owners)
+			humanize.Plural(r.Answered, "node", "nodes"), r.Fallbacks, owners)
 	}
 	return nil
 }

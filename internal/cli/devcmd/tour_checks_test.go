@@ -59,8 +59,8 @@ func TestTourChecks(t *testing.T) {
 		"one is not ready": {
 			checkAlive(status(node(client.Alive, true), node(client.Alive, false)), 2), "1 nodes",
 		},
-		"stored":                   {checkStored(&client.Written{Acknowledged: 3}, 3), ""},
-		"stored on fewer":          {checkStored(&client.Written{Acknowledged: 1}, 2), "1 node acknowledged"},
+		"stored":                   {checkAckCount(&client.Written{Acknowledged: 3}, 3), ""},
+		"stored on fewer":          {checkAckCount(&client.Written{Acknowledged: 1}, 2), "1 node acknowledged"},
 		"alone":                    {checkNoSiblings(&client.Written{Versions: 1}), ""},
 		"not alone":                {checkNoSiblings(&client.Written{Versions: 2}), "2 versions"},
 		"values":                   {checkValues(result("b", "a"), "a", "b"), ""},
@@ -86,10 +86,10 @@ func TestTourChecks(t *testing.T) {
 		"answered as a fallback":   {checkOwnerHasVersion(read(fallback), "n3", dot), "did not query n3"},
 		"was not asked":            {checkOwnerHasVersion(read(), "n3", dot), "did not query n3"},
 		"read without explanation": {checkOwnerHasVersion(&client.Result{}, "n3", dot), "no --explain trace"},
-		"owners":                   {checkOwners(&client.Result{Answered: 3}, 3), ""},
-		"two owners":               {checkOwners(&client.Result{Answered: 2}, 3), "2 nodes"},
+		"owners":                   {checkOwnersResponded(&client.Result{Answered: 3}, 3), ""},
+		"two owners":               {checkOwnersResponded(&client.Result{Answered: 2}, 3), "2 nodes"},
 		"a fallback among them": {
-			checkOwners(&client.Result{Answered: 3, Fallbacks: 1}, 3), "1 of them as fallbacks",
+			checkOwnersResponded(&client.Result{Answered: 3, Fallbacks: 1}, 3), "1 of them as fallbacks",
 		},
 	} {
 		if test.want == "" && test.err != nil ||

@@ -41,14 +41,14 @@ func (e *serverExitError) Error() string {
 	return fmt.Sprintf("server %s exited unexpectedly; its last log lines were:\n%s", e.name, e.log)
 }
 
-// stopGrace is how long a server may take to shut down gracefully before it is killed.
-const stopGrace = 20 * time.Second
+// stopGracePeriod is how long a server may take to shut down gracefully before it is killed.
+const stopGracePeriod = 20 * time.Second
 
 // stopTourCluster stops all servers. If graceful is set, as it is when their data will be kept, it
 // lets them shut down cleanly before it kills any that remain.
 func stopTourCluster(c *spawn.Cluster, graceful bool) {
 	if graceful {
-		_ = spawn.StopAll(c.Servers, stopGrace) // killing a server that times out is harmless
+		_ = spawn.StopAll(c.Servers, stopGracePeriod) // killing a server that times out is harmless
 	}
 	for _, n := range c.Servers {
 		n.Kill()

@@ -17,10 +17,10 @@ const tourKey = "greeting"
 type tourState struct {
 	// readContext is the causal context that the most recent read returned.
 	readContext client.Context
-	// owner is the server that the tour kills, one of the replicas of tourKey. fallback is the name
+	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallback is the name
 	// of the node that accepts writes on its behalf while it is down.
-	owner    *spawn.Server
-	fallback string
+	killedOwner *spawn.Server
+	fallback    string
 	// missedVersion is the version that was written while the killed server was down.
 	missedVersion client.Dot
 }
@@ -34,7 +34,7 @@ func (t *tour) steps() []tourStep {
 		{"Inspect the hint", t.showHint},
 		{"Recover with hinted handoff", t.restartOwner},
 		{"Create siblings with concurrent writes", t.createSiblings},
-		{"Resolve the conflict", t.resolve},
+		{"Resolve the conflict", t.resolveSiblings},
 	}
 }
 
@@ -73,7 +73,7 @@ func (t *tour) put(
 	if err != nil {
 		return nil, err
 	}
-	return w, checkStored(w, replicas)
+	return w, checkAckCount(w, replicas)
 }
 
 func (t *tour) startCluster(ctx context.Context) error {
@@ -122,7 +122,7 @@ func (t *tour) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := checkStored(w, 3); err != nil {
+	if err := checkAckCount(w, 3); err != nil {
 		return err
 	}
 	if _, err := t.get(ctx, nil, "hello"); err != nil {
@@ -133,11 +133,11 @@ func (t *tour) write(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if t.owner, err = t.otherOwner(l); err != nil {
+	if t.killedOwner, err = t.otherOwner(l); err != nil {
 		return err
 	}
 	t.printVerified("three nodes stored the value on disk, and a read returns it. %s is one of the owners.",
-		t.owner.Name)
+		t.killedOwner.Name)
 	return nil
 }
 
@@ -155,13 +155,13 @@ func (t *tour) otherOwner(l *client.Location) (*spawn.Server, error) {
 }
 
 func (t *tour) killOwner(context.Context) error {
-	t.narrate("To simulate a crash, the tour kills %s without a graceful shutdown:", t.owner.Name)
-	t.printCommand(fmt.Sprintf("kill -9 %d", t.owner.PID()))
-	t.owner.Kill()
-	if t.owner.Running() {
-		return fmt.Errorf("%s is still running", t.owner.Name)
+	t.narrate("To simulate a crash, the tour kills %s without a graceful shutdown:", t.killedOwner.Name)
+	t.printCommand(fmt.Sprintf("kill -9 %d", t.killedOwner.PID()))
+	t.killedOwner.Kill()
+	if t.killedOwner.Running() {
+		return fmt.Errorf("%s is still running", t.killedOwner.Name)
 	}
-	t.printVerified("the %s process has exited.", t.owner.Name)
+	t.printVerified("the %s process has exited.", t.killedOwner.Name)
 	return nil
 }
 
@@ -176,34 +176,34 @@ func (t *tour) writeSloppy(ctx context.Context) error {
 	if err := checkNoSiblings(w); err != nil {
 		return err
 	}
-	if t.fallback, err = checkFallback(w, t.owner.Name); err != nil {
+	if t.fallback, err = checkFallback(w, t.killedOwner.Name); err != nil {
 		return err
 	}
 	t.missedVersion = w.Dot
-	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.", t.fallback, t.owner.Name)
+	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.", t.fallback, t.killedOwner.Name)
 	return nil
 }
 
 func (t *tour) showHint(ctx context.Context) error {
 	t.narrate("%s stored the write as a hint, which stays on its disk until it can be delivered to %s:",
-		t.fallback, t.owner.Name)
+		t.fallback, t.killedOwner.Name)
 	h, err := runTourCommand[*client.Hints](ctx, t, "hints")
 	if err != nil {
 		return err
 	}
-	if err := checkHint(h, t.fallback, t.owner.Name); err != nil {
+	if err := checkHint(h, t.fallback, t.killedOwner.Name); err != nil {
 		return err
 	}
-	t.printVerified("%s stores a hint for %s.", t.fallback, t.owner.Name)
+	t.printVerified("%s stores a hint for %s.", t.fallback, t.killedOwner.Name)
 	return nil
 }
 
 func (t *tour) restartOwner(ctx context.Context) error {
 	t.narrate("%s restarts with its existing data. As soon as gossip reports that it is back, %s delivers the hint.\n"+
 		"This is called hinted handoff:",
-		t.owner.Name, t.fallback)
-	t.printCommand(serverCommandLine(t.owner))
-	if err := t.owner.Start(); err != nil {
+		t.killedOwner.Name, t.fallback)
+	t.printCommand(serverCommandLine(t.killedOwner))
+	if err := t.killedOwner.Start(); err != nil {
 		return err
 	}
 	if err := t.awaitDiscovery(ctx); err != nil {
@@ -220,15 +220,15 @@ func (t *tour) restartOwner(ctx context.Context) error {
 		return err
 	}
 	t.narrate("With --strict, only owners count toward the quorum, and -r all waits for all three of them, so %s\n"+
-		"itself must respond:", t.owner.Name)
+		"itself must respond:", t.killedOwner.Name)
 	r, err := t.get(ctx, []string{"-r", "all", "--strict", "--explain"}, "still here")
 	if err != nil {
 		return err
 	}
-	if err := checkOwnerHasVersion(r, t.owner.Name, t.missedVersion); err != nil {
+	if err := checkOwnerHasVersion(r, t.killedOwner.Name, t.missedVersion); err != nil {
 		return err
 	}
-	t.printVerified("no hints remain, and %s returns the value that was written while it was down.", t.owner.Name)
+	t.printVerified("no hints remain, and %s returns the value that was written while it was down.", t.killedOwner.Name)
 	return nil
 }
 
@@ -263,7 +263,7 @@ func (t *tour) createSiblings(ctx context.Context) error {
 	return nil
 }
 
-func (t *tour) resolve(ctx context.Context) error {
+func (t *tour) resolveSiblings(ctx context.Context) error {
 	t.narrate("The application decides how to merge siblings. It writes the merged value with the context of the\n" +
 		"read that returned them, which replaces exactly those two versions:")
 	w, err := t.put(ctx, t.readContext, "good day from both", 2)
@@ -277,7 +277,7 @@ func (t *tour) resolve(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := checkOwners(r, 3); err != nil {
+	if err := checkOwnersResponded(r, 3); err != nil {
 		return err
 	}
 	t.printVerified("one value remains, and all three owners responded to the read.")

@@ -46,10 +46,10 @@ type bundleOptions struct{ anonymous, profiles bool }
 // bundle writes a debug bundle: a zip file of diagnostic data from the cluster and its nodes.
 type bundle struct {
 	bundleOptions
-	out     *zip.Writer
-	now     time.Time
-	names   *pseudonyms // nil unless --anonymous is set
-	missing []string    // lines of missing.txt: each names uncollected data and the reason
+	out        *zip.Writer
+	now        time.Time
+	pseudonyms *pseudonymizer // nil unless --anonymous is set
+	omissions  []string       // lines of missing.txt: each names uncollected data and the reason
 }
 
 // writeBundle writes a bundle to a new file and returns the number of nodes that responded. It
@@ -76,7 +76,7 @@ func writeBundle(
 	}()
 	b := &bundle{bundleOptions: o, out: zip.NewWriter(file), now: time.Now()}
 	if o.anonymous {
-		b.names = newPseudonyms(status)
+		b.pseudonyms = newPseudonyms(status)
 	}
 	nodes, err = b.collect(ctx, c, httpClient, status)
 	return nodes, errors.Join(err, b.out.Close())
@@ -86,10 +86,10 @@ func (b *bundle) collect(
 	ctx context.Context, c *client.Client, httpClient *cmdenv.HTTPClient, status *client.Status,
 ) (nodes int, err error) {
 	buckets, fetchErr := c.ListBuckets(ctx, client.WithUsage())
-	b.names.addBuckets(buckets) // assign pseudonyms before any file mentions a bucket
+	b.pseudonyms.addBuckets(buckets) // assign pseudonyms before any file mentions a bucket
 	add := func(name string, response any, fetchErr error) {
 		if fetchErr != nil {
-			b.missing = append(b.missing, name+": "+fetchErr.Error())
+			b.omissions = append(b.omissions, name+": "+fetchErr.Error())
 			return
 		}
 		var text bytes.Buffer
@@ -111,8 +111,8 @@ func (b *bundle) collect(
 	add("backups.json", backups, fetchErr)
 
 	numResponded, fetchErr := b.fetchNodes(ctx, httpClient, status.Nodes)
-	if err = errors.Join(err, fetchErr); len(b.missing) > 0 {
-		err = errors.Join(err, b.addFile("missing.txt", []byte(strings.Join(b.missing, "\n")+"\n")))
+	if err = errors.Join(err, fetchErr); len(b.omissions) > 0 {
+		err = errors.Join(err, b.addFile("missing.txt", []byte(strings.Join(b.omissions, "\n")+"\n")))
 	}
 	return numResponded, err
 }
@@ -132,12 +132,12 @@ func (b *bundle) fetchNodes(
 			pages, problems := b.fetchNode(ctx, httpClient, n)
 			mu.Lock()
 			defer mu.Unlock()
-			b.missing = append(b.missing, problems...)
+			b.omissions = append(b.omissions, problems...)
 			if len(pages) == 0 {
 				return
 			}
 			numResponded++
-			b.names.addSettings(pages["node.json"])
+			b.pseudonyms.addSettings(pages["node.json"])
 			for _, p := range b.pages() {
 				if text := pages[p.file]; len(text) > 0 {
 					err = errors.Join(err, b.addFile("nodes/"+nodeDirName(n)+"/"+p.file, text))
@@ -192,8 +192,8 @@ func (b *bundle) fetchNode(
 }
 
 func (b *bundle) addFile(name string, content []byte) error {
-	if b.names != nil {
-		name, content = b.names.replacePath(name), b.names.replace(name, content)
+	if b.pseudonyms != nil {
+		name, content = b.pseudonyms.replacePath(name), b.pseudonyms.anonymizeFile(name, content)
 	}
 	w, err := b.out.CreateHeader(&zip.FileHeader{Name: name, Method: zip.Deflate, Modified: b.now})
 	if err != nil {

@@ -67,7 +67,7 @@ func showFindings(env *cmdenv.Env, findings []doctor.Finding) error {
 	}
 	for _, f := range findings {
 		fmt.Fprintf(env.Stdout, "%s %-9s %s\n",
-			env.PaintSeverity(severities[f.State], fmt.Sprintf("%-5s", stateLabels[f.State])), f.Check, f.Message)
+			env.ColorizeSeverity(severities[f.State], fmt.Sprintf("%-5s", stateLabels[f.State])), f.Check, f.Message)
 		if f.Help != "" {
 			fmt.Fprintf(env.Stdout, "%16s%s\n", "", f.Help)
 		}

@@ -35,8 +35,8 @@ const (
 	// finishes before its caller, such as a container's readiness probe, times out. --timeout
 	// overrides it.
 	healthTimeout = 3 * time.Second
-	// maxReasonBytes limits how many bytes of a node's response are shown.
-	maxReasonBytes = 4 << 10
+	// maxProbeBodyBytes limits how many bytes of a node's response are shown.
+	maxProbeBodyBytes = 4 << 10
 )
 
 // errNoResponse means that a port is unreachable or did not respond in time.
@@ -146,7 +146,7 @@ func healthProbes(
 		}
 		p := healthProbe{addr, probeReady}
 		if settled {
-			p.check = probeSettled
+			p.check = probeCaughtUp
 		}
 		probes, result["http_addr"] = append(probes, p), addr
 	}
@@ -181,13 +181,13 @@ func probeTLSConfig(env *cmdenv.Env) (*tls.Config, error) {
 	if dir == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(filepath.Join(dir, certs.AuthorityCert))
+	text, err := os.ReadFile(filepath.Join(dir, certs.CACertFile))
 	if err != nil {
 		return nil, &cmdenv.UsageError{Err: err}
 	}
-	trust := identity.Trust{Roots: x509.NewCertPool(), Now: time.Now}
+	trust := identity.TrustPolicy{Roots: x509.NewCertPool(), Now: time.Now}
 	trust.Roots.AppendCertsFromPEM(text)
-	return identity.ClientTLSConfig(func() identity.Trust { return trust }), nil
+	return identity.ClientTLSConfig(func() identity.TrustPolicy { return trust }), nil
 }
 
 // probeGRPC runs a gRPC health check against a node's client port.
@@ -231,9 +231,9 @@ func probeReady(ctx context.Context, addr string, tlsConfig *tls.Config) (respon
 	return probeHTTP(ctx, addr, "/readyz", "is not ready", tlsConfig)
 }
 
-// probeSettled is like probeReady, but also requires the node to have caught up on the writes that
+// probeCaughtUp is like probeReady, but also requires the node to have caught up on the writes that
 // it missed while it was down.
-func probeSettled(ctx context.Context, addr string, tlsConfig *tls.Config) (response string, err error) {
+func probeCaughtUp(ctx context.Context, addr string, tlsConfig *tls.Config) (response string, err error) {
 	return probeHTTP(ctx, addr, "/readyz?settled", "is not settled", tlsConfig)
 }
 
@@ -255,7 +255,7 @@ func probeHTTP(ctx context.Context, addr, path, failure string, tlsConfig *tls.C
 	if err != nil {
 		return "", fmt.Errorf("%w from %s: %w", errNoResponse, addr, err)
 	}
-	body, err := io.ReadAll(io.LimitReader(reply.Body, maxReasonBytes))
+	body, err := io.ReadAll(io.LimitReader(reply.Body, maxProbeBodyBytes))
 	if err = errors.Join(err, reply.Body.Close()); err != nil {
 		return "", fmt.Errorf("%w from %s: %w", errNoResponse, addr, err)
 	}

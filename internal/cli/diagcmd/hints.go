@@ -42,7 +42,7 @@ func showHints(env *cmdenv.Env, h *client.Hints) error {
 	}
 	t := render.NewTable("HOLDER", "TARGET", "ITEMS", "BYTES", "OLDEST").AlignRight(2, 3, 4)
 	for _, s := range h.Hints {
-		t.Add(s.Holder, s.Target, s.Items, humanize.Bytes(s.Bytes), humanize.Age(s.Oldest))
+		t.Add(s.Holder, s.Target, s.Items, humanize.Bytes(s.Bytes), humanize.Duration(s.Oldest))
 	}
 	t.Write(env.Stdout, nil)
 	return nil

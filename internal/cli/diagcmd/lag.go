@@ -14,9 +14,9 @@ import (
 // its table.
 const maxPartitionRows = 20
 
-// explainLag prints one line for each warning or alarm that the nodes report about their repair
+// showLagWarnings prints one line for each warning or alarm that the nodes report about their repair
 // lag, which is the time since anti-entropy last verified that the replicas match.
-func explainLag(env *cmdenv.Env, nodes []client.NodeStatus) {
+func showLagWarnings(env *cmdenv.Env, nodes []client.NodeStatus) {
 	first := true
 	for _, n := range nodes {
 		if n.Lag == nil {
@@ -27,7 +27,7 @@ func explainLag(env *cmdenv.Env, nodes []client.NodeStatus) {
 				fmt.Fprintln(env.Stdout)
 				first = false
 			}
-			fmt.Fprintf(env.Stdout, "%s is %s: %s\n", n.Name, env.PaintSeverity(f.Severity, f.Severity.String()), f)
+			fmt.Fprintf(env.Stdout, "%s is %s: %s\n", n.Name, env.ColorizeSeverity(f.Severity, f.Severity.String()), f)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func showPartitionLags(env *cmdenv.Env, s *client.Status) error {
 			"or its Starling release is too old to support --partitions\n", name)
 		return nil
 	}
-	showCluster(env, s)
+	showClusterHeader(env, s)
 	t := render.NewTable("PARTITION", "N", "LAG", "REASON").AlignRight(0, 1, 2)
 	for _, p := range s.Lags[:min(len(s.Lags), maxPartitionRows)] {
 		reason := p.Reason

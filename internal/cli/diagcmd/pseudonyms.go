@@ -14,10 +14,10 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// pseudonyms anonymizes the names and addresses in a debug bundle. Each name maps to one distinct
+// pseudonymizer anonymizes the names and addresses in a debug bundle. Each name maps to one distinct
 // pseudonym, so references can still be correlated. addBuckets and addSettings do nothing on a nil
 // receiver.
-type pseudonyms struct {
+type pseudonymizer struct {
 	byName         map[string]string // maps each real name to its pseudonym
 	multiWordNames []string          // names that span several words, such as file paths; longest first
 	countByKind    map[string]int    // number of pseudonyms assigned per kind, such as "node"
@@ -34,8 +34,8 @@ var (
 	quotedText    = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
-func newPseudonyms(s *client.Status) *pseudonyms {
-	p := &pseudonyms{byName: make(map[string]string), countByKind: make(map[string]int)}
+func newPseudonyms(s *client.Status) *pseudonymizer {
+	p := &pseudonymizer{byName: make(map[string]string), countByKind: make(map[string]int)}
 	p.add("cluster", s.Cluster)
 	for _, n := range s.Nodes {
 		p.add("node", n.Name)
@@ -50,7 +50,7 @@ func newPseudonyms(s *client.Status) *pseudonyms {
 	return p
 }
 
-func (p *pseudonyms) addBuckets(buckets []client.Bucket) {
+func (p *pseudonymizer) addBuckets(buckets []client.Bucket) {
 	if p == nil {
 		return
 	}
@@ -61,7 +61,7 @@ func (p *pseudonyms) addBuckets(buckets []client.Bucket) {
 
 // addSettings assigns pseudonyms to the names that appear in a node's settings. report is the body
 // of the node's /debug/node page.
-func (p *pseudonyms) addSettings(report []byte) {
+func (p *pseudonymizer) addSettings(report []byte) {
 	var parsed struct{ Settings map[string]string }
 	if p == nil || json.Unmarshal(report, &parsed) != nil {
 		return
@@ -79,7 +79,7 @@ func (p *pseudonyms) addSettings(report []byte) {
 
 // addHost registers the host name of an address. IP addresses are skipped, because replaceText
 // recognizes them by their syntax.
-func (p *pseudonyms) addHost(addr string) {
+func (p *pseudonymizer) addHost(addr string) {
 	host, _, err := net.SplitHostPort(addr)
 	if _, parseErr := netip.ParseAddr(host); err == nil && parseErr != nil {
 		p.add("host", host)
@@ -88,7 +88,7 @@ func (p *pseudonyms) addHost(addr string) {
 
 // add assigns name the next pseudonym of its kind, such as "node-2", unless it already has one or
 // is in genericNames.
-func (p *pseudonyms) add(kind, name string) {
+func (p *pseudonymizer) add(kind, name string) {
 	if _, ok := p.byName[name]; ok || slices.Contains(genericNames, name) {
 		return
 	}
@@ -101,7 +101,7 @@ func (p *pseudonyms) add(kind, name string) {
 }
 
 // replacePath anonymizes the node name in the path of a bundle file.
-func (p *pseudonyms) replacePath(name string) string {
+func (p *pseudonymizer) replacePath(name string) string {
 	parts := strings.Split(name, "/")
 	for i, part := range parts {
 		if pseudonym, ok := p.byName[part]; ok && i == 1 {
@@ -111,16 +111,16 @@ func (p *pseudonyms) replacePath(name string) string {
 	return strings.Join(parts, "/")
 }
 
-// replace anonymizes the contents of a file. In JSON and metrics files, it changes only quoted
+// anonymizeFile anonymizes the contents of a file. In JSON and metrics files, it changes only quoted
 // strings, so that the syntax stays valid.
-func (p *pseudonyms) replace(file string, text []byte) []byte {
+func (p *pseudonymizer) anonymizeFile(file string, text []byte) []byte {
 	if strings.HasSuffix(file, ".json") || strings.HasSuffix(file, "metrics.txt") {
 		return quotedText.ReplaceAllFunc(text, func(in []byte) []byte { return []byte(p.replaceText(string(in))) })
 	}
 	return []byte(p.replaceText(string(text)))
 }
 
-func (p *pseudonyms) replaceText(text string) string {
+func (p *pseudonymizer) replaceText(text string) string {
 	for _, path := range p.multiWordNames {
 		text = strings.ReplaceAll(text, path, p.byName[path])
 	}

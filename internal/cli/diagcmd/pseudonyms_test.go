@@ -24,7 +24,7 @@ func TestPseudonyms(t *testing.T) {
 			t.Errorf("%s\nbecomes %s\nwant    %s", text, got, want)
 		}
 	}
-	if got := string(p.replace("x.json", []byte(`{"node":"1","count":1}`))); got != `{"node":"node-1","count":1}` {
+	if got := string(p.anonymizeFile("x.json", []byte(`{"node":"1","count":1}`))); got != `{"node":"node-1","count":1}` {
 		t.Error(got)
 	}
 }

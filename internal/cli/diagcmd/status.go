@@ -69,8 +69,8 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		}
 		return nil
 	}
-	showCluster(env, s)
-	nodes := humanize.WorstFirst(s.Nodes)
+	showClusterHeader(env, s)
+	nodes := humanize.LeastHealthyFirst(s.Nodes)
 	t := render.NewTable("NODE", "ZONE", "STATE", "LAG", "ADDRESS", "SHARE", "PARTITIONS",
 		"PENDING HINTS").AlignRight(5, 6)
 	for _, n := range nodes {
@@ -85,13 +85,13 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 	t.Write(env.Stdout, func(row, column int, cell string) string {
 		switch column {
 		case stateColumn:
-			return paintNodeState(env, cell)
+			return colorizeNodeState(env, cell)
 		case lagColumn:
-			return env.PaintSeverity(humanize.SeverityOf(nodes[row]), cell)
+			return env.ColorizeSeverity(humanize.LagSeverity(nodes[row]), cell)
 		}
 		return cell
 	})
-	explainLag(env, nodes)
+	showLagWarnings(env, nodes)
 	if s.OpenTo != "" {
 		env.FlushNotef("Warning: %s can read and modify all data without a certificate. To enable mTLS, "+
 			"see starling cert --help.", s.OpenTo)
@@ -99,9 +99,9 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 	return nil
 }
 
-// showCluster prints the cluster's name, epoch and partition count, as a heading for a status
+// showClusterHeader prints the cluster's name, epoch and partition count, as a heading for a status
 // table.
-func showCluster(env *cmdenv.Env, s *client.Status) {
+func showClusterHeader(env *cmdenv.Env, s *client.Status) {
 	if len(s.ClusterID) == 0 {
 		fmt.Fprintf(env.Stdout, "cluster %s, not bootstrapped yet\n\n", s.Cluster)
 		return
@@ -109,13 +109,13 @@ func showCluster(env *cmdenv.Env, s *client.Status) {
 	fmt.Fprintf(env.Stdout, "cluster %s, epoch %d, %d partitions\n\n", s.Cluster, s.Epoch, s.Partitions)
 }
 
-// paintNodeState colors a node state green, yellow or red.
-func paintNodeState(env *cmdenv.Env, state string) string {
+// colorizeNodeState colors a node state green, yellow or red.
+func colorizeNodeState(env *cmdenv.Env, state string) string {
 	switch {
 	case strings.TrimSpace(state) == "alive":
-		return env.Paint(cmdenv.Green, state)
+		return env.Colorize(cmdenv.Green, state)
 	case strings.HasPrefix(state, "dead"):
-		return env.Paint(cmdenv.Red, state)
+		return env.Colorize(cmdenv.Red, state)
 	}
-	return env.Paint(cmdenv.Yellow, state)
+	return env.Colorize(cmdenv.Yellow, state)
 }

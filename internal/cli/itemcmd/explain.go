@@ -31,7 +31,7 @@ func showExplain(w *bufio.Writer, x *client.Explain) {
 		if r.Answered > 0 {
 			answered = r.Answered.String()
 		}
-		t.Add(r.Node, r.Zone, humanize.Role(r), r.Action, r.Asked, answered, humanize.Outcome(r),
+		t.Add(r.Node, r.Zone, humanize.ReplicaRole(r), r.Action, r.Asked, answered, humanize.ReplicaOutcome(r),
 			humanize.Dots(r.Versions))
 	}
 	t.Write(w, nil)

@@ -17,19 +17,19 @@ const defaultBucket = "default"
 type requestFlags struct {
 	env     *cmdenv.Env
 	bucket  string
-	sort    string
+	sortKey string
 	context string
 	cmdflag.Consistency
 	ttl       cmdflag.TTL
 	keepTTL   bool
 	explain   bool
-	condition condition
+	condition conditionFlags
 }
 
 // addItemFlags adds --bucket and --sort, which together with the KEY argument identify an item.
 func (f *requestFlags) addItemFlags(cmd *cobra.Command) {
 	f.addBucketFlag(cmd)
-	cmd.Flags().StringVar(&f.sort, "sort", "", "sort key of the item")
+	cmd.Flags().StringVar(&f.sortKey, "sort", "", "sort key of the item")
 }
 
 func (f *requestFlags) addBucketFlag(cmd *cobra.Command) {
@@ -80,7 +80,7 @@ func (f *requestFlags) key(arg string) (client.Key, error) {
 	if err != nil {
 		return client.Key{}, err
 	}
-	return client.Key{Partition: partition, Sort: []byte(f.sort)}, nil
+	return client.Key{Partition: partition, Sort: []byte(f.sortKey)}, nil
 }
 
 // keys returns the item keys specified by KEY arguments and --sort.

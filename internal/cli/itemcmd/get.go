@@ -60,7 +60,7 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 				if !errors.Is(err, client.ErrNotFound) {
 					return err
 				}
-				if hint := sortKeyHint(ctx, env, c, f.bucket, keys[0]); hint != "" {
+				if hint := sortKeyAdvice(ctx, env, c, f.bucket, keys[0]); hint != "" {
 					err = fmt.Errorf("%w\n%s", err, hint)
 				}
 				return err
@@ -150,7 +150,7 @@ func showVersions(env *cmdenv.Env, f *getFlags, versions []client.Version) error
 	case render.CountValues(versions) > 1:
 		showSiblings(env.Stdout, versions)
 	default:
-		fmt.Fprintln(env.Stdout, humanize.Printable(render.Latest(versions)[0].Value))
+		fmt.Fprintln(env.Stdout, humanize.Printable(render.LatestLiveVersion(versions)[0].Value))
 	}
 	return nil
 }
@@ -159,8 +159,8 @@ func showVersions(env *cmdenv.Env, f *getFlags, versions []client.Version) error
 func printItemNotes(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result, versions []client.Version) {
 	if n := render.CountValues(r.Versions); n > 1 && f.siblings == "" {
 		env.Notef("Concurrent writes left %d siblings. To replace them with one value, run:\n  %s",
-			n, f.resolveCommand(key, r.Context))
-	} else if at := render.Latest(versions)[0].Expires; !at.IsZero() && env.Output != cmdenv.JSON &&
+			n, f.resolveSiblingsCommand(key, r.Context))
+	} else if at := render.LatestLiveVersion(versions)[0].Expires; !at.IsZero() && env.Output != cmdenv.JSON &&
 		env.Output != cmdenv.Raw {
 		env.Notef("The value expires at %s.", humanize.Time(at))
 	}
@@ -175,7 +175,7 @@ func (f *getFlags) resultError(key client.Key, r *client.Result, tooMany bool) e
 	case tooMany:
 		return fmt.Errorf("get %s in bucket %s: %w; use --siblings latest or --siblings all to read the item. "+
 			"To replace the siblings with one value, run:\n  %s",
-			key, f.bucket, client.ErrSiblings, f.resolveCommand(key, r.Context))
+			key, f.bucket, client.ErrSiblings, f.resolveSiblingsCommand(key, r.Context))
 	}
 	return nil
 }
@@ -191,7 +191,7 @@ func (f *getFlags) jsonItem(key client.Key, r *client.Result, versions []client.
 // writeValue writes the exact bytes of the value to --file or stdout. If the item has siblings, it
 // writes each value on its own line.
 func (f *getFlags) writeValue(versions []client.Version) error {
-	value := render.Latest(versions)[0].Value
+	value := render.LatestLiveVersion(versions)[0].Value
 	if render.CountValues(versions) > 1 {
 		value = render.ValueLines(versions)
 	}
@@ -240,7 +240,7 @@ func showResults(env *cmdenv.Env, f *getFlags, keys []client.Key, outcomes []cli
 	}
 	_ = env.Stdout.Flush() // Stdout keeps the error, and the flush at exit reports it
 	for _, itemErr := range errs[:len(errs)-1] {
-		env.Fail(itemErr)
+		env.ReportError(itemErr)
 	}
 	return errs[len(errs)-1]
 }
@@ -256,7 +256,7 @@ func showSiblings(w *bufio.Writer, siblings []client.Version) {
 	for i, v := range siblings {
 		cells := []any{i + 1, humanize.Time(v.Time()), valueCell(v)}
 		if withExpiry {
-			cells = slices.Insert(cells, 2, any(cmp.Or(render.Expiry(v.Expires), "never")))
+			cells = slices.Insert(cells, 2, any(cmp.Or(render.FormatExpiry(v.Expires), "never")))
 		}
 		t.Add(cells...)
 	}

@@ -63,7 +63,7 @@ The exit code is 7 if the --if-at-least condition is not met or the item's value
 	}
 	f.addItemFlags(cmd)
 	f.addTTLFlags(cmd)
-	cmd.Flags().StringVar(&f.condition.atLeast, "if-at-least", "",
+	cmd.Flags().StringVar(&f.condition.ifAtLeast, "if-at-least", "",
 		"update the counter only if its current value is at least this number")
 	return cmd
 }

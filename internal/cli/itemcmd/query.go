@@ -176,7 +176,7 @@ func (l *pagePrinter) show(pages iter.Seq2[client.Page, error]) error {
 			lines = " (each sibling is shown on its own line)"
 		}
 		l.env.Notef("%s siblings%s. Run starling get on an item to see how to resolve its siblings.",
-			humanize.Counted(l.numWithSiblings, "item has", "items have"), lines)
+			humanize.Plural(l.numWithSiblings, "item has", "items have"), lines)
 	}
 	return nil
 }

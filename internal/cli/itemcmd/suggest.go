@@ -43,15 +43,15 @@ func clusterFlags(env *cmdenv.Env) []string {
 	return []string{"--addr", render.ShellQuote([]byte(env.Addr))}
 }
 
-// resolveCommand returns the command line that replaces an item's siblings with one value.
-func (f *requestFlags) resolveCommand(key client.Key, context client.Context) string {
+// resolveSiblingsCommand returns the command line that replaces an item's siblings with one value.
+func (f *requestFlags) resolveSiblingsCommand(key client.Key, context client.Context) string {
 	return f.commandLine("put", key, "VALUE", "--context", context.String())
 }
 
-// sortKeyHint returns advice for a user who omitted --sort although the partition key has items
+// sortKeyAdvice returns advice for a user who omitted --sort although the partition key has items
 // with sort keys. It returns "" if there are no such items. The check costs a read, so it is
 // skipped in non-interactive use.
-func sortKeyHint(ctx context.Context, env *cmdenv.Env, c *client.Client, bucket string, key client.Key) string {
+func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucket string, key client.Key) string {
 	if len(key.Sort) > 0 || env.Output != "" || !env.IsTerminal(env.Err) {
 		return ""
 	}

@@ -45,7 +45,7 @@ siblings.`,
 				if err != nil {
 					return err
 				}
-				return showWritten(env, &f, key, "touched", touched.Written)
+				return showWriteResult(env, &f, key, "touched", touched.Written)
 			})
 		},
 	}

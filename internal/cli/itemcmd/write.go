@@ -29,7 +29,7 @@ and --fence checks a fencing token. The exit code is 7 if the condition is not m
   starling set session:7f3a '{"user": 42}' --ttl 10m
   starling set user:ann '{"plan": "free"}' -b accounts --if-absent`,
 	}
-	configureWrite(env, cmd, &f, (*client.Client).Set)
+	configureWriteCommand(env, cmd, &f, (*client.Client).Set)
 	f.addReadLevelFlag(cmd)
 	return cmd
 }
@@ -51,14 +51,14 @@ In a linearizable bucket, the --if-* flags make the command a conditional write 
   starling put photo - < photo.jpg
   starling put -b readings sensor-7 21.5 --sort 2026-01-31T12:00:00Z`,
 	}
-	configureWrite(env, cmd, &f, (*client.Client).Put)
+	configureWriteCommand(env, cmd, &f, (*client.Client).Put)
 	f.addContextFlag(cmd)
 	return cmd
 }
 
-// configureWrite adds the flags, argument validation and RunE that the set and put commands share.
+// configureWriteCommand adds the flags, argument validation and RunE that the set and put commands share.
 // store is the client method that performs the write.
-func configureWrite(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
+func configureWriteCommand(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 	store func(*client.Client, context.Context, string, client.Key, []byte,
 		...client.CallOption) (*client.Written, error),
 ) {
@@ -93,7 +93,7 @@ func configureWrite(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 			if err != nil {
 				return err
 			}
-			return showWritten(env, f, key, "stored", written)
+			return showWriteResult(env, f, key, "stored", written)
 		})
 	}
 	f.addItemFlags(cmd)
@@ -150,10 +150,10 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 					if len(keys) > 1 {
 						verb = key.String() + " deleted"
 					}
-					if err := showWritten(env, &f, key, verb, written); err != nil {
+					if err := showWriteResult(env, &f, key, verb, written); err != nil {
 						return err
 					}
-					if hint := sortKeyHint(ctx, env, c, f.bucket, key); hint != "" {
+					if hint := sortKeyAdvice(ctx, env, c, f.bucket, key); hint != "" {
 						env.FlushNotef("%s", hint)
 					}
 				}
@@ -180,7 +180,7 @@ func partialDeleteSuffix(keys []client.Key, failed int) string {
 		keys[failed], failed+1, len(keys))
 }
 
-func showWritten(env *cmdenv.Env, f *requestFlags, key client.Key, verb string, w *client.Written) error {
+func showWriteResult(env *cmdenv.Env, f *requestFlags, key client.Key, verb string, w *client.Written) error {
 	env.Response = w
 	if w.Versions > 1 {
 		env.Notef("The item now has %d concurrent versions (siblings). To view and resolve them, run: %s",
@@ -192,10 +192,10 @@ func showWritten(env *cmdenv.Env, f *requestFlags, key client.Key, verb string, 
 	case cmdenv.JSON:
 		return env.WriteJSON(render.NewWriteResult(f.bucket, w))
 	}
-	fmt.Fprintf(env.Stdout, "%s on %s", verb, humanize.Counted(w.Acknowledged, "replica", "replicas"))
+	fmt.Fprintf(env.Stdout, "%s on %s", verb, humanize.Plural(w.Acknowledged, "replica", "replicas"))
 	if w.Fallbacks > 0 {
 		fmt.Fprintf(env.Stdout, ", including %s for unreachable owners",
-			humanize.Counted(w.Fallbacks, "fallback", "fallbacks"))
+			humanize.Plural(w.Fallbacks, "fallback", "fallbacks"))
 	}
 	if !w.Expires.IsZero() {
 		fmt.Fprintf(env.Stdout, "; expires at %s", humanize.Time(w.Expires))

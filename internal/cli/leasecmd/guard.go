@@ -32,25 +32,25 @@ const guardSetupFormat = "%d,%d,%d,%d"
 // Messages that the guard process sends to the wrapper (the lease run process). Each is one line: a
 // keyword, optionally followed by an argument.
 const (
-	reportStarted  = "started"  // argument: the command's process ID
-	reportFailed   = "failed"   // argument: the reason why the command could not start
-	reportStopped  = "stopped"  // argument: the signal that stopped the command
-	reportLate     = "late"     // the lease was not renewed in time
-	reportEnded    = "ended"    // argument: the command's wait status
-	reportSurvivor = "survivor" // argument: the ID of a process that could not be killed
-	reportSwept    = "swept"    // all descendants are dead, except the reported survivors
+	reportStarted           = "started"  // argument: the command's process ID
+	reportStartFailed       = "failed"   // argument: the reason why the command could not start
+	reportStopped           = "stopped"  // argument: the signal that stopped the command
+	reportRenewalMissed     = "late"     // the lease was not renewed in time
+	reportExited            = "ended"    // argument: the command's wait status
+	reportSurvivor          = "survivor" // argument: the ID of a process that could not be killed
+	reportDescendantsKilled = "swept"    // all descendants are dead, except the reported survivors
 )
 
 // Messages that the wrapper (the lease run process) sends to the guard process, one per line.
 const (
-	orderExtend = "extend" // arguments: new deadlines; the first such message starts the command
-	orderAwake  = "awake"  // acknowledges a reportStopped: the wrapper is running again
+	msgExtendDeadlines = "extend" // arguments: new deadlines; the first such message starts the command
+	msgWrapperResumed  = "awake"  // acknowledges a reportStopped: the wrapper is running again
 )
 
 // deadlines holds the times at which the user's command is terminated unless the lease is renewed.
 // The command receives SIGTERM at sigtermAt and SIGKILL at sigkillAt. Both are readings of
 // monotonicNow.
-type deadlines struct{ term, kill time.Duration }
+type deadlines struct{ sigtermAt, sigkillAt time.Duration }
 
 // killPolicy decides when to send SIGTERM and SIGKILL to a command whose lease is about to expire.
 // It does not read the clock or send signals.
@@ -59,9 +59,9 @@ type killPolicy struct {
 	termSent bool
 }
 
-// extend replaces the deadlines after a lease renewal. It has no effect once the command has been
+// extendDeadlines replaces the deadlines after a lease renewal. It has no effect once the command has been
 // sent SIGTERM.
-func (w *killPolicy) extend(t deadlines) {
+func (w *killPolicy) extendDeadlines(t deadlines) {
 	if !w.termSent {
 		w.deadlines = t
 	}
@@ -71,15 +71,15 @@ func (w *killPolicy) extend(t deadlines) {
 // due.
 func (w *killPolicy) dueSignal(now time.Duration) (syscall.Signal, time.Duration) {
 	switch {
-	case now >= w.kill:
+	case now >= w.sigkillAt:
 		return syscall.SIGKILL, 0
-	case now >= w.term && !w.termSent:
+	case now >= w.sigtermAt && !w.termSent:
 		w.termSent = true
-		return syscall.SIGTERM, w.kill - now
+		return syscall.SIGTERM, w.sigkillAt - now
 	case w.termSent:
-		return 0, w.kill - now
+		return 0, w.sigkillAt - now
 	}
-	return 0, w.term - now
+	return 0, w.sigtermAt - now
 }
 
 // maxClockCheckInterval is the maximum interval between the guard's clock checks. Timers alone are
@@ -98,9 +98,9 @@ func monotonicNow() time.Duration {
 // wrapper has been suspended or killed.
 type guard struct {
 	killPolicy
-	reports *os.File // pipe to the wrapper
-	// orders receives the wrapper's messages. It is nil once the wrapper has exited.
-	orders                 <-chan string
+	toWrapper *os.File // pipe to the wrapper
+	// fromWrapper receives the wrapper's messages. It is nil once the wrapper has exited.
+	fromWrapper            <-chan string
 	wrapperPID, commandPID int // process ids
 	commandEnded           bool
 	// unackedStops counts the reportStopped messages that the wrapper has not yet acknowledged. The
@@ -119,36 +119,36 @@ func runGuard(args []string) {
 	}
 	syscall.CloseOnExec(orders)
 	syscall.CloseOnExec(reports)
-	g.reports, g.orders = os.NewFile(uintptr(reports), "reports"), readLines(os.NewFile(uintptr(orders), "orders"))
+	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reports), "reports"), readLines(os.NewFile(uintptr(orders), "orders"))
 	catchUnlessIgnored(make(chan os.Signal, 1)) // discard signals, so that the guard outlives the command
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
-	order, open := <-g.orders
-	g.handleOrder(order, open)
+	order, open := <-g.fromWrapper
+	g.handleWrapperMessage(order, open)
 	if sig, _ := g.dueSignal(monotonicNow()); sig != 0 {
-		g.report(reportLate, "")
+		g.sendReport(reportRenewalMissed, "")
 		return
 	}
 	if err := g.start(args[1:], group); err != nil {
-		g.report(reportFailed, err)
+		g.sendReport(reportStartFailed, err)
 		return
 	}
-	g.report(reportStarted, g.commandPID)
-	releaseInheritedPipes()
+	g.sendReport(reportStarted, g.commandPID)
+	closeInheritedPipes()
 	g.supervise(children)
 	survivors := killDescendants(g.commandPID, nil)
 	for _, pid := range survivors {
-		g.report(reportSurvivor, pid)
+		g.sendReport(reportSurvivor, pid)
 	}
-	g.report(reportSwept, "")
-	for g.commandEnded = true; g.unackedStops > 0 && g.orders != nil; {
-		g.wakeWrapper()
+	g.sendReport(reportDescendantsKilled, "")
+	for g.commandEnded = true; g.unackedStops > 0 && g.fromWrapper != nil; {
+		g.resumeWrapper()
 		g.wait(nil, pollInterval)
 	}
 }
 
-func (g *guard) report(kind string, detail any) {
-	_, _ = fmt.Fprintln(g.reports, kind, detail) // fails only if the lease run process has exited
+func (g *guard) sendReport(kind string, detail any) {
+	_, _ = fmt.Fprintln(g.toWrapper, kind, detail) // fails only if the lease run process has exited
 }
 
 // start starts the user's command. On Linux, the command joins wrapperGroup, the process group of
@@ -179,7 +179,7 @@ func (g *guard) supervise(children <-chan os.Signal) {
 	for g.reap(); !g.commandEnded; g.reap() {
 		sig, next := g.dueSignal(monotonicNow())
 		if sig != 0 {
-			g.report(reportLate, "")
+			g.sendReport(reportRenewalMissed, "")
 		}
 		switch sig {
 		case syscall.SIGKILL:
@@ -188,8 +188,8 @@ func (g *guard) supervise(children <-chan os.Signal) {
 			signalDescendants(g.commandPID, syscall.SIGTERM, syscall.SIGCONT) // a stopped process can't clean up
 			continue
 		}
-		if g.unackedStops > 0 && g.orders != nil {
-			g.wakeWrapper()
+		if g.unackedStops > 0 && g.fromWrapper != nil {
+			g.resumeWrapper()
 			next = min(next, pollInterval)
 		}
 		g.wait(children, min(next, maxClockCheckInterval))
@@ -200,24 +200,24 @@ func (g *guard) supervise(children <-chan os.Signal) {
 // has been handled, a SIGCHLD arrives on children, or the timeout expires.
 func (g *guard) wait(children <-chan os.Signal, timeout time.Duration) {
 	select {
-	case order, open := <-g.orders:
-		g.handleOrder(order, open)
+	case order, open := <-g.fromWrapper:
+		g.handleWrapperMessage(order, open)
 	case <-children:
 	case <-time.After(timeout):
 	}
 }
 
-// handleOrder handles one message from the wrapper (the lease run process). open is false if the
+// handleWrapperMessage handles one message from the wrapper (the lease run process). open is false if the
 // pipe from the wrapper was closed.
-func (g *guard) handleOrder(order string, open bool) {
+func (g *guard) handleWrapperMessage(order string, open bool) {
 	var t deadlines
 	if !open { // the wrapper has exited, so the lease is no longer renewed
-		g.orders = nil
-		g.extend(deadlines{term: monotonicNow(), kill: g.kill})
-	} else if order == orderAwake {
+		g.fromWrapper = nil
+		g.extendDeadlines(deadlines{sigtermAt: monotonicNow(), sigkillAt: g.sigkillAt})
+	} else if order == msgWrapperResumed {
 		g.unackedStops--
-	} else if _, err := fmt.Sscanf(order, orderExtend+" %d %d", &t.term, &t.kill); err == nil {
-		g.extend(t)
+	} else if _, err := fmt.Sscanf(order, msgExtendDeadlines+" %d %d", &t.sigtermAt, &t.sigkillAt); err == nil {
+		g.extendDeadlines(t)
 	}
 }
 
@@ -233,18 +233,18 @@ func (g *guard) reap() {
 		case pid != g.commandPID:
 		case status.Exited() || status.Signaled():
 			g.commandEnded = true
-			g.report(reportEnded, uint32(status))
+			g.sendReport(reportExited, uint32(status))
 		default:
 			g.unackedStops++
-			g.report(reportStopped, uint32(status)>>8&0xff) // StopSignal hides SIGSTOP on the BSDs
+			g.sendReport(reportStopped, uint32(status)>>8&0xff) // StopSignal hides SIGSTOP on the BSDs
 		}
 	}
 }
 
-// wakeWrapper sends SIGCONT to the lease run process, which suspends itself whenever the command
+// resumeWrapper sends SIGCONT to the lease run process, which suspends itself whenever the command
 // stops. It does nothing while the command is still stopped. The caller repeats the call until it
-// receives orderAwake, because the signal may arrive before lease run has suspended itself.
-func (g *guard) wakeWrapper() {
+// receives msgWrapperResumed, because the signal may arrive before lease run has suspended itself.
+func (g *guard) resumeWrapper() {
 	if g.commandEnded || !isStopped(g.commandPID) {
 		_ = syscall.Kill(g.wrapperPID, syscall.SIGCONT) // fails only if the lease run process has exited
 	}

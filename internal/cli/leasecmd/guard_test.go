@@ -9,7 +9,7 @@ import (
 )
 
 func TestKillPolicy(t *testing.T) {
-	w := killPolicy{deadlines: deadlines{term: 10, kill: 14}}
+	w := killPolicy{deadlines: deadlines{sigtermAt: 10, sigkillAt: 14}}
 	for _, step := range []struct {
 		now  time.Duration
 		sig  syscall.Signal
@@ -18,13 +18,13 @@ func TestKillPolicy(t *testing.T) {
 		if sig, next := w.dueSignal(step.now); sig != step.sig || next != step.next {
 			t.Errorf("at %d: signal %v, then %d", step.now, sig, next)
 		}
-		w.extend(deadlines{term: 10, kill: 14})
+		w.extendDeadlines(deadlines{sigtermAt: 10, sigkillAt: 14})
 	}
-	if w.extend(deadlines{term: 100, kill: 140}); w.kill != 14 {
+	if w.extendDeadlines(deadlines{sigtermAt: 100, sigkillAt: 140}); w.sigkillAt != 14 {
 		t.Error("a command that was asked to end may go on")
 	}
-	w = killPolicy{deadlines: deadlines{term: 10, kill: 14}}
-	if w.extend(deadlines{term: 20, kill: 24}); w.kill != 24 {
+	w = killPolicy{deadlines: deadlines{sigtermAt: 10, sigkillAt: 14}}
+	if w.extendDeadlines(deadlines{sigtermAt: 20, sigkillAt: 24}); w.sigkillAt != 24 {
 		t.Error("a renewal does not count")
 	}
 	if sig, _ := w.dueSignal(30); sig != syscall.SIGKILL {

@@ -23,9 +23,9 @@ const pollInterval = 100 * time.Millisecond
 type job struct {
 	ttl time.Duration // TTL of the lease
 
-	mu      sync.Mutex
-	expires time.Time // when the lease expires
-	orders  *os.File  // pipe to the guard; nil if no guard is running
+	mu          sync.Mutex
+	leaseExpiry time.Time // when the lease expires
+	guardPipe   *os.File  // pipe to the guard; nil if no guard is running
 
 	signals  chan os.Signal
 	witness  *witness
@@ -38,36 +38,36 @@ type job struct {
 	commandEnded      bool   // the command has exited, and status is its wait status
 	status            syscall.WaitStatus
 	descendantsKilled bool  // the guard has finished killing the command's descendants
-	survivors         []int // IDs of the processes that could not be killed
+	unkilledPIDs      []int // IDs of the processes that could not be killed
 }
 
-// extend sends the lease's new expiration time to the guard. It is safe for concurrent use.
-func (j *job) extend(expires time.Time) {
+// setLeaseExpiry sends the lease's new expiration time to the guard. It is safe for concurrent use.
+func (j *job) setLeaseExpiry(expires time.Time) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.expires = expires
+	j.leaseExpiry = expires
 	j.sendDeadlines()
 }
 
-// setOrderPipe sets the pipe to the guard process and sends the current deadlines on it. A nil pipe
+// setGuardPipe sets the pipe to the guard process and sends the current deadlines on it. A nil pipe
 // means that no guard is running.
-func (j *job) setOrderPipe(orders *os.File) {
+func (j *job) setGuardPipe(orders *os.File) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.orders = orders
+	j.guardPipe = orders
 	j.sendDeadlines()
 }
 
 // sendDeadlines sends the guard process the times at which to terminate the command. SIGTERM is due
 // TTL/3 before the lease expires, and SIGKILL is due TTL/10 before. The caller must hold j.mu.
 func (j *job) sendDeadlines() {
-	if j.orders == nil {
+	if j.guardPipe == nil {
 		return
 	}
 	now := monotonicNow() // read before time.Until, so a delay can only make the deadlines earlier
-	end := now + time.Until(j.expires)
+	end := now + time.Until(j.leaseExpiry)
 	// The write fails only if the guard process has exited, which supervise detects.
-	_, _ = fmt.Fprintf(j.orders, "%s %d %d\n", orderExtend, end-j.ttl/3, end-j.ttl/10)
+	_, _ = fmt.Fprintf(j.guardPipe, "%s %d %d\n", msgExtendDeadlines, end-j.ttl/3, end-j.ttl/10)
 }
 
 // run runs the command until it exits or lost is closed, which signals that the lease was lost.
@@ -84,24 +84,24 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 		return fmt.Errorf("failed to start the guard process that supervises the command: %w", err)
 	}
 	j.catchIgnoredSignals()
-	releaseInheritedPipes()
+	closeInheritedPipes()
 	if tty, err := os.OpenFile("/dev/tty", os.O_RDWR|syscall.O_NONBLOCK, 0); err == nil {
 		j.terminal = tty
 		defer func() { _ = tty.Close() }() // nothing was written
 	}
 	j.witness = startWitness()
-	j.setOrderPipe(orders)
+	j.setGuardPipe(orders)
 	lines := readLines(reports)
 	j.supervise(lost, lines)
 	j.witness.close()
 	if !j.descendantsKilled { // the lease is lost, or the guard was killed
-		j.survivors = killDescendants(j.commandPID, inherited)
+		j.unkilledPIDs = killDescendants(j.commandPID, inherited)
 	}
 	_ = guard.Process.Kill() // the guard has exited or has nothing left to do
 	_ = guard.Wait()         // fails if killDescendants has reaped the guard
 	for range lines {
 	}
-	j.setOrderPipe(nil)
+	j.setGuardPipe(nil)
 	j.reclaimTerminal()
 	return orders.Close()
 }
@@ -127,9 +127,9 @@ func (j *job) supervise(lost <-chan struct{}, reports <-chan string) {
 				signals = j.signals
 			}
 		case sig := <-signals:
-			j.forward(sig.(syscall.Signal))
+			j.forwardSignal(sig.(syscall.Signal))
 		case <-poll:
-			j.lendTerminal()
+			j.moveCommandToForeground()
 		case <-lost:
 			return
 		}
@@ -142,19 +142,19 @@ func (j *job) handleReport(line string) {
 	switch kind {
 	case reportStarted:
 		j.commandPID = number
-		j.lendTerminal()
-	case reportFailed:
+		j.moveCommandToForeground()
+	case reportStartFailed:
 		j.startFailure = detail
 	case reportStopped:
-		j.mirrorStop(syscall.Signal(number))
-		_, _ = fmt.Fprintln(j.orders, orderAwake) // fails only if the guard has exited
-	case reportLate:
+		j.suspendWithCommand(syscall.Signal(number))
+		_, _ = fmt.Fprintln(j.guardPipe, msgWrapperResumed) // fails only if the guard has exited
+	case reportRenewalMissed:
 		j.renewalMissed = true
-	case reportEnded:
+	case reportExited:
 		j.commandEnded, j.status = true, syscall.WaitStatus(number)
 	case reportSurvivor:
-		j.survivors = append(j.survivors, number)
-	case reportSwept:
+		j.unkilledPIDs = append(j.unkilledPIDs, number)
+	case reportDescendantsKilled:
 		j.descendantsKilled = true
 	}
 }
@@ -168,7 +168,7 @@ func helperCommand(args ...string) (*exec.Cmd, error) {
 }
 
 // startGuard starts the guard process, and returns it with the pipes for sending it messages
-// (orders) and reading its messages (reports). The guard waits for the first orderExtend before it
+// (orders) and reading its messages (reports). The guard waits for the first msgExtendDeadlines before it
 // starts the command.
 func startGuard(command, environ []string) (guard *exec.Cmd, orders, reports *os.File, err error) {
 	theirOrders, orders, err := inheritablePipe(0)

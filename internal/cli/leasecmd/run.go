@@ -66,34 +66,34 @@ The exit code is that of the command, or 7 if another client holds the lease or 
 			if _, err := exec.LookPath(args[1]); err != nil {
 				return cmdenv.Usagef("%w", err)
 			}
-			return runLeased(ctx, env, c, &f, args[0], args[1:])
+			return runWithLease(ctx, env, c, &f, args[0], args[1:])
 		}),
 	}
 	f.addAcquireFlags(cmd)
 	return cmd
 }
 
-func runLeased(
+func runWithLease(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, f *leaseFlags, name string, command []string,
 ) error {
 	j := job{ttl: f.ttl}
 	waitCtx, cancel, opts := f.options(ctx)
 	defer cancel()
-	held, err := lease.Acquire(waitCtx, c, name, append(opts, lease.OnExtended(j.extend))...)
+	held, err := lease.Acquire(waitCtx, c, name, append(opts, lease.OnExtended(j.setLeaseExpiry))...)
 	if err != nil {
 		return err
 	}
 	j.catchSignals()
 	if ctx.Err() != nil { // a signal arrived before catchSignals
-		j.releaseSignals()
+		j.stopCatchingSignals()
 		return errors.Join(ctx.Err(), held.Release())
 	}
 	_ = env.Stdout.Flush() // nothing was written yet
 	err = j.run(held.Context().Done(), command, append(env.Environ, "STARLING_LEASE_TOKEN="+humanize.Hex(held.Token())))
-	j.releaseSignals()
+	j.stopCatchingSignals()
 	lost := context.Cause(held.Context())
-	if len(j.survivors) > 0 {
-		env.Notef("Failed to kill these processes started by the command: %v", j.survivors)
+	if len(j.unkilledPIDs) > 0 {
+		env.Notef("Failed to kill these processes started by the command: %v", j.unkilledPIDs)
 	}
 	if releaseErr := held.Release(); releaseErr != nil {
 		env.Notef("Failed to release the lease; it will expire when its TTL runs out: %v", releaseErr)

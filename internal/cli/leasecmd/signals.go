@@ -15,9 +15,9 @@ var forwardedSignals = append([]os.Signal{
 	syscall.SIGUSR1, syscall.SIGUSR2, syscall.SIGWINCH, syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU,
 }, realTimeSignals()...)
 
-// interruptIgnored records whether the process started with SIGINT ignored. It is initialized
+// sigintIgnoredAtStart records whether the process started with SIGINT ignored. It is initialized
 // before main installs a SIGINT handler.
-var interruptIgnored = signal.Ignored(syscall.SIGINT)
+var sigintIgnoredAtStart = signal.Ignored(syscall.SIGINT)
 
 // catchUnlessIgnored relays forwardedSignals to c, except for signals that were ignored when the
 // process started, as under nohup. Those stay ignored so that the command inherits that setting: a
@@ -25,7 +25,7 @@ var interruptIgnored = signal.Ignored(syscall.SIGINT)
 func catchUnlessIgnored(c chan<- os.Signal) {
 	ignored := ignoredSignals()
 	for _, sig := range forwardedSignals {
-		if ignored[sig] || sig == syscall.SIGINT && interruptIgnored {
+		if ignored[sig] || sig == syscall.SIGINT && sigintIgnoredAtStart {
 			signal.Ignore(sig)
 		} else {
 			signal.Notify(c, sig)
@@ -45,18 +45,18 @@ func (j *job) catchSignals() {
 // be called after the guard process has started, so that the guard inherits them as ignored.
 func (j *job) catchIgnoredSignals() { signal.Notify(j.signals, forwardedSignals...) }
 
-// releaseSignals undoes catchSignals, so that signals can terminate this process again. It leaves
+// stopCatchingSignals undoes catchSignals, so that signals can terminate this process again. It leaves
 // SIGTTOU ignored, so that the process can print its last message even from the background.
-func (j *job) releaseSignals() {
+func (j *job) stopCatchingSignals() {
 	signal.Stop(j.signals)
 	signal.Ignore(syscall.SIGTTOU)
 }
 
-// forward sends sig to the user's command. It does nothing if sig was originally sent to a process
+// forwardSignal sends sig to the user's command. It does nothing if sig was originally sent to a process
 // group that includes the command, because the command has then received the signal already.
-func (j *job) forward(sig syscall.Signal) {
+func (j *job) forwardSignal(sig syscall.Signal) {
 	target := j.commandPID
-	if j.witness.received(sig) || !sharesProcessGroup {
+	if j.witness.wasSentToGroup(sig) || !sharesProcessGroup {
 		switch processGroup(j.commandPID) {
 		case processGroup(0):
 			return

@@ -43,11 +43,11 @@ func (j *job) setForeground(group int) bool {
 	return unix.IoctlSetPointerInt(int(j.terminal.Fd()), unix.TIOCSPGRP, group) == nil
 }
 
-// lendTerminal makes the command's own process group the terminal's foreground group, if the
+// moveCommandToForeground makes the command's own process group the terminal's foreground group, if the
 // command would be in the foreground had it been run directly. That is the case if this process is
 // the leader of the foreground group. Without lease run, the command would be that leader, so a
 // setpgid call to create its own group would have left it in the foreground.
-func (j *job) lendTerminal() {
+func (j *job) moveCommandToForeground() {
 	own := processGroup(0)
 	if j.commandPID == 0 || j.commandEnded || sharesProcessGroup && own != os.Getpid() {
 		return
@@ -67,11 +67,11 @@ func (j *job) reclaimTerminal() {
 	}
 }
 
-// mirrorStop suspends this process after sig has stopped the command, so that the shell sees a
-// stopped job. When this process is resumed, mirrorStop resumes the command.
-func (j *job) mirrorStop(sig syscall.Signal) {
+// suspendWithCommand suspends this process after sig has stopped the command, so that the shell sees a
+// stopped job. When this process is resumed, suspendWithCommand resumes the command.
+func (j *job) suspendWithCommand(sig syscall.Signal) {
 	if sig == syscall.SIGTTIN || sig == syscall.SIGTTOU {
-		j.lendTerminal()
+		j.moveCommandToForeground()
 	}
 	if !isStopped(j.commandPID) {
 		return
@@ -92,7 +92,7 @@ func (j *job) mirrorStop(sig syscall.Signal) {
 	default:
 		suspend(os.Getpid(), sig)
 	}
-	j.lendTerminal()
+	j.moveCommandToForeground()
 	if group == j.commandPID {
 		_ = syscall.Kill(-group, syscall.SIGCONT)
 	} else if isStopped(j.commandPID) {

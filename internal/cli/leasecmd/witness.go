@@ -16,10 +16,10 @@ import (
 const witnessArgument = "lease-witness"
 
 const (
-	// witnessMarker is the signal that lease run sends to its witness process as a barrier: once
+	// witnessBarrierSignal is the signal that lease run sends to its witness process as a barrier: once
 	// the witness echoes it, all earlier signals have been reported. This holds because 64 is the
 	// highest signal number on Linux, and pending signals are delivered in ascending order.
-	witnessMarker = syscall.Signal(64)
+	witnessBarrierSignal = syscall.Signal(64)
 	// witnessTimeout bounds the wait for the witness process to respond. After a timeout, lease run
 	// continues without a witness.
 	witnessTimeout = 5 * time.Second
@@ -47,9 +47,9 @@ type witness struct {
 // it receives to stdout until stdin is closed.
 func runWitness() {
 	signals := make(chan os.Signal, 2*len(forwardedSignals))
-	signal.Notify(signals, append([]os.Signal{witnessMarker}, forwardedSignals...)...)
+	signal.Notify(signals, append([]os.Signal{witnessBarrierSignal}, forwardedSignals...)...)
 	wrapperGone := readLines(os.Stdin)
-	for sig := os.Signal(witnessMarker); ; { // the first marker signals that the witness is ready
+	for sig := os.Signal(witnessBarrierSignal); ; { // the first marker signals that the witness is ready
 		_, _ = os.Stdout.Write([]byte{byte(sig.(syscall.Signal))}) // fails only if lease run has exited
 		select {
 		case sig = <-signals:
@@ -84,19 +84,19 @@ func startWitness() *witness {
 		return nil
 	}
 	w := &witness{cmd: cmd, reports: reports, reportTimes: map[syscall.Signal][]time.Time{}}
-	if w.readToMarker() != nil {
+	if w.readUntilBarrier() != nil {
 		w.close()
 	}
 	return w
 }
 
-// received reports whether the witness process also got sig, which this process has just received.
+// wasSentToGroup reports whether the witness process also got sig, which this process has just received.
 // If so, sig was sent to the whole process group.
-func (w *witness) received(sig syscall.Signal) bool {
+func (w *witness) wasSentToGroup(sig syscall.Signal) bool {
 	if w == nil || w.cmd == nil {
 		return false
 	}
-	if errors.Join(w.cmd.Process.Signal(witnessMarker), w.readToMarker()) != nil {
+	if errors.Join(w.cmd.Process.Signal(witnessBarrierSignal), w.readUntilBarrier()) != nil {
 		w.close()
 		return false
 	}
@@ -109,8 +109,8 @@ func (w *witness) received(sig syscall.Signal) bool {
 	return false
 }
 
-// readToMarker records the signals that the witness reports until it echoes witnessMarker.
-func (w *witness) readToMarker() error {
+// readUntilBarrier records the signals that the witness reports until it echoes witnessBarrierSignal.
+func (w *witness) readUntilBarrier() error {
 	if err := w.reports.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
 		return err
 	}
@@ -119,7 +119,7 @@ func (w *witness) readToMarker() error {
 			return err
 		}
 		sig := syscall.Signal(report[0])
-		if sig == witnessMarker {
+		if sig == witnessBarrierSignal {
 			return nil
 		}
 		w.reportTimes[sig] = append(w.reportTimes[sig], time.Now())

@@ -72,7 +72,7 @@ func NewVersion(v client.Version, withValues bool) Version {
 	out := Version{
 		Tombstone: v.Tombstone, Time: humanize.Time(v.Time()),
 		Actor: humanize.Hex(uint64(v.Dot.Actor)), HLC: humanize.Hex(uint64(v.Dot.HLC)),
-		Expires: Expiry(v.Expires),
+		Expires: FormatExpiry(v.Expires),
 	}
 	if !v.RequestID.IsZero() {
 		out.RequestID = v.RequestID.String()
@@ -104,9 +104,9 @@ func CountValues(versions []client.Version) (n int) {
 	return n
 }
 
-// Latest returns the newest version that is not a tombstone as a one-element slice, or nil if there
+// LatestLiveVersion returns the newest version that is not a tombstone as a one-element slice, or nil if there
 // is none. versions must be ordered oldest first.
-func Latest(versions []client.Version) []client.Version {
+func LatestLiveVersion(versions []client.Version) []client.Version {
 	for i := len(versions) - 1; i >= 0; i-- {
 		if !versions[i].Tombstone {
 			return versions[i : i+1]

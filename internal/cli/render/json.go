@@ -119,12 +119,12 @@ var hexFields = []string{"id", "token", "actor", "hlc"}
 // whose type is listed in jsonForms becomes an Object, and pointers, slices and maps are converted
 // recursively. Times, byte slices (in hex) and fmt.Stringers become strings, and durations become
 // milliseconds. Any other value is returned unchanged, so its json tags apply.
-func JSONValue(v any) any { return fieldValue("", reflect.ValueOf(v)) }
+func JSONValue(v any) any { return jsonFieldValue("", reflect.ValueOf(v)) }
 
-// fieldValue implements JSONValue for the value of the JSON field with the given name, which is ""
+// jsonFieldValue implements JSONValue for the value of the JSON field with the given name, which is ""
 // for a value that is not a field. The name affects the encoding: a duration is in microseconds if
 // the name ends in _us, and a uint64 is in hex if the name is in hexFields.
-func fieldValue(name string, v reflect.Value) any {
+func jsonFieldValue(name string, v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:
 		return humanize.Time(x)
@@ -153,17 +153,17 @@ func fieldValue(name string, v reflect.Value) any {
 		if v.IsNil() {
 			return nil
 		}
-		return fieldValue(name, v.Elem())
+		return jsonFieldValue(name, v.Elem())
 	case kind == reflect.Slice:
 		list := make([]any, v.Len())
 		for i := range list {
-			list[i] = fieldValue("", v.Index(i))
+			list[i] = jsonFieldValue("", v.Index(i))
 		}
 		return list
 	case kind == reflect.Map:
 		values := make(map[string]any, v.Len())
 		for key, value := range v.Seq2() {
-			values[key.String()] = fieldValue("", value)
+			values[key.String()] = jsonFieldValue("", value)
 		}
 		return values
 	case kind == reflect.Uint64 && slices.Contains(hexFields, name):
@@ -197,7 +197,7 @@ func newObject(form string, v reflect.Value) (out Object) {
 		if optional && isEmpty(v.FieldByNameFunc(matchField(cmp.Or(other, field)))) {
 			continue
 		}
-		out = append(out, objectMember{name, fieldValue(name, v.FieldByNameFunc(matchField(field)))})
+		out = append(out, objectMember{name, jsonFieldValue(name, v.FieldByNameFunc(matchField(field)))})
 	}
 	return out
 }

@@ -17,21 +17,21 @@ type Table struct {
 	rows [][]string
 	// widths holds the width of each column in runes: that of the widest cell written so far.
 	widths []int
-	// right holds the indexes of the right-aligned columns.
-	right map[int]bool
+	// rightAligned holds the indexes of the right-aligned columns.
+	rightAligned map[int]bool
 	// headerWritten is set once the header has been written.
 	headerWritten bool
 }
 
 // NewTable returns an empty table with the given column names.
 func NewTable(header ...string) *Table {
-	return &Table{header: header, widths: make([]int, len(header)), right: make(map[int]bool)}
+	return &Table{header: header, widths: make([]int, len(header)), rightAligned: make(map[int]bool)}
 }
 
 // AlignRight right-aligns the columns with the given indexes, and returns t.
 func (t *Table) AlignRight(columns ...int) *Table {
 	for _, c := range columns {
-		t.right[c] = true
+		t.rightAligned[c] = true
 	}
 	return t
 }
@@ -46,8 +46,8 @@ func (t *Table) Add(cells ...any) {
 	t.rows = append(t.rows, row)
 }
 
-// Pending returns the number of rows that have been added but not yet written.
-func (t *Table) Pending() int { return len(t.rows) }
+// NumPendingRows returns the number of rows that have been added but not yet written.
+func (t *Table) NumPendingRows() int { return len(t.rows) }
 
 // Write writes the rows added since the previous call, and the header before the first row. If
 // style is not nil, Write calls it to decorate each padded cell below the header, for example with
@@ -82,7 +82,7 @@ func (t *Table) formatRow(row []string, style func(column int, cell string) stri
 	for i, cell := range row {
 		fill := strings.Repeat(" ", t.widths[i]-utf8.RuneCountInString(cell))
 		padded := cell + fill
-		if t.right[i] {
+		if t.rightAligned[i] {
 			padded = fill + cell
 		}
 		if style != nil {

@@ -10,21 +10,21 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// Conflict returns the name of a conflict policy for human-readable output. JSON output uses
+// ConflictName returns the name of a conflict policy for human-readable output. JSON output uses
 // Conflict.String instead, which abbreviates "linearizable" to "linear".
-func Conflict(c client.Conflict) string {
+func ConflictName(c client.Conflict) string {
 	if c == client.ConflictLinear {
 		return "linearizable"
 	}
 	return c.String()
 }
 
-// Second formats t as RFC 3339 in UTC with a precision of one second, which is a format that the
+// FormatSecond formats t as RFC 3339 in UTC with a precision of one second, which is a format that the
 // --at flag of starling restore accepts.
-func Second(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func FormatSecond(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
-// Expiry formats an expiration time for tables and JSON. It returns "" for the zero time.
-func Expiry(at time.Time) string {
+// FormatExpiry formats an expiration time for tables and JSON. It returns "" for the zero time.
+func FormatExpiry(at time.Time) string {
 	if at.IsZero() {
 		return ""
 	}
@@ -36,26 +36,26 @@ func versionText(d client.Dot) string {
 	return humanize.Hex(uint64(d.HLC)) + "@" + humanize.Hex(uint64(d.Actor))
 }
 
-// CurrentValue returns a sentence that describes the version that a failed conditional write found.
+// DescribeCurrentValue returns a sentence that describes the version that a failed conditional write found.
 // A nil v.Value means that the node omitted the value because of its size.
-func CurrentValue(v *client.Version) string {
+func DescribeCurrentValue(v *client.Version) string {
 	if v.Value == nil {
 		return fmt.Sprintf("The current value is larger than 64 KiB (version %s).", versionText(v.Dot))
 	}
 	return fmt.Sprintf("The current value is %s (version %s).", humanize.Printable(v.Value), versionText(v.Dot))
 }
 
-// Objective formats a recovery point or recovery time objective (RPO or RTO) for a table. It
+// FormatObjective formats a recovery point or recovery time objective (RPO or RTO) for a table. It
 // returns "none" for zero, which means that no objective is set.
-func Objective(objective time.Duration) string {
+func FormatObjective(objective time.Duration) string {
 	if objective == 0 {
 		return "none"
 	}
-	return Duration(objective)
+	return FormatDuration(objective)
 }
 
-// Duration formats a duration without trailing zero units: 15m instead of 15m0s.
-func Duration(d time.Duration) string {
+// FormatDuration formats a duration without trailing zero units: 15m instead of 15m0s.
+func FormatDuration(d time.Duration) string {
 	text := d.String()
 	if short, ok := strings.CutSuffix(text, "m0s"); ok {
 		text = short + "m"
@@ -66,8 +66,8 @@ func Duration(d time.Duration) string {
 	return text
 }
 
-// Columns lays out short strings in three rows, filling one column at a time.
-func Columns(texts []string) string {
+// FormatColumns lays out short strings in three rows, filling one column at a time.
+func FormatColumns(texts []string) string {
 	const lines = 3
 	rows := make([][]string, lines)
 	for i, text := range texts {

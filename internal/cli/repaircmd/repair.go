@@ -50,7 +50,7 @@ task was canceled.`,
 }
 
 func startRepair(ctx context.Context, c *client.Client, f *scopeFlags, args []string) (*client.Task, error) {
-	members, err := f.members(ctx, c)
+	members, err := f.validateAndListMembers(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func showRepair(env *cmdenv.Env, task *client.Task) error {
 	} else {
 		t.Write(env.Stdout, nil)
 	}
-	return env.CheckTask(task)
+	return env.CheckTaskResult(task)
 }
 
 // repairResult returns the repair result for one pair of nodes.

@@ -21,9 +21,9 @@ import (
 // node may be missing a lot of data. --timeout overrides it.
 const compareTimeout = time.Hour
 
-// settleTime is how long "starling verify" waits before it compares differing replicas again, so
+// recheckDelay is how long "starling verify" waits before it compares differing replicas again, so
 // that writes that were in flight during the first comparison can reach all replicas.
-const settleTime = 2 * time.Second
+const recheckDelay = 2 * time.Second
 
 // scopeFlags holds the flags that restrict repair and verify to some partitions or to one node.
 type scopeFlags struct {
@@ -91,8 +91,8 @@ func verifyScope(ctx context.Context, c *client.Client, f *scopeFlags, args []st
 	return scope, nil
 }
 
-// members validates --node and --partition, and returns the members sorted by ID.
-func (f *scopeFlags) members(ctx context.Context, c *client.Client) ([]client.NodeStatus, error) {
+// validateAndListMembers validates --node and --partition, and returns the members sorted by ID.
+func (f *scopeFlags) validateAndListMembers(ctx context.Context, c *client.Client) ([]client.NodeStatus, error) {
 	status, err := c.Status(ctx, client.LocalOnly())
 	if err != nil {
 		return nil, err
@@ -115,7 +115,7 @@ func (f *scopeFlags) members(ctx context.Context, c *client.Client) ([]client.No
 func comparePairs(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, f *scopeFlags, scope client.CompareScope,
 ) ([]*nodePair, error) {
-	members, err := f.members(ctx, c)
+	members, err := f.validateAndListMembers(ctx, c)
 	if err != nil {
 		return nil, err
 	}
@@ -201,7 +201,7 @@ func reportFailedPairs(env *cmdenv.Env, pairs []*nodePair) error {
 	return nil
 }
 
-// recheckAndShowDifferences waits for settleTime, repeats the comparison of each pair that
+// recheckAndShowDifferences waits for recheckDelay, repeats the comparison of each pair that
 // differed, and prints the differences that remain.
 func recheckAndShowDifferences(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, scope client.CompareScope, pairs []*nodePair,
@@ -212,7 +212,7 @@ func recheckAndShowDifferences(
 			differing = append(differing, p)
 		}
 	}
-	if len(differing) > 0 && !workers.Sleep(ctx, settleTime) {
+	if len(differing) > 0 && !workers.Sleep(ctx, recheckDelay) {
 		return ctx.Err()
 	}
 	found := false
@@ -267,5 +267,5 @@ func writeDifferences(env *cmdenv.Env, pairs []*nodePair) {
 		return
 	}
 	fmt.Fprintf(env.Stdout, "no differences found in %s (%d shared partitions)\n",
-		humanize.Counted(compared, "pair of nodes", "pairs of nodes"), partitions)
+		humanize.Plural(compared, "pair of nodes", "pairs of nodes"), partitions)
 }

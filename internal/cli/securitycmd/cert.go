@@ -76,11 +76,11 @@ machine a directory created by starling cert node instead.`,
 
 // loadAuthority loads the CA from a directory.
 func loadAuthority(dir string) (*identity.Authority, error) {
-	cert, err := os.ReadFile(filepath.Join(dir, certs.AuthorityCert))
+	cert, err := os.ReadFile(filepath.Join(dir, certs.CACertFile))
 	if err != nil {
 		return nil, err
 	}
-	key, err := identity.ReadSecret(filepath.Join(dir, certs.AuthorityKey))
+	key, err := identity.ReadSecret(filepath.Join(dir, certs.CAKeyFile))
 	if err != nil {
 		return nil, err
 	}
@@ -107,16 +107,16 @@ func initCerts(dir, cluster string) error {
 	if err != nil {
 		return err
 	}
-	return writeCerts(dir, map[string]identity.Pair{"ca": ca, adminUser: admin})
+	return writeCerts(dir, map[string]identity.KeyPair{"ca": ca, adminUser: admin})
 }
 
-// issueFlags holds the flags of the commands that issue a single certificate.
-type issueFlags struct {
+// issueCertFlags holds the flags of the commands that issue a single certificate.
+type issueCertFlags struct {
 	dir, out string
 	days     int
 }
 
-func (f *issueFlags) register(cmd *cobra.Command) {
+func (f *issueCertFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&f.dir, "dir", defaultCertDir, "CA directory created by starling cert init")
 	cmd.Flags().StringVar(&f.out, "out", "", "directory to create (default: NAME)")
 	cmd.Flags().IntVar(&f.days, "days", 365, "validity period of the certificate in days")
@@ -124,7 +124,7 @@ func (f *issueFlags) register(cmd *cobra.Command) {
 
 // issue creates a directory that contains the CA certificate and a new certificate with its key,
 // and returns the directory's path. file is the base name of the new .crt and .key files.
-func (f *issueFlags) issue(kind identity.Kind, name, file string, hosts []string) (out string, err error) {
+func (f *issueCertFlags) issue(kind identity.Kind, name, file string, hosts []string) (out string, err error) {
 	if f.days < 1 {
 		return "", cmdenv.Usagef("invalid --days %d: must be at least 1", f.days)
 	}
@@ -132,7 +132,7 @@ func (f *issueFlags) issue(kind identity.Kind, name, file string, hosts []string
 	if err != nil {
 		return "", fmt.Errorf("%w; set --dir to the directory created by starling cert init", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(f.dir, certs.AuthorityCert))
+	ca, err := os.ReadFile(filepath.Join(f.dir, certs.CACertFile))
 	if err != nil {
 		return "", err
 	}
@@ -145,11 +145,11 @@ func (f *issueFlags) issue(kind identity.Kind, name, file string, hosts []string
 	if out == "" {
 		out = name
 	}
-	return out, writeCerts(out, map[string]identity.Pair{"ca": {Cert: ca}, file: pair})
+	return out, writeCerts(out, map[string]identity.KeyPair{"ca": {Cert: ca}, file: pair})
 }
 
 func certNodeCommand(env *cmdenv.Env) *cobra.Command {
-	var f issueFlags
+	var f issueCertFlags
 	var hosts []string
 	cmd := &cobra.Command{
 		Use:   "node NAME",
@@ -163,7 +163,7 @@ NAME must match the --name setting of the node. A certificate for '*' is valid f
   starling cert node n4 --host n4.db.example.com --days 90`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			if args[0] == identity.Any && f.out == "" {
+			if args[0] == identity.WildcardName && f.out == "" {
 				return cmdenv.Usagef("--out is required for a wildcard certificate: specify the directory to create")
 			}
 			out, err := f.issue(identity.Node, args[0], "node", hosts)
@@ -182,7 +182,7 @@ NAME must match the --name setting of the node. A certificate for '*' is valid f
 }
 
 func certClientCommand(env *cmdenv.Env) *cobra.Command {
-	var f issueFlags
+	var f issueCertFlags
 	cmd := &cobra.Command{
 		Use:   "client NAME",
 		Short: "Issue a client certificate for a user or service",
@@ -222,7 +222,7 @@ func showCertInstructions(env *cmdenv.Env, dir, before, settings, after string) 
 
 // writeCerts writes certificates and keys to a directory. It never overwrites a file, and on
 // failure it removes the files that it has written.
-func writeCerts(dir string, pairs map[string]identity.Pair) error {
+func writeCerts(dir string, pairs map[string]identity.KeyPair) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}

@@ -39,7 +39,7 @@ impersonate the new node.`,
 				return cmdenv.Usagef("--valid %v: the validity period must be positive and at most %v",
 					validity, certs.MaxTokenTTL)
 			}
-			if node == "" || node == identity.Any {
+			if node == "" || node == identity.WildcardName {
 				return cmdenv.Usagef("--name is required: a join token is valid for one specific node")
 			}
 			addrs, err := env.Addrs()
@@ -71,11 +71,11 @@ func newJoinToken(dir, node string, hosts []string, validity time.Duration) (t i
 	if err != nil {
 		return t, fmt.Errorf("%w; set --dir to the directory created by starling cert init", err)
 	}
-	if t.Authorities, err = os.ReadFile(filepath.Join(dir, certs.AuthorityCert)); err != nil {
+	if t.Authorities, err = os.ReadFile(filepath.Join(dir, certs.CACertFile)); err != nil {
 		return t, err
 	}
 	name := identity.Name{Cluster: authority.Cluster(), Kind: identity.Node, Name: node}
-	if t.Pair, err = authority.Issue(name, hosts, time.Now(), validity); err != nil {
+	if t.KeyPair, err = authority.Issue(name, hosts, time.Now(), validity); err != nil {
 		return t, &cmdenv.UsageError{Err: err}
 	}
 	return t, nil

@@ -29,7 +29,7 @@ password, or reads it from the first line of stdin.`,
   starling get greeting --cert-dir shop`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			path, err := env.LoginFile()
+			path, err := env.LoginTokenPath()
 			if err != nil {
 				return err
 			}
@@ -40,7 +40,7 @@ password, or reads it from the first line of stdin.`,
 			if err != nil {
 				return err
 			}
-			env.Anonymous = true
+			env.SkipToken = true
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				token, err := c.Login(cmd.Context(), args[0], password.Reveal())
 				if err != nil {
@@ -68,7 +68,7 @@ expires. To invalidate all tokens of a user, change the user's password.`,
 		Example: `  starling logout --cert-dir shop`,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			path, err := env.LoginFile()
+			path, err := env.LoginTokenPath()
 			if err != nil {
 				return err
 			}
@@ -141,7 +141,7 @@ func readCurrentPassword(ctx context.Context, env *cmdenv.Env) (secret.Text, err
 	if err != nil {
 		return secret.Text{}, &cmdenv.UsageError{Err: err}
 	}
-	if token, err := env.TokenOption(tlsConfig); token == nil || err != nil {
+	if token, err := env.TokenAuthOption(tlsConfig); token == nil || err != nil {
 		return secret.Text{}, err
 	}
 	return env.ReadPassword(ctx, "Current password: ")

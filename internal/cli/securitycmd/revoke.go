@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// checkRevoked checks that a revocation was complete. It returns an error if the named user or role
+// checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or role
 // still has all or part of a revoked permission through one of the remaining grants. The error
 // lists the commands that revoke those grants.
-func checkRevoked(name string, revoked, remaining []client.Grant) error {
+func checkFullyRevoked(name string, revoked, remaining []client.Grant) error {
 	var commands []string
 	for _, g := range effectiveGrants(name, remaining) {
-		if slices.ContainsFunc(revoked, func(r client.Grant) bool { return overlaps(g, r) }) {
+		if slices.ContainsFunc(revoked, func(r client.Grant) bool { return grantsOverlap(g, r) }) {
 			commands = append(commands, revokeCommandLine(g))
 		}
 	}
@@ -45,8 +45,8 @@ func effectiveGrants(name string, all []client.Grant) (grants []client.Grant) {
 	return grants
 }
 
-// overlaps reports whether the held grant allows any access that the revoked grant covers.
-func overlaps(held, revoked client.Grant) bool {
+// grantsOverlap reports whether the held grant allows any access that the revoked grant covers.
+func grantsOverlap(held, revoked client.Grant) bool {
 	switch {
 	case held.Role != "" || revoked.Role != "":
 		return held.Role == revoked.Role

@@ -126,7 +126,7 @@ a role or another grant.`,
 			if err := showPermissions(env, remaining, args[0]); err != nil {
 				return err
 			}
-			return checkRevoked(args[0], grants, remaining)
+			return checkFullyRevoked(args[0], grants, remaining)
 		}),
 	}
 	f.register(cmd)

@@ -11,8 +11,8 @@ import (
 // NewConsole returns the web console of a node. It is the value of node.Options.Console.
 func NewConsole(inside node.Inside) http.Handler {
 	return console.New(console.Options{
-		Cluster: client.Through(inside.Conn), Private: inside.Private, User: inside.User,
-		Rights: inside.Rights, Hosts: inside.Hosts, Name: inside.Cluster, Node: inside.Node,
+		Cluster: client.Through(inside.Conn), IsEncrypted: inside.Private, User: inside.User,
+		EnforcePermissions: inside.Rights, Hosts: inside.Hosts, ClusterName: inside.Cluster, Node: inside.Node,
 		History: func() (all []console.Moment) {
 			for _, m := range inside.History() {
 				all = append(all, console.Moment(m))

@@ -71,11 +71,11 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err := threads.Relax(); err != nil {
 		log.Debug("failed to increase timer slack; CPU usage may be slightly higher", "error", err)
 	}
-	sup := newSystemdNotifier(env, log)
-	defer sup.close()
+	systemd := newSystemdNotifier(env, log)
+	defer systemd.close()
 	for {
-		renewed, err := runNode(ctx, env, c, log, sup, hangup)
-		if !renewed || err != nil {
+		wiped, err := runNode(ctx, env, c, log, systemd, hangup)
+		if !wiped || err != nil {
 			return err
 		}
 		log.Info("node was removed from the cluster and has wiped its data; restarting as a new node", "dir", c.Dir)
@@ -88,9 +88,9 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 // runNode runs a node until ctx is done or the node stops. wiped is true if the node had left the
 // cluster and its data directory was wiped so that it can rejoin.
 func runNode(
-	ctx context.Context, env *cmdenv.Env, c config.Config, log *slog.Logger, sup *systemdNotifier,
+	ctx context.Context, env *cmdenv.Env, c config.Config, log *slog.Logger, systemd *systemdNotifier,
 	hangup <-chan os.Signal,
-) (renewed bool, err error) {
+) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := node.Start(ctx, node.Options{Config: c, Logger: log, Console: NewConsole})
 	if err != nil {
@@ -102,9 +102,9 @@ func runNode(
 	for running := true; running; {
 		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a
 		// node that waits a long time for the other bootstrap nodes.
-		sup.notify("READY=1\nSTATUS=" + cmp.Or(n.NotReady(), "ready"))
+		systemd.notify("READY=1\nSTATUS=" + cmp.Or(n.NotReady(), "ready"))
 		select {
-		case <-sup.tick:
+		case <-systemd.tick:
 			continue
 		case <-hangup:
 			n.Reload()
@@ -116,11 +116,11 @@ func runNode(
 		running = false
 	}
 	if ctx.Err() == nil {
-		if renewed, err := n.Renew(); renewed || err != nil {
-			return renewed, err
+		if wiped, err := n.Renew(); wiped || err != nil {
+			return wiped, err
 		}
 	}
-	sup.notify("STOPPING=1")
+	systemd.notify("STOPPING=1")
 	failure := n.Err()
 	err = errors.Join(failure, CloseNode(n, c.DrainTimeout))
 	if errors.Is(err, node.ErrDeparted) { // the node left the cluster, possibly during this shutdown
@@ -133,13 +133,13 @@ func runNode(
 	return false, err
 }
 
-// closeGrace is how long a node may take to stop beyond its drain timeout.
-const closeGrace = 10 * time.Second
+// closeGracePeriod is how long a node may take to stop beyond its drain timeout.
+const closeGracePeriod = 10 * time.Second
 
-// CloseNode stops a node gracefully, allowing it the drain timeout plus closeGrace. It creates its
+// CloseNode stops a node gracefully, allowing it the drain timeout plus closeGracePeriod. It creates its
 // own context, because the context that the node ran under is usually canceled by now.
 func CloseNode(n *node.Node, drain time.Duration) error {
-	ctx, cancel := context.WithTimeout(context.Background(), drain+closeGrace)
+	ctx, cancel := context.WithTimeout(context.Background(), drain+closeGracePeriod)
 	defer cancel()
 	return n.Close(ctx)
 }

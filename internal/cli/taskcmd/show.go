@@ -25,7 +25,7 @@ func showTasks(env *cmdenv.Env, tasks *client.Tasks) error {
 	t := render.NewTable("TASK", "KIND", "STATE", "STARTED", "DONE", "ARGUMENTS")
 	for _, task := range tasks.Tasks {
 		t.Add(task.ID, task.Kind, task.State, humanize.Time(task.Started),
-			humanize.Counter(humanize.MainCounter(&task)), humanize.Arguments(&task))
+			humanize.Counter(humanize.MainCounter(&task)), humanize.TaskArguments(&task))
 	}
 	t.Write(env.Stdout, nil)
 	return nil
@@ -43,11 +43,11 @@ func showTask(env *cmdenv.Env, t *client.Task) error {
 	}
 	line("task", t.ID)
 	line("kind", t.Kind)
-	line("arguments", humanize.Arguments(t))
+	line("arguments", humanize.TaskArguments(t))
 	line("state", t.State.String())
 	line("started", humanize.Time(t.Started))
 	if !t.Ended.IsZero() {
-		line("ended", humanize.Time(t.Ended)+" after "+humanize.Age(max(t.Ended.Sub(t.Started), time.Millisecond)))
+		line("ended", humanize.Time(t.Ended)+" after "+humanize.Duration(max(t.Ended.Sub(t.Started), time.Millisecond)))
 	}
 	line("error", t.Error)
 	for _, c := range t.Counters {

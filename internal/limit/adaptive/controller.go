@@ -93,14 +93,14 @@ const (
 	// Expired means that the request outlived its permit. It may be blocked on a hung peer rather
 	// than slowed by load, so it lowers the limit only if few other requests completed in time.
 	Expired
-	// Brief is like Done, for a kind of request that is always much faster than the rest. It does
+	// DoneFastPath is like Done, for a kind of request that is always much faster than the rest. It does
 	// not contribute to the estimate of the unloaded latency.
-	Brief
+	DoneFastPath
 )
 
 // Acquire admits a request if the limit allows it. It returns the resulting in-flight count, which
 // must be passed to Release, or 0 if the request is rejected.
-func (c *Controller) Acquire(now time.Time) (position int) {
+func (c *Controller) Acquire(now time.Time) (inFlightAtStart int) {
 	c.maybeEndWindow(now)
 	if c.inFlight >= c.limit {
 		c.hitLimit = true
@@ -112,7 +112,7 @@ func (c *Controller) Acquire(now time.Time) (position int) {
 }
 
 // Release records the end of a request. inFlightAtStart is the value that Acquire returned.
-func (c *Controller) Release(now time.Time, latency time.Duration, position int, outcome Outcome) {
+func (c *Controller) Release(now time.Time, latency time.Duration, inFlightAtStart int, outcome Outcome) {
 	slow := latency > max(targetLatency, min(baselineFactor*c.baseline, maxSlowThreshold))
 	switch {
 	case outcome == Expired:
@@ -121,13 +121,13 @@ func (c *Controller) Release(now time.Time, latency time.Duration, position int,
 		c.numDone++
 		c.numSlow++
 		c.numShed++
-	case outcome == Done || outcome == Brief || slow:
+	case outcome == Done || outcome == DoneFastPath || slow:
 		c.numDone++
 		if slow {
 			c.numSlow++
 		}
 	}
-	if outcome == Done && position <= c.opts.Min && c.inFlight <= c.opts.Min && c.limit > c.opts.Min {
+	if outcome == Done && inFlightAtStart <= c.opts.Min && c.inFlight <= c.opts.Min && c.limit > c.opts.Min {
 		c.baselineSamples++
 		c.baselineTotal += latency
 	}

@@ -200,7 +200,7 @@ func TestBriefWorkDoesNotSetBaseline(t *testing.T) {
 	for range 100 {
 		for range 20 {
 			place := c.Acquire(*now)
-			c.Release(*now, time.Microsecond, place, Brief)
+			c.Release(*now, time.Microsecond, place, DoneFastPath)
 		}
 		place := c.Acquire(*now)
 		*now = now.Add(far)

@@ -135,11 +135,11 @@ func (l *Limiter) cancelWait(w *waiter) {
 // tryAcquireLocked returns a permit, or nil if the limit is reached. The caller must hold l.mu.
 func (l *Limiter) tryAcquireLocked() *Permit {
 	now := l.now()
-	position := l.controller.Acquire(now)
-	if position == 0 {
+	inFlightAtStart := l.controller.Acquire(now)
+	if inFlightAtStart == 0 {
 		return nil
 	}
-	p := &Permit{l: l, inFlightAtStart: position, start: now, expiresAt: time.Now().Add(permitTTL), prev: l.newest}
+	p := &Permit{l: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL), prev: l.newest}
 	if l.newest == nil {
 		l.oldest = p
 	} else {

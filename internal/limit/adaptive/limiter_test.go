@@ -53,10 +53,10 @@ func TestWaitedCounts(t *testing.T) {
 			p.AddQueueTime(time.Second)
 			second, err := g.TryAcquire()
 			time.Sleep(time.Millisecond)
-			p.End(Brief)
+			p.End(DoneFastPath)
 			if err == nil {
 				second.AddQueueTime(time.Second)
-				second.End(Brief)
+				second.End(DoneFastPath)
 			}
 		}
 		if g.Limit() > 1 {

@@ -44,7 +44,7 @@ type Budget struct {
 	latencyCounts [numBuckets]atomic.Uint32 // client latency histogram since the last tick
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
 	// remoteSlow is set if a peer reported that repair is slowing down its clients.
-	repairRan, remoteSlow atomic.Bool
+	repairRan, peerClientsSlow atomic.Bool
 	// clientsSlow is whether client latency was too high in the last sample. recentRequests is the
 	// number of requests in the last tick.
 	clientsSlow    atomic.Bool
@@ -110,8 +110,8 @@ func (r Rate) Spend(ctx context.Context, bytes int) error {
 	return ctx.Err()
 }
 
-// InWindow reports whether anti-entropy sessions and watermark rounds may start automatically now.
-func (b *Budget) InWindow() bool {
+// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically now.
+func (b *Budget) InRepairWindow() bool {
 	return b.settings.Window == nil || b.settings.Window(b.settings.Now())
 }
 

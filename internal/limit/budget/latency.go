@@ -51,8 +51,8 @@ func (b *Budget) ObserveLatency(latency time.Duration) {
 	b.latencyCounts[latencyBucket(latency)].Add(1)
 }
 
-// ReportRemoteSlow records that repair driven by this node is slowing down a peer's clients.
-func (b *Budget) ReportRemoteSlow() { b.remoteSlow.Store(true) }
+// ReportPeerClientsSlow records that repair driven by this node is slowing down a peer's clients.
+func (b *Budget) ReportPeerClientsSlow() { b.peerClientsSlow.Store(true) }
 
 // ClientLoad reports whether this node has active clients and whether their latency is too high.
 func (b *Budget) ClientLoad() (active, slow bool) {
@@ -73,8 +73,8 @@ func (b *Budget) RepairRate() float64 {
 	return b.throttle.rate
 }
 
-// Watch samples client latency and adjusts the throttle until ctx is done.
-func (b *Budget) Watch(ctx context.Context) {
+// RunThrottle samples client latency and adjusts the throttle until ctx is done.
+func (b *Budget) RunThrottle(ctx context.Context) {
 	for workers.Sleep(ctx, tickInterval) {
 		b.tick()
 	}
@@ -94,11 +94,11 @@ func (b *Budget) tick() {
 	}
 	b.recentRequests.Store(int64(recent))
 	b.sampleAgeTicks++
-	remoteSlow := b.remoteSlow.Swap(false)
+	remoteSlow := b.peerClientsSlow.Swap(false)
 	if total < targetSampleRequests && b.sampleAgeTicks < maxSampleTicks && !remoteSlow {
 		return
 	}
-	s := sample{requests: total, repairIdle: !b.repairRanInSample, remoteSlow: remoteSlow}
+	s := sample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
 	for i, tail := numBuckets-1, total/100; i >= 0; i-- {
 		if tail -= int(b.sampleCounts[i]); tail < 0 {
 			s.p99 = bucketUpperBound(i)

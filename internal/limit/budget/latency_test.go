@@ -92,7 +92,7 @@ func TestForeground(t *testing.T) {
 			t.Error("what was slow while another node compared became usual")
 		}
 		second(200, usually, 0, false)
-		b.ReportRemoteSlow()
+		b.ReportPeerClientsSlow()
 		second(200, usually, 0, true)
 		about("another node's clients", waited(4<<20), 8*time.Second)
 

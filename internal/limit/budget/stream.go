@@ -18,7 +18,7 @@ const (
 	initialByteRate = 1 << 20 // bytes per second
 	initialStepRate = 8       // steps per second
 	rampInterval    = 10 * time.Second
-	maxRampLevel    = 21
+	maxDoublings    = 21
 	// CompareSteps and PageSteps are the request costs to pass to StreamLimiter.WaitForRequest.
 	// Fetching a page of items costs as much as two hash comparisons, because the source reads it
 	// and the receiver merges it.
@@ -36,19 +36,19 @@ type StreamLimiter struct {
 	byteLimiter Rate
 	stepLimiter *rate.Limiter
 
-	mu       sync.Mutex
-	ramp     ramp
-	lastUsed time.Time // time of the last call to updateRatesLocked
-	// sourceReplied is set once any source has replied. sourceClientsAt is when a source last
+	mu        sync.Mutex
+	slowStart slowStart
+	lastUsed  time.Time // time of the last call to updateRatesLocked
+	// sourceReplied is set once any source has replied. lastSourceClientsTime is when a source last
 	// reported active clients.
-	sourceReplied   bool
-	sourceClientsAt time.Time
+	sourceReplied         bool
+	lastSourceClientsTime time.Time
 }
 
-// ramp tracks how many times the initial streaming rate has been doubled. It does no I/O and reads
+// slowStart tracks how many times the initial streaming rate has been doubled. It does no I/O and reads
 // no clock.
-type ramp struct {
-	level         int
+type slowStart struct {
+	doublings     int
 	intervalStart time.Time
 	// numReports counts the client load reports in the current interval, and numSlowReports the
 	// ones with high latency. A single report is noisy: one request in fifty may be slow by chance,
@@ -56,7 +56,7 @@ type ramp struct {
 	numReports, numSlowReports int
 }
 
-func (g *ramp) observe(slow bool) {
+func (g *slowStart) observe(slow bool) {
 	if g.numReports++; slow {
 		g.numSlowReports++
 	}
@@ -65,18 +65,18 @@ func (g *ramp) observe(slow bool) {
 // maybeAdjust updates the streaming rate once per rampInterval. It halves the rate if more than
 // half of the reports were slow, which means that latency is at its limit (see throttle.isSlow). It
 // doubles the rate if at most a third were slow.
-func (g *ramp) maybeAdjust(now time.Time) {
+func (g *slowStart) maybeAdjust(now time.Time) {
 	if now.Sub(g.intervalStart) < rampInterval {
 		return
 	}
-	n := g.level
+	n := g.doublings
 	switch {
 	case 2*g.numSlowReports > g.numReports:
 		n = max(n-1, 0)
 	case 3*g.numSlowReports <= g.numReports:
-		n = min(n+1, maxRampLevel)
+		n = min(n+1, maxDoublings)
 	}
-	*g = ramp{level: n, intervalStart: now}
+	*g = slowStart{doublings: n, intervalStart: now}
 }
 
 // Begin marks the start of streaming. It resets the rate to its initial value, unless streaming was
@@ -87,13 +87,13 @@ func (p *StreamLimiter) Begin() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if now.Sub(p.lastUsed) >= rampInterval {
-		p.ramp, p.sourceReplied = ramp{intervalStart: now}, false
+		p.slowStart, p.sourceReplied = slowStart{intervalStart: now}, false
 	}
 }
 
-// Step blocks until the next request may be sent to a source. steps is the cost of that request,
+// WaitForRequest blocks until the next request may be sent to a source. steps is the cost of that request,
 // and cost is the size in bytes of the previous page.
-func (p *StreamLimiter) Step(ctx context.Context, steps, cost int) error {
+func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
 	p.Refresh()
 	if err := p.stepLimiter.WaitN(ctx, steps); err != nil || p.b.settings.Stream == 0 {
 		return err
@@ -123,11 +123,11 @@ func (p *StreamLimiter) ObserveSource(clients, slow bool) {
 	defer p.mu.Unlock()
 	p.sourceReplied = true
 	if clients {
-		p.sourceClientsAt = now
-		p.ramp.observe(slow)
+		p.lastSourceClientsTime = now
+		p.slowStart.observe(slow)
 	}
 	if localClients {
-		p.ramp.observe(localSlow)
+		p.slowStart.observe(localSlow)
 	}
 	p.updateRatesLocked(now)
 }
@@ -142,14 +142,14 @@ func (p *StreamLimiter) NoClients() bool {
 
 func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
 	localClients, _ := p.b.ClientLoad()
-	return !localClients && p.sourceReplied && now.Sub(p.sourceClientsAt) >= sourceClientsTTL
+	return !localClients && p.sourceReplied && now.Sub(p.lastSourceClientsTime) >= sourceClientsTTL
 }
 
 // updateRatesLocked sets the byte and step rates. If the configured rate is 0, both stay unlimited.
 // The caller must hold p.mu.
 func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	p.lastUsed = now
-	p.ramp.maybeAdjust(now)
+	p.slowStart.maybeAdjust(now)
 	maxRate := p.b.settings.Stream
 	switch {
 	case maxRate == 0:
@@ -157,7 +157,7 @@ func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 		p.byteLimiter.SetLimit(rate.Limit(maxRate))
 		p.stepLimiter.SetLimit(rate.Inf)
 	default:
-		p.byteLimiter.SetLimit(rate.Limit(min(maxRate, initialByteRate<<p.ramp.level)))
-		p.stepLimiter.SetLimit(rate.Limit(int64(initialStepRate) << p.ramp.level))
+		p.byteLimiter.SetLimit(rate.Limit(min(maxRate, initialByteRate<<p.slowStart.doublings)))
+		p.stepLimiter.SetLimit(rate.Limit(int64(initialStepRate) << p.slowStart.doublings))
 	}
 }

@@ -12,7 +12,7 @@ import (
 // Without clients, it runs at the configured rate immediately.
 func TestRamp(t *testing.T) {
 	now := time.Unix(0, 0)
-	g := ramp{intervalStart: now}
+	g := slowStart{intervalStart: now}
 	for i, step := range []struct{ looks, slow, gear int }{
 		{0, 0, 1}, {90, 30, 2}, {90, 45, 2}, {90, 46, 1}, {90, 46, 0}, {90, 46, 0}, {90, 30, 1},
 	} {
@@ -24,7 +24,7 @@ func TestRamp(t *testing.T) {
 			t.Fatalf("%d: shifted before its time", i)
 		}
 		now = now.Add(rampInterval)
-		if g.maybeAdjust(now); g != (ramp{level: step.gear, intervalStart: now}) {
+		if g.maybeAdjust(now); g != (slowStart{doublings: step.gear, intervalStart: now}) {
 			t.Errorf("%d: %+v, want gear %d", i, g, step.gear)
 		}
 	}
@@ -32,8 +32,8 @@ func TestRamp(t *testing.T) {
 		now = now.Add(time.Hour)
 		g.maybeAdjust(now)
 	}
-	if g.level != maxRampLevel {
-		t.Errorf("in the end gear %d", g.level)
+	if g.doublings != maxDoublings {
+		t.Errorf("in the end gear %d", g.doublings)
 	}
 }
 
@@ -44,7 +44,7 @@ func TestClientsOfSources(t *testing.T) {
 		p := New(Settings{Stream: most, Now: time.Now}).Stream
 		expect := func(when string, alone bool, bytes, steps rate.Limit) {
 			t.Helper()
-			if err := p.Step(t.Context(), 0, 0); err != nil {
+			if err := p.WaitForRequest(t.Context(), 0, 0); err != nil {
 				t.Error(err)
 			}
 			if p.NoClients() != alone || p.byteLimiter.Limit() != bytes || p.stepLimiter.Limit() != steps {
@@ -81,10 +81,10 @@ func TestResumedPace(t *testing.T) {
 			gear  int
 		}{{0, 3}, {rampInterval - 1, 3}, {rampInterval, 0}} {
 			p.ObserveSource(false, false)
-			p.ramp = ramp{level: 3, intervalStart: time.Now()}
+			p.slowStart = slowStart{doublings: 3, intervalStart: time.Now()}
 			time.Sleep(c.after)
-			if p.Begin(); p.ramp.level != c.gear || p.sourceReplied != (c.gear > 0) {
-				t.Errorf("%v after another pull: gear %d, want %d", c.after, p.ramp.level, c.gear)
+			if p.Begin(); p.slowStart.doublings != c.gear || p.sourceReplied != (c.gear > 0) {
+				t.Errorf("%v after another pull: gear %d, want %d", c.after, p.slowStart.doublings, c.gear)
 			}
 		}
 	})

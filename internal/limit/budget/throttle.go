@@ -21,10 +21,10 @@ type throttle struct {
 
 // sample summarizes recent client requests.
 type sample struct {
-	p99        time.Duration // 99th percentile latency
-	requests   int
-	repairIdle bool // no repair ran during the sample
-	remoteSlow bool // a peer reported that this node's repair slows its clients
+	p99             time.Duration // 99th percentile latency
+	requests        int
+	repairIdle      bool // no repair ran during the sample
+	peerClientsSlow bool // a peer reported that this node's repair slows its clients
 }
 
 const (
@@ -54,11 +54,11 @@ func (t *throttle) observe(s sample) (slow bool) {
 		slow = t.isSlow(s.p99)
 	}
 	switch start := t.maxRate / startRateDivisor; {
-	case busy && s.repairIdle && !s.remoteSlow:
+	case busy && s.repairIdle && !s.peerClientsSlow:
 		t.rate = start
 	case busy && !t.wasBusy: // clients just became active
 		t.rate = min(t.rate, start)
-	case s.remoteSlow, slow:
+	case s.peerClientsSlow, slow:
 		t.rate = max(t.rate*decreaseFactor, t.maxRate/minRateDivisor)
 	case !busy:
 		t.rate = t.maxRate // too few clients to protect

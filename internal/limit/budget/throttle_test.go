@@ -82,7 +82,7 @@ func TestThrottle(t *testing.T) {
 func TestThrottleForOthers(t *testing.T) {
 	th := throttle{maxRate: 256, rate: 256, maxSlowdown: 2}
 	for _, want := range []float64{128, 64} {
-		if th.observe(sample{remoteSlow: true}); th.rate != want {
+		if th.observe(sample{peerClientsSlow: true}); th.rate != want {
 			t.Errorf("%v, want %v", th.rate, want)
 		}
 	}
@@ -90,7 +90,7 @@ func TestThrottleForOthers(t *testing.T) {
 		t.Errorf("%v", th.rate)
 	}
 	th.observe(sample{p99: 10 * time.Millisecond, requests: 100, repairIdle: true})
-	th.observe(sample{p99: 10 * time.Millisecond, requests: 100, remoteSlow: true})
+	th.observe(sample{p99: 10 * time.Millisecond, requests: 100, peerClientsSlow: true})
 	if th.rate != 8 {
 		t.Errorf("%v", th.rate)
 	}

@@ -30,8 +30,8 @@ type Quota struct {
 	ended    bool
 }
 
-// ErrEnded is returned by Grow after End or Release has been called.
-var ErrEnded = errors.New("the request has already finished")
+// ErrQuotaEnded is returned by Grow after End or Release has been called.
+var ErrQuotaEnded = errors.New("the request has already finished")
 
 // Grow blocks until the quota holds at least the given bytes, capped at the pool's capacity. It
 // releases the current reservation before it waits, because requests that hold memory while waiting
@@ -56,7 +56,7 @@ func (s *Quota) Grow(ctx context.Context, pool *MemoryPool, bytes int64) error {
 		}
 	}
 	if s.ended {
-		return ErrEnded
+		return ErrQuotaEnded
 	}
 	return nil
 }
@@ -102,7 +102,7 @@ func (s *Quota) acquireLocked(ctx context.Context, pool *MemoryPool, bytes int64
 	s.pool, s.bytes = pool, bytes
 	if s.ended {
 		s.releaseLocked()
-		return ErrEnded
+		return ErrQuotaEnded
 	}
 	return nil
 }

@@ -111,7 +111,7 @@ func TestQuotaEndsWhileGrowing(t *testing.T) {
 		b.Release()
 		a.Release()
 		for range 2 {
-			if err := <-late; !errors.Is(err, ErrEnded) {
+			if err := <-late; !errors.Is(err, ErrQuotaEnded) {
 				t.Errorf("error %v", err)
 			}
 		}

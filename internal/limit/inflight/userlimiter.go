@@ -41,8 +41,8 @@ const (
 	Short Kind = iota
 	Long
 	Streaming
-	Watching // change feeds
-	Waiting  // WaitChange calls
+	ChangeFeed // change feeds
+	WaitChange // WaitChange calls
 	numKinds
 )
 

@@ -63,7 +63,7 @@ func TestUserLimiter(t *testing.T) {
 	if _, ok := take("greedy", Short); !ok {
 		t.Error("he has no more than half though nobody waits any longer")
 	}
-	if watches := fill("watcher", Watching); len(watches) != 5 {
+	if watches := fill("watcher", ChangeFeed); len(watches) != 5 {
 		t.Errorf("of requests that last a user has %d", len(watches))
 	}
 }

@@ -58,8 +58,8 @@ func TestSelectorIsBounded(t *testing.T) {
 	var k peerSelector
 	for i := range uint64(3 * maxFingerprints) {
 		k.markMerged(i)
-		if k.markMerged(i); !k.merged[i] || len(k.merged) > maxFingerprints {
-			t.Fatalf("after %d: %d are remembered", i, len(k.merged))
+		if k.markMerged(i); !k.mergedFingerprints[i] || len(k.mergedFingerprints) > maxFingerprints {
+			t.Fatalf("after %d: %d are remembered", i, len(k.mergedFingerprints))
 		}
 	}
 }

@@ -241,9 +241,9 @@ func TestAgreement(t *testing.T) {
 				t.Fatalf("node %v knows %d others after %v", n.id, met, settleTime)
 			}
 		}
-		gossiped := network.Bytes()
+		gossiped := network.BytesSent()
 		time.Sleep(quietTime)
-		atRest := network.Bytes() - gossiped
+		atRest := network.BytesSent() - gossiped
 		if s.fetched.Load() != 0 {
 			t.Errorf("%d bytes of documents were fetched with nothing new", s.fetched.Load())
 		}
@@ -271,7 +271,7 @@ func TestAgreement(t *testing.T) {
 			len(s.nodes), *partitionsFlag, len(after), took[len(took)/2], took[len(took)-1])
 		t.Logf("documents fetched: %.2f for each node, at most %d from one", float64(s.fetched.Load())/float64(len(after))/each, served)
 		t.Logf("gossip sent by a node in a minute: %.0f bytes at rest, %.0f in the minute of the change", float64(atRest)/each,
-			float64(network.Bytes()-gossiped-atRest)/each)
+			float64(network.BytesSent()-gossiped-atRest)/each)
 		if most := 2 * float64(len(after)) * each; float64(s.fetched.Load()) > most {
 			t.Errorf("%d bytes of documents were fetched, want %.0f at most", s.fetched.Load(), most)
 		}

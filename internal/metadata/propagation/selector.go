@@ -7,8 +7,8 @@ const maxFingerprints = 4096
 // has been merged once never needs to be fetched again from any peer with that fingerprint. There
 // is no push: a peer that is behind sees this node's fingerprint and fetches from it.
 type peerSelector struct {
-	merged      map[uint64]bool // fingerprints of documents that have been merged
-	unreachable map[Peer]bool   // peers whose fetch failed since clearFailures
+	mergedFingerprints map[uint64]bool // fingerprints of documents that have been merged
+	failedPeers        map[Peer]bool   // peers whose fetch failed since clearFailures
 }
 
 // choose returns a peer whose document has not been merged yet. It picks randomly among the
@@ -19,7 +19,7 @@ func (s *peerSelector) choose(local uint64, peers []Peer, pick func(n int) int) 
 	var best []Peer
 	for _, p := range peers {
 		switch {
-		case s.merged[p.Fingerprint] || s.unreachable[p]:
+		case s.mergedFingerprints[p.Fingerprint] || s.failedPeers[p]:
 		case len(best) > 0 && p.Epoch < best[0].Epoch:
 		case len(best) > 0 && p.Epoch > best[0].Epoch:
 			best = append(best[:0], p)
@@ -35,20 +35,20 @@ func (s *peerSelector) choose(local uint64, peers []Peer, pick func(n int) int) 
 
 // markMerged records that the local document includes the document with the given fingerprint.
 func (s *peerSelector) markMerged(fingerprint uint64) {
-	if s.merged == nil || len(s.merged) >= maxFingerprints && !s.merged[fingerprint] {
-		s.merged = make(map[uint64]bool)
+	if s.mergedFingerprints == nil || len(s.mergedFingerprints) >= maxFingerprints && !s.mergedFingerprints[fingerprint] {
+		s.mergedFingerprints = make(map[uint64]bool)
 	}
-	s.merged[fingerprint] = true
+	s.mergedFingerprints[fingerprint] = true
 }
 
 // markFailed excludes a peer after a failed fetch. Other peers with the same fingerprint remain
 // eligible.
 func (s *peerSelector) markFailed(p Peer) {
-	if s.unreachable == nil {
-		s.unreachable = make(map[Peer]bool)
+	if s.failedPeers == nil {
+		s.failedPeers = make(map[Peer]bool)
 	}
-	s.unreachable[p] = true
+	s.failedPeers[p] = true
 }
 
 // clearFailures makes all failed peers eligible again.
-func (s *peerSelector) clearFailures() { clear(s.unreachable) }
+func (s *peerSelector) clearFailures() { clear(s.failedPeers) }

@@ -52,7 +52,7 @@ func newManager(t *testing.T, self byte, clock *causal.HLC, buckets map[string]u
 	t.Helper()
 	m, err := Open(Options{
 		Self: ring.NodeID{self}, Store: memStore{}, Clock: &testClock{now: clock}, Buckets: bucketIDs(buckets),
-		Changed: func() {},
+		OnChange: func() {},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -62,7 +62,7 @@ func newManager(t *testing.T, self byte, clock *causal.HLC, buckets map[string]u
 
 func (m *Manager) must(t *testing.T, revoke bool, grants ...*pb.Grant) {
 	t.Helper()
-	if err := m.Change(grants, revoke); err != nil {
+	if err := m.GrantOrRevoke(grants, revoke); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -209,12 +209,12 @@ func TestRights(t *testing.T) {
 	}
 
 	buckets["carts"] = 9 // dropped, and created again
-	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", ID: 9}) {
+	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
 		t.Error("a right survives its bucket")
 	}
 	m.must(t, true, &pb.Grant{To: "app"})
-	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", ID: 8}) || len(m.List()) != 5 {
-		t.Errorf("left of app: %v", m.List())
+	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) || len(m.ListGrants()) != 5 {
+		t.Errorf("left of app: %v", m.ListGrants())
 	}
 }
 
@@ -228,14 +228,14 @@ func TestInvalidGrants(t *testing.T) {
 		{To: "app", Right: pb.Right_RIGHT_READ, Bucket: "a*b"}, {To: "app", Right: pb.Right_RIGHT_READ, Bucket: "*", Role: "reader"},
 		{To: "app", Right: pb.Right_RIGHT_MANAGE, Bucket: "carts", Prefix: []byte("a")}, {To: "app", Role: "@reader"},
 	} {
-		if err := m.Change([]*pb.Grant{{To: "app", Right: pb.Right_RIGHT_VIEW}, g}, false); err == nil {
+		if err := m.GrantOrRevoke([]*pb.Grant{{To: "app", Right: pb.Right_RIGHT_VIEW}, g}, false); err == nil {
 			t.Errorf("%v was given", g)
 		}
 	}
-	if err := m.Change(nil, false); err == nil {
+	if err := m.GrantOrRevoke(nil, false); err == nil {
 		t.Error("nothing was given")
 	}
-	if list := m.List(); len(list) > 0 {
+	if list := m.ListGrants(); len(list) > 0 {
 		t.Errorf("given: %v", list)
 	}
 }
@@ -281,9 +281,9 @@ func TestTableOfSessions(t *testing.T) {
 }
 
 func BenchmarkPermit(b *testing.B) {
-	entries := map[grant]entry{}
+	entries := map[grant]grantState{}
 	for i := range 20 {
-		entries[grant{grantee: "app", permission: pb.Right_RIGHT_READ, bucket: fmt.Sprint("b", i), bucketID: uint64(i)}] = entry{grantedAt: 1}
+		entries[grant{grantee: "app", permission: pb.Right_RIGHT_READ, bucket: fmt.Sprint("b", i), bucketID: uint64(i)}] = grantState{grantedAt: 1}
 	}
 	d, err := Document{entries: entries}.encode()
 	if err != nil {

@@ -7,51 +7,51 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Copy holds the users, password hashes and grants of a cluster for its backup archive. It never
+// ArchiveCopy holds the users, password hashes and grants of a cluster for its backup archive. It never
 // holds the cluster's shared keys. It is immutable, and the zero value is empty.
-type Copy struct{ doc Document }
+type ArchiveCopy struct{ doc Document }
 
-// Copy returns this node's current users and grants.
-func (m *Manager) Copy() (Copy, error) { return newCopy(m.current.Load().doc) }
+// ArchiveCopy returns this node's current users and grants.
+func (m *Manager) ArchiveCopy() (ArchiveCopy, error) { return newArchiveCopy(m.current.Load().doc) }
 
-// DecodeCopy is the inverse of ArchiveCopy.Bytes.
-func DecodeCopy(raw []byte) (Copy, error) {
+// DecodeArchiveCopy is the inverse of ArchiveCopy.Bytes.
+func DecodeArchiveCopy(raw []byte) (ArchiveCopy, error) {
 	d, err := decode(raw)
 	if err != nil {
-		return Copy{}, err
+		return ArchiveCopy{}, err
 	}
-	return newCopy(d)
+	return newArchiveCopy(d)
 }
 
-func newCopy(d *Document) (Copy, error) {
+func newArchiveCopy(d *Document) (ArchiveCopy, error) {
 	out, err := Document{entries: d.entries, passwords: d.passwords}.encode()
 	if err != nil {
-		return Copy{}, err
+		return ArchiveCopy{}, err
 	}
-	return Copy{*out}, nil
+	return ArchiveCopy{*out}, nil
 }
 
 // Bytes returns the encoded copy, which the caller must not modify. It is empty for an empty copy.
-func (c Copy) Bytes() []byte { return c.doc.bytes }
+func (c ArchiveCopy) Bytes() []byte { return c.doc.bytes }
 
 // Fingerprint returns a hash of the encoded copy. Two non-empty copies with the same contents have
 // the same fingerprint.
-func (c Copy) Fingerprint() uint64 { return c.doc.fingerprint }
+func (c ArchiveCopy) Fingerprint() uint64 { return c.doc.fingerprint }
 
 // Merge returns a copy that has the changes of both c and other.
-func (c Copy) Merge(other Copy) (Copy, error) {
+func (c ArchiveCopy) Merge(other ArchiveCopy) (ArchiveCopy, error) {
 	if len(c.Bytes()) == 0 {
 		return other, nil
 	}
 	d, err := c.doc.merge(&other.doc)
 	if err != nil {
-		return Copy{}, err
+		return ArchiveCopy{}, err
 	}
-	return Copy{*d}, nil
+	return ArchiveCopy{*d}, nil
 }
 
 // lastChange returns when the entry was last granted or revoked.
-func (e entry) lastChange() causal.HLC {
+func (e grantState) lastChange() causal.HLC {
 	last := e.grantedAt
 	for _, at := range e.revoked {
 		last = max(last, causal.HLC(at))
@@ -64,17 +64,17 @@ func (e entry) lastChange() causal.HLC {
 type Backup struct {
 	grants    []grant
 	passwords map[string]password
-	// Disputed lists the users whose password was changed on both sides of a network partition.
+	// PasswordConflicts lists the users whose password was changed on both sides of a network partition.
 	// Such a password was not in effect, so the backup omits it.
-	Disputed []string
+	PasswordConflicts []string
 }
 
 // BackupAt returns the grants and passwords that were in effect at the timestamp at. It
 // reconstructs them from two archived copies: before is the last one that was written before that
 // timestamp, and next is the one that followed it. Either may be empty.
-func BackupAt(at causal.HLC, before, next Copy) *Backup {
-	state := Document{entries: make(map[grant]entry), passwords: make(map[string]password)}
-	for _, c := range []Copy{before, next} {
+func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
+	state := Document{entries: make(map[grant]grantState), passwords: make(map[string]password)}
+	for _, c := range []ArchiveCopy{before, next} {
 		for g, e := range c.doc.entries {
 			if e.lastChange() <= at {
 				state.entries[g] = state.entries[g].merge(e)
@@ -90,8 +90,8 @@ func BackupAt(at causal.HLC, before, next Copy) *Backup {
 	b.grants = slices.DeleteFunc(state.sortedGrants(), func(g grant) bool { return !state.entries[g].active() })
 	for _, user := range slices.Sorted(maps.Keys(state.passwords)) {
 		switch p := state.passwords[user]; {
-		case p.disputed():
-			b.Disputed = append(b.Disputed, user)
+		case p.hasConflict():
+			b.PasswordConflicts = append(b.PasswordConflicts, user)
 		case p.hash.Reveal() != "":
 			b.passwords[user] = p
 		}
@@ -99,9 +99,9 @@ func BackupAt(at causal.HLC, before, next Copy) *Backup {
 	return b
 }
 
-// KeepBuckets removes the grants that name a single bucket, unless keep accepts that bucket. A
+// FilterBucketGrants removes the grants that name a single bucket, unless keep accepts that bucket. A
 // grant on a dropped bucket must not apply to a later bucket of the same name.
-func (b *Backup) KeepBuckets(keep func(name string, id uint64) bool) {
+func (b *Backup) FilterBucketGrants(keep func(name string, id uint64) bool) {
 	b.grants = slices.DeleteFunc(b.grants, func(g grant) bool { return g.bucketID != 0 && !keep(g.bucket, g.bucketID) })
 }
 
@@ -117,7 +117,7 @@ func (b *Backup) Names() []string {
 
 // RevokedIn compares the backup with later, a newer copy. It returns the sorted names of the users
 // and roles that have since lost a grant, or whose password has since changed.
-func (b *Backup) RevokedIn(later Copy) (names []string) {
+func (b *Backup) RevokedIn(later ArchiveCopy) (names []string) {
 	for _, g := range b.grants {
 		if e, known := later.doc.entries[g]; known && !e.active() {
 			names = append(names, g.grantee)
@@ -135,16 +135,16 @@ func (b *Backup) RevokedIn(later Copy) (names []string) {
 // ImportResult describes the effect of Manager.Import.
 type ImportResult struct {
 	// GrantsAdded and PasswordsAdded are the numbers of grants and passwords that the import adds.
-	Grants, Passwords int
+	GrantsAdded, PasswordsAdded int
 	// KeptPasswords lists the users whose archived password is skipped because their password was
 	// set or removed in this cluster.
 	KeptPasswords []string
 	// KeptRevocations lists the users and roles that do not get a grant because it was revoked in
 	// this cluster.
 	KeptRevocations []string
-	// Merged lists the users and roles of this cluster that gain an archived grant, password or
+	// MergedNames lists the users and roles of this cluster that gain an archived grant, password or
 	// member because the backup uses the same name.
-	Merged []string
+	MergedNames []string
 }
 
 // Import adds the grants and passwords of a backup to this cluster, or only reports the effect if
@@ -172,9 +172,9 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 			out.addGrant(&next, local, g, at)
 		}
 		for _, user := range slices.Sorted(maps.Keys(b.passwords)) {
-			out.addPassword(&next, local, user, password{b.passwords[user].hash, entry{grantedAt: at}})
+			out.addPassword(&next, local, user, password{b.passwords[user].hash, grantState{grantedAt: at}})
 		}
-		if out.Grants+out.Passwords == 0 {
+		if out.GrantsAdded+out.PasswordsAdded == 0 {
 			return d, nil
 		}
 		encoded, err := next.encodeWithinLimit()
@@ -184,8 +184,8 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 		return encoded, err
 	})
 	out.KeptRevocations = slices.Compact(out.KeptRevocations)
-	slices.Sort(out.Merged)
-	out.Merged = slices.Compact(out.Merged)
+	slices.Sort(out.MergedNames)
+	out.MergedNames = slices.Compact(out.MergedNames)
 	return out, err
 }
 
@@ -199,7 +199,7 @@ type localNames struct {
 	removedUsers map[string]bool
 	// revokedGrants holds the revoked grants with bucketID set to 0, because a restored bucket has
 	// a new ID.
-	revoked map[grant]bool
+	revokedGrants map[grant]bool
 }
 
 func collectLocalNames(d *Document) localNames {
@@ -207,7 +207,7 @@ func collectLocalNames(d *Document) localNames {
 	for g, e := range d.entries {
 		if !e.active() {
 			g.bucketID = 0
-			l.revoked[g] = true
+			l.revokedGrants[g] = true
 			continue
 		}
 		l.namesInUse[g.grantee] = true
@@ -229,14 +229,14 @@ func (i *ImportResult) addGrant(d *Document, local localNames, g grant, at causa
 	unbound.bucketID = 0
 	switch {
 	case d.entries[g].active():
-	case local.revoked[unbound] || local.removedUsers[g.grantee]:
+	case local.revokedGrants[unbound] || local.removedUsers[g.grantee]:
 		i.KeptRevocations = append(i.KeptRevocations, g.grantee)
 	default:
-		d.entries[g] = entry{grantedAt: at}
-		i.Grants++
-		i.noteMerged(local, g.grantee)
+		d.entries[g] = grantState{grantedAt: at}
+		i.GrantsAdded++
+		i.recordNameCollision(local, g.grantee)
 		if g.role != "" {
-			i.noteMerged(local, rolePrefix+g.role)
+			i.recordNameCollision(local, rolePrefix+g.role)
 		}
 	}
 }
@@ -245,15 +245,15 @@ func (i *ImportResult) addPassword(d *Document, local localNames, user string, p
 	switch existing, known := d.passwords[user]; {
 	case !known:
 		d.passwords[user] = p
-		i.Passwords++
-		i.noteMerged(local, user)
+		i.PasswordsAdded++
+		i.recordNameCollision(local, user)
 	case existing.hash.Reveal() != p.hash.Reveal():
 		i.KeptPasswords = append(i.KeptPasswords, user)
 	}
 }
 
-func (i *ImportResult) noteMerged(local localNames, name string) {
+func (i *ImportResult) recordNameCollision(local localNames, name string) {
 	if local.namesInUse[name] {
-		i.Merged = append(i.Merged, name)
+		i.MergedNames = append(i.MergedNames, name)
 	}
 }

@@ -20,11 +20,11 @@ func noError(t *testing.T, err error) {
 }
 
 // archivedCopy returns the manager's copy after a round trip through its encoding.
-func (m *Manager) archivedCopy(t *testing.T) Copy {
+func (m *Manager) archivedCopy(t *testing.T) ArchiveCopy {
 	t.Helper()
-	c, err := m.Copy()
+	c, err := m.ArchiveCopy()
 	noError(t, err)
-	c, err = DecodeCopy(c.Bytes())
+	c, err = DecodeArchiveCopy(c.Bytes())
 	noError(t, err)
 	return c
 }
@@ -41,7 +41,7 @@ func TestCopyHasNoKeys(t *testing.T) {
 		t.Errorf("the copy of a cluster without users has %d bytes", len(c.Bytes()))
 	}
 	m.must(t, false, readGrant("app", "*"))
-	c, err := m.Copy()
+	c, err := m.ArchiveCopy()
 	noError(t, err)
 	secret := m.Keys().Proto()[0].GetSecret()
 	if !bytes.Contains(m.Document(), secret) || bytes.Contains(c.Bytes(), secret) {
@@ -85,8 +85,8 @@ func TestImport(t *testing.T) {
 	for _, user := range []string{"app", "ann", Admin} {
 		noError(t, old.SetPassword(user, "archived"))
 	}
-	b := BackupAt(clock, old.archivedCopy(t), Copy{})
-	b.KeepBuckets(func(name string, id uint64) bool { return oldBuckets[name] == id })
+	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
+	b.FilterBucketGrants(func(name string, id uint64) bool { return oldBuckets[name] == id })
 
 	buckets, now := map[string]uint64{}, time.Now()
 	m, peer := newManager(t, 2, &clock, buckets), newManager(t, 3, &clock, buckets)
@@ -96,7 +96,7 @@ func TestImport(t *testing.T) {
 	noError(t, m.SetPassword("ann", "local"))
 	m.must(t, true, readGrant("fired", "carts"))
 
-	want := ImportResult{Grants: 3, Passwords: 2, KeptPasswords: []string{"ann"}, KeptRevocations: []string{"fired"}}
+	want := ImportResult{GrantsAdded: 3, PasswordsAdded: 2, KeptPasswords: []string{"ann"}, KeptRevocations: []string{"fired"}}
 	unchanged := m.Fingerprint()
 	if got, err := m.Import(b, false); err != nil || !reflect.DeepEqual(got, want) || m.Fingerprint() != unchanged {
 		t.Fatalf("the dry run returned %+v, %v, want %+v and no change", got, err, want)
@@ -108,22 +108,22 @@ func TestImport(t *testing.T) {
 	}
 	noError(t, m.Merge(peer.Document()))
 	mayRead := func(user, bucket string) bool {
-		return m.Permissions().Allow(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket, ID: buckets[bucket]})
+		return m.Permissions().Allow(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket, BucketID: buckets[bucket]})
 	}
 	if !mayRead("app", "carts") || mayRead("stale", "logs") || mayRead("fired", "carts") || mayRead("elsewhere", "carts") {
-		t.Errorf("the grants are %v", m.List())
+		t.Errorf("the grants are %v", m.ListGrants())
 	}
 	if user, err := m.VerifyToken(token.Text.Reveal(), now); err != nil || user != Admin {
 		t.Errorf("the operator's token is no longer valid: %v", err)
 	}
 	passwords := m.current.Load().doc.passwords
-	if passwords["app"].hash.Reveal() != "archived" || passwords["app"].disputed() || passwords["ann"].hash.Reveal() != "local" {
+	if passwords["app"].hash.Reveal() != "archived" || passwords["app"].hasConflict() || passwords["ann"].hash.Reveal() != "local" {
 		t.Error("app must get the archived password, and ann must keep hers")
 	}
 
 	m.must(t, true, &pb.Grant{To: "app"})
 	unchanged = m.Fingerprint()
-	if got, err := m.Import(b, true); err != nil || got.Grants+got.Passwords != 0 || m.Fingerprint() != unchanged {
+	if got, err := m.Import(b, true); err != nil || got.GrantsAdded+got.PasswordsAdded != 0 || m.Fingerprint() != unchanged {
 		t.Errorf("a second import returned %+v, %v, and must not undo a revocation", got, err)
 	}
 }
@@ -132,15 +132,15 @@ func TestImportKeepsLocalRevocations(t *testing.T) {
 	var clock causal.HLC
 	old := newManager(t, 1, &clock, map[string]uint64{"carts": 1})
 	old.must(t, false, readGrant("removed", "*"), readGrant("revoked", "carts"))
-	b := BackupAt(clock, old.archivedCopy(t), Copy{})
+	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
 
 	buckets := map[string]uint64{"carts": 11}
 	m := newManager(t, 2, &clock, buckets)
 	m.must(t, true, &pb.Grant{To: "removed"}, readGrant("revoked", "carts"))
 	buckets["carts"] = 12 // dropped, and created again by the restore
 	got, err := m.Import(b, true)
-	if err != nil || len(m.List()) != 0 || !slices.Equal(got.KeptRevocations, []string{"removed", "revoked"}) {
-		t.Errorf("Import returned %+v, %v, and the grants are %v", got, err, m.List())
+	if err != nil || len(m.ListGrants()) != 0 || !slices.Equal(got.KeptRevocations, []string{"removed", "revoked"}) {
+		t.Errorf("Import returned %+v, %v, and the grants are %v", got, err, m.ListGrants())
 	}
 }
 
@@ -150,12 +150,12 @@ func TestImportReportsNameCollisions(t *testing.T) {
 	old.must(t, false, readGrant("@ops", "*"), readGrant("ann", "*"), readGrant("new", "*"),
 		readGrant("new", "logs*"), readGrant("same", "*"), &pb.Grant{To: "new", Role: "dba"})
 	noError(t, old.SetPassword("bob", "archived"))
-	b := BackupAt(clock, old.archivedCopy(t), Copy{})
+	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
 
 	m.must(t, false, &pb.Grant{To: "intern", Role: "ops"}, readGrant("@dba", "*"), readGrant("bob", "*"), readGrant("same", "*"))
 	noError(t, m.SetPassword("ann", "local"))
 	for _, want := range [][]string{{"@dba", "@ops", "ann", "bob"}, nil} {
-		if got, err := m.Import(b, true); err != nil || !slices.Equal(got.Merged, want) {
+		if got, err := m.Import(b, true); err != nil || !slices.Equal(got.MergedNames, want) {
 			t.Errorf("Import returned %+v, %v, want the collisions %v", got, err, want)
 		}
 	}

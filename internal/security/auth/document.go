@@ -21,13 +21,13 @@ import (
 // maxDocumentBytes limits the encoded size of a Document.
 const maxDocumentBytes = 4 << 20
 
-// ErrFull is returned if a change would make the Document exceed its size limit.
-var ErrFull = fmt.Errorf("too many permissions: the permission list is limited to %d MiB", maxDocumentBytes>>20)
+// ErrDocumentTooLarge is returned if a change would make the Document exceed its size limit.
+var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list is limited to %d MiB", maxDocumentBytes>>20)
 
 // Document holds a node's copy of the grants, the password hashes and the cluster's shared keys. It
 // is immutable: operations return a new Document.
 type Document struct {
-	entries     map[grant]entry
+	entries     map[grant]grantState
 	keys        keyring.Ring
 	passwords   map[string]password // by user name
 	bytes       []byte
@@ -44,22 +44,22 @@ type grant struct {
 	prefix     string
 }
 
-// entry is the replicated state of one grant. It is immutable.
-type entry struct {
+// grantState is the replicated state of one grant. It is immutable.
+type grantState struct {
 	// revoked is a version vector that holds each node's latest revocation of this grant.
 	// revokedAtGrant is the value that revoked had on the granting node when the grant was made.
 	// The grant is active only if revokedAtGrant includes every revocation in revoked.
-	revoked, seen map[ring.NodeID]uint64
-	grantedAt     causal.HLC
+	revoked, revokedAtGrant map[ring.NodeID]uint64
+	grantedAt               causal.HLC
 }
 
 // active reports whether the grant was made after observing every known revocation.
-func (e entry) active() bool {
+func (e grantState) active() bool {
 	if e.grantedAt == 0 {
 		return false
 	}
 	for node, last := range e.revoked {
-		if e.seen[node] < last {
+		if e.revokedAtGrant[node] < last {
 			return false
 		}
 	}
@@ -68,16 +68,16 @@ func (e entry) active() bool {
 
 // merge returns the CRDT join of two entries. If both were granted, the greater revokedAtGrant
 // vector wins, so a grant that was made after observing every revocation stays active.
-func (e entry) merge(o entry) entry {
-	out := entry{revoked: maps.Clone(e.revoked), seen: e.seen, grantedAt: e.grantedAt}
+func (e grantState) merge(o grantState) grantState {
+	out := grantState{revoked: maps.Clone(e.revoked), revokedAtGrant: e.revokedAtGrant, grantedAt: e.grantedAt}
 	if out.revoked == nil {
 		out.revoked = make(map[ring.NodeID]uint64, len(o.revoked))
 	}
 	for node, last := range o.revoked {
 		out.revoked[node] = max(out.revoked[node], last)
 	}
-	if e.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.seen, e.seen) {
-		out.seen = o.seen
+	if e.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revokedAtGrant, e.revokedAtGrant) {
+		out.revokedAtGrant = o.revokedAtGrant
 	}
 	out.grantedAt = max(e.grantedAt, o.grantedAt)
 	return out
@@ -109,7 +109,7 @@ func (d Document) encode() (*Document, error) {
 		e := d.entries[g]
 		wire.Entries = append(wire.Entries, &pb.AccessEntry{
 			Grant: g.proto(), BucketId: g.bucketID, Revoked: vectorToProto(e.revoked),
-			Seen: vectorToProto(e.seen), GrantedHlc: uint64(e.grantedAt),
+			Seen: vectorToProto(e.revokedAtGrant), GrantedHlc: uint64(e.grantedAt),
 		})
 	}
 	var err error
@@ -127,12 +127,12 @@ func decode(raw []byte) (*Document, error) {
 	if err := proto.Unmarshal(raw, &wire); err != nil {
 		return nil, fmt.Errorf("the permission list is corrupt: %w", err)
 	}
-	entries := make(map[grant]entry, len(wire.GetEntries()))
+	entries := make(map[grant]grantState, len(wire.GetEntries()))
 	for _, w := range wire.GetEntries() {
-		e := entry{grantedAt: causal.HLC(w.GetGrantedHlc())}
+		e := grantState{grantedAt: causal.HLC(w.GetGrantedHlc())}
 		var err, seenErr error
 		e.revoked, err = vectorFromProto(w.GetRevoked())
-		e.seen, seenErr = vectorFromProto(w.GetSeen())
+		e.revokedAtGrant, seenErr = vectorFromProto(w.GetSeen())
 		if err = errors.Join(err, seenErr); err != nil {
 			return nil, err
 		}
@@ -198,7 +198,7 @@ func (d *Document) merge(o *Document) (*Document, error) {
 	for g, e := range o.entries {
 		entries[g] = entries[g].merge(e)
 	}
-	next, err := Document{entries: entries, keys: d.keys.With(o.keys...),
+	next, err := Document{entries: entries, keys: d.keys.Union(o.keys...),
 		passwords: mergePasswords(d.passwords, o.passwords)}.encode()
 	if err != nil || next.fingerprint == d.fingerprint {
 		return d, err
@@ -210,21 +210,21 @@ func (d *Document) merge(o *Document) (*Document, error) {
 func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
 	entries := maps.Clone(d.entries)
 	e := entries[g]
-	entries[g] = entry{revoked: e.revoked, seen: e.revoked, grantedAt: at}
+	entries[g] = grantState{revoked: e.revoked, revokedAtGrant: e.revoked, grantedAt: at}
 	return d.withEntries(entries).encodeWithinLimit()
 }
 
 // withEntries returns a copy of d with different entries. The caller must encode the result.
-func (d *Document) withEntries(entries map[grant]entry) Document {
+func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords}
 }
 
-// encodeWithinLimit is encode for changes that add access, and returns ErrFull if the result is too
+// encodeWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the result is too
 // large. Revocations are exempt from the limit so that they always succeed.
 func (d Document) encodeWithinLimit() (*Document, error) {
 	next, err := d.encode()
 	if err == nil && len(next.bytes) > maxDocumentBytes {
-		return nil, ErrFull
+		return nil, ErrDocumentTooLarge
 	}
 	return next, err
 }
@@ -240,6 +240,6 @@ func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Docu
 	// Use the HLC timestamp as a lower bound, so that this node's counter keeps increasing even if
 	// a disk rollback has erased its earlier revocations.
 	revoked[by] = max(revoked[by]+1, uint64(at))
-	entries[g] = entry{revoked: revoked, seen: e.seen, grantedAt: e.grantedAt}
+	entries[g] = grantState{revoked: revoked, revokedAtGrant: e.revokedAtGrant, grantedAt: e.grantedAt}
 	return d.withEntries(entries).encode()
 }

@@ -23,8 +23,8 @@ var defaultCost = argon2Params{memoryKiB: 7 << 10, passes: 5, threads: 1}
 var maxCost = argon2Params{memoryKiB: 256 << 10, passes: 16, threads: 16}
 
 const (
-	saltBytes = 16
-	sumBytes  = 32
+	saltBytes   = 16
+	digestBytes = 32
 	// maxHashLen limits the length of an encoded hash.
 	maxHashLen = 512
 )
@@ -52,7 +52,7 @@ func newHash(password secret.Text, random io.Reader) (hash, error) {
 	if _, err := io.ReadFull(random, h.salt); err != nil {
 		return hash{}, err
 	}
-	h.sum = h.derive(password, sumBytes)
+	h.sum = h.derive(password, digestBytes)
 	return h, nil
 }
 
@@ -93,4 +93,4 @@ func parseHash(text string) (h hash, err error) {
 }
 
 // dummyHash is checked for users without a password, so that timing does not reveal such users.
-var dummyHash = hash{defaultCost, make([]byte, saltBytes), make([]byte, sumBytes)}
+var dummyHash = hash{defaultCost, make([]byte, saltBytes), make([]byte, digestBytes)}

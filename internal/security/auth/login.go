@@ -29,21 +29,21 @@ const (
 
 // Errors returned by Login.
 var (
-	ErrLogin = errors.New("incorrect user name or password")
-	ErrBusy  = errors.New("too many concurrent logins; try again in a moment")
+	ErrInvalidCredentials = errors.New("incorrect user name or password")
+	ErrTooManyLogins      = errors.New("too many concurrent logins; try again in a moment")
 )
 
 // BackoffError rejects a login because of too many recent failures. Remaining is the time until the
 // next attempt is allowed.
 type BackoffError struct {
-	User string
-	Left time.Duration
+	User      string
+	Remaining time.Duration
 }
 
 // Error implements error. The message says when to retry.
 func (e *BackoffError) Error() string {
 	return fmt.Sprintf("too many failed login attempts for user %s from your address; try again in %v", e.User,
-		(e.Left + time.Second - 1).Truncate(time.Second))
+		(e.Remaining + time.Second - 1).Truncate(time.Second))
 }
 
 // Logins verifies and sets passwords. It limits concurrent hashing, which is expensive in memory
@@ -98,19 +98,19 @@ func NewLogins(m *Manager, processors int, now func() time.Time, random io.Reade
 }
 
 // Login verifies a user's password and returns a token. addr is the client's address. Errors
-// include ErrLogin, ErrBusy, ErrNoKeys and *BackoffError.
+// include ErrInvalidCredentials, ErrTooManyLogins, ErrNoKeys and *BackoffError.
 func (l *Logins) Login(ctx context.Context, user, addr string, password secret.Text) (Token, error) {
 	if identity.CheckName(user) != nil || len(password.Reveal()) > maxPasswordLen {
-		return Token{}, ErrLogin // cannot be valid, so failing fast leaks nothing
+		return Token{}, ErrInvalidCredentials // cannot be valid, so failing fast leaks nothing
 	}
 	src := newLoginSource(user, addr)
 	current := l.manager.current.Load()
 	stored := current.doc.passwords[user]
-	digest := digestPassword(password, stored.version())
+	digest := digestPassword(password, stored.lastChangeHLC())
 	// Reject a repeat of the last wrong password without counting it as a failure. Otherwise, a
 	// client that keeps retrying an old password would lock its user out.
 	if l.throttle.isRepeat(src, digest) {
-		return Token{}, fmt.Errorf("%w (user %s)", ErrLogin, user)
+		return Token{}, fmt.Errorf("%w (user %s)", ErrInvalidCredentials, user)
 	}
 	checkBackoff := func() error {
 		if left := l.throttle.remainingBackoff(src, l.now()); left > 0 {
@@ -131,9 +131,9 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 	}
 	current = l.manager.current.Load() // the password may have changed during the wait
 	stored = current.doc.passwords[user]
-	digest = digestPassword(password, stored.version())
+	digest = digestPassword(password, stored.lastChangeHLC())
 	want, hasPassword := dummyHash, false
-	if text := stored.hash.Reveal(); text != "" && !stored.disputed() {
+	if text := stored.hash.Reveal(); text != "" && !stored.hasConflict() {
 		if want, err = parseHash(text); err != nil {
 			return Token{}, fmt.Errorf("user %s: %w; set the password again", user, err)
 		}
@@ -145,19 +145,19 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 		if !l.failureLimiter.AllowN(l.now(), 1) {
 			workers.Sleep(ctx, l.failureDelay)
 		}
-		return Token{}, fmt.Errorf("%w (user %s)", ErrLogin, user)
+		return Token{}, fmt.Errorf("%w (user %s)", ErrInvalidCredentials, user)
 	}
 	now := l.now()
 	return current.issueToken(user, now.Add(LoginTTL), now)
 }
 
 // SetPassword sets a user's password, or removes it if password is empty. Errors include
-// ErrPassword, ErrFull and ErrBusy.
+// ErrPasswordLength, ErrDocumentTooLarge and ErrTooManyLogins.
 func (l *Logins) SetPassword(ctx context.Context, user string, password secret.Text) error {
 	text := ""
 	if n := len(password.Reveal()); n > 0 {
 		if n < minPasswordLen || n > maxPasswordLen {
-			return ErrPassword
+			return ErrPasswordLength
 		}
 		release, err := l.acquireHashSlot(ctx, "")
 		if err != nil {
@@ -173,11 +173,11 @@ func (l *Logins) SetPassword(ctx context.Context, user string, password secret.T
 	return l.manager.SetPassword(user, text)
 }
 
-// acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrBusy if too many
+// acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrTooManyLogins if too many
 // callers are waiting.
 func (l *Logins) acquireHashSlot(ctx context.Context, addr string) (release func(), err error) {
 	if !l.admission.enter(addr, maxHashWaiters+cap(l.hashSem)) {
-		return nil, ErrBusy
+		return nil, ErrTooManyLogins
 	}
 	done, err := workers.Acquire(ctx, l.hashSem)
 	if err != nil {

@@ -31,7 +31,7 @@ func TestLogin(t *testing.T) {
 		return token.Text.Reveal(), err
 	}
 	for _, bad := range []string{"short", strings.Repeat("a", maxPasswordLen+1)} {
-		if err := set("ann", bad); !errors.Is(err, ErrPassword) {
+		if err := set("ann", bad); !errors.Is(err, ErrPasswordLength) {
 			t.Errorf("a password of %d bytes: %v", len(bad), err)
 		}
 	}
@@ -48,7 +48,7 @@ func TestLogin(t *testing.T) {
 	m.wantHolder(t, "after the login", token, now.Add(LoginTTL-time.Second), "ann")
 	m.wantHolder(t, "half a day later", token, now.Add(LoginTTL), "")
 	for _, c := range [][2]string{{"ann", "correct horse batterz"}, {"ann", ""}, {"bob", good}, {"bob", ""}, {"", good}, {"ann", strings.Repeat(good, 100)}} {
-		if _, err := login(c[0], c[1]); !errors.Is(err, ErrLogin) {
+		if _, err := login(c[0], c[1]); !errors.Is(err, ErrInvalidCredentials) {
 			t.Errorf("%q logs in with %q: %v", c[0], c[1], err)
 		}
 	}
@@ -56,14 +56,14 @@ func TestLogin(t *testing.T) {
 		t.Fatal(err)
 	}
 	m.wantHolder(t, "with the old password", token, now, "")
-	if _, err := login("ann", good); !errors.Is(err, ErrLogin) {
+	if _, err := login("ann", good); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("the old password: %v", err)
 	}
 	if _, err := login("ann", good+" staple"); err != nil {
 		t.Errorf("the new password: %v", err)
 	}
 	m.must(t, true, &pb.Grant{To: "ann"})
-	if _, err := login("ann", good+" staple"); !errors.Is(err, ErrLogin) {
+	if _, err := login("ann", good+" staple"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("after all was revoked: %v", err)
 	}
 }
@@ -89,12 +89,12 @@ func TestGuessing(t *testing.T) {
 		return fmt.Sprint("wrong ", tries)
 	}
 	for range attemptsBeforeBackoff {
-		if err := try(addr, wrong()); !errors.Is(err, ErrLogin) {
+		if err := try(addr, wrong()); !errors.Is(err, ErrInvalidCredentials) {
 			t.Fatal(err)
 		}
 	}
 	for range 100 { // a program that knows no better
-		if err := try(addr, fmt.Sprint("wrong ", tries)); !errors.Is(err, ErrLogin) {
+		if err := try(addr, fmt.Sprint("wrong ", tries)); !errors.Is(err, ErrInvalidCredentials) {
 			t.Fatal(err)
 		}
 	}
@@ -102,14 +102,14 @@ func TestGuessing(t *testing.T) {
 		want *= time.Second
 		now = now.Add(want - time.Millisecond)
 		pause, is := errors.AsType[*BackoffError](try("[2001:db8::2]:5000", good)) // of the same network
-		if !is || pause.Left != time.Millisecond {
+		if !is || pause.Remaining != time.Millisecond {
 			t.Errorf("a moment before %v are over: %v", want, pause)
 		}
 		if err := try("192.0.2.1:4000", good); err != nil {
 			t.Errorf("from elsewhere: %v", err)
 		}
 		now = now.Add(time.Millisecond)
-		if err := try(addr, wrong()); !errors.Is(err, ErrLogin) {
+		if err := try(addr, wrong()); !errors.Is(err, ErrInvalidCredentials) {
 			t.Fatalf("after %v: %v", want, err)
 		}
 	}
@@ -117,7 +117,7 @@ func TestGuessing(t *testing.T) {
 	if err := try(addr, good); err != nil {
 		t.Fatal(err)
 	}
-	if err := try(addr, "wrong"); !errors.Is(err, ErrLogin) {
+	if err := try(addr, "wrong"); !errors.Is(err, ErrInvalidCredentials) {
 		t.Errorf("after the right password: %v", err)
 	}
 	for i := range 3 * maxTrackedSources {
@@ -155,7 +155,7 @@ func TestConcurrentLoginLimit(t *testing.T) {
 	for waiting() <= maxHashWaiters {
 		time.Sleep(time.Millisecond)
 	}
-	if _, err := l.Login(ctx, "ann", "192.0.2.1:4000", secret.New(good)); !errors.Is(err, ErrBusy) {
+	if _, err := l.Login(ctx, "ann", "192.0.2.1:4000", secret.New(good)); !errors.Is(err, ErrTooManyLogins) {
 		t.Errorf("one too many: %v", err)
 	}
 	cancel()
@@ -219,8 +219,8 @@ func TestPasswordsMerge(t *testing.T) {
 				}
 			}
 			got := managers[i].current.Load().doc.passwords["ann"]
-			if got.disputed() != disputed || !disputed && got.hash.Reveal() != want {
-				t.Fatalf("seed %d, step %d: node %d has %q, disputed: %v; want %q, %v", seed, step, i, got.hash.Reveal(), got.disputed(), want, disputed)
+			if got.hasConflict() != disputed || !disputed && got.hash.Reveal() != want {
+				t.Fatalf("seed %d, step %d: node %d has %q, disputed: %v; want %q, %v", seed, step, i, got.hash.Reveal(), got.hasConflict(), want, disputed)
 			}
 		}
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// metaDocument is the storage metadata key of the Document.
-const metaDocument = "access/document"
+// documentMetaKey is the storage metadata key of the Document.
+const documentMetaKey = "access/document"
 
 // Store is the node's storage for named records. Writes are durable when they return.
 type Store interface {
@@ -43,8 +43,8 @@ type Options struct {
 	Store   Store
 	Clock   Clock
 	Buckets Buckets
-	// Changed is called after each change, with no lock held. It must not block.
-	Changed func()
+	// OnChange is called after each change, with no lock held. It must not block.
+	OnChange func()
 }
 
 // Manager stores and updates this node's Document. It is safe for concurrent use.
@@ -68,7 +68,7 @@ func newSnapshot(d *Document) *snapshot {
 // Open returns a Manager for the Document stored on disk.
 func Open(o Options) (*Manager, error) {
 	m := &Manager{opts: o}
-	raw, err := o.Store.Meta(metaDocument)
+	raw, err := o.Store.Meta(documentMetaKey)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the permission list: %w", err)
 	}
@@ -112,10 +112,10 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 		return err
 	}
 	return m.update(func(d *Document) (*Document, error) {
-		if d.keys.Rotating(now) {
+		if d.keys.RotationInProgress(now) {
 			return nil, ErrRotationInProgress
 		}
-		return Document{entries: d.entries, keys: d.keys.With(key), passwords: d.passwords}.encode()
+		return Document{entries: d.entries, keys: d.keys.Union(key), passwords: d.passwords}.encode()
 	})
 }
 
@@ -123,7 +123,7 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 func (m *Manager) update(change func(*Document) (*Document, error)) error {
 	changed, err := m.applyAndPersist(change)
 	if changed {
-		m.opts.Changed()
+		m.opts.OnChange()
 	}
 	return err
 }
@@ -136,26 +136,26 @@ func (m *Manager) applyAndPersist(change func(*Document) (*Document, error)) (ch
 	if err != nil || next == old {
 		return false, err
 	}
-	if err := m.opts.Store.SetMeta(metaDocument, next.bytes); err != nil {
+	if err := m.opts.Store.SetMeta(documentMetaKey, next.bytes); err != nil {
 		return false, fmt.Errorf("failed to save the permission list: %w", err)
 	}
 	m.current.Store(newSnapshot(next))
 	return true, nil
 }
 
-// ErrGrant is returned for an invalid grant or revocation.
-var ErrGrant = errors.New("invalid grant")
+// ErrInvalidGrant is returned for an invalid grant or revocation.
+var ErrInvalidGrant = errors.New("invalid grant")
 
-// Change applies the grants atomically, or revokes them if revoke is true.
-func (m *Manager) Change(grants []*pb.Grant, revoke bool) error {
+// GrantOrRevoke applies the grants atomically, or revokes them if revoke is true.
+func (m *Manager) GrantOrRevoke(grants []*pb.Grant, revoke bool) error {
 	if len(grants) == 0 {
-		return fmt.Errorf("%w: no permission was specified", ErrGrant)
+		return fmt.Errorf("%w: no permission was specified", ErrInvalidGrant)
 	}
 	parsed := make([]grant, len(grants))
 	for i, w := range grants {
 		parsed[i] = grantFromProto(w)
 		if err := parsed[i].validate(revoke); err != nil {
-			return fmt.Errorf("%w: %w", ErrGrant, err)
+			return fmt.Errorf("%w: %w", ErrInvalidGrant, err)
 		}
 		if b := parsed[i].bucket; !revoke && b != "" && !strings.HasSuffix(b, "*") {
 			var err error
@@ -241,8 +241,8 @@ func (g grant) validate(revoke bool) error {
 	return nil
 }
 
-// List returns the active grants, sorted by grantee. It omits grants on dropped buckets.
-func (m *Manager) List() (out []*pb.Grant) {
+// ListGrants returns the active grants, sorted by grantee. It omits grants on dropped buckets.
+func (m *Manager) ListGrants() (out []*pb.Grant) {
 	d := m.current.Load().doc
 	for _, g := range d.sortedGrants() {
 		currentID := g.bucketID

@@ -19,8 +19,8 @@ const (
 	maxPasswordLen = 1024
 )
 
-// ErrPassword is returned for a new password that is too short or too long.
-var ErrPassword = fmt.Errorf("the password must be %d to %d bytes long", minPasswordLen, maxPasswordLen)
+// ErrPasswordLength is returned for a new password that is too short or too long.
+var ErrPasswordLength = fmt.Errorf("the password must be %d to %d bytes long", minPasswordLen, maxPasswordLen)
 
 // ErrUserName is returned for an invalid user name.
 var ErrUserName = errors.New("invalid user name")
@@ -38,24 +38,24 @@ func validateUserName(name string) error {
 // wins, and the user has no valid password or tokens until the password is set again.
 type password struct {
 	hash secret.Text // PHC string, or empty if the user has no password
-	entry
+	grantState
 }
 
-// version returns the timestamp of the latest known change.
-func (p password) version() (last uint64) {
+// lastChangeHLC returns the timestamp of the latest known change.
+func (p password) lastChangeHLC() (last uint64) {
 	for _, at := range p.revoked {
 		last = max(last, at)
 	}
 	return last
 }
 
-// disputed reports whether the password was changed concurrently on different nodes.
-func (p password) disputed() bool { return p.grantedAt != 0 && !p.active() }
+// hasConflict reports whether the password was changed concurrently on different nodes.
+func (p password) hasConflict() bool { return p.grantedAt != 0 && !p.active() }
 
 // merge returns the CRDT join of two states of the same user's password.
 func (p password) merge(o password) password {
-	out := password{p.hash, p.entry.merge(o.entry)}
-	if p.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.seen, p.seen) {
+	out := password{p.hash, p.grantState.merge(o.grantState)}
+	if p.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revokedAtGrant, p.revokedAtGrant) {
 		out.hash = o.hash
 	}
 	return out
@@ -75,7 +75,7 @@ func passwordsToProto(passwords map[string]password) (out []*pb.UserPassword) {
 		p := passwords[user]
 		out = append(out, &pb.UserPassword{
 			User: user, Hash: p.hash.Reveal(), ChangedHlc: uint64(p.grantedAt),
-			Revoked: vectorToProto(p.revoked), Seen: vectorToProto(p.seen),
+			Revoked: vectorToProto(p.revoked), Seen: vectorToProto(p.revokedAtGrant),
 		})
 	}
 	return out
@@ -90,7 +90,7 @@ func passwordsFromProto(wire []*pb.UserPassword) (map[string]password, error) {
 			return nil, err
 		}
 		out[w.GetUser()] = password{secret.New(w.GetHash()),
-			entry{revoked: revoked, seen: seen, grantedAt: causal.HLC(w.GetChangedHlc())}}
+			grantState{revoked: revoked, revokedAtGrant: seen, grantedAt: causal.HLC(w.GetChangedHlc())}}
 	}
 	return out, nil
 }
@@ -99,7 +99,7 @@ func passwordsFromProto(wire []*pb.UserPassword) (map[string]password, error) {
 // the password.
 func (m *Manager) withPassword(d *Document, user, hash string) (*Document, error) {
 	old := d.passwords[user]
-	at, err := m.opts.Clock.NowAfter(max(old.grantedAt, causal.HLC(old.version())))
+	at, err := m.opts.Clock.NowAfter(max(old.grantedAt, causal.HLC(old.lastChangeHLC())))
 	if err != nil {
 		return nil, err
 	}
@@ -107,10 +107,10 @@ func (m *Manager) withPassword(d *Document, user, hash string) (*Document, error
 	if revoked == nil {
 		revoked = make(map[ring.NodeID]uint64, 1)
 	}
-	revoked[m.opts.Self] = max(old.version()+1, uint64(at))
+	revoked[m.opts.Self] = max(old.lastChangeHLC()+1, uint64(at))
 	next := d.withEntries(d.entries)
 	next.passwords = mergePasswords(d.passwords, nil)
-	next.passwords[user] = password{secret.New(hash), entry{revoked: revoked, seen: revoked, grantedAt: at}}
+	next.passwords[user] = password{secret.New(hash), grantState{revoked: revoked, revokedAtGrant: revoked, grantedAt: at}}
 	if hash == "" {
 		return next.encode()
 	}

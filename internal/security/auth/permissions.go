@@ -16,8 +16,8 @@ const rolePrefix = "@"
 type Requirement struct {
 	Right pb.Right
 	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
-	Bucket string
-	ID     uint64
+	Bucket   string
+	BucketID uint64
 	// Partition is the partition key that the call accesses. WholeBucket is true if the call may
 	// access any partition.
 	Partition   []byte
@@ -90,7 +90,7 @@ func (g *grant) covers(n *Requirement) bool {
 		if !strings.HasPrefix(n.Bucket, pattern) {
 			return false
 		}
-	} else if g.bucket != n.Bucket || g.bucketID != n.ID {
+	} else if g.bucket != n.Bucket || g.bucketID != n.BucketID {
 		return false
 	}
 	return g.prefix == "" || !n.WholeBucket && strings.HasPrefix(string(n.Partition), g.prefix)

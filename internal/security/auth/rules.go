@@ -13,26 +13,26 @@ import (
 // DeniedError is returned if a user lacks the permission for a call.
 type DeniedError struct {
 	User string
-	// Need is the missing permission. It is zero if no user may make the call.
-	Need Requirement
+	// Missing is the missing permission. It is zero if no user may make the call.
+	Missing Requirement
 }
 
 // Error names the missing permission and the command that grants it.
 func (e *DeniedError) Error() string {
-	if e.Need.Right == 0 {
+	if e.Missing.Right == 0 {
 		return fmt.Sprintf("user %s is not permitted to perform this operation", e.User)
 	}
-	right := permissionName(e.Need.Right)
-	if e.Need.Bucket == "" {
+	right := permissionName(e.Missing.Right)
+	if e.Missing.Bucket == "" {
 		return fmt.Sprintf("user %s lacks the %s permission on the cluster; to grant it, run: starling user grant %s %s",
 			e.User, right, e.User, right)
 	}
-	bucket := e.Need.Bucket
-	if e.Need.ID == 0 {
+	bucket := e.Missing.Bucket
+	if e.Missing.BucketID == 0 {
 		bucket = "'" + bucket + "*'" // only a pattern can match a bucket that does not exist yet
 	}
 	return fmt.Sprintf("user %s lacks the %s permission on bucket %q; to grant it, run: starling user grant %s %s --bucket %s",
-		e.User, right, e.Need.Bucket, e.User, right, bucket)
+		e.User, right, e.Missing.Bucket, e.User, right, bucket)
 }
 
 // permissionNames maps permissions to their user-facing names.
@@ -79,12 +79,12 @@ func (check *permissionCheck) requireSelfOrAdmin(user string) {
 
 func (check *permissionCheck) requireBucket(right pb.Right, bucket string) {
 	bucket = normalizeBucket(bucket)
-	check.require(Requirement{Right: right, Bucket: bucket, ID: check.bucketID(bucket), WholeBucket: true})
+	check.require(Requirement{Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), WholeBucket: true})
 }
 
 func (check *permissionCheck) requirePartition(right pb.Right, bucket string, partition []byte) {
 	bucket = normalizeBucket(bucket)
-	check.require(Requirement{Right: right, Bucket: bucket, ID: check.bucketID(bucket), Partition: partition})
+	check.require(Requirement{Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: partition})
 }
 
 // maxBucketNameLen exceeds the length of any valid bucket name. It limits how much client input an
@@ -290,7 +290,7 @@ func (r *Permissions) Authorize(user, method string, req any, buckets Buckets) e
 	}
 	check := permissionCheck{permissions: r, user: user, buckets: buckets}
 	if needs(req, &check); check.denied {
-		return &DeniedError{User: user, Need: check.missing}
+		return &DeniedError{User: user, Missing: check.missing}
 	}
 	return nil
 }

@@ -18,37 +18,37 @@ type Peers interface {
 	PullAccess(ctx context.Context, from ring.NodeID) ([]byte, error)
 }
 
-// ShareOptions configure a Syncer. All fields are required.
-type ShareOptions struct {
+// SyncerOptions configure a Syncer. All fields are required.
+type SyncerOptions struct {
 	Manager *Manager
 	Peers   Peers
 	Rand    *rand.Rand
 	Log     *slog.Logger
 }
 
-// Sharer makes the Documents of all nodes converge. Nodes advertise the fingerprints (hashes) of
+// Syncer makes the Documents of all nodes converge. Nodes advertise the fingerprints (hashes) of
 // their Documents, and the Syncer fetches and merges those that differ from the local one.
-type Sharer struct {
-	opts           ShareOptions
+type Syncer struct {
+	opts           SyncerOptions
 	fetcher        *propagation.Fetcher
 	mu             sync.Mutex
 	fingerprints   map[ring.NodeID]uint64
 	sharesDocument map[ring.NodeID]bool
 }
 
-// NewSharer returns a Syncer, which is idle until Run is called.
-func NewSharer(o ShareOptions) *Sharer {
-	s := &Sharer{opts: o, fingerprints: make(map[ring.NodeID]uint64), sharesDocument: make(map[ring.NodeID]bool)}
+// NewSyncer returns a Syncer, which is idle until Run is called.
+func NewSyncer(o SyncerOptions) *Syncer {
+	s := &Syncer{opts: o, fingerprints: make(map[ring.NodeID]uint64), sharesDocument: make(map[ring.NodeID]bool)}
 	s.fetcher = propagation.New(propagation.Options{Source: s, Rand: o.Rand, Logger: o.Log})
 	return s
 }
 
 // Run fetches documents until ctx ends.
-func (s *Sharer) Run(ctx context.Context) { s.fetcher.Run(ctx) }
+func (s *Syncer) Run(ctx context.Context) { s.fetcher.Run(ctx) }
 
 // ObserveFingerprint records the fingerprint that another node advertised. A fingerprint of 0 means
 // that the node does not share its Document.
-func (s *Sharer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
+func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	s.mu.Lock()
 	old := s.fingerprints[id]
 	s.fingerprints[id], s.sharesDocument[id] = fingerprint, fingerprint != 0
@@ -58,9 +58,9 @@ func (s *Sharer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	}
 }
 
-// Shares reports whether a node shared its Document when it was last observed. known is false if
+// SharesDocument reports whether a node shared its Document when it was last observed. known is false if
 // the node was never observed.
-func (s *Sharer) Shares(id ring.NodeID) (shares, known bool) {
+func (s *Syncer) SharesDocument(id ring.NodeID) (shares, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	shares, known = s.sharesDocument[id]
@@ -68,10 +68,10 @@ func (s *Sharer) Shares(id ring.NodeID) (shares, known bool) {
 }
 
 // Fingerprint returns the fingerprint of the local Document.
-func (s *Sharer) Fingerprint() uint64 { return s.opts.Manager.Fingerprint() }
+func (s *Syncer) Fingerprint() uint64 { return s.opts.Manager.Fingerprint() }
 
 // Peers returns the live nodes that share their Documents.
-func (s *Sharer) Peers() (peers []propagation.Peer) {
+func (s *Syncer) Peers() (peers []propagation.Peer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, fingerprint := range s.fingerprints {
@@ -85,7 +85,7 @@ func (s *Sharer) Peers() (peers []propagation.Peer) {
 }
 
 // Fetch merges another node's Document into the local one.
-func (s *Sharer) Fetch(ctx context.Context, from ring.NodeID) error {
+func (s *Syncer) Fetch(ctx context.Context, from ring.NodeID) error {
 	raw, err := s.opts.Peers.PullAccess(ctx, from)
 	if err != nil {
 		return err

@@ -18,7 +18,7 @@ import (
 // fleet is many nodes that tell each other what users may do, over a network that can be cut into two halves.
 type fleet struct {
 	nodes []*Manager
-	share []*Sharer
+	share []*Syncer
 	mu    sync.Mutex
 	cut   bool
 }
@@ -77,9 +77,9 @@ func TestRevocationsSpread(t *testing.T) {
 		for i := range nodes {
 			m := newManager(t, byte(i+1), &clock, nil)
 			m.opts.Clock = shared
-			m.opts.Changed = func() { running.Go(func() { f.tell(i) }) }
+			m.opts.OnChange = func() { running.Go(func() { f.tell(i) }) }
 			f.nodes = append(f.nodes, m)
-			f.share = append(f.share, NewSharer(ShareOptions{
+			f.share = append(f.share, NewSyncer(SyncerOptions{
 				Manager: m, Log: slog.New(slog.DiscardHandler), Rand: rand.New(rand.NewPCG(uint64(i), 1)),
 				Peers: fleetPeers{f, i},
 			}))

@@ -34,8 +34,8 @@ var (
 	ErrTokenTTL     = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
 	errUnknownToken = errors.New(
 		"the token was not issued by this cluster, or the cluster's keys have since been rotated")
-	errTokenRevoked = errors.New("the user's password or permissions have changed since the token was issued")
-	ErrDisputed     = errors.New(
+	errTokenRevoked     = errors.New("the user's password or permissions have changed since the token was issued")
+	ErrPasswordConflict = errors.New(
 		"the user's password was changed on both sides of a network partition; set the password again or remove it (starling user password)")
 )
 
@@ -82,14 +82,14 @@ func (p *snapshot) issueToken(user string, expires, now time.Time) (Token, error
 	switch {
 	case len(p.tokenKeys) == 0:
 		return Token{}, ErrNoKeys
-	case stored.disputed():
-		return Token{}, fmt.Errorf("user %s: %w", user, ErrDisputed)
+	case stored.hasConflict():
+		return Token{}, fmt.Errorf("user %s: %w", user, ErrPasswordConflict)
 	}
 	keyIndex := 0 // a cluster's first key is used without waiting for propagation
 	if key, ok := p.doc.keys.Active(now); ok {
 		keyIndex = slices.Index(p.doc.keys, key)
 	}
-	claims, err := proto.Marshal(&pb.TokenClaims{User: user, KnownHlc: stored.version(),
+	claims, err := proto.Marshal(&pb.TokenClaims{User: user, KnownHlc: stored.lastChangeHLC(),
 		ExpiresMs: expires.UnixMilli()})
 	if err != nil {
 		return Token{}, err
@@ -121,7 +121,7 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 		return "", errUnknownToken
 	}
 	payload, mac := raw[:len(raw)-sha256.Size], raw[len(raw)-sha256.Size:]
-	valid := p.tokenKeys[:len(p.doc.keys.Valid(now, tokenKeyGracePeriod))]
+	valid := p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
 	if !slices.ContainsFunc(valid, func(key []byte) bool { return hmac.Equal(computeMAC(key, payload), mac) }) {
 		return "", errUnknownToken
 	}
@@ -133,7 +133,7 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 	switch expires := time.UnixMilli(claims.GetExpiresMs()); {
 	case !now.Before(expires):
 		return "", fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
-	case claims.GetKnownHlc() < password.version() || password.disputed():
+	case claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
 		return "", errTokenRevoked
 	}
 	return claims.GetUser(), nil

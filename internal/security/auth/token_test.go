@@ -159,7 +159,7 @@ func TestRevokedTokens(t *testing.T) {
 }
 
 func BenchmarkHolder(b *testing.B) {
-	keys := keyring.Ring{}.With(keyring.Key{CreatedMs: 1})
+	keys := keyring.Ring{}.Union(keyring.Key{CreatedMs: 1})
 	d, err := Document{keys: keys}.encode()
 	if err != nil {
 		b.Fatal(err)

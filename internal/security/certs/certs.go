@@ -27,11 +27,11 @@ import (
 
 // File names in the certificate directory.
 const (
-	AuthorityCert = "ca.crt"
-	AuthorityKey  = "ca.key"
-	NodeCert      = "node.crt"
-	NodeKey       = "node.key"
-	JoinToken     = "join.token"
+	CACertFile    = "ca.crt"
+	CAKeyFile     = "ca.key"
+	NodeCertFile  = "node.crt"
+	NodeKeyFile   = "node.key"
+	JoinTokenFile = "join.token"
 )
 
 const (
@@ -78,7 +78,7 @@ type Manager struct {
 // certState is the immutable result of loading the directory once.
 type certState struct {
 	files      dirFiles
-	trust      identity.Trust
+	trust      identity.TrustPolicy
 	nodeCert   tls.Certificate
 	issuedAt   time.Time   // zero unless this node issued its own certificate
 	enrollment *enrollment // nil unless another node issued the certificate
@@ -180,9 +180,9 @@ func (k *Manager) reloadEnrolled(ctx context.Context, current *enrollment, files
 func (k *Manager) Expires() time.Time { return k.current.Load().nodeCert.Leaf.NotAfter }
 
 func (k *Manager) readDir() (files dirFiles, err error) {
-	for i, name := range []string{AuthorityCert, AuthorityKey, NodeCert, NodeKey, JoinToken} {
+	for i, name := range []string{CACertFile, CAKeyFile, NodeCertFile, NodeKeyFile, JoinTokenFile} {
 		read := os.ReadFile
-		if name == AuthorityKey || name == NodeKey {
+		if name == CAKeyFile || name == NodeKeyFile {
 			read = identity.ReadSecret
 		}
 		if files[i], err = read(filepath.Join(k.opts.Dir, name)); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -207,7 +207,7 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 		}
 	}
 	if authorityCert == nil {
-		return nil, fmt.Errorf("%s is missing; create a certificate directory with starling cert init", AuthorityCert)
+		return nil, fmt.Errorf("%s is missing; create a certificate directory with starling cert init", CACertFile)
 	}
 	trust, err := k.parseTrust(authorityCert)
 	if err != nil {
@@ -216,15 +216,15 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 	issuedAt := time.Time{}
 	switch {
 	case (cert == nil) != (key == nil):
-		return nil, fmt.Errorf("%s and %s are required together, but one of them is missing", NodeCert, NodeKey)
+		return nil, fmt.Errorf("%s and %s are required together, but one of them is missing", NodeCertFile, NodeKeyFile)
 	case cert == nil && authorityKey == nil:
 		return nil, fmt.Errorf(
 			"no node certificate: provide either %s and %s, or %s so that the node can sign its own certificate, or %s so that it can request one",
-			NodeCert, NodeKey, AuthorityKey, JoinToken)
+			NodeCertFile, NodeKeyFile, CAKeyFile, JoinTokenFile)
 	case cert == nil:
 		authority, err := identity.LoadAuthority(authorityCert, authorityKey)
 		if err != nil {
-			return nil, fmt.Errorf("%s: %w", AuthorityKey, err)
+			return nil, fmt.Errorf("%s: %w", CAKeyFile, err)
 		}
 		issuedAt = k.opts.Now()
 		pair, err := authority.Issue(identity.Name{Cluster: k.opts.Cluster, Kind: identity.Node,
@@ -234,7 +234,7 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 		}
 		cert, key = pair.Cert, pair.Key
 	}
-	m, err := k.newCertState(trust, identity.Pair{Cert: cert, Key: key})
+	m, err := k.newCertState(trust, identity.KeyPair{Cert: cert, Key: key})
 	if err != nil {
 		return nil, err
 	}
@@ -249,7 +249,7 @@ func (k *Manager) loadEnrolled(files dirFiles, h *enrollment) (*certState, error
 	if err != nil {
 		return nil, err
 	}
-	m, err := k.newCertState(trust, h.Pair)
+	m, err := k.newCertState(trust, h.KeyPair)
 	if err != nil {
 		return nil, err
 	}
@@ -258,21 +258,21 @@ func (k *Manager) loadEnrolled(files dirFiles, h *enrollment) (*certState, error
 }
 
 // newCertState parses a key pair and verifies that other nodes will accept it.
-func (k *Manager) newCertState(trust identity.Trust, pair identity.Pair) (m *certState, err error) {
+func (k *Manager) newCertState(trust identity.TrustPolicy, pair identity.KeyPair) (m *certState, err error) {
 	m = &certState{trust: trust}
 	if m.nodeCert, err = tls.X509KeyPair(pair.Cert, pair.Key); err != nil {
-		return nil, fmt.Errorf("%s and %s: %w", NodeCert, NodeKey, err)
+		return nil, fmt.Errorf("%s and %s: %w", NodeCertFile, NodeKeyFile, err)
 	}
 	return m, k.verifyOwnCert(m)
 }
 
 // parseTrust returns a policy that trusts the given PEM-encoded CA certificates.
-func (k *Manager) parseTrust(authorities []byte) (identity.Trust, error) {
+func (k *Manager) parseTrust(authorities []byte) (identity.TrustPolicy, error) {
 	roots, err := identity.ParseCertificates(authorities)
 	if err != nil {
-		return identity.Trust{}, fmt.Errorf("%s: %w", AuthorityCert, err)
+		return identity.TrustPolicy{}, fmt.Errorf("%s: %w", CACertFile, err)
 	}
-	t := identity.Trust{Roots: x509.NewCertPool(), Cluster: k.opts.Cluster, Now: k.opts.Now}
+	t := identity.TrustPolicy{Roots: x509.NewCertPool(), Cluster: k.opts.Cluster, Now: k.opts.Now}
 	for _, root := range roots {
 		t.Roots.AddCert(root)
 	}
@@ -286,7 +286,7 @@ func (k *Manager) verifyOwnCert(m *certState) error {
 		return err
 	}
 	holder, err := m.trust.Verify(presented, identity.Node)
-	if err == nil && !holder.Covers(k.opts.Node) {
+	if err == nil && !holder.MatchesNode(k.opts.Node) {
 		err = fmt.Errorf("the certificate was issued to node %q", holder.Name)
 	}
 	if err != nil {
@@ -309,11 +309,11 @@ func parseChain(chain [][]byte) (all []*x509.Certificate, err error) {
 // PeerTLS returns the mutual TLS layer for connections between nodes. Both sides must present a
 // node certificate of this cluster. If optional is true, plaintext is allowed too.
 func (k *Manager) PeerTLS(optional bool) *tlsconn.Layer {
-	client := identity.ClientTLSConfig(func() identity.Trust { return k.current.Load().trust })
+	client := identity.ClientTLSConfig(func() identity.TrustPolicy { return k.current.Load().trust })
 	client.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 		return &k.current.Load().nodeCert, nil
 	}
-	return &tlsconn.Layer{Optional: optional, Server: k.serverConfig(tls.RequireAnyClientCert, identity.Node),
+	return &tlsconn.Layer{AllowPlaintext: optional, Server: k.serverConfig(tls.RequireAnyClientCert, identity.Node),
 		Client: client}
 }
 
@@ -323,7 +323,7 @@ func (k *Manager) PeerTLS(optional bool) *tlsconn.Layer {
 func (k *Manager) ClientTLS(protocol string, others ...identity.Kind) *tlsconn.Layer {
 	server := k.serverConfig(tls.RequestClientCert, append([]identity.Kind{identity.User}, others...)...)
 	server.NextProtos = []string{protocol}
-	return &tlsconn.Layer{Optional: true, Server: server}
+	return &tlsconn.Layer{AllowPlaintext: true, Server: server}
 }
 
 func (k *Manager) serverConfig(auth tls.ClientAuthType, kinds ...identity.Kind) *tls.Config {

@@ -19,7 +19,7 @@ var noon = time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC)
 type directory struct {
 	t    *testing.T
 	path string
-	ca   identity.Pair
+	ca   identity.KeyPair
 	now  time.Time
 	// What the node has on its disk, and which others it knows.
 	meta    map[string][]byte
@@ -35,8 +35,8 @@ func newDirectory(t *testing.T) *directory {
 		t.Fatal(err)
 	}
 	d := &directory{t: t, path: t.TempDir(), ca: ca, now: noon, meta: map[string][]byte{}}
-	d.write(AuthorityCert, ca.Cert)
-	d.write(AuthorityKey, ca.Key)
+	d.write(CACertFile, ca.Cert)
+	d.write(CAKeyFile, ca.Key)
 	return d
 }
 
@@ -54,7 +54,7 @@ func (d *directory) write(name string, text []byte) {
 	}
 }
 
-func (d *directory) issue(n identity.Name, life time.Duration) identity.Pair {
+func (d *directory) issue(n identity.Name, life time.Duration) identity.KeyPair {
 	d.t.Helper()
 	a, err := identity.LoadAuthority(d.ca.Cert, d.ca.Key)
 	if err != nil {
@@ -98,36 +98,36 @@ func TestDirectories(t *testing.T) {
 		{"with the CA's key", func(*directory) {}, ""},
 		{"with a certificate", func(d *directory) {
 			pair := d.issue(node("n4"), time.Hour)
-			d.write(AuthorityKey, nil)
-			d.write(NodeCert, pair.Cert)
-			d.write(NodeKey, pair.Key)
+			d.write(CAKeyFile, nil)
+			d.write(NodeCertFile, pair.Cert)
+			d.write(NodeKeyFile, pair.Key)
 		}, ""},
 		{"one certificate for all", func(d *directory) {
-			pair := d.issue(node(identity.Any), time.Hour)
-			d.write(NodeCert, pair.Cert)
-			d.write(NodeKey, pair.Key)
+			pair := d.issue(node(identity.WildcardName), time.Hour)
+			d.write(NodeCertFile, pair.Cert)
+			d.write(NodeKeyFile, pair.Key)
 		}, ""},
 		{"empty", func(d *directory) { d.path = t.TempDir() }, "ca.crt is missing; create a certificate directory with starling cert init"},
-		{"a client's", func(d *directory) { d.write(AuthorityKey, nil) }, "provide either node.crt and node.key, or ca.key"},
-		{"half a pair", func(d *directory) { d.write(NodeCert, d.ca.Cert) }, "are required together"},
+		{"a client's", func(d *directory) { d.write(CAKeyFile, nil) }, "provide either node.crt and node.key, or ca.key"},
+		{"half a pair", func(d *directory) { d.write(NodeCertFile, d.ca.Cert) }, "are required together"},
 		{"keys of two pairs", func(d *directory) {
-			d.write(NodeCert, d.issue(node("n4"), time.Hour).Cert)
-			d.write(NodeKey, d.issue(node("n4"), time.Hour).Key)
+			d.write(NodeCertFile, d.issue(node("n4"), time.Hour).Cert)
+			d.write(NodeKeyFile, d.issue(node("n4"), time.Hour).Key)
 		}, "node.crt and node.key: "},
 		{"another node's", func(d *directory) {
 			pair := d.issue(node("n5"), time.Hour)
-			d.write(NodeCert, pair.Cert)
-			d.write(NodeKey, pair.Key)
+			d.write(NodeCertFile, pair.Cert)
+			d.write(NodeKeyFile, pair.Key)
 		}, `other nodes would reject node n4: the certificate was issued to node "n5"`},
 		{"expired", func(d *directory) {
 			pair := d.issue(node("n4"), time.Hour)
-			d.write(NodeCert, pair.Cert)
-			d.write(NodeKey, pair.Key)
+			d.write(NodeCertFile, pair.Cert)
+			d.write(NodeKeyFile, pair.Key)
 			d.now = d.now.Add(2 * time.Hour)
 		}, "expired at 2030-01-02T13:00:00Z"},
-		{"garbage", func(d *directory) { d.write(AuthorityCert, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
+		{"garbage", func(d *directory) { d.write(CACertFile, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
 		{"a key for everybody", func(d *directory) {
-			if err := os.Chmod(filepath.Join(d.path, AuthorityKey), 0o644); err != nil {
+			if err := os.Chmod(filepath.Join(d.path, CAKeyFile), 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}, "run chmod o="},
@@ -164,34 +164,34 @@ func TestRenewal(t *testing.T) {
 		t.Errorf("it expires at %v, want %v", k.Expires(), want)
 	}
 	look(renewAfter, false)
-	d.write(AuthorityKey, []byte("garbage"))
+	d.write(CAKeyFile, []byte("garbage"))
 	if changed, err := k.Reload(t.Context()); err == nil || changed {
 		t.Errorf("a broken key: changed %v, %v", changed, err)
 	}
 	if want := noon.Add(renewAfter + selfIssuedTTL); !k.Expires().Equal(want) {
 		t.Errorf("then it expires at %v", k.Expires())
 	}
-	d.write(AuthorityKey, d.ca.Key)
+	d.write(CAKeyFile, d.ca.Key)
 	look(renewAfter+time.Hour, false)
 }
 
 // Files that are replaced count without a restart.
 func TestReplacedFiles(t *testing.T) {
 	d := newDirectory(t)
-	d.write(AuthorityKey, nil)
+	d.write(CAKeyFile, nil)
 	pair := d.issue(node("n4"), time.Hour)
-	d.write(NodeCert, pair.Cert)
-	d.write(NodeKey, pair.Key)
+	d.write(NodeCertFile, pair.Cert)
+	d.write(NodeKeyFile, pair.Key)
 	k, err := d.open()
 	if err != nil {
 		t.Fatal(err)
 	}
 	pair = d.issue(node("n4"), 3*time.Hour)
-	d.write(NodeCert, pair.Cert)
+	d.write(NodeCertFile, pair.Cert)
 	if changed, err := k.Reload(t.Context()); err == nil || changed { // the key is still that of before
 		t.Errorf("half replaced: changed %v, %v", changed, err)
 	}
-	d.write(NodeKey, pair.Key)
+	d.write(NodeKeyFile, pair.Key)
 	if changed, err := k.Reload(t.Context()); err != nil || !changed || !k.Expires().Equal(noon.Add(3*time.Hour)) {
 		t.Errorf("changed %v, %v, expires at %v", changed, err, k.Expires())
 	}

@@ -103,7 +103,7 @@ func (k *Manager) loadOrEnroll(ctx context.Context, token []byte) (*enrollment, 
 func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollment, error) {
 	// Check the token file's permissions here, because they matter only until the token is
 	// redeemed.
-	if _, err := identity.ReadSecret(filepath.Join(k.opts.Dir, JoinToken)); err != nil {
+	if _, err := identity.ReadSecret(filepath.Join(k.opts.Dir, JoinTokenFile)); err != nil {
 		return nil, err
 	}
 	ticket, err := identity.ParseTicket(token)
@@ -114,7 +114,7 @@ func (k *Manager) redeemJoinToken(ctx context.Context, token []byte) (*enrollmen
 		ticket, err = k.renewTicket(ctx, ticket)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w", JoinToken, err)
+		return nil, fmt.Errorf("%s: %w", JoinTokenFile, err)
 	}
 	return &enrollment{ticket, hashToken(token)}, nil
 }
@@ -126,7 +126,7 @@ type outdatedCAError struct{ remedy string }
 // Error includes the remedy.
 func (e *outdatedCAError) Error() string {
 	return "the cluster's CA was rotated, but this node's certificate is from the old CA; " + e.remedy +
-		" and save it as " + JoinToken
+		" and save it as " + JoinTokenFile
 }
 
 // refreshEnrollment renews the node's issued certificate if it is due. A join token that has not
@@ -180,7 +180,7 @@ func (k *Manager) validateTicket(t identity.Ticket) error {
 	case name.Cluster != k.opts.Cluster:
 		return fmt.Errorf("the certificate was issued for cluster %q, but this node belongs to %q (--cluster); %s",
 			name.Cluster, k.opts.Cluster, remedy)
-	case !name.Covers(k.opts.Node):
+	case !name.MatchesNode(k.opts.Node):
 		return fmt.Errorf("the certificate was issued for %s %q, but this node is %q (--name); %s", name.Kind,
 			name.Name, k.opts.Node, remedy)
 	case now.After(presented[0].NotAfter):
@@ -219,7 +219,7 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 			continue
 		}
 		failure.reasons = append(failure.reasons, err.Error())
-		if errors.Is(err, identity.ErrOtherCA) {
+		if errors.Is(err, identity.ErrUnknownCA) {
 			numOtherCA++
 		}
 	}
@@ -302,24 +302,24 @@ func (k *Manager) dial(ctx context.Context, addr string, t identity.Ticket) (net
 	if err != nil {
 		return nil, nil, err
 	}
-	config := identity.ClientTLSConfig(func() identity.Trust { return trust })
+	config := identity.ClientTLSConfig(func() identity.TrustPolicy { return trust })
 	config.Certificates, config.NextProtos = []tls.Certificate{cert}, []string{"h2"}
 	layer := &tlsconn.Layer{Client: config}
 	conn, err := layer.Dial(ctx, addr, k.opts.Issuers.Dial)
 	return conn, layer, err
 }
 
-// ErrNoAuthority is returned by Sign if this node does not have the CA key.
-var ErrNoAuthority = errors.New("this node does not have " + AuthorityKey)
+// ErrNoCAKey is returned by Sign if this node does not have the CA key.
+var ErrNoCAKey = errors.New("this node does not have " + CAKeyFile)
 
 // Sign serves a signing request from a node that presented a certificate. The reply lists the
 // trusted CAs and reports whether renewal is due. If the request includes a public key, the reply
 // also contains a new certificate for that key.
-func (k *Manager) Sign(presented *x509.Certificate, public []byte) (*pb.SignResponse, error) {
+func (k *Manager) Sign(presented *x509.Certificate, publicKey []byte) (*pb.SignResponse, error) {
 	files := k.current.Load().files
 	authorityCert, authorityKey := files[0], files[1]
 	if authorityKey == nil {
-		return nil, ErrNoAuthority
+		return nil, ErrNoCAKey
 	}
 	authority, err := identity.LoadAuthority(authorityCert, authorityKey)
 	if err != nil {
@@ -331,9 +331,9 @@ func (k *Manager) Sign(presented *x509.Certificate, public []byte) (*pb.SignResp
 	}
 	now := k.opts.Now()
 	reply := &pb.SignResponse{Authorities: identity.PEM(trustedCAs...),
-		Renew: authority.ShouldRenew(presented, now, issuedCertTTL), Outdated: !authority.Signed(presented)}
-	if len(public) > 0 {
-		reply.Certificate, err = authority.Renew(presented, public, now, issuedCertTTL)
+		Renew: authority.ShouldRenew(presented, now, issuedCertTTL), Outdated: !authority.HasSigned(presented)}
+	if len(publicKey) > 0 {
+		reply.Certificate, err = authority.Renew(presented, publicKey, now, issuedCertTTL)
 	}
 	return reply, err
 }

@@ -55,14 +55,14 @@ func (d *directory) look() {
 
 // token makes a join token.
 func (d *directory) token(n identity.Name, addrs ...string) []byte {
-	return []byte(identity.Ticket{Pair: d.issue(n, time.Hour), Authorities: d.ca.Cert, Addrs: addrs}.Encode() + "\n")
+	return []byte(identity.Ticket{KeyPair: d.issue(n, time.Hour), Authorities: d.ca.Cert, Addrs: addrs}.Encode() + "\n")
 }
 
 // newcomer is a machine that has only a join token.
 func newcomer(t *testing.T, token []byte) *directory {
 	t.Helper()
 	d := &directory{t: t, path: t.TempDir(), now: noon, meta: map[string][]byte{}}
-	d.write(JoinToken, token)
+	d.write(JoinTokenFile, token)
 	return d
 }
 
@@ -72,11 +72,11 @@ func TestJoined(t *testing.T) {
 	addr := authority.serve()
 	plain := newDirectory(t) // a node that holds no key of the CA
 	plain.ca = authority.ca
-	plain.write(AuthorityKey, nil)
-	plain.write(AuthorityCert, authority.ca.Cert)
+	plain.write(CAKeyFile, nil)
+	plain.write(CACertFile, authority.ca.Cert)
 	pair := authority.issue(node("n4"), time.Hour)
-	plain.write(NodeCert, pair.Cert)
-	plain.write(NodeKey, pair.Key)
+	plain.write(NodeCertFile, pair.Cert)
+	plain.write(NodeKeyFile, pair.Key)
 
 	token := authority.token(node("n4"), plain.serve(), addr)
 	d := newcomer(t, token)
@@ -98,7 +98,7 @@ func TestJoined(t *testing.T) {
 	}
 	look("at once", false)
 
-	d.write(JoinToken, nil)
+	d.write(JoinTokenFile, nil)
 	if k, err = d.open(); err != nil {
 		t.Fatalf("a restart without the token: %v", err)
 	}
@@ -115,18 +115,18 @@ func TestJoined(t *testing.T) {
 	}
 
 	next := newDirectory(t)
-	authority.write(AuthorityCert, append(bytes.Clone(authority.ca.Cert), next.ca.Cert...))
+	authority.write(CACertFile, append(bytes.Clone(authority.ca.Cert), next.ca.Cert...))
 	authority.look()
 	look("with a second CA", true)
-	authority.write(AuthorityKey, next.ca.Key)
+	authority.write(CAKeyFile, next.ca.Key)
 	authority.look()
 	if changed, err := k.Reload(t.Context()); changed || err == nil || !strings.Contains(err.Error(), "starling cert token --name n4 and save it as join.token") {
 		t.Errorf("when the second CA signs: changed %v, %v", changed, err)
 	}
 	next.now = d.now
-	d.write(JoinToken, next.token(node("n4"), addr))
+	d.write(JoinTokenFile, next.token(node("n4"), addr))
 	look("with a token of the second CA", true)
-	authority.write(AuthorityCert, next.ca.Cert)
+	authority.write(CACertFile, next.ca.Cert)
 	authority.look()
 	look("without the first CA", true)
 	look("after the change", false)
@@ -134,12 +134,12 @@ func TestJoined(t *testing.T) {
 		t.Error("the node still believes the first CA")
 	}
 
-	d.write(JoinToken, nil)
-	d.write(AuthorityCert, next.ca.Cert)
-	d.write(AuthorityKey, next.ca.Key)
+	d.write(JoinTokenFile, nil)
+	d.write(CACertFile, next.ca.Cert)
+	d.write(CAKeyFile, next.ca.Key)
 	look("with the CA's key", true)
-	d.write(AuthorityCert, nil)
-	d.write(AuthorityKey, nil)
+	d.write(CACertFile, nil)
+	d.write(CAKeyFile, nil)
 	if changed, err := k.Reload(t.Context()); changed || err == nil {
 		t.Errorf("with an empty directory: changed %v, %v", changed, err)
 	}
@@ -154,14 +154,14 @@ func TestNewToken(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d.write(JoinToken, []byte("garbage"))
+	d.write(JoinTokenFile, []byte("garbage"))
 	if changed, err := k.Reload(t.Context()); changed || err == nil || !strings.Contains(err.Error(), "join.token: not a join token") {
 		t.Errorf("changed %v, %v", changed, err)
 	}
 	if _, err := d.open(); err != nil {
 		t.Errorf("a restart with a token that can't be used: %v", err)
 	}
-	d.write(JoinToken, second.token(node("n4"), second.serve()))
+	d.write(JoinTokenFile, second.token(node("n4"), second.serve()))
 	if changed, err := k.Reload(t.Context()); !changed || err != nil {
 		t.Errorf("changed %v, %v", changed, err)
 	}

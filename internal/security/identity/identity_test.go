@@ -53,8 +53,8 @@ func (a *Authority) issued(t *testing.T, n Name, hosts ...string) []*x509.Certif
 func TestHolder(t *testing.T) {
 	ours, roots := newAuthority(t, "shop")
 	theirs, _ := newAuthority(t, "shop")
-	at := func(after time.Duration) Trust {
-		return Trust{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(after) }}
+	at := func(after time.Duration) TrustPolicy {
+		return TrustPolicy{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(after) }}
 	}
 	for _, c := range []struct {
 		name  string
@@ -65,7 +65,7 @@ func TestHolder(t *testing.T) {
 	}{
 		{"node", ours.issued(t, n4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
 		{"user", ours.issued(t, app), User, 0, ""},
-		{"all nodes", ours.issued(t, Name{"shop", Node, Any}), Node, 0, ""},
+		{"all nodes", ours.issued(t, Name{"shop", Node, WildcardName}), Node, 0, ""},
 		{"with a clock that is behind", ours.issued(t, n4), Node, -59 * time.Minute, ""},
 		{"nobody", nil, Node, 0, "no certificate"},
 		{"user as node", ours.issued(t, app), Node, 0, `belongs to user "app", but a node certificate is required`},
@@ -146,9 +146,9 @@ func TestCovers(t *testing.T) {
 		node string
 		want bool
 	}{
-		{n4, "n4", true}, {n4, "n5", false}, {n4, "", false}, {Name{"shop", Node, Any}, "n5", true}, {Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
+		{n4, "n4", true}, {n4, "n5", false}, {n4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true}, {Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
 	} {
-		if c.of.Covers(c.node) != c.want {
+		if c.of.MatchesNode(c.node) != c.want {
 			t.Errorf("%v covers %q: %v", c.of, c.node, !c.want)
 		}
 	}
@@ -180,7 +180,7 @@ func TestLoadAuthorityOfSeveral(t *testing.T) {
 		t.Fatal(err)
 	}
 	both := append(append([]byte("old and new\n"), first.Cert...), second.Cert...)
-	for _, pair := range []Pair{first, second} {
+	for _, pair := range []KeyPair{first, second} {
 		a, err := LoadAuthority(both, pair.Key)
 		if err != nil {
 			t.Fatal(err)

@@ -25,8 +25,8 @@ const (
 	MaxClockSkew = time.Hour
 )
 
-// Pair is a PEM-encoded certificate and private key.
-type Pair struct{ Cert, Key []byte }
+// KeyPair is a PEM-encoded certificate and private key.
+type KeyPair struct{ Cert, Key []byte }
 
 // Authority is a certificate authority (CA) with its signing key.
 type Authority struct {
@@ -35,13 +35,13 @@ type Authority struct {
 }
 
 // NewAuthority generates a self-signed CA for a cluster.
-func NewAuthority(cluster string, now time.Time) (Pair, error) {
+func NewAuthority(cluster string, now time.Time) (KeyPair, error) {
 	if err := validateNameComponent(cluster); err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return Pair{}, fmt.Errorf("failed to generate a key: %w", err)
+		return KeyPair{}, fmt.Errorf("failed to generate a key: %w", err)
 	}
 	template := &x509.Certificate{
 		Subject:   pkix.Name{Organization: []string{cluster}, CommonName: caNamePrefix + cluster},
@@ -51,7 +51,7 @@ func NewAuthority(cluster string, now time.Time) (Pair, error) {
 	}
 	cert, err := sign(template, template, &key.PublicKey, key)
 	if err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
 	return encodePair(cert, key)
 }
@@ -101,14 +101,14 @@ func ClusterName(authorities []*x509.Certificate) (cluster string) {
 
 // Issue generates a key and a certificate for n. hosts become DNS and IP SANs, for browsers and
 // other clients that verify host names.
-func (a *Authority) Issue(n Name, hosts []string, now time.Time, ttl time.Duration) (Pair, error) {
+func (a *Authority) Issue(n Name, hosts []string, now time.Time, ttl time.Duration) (KeyPair, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
-		return Pair{}, fmt.Errorf("failed to generate a key: %w", err)
+		return KeyPair{}, fmt.Errorf("failed to generate a key: %w", err)
 	}
 	cert, err := a.certify(n, hosts, &key.PublicKey, now, ttl)
 	if err != nil {
-		return Pair{}, err
+		return KeyPair{}, err
 	}
 	return encodePair(cert, key)
 }
@@ -127,15 +127,15 @@ func NewKey() (key, public []byte, err error) {
 	return pair.Key, public, err
 }
 
-// Signed reports whether this CA signed cert.
-func (a *Authority) Signed(cert *x509.Certificate) bool {
+// HasSigned reports whether this CA signed cert.
+func (a *Authority) HasSigned(cert *x509.Certificate) bool {
 	return cert.CheckSignatureFrom(a.cert) == nil
 }
 
 // ShouldRenew reports whether the presented certificate is due for renewal: this CA signed it, less
 // than a third of ttl remains until it expires, and the CA expires later than it does.
 func (a *Authority) ShouldRenew(presented *x509.Certificate, now time.Time, ttl time.Duration) bool {
-	return a.Signed(presented) && presented.NotAfter.Sub(now) < ttl/3 && presented.NotAfter.Before(a.cert.NotAfter)
+	return a.HasSigned(presented) && presented.NotAfter.Sub(now) < ttl/3 && presented.NotAfter.Before(a.cert.NotAfter)
 }
 
 // Renew issues the successor of a node's certificate for a public key from NewKey. It copies the
@@ -143,20 +143,20 @@ func (a *Authority) ShouldRenew(presented *x509.Certificate, now time.Time, ttl 
 // presented certificate, because a stolen one would otherwise survive CA rotation. The caller is
 // responsible for all other checks.
 func (a *Authority) Renew(
-	presented *x509.Certificate, public []byte, now time.Time, ttl time.Duration,
+	presented *x509.Certificate, publicKey []byte, now time.Time, ttl time.Duration,
 ) ([]byte, error) {
 	name, err := FromCertificate(presented)
 	if err != nil {
 		return nil, err
 	}
-	if name.Kind != Node || name.Name == Any {
+	if name.Kind != Node || name.Name == WildcardName {
 		return nil, errors.New(
 			"cannot renew a user or wildcard certificate: only a certificate that names one specific node can be renewed")
 	}
-	if !a.Signed(presented) {
+	if !a.HasSigned(presented) {
 		return nil, errors.New("the presented certificate was signed by a different CA")
 	}
-	key, err := x509.ParsePKIXPublicKey(public)
+	key, err := x509.ParsePKIXPublicKey(publicKey)
 	if err != nil {
 		return nil, fmt.Errorf("invalid public key: %w", err)
 	}
@@ -215,12 +215,12 @@ func sign(template, parent *x509.Certificate, key crypto.PublicKey, signer *ecds
 	return certPEM(der), nil
 }
 
-func encodePair(cert []byte, key *ecdsa.PrivateKey) (Pair, error) {
+func encodePair(cert []byte, key *ecdsa.PrivateKey) (KeyPair, error) {
 	secret, err := x509.MarshalPKCS8PrivateKey(key)
 	if err != nil {
-		return Pair{}, fmt.Errorf("failed to encode the key: %w", err)
+		return KeyPair{}, fmt.Errorf("failed to encode the key: %w", err)
 	}
-	return Pair{Cert: cert, Key: keyPEM(secret)}, nil
+	return KeyPair{Cert: cert, Key: keyPEM(secret)}, nil
 }
 
 func certPEM(der []byte) []byte {

@@ -20,9 +20,9 @@ const (
 	User Kind = "user"
 )
 
-// Any is the wildcard node name. A certificate with this name is valid for every node of the
+// WildcardName is the wildcard node name. A certificate with this name is valid for every node of the
 // cluster.
-const Any = "*"
+const WildcardName = "*"
 
 // Name is the identity in a certificate.
 type Name struct {
@@ -39,15 +39,17 @@ func (n Name) String() string {
 	return scheme + "://" + n.Cluster + "/" + string(n.Kind) + "/" + n.Name
 }
 
-// Covers reports whether n may authenticate as the named node.
-func (n Name) Covers(node string) bool { return n.Kind == Node && (n.Name == Any || n.Name == node) }
+// MatchesNode reports whether n may authenticate as the named node.
+func (n Name) MatchesNode(node string) bool {
+	return n.Kind == Node && (n.Name == WildcardName || n.Name == node)
+}
 
 // validate rejects names that are incomplete or would not survive a round trip through a URI.
 func (n Name) validate() error {
 	if n.Kind != Node && n.Kind != User {
 		return fmt.Errorf("invalid identity %q: must be a node or a user", n.String())
 	}
-	if n.Kind == Node && n.Name == Any {
+	if n.Kind == Node && n.Name == WildcardName {
 		return validateNameComponent(n.Cluster)
 	}
 	return errors.Join(validateNameComponent(n.Cluster), validateNameComponent(n.Name))

@@ -15,7 +15,7 @@ import (
 // that it needs to renew the certificate. A join token is an encoded Ticket with a short-lived
 // certificate.
 type Ticket struct {
-	Pair
+	KeyPair
 	// Authorities holds the trusted CA certificates, in the format of ca.crt.
 	Authorities []byte
 	// Addrs are the client addresses of nodes that may be able to renew the certificate.
@@ -69,7 +69,7 @@ func ParseTicket(text []byte) (Ticket, error) {
 	if err != nil || len(authorities) == 0 {
 		return Ticket{}, errCorrupt
 	}
-	t := Ticket{Pair: Pair{Cert: PEM(cert), Key: keyPEM(form.Key)}, Authorities: PEM(authorities...),
+	t := Ticket{KeyPair: KeyPair{Cert: PEM(cert), Key: keyPEM(form.Key)}, Authorities: PEM(authorities...),
 		Addrs: strings.Split(string(form.Addrs), ",")}
 	if t.Encode() != ticketPrefix+encoded {
 		return Ticket{}, errCorrupt

@@ -21,7 +21,7 @@ func ticketOf(t testing.TB) Ticket {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Ticket{Pair: pair, Authorities: bytes.Repeat(ca.Cert, 2), Addrs: []string{"10.0.0.1:7400", "[::1]:7400"}}
+	return Ticket{KeyPair: pair, Authorities: bytes.Repeat(ca.Cert, 2), Addrs: []string{"10.0.0.1:7400", "[::1]:7400"}}
 }
 
 func TestTicket(t *testing.T) {
@@ -77,11 +77,11 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	holder, err := Trust{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
+	holder, err := TrustPolicy{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
 	if err != nil || holder != n4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" || len(next[0].IPAddresses) != 1 || next[0].IsCA {
 		t.Errorf("%v, %v, %v, %v", holder, err, next[0].DNSNames, next[0].IPAddresses)
 	}
-	for _, name := range []Name{app, {"shop", Node, Any}} {
+	for _, name := range []Name{app, {"shop", Node, WildcardName}} {
 		if _, err := a.Renew(a.issued(t, name)[0], public, noon, time.Hour); err == nil {
 			t.Errorf("%v was renewed", name)
 		}

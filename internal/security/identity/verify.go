@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// Trust is the policy for verifying certificates.
-type Trust struct {
+// TrustPolicy is the policy for verifying certificates.
+type TrustPolicy struct {
 	Roots *x509.CertPool
 	// Cluster is the cluster that identities must belong to. If empty, any cluster is accepted.
 	Cluster string
@@ -19,7 +19,7 @@ type Trust struct {
 
 // Verify verifies a peer's certificate chain, leaf first, and returns its identity, which must be
 // of one of the given kinds. Host names are not checked.
-func (t Trust) Verify(chain []*x509.Certificate, kinds ...Kind) (Name, error) {
+func (t TrustPolicy) Verify(chain []*x509.Certificate, kinds ...Kind) (Name, error) {
 	if len(chain) == 0 {
 		return Name{}, errors.New("no certificate was presented")
 	}
@@ -52,7 +52,7 @@ func (t Trust) Verify(chain []*x509.Certificate, kinds ...Kind) (Name, error) {
 // ClientTLSConfig returns the TLS configuration for connecting to nodes. It verifies a node's
 // identity instead of its host name, because addresses change. trust is called for each connection.
 // This is the only place that disables Go's built-in verification.
-func ClientTLSConfig(trust func() Trust) *tls.Config {
+func ClientTLSConfig(trust func() TrustPolicy) *tls.Config {
 	return &tls.Config{
 		MinVersion: tls.VersionTLS13, InsecureSkipVerify: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
@@ -64,13 +64,13 @@ func ClientTLSConfig(trust func() Trust) *tls.Config {
 	}
 }
 
-// ErrOtherCA is returned for a certificate that no trusted CA signed.
-var ErrOtherCA = errors.New("the certificate was not signed by a CA in ca.crt")
+// ErrUnknownCA is returned for a certificate that no trusted CA signed.
+var ErrUnknownCA = errors.New("the certificate was not signed by a CA in ca.crt")
 
 // explainVerifyError converts an x509 verification error into an actionable message.
 func explainVerifyError(err error, cert *x509.Certificate, now time.Time) error {
 	if _, unknown := errors.AsType[x509.UnknownAuthorityError](err); unknown {
-		return fmt.Errorf("%w (issuer: %q)", ErrOtherCA, cert.Issuer.CommonName)
+		return fmt.Errorf("%w (issuer: %q)", ErrUnknownCA, cert.Issuer.CommonName)
 	}
 	if now.After(cert.NotAfter) {
 		return fmt.Errorf("the certificate expired at %s (current time: %s)",

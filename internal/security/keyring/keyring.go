@@ -50,9 +50,9 @@ func (k Key) activatesAt() time.Time { return time.UnixMilli(k.CreatedMs).Add(Pr
 // Ring is an immutable list of a cluster's keys, newest first.
 type Ring []Key
 
-// With returns the union of r and keys, limited to the newest maxKeys. The result does not depend
+// Union returns the union of r and keys, limited to the newest maxKeys. The result does not depend
 // on the order in which rings are merged.
-func (r Ring) With(keys ...Key) Ring {
+func (r Ring) Union(keys ...Key) Ring {
 	all := append(slices.Clone(r), keys...)
 	slices.SortFunc(all, func(a, b Key) int {
 		return cmp.Or(cmp.Compare(b.CreatedMs, a.CreatedMs), bytes.Compare(a.Secret[:], b.Secret[:]))
@@ -71,12 +71,14 @@ func (r Ring) Active(now time.Time) (Key, bool) {
 	return Key{}, false
 }
 
-// Rotating reports whether the newest key is still propagating.
-func (r Ring) Rotating(now time.Time) bool { return len(r) > 0 && r[0].activatesAt().After(now) }
+// RotationInProgress reports whether the newest key is still propagating.
+func (r Ring) RotationInProgress(now time.Time) bool {
+	return len(r) > 0 && r[0].activatesAt().After(now)
+}
 
-// Valid returns the keys to accept from other nodes: the active key, keys that are not active yet
+// AcceptedKeys returns the keys to accept from other nodes: the active key, keys that are not active yet
 // (because clocks differ), and keys that were replaced less than grace ago.
-func (r Ring) Valid(now time.Time, grace time.Duration) Ring {
+func (r Ring) AcceptedKeys(now time.Time, grace time.Duration) Ring {
 	for i, k := range r {
 		if !k.activatesAt().Add(grace).After(now) {
 			return r[:i+1]

@@ -17,7 +17,7 @@ func made(after time.Duration, secret byte) Key {
 func TestKeyActivation(t *testing.T) {
 	const fading = 5 * time.Minute
 	first, second := made(0, 1), made(time.Hour, 2)
-	r := Ring{}.With(first).With(second)
+	r := Ring{}.Union(first).Union(second)
 	for _, c := range []struct {
 		at    time.Duration
 		ring  Ring
@@ -36,8 +36,8 @@ func TestKeyActivation(t *testing.T) {
 	} {
 		now := began.Add(c.at)
 		k, ok := c.ring.Active(now)
-		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.Valid(now, fading)) != c.valid || c.ring.KeyRequired(now, fading) != c.alone {
-			t.Errorf("after %v, with %d keys: %d is in use, %d are valid, alone: %v", c.at, len(c.ring), k.Secret[0], len(c.ring.Valid(now, fading)), c.ring.KeyRequired(now, fading))
+		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid || c.ring.KeyRequired(now, fading) != c.alone {
+			t.Errorf("after %v, with %d keys: %d is in use, %d are valid, alone: %v", c.at, len(c.ring), k.Secret[0], len(c.ring.AcceptedKeys(now, fading)), c.ring.KeyRequired(now, fading))
 		}
 	}
 }
@@ -49,7 +49,7 @@ func TestRingsAgree(t *testing.T) {
 	for i := range 2 * maxKeys {
 		all = append(all, made(time.Duration(rng.IntN(maxKeys))*time.Second, byte(i)))
 	}
-	want := Ring{}.With(all...)
+	want := Ring{}.Union(all...)
 	if len(want) != maxKeys || !slices.IsSortedFunc(want, func(a, b Key) int { return int(b.CreatedMs - a.CreatedMs) }) {
 		t.Fatalf("%d keys", len(want))
 	}
@@ -57,9 +57,9 @@ func TestRingsAgree(t *testing.T) {
 		rings := make([]Ring, 3)
 		for _, i := range rng.Perm(len(all)) {
 			at := rng.IntN(len(rings))
-			rings[at] = rings[at].With(all[i], all[rng.IntN(len(all))])
+			rings[at] = rings[at].Union(all[i], all[rng.IntN(len(all))])
 		}
-		if got := rings[2].With(rings[0]...).With(rings[1]...); !slices.Equal(got, want) {
+		if got := rings[2].Union(rings[0]...).Union(rings[1]...); !slices.Equal(got, want) {
 			t.Fatal("the order of meeting counts")
 		}
 	}

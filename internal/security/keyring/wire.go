@@ -23,5 +23,5 @@ func FromProto(keys []*pb.SharedKey) (Ring, error) {
 		}
 		decoded = append(decoded, Key{k.GetMadeMs(), [SecretSize]byte(k.GetSecret())})
 	}
-	return Ring{}.With(decoded...), nil
+	return Ring{}.Union(decoded...), nil
 }

@@ -53,7 +53,7 @@ type authInfo struct {
 
 func newAuthInfo(c *Conn) authInfo {
 	level := credentials.NoSecurity
-	if c.Secured {
+	if c.UsesTLS {
 		level = credentials.PrivacyAndIntegrity
 	}
 	return authInfo{credentials.CommonAuthInfo{SecurityLevel: level}, c}

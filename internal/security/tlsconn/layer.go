@@ -20,8 +20,8 @@ type Layer struct {
 	// Server and Client configure inbound and outbound connections. They must verify certificates
 	// in VerifyConnection.
 	Server, Client *tls.Config
-	// Optional accepts inbound plaintext, and falls back to plaintext for nodes without TLS.
-	Optional bool
+	// AllowPlaintext accepts inbound plaintext, and falls back to plaintext for nodes without TLS.
+	AllowPlaintext bool
 	// Limiter limits inbound handshakes on a port that untrusted clients can reach. It may be nil.
 	Limiter *HandshakeLimiter
 
@@ -33,13 +33,13 @@ type Conn struct {
 	net.Conn
 	// UsesTLS is true if the connection uses TLS. Identity is the peer's identity, if the peer
 	// presented a certificate.
-	Secured  bool
+	UsesTLS  bool
 	Identity identity.Name
 	// PeerCert is the peer's certificate, if any, and Expires is its expiration time.
 	PeerCert *x509.Certificate
 	Expires  time.Time
-	// Public is true if the connection comes from another machine with a public address.
-	Public bool
+	// FromPublicAddr is true if the connection comes from another machine with a public address.
+	FromPublicAddr bool
 }
 
 // HandshakeRecordType is the first byte that a client sends in a TLS handshake.
@@ -52,7 +52,7 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.Public = FromPublic(raw)
+	c.FromPublicAddr = IsFromPublicAddr(raw)
 	if l != nil && !c.Identity.IsZero() {
 		tlsConn := c.Conn.(*tls.Conn)
 		c.Conn = l.track(c)
@@ -67,7 +67,7 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 
 // StillTrusts reports whether the peer of a connection from Dial would pass verification now.
 func (l *Layer) StillTrusts(c *Conn) bool {
-	if l == nil || c == nil || !c.Secured {
+	if l == nil || c == nil || !c.UsesTLS {
 		return true
 	}
 	tlsConn, ok := c.Conn.(*tls.Conn)
@@ -101,8 +101,8 @@ func (k *trackedConn) Close() error {
 	return k.Conn.Close()
 }
 
-// Recheck closes inbound connections whose certificates are no longer trusted.
-func (l *Layer) Recheck() {
+// CloseUntrusted closes inbound connections whose certificates are no longer trusted.
+func (l *Layer) CloseUntrusted() {
 	if l == nil {
 		return
 	}
@@ -129,7 +129,7 @@ func (l *Layer) accept(raw net.Conn) (*Conn, error) {
 	if first[0] == HandshakeRecordType {
 		return l.Limiter.serverHandshake(prefixed, l.Server)
 	}
-	if !l.Optional {
+	if !l.AllowPlaintext {
 		return nil, errors.New("received a plaintext connection, but this port requires TLS")
 	}
 	return &Conn{Conn: prefixed}, nil
@@ -148,7 +148,7 @@ func (l *Layer) Dial(
 		return conn, nil
 	}
 	_ = raw.Close() // the handshake has failed
-	if !l.Optional || ctx.Err() != nil || !isPlaintextServer(err) {
+	if !l.AllowPlaintext || ctx.Err() != nil || !isPlaintextServer(err) {
 		return nil, fmt.Errorf("TLS handshake with %s failed: %w", addr, err)
 	}
 	if raw, err = dial(ctx, addr); err != nil {
@@ -169,7 +169,7 @@ func handshake(ctx context.Context, conn *tls.Conn) (*Conn, error) {
 	if err := conn.HandshakeContext(ctx); err != nil {
 		return nil, err
 	}
-	out := &Conn{Conn: conn, Secured: true}
+	out := &Conn{Conn: conn, UsesTLS: true}
 	if chain := conn.ConnectionState().PeerCertificates; len(chain) > 0 {
 		var err error
 		if out.Identity, err = identity.FromCertificate(chain[0]); err != nil {

@@ -8,8 +8,8 @@ import (
 // carrierGradeNAT is the shared address space of RFC 6598, which the Internet cannot reach.
 var carrierGradeNAT = netip.MustParsePrefix("100.64.0.0/10")
 
-// Public reports whether addr is a publicly routable IP address. It returns false for host names.
-func Public(addr string) bool {
+// IsPublicAddr reports whether addr is a publicly routable IP address. It returns false for host names.
+func IsPublicAddr(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		host = addr
@@ -19,10 +19,10 @@ func Public(addr string) bool {
 	return err == nil && ip.IsGlobalUnicast() && !ip.IsPrivate() && !carrierGradeNAT.Contains(ip)
 }
 
-// FromPublic reports whether a connection comes from another machine with a public address.
-func FromPublic(c net.Conn) bool {
+// IsFromPublicAddr reports whether a connection comes from another machine with a public address.
+func IsFromPublicAddr(c net.Conn) bool {
 	remote, local := c.RemoteAddr(), c.LocalAddr()
-	if remote == nil || !Public(remote.String()) {
+	if remote == nil || !IsPublicAddr(remote.String()) {
 		return false
 	}
 	if local == nil {

@@ -17,7 +17,7 @@ import (
 )
 
 // layerOf is one for a holder whose CA is the only one that it trusts.
-func layerOf(t *testing.T, ca identity.Pair, n identity.Name, optional bool) *Layer {
+func layerOf(t *testing.T, ca identity.KeyPair, n identity.Name, optional bool) *Layer {
 	t.Helper()
 	authority, err := identity.LoadAuthority(ca.Cert, ca.Key)
 	if err != nil {
@@ -31,20 +31,20 @@ func layerOf(t *testing.T, ca identity.Pair, n identity.Name, optional bool) *La
 	if err != nil {
 		t.Fatal(err)
 	}
-	trust := identity.Trust{Roots: x509.NewCertPool(), Cluster: n.Cluster, Now: time.Now}
+	trust := identity.TrustPolicy{Roots: x509.NewCertPool(), Cluster: n.Cluster, Now: time.Now}
 	trust.Roots.AppendCertsFromPEM(ca.Cert)
 	verify := func(s tls.ConnectionState) error {
 		_, err := trust.Verify(s.PeerCertificates, identity.Node)
 		return err
 	}
 	return &Layer{
-		Optional: optional,
-		Server:   &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert, VerifyConnection: verify},
-		Client:   &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true, VerifyConnection: verify},
+		AllowPlaintext: optional,
+		Server:         &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert, VerifyConnection: verify},
+		Client:         &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true, VerifyConnection: verify},
 	}
 }
 
-func newCA(t *testing.T) identity.Pair {
+func newCA(t *testing.T) identity.KeyPair {
 	t.Helper()
 	ca, err := identity.NewAuthority("shop", time.Now())
 	if err != nil {
@@ -124,7 +124,7 @@ func TestModes(t *testing.T) {
 				return
 			}
 			known, is := conn.(*Conn)
-			if secured := is && known.Secured; secured != c.secured {
+			if secured := is && known.UsesTLS; secured != c.secured {
 				t.Errorf("with TLS: %v", secured)
 			}
 			if c.secured && (said != "n1" || known.Identity.Name != "n2") {
@@ -253,12 +253,12 @@ func TestRecheck(t *testing.T) {
 		}
 		return err == nil
 	}
-	server.Recheck()
+	server.CloseUntrusted()
 	if !answers("n1") || !answers("n3") {
 		t.Error("a connection ended though its certificate is believed")
 	}
 	believed = "n3"
-	server.Recheck()
+	server.CloseUntrusted()
 	if answers("n1") || !answers("n3") {
 		t.Error("want an end of the connection of n1 alone")
 	}

@@ -14,8 +14,8 @@ import (
 const (
 	// backlog is the accept queue length. Further connections are refused.
 	backlog = 64
-	// dialPort is the source port of every outgoing connection.
-	dialPort = 40000
+	// sourcePort is the source port of every outgoing connection.
+	sourcePort = 40000
 )
 
 // ListenTCP returns a listener for simulated TCP connections at addr (IP:port).
@@ -31,11 +31,11 @@ func (n *Network) ListenTCP(addr string) (net.Listener, error) {
 
 // listen registers a listener at the given address. The caller must hold n.mu.
 func (n *Network) listen(at netip.AddrPort) (*listener, error) {
-	if _, taken := n.ports[at]; taken {
+	if _, taken := n.listeners[at]; taken {
 		return nil, &net.OpError{Op: "listen", Net: "tcp", Addr: net.TCPAddrFromAddrPort(at), Err: syscall.EADDRINUSE}
 	}
 	l := &listener{network: n, addr: at, queue: make(chan net.Conn, backlog), done: make(chan struct{})}
-	n.ports[at] = l
+	n.listeners[at] = l
 	return l, nil
 }
 
@@ -64,15 +64,15 @@ func (n *Network) dial(ctx context.Context, out link, to netip.AddrPort) (*conn,
 	}
 	outbound, inbound := newStream(n, out), newStream(n, out.reverse())
 	near := &conn{
-		network: n, link: out, local: netip.AddrPortFrom(out.from, dialPort), remote: to, in: inbound, out: outbound,
+		network: n, link: out, local: netip.AddrPortFrom(out.from, sourcePort), remote: to, in: inbound, out: outbound,
 	}
 	far := &conn{network: n, link: out.reverse(), local: near.remote, remote: near.local, in: outbound, out: inbound}
-	if n.o.Tap != nil {
-		near.filter, far.filter = n.o.Tap(out.from.String(), to.String())
+	if n.o.Intercept != nil {
+		near.filter, far.filter = n.o.Intercept(out.from.String(), to.String())
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l := n.ports[to]; l != nil {
+	if l := n.listeners[to]; l != nil {
 		select {
 		case l.queue <- far:
 			n.conns[near], n.conns[far] = struct{}{}, struct{}{}
@@ -105,8 +105,8 @@ func (l *listener) Close() error {
 	l.once.Do(func() {
 		close(l.done)
 		l.network.mu.Lock()
-		if l.network.ports[l.addr] == l {
-			delete(l.network.ports, l.addr)
+		if l.network.listeners[l.addr] == l {
+			delete(l.network.listeners, l.addr)
 		}
 		l.network.mu.Unlock()
 		for {
@@ -137,11 +137,11 @@ func (c *conn) Read(b []byte) (int, error) { return c.in.read(b) }
 
 func (c *conn) Write(b []byte) (int, error) {
 	if c.filter != nil {
-		instead, whole := c.filter(b)
-		if !whole {
+		replacement, keepOpen := c.filter(b)
+		if !keepOpen {
 			c.reset()
 		}
-		b = instead
+		b = replacement
 	}
 	c.network.bytesSent.Add(uint64(len(b)))
 	return c.out.write(b)

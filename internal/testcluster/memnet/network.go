@@ -24,9 +24,9 @@ type Options struct {
 	Duplicate float64
 	// MinLatency and MaxLatency bound the one-way delay of all traffic. Packets may be reordered.
 	MinLatency, MaxLatency time.Duration
-	// Tap, if set, is called for each new connection. It returns filters for the outgoing and the
+	// Intercept, if set, is called for each new connection. It returns filters for the outgoing and the
 	// return direction; either may be nil.
-	Tap func(from, to string) (out, back Filter)
+	Intercept func(from, to string) (out, back Filter)
 }
 
 // Filter intercepts a write on a connection. It receives the bytes about to be written and returns
@@ -50,7 +50,7 @@ type Network struct {
 	links       map[link]LinkState
 	linkChanged chan struct{} // closed and replaced when a link changes
 	transports  map[netip.AddrPort]*Transport
-	ports       map[netip.AddrPort]*listener
+	listeners   map[netip.AddrPort]*listener
 	conns       map[*conn]struct{}
 
 	bytesSent atomic.Uint64
@@ -71,7 +71,7 @@ func New(o Options) *Network {
 	return &Network{
 		o: o, links: map[link]LinkState{}, linkChanged: make(chan struct{}),
 		transports: map[netip.AddrPort]*Transport{},
-		ports:      map[netip.AddrPort]*listener{}, conns: map[*conn]struct{}{},
+		listeners:  map[netip.AddrPort]*listener{}, conns: map[*conn]struct{}{},
 	}
 }
 
@@ -82,11 +82,11 @@ func (n *Network) SetLoss(loss, duplicate float64) {
 	n.o.Loss, n.o.Duplicate = loss, duplicate
 }
 
-// Bytes returns the total bytes sent in packets and streams, including lost ones.
-func (n *Network) Bytes() uint64 { return n.bytesSent.Load() }
+// BytesSent returns the total bytes sent in packets and streams, including lost ones.
+func (n *Network) BytesSent() uint64 { return n.bytesSent.Load() }
 
-// Change updates the state of the link between two IP addresses.
-func (n *Network) Change(from, to string, change func(*LinkState)) {
+// UpdateLink updates the state of the link between two IP addresses.
+func (n *Network) UpdateLink(from, to string, change func(*LinkState)) {
 	l := newLink(from, to)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -103,10 +103,12 @@ func (n *Network) wake() {
 }
 
 // Cut blocks all traffic in one direction between two IP addresses; see LinkState.Cut.
-func (n *Network) Cut(from, to string) { n.Change(from, to, func(w *LinkState) { w.Cut = true }) }
+func (n *Network) Cut(from, to string) { n.UpdateLink(from, to, func(w *LinkState) { w.Cut = true }) }
 
 // Restore unblocks traffic in one direction between two IP addresses after a call of Cut.
-func (n *Network) Restore(from, to string) { n.Change(from, to, func(w *LinkState) { w.Cut = false }) }
+func (n *Network) Restore(from, to string) {
+	n.UpdateLink(from, to, func(w *LinkState) { w.Cut = false })
+}
 
 // Heal unblocks all links and removes their delays.
 func (n *Network) Heal() {
@@ -127,9 +129,9 @@ func (n *Network) Kill(addr string) {
 			dead = append(dead, t)
 		}
 	}
-	for at := range n.ports {
+	for at := range n.listeners {
 		if at.Addr() == host {
-			delete(n.ports, at)
+			delete(n.listeners, at)
 		}
 	}
 	var broken []*conn
@@ -147,10 +149,10 @@ func (n *Network) Kill(addr string) {
 	}
 }
 
-// Pass blocks until the link between two IP addresses carries traffic, and then sleeps for the
+// WaitToDeliver blocks until the link between two IP addresses carries traffic, and then sleeps for the
 // link's delay. It returns an error if done is closed first. Callers use it to apply the simulated
 // faults to real connections.
-func (n *Network) Pass(from, to string, done <-chan struct{}) error {
+func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 	l := newLink(from, to)
 	if err := n.waitForLink(l, done); err != nil {
 		return err

@@ -18,7 +18,7 @@ type stream struct {
 
 	mu                          sync.Mutex
 	chunks                      []chunk
-	size                        int
+	bufferedBytes               int
 	lastArrival                 time.Time     // arrival time of the newest chunk; keeps FIFO order
 	closeErr                    error         // returned after the last chunk; nil while open
 	resetErr                    error         // returned immediately to both ends
@@ -56,7 +56,7 @@ func (s *stream) write(b []byte) (int, error) {
 		case s.readerClosed:
 			defer s.mu.Unlock()
 			return len(b), nil
-		case s.size < windowBytes:
+		case s.bufferedBytes < windowBytes:
 			defer s.mu.Unlock()
 			at := time.Now().Add(latency)
 			if at.Before(s.lastArrival) {
@@ -64,7 +64,7 @@ func (s *stream) write(b []byte) (int, error) {
 			}
 			s.lastArrival = at
 			s.chunks = append(s.chunks, chunk{at, append([]byte(nil), b...)})
-			s.size += len(b)
+			s.bufferedBytes += len(b)
 			s.notify()
 			return len(b), nil
 		}
@@ -98,7 +98,7 @@ func (s *stream) read(b []byte) (int, error) {
 			if len(s.chunks) > 0 {
 				if next = s.chunks[0].arrival; !next.After(time.Now()) {
 					defer s.mu.Unlock()
-					return s.take(b), nil
+					return s.readArrived(b), nil
 				}
 			}
 		}
@@ -110,8 +110,8 @@ func (s *stream) read(b []byte) (int, error) {
 	}
 }
 
-// take consumes the bytes that have arrived, copying them into b. The caller must hold s.mu.
-func (s *stream) take(b []byte) (n int) {
+// readArrived consumes the bytes that have arrived, copying them into b. The caller must hold s.mu.
+func (s *stream) readArrived(b []byte) (n int) {
 	now := time.Now()
 	for n < len(b) && len(s.chunks) > 0 && !s.chunks[0].arrival.After(now) {
 		first := &s.chunks[0]
@@ -121,10 +121,10 @@ func (s *stream) take(b []byte) (n int) {
 			s.chunks = s.chunks[1:]
 		}
 	}
-	if s.size >= windowBytes {
+	if s.bufferedBytes >= windowBytes {
 		s.notify()
 	}
-	s.size -= n
+	s.bufferedBytes -= n
 	return n
 }
 
@@ -170,7 +170,7 @@ func (s *stream) closeRead() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.readerClosed = true
-	s.chunks, s.size = nil, 0
+	s.chunks, s.bufferedBytes = nil, 0
 	s.notify()
 }
 
@@ -180,7 +180,7 @@ func (s *stream) fail(err error) {
 	defer s.mu.Unlock()
 	if s.resetErr == nil {
 		s.resetErr = err
-		s.chunks, s.size = nil, 0
+		s.chunks, s.bufferedBytes = nil, 0
 		s.notify()
 	}
 }

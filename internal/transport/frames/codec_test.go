@@ -42,7 +42,7 @@ func TestWalk(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var seen []string
-			err := Walk(test.b, test.most, func(num protowire.Number, item []byte) error {
+			err := WalkFields(test.b, test.most, func(num protowire.Number, item []byte) error {
 				if num != 1 {
 					t.Errorf("field %d is shown", num)
 				}
@@ -173,7 +173,7 @@ func FuzzWalk(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		const most = 3
 		items := 0
-		err := Walk(b, most, func(protowire.Number, []byte) error { items++; return nil })
+		err := WalkFields(b, most, func(protowire.Number, []byte) error { items++; return nil })
 		if items > most {
 			t.Errorf("%d items shown, at most %d are let pass", items, most)
 		}

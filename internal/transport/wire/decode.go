@@ -23,7 +23,7 @@ func Unmarshal(b []byte, m proto.Message) error {
 	case *pb.SessionReplies:
 		m.Replies = decodeRepeated(&r, 1, decodeSessionReply)
 	}
-	if r.complete() {
+	if r.fullyConsumed() {
 		return nil
 	}
 	return proto.Unmarshal(b, m)
@@ -94,7 +94,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 	case r.consumeVoteTag():
 		m = decodeVote(&r)
 	}
-	if m == nil || !r.complete() {
+	if m == nil || !r.fullyConsumed() {
 		return nil
 	}
 	m.Id, m.TimeoutUs, m.Epoch = id, timeout, epoch
@@ -143,7 +143,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 	case r.consumeVoteTag():
 		m = decodeVoteReply(&r)
 	}
-	if m == nil || !r.complete() {
+	if m == nil || !r.fullyConsumed() {
 		return nil
 	}
 	m.Id = id

@@ -65,7 +65,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 	if m == nil {
 		return nil
 	}
-	if r.stringField(7, &m.Traceparent); !r.complete() {
+	if r.stringField(7, &m.Traceparent); !r.fullyConsumed() {
 		return nil
 	}
 	m.Id, m.TimeoutUs = id, timeout
@@ -134,7 +134,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Own = &alloc.m, &alloc.body, own
 	}
-	if m == nil || !r.complete() {
+	if m == nil || !r.fullyConsumed() {
 		return nil
 	}
 	m.Id = id

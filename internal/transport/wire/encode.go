@@ -187,7 +187,7 @@ func (w *writer) reply(m *pb.PeerReply) {
 		w.boolField(3, read.Incomplete)
 		w.bytes(2, read.Digest)
 		if read.State != nil {
-			w.bytesAlways(1, read.State)
+			w.bytesEvenIfEmpty(1, read.State)
 		}
 		w.prependHeader(11, end)
 	}

@@ -25,8 +25,8 @@ type reader struct {
 	failed bool
 }
 
-// complete reports whether the entire message was consumed without error.
-func (r *reader) complete() bool { return len(r.b) == 0 && !r.failed }
+// fullyConsumed reports whether the entire message was consumed without error.
+func (r *reader) fullyConsumed() bool { return len(r.b) == 0 && !r.failed }
 
 // failUnless marks the reader as failed unless ok. A failed reader has no more fields, and the
 // values already read must be discarded.
@@ -116,7 +116,7 @@ func (r *reader) stringField(num byte, v *string) {
 func (r *reader) cloneNested() reader { return reader{b: bytes.Clone(r.readBytes())} }
 
 // endNested marks r as failed unless the nested reader in is complete.
-func (r *reader) endNested(in *reader) { r.failUnless(in.complete()) }
+func (r *reader) endNested(in *reader) { r.failUnless(in.fullyConsumed()) }
 
 // decodeStandard decodes field num into m with proto.Unmarshal and returns m, or nil if the field
 // is absent.

@@ -44,12 +44,12 @@ func (w *writer) fixed64Field(num byte, v uint64) {
 
 func (w *writer) bytes(num byte, v []byte) {
 	if len(v) > 0 {
-		w.bytesAlways(num, v)
+		w.bytesEvenIfEmpty(num, v)
 	}
 }
 
-// bytesAlways writes a bytes field even if it is empty.
-func (w *writer) bytesAlways(num byte, v []byte) {
+// bytesEvenIfEmpty writes a bytes field even if it is empty.
+func (w *writer) bytesEvenIfEmpty(num byte, v []byte) {
 	end := w.pos
 	w.raw(v)
 	w.prependHeader(num, end)

@@ -21,8 +21,8 @@ const (
 	linesPerSecond = 10
 )
 
-// Requests holds a node's recent slow requests. It is safe for concurrent use.
-type Requests struct {
+// Recorder holds a node's recent slow requests. It is safe for concurrent use.
+type Recorder struct {
 	log        *slog.Logger
 	logLimiter *rate.Limiter
 
@@ -32,12 +32,12 @@ type Requests struct {
 }
 
 // New returns an empty Recorder that reports slow requests to log.
-func New(log *slog.Logger) *Requests {
-	return &Requests{log: log, logLimiter: rate.NewLimiter(linesPerSecond, linesPerSecond)}
+func New(log *slog.Logger) *Recorder {
+	return &Recorder{log: log, logLimiter: rate.NewLimiter(linesPerSecond, linesPerSecond)}
 }
 
 // Add takes ownership of r, fills in its WaitedFor summary, and retains and logs it.
-func (s *Requests) Add(r *pb.SlowRequest) {
+func (s *Recorder) Add(r *pb.SlowRequest) {
 	r.WaitedFor = describeWaits(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -63,7 +63,7 @@ func (s *Requests) Add(r *pb.SlowRequest) {
 }
 
 // List returns the retained requests, newest first.
-func (s *Requests) List() []*pb.SlowRequest {
+func (s *Recorder) List() []*pb.SlowRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	out := slices.Clone(s.recent)

@@ -44,8 +44,8 @@ type Options struct {
 	// Addr is the collector's host:port. TLS enables TLS for the connection.
 	Addr string
 	TLS  bool
-	// Sample is the fraction, from 0 to 1, of requests without a trace context that are traced.
-	Sample                 float64
+	// SampleRatio is the fraction, from 0 to 1, of requests without a trace context that are traced.
+	SampleRatio            float64
 	Cluster, Node, Version string
 	Log                    *slog.Logger
 }
@@ -64,8 +64,8 @@ type Exporter struct {
 // request is a completed request that awaits export.
 type request struct {
 	*pb.SlowRequest
-	parent parentSpan
-	ended  time.Time
+	parent  parentSpan
+	endTime time.Time
 }
 
 // New returns an Exporter that connects on first use. Call Run to export, and Close after Run
@@ -93,7 +93,7 @@ func (e *Exporter) ShouldSample(header string) bool {
 	if p, valid := parseTraceparent(header); valid {
 		return p.sampled && e.parentLimiter.Allow()
 	}
-	return rand.Float64() < e.Sample
+	return rand.Float64() < e.SampleRatio
 }
 
 // Add queues a sampled request for export, or drops it if the queue is full.

@@ -7,8 +7,8 @@ import (
 
 // parentSpan is the caller's span, from a W3C Trace Context traceparent header.
 type parentSpan struct {
-	trace   [16]byte
-	span    [8]byte
+	traceID [16]byte
+	spanID  [8]byte
 	sampled bool
 }
 
@@ -19,8 +19,8 @@ func parseTraceparent(header string) (p parentSpan, valid bool) {
 		return parentSpan{}, false
 	}
 	var flags [1]byte
-	valid = decodeLowerHex(p.trace[:], parts[1]) && decodeLowerHex(p.span[:], parts[2]) &&
-		decodeLowerHex(flags[:], parts[3]) && p.trace != [16]byte{} && p.span != [8]byte{}
+	valid = decodeLowerHex(p.traceID[:], parts[1]) && decodeLowerHex(p.spanID[:], parts[2]) &&
+		decodeLowerHex(flags[:], parts[3]) && p.traceID != [16]byte{} && p.spanID != [8]byte{}
 	if !valid {
 		return parentSpan{}, false
 	}

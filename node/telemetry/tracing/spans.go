@@ -30,11 +30,11 @@ func stringAttr(key, value string) *commonv1.KeyValue {
 // buildSpans returns a request's root span and the spans for its memory quota wait, its
 // coordination and each replica request. newID generates random IDs.
 func buildSpans(r request, newID func() uint64) []*tracev1.Span {
-	trace := r.parent.trace[:]
+	trace := r.parent.traceID[:]
 	if !r.parent.sampled {
 		trace = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, newID()), newID()|1)
 	}
-	start := r.ended.Add(-durationFromMicros(r.GetDurationUs()))
+	start := r.endTime.Add(-durationFromMicros(r.GetDurationUs()))
 	// from and to are offsets from the start of the request, in microseconds.
 	span := func(
 		parentID []byte, kind tracev1.Span_SpanKind, name string, from, to uint64, attributes ...*commonv1.KeyValue,
@@ -48,7 +48,7 @@ func buildSpans(r request, newID func() uint64) []*tracev1.Span {
 	}
 	var caller []byte
 	if r.parent.sampled {
-		caller = r.parent.span[:]
+		caller = r.parent.spanID[:]
 	}
 	root := span(caller, tracev1.Span_SPAN_KIND_SERVER, r.GetOp()+" "+r.GetBucket(), 0, r.GetDurationUs(),
 		stringAttr("db.system.name", "starling"), stringAttr("db.operation.name", r.GetOp()),

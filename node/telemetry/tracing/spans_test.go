@@ -57,7 +57,7 @@ func TestSpans(t *testing.T) {
 	for _, from := range []parentSpan{p, {}} {
 		spans := buildSpans(request{slowPut(), from, ended}, id)
 		var names []string
-		ids := map[string]string{"": "caller", string(p.span[:]): "caller"}
+		ids := map[string]string{"": "caller", string(p.spanID[:]): "caller"}
 		for _, s := range spans {
 			ids[string(s.SpanId)] = s.Name
 			from, to := time.Unix(0, int64(s.StartTimeUnixNano)).Sub(ended).Microseconds()+900, time.Unix(0, int64(s.EndTimeUnixNano)).Sub(ended).Microseconds()+900
@@ -97,7 +97,7 @@ func TestFollow(t *testing.T) {
 
 func newExporter(t *testing.T, addr string, sample float64) *Exporter {
 	t.Helper()
-	e, err := New(Options{Addr: addr, Sample: sample, Cluster: "shop", Node: "n1", Version: "1", Log: slog.New(slog.NewTextHandler(io.Discard, nil))})
+	e, err := New(Options{Addr: addr, SampleRatio: sample, Cluster: "shop", Node: "n1", Version: "1", Log: slog.New(slog.NewTextHandler(io.Discard, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -26,7 +26,7 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 		return nil, d.stopErr
 	case cur == nil:
 		return nil, metadata.ErrNotBootstrapped
-	case d.acceptor != nil && d.acceptor.Open().Number() > cur.Number:
+	case d.acceptor != nil && d.acceptor.OpenInstance().Number() > cur.Number:
 		return cur, nil
 	}
 	instance, err := nextInstance(snap)
@@ -35,7 +35,7 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 	}
 	// The cluster metadata holds the decided value, so the acceptor does not need a copy.
 	if d.acceptor != nil {
-		d.acceptor.Decided(instance, nil)
+		d.acceptor.RecordDecision(instance, nil)
 		return cur, nil
 	}
 	raw, err := d.opts.Store.Meta(acceptorRecordName)
@@ -57,7 +57,7 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := d.opts.State.Catalog().Fence(ctx, e, true); err != nil {
+		if err := d.opts.State.Catalog().BlockBucketChanges(ctx, e, true); err != nil {
 			return nil, err
 		}
 	}
@@ -66,8 +66,8 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 }
 
 // Handle processes a Paxos prepare or accept request from a peer or from this node. It persists the
-// acceptor's state before replying. Errors include ErrRequest, paxos.ErrRequest, paxos.ErrSetup,
-// ErrAbstains, ErrStopped, metadata.ErrNotBootstrapped and context errors.
+// acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest, paxos.ErrSetup,
+// ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
 func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
@@ -111,15 +111,15 @@ func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (
 func (d *Decider) accept(
 	ctx context.Context, cur *ring.Epoch, b paxos.Ballot, req *pb.Decide,
 ) (*pb.DecideReply, error) {
-	instance := d.acceptor.Open()
-	if req.GetInstance() != instance.Number() || !instance.Has(d.opts.ID) || !instance.Has(b.Node) {
+	instance := d.acceptor.OpenInstance()
+	if req.GetInstance() != instance.Number() || !instance.HasAcceptor(d.opts.ID) || !instance.HasAcceptor(b.Node) {
 		return d.persistReply(d.acceptor.Accept(req.GetInstance(), b, req.GetValue()))
 	}
 	e, encoded, err := decodeSuccessor(cur, req.GetValue())
 	if err != nil {
 		return nil, err
 	}
-	err = d.opts.State.Catalog().Fence(ctx, e, req.GetUnsettled())
+	err = d.opts.State.Catalog().BlockBucketChanges(ctx, e, req.GetUnsettled())
 	if pending, ok := errors.AsType[*metadata.ReservationsError](err); ok {
 		return &pb.DecideReply{Kind: pb.DecideReply_KIND_UNSETTLED, Claims: pending.Reservations}, nil
 	}
@@ -142,7 +142,7 @@ func (d *Decider) persistReply(r paxos.Reply, record *paxos.Record, err error) (
 		if err := d.opts.Store.SetMeta(acceptorRecordName, paxos.AppendRecord(nil, *record)); err != nil {
 			// The state on disk is now unknown and may be behind the state in memory, so stop
 			// voting.
-			d.stopErr = fmt.Errorf("%w: failed to save a Paxos promise: %w", ErrStopped, err)
+			d.stopErr = fmt.Errorf("%w: failed to save a Paxos promise: %w", ErrAcceptorStopped, err)
 			return nil, d.stopErr
 		}
 	}
@@ -150,7 +150,7 @@ func (d *Decider) persistReply(r paxos.Reply, record *paxos.Record, err error) (
 	switch r.Kind {
 	case paxos.Promised:
 		reply.Kind, reply.Value = pb.DecideReply_KIND_PROMISED, r.Value
-		reply.AcceptedCounter, reply.AcceptedNodeId = ballotProto(r.Accepted)
+		reply.AcceptedCounter, reply.AcceptedNodeId = ballotProto(r.AcceptedBallot)
 	case paxos.Accepted:
 		reply.Kind = pb.DecideReply_KIND_ACCEPTED
 	case paxos.Rejected:
@@ -171,10 +171,10 @@ func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 	return b.Counter, b.Node[:]
 }
 
-// Accepted returns the epoch that this node has accepted but does not know to be decided, or nil.
+// AcceptedEpoch returns the epoch that this node has accepted but does not know to be decided, or nil.
 // Its proposer may have failed. Proposing the epoch again completes the instance, either with this
 // epoch or with a competing one.
-func (d *Decider) Accepted(ctx context.Context) *ring.Epoch {
+func (d *Decider) AcceptedEpoch(ctx context.Context) *ring.Epoch {
 	release, err := workers.Acquire(ctx, d.acceptorLock)
 	if err != nil {
 		return nil
@@ -184,7 +184,7 @@ func (d *Decider) Accepted(ctx context.Context) *ring.Epoch {
 	if err != nil {
 		return nil
 	}
-	raw := d.acceptor.Accepted()
+	raw := d.acceptor.AcceptedValue()
 	if raw == nil {
 		return nil
 	}

@@ -66,7 +66,7 @@ func TestCompetingProposers(t *testing.T) {
 			winners := 0
 			var decided *ring.Epoch
 			for i, err := range errs {
-				var l *LostError
+				var l *ProposalLostError
 				switch {
 				case err == nil:
 					winners++
@@ -126,12 +126,12 @@ func TestMinority(t *testing.T) {
 		}
 		w.change(func() { clear(w.cut); w.cut[nodeID(0)] = true })
 		other := w.begin(w.epoch(2), 2, 3)
-		if _, err := w.propose(3, other, time.Minute); err != nil && !errors.Is(err, ErrLost) {
+		if _, err := w.propose(3, other, time.Minute); err != nil && !errors.Is(err, ErrProposalLost) {
 			t.Errorf("the majority: %v", err)
 		}
 		// What was away learns what was decided when it proposes.
 		w.change(func() { clear(w.cut) })
-		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil && !errors.Is(err, ErrLost) {
+		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil && !errors.Is(err, ErrProposalLost) {
 			t.Errorf("the one that was away: %v", err)
 		}
 	})
@@ -164,7 +164,7 @@ func TestMemberDown(t *testing.T) {
 			t.Fatal("node 1 was not away")
 		}
 		late := must(aborted.Begin(layout(t, aborted.Base, 1, 0, 2)))
-		if _, err := w.propose(1, late, time.Minute); !errors.Is(err, ErrLost) || w.epoch(1).Number != 3 {
+		if _, err := w.propose(1, late, time.Minute); !errors.Is(err, ErrProposalLost) || w.epoch(1).Number != 3 {
 			t.Errorf("late: %v", err)
 		}
 	})

@@ -73,7 +73,7 @@ func nextInstance(s *metadata.Snapshot) (paxos.Instance, error) {
 	return paxos.NewInstance(s.Epoch.Number+1, s.Voters())
 }
 
-// decodeEpoch decodes an epoch received from a peer. Errors wrap ErrRequest.
+// decodeEpoch decodes an epoch received from a peer. Errors wrap ErrInvalidRequest.
 func decodeEpoch(b []byte) (*ring.Epoch, error) {
 	if len(b) > paxos.MaxValueBytes {
 		return nil, invalidRequestf("the encoded ring epoch is too large: %d bytes (maximum %d)",

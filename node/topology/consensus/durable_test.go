@@ -59,7 +59,7 @@ func TestCrashes(t *testing.T) {
 				w.change(func() { w.dead[nodeID(1)] = true }) // so that both of the others count
 				got, err := w.propose(0, mine, 20*time.Second)
 				w.change(func() { clear(w.dead) })
-				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrStopped) {
+				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrAcceptorStopped) {
 					t.Fatalf("the first: %v", err)
 				}
 				rival := 2
@@ -67,7 +67,7 @@ func TestCrashes(t *testing.T) {
 					rival = 1
 				}
 				_, lost := w.propose(rival, theirs, time.Minute)
-				if lost != nil && !errors.Is(lost, ErrLost) {
+				if lost != nil && !errors.Is(lost, ErrProposalLost) {
 					t.Fatalf("the second: %v", lost)
 				}
 				if err == nil && lost == nil {

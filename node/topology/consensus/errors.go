@@ -13,18 +13,18 @@ import (
 
 // Sentinel errors for errors.Is. The detailed errors of this package wrap them.
 var (
-	// ErrLost means that a different epoch was chosen for the proposed number.
-	ErrLost = errors.New("a competing proposal was committed for this ring epoch")
+	// ErrProposalLost means that a different epoch was chosen for the proposed number.
+	ErrProposalLost = errors.New("a competing proposal was committed for this ring epoch")
 	// ErrMajority means that too few acceptors are alive.
 	ErrMajority = errors.New("a majority of members is not available")
 	// ErrOutcomeUnknown means that the epoch may have been chosen, or may still be chosen.
 	ErrOutcomeUnknown = errors.New("the ring epoch may or may not have been committed")
-	// ErrRequest means that a peer's message is malformed or invalid.
-	ErrRequest = errors.New("invalid message in a ring epoch proposal")
+	// ErrInvalidRequest means that a peer's message is malformed or invalid.
+	ErrInvalidRequest = errors.New("invalid message in a ring epoch proposal")
 	// ErrAbstains means that this node does not vote because its disk may have been rolled back.
 	ErrAbstains = errors.New("this node cannot vote on ring epochs because it may have lost its Paxos state; it will resume voting after the other members have committed new epochs")
-	// ErrStopped means that a write failed, so this node's durable promises are unknown.
-	ErrStopped = errors.New("this node has stopped voting on ring epochs")
+	// ErrAcceptorStopped means that a write failed, so this node's durable promises are unknown.
+	ErrAcceptorStopped = errors.New("this node has stopped voting on ring epochs")
 	// ErrClosed means that the node is shutting down.
 	ErrClosed = errors.New("the node is stopping")
 )
@@ -34,24 +34,24 @@ var (
 	errNoProposer = errors.New("no live member is currently eligible to propose a ring epoch")
 )
 
-// LostError reports the epoch that was chosen instead of the proposed one.
-type LostError struct {
+// ProposalLostError reports the epoch that was chosen instead of the proposed one.
+type ProposalLostError struct {
 	Number uint64
 	Winner *ring.Epoch
 }
 
-func (e *LostError) Error() string {
+func (e *ProposalLostError) Error() string {
 	winner := fmt.Sprintf("a stable ring with layout version %d", e.Winner.Base.Version())
 	if e.Winner.Joint() {
 		winner = fmt.Sprintf("a rebalance from layout version %d to version %d",
 			e.Winner.Base.Version(), e.Winner.Next.Version())
 	}
 	return fmt.Sprintf("epoch %d: %v (%s); check the state of the ring, and repeat the change if it is still needed",
-		e.Number, ErrLost, winner)
+		e.Number, ErrProposalLost, winner)
 }
 
-// Unwrap makes a LostError match ErrLost.
-func (e *LostError) Unwrap() error { return ErrLost }
+// Unwrap makes a ProposalLostError match ErrProposalLost.
+func (e *ProposalLostError) Unwrap() error { return ErrProposalLost }
 
 // MajorityError reports that a proposal was not sent because too few acceptors are alive.
 type MajorityError struct {
@@ -74,10 +74,10 @@ func outcomeUnknown(number uint64, err error) error {
 		number, ErrOutcomeUnknown, err)
 }
 
-// invalidRequestf returns an ErrRequest for a peer's message that was rejected without any state
+// invalidRequestf returns an ErrInvalidRequest for a peer's message that was rejected without any state
 // change.
 func invalidRequestf(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", ErrRequest, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s", ErrInvalidRequest, fmt.Sprintf(format, args...))
 }
 
 // RPCError converts an error of the Paxos acceptor to an RPC error for a peer.
@@ -85,9 +85,9 @@ func RPCError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrRequest), errors.Is(err, paxos.ErrRequest):
+	case errors.Is(err, ErrInvalidRequest), errors.Is(err, paxos.ErrRequest):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
-	case errors.Is(err, ErrAbstains), errors.Is(err, ErrStopped), errors.Is(err, paxos.ErrSetup),
+	case errors.Is(err, ErrAbstains), errors.Is(err, ErrAcceptorStopped), errors.Is(err, paxos.ErrSetup),
 		errors.Is(err, metadata.ErrNotBootstrapped):
 		return rpcerr.NotReady("%v", err)
 	}

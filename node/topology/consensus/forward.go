@@ -41,7 +41,7 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 		if done, err := d.outcome(prop); done {
 			return err
 		}
-		if errors.Is(err, ring.ErrSuccession) {
+		if errors.Is(err, ring.ErrInvalidTransition) {
 			return err
 		}
 		if err != nil && !errors.Is(err, errNoProposer) {
@@ -75,7 +75,7 @@ func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.
 		// node runs an older release.
 		from := fmt.Sprintf(" from epoch %d: ", prop.epoch.Number-1)
 		return fmt.Errorf("%w%s%s",
-			ring.ErrSuccession, from, strings.TrimPrefix(m.GetMessage(), ring.ErrSuccession.Error()+from))
+			ring.ErrInvalidTransition, from, strings.TrimPrefix(m.GetMessage(), ring.ErrInvalidTransition.Error()+from))
 	case pb.ProposeEpochReply_OUTCOME_ELSEWHERE:
 		return errNoProposer
 	}
@@ -96,15 +96,15 @@ func (d *Decider) HandlePropose(ctx context.Context, req *pb.ProposeEpoch) (*pb.
 	case err == nil:
 		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_DECIDED, d.opts.State.Document()
 		return reply, nil
-	case errors.Is(err, ErrLost):
+	case errors.Is(err, ErrProposalLost):
 		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_LOST, d.opts.State.Document()
 	case refused:
 		reply.Outcome = pb.ProposeEpochReply_OUTCOME_REFUSED
 		reply.Required, reply.Live, reply.Members =
 			uint32(majority.Required), uint32(majority.Live), uint32(majority.Members)
-	case errors.Is(err, errNoProposer), errors.Is(err, ErrAbstains), errors.Is(err, ErrStopped):
+	case errors.Is(err, errNoProposer), errors.Is(err, ErrAbstains), errors.Is(err, ErrAcceptorStopped):
 		reply.Outcome = pb.ProposeEpochReply_OUTCOME_ELSEWHERE
-	case errors.Is(err, ring.ErrSuccession):
+	case errors.Is(err, ring.ErrInvalidTransition):
 		reply.Outcome = pb.ProposeEpochReply_OUTCOME_INVALID
 	default:
 		reply.Outcome = pb.ProposeEpochReply_OUTCOME_UNKNOWN

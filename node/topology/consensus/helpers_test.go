@@ -298,7 +298,7 @@ func (p metadataPeers) Alive(id ring.NodeID) bool { return p.w.live(id) }
 
 func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
 	return deliver(ctx, p.w, p.self, to, func(ctx context.Context, at *testNode) (*pb.PushStateReply, error) {
-		return at.m.PushState(ctx, p.self, req)
+		return at.m.HandlePushState(ctx, p.self, req)
 	})
 }
 

@@ -115,7 +115,7 @@ func TestAcceptanceFences(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
 		begun := w.begin(w.epoch(0), 0, 1)
 		for _, n := range w.nodes {
-			if err := n.m.Install(t.Context(), begun); err != nil {
+			if err := n.m.InstallEpoch(t.Context(), begun); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -141,7 +141,7 @@ func TestAcceptanceFences(t *testing.T) {
 			t.Errorf("create after a restart: %v", err)
 		}
 		for _, n := range w.nodes {
-			if err := n.m.Install(t.Context(), must(begun.Abort())); err != nil {
+			if err := n.m.InstallEpoch(t.Context(), must(begun.Abort())); err != nil {
 				t.Fatal(err)
 			}
 		}

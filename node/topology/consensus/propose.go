@@ -29,9 +29,9 @@ const (
 // node's metadata. Proposing the current epoch again succeeds. A node that is not an acceptor, or
 // that abstains, forwards the proposal to an acceptor.
 //
-// Propose returns a *LostError if a different epoch was chosen, and a *MajorityError or
-// ring.ErrSuccession if the proposal was rejected. On a timeout, it returns ErrOutcomeUnknown,
-// wrapping the context's error. It can also return paxos.ErrSetup, ErrStopped or a store error.
+// Propose returns a *ProposalLostError if a different epoch was chosen, and a *MajorityError or
+// ring.ErrInvalidTransition if the proposal was rejected. On a timeout, it returns ErrOutcomeUnknown,
+// wrapping the context's error. It can also return paxos.ErrSetup, ErrAcceptorStopped or a store error.
 func (d *Decider) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, error) {
 	return d.propose(ctx, e, true)
 }
@@ -54,7 +54,7 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 	defer release()
 	snap := d.opts.State.Snapshot()
 	if !snap.Bootstrapped() {
-		return nil, fmt.Errorf("%w: this node is not in a cluster yet", ring.ErrSuccession)
+		return nil, fmt.Errorf("%w: this node is not in a cluster yet", ring.ErrInvalidTransition)
 	}
 	if e.Number > snap.Epoch.Number+1 {
 		d.catchUp(ctx, snap.Epoch)
@@ -71,8 +71,8 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 		return nil, err
 	}
 	switch {
-	case prop.instance.Has(d.opts.ID) && !d.opts.Abstainer.ShouldAbstain():
-		err = d.run(ctx, prop)
+	case prop.instance.HasAcceptor(d.opts.ID) && !d.opts.Abstainer.ShouldAbstain():
+		err = d.runBallots(ctx, prop)
 	case mayForward:
 		err = d.forward(ctx, prop)
 	default:
@@ -115,7 +115,7 @@ func (d *Decider) outcome(prop *proposal) (done bool, err error) {
 	case string(ring.AppendEpoch(nil, cur)) == string(prop.value):
 		return true, nil
 	}
-	return true, &LostError{Number: prop.epoch.Number, Winner: cur}
+	return true, &ProposalLostError{Number: prop.epoch.Number, Winner: cur}
 }
 
 // checkMajorityLive returns a *MajorityError unless a majority of the acceptors are alive.
@@ -132,8 +132,8 @@ func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
 	return nil
 }
 
-// run runs ballots, with backoff, until the instance is decided, ctx ends or a fatal error occurs.
-func (d *Decider) run(ctx context.Context, prop *proposal) error {
+// runBallots runs ballots, with backoff, until the instance is decided, ctx ends or a fatal error occurs.
+func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	if err := d.checkMajorityLive(prop.instance); err != nil {
 		return err
 	}
@@ -143,14 +143,14 @@ func (d *Decider) run(ctx context.Context, prop *proposal) error {
 	}
 	delays := backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start()
 	for {
-		step, err := d.attempt(ctx, prop, p)
+		step, err := d.runBallot(ctx, prop, p)
 		if err == nil && step.Action == paxos.Chosen {
 			return d.install(ctx, prop, step)
 		}
 		if done, err := d.outcome(prop); done {
 			return err
 		}
-		if errors.Is(err, ErrStopped) || errors.Is(err, paxos.ErrSetup) {
+		if errors.Is(err, ErrAcceptorStopped) || errors.Is(err, paxos.ErrSetup) {
 			return err
 		}
 		if err != nil {
@@ -177,23 +177,23 @@ func (d *Decider) install(ctx context.Context, prop *proposal, step paxos.Step) 
 	// The epoch is already chosen, so install it even if the caller's deadline has passed.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
 	defer cancel()
-	if err := d.opts.State.Install(ctx, chosen); err != nil {
+	if err := d.opts.State.InstallEpoch(ctx, chosen); err != nil {
 		return outcomeUnknown(prop.epoch.Number, err)
 	}
 	d.opts.Logger.Info("epoch committed", "epoch", chosen.Number, "joint", chosen.Joint(), "own", step.IsOwnValue)
-	d.announce(prop.instance)
+	d.announceEpoch(prop.instance)
 	if !step.IsOwnValue {
-		return &LostError{Number: prop.epoch.Number, Winner: chosen}
+		return &ProposalLostError{Number: prop.epoch.Number, Winner: chosen}
 	}
 	return nil
 }
 
-// announce sends the metadata in the background to the live acceptors and the live members of the
+// announceEpoch sends the metadata in the background to the live acceptors and the live members of the
 // new epoch.
-func (d *Decider) announce(instance paxos.Instance) {
+func (d *Decider) announceEpoch(instance paxos.Instance) {
 	to := slices.Clone(instance.Acceptors())
 	for _, m := range d.opts.State.Snapshot().Members() {
-		if !instance.Has(m.ID) {
+		if !instance.HasAcceptor(m.ID) {
 			to = append(to, m.ID)
 		}
 	}
@@ -216,10 +216,10 @@ type acceptorResult struct {
 	err   error
 }
 
-// attempt runs one ballot and returns its final step. The step is paxos.Chosen on success. Any
+// runBallot runs one ballot and returns its final step. The step is paxos.Chosen on success. Any
 // other step means that the ballot failed or the instance was decided elsewhere, and err then holds
 // the last acceptor error, if any. All RPCs have ended when attempt returns.
-func (d *Decider) attempt(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
+func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout+time.Duration(len(prop.value)/(4<<20))*time.Second)
 	results := make(chan acceptorResult)
 	var calls sync.WaitGroup
@@ -349,11 +349,11 @@ func (d *Decider) parseReply(prop *proposal, step paxos.Step, m *pb.DecideReply)
 	switch m.GetKind() {
 	case pb.DecideReply_KIND_PROMISED:
 		r.Kind = paxos.Promised
-		if r.Accepted, ok = parseBallot(m.GetAcceptedCounter(), m.GetAcceptedNodeId()); !ok ||
-			step.Ballot.Compare(r.Accepted) < 0 {
+		if r.AcceptedBallot, ok = parseBallot(m.GetAcceptedCounter(), m.GetAcceptedNodeId()); !ok ||
+			step.Ballot.Compare(r.AcceptedBallot) < 0 {
 			return malformed("has an invalid accepted ballot")
 		}
-		if r.Accepted.IsZero() {
+		if r.AcceptedBallot.IsZero() {
 			break
 		}
 		cur := d.epoch()

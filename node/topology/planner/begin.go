@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Begin returns the epoch that starts a rebalance for all staged changes. It is a joint epoch: it
+// PlanRebalance returns the epoch that starts a rebalance for all staged changes. It is a joint epoch: it
 // holds both the current and the new layout. It returns an *Error or an error from package ring.
-func (v *View) Begin() (*ring.Epoch, error) {
+func (v *View) PlanRebalance() (*ring.Epoch, error) {
 	if len(v.Staged) == 0 {
 		return nil, refusef("no topology changes are staged; stage one first (starling cluster --help)")
 	}
@@ -92,7 +92,7 @@ func (v *View) checkReadyToJoin(n Node) error {
 	if err := v.checkCanJoin(n); err != nil {
 		return err
 	}
-	unaware := slices.DeleteFunc(slices.Clone(v.Responders),
+	unaware := slices.DeleteFunc(slices.Clone(v.LivenessResponders),
 		func(name string) bool { return slices.Contains(n.SeenBy, name) })
 	switch {
 	case len(unaware) > 0:
@@ -111,7 +111,7 @@ func (v *View) checkStillDead(c *pb.RingChange) error {
 		return nil
 	}
 	for _, n := range v.Nodes {
-		if observers := n.observers(); string(n.ID[:]) == string(c.GetNodeId()) && len(observers) > 0 {
+		if observers := n.seenAliveBy(); string(n.ID[:]) == string(c.GetNodeId()) && len(observers) > 0 {
 			return refusef(
 				"node %s was dead when its change was staged but is now alive (seen by %s); stage the change again",
 				n.Name, strings.Join(observers, ", "))

@@ -90,7 +90,7 @@ func TestStage(t *testing.T) {
 		{&pb.RingChange{Kind: split, Partitions: 1 << 31}, false, "power of two", ErrRefused},
 		{change(99, "n2"), false, "version does not support", ErrRefused},
 	} {
-		got, err := newTestView(t).Stage(test.asked, test.force)
+		got, err := newTestView(t).ValidateChange(test.asked, test.force)
 		text := fmt.Sprint(err)
 		if err == nil {
 			text = describe(got)
@@ -127,12 +127,12 @@ func describe(c *pb.RingChange) string {
 // TestBegin: what is staged becomes a move, as long as the nodes that it needs are there.
 func TestBegin(t *testing.T) {
 	v := newTestView(t)
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {
 		t.Errorf("nothing is staged: %v", err)
 	}
 	stage := func(asked *pb.RingChange) {
 		t.Helper()
-		c, err := v.Stage(asked, true)
+		c, err := v.ValidateChange(asked, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -142,7 +142,7 @@ func TestBegin(t *testing.T) {
 	stage(change(pb.RingChange_KIND_REMOVE, "n3"))
 	stage(change(pb.RingChange_KIND_REPLACE, "n4"))
 	stage(&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: "n2", Weight: 2})
-	begun, err := v.Begin()
+	begun, err := v.PlanRebalance()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -152,41 +152,41 @@ func TestBegin(t *testing.T) {
 	if !begun.Joint() || begun.Next.Version() != 8 || !slices.Equal(begun.Next.Members(), want) {
 		t.Errorf("%v", begun.Next.Members())
 	}
-	again, err := v.Begin()
+	again, err := v.PlanRebalance()
 	if err != nil || PlanID(again) != PlanID(begun) || len(PlanID(begun)) != 16 {
 		t.Errorf("the same plan is called %s and %s, %v", PlanID(begun), PlanID(again), err)
 	}
-	v.Responders = []string{"n2"}
-	if _, err := v.Begin(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5 is not yet reachable from n2") {
+	v.LivenessResponders = []string{"n2"}
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5 is not yet reachable from n2") {
 		t.Errorf("one that another member has yet to see: %v", err)
 	}
-	v.Responders, v.Nodes[4].Ready = nil, false
-	if _, err := v.Begin(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5") {
+	v.LivenessResponders, v.Nodes[4].Ready = nil, false
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5") {
 		t.Errorf("one that is not ready: %v", err)
 	}
 	v.Nodes[4].Ready = true
 	v.Staged[1].Forced = false
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n3 was dead") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n3 was dead") {
 		t.Errorf("one that has come back meanwhile: %v", err)
 	}
 	v.Staged[1].Forced, v.Nodes[7].Alive = true, false
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n4") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n4") {
 		t.Errorf("whose successor is away: %v", err)
 	}
 	v.Nodes[7].Alive, v.Nodes[4].Alive = true, false
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n5") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n5") {
 		t.Errorf("with a new node that is away: %v", err)
 	}
 	v.Staged = []*pb.RingChange{{Kind: pb.RingChange_KIND_WEIGHT, NodeId: v.Nodes[1].ID[:], Node: "n2", Weight: 1}}
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {
 		t.Errorf("a change of nothing: %v", err)
 	}
 	v.Staged = append(v.Staged, &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 32})
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "cannot be combined") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "cannot be combined") {
 		t.Errorf("a cut beside another change: %v", err)
 	}
 	v.Staged = v.Staged[1:]
-	if begun, err := v.Begin(); err != nil || begun.Partitions() != 32 {
+	if begun, err := v.PlanRebalance(); err != nil || begun.Partitions() != 32 {
 		t.Errorf("a cut: %v", err)
 	}
 }
@@ -197,7 +197,7 @@ func TestSkip(t *testing.T) {
 	v := newTestView(t)
 	want := func(name string, force bool, what string) {
 		t.Helper()
-		if _, err := v.Skip(name, force); (err == nil) != (what == "") || err != nil && !strings.Contains(err.Error(), what) {
+		if _, err := v.ValidateSkip(name, force); (err == nil) != (what == "") || err != nil && !strings.Contains(err.Error(), what) {
 			t.Errorf("skip %s: %v, want %q", name, err, what)
 		}
 	}
@@ -207,12 +207,12 @@ func TestSkip(t *testing.T) {
 	want("n7", false, "")
 	want("n4", false, "no rebalance is in progress")
 	want("n9", false, "not found")
-	c, err := v.Stage(change(pb.RingChange_KIND_REMOVE, "n4"), false)
+	c, err := v.ValidateChange(change(pb.RingChange_KIND_REMOVE, "n4"), false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	v.Staged = []*pb.RingChange{c}
-	if v.Epoch, err = v.Begin(); err != nil {
+	if v.Epoch, err = v.PlanRebalance(); err != nil {
 		t.Fatal(err)
 	}
 	want("n4", false, "")

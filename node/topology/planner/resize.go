@@ -56,17 +56,17 @@ func datacenterReplicas(c *pb.RingChange) ring.Centers {
 // checkQuorums returns an error if replication factor n is below R or W, or would break the
 // bucket's quorum overlap (R + W > N). Levels such as quorum scale with N, but fixed counts do not.
 func (b Bucket) checkQuorums(n int) error {
-	overlaps := func(n int) bool { return ring.NeedOf(b.R, n)+ring.NeedOf(b.W, n) > n }
+	overlaps := func(n int) bool { return ring.RequiredResponses(b.R, n)+ring.RequiredResponses(b.W, n) > n }
 	// The size of a per-datacenter quorum depends on replica placement, so its overlap cannot be
 	// checked here. A local_one read always counts as one replica.
-	countable := !ring.ByDatacenter(b.R) && !ring.ByDatacenter(b.W) || b.R == ring.LocalOne && !ring.ByDatacenter(b.W)
+	countable := !ring.IsPerDatacenter(b.R) && !ring.IsPerDatacenter(b.W) || b.R == ring.LocalOne && !ring.IsPerDatacenter(b.W)
 	switch {
 	case max(b.R, b.W) > n:
 		return refusef("bucket %s requires %d replicas for reads or writes, which exceeds the new N=%d; lower R or W first (starling bucket alter)",
 			b.Name, max(b.R, b.W), n)
 	case countable && overlaps(b.N) && !overlaps(n):
 		return refusef("bucket %s has R=%d and W=%d, so with N=%d a read could miss an acknowledged write; set both R and W to quorum first (starling bucket alter)",
-			b.Name, ring.NeedOf(b.R, n), ring.NeedOf(b.W, n), n)
+			b.Name, ring.RequiredResponses(b.R, n), ring.RequiredResponses(b.W, n), n)
 	}
 	return nil
 }

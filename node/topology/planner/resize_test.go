@@ -48,7 +48,7 @@ func TestStageReplicas(t *testing.T) {
 		{replicas("levels", 1<<32-1), "1 to 7", ErrRefused},
 		{replicas("none", 3), "does not exist", ErrUnknownBucket},
 	} {
-		got, err := withBuckets(t).Stage(test.asked, false)
+		got, err := withBuckets(t).ValidateChange(test.asked, false)
 		switch {
 		case !errors.Is(err, test.err) || err != nil && !strings.Contains(err.Error(), test.want):
 			t.Errorf("%d: %v: %v, want %s", i, test.asked, err, test.want)
@@ -63,7 +63,7 @@ func TestBeginReplicas(t *testing.T) {
 	v := withBuckets(t)
 	stage := func(asked *pb.RingChange) {
 		t.Helper()
-		c, err := v.Stage(asked, true)
+		c, err := v.ValidateChange(asked, true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -71,7 +71,7 @@ func TestBeginReplicas(t *testing.T) {
 	}
 	begin := func(members int) *ring.Epoch {
 		t.Helper()
-		e, err := v.Begin()
+		e, err := v.PlanRebalance()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,12 +88,12 @@ func TestBeginReplicas(t *testing.T) {
 
 	v.Staged = v.Staged[:1]
 	stage(change(pb.RingChange_KIND_REMOVE, "n4"))
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "3 nodes") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "3 nodes") {
 		t.Errorf("four replicas on three nodes: %v", err)
 	}
 	v.Staged = v.Staged[:1]
 	v.Buckets[0].ID = 21
-	if _, err := v.Begin(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "unstage bucket/levels") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "unstage bucket/levels") {
 		t.Errorf("a bucket that was dropped and made anew: %v", err)
 	}
 
@@ -105,7 +105,7 @@ func TestBeginReplicas(t *testing.T) {
 	v.Epoch, v.Staged = committed, nil
 	v.Buckets[0] = Bucket{ID: 11, Name: "levels", N: 4, Group: committed.Column(11, 3), R: ring.Majority, W: ring.Majority}
 	stage(replicas("levels", 3))
-	if e, err := v.Begin(); err != nil || e.NextReplicas(v.Buckets[0].Group) != 3 || e.Columns() != committed.Columns() {
+	if e, err := v.PlanRebalance(); err != nil || e.NextReplicas(v.Buckets[0].Group) != 3 || e.Columns() != committed.Columns() {
 		t.Errorf("back to three replicas: %v", err)
 	}
 }
@@ -141,13 +141,13 @@ func TestReplicasByDatacenter(t *testing.T) {
 	} {
 		v := withBuckets(t)
 		for j, name := range []string{"n1", "n2", "n3", "n4"} {
-			c, err := v.Stage(zone(name, []string{"eu/a", "eu/b", "us/a", "us/b"}[j]), false)
+			c, err := v.ValidateChange(zone(name, []string{"eu/a", "eu/b", "us/a", "us/b"}[j]), false)
 			if err != nil {
 				t.Fatal(err)
 			}
 			v.Staged = append(v.Staged, c)
 		}
-		c, err := v.Stage(by(test.n, test.centers), false)
+		c, err := v.ValidateChange(by(test.n, test.centers), false)
 		if (err == nil) != (test.staged == "") || err != nil && !strings.Contains(err.Error(), test.staged) {
 			t.Errorf("%d: staged: %v, want %q", i, err, test.staged)
 		}
@@ -155,7 +155,7 @@ func TestReplicasByDatacenter(t *testing.T) {
 			continue
 		}
 		v.Staged = append(v.Staged, c)
-		e, err := v.Begin()
+		e, err := v.PlanRebalance()
 		if (err == nil) != (test.begun == "") || err != nil && !strings.Contains(err.Error(), test.begun) {
 			t.Errorf("%d: begun: %v, want %q", i, err, test.begun)
 		}

@@ -6,16 +6,16 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Skip validates a request to stop waiting for the named failed node (starling cluster skip), and
+// ValidateSkip validates a request to stop waiting for the named failed node (starling cluster skip), and
 // returns the node's ID. The node must be a member that the current rebalance removes, or have a
 // pending handoff. Unless force is true, no member may consider it alive. All errors have type
 // *Error.
-func (v *View) Skip(name string, force bool) (ring.NodeID, error) {
+func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
 	n, err := v.findSkippable(name)
 	if err != nil {
 		return n.ID, err
 	}
-	if observers := n.observers(); len(observers) > 0 && !force {
+	if observers := n.seenAliveBy(); len(observers) > 0 && !force {
 		return n.ID, refusef("node %s is alive (seen by %s); skip is meant for permanently failed nodes (use --force to skip this node anyway)",
 			n.Name, strings.Join(observers, ", "))
 	}
@@ -43,9 +43,9 @@ func (v *View) findSkippable(name string) (Node, error) {
 	return n, nil
 }
 
-// Survivor returns the ID of the named member, which an operator has listed as a survivor in an
+// FindSurvivor returns the ID of the named member, which an operator has listed as a survivor in an
 // unsafe recovery. All errors have type *Error.
-func (v *View) Survivor(name string) (ring.NodeID, error) {
+func (v *View) FindSurvivor(name string) (ring.NodeID, error) {
 	n, err := v.findNode(nil, name, true)
 	return n.ID, err
 }

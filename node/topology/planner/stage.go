@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Stage validates a requested change against the current state of the nodes, and returns it with
+// ValidateChange validates a requested change against the current state of the nodes, and returns it with
 // its derived fields filled in. force allows removing a node that a member considers alive. All
 // errors have type *Error.
-func (v *View) Stage(req *pb.RingChange, force bool) (*pb.RingChange, error) {
+func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, error) {
 	switch req.GetKind() {
 	case pb.RingChange_KIND_SPLIT:
 		return v.stageSplit(req)
@@ -34,7 +34,7 @@ func (v *View) Stage(req *pb.RingChange, force bool) (*pb.RingChange, error) {
 				n.Name)
 		}
 	case pb.RingChange_KIND_REMOVE:
-		if observers := n.observers(); len(observers) > 0 && !force {
+		if observers := n.seenAliveBy(); len(observers) > 0 && !force {
 			return nil, refusef("node %s is alive (seen by %s); use starling cluster leave to decommission it without data loss. With --force, the node is removed anyway, "+
 				"but the hints that it holds for other nodes may be lost", n.Name, strings.Join(observers, ", "))
 		}
@@ -54,8 +54,8 @@ func (v *View) Stage(req *pb.RingChange, force bool) (*pb.RingChange, error) {
 	return out, nil
 }
 
-// observers returns the display names of the nodes that consider n alive.
-func (n *Node) observers() []string {
+// seenAliveBy returns the display names of the nodes that consider n alive.
+func (n *Node) seenAliveBy() []string {
 	if n.Alive {
 		return append([]string{"the node handling this request"}, n.SeenBy...)
 	}
@@ -79,7 +79,7 @@ func (v *View) checkCanJoin(n Node) error {
 // without naming a replacement: a node that has lost its disk restarts under its old name, possibly
 // after the change is staged.
 func (v *View) stageReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*pb.RingChange, error) {
-	observers := old.observers()
+	observers := old.seenAliveBy()
 	out.Gone = len(observers) == 0
 	if len(req.GetWithId()) == 0 && (req.GetWith() == "" || req.GetWith() == old.Name) {
 		if !out.Gone {

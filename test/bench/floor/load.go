@@ -111,7 +111,7 @@ func (l *load) store(ctx context.Context, name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	// The servers may have just started.
-	err = others.Await(ctx, func(ctx context.Context) error { return s.Put(ctx, 0, items.Key(0).Partition, values.At(0)) })
+	err = others.Await(ctx, func(ctx context.Context) error { return s.Put(ctx, 0, items.Key(0).Partition, values.InitialValue(0)) })
 	if err != nil {
 		return err
 	}
@@ -124,7 +124,7 @@ func (l *load) store(ctx context.Context, name string) (err error) {
 				if item >= l.items {
 					return nil
 				}
-				if err := s.Put(ctx, caller, items.Key(item).Partition, values.At(item)); err != nil {
+				if err := s.Put(ctx, caller, items.Key(item).Partition, values.InitialValue(item)); err != nil {
 					return err
 				}
 			}

@@ -95,11 +95,11 @@ func coveredWrites(it *item.Item, past causal.Past) (out []int) {
 // a dot, but an earlier write of the same actor is neither in the result nor possibly superseded by
 // one of its versions.
 func checkReads(it *item.Item) (out []history.Violation) {
-	dots := map[causal.Actor]*actor{}
+	dots := map[causal.Actor]*actorHistory{}
 	for x := range it.Writes {
 		for _, d := range it.Writes[x].Dots {
 			if dots[d.Actor] == nil {
-				dots[d.Actor] = &actor{it: it}
+				dots[d.Actor] = &actorHistory{it: it}
 			}
 			dots[d.Actor].writes = append(dots[d.Actor].writes, actorWrite{at: d.HLC, index: x})
 		}
@@ -111,7 +111,7 @@ func checkReads(it *item.Item) (out []history.Violation) {
 		var wanted []int
 		for _, v := range versions {
 			if a := dots[v.Dot.Actor]; a != nil {
-				wanted = append(wanted, a.required(v.Dot.HLC)...)
+				wanted = append(wanted, a.requiredBefore(v.Dot.HLC)...)
 			}
 		}
 		wanted = slices.DeleteFunc(slices.Clone(wanted), it.MayBePurged)
@@ -136,8 +136,8 @@ func checkReads(it *item.Item) (out []history.Violation) {
 	return out
 }
 
-// actor holds the writes whose dots one actor (a version vector ID) created, oldest first.
-type actor struct {
+// actorHistory holds the writes whose dots one actor (a version vector ID) created, oldest first.
+type actorHistory struct {
 	it     *item.Item
 	writes []actorWrite
 }
@@ -148,14 +148,14 @@ type actorWrite struct {
 	index int
 	// uncovered caches the indexes of the actor's earlier writes that this write does not
 	// supersede. It is valid if uncoveredValid is set.
-	computed  bool
-	uncovered []int
+	uncoveredValid bool
+	uncovered      []int
 }
 
-// required returns the indexes of the earlier writes that a result must account for if it contains
+// requiredBefore returns the indexes of the earlier writes that a result must account for if it contains
 // the actor's dot with timestamp at. It leaves out the writes that this dot's own write supersedes,
 // which avoids repeating the search for them in every read.
-func (a *actor) required(at causal.HLC) []int {
+func (a *actorHistory) requiredBefore(at causal.HLC) []int {
 	i, found := slices.BinarySearchFunc(a.writes, at, func(m actorWrite, at causal.HLC) int {
 		return cmp.Compare(m.at, at)
 	})
@@ -166,7 +166,7 @@ func (a *actor) required(at causal.HLC) []int {
 }
 
 // firstWrites returns the indexes of the actor's first n writes.
-func (a *actor) firstWrites(n int) []int {
+func (a *actorHistory) firstWrites(n int) []int {
 	out := make([]int, n)
 	for k := range out {
 		out[k] = a.writes[k].index
@@ -177,14 +177,14 @@ func (a *actor) firstWrites(n int) []int {
 // uncoveredBy returns the earlier writes that the actor's i-th write does not cover. A write that
 // certainly covers its predecessor also covers everything that the predecessor covers, so each
 // write in a chain is examined once.
-func (a *actor) uncoveredBy(i int) []int {
+func (a *actorHistory) uncoveredBy(i int) []int {
 	first := i
-	for first > 0 && !a.writes[first].computed && a.covers(first, first-1) {
+	for first > 0 && !a.writes[first].uncoveredValid && a.covers(first, first-1) {
 		first--
 	}
 	for k := first; k <= i; k++ {
 		m := &a.writes[k]
-		if m.computed {
+		if m.uncoveredValid {
 			continue
 		}
 		var wanted []int
@@ -193,12 +193,12 @@ func (a *actor) uncoveredBy(i int) []int {
 		} else {
 			wanted = a.firstWrites(k)
 		}
-		m.computed, m.uncovered = true, a.it.Missing([]int{m.index}, wanted)
+		m.uncoveredValid, m.uncovered = true, a.it.Missing([]int{m.index}, wanted)
 	}
 	return a.writes[i].uncovered
 }
 
-func (a *actor) covers(i, earlier int) bool {
-	p, found := a.it.Overlap([]int{a.writes[i].index, a.writes[earlier].index})
+func (a *actorHistory) covers(i, earlier int) bool {
+	p, found := a.it.FindCovered([]int{a.writes[i].index, a.writes[earlier].index})
 	return found && p == a.writes[earlier].index
 }

@@ -12,22 +12,22 @@ import (
 func TestCheck(t *testing.T) {
 	stray := func(s *historytest.Builder) {
 		s.Put("a")
-		f := s.End("a")
+		f := s.SetFinalState("a")
 		f.Copies = append(f.Copies, history.Copy{Node: "n4", State: []byte("a"), Versions: s.Versions("a")})
 	}
 	historytest.Expect(t, converged.Check, []historytest.Case{
-		{Name: "converged", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a") }, Edit: func(run *history.Run) {
+		{Name: "converged", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a") }, Edit: func(run *history.Run) {
 			run.HintsLeft, run.HealedAfter = map[string]int{"n1": 0}, converged.MaxHealTime
 			run.Finals[0].Copies = append(run.Finals[0].Copies, history.Copy{Node: "n4"})
 		}},
-		{Name: "copies not collected", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a").Copies = nil }},
+		{Name: "copies not collected", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a").Copies = nil }},
 		{Name: "node removed", Build: stray, Edit: func(run *history.Run) {
 			run.RemovedNodes, run.HintsLeft, run.HealedAfter = []string{"n5"}, map[string]int{"n4": 7}, time.Hour
 		}},
 
-		{Name: "causal histories differ", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a").Copies[2].State = []byte("b") }, Want: "owners differ: n1 has 1 bytes"},
-		{Name: "one owner lacks the item", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a").Copies[0].State = nil }, Want: "owners differ: n1 has 0 bytes"},
-		{Name: "owners differ after a node removal", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a").Copies[0].State = nil },
+		{Name: "causal histories differ", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a").Copies[2].State = []byte("b") }, Want: "owners differ: n1 has 1 bytes"},
+		{Name: "one owner lacks the item", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a").Copies[0].State = nil }, Want: "owners differ: n1 has 0 bytes"},
+		{Name: "owners differ after a node removal", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a").Copies[0].State = nil },
 			Want: "owners differ", Edit: func(run *history.Run) { run.RemovedNodes = []string{"n5"} }},
 		{Name: "copy on a non-owner", Build: stray, Want: "n4 is not an owner"},
 		{Name: "undelivered hints", Build: func(*historytest.Builder) {}, Want: "n2 has 3 undelivered hints",

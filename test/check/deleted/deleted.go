@@ -67,7 +67,7 @@ func (c *checker) checkVersions(d deleteSet, versions []history.Version, op int,
 		if v.Tombstone {
 			continue
 		}
-		if p, back := d.deletedBy(v); back {
+		if p, deleted := d.deletedBy(v); deleted {
 			del := c.it.Writes[p].Op
 			c.out = append(c.out, history.Violation{Checker: name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(
 				"%s contains %s (%q), which was deleted by %s (operation %d) no later than %v",
@@ -97,7 +97,7 @@ func (c *checker) checkReads(deletes []int, newSet func() deleteSet) {
 		d, next := newSet(), 0
 		for _, read := range g.Reads {
 			for ; next < len(deletes) && c.it.Writes[deletes[next]].Op.End < read.Start; next++ {
-				if g.Sees(deletes[next]) {
+				if g.MustSeeWrite(deletes[next]) {
 					d.add(deletes[next])
 				}
 			}
@@ -107,11 +107,13 @@ func (c *checker) checkReads(deletes []int, newSet func() deleteSet) {
 }
 
 // newCausalDeletes returns a deleteSet in which a delete supersedes the writes that it covers.
-func (c *checker) newCausalDeletes() deleteSet { return &causalDeletes{c.it, c.it.NewMarker()} }
+func (c *checker) newCausalDeletes() deleteSet {
+	return &causalDeletes{c.it, c.it.NewCertainCoverage()}
+}
 
 type causalDeletes struct {
 	it *item.Item
-	*item.Marker
+	*item.CertainCoverage
 }
 
 func (d *causalDeletes) add(p int) { d.Add(p) }

@@ -10,45 +10,51 @@ import (
 
 func TestCheck(t *testing.T) {
 	historytest.Expect(t, deleted.Check, []historytest.Case{
-		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.End("d") }},
-		{Name: "recreated", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Put("b", "d"); s.Read("b"); s.End("b") }},
+		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.SetFinalState("d") }},
+		{Name: "recreated", Build: func(s *historytest.Builder) {
+			s.Put("a")
+			s.Delete("d", "a")
+			s.Put("b", "d")
+			s.Read("b")
+			s.SetFinalState("b")
+		}},
 		{Name: "sibling outside the delete's context", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b")
 			s.Delete("d", "a")
 			s.Read("b", "d")
-			s.End("b", "d")
+			s.SetFinalState("b", "d")
 		}},
 		{Name: "concurrent put", Build: func(s *historytest.Builder) {
-			s.Put("a").End += 2 * historytest.Step
+			s.Put("a").End += 2 * historytest.OpDuration
 			s.Delete("d")
 			s.Read("a", "d")
-			s.End("a", "d")
+			s.SetFinalState("a", "d")
 		}},
 		{Name: "delete with unknown outcome", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a").Outcome = history.Unknown
 			s.Read("a")
-			s.End("a")
+			s.SetFinalState("a")
 		}},
 		{Name: "read that began before the delete", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Read("a").End += 10 * historytest.Step
+			s.Read("a").End += 10 * historytest.OpDuration
 			s.Delete("d", "a")
-			s.End("d")
+			s.SetFinalState("d")
 		}},
 		{Name: "sloppy delete", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a").Strict = false
 			s.Read("a")
-			s.End("d")
+			s.SetFinalState("d")
 		}},
 		{Name: "sloppy delete without a context", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d").Strict = false
-			s.End("a", "d")
+			s.SetFinalState("a", "d")
 		}},
-		{Name: "memory-durability delete lost in a crash", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a").Memory = true; s.End("a") },
+		{Name: "memory-durability delete lost in a crash", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a").Memory = true; s.SetFinalState("a") },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -56,34 +62,34 @@ func TestCheck(t *testing.T) {
 			s.Read()
 			s.Put("b")
 			s.Read("b")
-			s.End("b")
+			s.SetFinalState("b")
 		}},
 
 		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a strict read contains a"},
-		{Name: "resurrected in the final read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.End("a") }, Want: "the final read contains a"},
+		{Name: "resurrected in the final read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},
 		{Name: "resurrected on an owner", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a")
-			s.End("d").Copies[1].Versions = s.Versions("a")
+			s.SetFinalState("d").Copies[1].Versions = s.Versions("a")
 		}, Want: "owner n2 contains a"},
 		{Name: "resurrected after a delete without a context", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a") }, Want: "was deleted by d (operation 1)"},
-		{Name: "resurrected as a sibling of the tombstone", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("a", "d") }, Want: "the final read contains a"},
+		{Name: "resurrected as a sibling of the tombstone", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a", "d") }, Want: "the final read contains a"},
 		{Name: "ancestor resurrected", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a")
 			s.Delete("d", "b")
 			s.Put("c", "d")
-			s.End("a", "c")
+			s.SetFinalState("a", "c")
 		}, Want: "contains a"},
 		{Name: "write with unknown outcome resurrected", Build: func(s *historytest.Builder) {
 			s.Put("a").Outcome = history.Unknown
 			s.Read("a")
 			s.Delete("d", "a")
-			s.End("a")
+			s.SetFinalState("a")
 		}, Want: "contains a"},
 		{Name: "resurrected in an LWW read", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a") },
 			Want: "(operation 2): a strict read contains a"},
 		{Name: "resurrected in the final LWW read", Policy: history.LWW,
-			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Strict = false; s.End("a") }, Want: "the final read contains a"},
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Strict = false; s.SetFinalState("a") }, Want: "the final read contains a"},
 	})
 }

@@ -76,9 +76,9 @@ func versionsKey(vs []history.Version) string {
 // unexplainedByDeletes returns the wanted writes whose absence from an empty final read cannot be
 // explained by a tombstone.
 func unexplainedByDeletes(it *item.Item, wanted []int) (out []int) {
-	hidden := it.NewHidden()
+	hidden := it.NewDeleteIndex()
 	for _, p := range wanted {
-		if !hidden.MayBeHidden(p, nil) {
+		if !hidden.MayBeDeleted(p, nil) {
 			out = append(out, p)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// Step is the duration of each scripted operation, and the gap between two operations.
-const Step = time.Millisecond
+// OpDuration is the duration of each scripted operation, and the gap between two operations.
+const OpDuration = time.Millisecond
 
 // Key is the item that all scripted operations access.
 var Key = history.Key{Bucket: "b", Partition: "k"}
@@ -35,8 +35,8 @@ func New(policy history.Policy) *Builder {
 
 func (s *Builder) add(op history.Op) *history.Op {
 	op.Index, op.Key, op.Outcome, op.Attempts, op.Quorum, op.Strict = len(s.ops), Key, history.Done, 1, 2, true
-	op.Start, op.End = s.now, s.now+Step
-	s.now += 2 * Step
+	op.Start, op.End = s.now, s.now+OpDuration
+	s.now += 2 * OpDuration
 	s.ops = append(s.ops, &op)
 	s.ids[op.Write] = &op
 	return &op
@@ -79,9 +79,9 @@ func (s *Builder) Versions(ids ...string) (out []history.Version) {
 	return out
 }
 
-// End sets the final state to the given writes, both in the three owners' replicas and in the final
+// SetFinalState sets the final state to the given writes, both in the three owners' replicas and in the final
 // read. The final read is empty if all the writes are deletes.
-func (s *Builder) End(ids ...string) *history.Final {
+func (s *Builder) SetFinalState(ids ...string) *history.Final {
 	vs := s.Versions(ids...)
 	f := history.Final{Key: Key, Read: vs}
 	if !slices.ContainsFunc(vs, func(v history.Version) bool { return !v.Tombstone }) {

@@ -19,13 +19,13 @@ import (
 func Random(seed uint64, policy history.Policy, ops int) *history.Run {
 	g := &generator{
 		rng: rand.New(rand.NewPCG(seed, 0)), policy: causal.Siblings, items: map[history.Key]*replicas{},
-		run: &history.Run{Buckets: map[string]history.Bucket{Key.Bucket: {Policy: policy, N: owners}}},
+		run: &history.Run{Buckets: map[string]history.Bucket{Key.Bucket: {Policy: policy, N: numOwners}}},
 	}
 	if policy == history.LWW {
 		g.policy = causal.LastWriteWins
 	}
-	for s := range sessions {
-		g.schedule(g.afterLatency(), func() { g.nextOp(s, ops/sessions, map[history.Key]causalContext{}) })
+	for s := range numSessions {
+		g.schedule(g.afterLatency(), func() { g.nextOp(s, ops/numSessions, map[history.Key]causalContext{}) })
 	}
 	for len(g.events) > 0 {
 		i := 0 // a linear scan suffices: few events are pending
@@ -44,20 +44,20 @@ func Random(seed uint64, policy history.Policy, ops int) *history.Run {
 }
 
 const (
-	owners   = 3
-	quorum   = 2
-	sessions = 5
+	numOwners   = 3
+	quorum      = 2
+	numSessions = 5
 )
 
 type generator struct {
-	rng    *rand.Rand
-	policy causal.Policy
-	now    time.Duration
-	events []event
-	items  map[history.Key]*replicas
-	ids    uint64
-	run    *history.Run
-	index  int
+	rng            *rand.Rand
+	policy         causal.Policy
+	now            time.Duration
+	events         []event
+	items          map[history.Key]*replicas
+	lastRequestSeq uint64
+	run            *history.Run
+	nextOpIndex    int
 }
 
 type event struct {
@@ -67,8 +67,8 @@ type event struct {
 
 // replicas holds the replicas of one item. Each has its own actor ID for the dots that it creates.
 type replicas struct {
-	states [owners]causal.State
-	actors [owners]causal.Actor
+	states [numOwners]causal.State
+	actors [numOwners]causal.Actor
 }
 
 // causalContext is a causal context that a session holds, with the writes that it was issued for.
@@ -105,10 +105,10 @@ func (g *generator) nextOp(session, left int, last map[history.Key]causalContext
 		k.Partition = "register"
 	}
 	op := &history.Op{
-		Index: g.index, Session: session, Key: k, Start: g.now, Attempts: 1, Quorum: quorum,
+		Index: g.nextOpIndex, Session: session, Key: k, Start: g.now, Attempts: 1, Quorum: quorum,
 		Strict: true, Outcome: history.Done,
 	}
-	g.index++
+	g.nextOpIndex++
 	end := func() {
 		op.End = g.now
 		g.run.Ops = append(g.run.Ops, *op)
@@ -140,7 +140,7 @@ func (g *generator) nextOp(session, left int, last map[history.Key]causalContext
 // quorumRead merges the states of a random quorum and writes the result back to it.
 func (g *generator) quorumRead(r *replicas) causal.State {
 	var s causal.State
-	asked := g.rng.Perm(owners)[:quorum]
+	asked := g.rng.Perm(numOwners)[:quorum]
 	for _, i := range asked {
 		s = causal.Merge(g.policy, s, r.states[i])
 	}
@@ -168,7 +168,7 @@ func (g *generator) read(op *history.Op, last map[history.Key]causalContext, end
 // write creates and replicates a version, or simulates a rejection or a lost response.
 func (g *generator) write(op *history.Op, from causalContext, last map[history.Key]causalContext, end func()) {
 	op.Saw, op.Blind = from.saw, len(from.saw) == 0 && !op.CoversAll
-	g.ids++
+	g.lastRequestSeq++
 	w := causal.Write{
 		Context: from.past, Value: []byte(op.Value), Tombstone: op.Kind == history.Delete, RequestID: g.requestID(),
 	}
@@ -183,16 +183,16 @@ func (g *generator) write(op *history.Op, from causalContext, last map[history.K
 	case roll < 3: // the write reaches one replica, after a delay
 		op.Outcome = history.Unknown
 		g.schedule(g.afterLatency()+time.Duration(g.rng.Int64N(int64(100*time.Millisecond))), func() {
-			g.createVersion(r, w, g.rng.IntN(owners), 1)
+			g.createVersion(r, w, g.rng.IntN(numOwners), 1)
 		})
 		g.schedule(g.afterLatency(), end)
 		return
 	case roll < 6: // the first reply is lost
 		op.Attempts = 2
-		g.createVersion(r, w, g.rng.IntN(owners), 1)
+		g.createVersion(r, w, g.rng.IntN(numOwners), 1)
 	}
 	g.schedule(g.afterLatency(), func() {
-		c := g.rng.IntN(owners)
+		c := g.rng.IntN(numOwners)
 		dot, alone := g.createVersion(r, w, c, quorum)
 		op.Dot, op.Acks = dot, quorum
 		if alone {
@@ -203,7 +203,7 @@ func (g *generator) write(op *history.Op, from causalContext, last map[history.K
 }
 
 func (g *generator) requestID() (id causal.RequestID) {
-	binary.BigEndian.PutUint64(id[8:], g.ids)
+	binary.BigEndian.PutUint64(id[8:], g.lastRequestSeq)
 	binary.BigEndian.PutUint64(id[:8], uint64(g.now.Milliseconds()+1)<<16)
 	id[6], id[8] = 0x70, 0x80
 	return id
@@ -212,8 +212,8 @@ func (g *generator) requestID() (id causal.RequestID) {
 // createVersion creates a version for write w on replica c, unless c already knows the write. It
 // merges c's state into at least minReplicas replicas immediately, and may merge it into the others
 // later. It returns the dot (zero for a superseded write) and whether the version has no siblings.
-func (g *generator) createVersion(r *replicas, w causal.Write, c, reach int) (dot causal.Dot, alone bool) {
-	v, known := r.states[c].Known(w.RequestID)
+func (g *generator) createVersion(r *replicas, w causal.Write, c, minReplicas int) (dot causal.Dot, noSiblings bool) {
+	v, known := r.states[c].FindRequest(w.RequestID)
 	switch {
 	case !known:
 		skew := time.Duration(c) * 5 * time.Millisecond
@@ -224,12 +224,12 @@ func (g *generator) createVersion(r *replicas, w causal.Write, c, reach int) (do
 		dot = v.Dot
 	}
 	state := r.states[c]
-	for n, i := range g.rng.Perm(owners) {
+	for n, i := range g.rng.Perm(numOwners) {
 		merge := func() { r.states[i] = causal.Merge(g.policy, r.states[i], state) }
 		switch {
-		case n < reach || i != c && reach > 1 && g.rng.IntN(2) == 0:
+		case n < minReplicas || i != c && minReplicas > 1 && g.rng.IntN(2) == 0:
 			merge()
-		case reach > 1 || g.rng.IntN(2) == 0:
+		case minReplicas > 1 || g.rng.IntN(2) == 0:
 			g.schedule(g.now+time.Duration(g.rng.Int64N(int64(time.Second))), merge)
 		}
 	}
@@ -255,7 +255,7 @@ func (g *generator) finish() {
 		if s.Live() {
 			f.Read = toVersions(s)
 		}
-		for i := range owners {
+		for i := range numOwners {
 			f.Copies = append(f.Copies, history.Copy{
 				Node: fmt.Sprintf("n%d", i+1), Owner: true, State: causal.AppendState(nil, s), Versions: toVersions(s),
 			})

@@ -61,12 +61,12 @@ func (it *Item) mayCover(from []int, target int) bool {
 		return true
 	}
 	it.walkID++
-	var visited []pair
+	var visited []coverKey
 	stack := slices.Clone(from)
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		at := pair{p, target}
+		at := coverKey{p, target}
 		switch {
 		case p == target || it.Writes[target].Op.Start <= it.coverLimit(p):
 			return true
@@ -91,18 +91,18 @@ func (it *Item) mayCover(from []int, target int) bool {
 
 // missingOfMany implements Missing with a full traversal.
 func (it *Item) missingOfMany(from, wanted []int) []int {
-	m := it.NewImplied()
+	m := it.NewPossibleCoverage()
 	for _, p := range from {
 		m.Add(p)
 	}
 	return slices.DeleteFunc(slices.Clone(wanted), m.Has)
 }
 
-// Overlap returns a write in given that is certainly superseded by another write in given. It
+// FindCovered returns a write in given that is certainly superseded by another write in given. It
 // caches negative results, because the same siblings appear in many reads.
-func (it *Item) Overlap(given []int) (p int, found bool) {
+func (it *Item) FindCovered(given []int) (p int, found bool) {
 	for _, target := range given {
-		var visited []pair
+		var visited []coverKey
 		for _, p := range given {
 			if p != target {
 				visited, found = it.certainlyCovers(p, target, visited)
@@ -118,20 +118,20 @@ func (it *Item) Overlap(given []int) (p int, found bool) {
 	return 0, false
 }
 
-// pair is a cache key which records that write does not cover target.
-type pair struct{ write, target int }
+// coverKey is a cache key which records that write does not cover target.
+type coverKey struct{ write, target int }
 
 // certainlyCovers reports whether from certainly covers target. It appends the writes that it
 // traversed to visited.
-func (it *Item) certainlyCovers(from, target int, visited []pair) ([]pair, bool) {
+func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKey, bool) {
 	it.walkID++
 	stack := []int{from}
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		at := pair{p, target}
+		at := coverKey{p, target}
 		switch {
-		case p == target || it.readBy(p, target):
+		case p == target || it.deleteCertainlyRead(p, target):
 			return visited, true
 		case p < target || it.visited[p] == it.walkID || it.notCovered[at]:
 			continue
@@ -143,9 +143,9 @@ func (it *Item) certainlyCovers(from, target int, visited []pair) ([]pair, bool)
 	return visited, false
 }
 
-// readBy reports whether write p is a delete without a causal context, and the read that the server
+// deleteCertainlyRead reports whether write p is a delete without a causal context, and the read that the server
 // performed for it certainly returned write q or a successor.
-func (it *Item) readBy(p, q int) bool {
+func (it *Item) deleteCertainlyRead(p, q int) bool {
 	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && Before(it.Writes[q].Op, it.Writes[p].Op)
 }
 
@@ -154,9 +154,9 @@ func (it *Item) readsBeforeWrite(p int) bool {
 	return it.Writes[p].Op.CoversAll && it.Writes[p].Op.Strict
 }
 
-// Marker tracks which writes are certainly covered (superseded) by a growing set of writes. The
+// CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of writes. The
 // total cost of all Add calls is linear in the size of the item's causal graph.
-type Marker struct {
+type CertainCoverage struct {
 	it        *Item
 	coveredBy []int // index of the first covering write, or -1
 	// numRead is the number of leading entries of Item.quorumWrites that are already marked,
@@ -164,9 +164,9 @@ type Marker struct {
 	numRead int
 }
 
-// NewMarker returns an empty CertainCoverage.
-func (it *Item) NewMarker() *Marker {
-	m := &Marker{it: it, coveredBy: make([]int, len(it.Writes))}
+// NewCertainCoverage returns an empty CertainCoverage.
+func (it *Item) NewCertainCoverage() *CertainCoverage {
+	m := &CertainCoverage{it: it, coveredBy: make([]int, len(it.Writes))}
 	for p := range m.coveredBy {
 		m.coveredBy[p] = -1
 	}
@@ -174,10 +174,12 @@ func (it *Item) NewMarker() *Marker {
 }
 
 // CoveredBy returns the first added write that covers p.
-func (m *Marker) CoveredBy(p int) (by int, covered bool) { return m.coveredBy[p], m.coveredBy[p] >= 0 }
+func (m *CertainCoverage) CoveredBy(p int) (by int, covered bool) {
+	return m.coveredBy[p], m.coveredBy[p] >= 0
+}
 
 // Add marks all writes that e certainly covers, excluding e itself.
-func (m *Marker) Add(e int) {
+func (m *CertainCoverage) Add(e int) {
 	stack := m.cover(nil, e, e)
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
@@ -186,7 +188,7 @@ func (m *Marker) Add(e int) {
 }
 
 // cover marks the writes that p directly covers as covered by e, and pushes newly marked ones.
-func (m *Marker) cover(stack []int, p, e int) []int {
+func (m *CertainCoverage) cover(stack []int, p, e int) []int {
 	mark := func(q int) {
 		if m.coveredBy[q] < 0 {
 			m.coveredBy[q] = e
@@ -197,48 +199,48 @@ func (m *Marker) cover(stack []int, p, e int) []int {
 		mark(q)
 	}
 	if m.it.readsBeforeWrite(p) {
-		for ; m.numRead < len(m.it.quorumWrites) && m.it.readBy(p, m.it.quorumWrites[m.numRead]); m.numRead++ {
+		for ; m.numRead < len(m.it.quorumWrites) && m.it.deleteCertainlyRead(p, m.it.quorumWrites[m.numRead]); m.numRead++ {
 			mark(m.it.quorumWrites[m.numRead])
 		}
 	}
 	return stack
 }
 
-// Implied tracks a growing set of writes and all writes that they may cover (supersede). If a state
+// PossibleCoverage tracks a growing set of writes and all writes that they may cover (supersede). If a state
 // contains the added writes or their successors, none of the covered writes can be reported as
 // lost. The total cost of all Add calls is linear in the size of the item's causal graph.
-type Implied struct {
+type PossibleCoverage struct {
 	it      *Item
 	added   []bool
 	covered []bool // transitively covered by the context of an added write
-	// latest is the highest Item.coverLimit so far: a delete without a causal context may cover any
+	// maxCoverLimit is the highest Item.coverLimit so far: a delete without a causal context may cover any
 	// write that started by this time.
-	latest time.Duration
+	maxCoverLimit time.Duration
 }
 
-// NewImplied returns an empty PossibleCoverage.
-func (it *Item) NewImplied() *Implied {
-	return &Implied{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)), latest: -1}
+// NewPossibleCoverage returns an empty PossibleCoverage.
+func (it *Item) NewPossibleCoverage() *PossibleCoverage {
+	return &PossibleCoverage{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)), maxCoverLimit: -1}
 }
 
 // Has reports whether p was added or may be covered by an added write.
-func (m *Implied) Has(p int) bool {
-	return m.added[p] || m.covered[p] || m.it.Writes[p].Op.Start <= m.latest
+func (m *PossibleCoverage) Has(p int) bool {
+	return m.added[p] || m.covered[p] || m.it.Writes[p].Op.Start <= m.maxCoverLimit
 }
 
-// ByOther reports whether an added write other than p may cover p.
-func (m *Implied) ByOther(p int) bool {
-	return m.covered[p] || m.it.Writes[p].Op.Start <= m.latest && m.it.coverLimit(p) < m.latest
+// CoveredByOther reports whether an added write other than p may cover p.
+func (m *PossibleCoverage) CoveredByOther(p int) bool {
+	return m.covered[p] || m.it.Writes[p].Op.Start <= m.maxCoverLimit && m.it.coverLimit(p) < m.maxCoverLimit
 }
 
 // Add adds write p and all writes that it may cover.
-func (m *Implied) Add(p int) {
+func (m *PossibleCoverage) Add(p int) {
 	m.added[p] = true
 	stack := []int{p}
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
 		stack = stack[:len(stack)-1]
-		m.latest = max(m.latest, m.it.coverLimit(p))
+		m.maxCoverLimit = max(m.maxCoverLimit, m.it.coverLimit(p))
 		for _, q := range m.it.Writes[p].Saw {
 			if !m.covered[q] {
 				m.covered[q] = true
@@ -248,36 +250,36 @@ func (m *Implied) Add(p int) {
 	}
 }
 
-// Hidden determines whether a delete can explain why a read returned nothing. Such a read does not
+// DeleteIndex determines whether a delete can explain why a read returned nothing. Such a read does not
 // reveal tombstones, so the delete has to be inferred. For each write, the index stores the
 // earliest delete that may have superseded it, or the write itself if it is a delete.
-type Hidden struct {
+type DeleteIndex struct {
 	it          *Item
 	firstDelete []*history.Op // nil if no delete may cover the write
 }
 
-// NewHidden builds a DeleteIndex from all deletes of the item.
-func (it *Item) NewHidden() *Hidden {
-	h := &Hidden{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
+// NewDeleteIndex builds a DeleteIndex from all deletes of the item.
+func (it *Item) NewDeleteIndex() *DeleteIndex {
+	h := &DeleteIndex{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
 	next := 0 // writes before this index already have a firstDelete
 	for d := range it.Writes {
 		op := it.Writes[d].Op
 		if op.Kind != history.Delete {
 			continue
 		}
-		h.hide(d, op)
+		h.markDeleted(d, op)
 		for limit := it.coverLimit(d); next < len(it.Writes) && it.Writes[next].Op.Start <= limit; next++ {
-			h.hide(next, op)
+			h.markDeleted(next, op)
 		}
 	}
 	return h
 }
 
-// hide records the given delete as firstDelete of write p and of all writes that p's causal context
+// markDeleted records the given delete as firstDelete of write p and of all writes that p's causal context
 // transitively covers, unless they already have one. It follows only causal contexts: if one of
 // these writes is itself a delete without a context, the writes that it may have read are already
 // marked.
-func (h *Hidden) hide(p int, by *history.Op) {
+func (h *DeleteIndex) markDeleted(p int, by *history.Op) {
 	stack := []int{p}
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
@@ -289,8 +291,8 @@ func (h *Hidden) hide(p int, by *history.Op) {
 	}
 }
 
-// MayBeHidden reports whether a delete may explain the absence of write p from an empty read. A nil
+// MayBeDeleted reports whether a delete may explain the absence of write p from an empty read. A nil
 // read denotes the final read.
-func (h *Hidden) MayBeHidden(p int, read *history.Op) bool {
+func (h *DeleteIndex) MayBeDeleted(p int, read *history.Op) bool {
 	return h.firstDelete[p] != nil && (read == nil || h.firstDelete[p].Start <= read.End)
 }

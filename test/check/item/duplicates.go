@@ -6,17 +6,17 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// rememberedWrites is the minimum number of recent writes whose request IDs an item retains in
+// minRetainedRequestIDs is the minimum number of recent writes whose request IDs an item retains in
 // order to recognize duplicates.
-const rememberedWrites = 64
+const minRetainedRequestIDs = 64
 
 // dropDuplicates removes from reads and final replicas the superseded versions that are allowed to
 // reappear; see "Hot keys" in docs/concepts/conflicts.md. A write may reappear only if two
-// coordinators each created a version for it, and so many writes followed (rememberedWrites) that
+// coordinators each created a version for it, and so many writes followed (minRetainedRequestIDs) that
 // its request ID was forgotten. A version is removed only if the same result contains a write that
 // certainly supersedes it, so the removal cannot hide a lost write.
 func (it *Item) dropDuplicates() {
-	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= rememberedWrites {
+	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= minRetainedRequestIDs {
 		return
 	}
 	for i, read := range it.Reads {
@@ -43,13 +43,13 @@ func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) 
 	shown := it.Indexes(versions)
 	return slices.DeleteFunc(slices.Clone(versions), func(v history.Version) bool {
 		p, known := it.Find(v.Write)
-		evictor := p + rememberedWrites
+		evictor := p + minRetainedRequestIDs
 		if !known || len(it.Writes[p].Dots) < 2 || evictor >= len(it.Writes) ||
 			read != nil && Before(read, it.Writes[evictor].Op) {
 			return false
 		}
 		return slices.ContainsFunc(shown, func(q int) bool {
-			_, covers := it.Overlap([]int{p, q})
+			_, covers := it.FindCovered([]int{p, q})
 			return q > p && covers
 		})
 	})

@@ -37,8 +37,8 @@ type Write struct {
 	Observed bool
 }
 
-// Effective reports whether the write certainly took effect.
-func (w *Write) Effective() bool { return w.Op.Outcome == history.Done || w.Observed }
+// TookEffect reports whether the write certainly took effect.
+func (w *Write) TookEffect() bool { return w.Op.Outcome == history.Done || w.Observed }
 
 // Item is the history of one item.
 type Item struct {
@@ -53,10 +53,10 @@ type Item struct {
 	Reads []*history.Op
 	Final *history.Final // nil if the final state was not recorded
 
-	indexByID map[history.WriteID]int
-	memory    bool // the bucket has writes that were acknowledged before fsync
+	indexByID       map[history.WriteID]int
+	hasMemoryWrites bool // the bucket has writes that were acknowledged before fsync
 
-	changes []history.OwnerChange // periods in which this item changed owners
+	ownerChanges []history.OwnerChange // periods in which this item changed owners
 
 	// quorumWrites holds the indexes of the writes that every later strict quorum read must
 	// reflect, ordered by end time.
@@ -64,10 +64,10 @@ type Item struct {
 	// maxCoverLimit[p] is the highest coverLimit among the writes up to index p that certainly took
 	// effect.
 	maxCoverLimit []time.Duration
-	walkID        int           // identifies the current graph traversal
-	visited       []int         // for each write, the last traversal that visited it
-	notCovered    map[pair]bool // caches negative results of certainlyCovers
-	cannotCover   map[pair]bool // caches negative results of mayCover
+	walkID        int               // identifies the current graph traversal
+	visited       []int             // for each write, the last traversal that visited it
+	notCovered    map[coverKey]bool // caches negative results of certainlyCovers
+	cannotCover   map[coverKey]bool // caches negative results of mayCover
 }
 
 // MaxViolations is the number of violations after which a checker may skip the rest of an item. One
@@ -81,7 +81,7 @@ func All(run *history.Run) []*Item {
 		if items[k] == nil {
 			items[k] = &Item{
 				Key: k, Bucket: run.Buckets[k.Bucket], Run: run, indexByID: map[history.WriteID]int{},
-				notCovered: map[pair]bool{}, cannotCover: map[pair]bool{},
+				notCovered: map[coverKey]bool{}, cannotCover: map[coverKey]bool{},
 			}
 		}
 		return items[k]
@@ -108,9 +108,9 @@ func All(run *history.Run) []*Item {
 	out := make([]*Item, 0, len(items))
 	changes := ownerChanges(run)
 	for _, it := range items {
-		it.changes = changes(it.Key)
-		it.memory = memory[it.Key.Bucket]
-		it.index()
+		it.ownerChanges = changes(it.Key)
+		it.hasMemoryWrites = memory[it.Key.Bucket]
+		it.buildIndexes()
 		it.dropDuplicates()
 		out = append(out, it)
 	}
@@ -126,8 +126,8 @@ func byStart(a, b *history.Op) int {
 	return cmp.Or(cmp.Compare(a.Start, b.Start), cmp.Compare(a.Index, b.Index))
 }
 
-// index sorts the operations and builds the causal graph and the lookup tables.
-func (it *Item) index() {
+// buildIndexes sorts the operations and builds the causal graph and the lookup tables.
+func (it *Item) buildIndexes() {
 	slices.SortFunc(it.Writes, func(a, b Write) int { return byStart(a.Op, b.Op) })
 	slices.SortFunc(it.Reads, byStart)
 	for p := range it.Writes {
@@ -142,7 +142,7 @@ func (it *Item) index() {
 		}
 	})
 	for p := range it.Writes {
-		it.link(p)
+		it.resolveSaw(p)
 	}
 	it.visited = make([]int, len(it.Writes))
 	it.indexDeletes()
@@ -155,9 +155,9 @@ func (it *Item) addDot(p int, d causal.Dot) {
 	}
 }
 
-// link converts the write IDs in the Saw list of write p to indexes. A causal context can refer
+// resolveSaw converts the write IDs in the Saw list of write p to indexes. A causal context can refer
 // only to writes that began earlier.
-func (it *Item) link(p int) {
+func (it *Item) resolveSaw(p int) {
 	w := &it.Writes[p]
 	for _, id := range w.Op.Saw {
 		if q, ok := it.indexByID[id]; ok && q < p {
@@ -171,7 +171,7 @@ func (it *Item) indexDeletes() {
 	latest := time.Duration(-1)
 	for p := range it.Writes {
 		w := &it.Writes[p]
-		if w.Effective() {
+		if w.TookEffect() {
 			latest = max(latest, it.coverLimit(p))
 		}
 		it.maxCoverLimit[p] = latest
@@ -243,7 +243,7 @@ func Before(a, b *history.Op) bool {
 }
 
 // HasMemoryWrites reports whether any write to the bucket could be acknowledged before sync.
-func (it *Item) HasMemoryWrites() bool { return it.memory }
+func (it *Item) HasMemoryWrites() bool { return it.hasMemoryWrites }
 
 // MayBePurged reports whether tombstone GC may have removed all traces of write p. That requires p
 // to be a delete or possibly superseded by one, and both p and that delete to be at or below the GC
@@ -260,7 +260,7 @@ func (it *Item) MayBePurged(p int) bool {
 			continue
 		}
 		// In a single-version bucket the higher dot wins, regardless of causality.
-		if it.Bucket.Policy.SingleVersion() && it.MayBeAbove(d, it.highestDot(p)) || len(it.Missing([]int{d}, []int{p})) == 0 {
+		if it.Bucket.Policy.SingleVersion() && it.MayHaveDotAtLeast(d, it.highestDot(p)) || len(it.Missing([]int{d}, []int{p})) == 0 {
 			return true
 		}
 	}
@@ -296,7 +296,7 @@ func (it *Item) MustSurvive(p int) bool {
 
 // ObservedIsDurable reports whether observing write p in a read implies that p is durable.
 func (it *Item) ObservedIsDurable(p int) bool {
-	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.memory || it.Writes[p].Op.Memory))
+	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.hasMemoryWrites || it.Writes[p].Op.Memory))
 }
 
 // hedgeDelay is the duration after which a single attempt of a write may have reached a second
@@ -312,8 +312,8 @@ func (it *Item) MayHaveUnknownDot(p int) bool {
 	return op.Outcome != history.Done || op.Attempts != 1 || op.Repeated || op.End-op.Start >= hedgeDelay
 }
 
-// MayBeAbove reports whether write p may have a dot greater than or equal to d.
-func (it *Item) MayBeAbove(p int, d causal.Dot) bool {
+// MayHaveDotAtLeast reports whether write p may have a dot greater than or equal to d.
+func (it *Item) MayHaveDotAtLeast(p int, d causal.Dot) bool {
 	dots := it.Writes[p].Dots
 	return len(dots) == 0 || dots[len(dots)-1].Compare(d) >= 0 || it.MayHaveUnknownDot(p)
 }

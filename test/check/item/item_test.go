@@ -105,7 +105,7 @@ func TestAgainstOracle(t *testing.T) {
 				if len(got) > 0 {
 					yes++
 				}
-				p, found := it.Overlap(from)
+				p, found := it.FindCovered(from)
 				wantFound := slices.ContainsFunc(from, func(a int) bool {
 					return slices.ContainsFunc(from, func(b int) bool { return o.must[a][b] })
 				})
@@ -136,7 +136,7 @@ func TestAgainstOracle(t *testing.T) {
 // marked compares what a Marker covers with the oracle.
 func marked(t *testing.T, it *item.Item, o *oracle, rng *rand.Rand) {
 	t.Helper()
-	m, added := it.NewMarker(), pick(rng, len(it.Writes), 4)
+	m, added := it.NewCertainCoverage(), pick(rng, len(it.Writes), 4)
 	for _, p := range added {
 		m.Add(p)
 	}

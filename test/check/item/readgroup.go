@@ -26,9 +26,9 @@ type ReadGroup struct {
 	Reads []*history.Op
 
 	it *Item
-	// cutoff is the latest start time of an operation whose versions these reads may miss because
+	// staleCutoff is the latest start time of an operation whose versions these reads may miss because
 	// the item changed owners (the second exception above). It is noCutoff if there is none.
-	cutoff time.Duration
+	staleCutoff time.Duration
 }
 
 const noCutoff = time.Duration(-1)
@@ -37,13 +37,13 @@ const noCutoff = time.Duration(-1)
 func (it *Item) ReadGroups() []*ReadGroup {
 	var groups []*ReadGroup
 	for _, read := range it.Reads {
-		if !read.Strict || it.mayMissAnything(read) {
+		if !read.Strict || it.hasNoFreshnessGuarantee(read) {
 			continue
 		}
-		cutoff := it.cutoff(read)
-		i := slices.IndexFunc(groups, func(g *ReadGroup) bool { return g.R == read.Quorum && g.cutoff == cutoff })
+		cutoff := it.staleCutoff(read)
+		i := slices.IndexFunc(groups, func(g *ReadGroup) bool { return g.R == read.Quorum && g.staleCutoff == cutoff })
 		if i < 0 {
-			i, groups = len(groups), append(groups, &ReadGroup{R: read.Quorum, it: it, cutoff: cutoff})
+			i, groups = len(groups), append(groups, &ReadGroup{R: read.Quorum, it: it, staleCutoff: cutoff})
 		}
 		groups[i].Reads = append(groups[i].Reads, read)
 	}
@@ -51,34 +51,34 @@ func (it *Item) ReadGroups() []*ReadGroup {
 	return groups
 }
 
-// Sees reports whether the group's reads that start after write p has ended must return p or a
+// MustSeeWrite reports whether the group's reads that start after write p has ended must return p or a
 // successor.
-func (g *ReadGroup) Sees(p int) bool {
+func (g *ReadGroup) MustSeeWrite(p int) bool {
 	op := g.it.Writes[p].Op
-	return g.it.overlaps(p, g.R) && (op.Start > g.cutoff || !g.it.belowDefaultW(op))
+	return g.it.intersectsReadQuorum(p, g.R) && (op.Start > g.staleCutoff || !g.it.belowDefaultW(op))
 }
 
-// Follows reports whether the group's reads that start after an earlier read has ended must return
+// MustSeeResultOf reports whether the group's reads that start after an earlier read has ended must return
 // what that read returned, or successors.
-func (g *ReadGroup) Follows(earlier *history.Op) bool {
-	if !earlier.Strict || g.it.holders(earlier.Quorum)+g.R <= g.it.Bucket.N {
+func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
+	if !earlier.Strict || g.it.minOwnersAfterRead(earlier.Quorum)+g.R <= g.it.Bucket.N {
 		return false
 	}
 	r, w := g.it.Bucket.Defaults()
-	survives := earlier.Quorum >= r && g.it.holders(earlier.Quorum) >= min(w, g.it.holders(r))
-	return survives || earlier.Start > g.cutoff
+	survives := earlier.Quorum >= r && g.it.minOwnersAfterRead(earlier.Quorum) >= min(w, g.it.minOwnersAfterRead(r))
+	return survives || earlier.Start > g.staleCutoff
 }
 
-// overlaps reports whether the write quorum of p intersects every strict read quorum of r replicas,
+// intersectsReadQuorum reports whether the write quorum of p intersects every strict read quorum of r replicas,
 // provided that the item's owners do not change.
-func (it *Item) overlaps(p, r int) bool {
+func (it *Item) intersectsReadQuorum(p, r int) bool {
 	op := it.Writes[p].Op
 	return op.Outcome == history.Done && op.Strict && it.MustSurvive(p) && it.Run.DisksLost == 0 && op.Quorum+r > it.Bucket.N
 }
 
-// holders returns the minimum number of owners that hold the result of a strict read of r replicas:
+// minOwnersAfterRead returns the minimum number of owners that hold the result of a strict read of r replicas:
 // r if their answers agreed, and N-r+1 if the coordinator had to merge them.
-func (it *Item) holders(r int) int { return min(r, it.Bucket.N-r+1) }
+func (it *Item) minOwnersAfterRead(r int) int { return min(r, it.Bucket.N-r+1) }
 
 func (it *Item) belowDefaultW(write *history.Op) bool {
 	_, w := it.Bucket.Defaults()
@@ -93,22 +93,22 @@ func (it *Item) belowDefaultR(r int) bool {
 	return r < defaultR || r+defaultW <= it.Bucket.N
 }
 
-func (it *Item) mayMissAnything(read *history.Op) bool {
-	return it.belowDefaultR(read.Quorum) && slices.ContainsFunc(it.changes, func(c history.OwnerChange) bool {
+func (it *Item) hasNoFreshnessGuarantee(read *history.Op) bool {
+	return it.belowDefaultR(read.Quorum) && slices.ContainsFunc(it.ownerChanges, func(c history.OwnerChange) bool {
 		return read.End >= c.Start && read.Start <= c.Streamed
 	})
 }
 
-// cutoff returns the start time up to which an operation's versions may be missed by read because
+// staleCutoff returns the start time up to which an operation's versions may be missed by read because
 // the item changed owners, or noCutoff. See ReadGroup.
-func (it *Item) cutoff(read *history.Op) time.Duration {
+func (it *Item) staleCutoff(read *history.Op) time.Duration {
 	cutoff := noCutoff
 	if _, w := it.Bucket.Defaults(); read.Quorum+w-1 <= it.Bucket.N {
 		// No write below the default W intersects this read anyway, so a cutoff would only split
 		// the group needlessly.
 		return cutoff
 	}
-	for _, c := range it.changes {
+	for _, c := range it.ownerChanges {
 		if read.End >= c.Start && read.Start <= c.Drained {
 			cutoff = max(cutoff, c.Streamed)
 		}
@@ -120,7 +120,7 @@ func (it *Item) cutoff(read *history.Op) time.Duration {
 // p or a successor, at any time of the run.
 func (it *Item) seenByQuorum(p int) bool {
 	r := it.Bucket.N/2 + 1
-	return it.overlaps(p, r) && (len(it.changes) == 0 || !it.belowDefaultR(r) && !it.belowDefaultW(it.Writes[p].Op))
+	return it.intersectsReadQuorum(p, r) && (len(it.ownerChanges) == 0 || !it.belowDefaultR(r) && !it.belowDefaultW(it.Writes[p].Op))
 }
 
 // ownerChanges returns a function that looks up the owner changes of an item.

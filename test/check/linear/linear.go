@@ -39,12 +39,12 @@ const Timeout = 10 * time.Second
 
 // Check reports linearizability violations. It ignores registers for which the search gave up.
 func Check(run *history.Run) []history.Violation {
-	violations, _ := Decide(run, Timeout)
+	violations, _ := CheckWithTimeout(run, Timeout)
 	return violations
 }
 
-// Decide is like Check, but also returns the registers for which the search gave up.
-func Decide(run *history.Run, timeout time.Duration) (violations []history.Violation, undecided []history.Key) {
+// CheckWithTimeout is like Check, but also returns the registers for which the search gave up.
+func CheckWithTimeout(run *history.Run, timeout time.Duration) (violations []history.Violation, undecided []history.Key) {
 	for _, it := range item.All(run) {
 		if it.Bucket.Policy == history.Linear {
 			found, decided := checkLinearizable(it)
@@ -72,9 +72,9 @@ func Decide(run *history.Run, timeout time.Duration) (violations []history.Viola
 	return violations, undecided
 }
 
-// empty stands for no write. It is the rank or write index of an item that was never written, and
+// noVersion stands for no write. It is the rank or write index of an item that was never written, and
 // of a read that returned nothing.
-const empty = -1
+const noVersion = -1
 
 // step is a write or a read in the sequential model of a segment. Each write has a rank, which is
 // its position in causal or dot order. The model is a max-register: it keeps the highest rank
@@ -91,17 +91,17 @@ const never = time.Duration(1<<63 - 1)
 
 // segment is a part of an item's history that is checked as a unit.
 type segment struct {
-	r         int
-	initial   int
-	tombstone func(rank int) bool
-	steps     []step
+	readQuorum  int
+	initialRank int
+	isTombstone func(rank int) bool
+	steps       []step
 }
 
 // segments returns the checkable segments of each read group.
 func segments(it *item.Item) (out []*segment) {
 	for _, g := range it.ReadGroups() {
 		// Keep only reads whose results all later reads of the group must observe.
-		g.Reads = slices.DeleteFunc(g.Reads, func(read *history.Op) bool { return !g.Follows(read) })
+		g.Reads = slices.DeleteFunc(g.Reads, func(read *history.Op) bool { return !g.MustSeeResultOf(read) })
 		switch {
 		case len(g.Reads) == 0:
 		case it.Bucket.Policy == history.LWW:
@@ -113,11 +113,11 @@ func segments(it *item.Item) (out []*segment) {
 	return out
 }
 
-// tighten shrinks the search space without changing the result. It handles open-ended writes, which
+// boundOpenWrites shrinks the search space without changing the result. It handles open-ended writes, which
 // may take effect at any time after their start. Those that no read observed are dropped, unless
 // they are deletes. The others get an end time: the time at which an equal or higher rank is known
 // to be present, because they can have no effect after that.
-func (s *segment) tighten() {
+func (s *segment) boundOpenWrites() {
 	shown := map[int]bool{}
 	// closed holds the steps that have an end time, sorted by descending rank. Each end is then
 	// lowered to the earliest end of any step before it in the list.
@@ -135,7 +135,7 @@ func (s *segment) tighten() {
 		closed[i].end = min(closed[i].end, closed[i-1].end)
 	}
 	s.steps = slices.DeleteFunc(s.steps, func(st step) bool {
-		return st.end == never && !shown[st.rank] && !s.tombstone(st.rank)
+		return st.end == never && !shown[st.rank] && !s.isTombstone(st.rank)
 	})
 	for i := range s.steps {
 		st := &s.steps[i]
@@ -160,19 +160,19 @@ func (s *segment) checkUntil(end, timeout time.Duration) porcupine.CheckResult {
 		}
 	}
 	return porcupine.CheckOperationsTimeout(porcupine.Model{
-		Init: func() any { return s.initial },
-		Step: func(state, input, _ any) (bool, any) { return s.step(state.(int), input.(*step)) },
+		Init: func() any { return s.initialRank },
+		Step: func(state, input, _ any) (bool, any) { return s.applyStep(state.(int), input.(*step)) },
 	}, ops, timeout)
 }
 
-func (s *segment) step(state int, st *step) (bool, any) {
+func (s *segment) applyStep(state int, st *step) (bool, any) {
 	switch {
 	case st.write:
 		return true, max(state, st.rank)
 	case st.hasSiblings:
 		return false, state
-	case st.rank == empty:
-		return state == empty || s.tombstone(state), state
+	case st.rank == noVersion:
+		return state == noVersion || s.isTombstone(state), state
 	default:
 		return state == st.rank, state
 	}
@@ -195,5 +195,5 @@ func (s *segment) violation(it *item.Item, timeout time.Duration) history.Violat
 	}
 	return history.Violation{Checker: name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 		"not linearizable: no order of the writes and earlier reads at R=%d lets this read return %v",
-		s.r, shown)}
+		s.readQuorum, shown)}
 }

@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 		{Name: "in order", Build: func(s *historytest.Builder) { s.Read(); s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
 		{Name: "reads concurrent with a write", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Put("b", "a").End += 10 * historytest.Step
+			s.Put("b", "a").End += 10 * historytest.OpDuration
 			s.Read("a")
 			s.Read("b")
 			s.Read("b")
@@ -84,7 +84,7 @@ func TestCheck(t *testing.T) {
 		{Name: "acknowledged write missed", Build: func(s *historytest.Builder) { s.Put("a"); s.Read(); s.Read("a") }, Want: "(operation 1): not linearizable"},
 		{Name: "reads alternate between versions", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Put("b", "a").End += 20 * historytest.Step
+			s.Put("b", "a").End += 20 * historytest.OpDuration
 			s.Read("a")
 			s.Read("b")
 			s.Read("a")
@@ -147,7 +147,7 @@ func TestManyUnknown(t *testing.T) {
 		for i := range run.Ops {
 			run.Ops[i].Key.Partition = "register"
 		}
-		violations, undecided := linear.Decide(run, 10*time.Minute)
+		violations, undecided := linear.CheckWithTimeout(run, 10*time.Minute)
 		if len(violations) > 0 || len(undecided) > 0 {
 			t.Errorf("%s: %v, undecided %v", policy, violations, undecided)
 		}
@@ -164,7 +164,7 @@ func TestUndecided(t *testing.T) {
 	for i := range run.Ops {
 		run.Ops[i].Key.Partition = "register"
 	}
-	if violations, undecided := linear.Decide(run, time.Nanosecond); len(violations) > 0 || len(undecided) != 1 {
+	if violations, undecided := linear.CheckWithTimeout(run, time.Nanosecond); len(violations) > 0 || len(undecided) != 1 {
 		t.Errorf("%v, undecided %v, want no verdict", violations, undecided)
 	}
 }

@@ -36,10 +36,10 @@ const (
 
 // register is the state of an item in the sequential model.
 type register struct {
-	last    int // index of the last write, or noVersion
-	deleted bool
-	sum     int64
-	dot     causal.Dot // highest dot so far
+	lastWrite int // index of the last write, or noVersion
+	deleted   bool
+	sum       int64
+	dot       causal.Dot // highest dot so far
 }
 
 // registerOp is one operation on the sequential model, with its observed result.
@@ -47,16 +47,16 @@ type registerOp struct {
 	op *history.Op
 	// writeIndex and dot identify a write that took effect. outcomeUnknown marks a delete of
 	// unknown outcome, whose condition may have failed.
-	writeIndex int
-	dot        causal.Dot
-	unknown    bool
-	// expected is the index of the write that the condition requires.
-	expected int
+	writeIndex     int
+	dot            causal.Dot
+	outcomeUnknown bool
+	// expectedWrite is the index of the write that the condition requires.
+	expectedWrite int
 	// observedWrite and value are the write index and the value of the version in the response.
 	// They are valid if hasResult is set.
-	hasResult bool
-	observed  int
-	value     string
+	hasResult     bool
+	observedWrite int
+	value         string
 }
 
 // checkLinearizable checks one item. decided is false if the search exceeded maxSteps.
@@ -85,7 +85,7 @@ func checkLinearizable(it *item.Item) (out []history.Violation, decided bool) {
 		return out, l.stepsLeft > 0
 	}
 	at := sort.Search(len(ends), func(i int) bool { l.stepsLeft = maxSteps; return !l.linearizable(ends[i]) })
-	for _, s := range l.steps(ends[min(at, len(ends)-1)]) {
+	for _, s := range l.modelOps(ends[min(at, len(ends)-1)]) {
 		if s.op.End == ends[at] {
 			violated(s.op, "not linearizable: no order is consistent with this and all earlier results: %s", s)
 			break
@@ -153,15 +153,15 @@ func (l *search) responseTimes() (out []time.Duration) {
 // returns true if the search runs out of steps.
 func (l *search) linearizable(until time.Duration) bool {
 	var ops []porcupine.Operation
-	for i, s := range l.steps(until) {
+	for i, s := range l.modelOps(until) {
 		end := s.op.End
-		if s.unknown {
+		if s.outcomeUnknown {
 			end = never
 		}
 		ops = append(ops, porcupine.Operation{ClientId: i, Input: s, Call: int64(s.op.Start), Return: int64(end)})
 	}
 	ok := porcupine.CheckOperations(porcupine.Model{
-		Init: func() any { return register{last: empty} },
+		Init: func() any { return register{lastWrite: noVersion} },
 		Step: func(state, input, _ any) (bool, any) {
 			l.stepsLeft--
 			next, fits := input.(*registerOp).apply(state.(register))
@@ -171,19 +171,19 @@ func (l *search) linearizable(until time.Duration) bool {
 	return ok || l.stepsLeft <= 0
 }
 
-// steps returns the model operations for the prefix of the history that ends at until.
-func (l *search) steps(until time.Duration) (out []*registerOp) {
+// modelOps returns the model operations for the prefix of the history that ends at until.
+func (l *search) modelOps(until time.Duration) (out []*registerOp) {
 	answered := func(op *history.Op) bool { return op.End <= until }
 	for _, r := range l.reads {
 		if answered(r) {
-			s := &registerOp{op: r, writeIndex: empty}
+			s := &registerOp{op: r, writeIndex: noVersion}
 			s.setResult(l.it, r.Versions)
 			out = append(out, s)
 		}
 	}
 	for _, op := range l.it.Refused {
 		if op.ConditionFailed && !op.Repeated && answered(op) {
-			s := l.newWriteOp(op, empty)
+			s := l.newWriteOp(op, noVersion)
 			if !op.VersionsOmitted {
 				s.setResult(l.it, op.Versions)
 			}
@@ -205,7 +205,7 @@ func (l *search) steps(until time.Duration) (out []*registerOp) {
 			op.End, op.Value = max(at, op.Start), "" // it took effect before it was observed
 			s.op = &op
 		case w.Op.Kind == history.Delete:
-			s.unknown, hidden = true, min(hidden, w.Op.Start)
+			s.outcomeUnknown, hidden = true, min(hidden, w.Op.Start)
 		default:
 			hidden = min(hidden, w.Op.Start)
 			continue
@@ -220,25 +220,25 @@ func (l *search) steps(until time.Duration) (out []*registerOp) {
 	return slices.DeleteFunc(out, func(s *registerOp) bool { return s.op.VersionsOmitted && s.op.End >= hidden })
 }
 
-func (l *search) newWriteOp(op *history.Op, place int) *registerOp {
-	s := &registerOp{op: op, writeIndex: place, expected: empty}
+func (l *search) newWriteOp(op *history.Op, writeIndex int) *registerOp {
+	s := &registerOp{op: op, writeIndex: writeIndex, expectedWrite: noVersion}
 	if p, ok := l.it.Find(op.If.LastWrite); ok {
-		s.expected = p
+		s.expectedWrite = p
 	}
 	return s
 }
 
 func (s *registerOp) setResult(it *item.Item, versions []history.Version) {
-	s.hasResult, s.observed = true, empty
+	s.hasResult, s.observedWrite = true, noVersion
 	for _, v := range versions {
 		if p, ok := it.Find(v.Write); ok { // package phantom reports unrecorded writes
-			s.observed, s.value = p, v.Value
+			s.observedWrite, s.value = p, v.Value
 		}
 	}
 }
 
 // firstObserved maps each observed write's index to the time of its first observation.
-func (l *search) firstObserved(shows []*registerOp, until time.Duration) map[int]time.Duration {
+func (l *search) firstObserved(ops []*registerOp, until time.Duration) map[int]time.Duration {
 	out := map[int]time.Duration{}
 	note := func(p int, at time.Duration) {
 		if first, known := out[p]; !known || at < first {
@@ -255,9 +255,9 @@ func (l *search) firstObserved(shows []*registerOp, until time.Duration) map[int
 			sums = append(sums, sum{n, at})
 		}
 	}
-	for _, s := range shows {
-		if s.observed != empty && s.hasResult {
-			note(s.observed, s.op.End)
+	for _, s := range ops {
+		if s.observedWrite != noVersion && s.hasResult {
+			note(s.observedWrite, s.op.End)
 			add(s.value, s.op.End)
 		}
 	}
@@ -288,14 +288,14 @@ func (s *registerOp) apply(r register) (register, bool) {
 	switch {
 	case s.op.Kind == history.Read:
 		return r, s.matchesResult(r)
-	case s.writeIndex == empty:
+	case s.writeIndex == noVersion:
 		return r, !s.conditionHolds(r) && (!s.hasResult || s.matchesResult(r))
 	case !s.conditionHolds(r):
-		return r, s.unknown
+		return r, s.outcomeUnknown
 	case s.dot != (causal.Dot{}) && s.dot.Compare(r.dot) <= 0:
 		return r, false
 	}
-	r.last, r.deleted, r.sum = s.writeIndex, s.op.Kind == history.Delete, r.sum+s.op.Amount
+	r.lastWrite, r.deleted, r.sum = s.writeIndex, s.op.Kind == history.Delete, r.sum+s.op.Amount
 	if s.dot != (causal.Dot{}) {
 		r.dot = s.dot
 	}
@@ -304,18 +304,18 @@ func (s *registerOp) apply(r register) (register, bool) {
 
 // matchesResult reports whether the observed result equals state r.
 func (s *registerOp) matchesResult(r register) bool {
-	if s.observed == empty {
-		return r.last == empty || r.deleted
+	if s.observedWrite == noVersion {
+		return r.lastWrite == noVersion || r.deleted
 	}
-	return r.last == s.observed && (r.sum == 0 || s.value == strconv.FormatInt(r.sum, 10))
+	return r.lastWrite == s.observedWrite && (r.sum == 0 || s.value == strconv.FormatInt(r.sum, 10))
 }
 
 func (s *registerOp) conditionHolds(r register) bool {
 	switch is := s.op.If; {
 	case is.Absent:
-		return r.last == empty || r.deleted
+		return r.lastWrite == noVersion || r.deleted
 	case is.LastWrite != "":
-		return r.last == s.expected
+		return r.lastWrite == s.expectedWrite
 	default:
 		return is.AtLeast == 0 || r.sum >= is.AtLeast
 	}

@@ -41,7 +41,7 @@ func TestLinearizableBucket(t *testing.T) {
 			s.Read()
 			refuse(s, s.Put("e"), is("b"))
 			s.Put("f").If = absent
-			s.End("f")
+			s.SetFinalState("f")
 		}},
 		{Name: "unknown, seen late", Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -81,7 +81,7 @@ func TestLinearizableBucket(t *testing.T) {
 
 		{Name: "stale", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a") }, Want: "(operation 2): not linearizable"},
 		{Name: "one disk lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }, Want: "(operation 1)"},
-		{Name: "lost at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("b"); s.End("a") }, Want: "not linearizable"},
+		{Name: "lost at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("b"); s.SetFinalState("a") }, Want: "not linearizable"},
 		{Name: "applied against its condition", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Put("c").If = is("a") }, Want: "(operation 2)"},
 		{Name: "two if-absent puts succeed", Build: func(s *historytest.Builder) { s.Put("a").If = absent; s.Put("b").If = absent }, Want: "(operation 1)"},
 		{Name: "refused although the condition holds", Build: func(s *historytest.Builder) { s.Put("a"); refuse(s, s.Put("b"), is("a"), "a") }, Want: "(operation 1)"},
@@ -111,7 +111,7 @@ func TestLongLinearizableHistory(t *testing.T) {
 	for i := range 2500 {
 		id := fmt.Sprint("w", i)
 		w := s.Put(id)
-		w.End += 6 * historytest.Step
+		w.End += 6 * historytest.OpDuration
 		if last != "" && i%5 == 0 {
 			w.If.LastWrite = history.WriteID(last)
 		}
@@ -123,7 +123,7 @@ func TestLongLinearizableHistory(t *testing.T) {
 		}
 	}
 	run := s.Run()
-	violations, undecided := linear.Decide(run, time.Minute)
+	violations, undecided := linear.CheckWithTimeout(run, time.Minute)
 	if len(violations) > 0 || len(undecided) > 0 {
 		t.Errorf("%v, undecided %v", violations, undecided)
 	}

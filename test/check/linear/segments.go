@@ -19,22 +19,22 @@ func segmentsByContext(it *item.Item, g *item.ReadGroup) (out []*segment) {
 		}
 	}
 	tombstone := func(p int) bool { return it.Writes[p].Op.Kind == history.Delete }
-	current := &segment{r: g.R, initial: empty, tombstone: tombstone}
+	current := &segment{readQuorum: g.R, initialRank: noVersion, isTombstone: tombstone}
 	from := time.Duration(-1)
 	finish := func(to time.Duration) {
 		if current == nil {
 			return
 		}
 		current.addReads(it, g, from, to)
-		current.tighten()
+		current.boundOpenWrites()
 		out, current = append(out, current), nil
 	}
-	covered := it.NewMarker()
+	covered := it.NewCertainCoverage()
 	var concurrent []int // writes that no other write covers
 	for p := range it.Writes {
 		w := &it.Writes[p]
 		// An unobserved delete may still have taken effect, because reads omit lone tombstones.
-		if !w.Effective() && !seen[p] && !tombstone(p) {
+		if !w.TookEffect() && !seen[p] && !tombstone(p) {
 			continue
 		}
 		covered.Add(p)
@@ -45,9 +45,9 @@ func segmentsByContext(it *item.Item, g *item.ReadGroup) (out []*segment) {
 		case !ordered:
 			finish(w.Op.Start)
 		case current != nil:
-			current.addWrite(it, p, p, w.Op.Start, g.Sees(p))
-		case g.Sees(p):
-			current, from = &segment{r: g.R, initial: p, tombstone: tombstone}, w.Op.End
+			current.addWrite(it, p, p, w.Op.Start, g.MustSeeWrite(p))
+		case g.MustSeeWrite(p):
+			current, from = &segment{readQuorum: g.R, initialRank: p, isTombstone: tombstone}, w.Op.End
 		}
 	}
 	finish(never)
@@ -72,7 +72,7 @@ func (s *segment) addReads(it *item.Item, g *item.ReadGroup, from, to time.Durat
 		if len(places) != len(op.Versions) {
 			continue // package phantom reports unrecorded writes
 		}
-		st := step{rank: empty, hasSiblings: len(places) > 1, start: op.Start, end: op.End, op: op}
+		st := step{rank: noVersion, hasSiblings: len(places) > 1, start: op.Start, end: op.End, op: op}
 		if len(places) > 0 {
 			st.rank = slices.Max(places)
 		}
@@ -91,7 +91,7 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 	dots = slices.Compact(dots)
 	rank := func(d causal.Dot) (int, bool) { return slices.BinarySearchFunc(dots, d, causal.Dot.Compare) }
 	tombstones := make([]bool, len(dots))
-	s := &segment{r: g.R, initial: empty, tombstone: func(rank int) bool { return tombstones[rank] }}
+	s := &segment{readQuorum: g.R, initialRank: noVersion, isTombstone: func(rank int) bool { return tombstones[rank] }}
 	// From this time on, a tombstone with an unknown dot may exist, so empty reads are ignored.
 	hidden := never
 	for p := range it.Writes {
@@ -99,7 +99,7 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 		for _, d := range w.Dots {
 			at, _ := rank(d)
 			tombstones[at] = w.Op.Kind == history.Delete
-			s.addWrite(it, p, at, w.Op.Start, d == w.Op.Dot && g.Sees(p))
+			s.addWrite(it, p, at, w.Op.Start, d == w.Op.Dot && g.MustSeeWrite(p))
 		}
 		if w.Op.Kind == history.Delete && (len(w.Dots) == 0 || it.MayHaveUnknownDot(p)) {
 			hidden = min(hidden, w.Op.Start)
@@ -109,7 +109,7 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 		if len(op.Versions) == 0 && op.End >= hidden {
 			continue
 		}
-		st := step{rank: empty, hasSiblings: len(op.Versions) > 1, start: op.Start, end: op.End, op: op}
+		st := step{rank: noVersion, hasSiblings: len(op.Versions) > 1, start: op.Start, end: op.End, op: op}
 		if len(op.Versions) > 0 {
 			at, known := rank(op.Versions[0].Dot)
 			if !known {
@@ -119,6 +119,6 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 		}
 		s.steps = append(s.steps, st)
 	}
-	s.tighten()
+	s.boundOpenWrites()
 	return s
 }

@@ -28,10 +28,10 @@ func Check(run *history.Run) []history.Violation { return check(run, true) }
 // for one write, the lower dot may be known only from a read.
 func CheckFinals(run *history.Run) []history.Violation { return check(run, false) }
 
-func check(run *history.Run, dots bool) (out []history.Violation) {
+func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
 	for _, it := range item.All(run) {
 		c := &checker{it: it}
-		if dots {
+		if withDotOrder {
 			c.checkDotOrder()
 		}
 		if it.Bucket.Policy.SingleVersion() && it.Final != nil {
@@ -73,9 +73,9 @@ func (c *checker) checkDotOrder() {
 	}
 }
 
-// newest returns the index and dot of the highest write that must survive, or -1 if there is none.
-func (c *checker) newest() (place int, dot causal.Dot) {
-	place = -1
+// newestDurableWrite returns the index and dot of the highest write that must survive, or -1 if there is none.
+func (c *checker) newestDurableWrite() (writeIndex int, dot causal.Dot) {
+	writeIndex = -1
 	for p := range c.it.Writes {
 		w := &c.it.Writes[p]
 		if !c.it.MustSurvive(p) {
@@ -86,24 +86,24 @@ func (c *checker) newest() (place int, dot causal.Dot) {
 			d = w.Dots[len(w.Dots)-1]
 		}
 		if d.Compare(dot) > 0 {
-			place, dot = p, d
+			writeIndex, dot = p, d
 		}
 	}
-	return place, dot
+	return writeIndex, dot
 }
 
 func (c *checker) checkFinalState() {
 	f := c.it.Final
-	place, dot := c.newest()
-	c.checkFinalVersions("the final read", f.Read, place, dot,
-		len(f.Read) == 0 && (place < 0 || c.mayBeDeleted(place, dot)))
+	writeIndex, dot := c.newestDurableWrite()
+	c.checkFinalVersions("the final read", f.Read, writeIndex, dot,
+		len(f.Read) == 0 && (writeIndex < 0 || c.mayBeDeleted(writeIndex, dot)))
 	var first *history.Copy
 	for i := range f.Copies {
 		copied := &f.Copies[i]
 		if !copied.Owner {
 			continue
 		}
-		c.checkFinalVersions("owner "+copied.Node, copied.Versions, place, dot, place < 0 && len(copied.Versions) == 0)
+		c.checkFinalVersions("owner "+copied.Node, copied.Versions, writeIndex, dot, writeIndex < 0 && len(copied.Versions) == 0)
 		if first == nil {
 			first = copied
 		}
@@ -115,13 +115,13 @@ func (c *checker) checkFinalState() {
 
 // checkFinalVersions checks that the final read or one replica holds a single version whose dot is
 // at least dot. mayBeEmpty allows it to hold no version.
-func (c *checker) checkFinalVersions(where string, versions []history.Version, place int, dot causal.Dot, empty bool) {
+func (c *checker) checkFinalVersions(where string, versions []history.Version, writeIndex int, dot causal.Dot, mayBeEmpty bool) {
 	switch {
 	case len(versions) > 1:
 		c.report(-1, "%s has %d versions", where, len(versions))
-	case empty || place < 0:
+	case mayBeEmpty || writeIndex < 0:
 	case highestDot(versions).Compare(dot) < 0:
-		op := c.it.Writes[place].Op
+		op := c.it.Writes[writeIndex].Op
 		c.report(op.Index, "%s has dot %v, lower than %v of %s %s (%q)",
 			where, highestDot(versions), dot, op.Kind, op.Write, op.Value)
 	}
@@ -144,12 +144,12 @@ func highestDot(versions []history.Version) (d causal.Dot) {
 }
 
 // mayBeDeleted reports whether an empty read may have found a tombstone at or above dot.
-func (c *checker) mayBeDeleted(place int, dot causal.Dot) bool {
-	if c.it.Writes[place].Op.Kind == history.Delete {
+func (c *checker) mayBeDeleted(writeIndex int, dot causal.Dot) bool {
+	if c.it.Writes[writeIndex].Op.Kind == history.Delete {
 		return true
 	}
 	for p := range c.it.Writes {
-		if c.it.Writes[p].Op.Kind == history.Delete && c.it.MayBeAbove(p, dot) {
+		if c.it.Writes[p].Op.Kind == history.Delete && c.it.MayHaveDotAtLeast(p, dot) {
 			return true
 		}
 	}

@@ -15,24 +15,28 @@ func purged(run *history.Run) { run.PurgedBefore = 1 << 30 }
 
 func TestCheck(t *testing.T) {
 	cases := []historytest.Case{
-		{Name: "latest write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.End("b") }},
-		{Name: "highest timestamp wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b").Dot.HLC = 50; s.End("a") }},
-		{Name: "actor breaks a tie", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b").Dot = causal.Dot{Actor: 2, HLC: 100}; s.End("b") }},
+		{Name: "latest write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }},
+		{Name: "highest timestamp wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b").Dot.HLC = 50; s.SetFinalState("a") }},
+		{Name: "actor breaks a tie", Build: func(s *historytest.Builder) {
+			s.Put("a")
+			s.Put("b").Dot = causal.Dot{Actor: 2, HLC: 100}
+			s.SetFinalState("b")
+		}},
 		{Name: "write with unknown outcome wins", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Outcome = history.Unknown
-			s.End("b")
+			s.SetFinalState("b")
 		}},
 		{Name: "write with unknown outcome not applied", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			b := s.Put("b")
 			b.Outcome, b.Dot = history.Unknown, causal.Dot{}
-			s.End("a")
+			s.SetFinalState("a")
 		}},
 		{Name: "retry reapplies an older write", Build: func(s *historytest.Builder) {
 			s.Put("a").Attempts = 2
 			s.Put("b")
-			f := s.End("a")
+			f := s.SetFinalState("a")
 			f.Copies = nil
 			f.Read[0].Dot.HLC = 900
 		}},
@@ -40,58 +44,58 @@ func TestCheck(t *testing.T) {
 			a := s.Put("a")
 			a.Repeated, a.Dot = true, causal.Dot{}
 			s.Put("b")
-			s.End("b")
+			s.SetFinalState("b")
 		}},
-		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("d") }},
+		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d") }},
 		{Name: "deleted by a late duplicate of a delete", Build: func(s *historytest.Builder) {
 			d := s.Delete("d") // the client may have asked a second node meanwhile
 			d.Start = d.End - 120*time.Millisecond
 			s.Put("a")
-			s.End("d").Copies = nil
+			s.SetFinalState("d").Copies = nil
 		}},
-		{Name: "deleted, no copies", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("d").Copies = nil }},
-		{Name: "dot above the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.End("b") }},
-		{Name: "never written", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.End() }},
-		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.End() }, Edit: func(run *history.Run) { run.DisksLost = 2 }},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.End() }, Edit: func(run *history.Run) { run.Crashes = 2 }},
+		{Name: "deleted, no copies", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies = nil }},
+		{Name: "dot above the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("b") }},
+		{Name: "never written", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.SetFinalState() }},
+		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: func(run *history.Run) { run.DisksLost = 2 }},
+		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.SetFinalState() }, Edit: func(run *history.Run) { run.Crashes = 2 }},
 
-		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.End() }, Want: `lower than 0000000000000001@`},
-		{Name: "older write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.End("a") }, Want: `of put b ("value b")`},
+		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: `lower than 0000000000000001@`},
+		{Name: "older write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a") }, Want: `of put b ("value b")`},
 		{Name: "lower actor wins a tie", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Dot = causal.Dot{Actor: 2, HLC: 100}
-			s.End("a")
+			s.SetFinalState("a")
 		}, Want: "of put b"},
 		{Name: "lost after a read returned it", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Outcome = history.Unknown
 			s.Read("b").Strict = false
-			s.End("a")
+			s.SetFinalState("a")
 		}, Want: "of put b"},
-		{Name: "two versions", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.End("a", "b") }, Want: "the final read has 2 versions"},
+		{Name: "two versions", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }, Want: "the final read has 2 versions"},
 		{Name: "owners differ", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Outcome = history.Unknown
-			s.End("a").Copies[2].Versions = s.Versions("b")
+			s.SetFinalState("a").Copies[2].Versions = s.Versions("b")
 		}, Want: "lower than"},
-		{Name: "one owner lacks it", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a").Copies[1].Versions = nil }, Want: "owner n2 has"},
-		{Name: "put after a delete is lost", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.End("d") }, Want: "of put a"},
-		{Name: "put after a delete is lost, no copies", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.End("d").Copies = nil }, Want: "of put a"},
-		{Name: "resurrected", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("a") }, Want: "of delete d"},
-		{Name: "dot below the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50; s.End("a") },
+		{Name: "one owner lacks it", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a").Copies[1].Versions = nil }, Want: "owner n2 has"},
+		{Name: "put after a delete is lost", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState("d") }, Want: "of put a"},
+		{Name: "put after a delete is lost, no copies", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState("d").Copies = nil }, Want: "of put a"},
+		{Name: "resurrected", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a") }, Want: "of delete d"},
+		{Name: "dot below the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50; s.SetFinalState("a") },
 			Want: "had seen a"},
-		{Name: "purged by one owner so far", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("d").Copies[1].Versions = nil }, Edit: purged},
-		{Name: "delete without a context is purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End() }, Edit: purged},
-		{Name: "a delete that is too young to be purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Dot.HLC = 1 << 40; s.End() },
+		{Name: "purged by one owner so far", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies[1].Versions = nil }, Edit: purged},
+		{Name: "delete without a context is purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState() }, Edit: purged},
+		{Name: "a delete that is too young to be purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Dot.HLC = 1 << 40; s.SetFinalState() },
 			Edit: purged, Want: "of delete d"},
-		{Name: "lost after a delete that is purged", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.End() }, Edit: purged, Want: "of put a"},
-		{Name: "tombstone GC does not excuse a lost value", Build: func(s *historytest.Builder) { s.Put("a"); s.End() }, Edit: purged, Want: "of put a"},
+		{Name: "lost after a delete that is purged", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
+		{Name: "tombstone GC does not excuse a lost value", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
 	}
 	for i := range cases {
 		cases[i].Policy = history.LWW
 	}
 	historytest.Expect(t, lww.Check, append(cases,
-		historytest.Case{Name: "siblings bucket may keep two versions", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.End("a", "b") }},
+		historytest.Case{Name: "siblings bucket may keep two versions", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},
 		historytest.Case{Name: "dot order in a siblings bucket", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50 }, Want: "had seen a"},
 	))
 }
@@ -101,8 +105,8 @@ func TestCheckFinals(t *testing.T) {
 		{Name: "a dot below the acknowledged one that was seen", Build: func(s *historytest.Builder) {
 			s.Put("a").Dot.HLC = 900
 			s.Put("b", "a")
-			s.End("a")
+			s.SetFinalState("a")
 		}},
-		{Name: "lost", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Put("a"); s.End() }, Want: "lower than"},
+		{Name: "lost", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: "lower than"},
 	})
 }

@@ -32,7 +32,7 @@ func Check(run *history.Run) (out []history.Violation) {
 		recorded[op.Write] = op
 	}
 	for _, it := range item.All(run) {
-		c := &checker{it: it, recorded: recorded, dots: map[causal.Dot]history.WriteID{}}
+		c := &checker{it: it, writesByID: recorded, writeByDot: map[causal.Dot]history.WriteID{}}
 		c.check()
 		out = append(out, c.out...)
 	}
@@ -40,10 +40,10 @@ func Check(run *history.Run) (out []history.Violation) {
 }
 
 type checker struct {
-	it       *item.Item
-	recorded map[history.WriteID]*history.Op
-	dots     map[causal.Dot]history.WriteID
-	out      []history.Violation
+	it         *item.Item
+	writesByID map[history.WriteID]*history.Op
+	writeByDot map[causal.Dot]history.WriteID
+	out        []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
@@ -58,7 +58,7 @@ func (c *checker) check() {
 			c.checkDot(w.Op.Write, w.Op.Dot, w.Op.Index, "its response")
 		}
 		for _, id := range w.Op.Saw {
-			if seen := c.recorded[id]; seen == nil || seen.Key != c.it.Key || seen.Start > w.Op.Start {
+			if seen := c.writesByID[id]; seen == nil || seen.Key != c.it.Key || seen.Start > w.Op.Start {
 				c.report(w.Op.Index, "context includes write %s, which had not started on this item", id)
 			}
 		}
@@ -87,7 +87,7 @@ func (c *checker) checkResponse(versions []history.Version, read *history.Op, in
 }
 
 func (c *checker) checkVersion(v history.Version, read *history.Op, index int, where string) {
-	op := c.recorded[v.Write]
+	op := c.writesByID[v.Write]
 	switch {
 	case v.Write == history.NoWrite && v.Tombstone && c.it.Bucket.Policy == history.Linear:
 		return
@@ -116,9 +116,9 @@ func (c *checker) checkDot(id history.WriteID, d causal.Dot, index int, where st
 	if d == (causal.Dot{}) {
 		return
 	}
-	if other, known := c.dots[d]; known && other != id {
+	if other, known := c.writeByDot[d]; known && other != id {
 		c.report(index, "%s gives write %s the dot %v, which belongs to write %s", where, id, d, other)
 		return
 	}
-	c.dots[d] = id
+	c.writeByDot[d] = id
 }

@@ -11,26 +11,30 @@ import (
 
 func TestCheck(t *testing.T) {
 	historytest.Expect(t, phantom.Check, []historytest.Case{
-		{Name: "written", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Delete("d"); s.Read(); s.End("d") }},
-		{Name: "unknown", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Unknown; s.Read("a"); s.End("a") }},
-		{Name: "refused and absent", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.Read(); s.End() }},
-		{Name: "read concurrent with the write", Build: func(s *historytest.Builder) { s.Put("a").End += 5 * historytest.Step; s.Read("a"); s.End("a") }},
+		{Name: "written", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Delete("d"); s.Read(); s.SetFinalState("d") }},
+		{Name: "unknown", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Unknown; s.Read("a"); s.SetFinalState("a") }},
+		{Name: "refused and absent", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.Read(); s.SetFinalState() }},
+		{Name: "read concurrent with the write", Build: func(s *historytest.Builder) {
+			s.Put("a").End += 5 * historytest.OpDuration
+			s.Read("a")
+			s.SetFinalState("a")
+		}},
 		{Name: "retry creates a second version", Build: func(s *historytest.Builder) {
 			s.Put("a").Attempts = 2
 			s.Read("a").Versions[0].Dot = causal.Dot{Actor: 2, HLC: 1000}
-			s.End("a")
+			s.SetFinalState("a")
 		}},
 
 		{Name: "unwritten version in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("x") }, Want: "(operation 1): a read contains x"},
-		{Name: "unwritten version in the final read", Build: func(s *historytest.Builder) { s.End("x") }, Want: "which was never written"},
+		{Name: "unwritten version in the final read", Build: func(s *historytest.Builder) { s.SetFinalState("x") }, Want: "which was never written"},
 		{Name: "unwritten version in a copy", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			f := s.End("a")
+			f := s.SetFinalState("a")
 			f.Copies[2].Versions = s.Versions("x")
 		}, Want: "the copy of n3 contains x"},
 		{Name: "version of another item", Build: func(s *historytest.Builder) { s.Put("a").Key.Partition = "other"; s.Read("a") }, Want: "written to b/other/"},
 		{Name: "refused", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.Read("a") }, Want: "was refused (operation 0)"},
-		{Name: "refused at the end", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.End("a") }, Want: "was refused"},
+		{Name: "refused at the end", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.SetFinalState("a") }, Want: "was refused"},
 		{Name: "read before the write started", Build: func(s *historytest.Builder) {
 			s.Read("a").Versions[0].Dot = causal.Dot{}
 			s.Put("a")

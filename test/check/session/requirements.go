@@ -12,29 +12,29 @@ import (
 // writes, which are those that no other required write may have superseded.
 type frontier struct {
 	it       *item.Item
-	hidden   *item.Hidden
-	implied  *item.Implied
-	required []event
+	deletes  *item.DeleteIndex
+	coverage *item.PossibleCoverage
+	required []observation
 }
 
 func newFrontier(it *item.Item) *frontier {
-	return &frontier{it: it, hidden: it.NewHidden(), implied: it.NewImplied()}
+	return &frontier{it: it, deletes: it.NewDeleteIndex(), coverage: it.NewPossibleCoverage()}
 }
 
-func (f *frontier) add(e event) {
-	if f.implied.Has(e.writeIndex) {
+func (f *frontier) add(e observation) {
+	if f.coverage.Has(e.writeIndex) {
 		return
 	}
-	f.implied.Add(e.writeIndex)
-	f.required = append(slices.DeleteFunc(f.required, func(o event) bool { return f.implied.ByOther(o.writeIndex) }), e)
+	f.coverage.Add(e.writeIndex)
+	f.required = append(slices.DeleteFunc(f.required, func(o observation) bool { return f.coverage.CoveredByOther(o.writeIndex) }), e)
 }
 
-func (f *frontier) firstUnmet(read *history.Op, own []event) (event, bool) {
+func (f *frontier) firstUnmet(read *history.Op, own []observation) (observation, bool) {
 	demanded := slices.Concat(f.required, own)
 	if len(read.Versions) == 0 {
-		i := slices.IndexFunc(demanded, func(e event) bool { return !f.hidden.MayBeHidden(e.writeIndex, read) })
+		i := slices.IndexFunc(demanded, func(e observation) bool { return !f.deletes.MayBeDeleted(e.writeIndex, read) })
 		if i < 0 {
-			return event{}, false
+			return observation{}, false
 		}
 		return demanded[i], true
 	}
@@ -44,7 +44,7 @@ func (f *frontier) firstUnmet(read *history.Op, own []event) (event, bool) {
 	}
 	missing := f.it.Missing(f.it.Indexes(read.Versions), places)
 	if len(missing) == 0 {
-		return event{}, false
+		return observation{}, false
 	}
 	return demanded[slices.Index(places, missing[0])], true
 }
@@ -54,7 +54,7 @@ func (f *frontier) firstUnmet(read *history.Op, own []event) (event, bool) {
 type highestDot struct {
 	it      *item.Item
 	deletes []int
-	highest event
+	highest observation
 }
 
 func newHighestDot(it *item.Item) *highestDot {
@@ -67,13 +67,13 @@ func newHighestDot(it *item.Item) *highestDot {
 	return n
 }
 
-func (n *highestDot) add(e event) {
+func (n *highestDot) add(e observation) {
 	if e.version.Dot.Compare(n.highest.version.Dot) > 0 {
 		n.highest = e
 	}
 }
 
-func (n *highestDot) firstUnmet(read *history.Op, own []event) (event, bool) {
+func (n *highestDot) firstUnmet(read *history.Op, own []observation) (observation, bool) {
 	top := n.highest
 	for _, e := range own {
 		if e.version.Dot.Compare(top.version.Dot) > 0 {
@@ -81,19 +81,19 @@ func (n *highestDot) firstUnmet(read *history.Op, own []event) (event, bool) {
 		}
 	}
 	if top.version.Dot == (causal.Dot{}) {
-		return event{}, false
+		return observation{}, false
 	}
 	for _, v := range read.Versions {
 		if v.Dot.Compare(top.version.Dot) >= 0 {
-			return event{}, false
+			return observation{}, false
 		}
 	}
 	return top, len(read.Versions) > 0 || !n.mayBeDeleted(top, read)
 }
 
 // mayBeDeleted reports whether an empty read may have found a tombstone no older than e.
-func (n *highestDot) mayBeDeleted(e event, read *history.Op) bool {
+func (n *highestDot) mayBeDeleted(e observation, read *history.Op) bool {
 	return e.version.Tombstone || slices.ContainsFunc(n.deletes, func(d int) bool {
-		return n.it.Writes[d].Op.Start <= read.End && n.it.MayBeAbove(d, e.version.Dot)
+		return n.it.Writes[d].Op.Start <= read.End && n.it.MayHaveDotAtLeast(d, e.version.Dot)
 	})
 }

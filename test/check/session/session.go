@@ -31,7 +31,7 @@ func Check(run *history.Run) (out []history.Violation) {
 	}
 	for _, it := range item.All(run) {
 		for _, g := range it.ReadGroups() {
-			s := &sweep{it: it, group: g}
+			s := &groupChecker{it: it, group: g}
 			if it.Bucket.Policy.SingleVersion() {
 				s.run(newHighestDot(it))
 			} else {
@@ -43,9 +43,9 @@ func Check(run *history.Run) (out []history.Violation) {
 	return out
 }
 
-// event is an operation that acknowledged or returned a write. After the operation has ended, all
+// observation is an operation that acknowledged or returned a write. After the operation has ended, all
 // reads of a group must return that write or a successor.
-type event struct {
+type observation struct {
 	writeIndex int
 	op         *history.Op // the acknowledged write, or the read that returned it
 	version    history.Version
@@ -54,25 +54,25 @@ type event struct {
 // requirements tracks the versions that reads must return under a bucket's policy.
 type requirements interface {
 	// add records that all subsequent reads must return the write of e or a successor.
-	add(e event)
+	add(e observation)
 	// firstUnmet returns a requirement that read violates. The second argument holds additional
 	// requirements that apply to this read only.
-	firstUnmet(read *history.Op, own []event) (event, bool)
+	firstUnmet(read *history.Op, own []observation) (observation, bool)
 }
 
-// sweep checks the reads of one group in order of their start time.
-type sweep struct {
+// groupChecker checks the reads of one group in order of their start time.
+type groupChecker struct {
 	it    *item.Item
 	group *item.ReadGroup
 	out   []history.Violation
 }
 
-func (s *sweep) run(d requirements) {
-	events := s.events()
+func (s *groupChecker) run(d requirements) {
+	events := s.observations()
 	next := 0
 	// tied holds the observations that ended exactly when the read began. They constrain the read
 	// only if they belong to the same session.
-	var tied []event
+	var tied []observation
 	for _, read := range s.group.Reads {
 		for ; next < len(events) && events[next].op.End < read.Start; next++ {
 			d.add(events[next])
@@ -94,7 +94,7 @@ func (s *sweep) run(d requirements) {
 	}
 }
 
-func (s *sweep) message(e event, read *history.Op) string {
+func (s *groupChecker) message(e observation, read *history.Op) string {
 	kind, evidence := "stale read", fmt.Sprintf("acknowledged at %v", e.op.End)
 	if e.op.Session == read.Session {
 		kind = "read-your-writes violation"
@@ -112,25 +112,25 @@ func (s *sweep) message(e event, read *history.Op) string {
 		kind, s.group.R, s.it.Bucket.N, read.Start, w.Kind, w.Write, w.Value, w.Index, evidence)
 }
 
-// events returns the observations that constrain the group's reads, ordered by end time.
-func (s *sweep) events() (out []event) {
+// observations returns the observations that constrain the group's reads, ordered by end time.
+func (s *groupChecker) observations() (out []observation) {
 	for p := range s.it.Writes {
-		if w := &s.it.Writes[p]; s.group.Sees(p) {
-			out = append(out, event{p, w.Op, history.Version{
+		if w := &s.it.Writes[p]; s.group.MustSeeWrite(p) {
+			out = append(out, observation{p, w.Op, history.Version{
 				Write: w.Op.Write, Dot: w.Op.Dot, Tombstone: w.Op.Kind == history.Delete,
 			}})
 		}
 	}
 	for _, op := range s.it.Reads {
-		if !s.group.Follows(op) {
+		if !s.group.MustSeeResultOf(op) {
 			continue
 		}
 		for _, v := range op.Versions {
 			if p, ok := s.it.Find(v.Write); ok && s.it.ObservedIsDurable(p) {
-				out = append(out, event{p, op, v})
+				out = append(out, observation{p, op, v})
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b event) int { return cmp.Compare(a.op.End, b.op.End) })
+	slices.SortStableFunc(out, func(a, b observation) int { return cmp.Compare(a.op.End, b.op.End) })
 	return out
 }

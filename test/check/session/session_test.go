@@ -32,8 +32,8 @@ func TestCheck(t *testing.T) {
 			s.Put("c", "b").Outcome = history.Unknown
 			s.Read("c")
 		}},
-		{Name: "write still in flight", Build: func(s *historytest.Builder) { s.Put("a").End += 5 * historytest.Step; s.Read() }},
-		{Name: "write of another session ends as the read starts", Build: func(s *historytest.Builder) { s.Put("a").End += historytest.Step; s.Read() }},
+		{Name: "write still in flight", Build: func(s *historytest.Builder) { s.Put("a").End += 5 * historytest.OpDuration; s.Read() }},
+		{Name: "write of another session ends as the read starts", Build: func(s *historytest.Builder) { s.Put("a").End += historytest.OpDuration; s.Read() }},
 		{Name: "too small a W", Build: func(s *historytest.Builder) { s.Put("a").Quorum = 1; s.Read() }},
 		{Name: "too small an R", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Read().Quorum = 1 }},
 		{Name: "a sloppy write", Build: func(s *historytest.Builder) { s.Put("a").Strict = false; s.Read() }},
@@ -47,7 +47,7 @@ func TestCheck(t *testing.T) {
 		{Name: "delete with unknown outcome", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Outcome = history.Unknown; s.Read() }},
 		{Name: "concurrent delete", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Read().End += 2 * historytest.Step
+			s.Read().End += 2 * historytest.OpDuration
 			s.Delete("d")
 		}},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
@@ -83,7 +83,7 @@ func TestCheck(t *testing.T) {
 		}, Edit: moved, Want: "non-monotonic read"},
 		{Name: "own write missed", Build: func(s *historytest.Builder) { s.Put("a"); s.Read().Session = 0 }, Want: "read-your-writes violation"},
 		{Name: "own write missed immediately", Build: func(s *historytest.Builder) {
-			s.Put("a").End += historytest.Step
+			s.Put("a").End += historytest.OpDuration
 			s.Read().Session = 0
 		}, Want: "read-your-writes violation"},
 		{Name: "non-monotonic across sessions", Build: func(s *historytest.Builder) {

@@ -53,7 +53,7 @@ func (c *checker) describe(p int) string {
 // checkReads checks that no version returned by a read covers another version of the same read.
 func (c *checker) checkReads() {
 	for _, r := range c.it.Reads {
-		if p, found := c.it.Overlap(c.it.Indexes(r.Versions)); found {
+		if p, found := c.it.FindCovered(c.it.Indexes(r.Versions)); found {
 			c.report(r.Index, "a read returns %s together with a version that covers it", c.describe(p))
 		}
 		if len(c.out) == item.MaxViolations {
@@ -68,12 +68,12 @@ func (c *checker) checkStaleReads() {
 	for _, g := range c.it.ReadGroups() {
 		var writes []int
 		for p := range c.it.Writes {
-			if g.Sees(p) {
+			if g.MustSeeWrite(p) {
 				writes = append(writes, p)
 			}
 		}
 		slices.SortFunc(writes, func(a, b int) int { return cmp.Compare(c.it.Writes[a].Op.End, c.it.Writes[b].Op.End) })
-		m := c.it.NewMarker()
+		m := c.it.NewCertainCoverage()
 		for _, w := range writes {
 			m.Add(w)
 		}
@@ -94,7 +94,7 @@ func (c *checker) checkFinalState() {
 	if f == nil {
 		return
 	}
-	m := c.it.NewMarker()
+	m := c.it.NewCertainCoverage()
 	var wanted []int
 	for p := range c.it.Writes {
 		if c.it.MustSurvive(p) {
@@ -112,7 +112,7 @@ func (c *checker) checkFinalState() {
 	}
 }
 
-func (c *checker) checkFinalVersions(where string, versions []history.Version, m *item.Marker, wanted []int) {
+func (c *checker) checkFinalVersions(where string, versions []history.Version, m *item.CertainCoverage, wanted []int) {
 	there := c.it.Indexes(versions)
 	for i, p := range there {
 		if by, covered := m.CoveredBy(p); covered {
@@ -122,7 +122,7 @@ func (c *checker) checkFinalVersions(where string, versions []history.Version, m
 			c.report(-1, "%s has %s twice", where, c.describe(p))
 		}
 	}
-	if p, found := c.it.Overlap(there); found {
+	if p, found := c.it.FindCovered(there); found {
 		c.report(-1, "%s has %s together with a version that covers it", where, c.describe(p))
 	}
 	if len(versions) == 0 { // a read omits lone tombstones; package durable checks that case

@@ -28,84 +28,90 @@ func resurface(overwrites int, duplicate bool) func(*historytest.Builder) {
 
 func TestCheck(t *testing.T) {
 	historytest.Expect(t, siblings.Check, []historytest.Case{
-		{Name: "one version", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.End("a") }},
-		{Name: "two siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a", "b"); s.End("a", "b") }},
-		{Name: "resolved", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Put("c", "a", "b"); s.Read("c"); s.End("c") }},
+		{Name: "one version", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.SetFinalState("a") }},
+		{Name: "two siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a", "b"); s.SetFinalState("a", "b") }},
+		{Name: "resolved", Build: func(s *historytest.Builder) {
+			s.Put("a")
+			s.Put("b")
+			s.Put("c", "a", "b")
+			s.Read("c")
+			s.SetFinalState("c")
+		}},
 		{Name: "a tombstone beside a value", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a")
 			s.Put("b", "a")
 			s.Read("d", "b")
-			s.End("d", "b")
+			s.SetFinalState("d", "b")
 		}},
 		{Name: "a delete that raced", Build: func(s *historytest.Builder) {
-			s.Put("a").End += 2 * historytest.Step
+			s.Put("a").End += 2 * historytest.OpDuration
 			s.Delete("d")
 			s.Read("a", "d")
-			s.End("a", "d")
+			s.SetFinalState("a", "d")
 		}},
-		{Name: "a sloppy delete", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Strict = false; s.End("a", "d") }},
+		{Name: "a sloppy delete", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Strict = false; s.SetFinalState("a", "d") }},
 		{Name: "write with unknown outcome applied", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown
 			s.Read("a")
 			s.Read("b")
-			s.End("b")
+			s.SetFinalState("b")
 		}},
 		{Name: "write with unknown outcome not applied", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown
 			s.Read("a")
-			s.End("a")
+			s.SetFinalState("a")
 		}},
 		{Name: "stale sloppy read", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a")
 			s.Read("a").Strict = false
-			s.End("b")
+			s.SetFinalState("b")
 		}},
 		{Name: "successor lost in a crash", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Memory = true
-			s.End("a")
+			s.SetFinalState("a")
 		}, Edit: func(run *history.Run) { run.Crashes = 1 }},
 
 		{Name: "a duplicate on a hot item", Build: resurface(64, true)},
 		{Name: "a duplicate that the item remembers", Build: resurface(63, true), Want: "together with a version that covers it"},
 		{Name: "a replaced version on a hot item", Build: resurface(64, false), Want: "together with a version that covers it"},
 
-		{Name: "covered at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.End("a") }, Want: "still has put a"},
+		{Name: "covered at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("a") }, Want: "still has put a"},
 		{Name: "covered transitively", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown
 			s.Put("c", "b")
-			s.End("a", "c")
+			s.SetFinalState("a", "c")
 		}, Want: "still has put a"},
-		{Name: "kept with its successor", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.End("a", "b") }, Want: "still has put a"},
+		{Name: "kept with its successor", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("a", "b") }, Want: "still has put a"},
 		{Name: "kept with a successor of unknown outcome", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown
-			s.End("a", "b")
+			s.SetFinalState("a", "b")
 		}, Want: "still has put a"},
 		{Name: "covered by a write that a read returned", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a").Outcome = history.Unknown
 			s.Read("b").Strict = false
-			s.End("a")
+			s.SetFinalState("a")
 		}, Want: "still has put a"},
-		{Name: "resurrected", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.End("a", "d") }, Want: "still has put a"},
+		{Name: "resurrected", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a", "d") }, Want: "still has put a"},
 		{Name: "covered version on one owner", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a")
-			s.End("b").Copies[0].Versions = s.Versions("a", "b")
+			s.SetFinalState("b").Copies[0].Versions = s.Versions("a", "b")
 		}, Want: "owner n1 still has put a"},
-		{Name: "twice", Build: func(s *historytest.Builder) { s.Put("a"); s.End("a", "a") }, Want: "twice"},
-		{Name: "missing", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.End("b") }, Want: "lacks put a"},
+		{Name: "twice", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a", "a") }, Want: "twice"},
+		{Name: "missing", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }, Want: "lacks put a"},
 		{Name: "a missing tombstone", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a")
 			s.Put("b")
-			s.End("b")
+			s.SetFinalState("b")
 		}, Want: "lacks delete d"},
 		{Name: "read returns a version and its successor", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.Read("a", "b").Strict = false },
 			Want: "a read returns put a"},

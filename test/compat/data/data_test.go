@@ -31,7 +31,7 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: nodes, RealDisk: true, NoWait: true, Later: []int{0, 1, 2, 3}, Foreign: true,
+		Nodes: nodes, RealDisk: true, NoWait: true, DeferredNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 			configureArchive(dir, o)

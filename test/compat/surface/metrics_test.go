@@ -53,7 +53,7 @@ const nodes = 3
 
 // TestMetrics looks for every metric that nodes of the earlier releases show after a few requests.
 func TestMetrics(t *testing.T) {
-	c := testcluster.New(t, testcluster.Options{Nodes: nodes, Foreign: true})
+	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
 	use(t, c.Client())
 	c.Eventually("nodes have chosen with whom they compare what they hold", func() bool {
 		return slices.Contains(metricsOf(t, c), "starling_repair_oldest_seconds")

@@ -2,8 +2,8 @@ package planted
 
 // antiEntropyEdits plant the bugs in Merkle trees, watermark rounds and tombstone GC.
 var antiEntropyEdits = []edit{
-	insertBefore("storage/tree.go", "for i := range b.leaves {\n\t\tc := &b.leaves[i]\n",
-		`if planted.OneIn("skip-tree-update", 50) { b.leaves = nil }`),
+	insertBefore("storage/tree.go", "for i := range b.leafChanges {\n\t\tc := &b.leafChanges[i]\n",
+		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
 
 	// Watermarks and tombstone GC.
 	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",

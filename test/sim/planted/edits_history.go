@@ -2,18 +2,18 @@ package planted
 
 // historyEdits plant the bugs in actor selection and in the size limits of causal histories.
 var historyEdits = []edit{
-	insertBefore("storage/actor.go", "if it.new.boot == a.engine.boot {",
-		`if it.new.boot != a.engine.boot && it.new.actor != 0 && planted.Is("keep-actor-over-restart") {
-			it.new.boot = a.engine.boot
+	insertBefore("storage/actor.go", "if it.new.actorProcessID == a.engine.processID {",
+		`if it.new.actorProcessID != a.engine.processID && it.new.actor != 0 && planted.Is("keep-actor-over-restart") {
+			it.new.actorProcessID = a.engine.processID
 		}
-		if saved := planted.SavedActor(a, string(it.dbKey)); it.new.boot != a.engine.boot && saved != 0 {
-			it.new.boot, it.new.actor = a.engine.boot, causal.Actor(saved)
+		if saved := planted.SavedActor(a, string(it.dbKey)); it.new.actorProcessID != a.engine.processID && saved != 0 {
+			it.new.actorProcessID, it.new.actor = a.engine.processID, causal.Actor(saved)
 		}
 		defer func() { planted.SaveActor(a, string(it.dbKey), uint64(it.new.actor)) }()`),
-	extend("storage/actor.go", "actors >= durableActorHighWater", `&& !planted.Is("actor-for-each-restart")`),
+	extend("storage/actor.go", "vectorLen >= durableActorStartVectorLen", `&& !planted.Is("actor-for-each-restart")`),
 	extend("storage/request_log.go", "if w.RequestID.IsZero() ||", `planted.Is("ignore-horizon") ||`),
 	extend("causal/compact.go", "if excess <= 0", `|| planted.Is("unbounded-history")`),
-	insertBefore("causal/compact.go", "checkpoint := p.entry(checkpointActor)\n",
+	insertBefore("causal/compact.go", "checkpoint := p.vectorEntry(checkpointTimeActor)\n",
 		`if len(p.vector) > 32 && planted.Is("truncate-vector") {
 			newest := p.LatestExcept(0)
 			p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {

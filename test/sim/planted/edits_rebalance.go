@@ -21,7 +21,7 @@ var rebalanceEdits = []edit{
 	insertAfter("node/serve_peers.go", "epoch := req.Message.GetEpoch()",
 		`if req.Message.GetPullRange() != nil && planted.Is("no-fence-on-pulls") { epoch = 0 }`),
 	insertAfter("internal/transfer/fetch_page.go",
-		"validatePull(from ring.NodeID, epoch uint64, r storage.Transfer) error {",
+		"validatePageRequest(from ring.NodeID, epoch uint64, r storage.Transfer) error {",
 		`if planted.Is("no-fence-on-pulls") { return nil }`),
 
 	// Comparing and persisting epochs.
@@ -31,7 +31,7 @@ var rebalanceEdits = []edit{
 			planted.SameSet(old.Owners(partition, group), epoch.Owners(partition, group)) {
 			return nil
 		}`),
-	insertBefore("internal/metadata/update.go", "if err := m.opts.Store.SetMeta(metaDocument, next.Bytes())",
+	insertBefore("internal/metadata/update.go", "if err := m.opts.Store.SetMeta(documentRecord, next.Bytes())",
 		`if cur.Bootstrapped() && next.epoch.Number > cur.epoch.Number && planted.Is("epoch-in-memory") {
 			m.publish(next)
 			return true, nil
@@ -50,7 +50,7 @@ var rebalanceEdits = []edit{
 			planted.Is("stayers-do-not-pull") && e.Moves(p, q.N) && slices.Contains(sources, node) {
 			pull.Need = 1
 		}`),
-	extend("internal/transfer/plan.go", "if c.Sources < need",
+	extend("internal/transfer/plan.go", "if c.NumSources < need",
 		`&& !planted.Is("one-source") && !planted.Is("stayers-do-not-pull")`),
 	extend("ring/conditions.go", "return facts.Epoch(id) >= e.Number", `|| planted.Is("commit-unfenced")`),
 	extend("ring/conditions.go", "if !facts.complete(id, p, group, e.Origin(p, group))",

@@ -14,10 +14,10 @@ var replicationEdits = []edit{
 	// Hinted handoff.
 	extend("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
 	replace("hinted/pass.go", "HintAck{Hint: hints[i]}",
-		"HintAck{Hint: hints[i], Sent: state.Digest(), Drop: !p.o.Sender.Owns(hints[i].Key)}"),
+		"HintAck{Hint: hints[i], SentDigest: state.Digest(), Drop: !p.o.Sender.Owns(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
-	extend("storage/hint_ack.go", "it.old.state.Digest() != ack.Sent", `&& !planted.Is("settle-changed-hint")`),
+	extend("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest", `&& !planted.Is("settle-changed-hint")`),
 
 	// The hint-overwrites bug passes a flag from the peer request down to the store.
 	insertAfter("coordinator/messages.go", "type WriteRequest struct {", "Handoff bool"),
@@ -25,7 +25,7 @@ var replicationEdits = []edit{
 		`out.Handoff = planted.Is("hint-overwrites")`),
 	insertAfter("node/replica/replica.go", "append(merges, storage.Merge{", "Overwrite: req.Handoff,"),
 	insertAfter("storage/merge.go", "type Merge struct {", "Overwrite bool"),
-	insertAfter("storage/merge.go", "merged := s.join(it, m)", "if m.Overwrite { merged = m.State }"),
+	insertAfter("storage/merge.go", "merged := s.mergeAndPurge(it, m)", "if m.Overwrite { merged = m.State }"),
 
 	// Quorums.
 	insertAfter("coordinator/quorum/put.go", "count.Fallbacks++",
@@ -42,11 +42,11 @@ var replicationEdits = []edit{
 
 	// Conflict resolution.
 	insertBefore("coordinator/put.go", "if s.Owner != s.Replica {\n\t\twrite.HintFor",
-		`if planted.Is("break-prefix-closure") && !r.created.Repeated {
+		`if planted.Is("break-prefix-closure") && !r.created.IsDuplicate {
 			write.State, write.Encoded = causal.State{Versions: []causal.Version{r.created.Version}}, nil
 		}`),
 	extend("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot", `|| planted.Is("context-of-unseen")`),
-	insertAfter("causal/mint.go", "expiredHistory(h)).excluding(v.Dot, v.RequestID)",
+	insertAfter("causal/mint.go", "historyReplacingExpired(h)).excluding(v.Dot, v.RequestID)",
 		`if planted.Is("forget-replaced-ids") { v.Past = NewPast(v.Past.Vector(), nil) }`),
 	insertAfter("causal/merge.go", "func compareDots(a, b *Version) int {",
 		`if a.Dot.HLC == b.Dot.HLC && planted.Is("lww-by-hlc") { return 0 }`),
