@@ -47,7 +47,8 @@ func (a Responder) findGroup(req interface {
 	return groups[i], nil
 }
 
-// CompareRoots returns the requested partitions whose local Merkle root differs from the initiator's.
+// CompareRoots returns the requested partitions whose local Merkle root differs from the
+// initiator's.
 func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, error) {
 	partitions := req.GetPartitions()
 	shared, err := a.findGroup(req, partitions...)
@@ -91,9 +92,9 @@ func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply
 	return &pb.CompareNodesReply{Sums: merkle.AppendHashes(nil, hashes...)}, nil
 }
 
-// CompareItems compares one page of item hashes from a range of Merkle tree leaves. The reply holds the
-// local items that the initiator lacks and the initiator's hashes that have no local match. If req
-// sets Recount, Items only recomputes the leaf hashes.
+// CompareItems compares one page of item hashes from a range of Merkle tree leaves. The reply holds
+// the local items that the initiator lacks and the initiator's hashes that have no local match. If
+// req sets Recount, Items only recomputes the leaf hashes.
 func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
@@ -128,7 +129,8 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		maxItems = MaxHashesPerPage
 	}
 	for after := req.After; ; {
-		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxHashesPerPage)
+		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
+			MaxHashesPerPage)
 		if err != nil {
 			return nil, err
 		}
@@ -194,7 +196,8 @@ func validatePage(plan Plan, req *pb.CompareItems) error {
 		return fmt.Errorf("%w: Merkle tree leaves %d to %d are not in partition %d",
 			ErrInvalidMessage, from, to, req.GetPartition())
 	case len(req.GetHashes()) > MaxHashesPerPage:
-		return fmt.Errorf("%w: too many items: %d (maximum %d)", ErrInvalidMessage, len(req.GetHashes()), MaxHashesPerPage)
+		return fmt.Errorf("%w: too many items: %d (maximum %d)", ErrInvalidMessage, len(req.GetHashes()),
+			MaxHashesPerPage)
 	case req.After != nil && req.Through != nil && bytes.Compare(req.After, req.Through) >= 0:
 		return fmt.Errorf("%w: invalid key range: the end key must be greater than the start key", ErrInvalidMessage)
 	}

@@ -47,7 +47,8 @@ type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
 	parts        []*partitionState
-	// requestedPartitions holds the partitions that PartitionsToClose last returned for each coordinator.
+	// requestedPartitions holds the partitions that PartitionsToClose last returned for each
+	// coordinator.
 	requestedPartitions map[ring.NodeID][]*partitionState
 	processIDs          map[ring.NodeID]uint64 // recorded by OnTimestampClosed, to detect restarts
 }
@@ -104,8 +105,8 @@ func (r *Round) Coordinators() []ring.NodeID {
 }
 
 // PartitionsToClose returns the partitions for which a coordinator must close the round's timestamp
-// to new writes, omitting those that have already failed. OnTimestampClosed interprets the reply in the same
-// order.
+// to new writes, omitting those that have already failed. OnTimestampClosed interprets the reply in
+// the same order.
 func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	var out []GroupPartition
 	r.requestedPartitions[id] = nil
@@ -134,8 +135,8 @@ func (p *partitionState) failf(format string, args ...any) {
 	}
 }
 
-// OnTimestampClosed records a coordinator's reply to the request to close the round's timestamp to new
-// writes. name is the node's display name, used in failure reasons.
+// OnTimestampClosed records a coordinator's reply to the request to close the round's timestamp to
+// new writes. name is the node's display name, used in failure reasons.
 func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
 	parts := r.requestedPartitions[id]
 	if err != nil {

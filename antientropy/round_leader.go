@@ -81,8 +81,8 @@ type RoundLeader struct {
 
 	mu      sync.Mutex
 	nextDue map[GroupPartition]time.Time // time of each led partition's next round
-	// requestedRoundTime is the time last passed to ScheduleAllAt. Every partition needs a round that
-	// starts at or after that time.
+	// requestedRoundTime is the time last passed to ScheduleAllAt. Every partition needs a round
+	// that starts at or after that time.
 	requestedRoundTime time.Time
 	failures           map[GroupPartition]RoundFailure
 	stats              RoundStats

@@ -119,7 +119,8 @@ func TestWindow(t *testing.T) {
 		}
 		open.Store(true)
 		got := pass(time.Minute)
-		if open.Load() || got.Sessions != 2 || got.FailedSessions != 0 || got.Fetched+got.Pushed == 0 || got.Fetched+got.Pushed == 20 {
+		if open.Load() || got.Sessions != 2 || got.FailedSessions != 0 || got.Fetched+got.Pushed == 0 ||
+			got.Fetched+got.Pushed == 20 {
 			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
 		}
 		if oldest, _ := r.OldestSync(); time.Since(oldest) < time.Minute || r.peers[asked].lastErr != nil {

@@ -218,7 +218,8 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, 
 		if err := sess.yield(ctx); err != nil {
 			return err
 		}
-		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after, MaxHashesPerPage)
+		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
+			MaxHashesPerPage)
 		if err != nil {
 			return err
 		}
@@ -265,7 +266,8 @@ func (sess *session) newItemsRequest(shared SharedGroup, first, last int) *pb.Co
 	}
 }
 
-// recordDifferences counts a page's differing items for a dry run and records up to MaxDryRunKeys keys.
+// recordDifferences counts a page's differing items for a dry run and records up to MaxDryRunKeys
+// keys.
 func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.CompareItemsReply, items []remoteItem) {
 	seen := make(map[string]bool, len(items))
 	record := func(key []byte) {

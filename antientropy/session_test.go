@@ -323,7 +323,8 @@ func TestSessionRehashesLeaves(t *testing.T) {
 		corruptLeaf(t, p.stores[wrong], itemKey(bucketA, "3", ""))
 		r := New(p.o)
 		_, err := r.Sync(t.Context(), asked, Scope{})
-		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 || got.CorrectedLeaves != uint64(1-wrong) {
+		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 ||
+			got.CorrectedLeaves != uint64(1-wrong) {
 			t.Errorf("side %d: %+v, %v", wrong, got, err)
 		}
 		p.requireEqual()
@@ -355,7 +356,8 @@ func TestInterruptedSession(t *testing.T) {
 		}
 	}
 	p.requireEqual()
-	if totals := runner.Stats(); totals.FailedSessions == 0 || totals.Sessions != totals.FailedSessions+1 || totals.Fetched != 150 || totals.Pushed != 150 {
+	if totals := runner.Stats(); totals.FailedSessions == 0 || totals.Sessions != totals.FailedSessions+1 ||
+		totals.Fetched != 150 || totals.Pushed != 150 {
 		t.Errorf("%+v", totals)
 	}
 }
@@ -459,7 +461,8 @@ func TestDryRun(t *testing.T) {
 	r := New(p.o)
 	for range 2 {
 		report, err := r.Sync(t.Context(), asked, Scope{DryRun: true})
-		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) || report.Fetched+report.Pushed+r.Stats().CorrectedLeaves != 0 {
+		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) ||
+			report.Fetched+report.Pushed+r.Stats().CorrectedLeaves != 0 {
 			t.Fatalf("%+v, %v", report, err)
 		}
 		for _, key := range report.Keys {

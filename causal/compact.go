@@ -13,12 +13,12 @@ import (
 // is the correct merge rule for each of these entries, and older releases preserve them as ordinary
 // entries.
 const (
-	// evictionHorizonActor is the reserved actor whose vector entry holds the timestamp of the newest
-	// request ID that was evicted from the history while it could still be retried.
+	// evictionHorizonActor is the reserved actor whose vector entry holds the timestamp of the
+	// newest request ID that was evicted from the history while it could still be retried.
 	evictionHorizonActor Actor = math.MaxUint64 - iota
-	// The vector entries of checkpointTimeActor and checkpointCutoffActor hold a compaction checkpoint: a time
-	// T and a cutoff X, respectively. The checkpoint asserts that every write up to X was replaced
-	// no later than T.
+	// The vector entries of checkpointTimeActor and checkpointCutoffActor hold a compaction
+	// checkpoint: a time T and a cutoff X, respectively. The checkpoint asserts that every write up
+	// to X was replaced no later than T.
 	checkpointTimeActor
 	checkpointCutoffActor
 )
@@ -60,8 +60,8 @@ func (p Past) withVectorEntry(a Actor, h HLC) Past {
 	return p
 }
 
-// EvictionHorizon returns the time, in Unix milliseconds, up to which request IDs may have been evicted
-// from p within their retry window. It returns zero if none was evicted.
+// EvictionHorizon returns the time, in Unix milliseconds, up to which request IDs may have been
+// evicted from p within their retry window. It returns zero if none was evicted.
 func (p Past) EvictionHorizon() int64 { return p.vectorEntry(evictionHorizonActor).Millis() }
 
 // EvictionHorizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
@@ -131,9 +131,9 @@ func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	return p.withVectorEntry(evictionHorizonActor, NewHLC(horizon, 0))
 }
 
-// pruneByCheckpoint removes p's compaction checkpoint (see checkpointTimeActor) and the version vector entries up
-// to the checkpoint's cutoff. It does so only once the tombstone GC threshold of s has passed the
-// checkpoint, which proves that every owner has seen the replacing writes.
+// pruneByCheckpoint removes p's compaction checkpoint (see checkpointTimeActor) and the version
+// vector entries up to the checkpoint's cutoff. It does so only once the tombstone GC threshold of
+// s has passed the checkpoint, which proves that every owner has seen the replacing writes.
 func (p Past) pruneByCheckpoint(s State) Past {
 	checkpoint := p.vectorEntry(checkpointTimeActor)
 	if checkpoint == 0 || checkpoint > PurgeBefore(s.PurgeLevel, 0) {
@@ -146,15 +146,17 @@ func (p Past) pruneByCheckpoint(s State) Past {
 		replaced = min(replaced, s.Versions[0].Dot.HLC-1)
 	}
 	p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {
-		return d.Actor == checkpointTimeActor || d.Actor == checkpointCutoffActor || !d.Actor.Reserved() && d.HLC <= replaced
+		return d.Actor == checkpointTimeActor || d.Actor == checkpointCutoffActor || !d.Actor.Reserved() &&
+			d.HLC <= replaced
 	})
 	return p
 }
 
-// addCheckpoint adds a compaction checkpoint (see checkpointTimeActor) at h, so that pruneByCheckpoint can
-// later remove old vector entries. It does so only if the vector is long and has no checkpoint yet.
-// Every write up to the low watermark of s is either in s or already replaced. The checkpoint's
-// cutoff is therefore that watermark, lowered to stay below any version of s that p does not cover.
+// addCheckpoint adds a compaction checkpoint (see checkpointTimeActor) at h, so that
+// pruneByCheckpoint can later remove old vector entries. It does so only if the vector is long and
+// has no checkpoint yet. Every write up to the low watermark of s is either in s or already
+// replaced. The checkpoint's cutoff is therefore that watermark, lowered to stay below any version
+// of s that p does not cover.
 func (p Past) addCheckpoint(s State, h HLC) Past {
 	if len(p.vector) < checkpointMinActors || p.vectorEntry(checkpointTimeActor) != 0 {
 		return p

@@ -17,9 +17,9 @@ type Write struct {
 	// TTL is the version's lifetime, counted from its timestamp. It is 0 for no expiration, or a
 	// value accepted by [CheckTTL]. It is ignored for a tombstone.
 	TTL time.Duration
-	// KeepFullHistory keeps all of Context in the version's causal history. Set it while any coordinator
-	// of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry whose request
-	// ID was evicted.
+	// KeepFullHistory keeps all of Context in the version's causal history. Set it while any
+	// coordinator of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry
+	// whose request ID was evicted.
 	KeepFullHistory bool
 }
 

@@ -17,20 +17,21 @@ func (b Ballot) Next() Ballot { return Ballot{b.Number + 1, b.Actor} }
 // IsZero reports whether b is the zero ballot, which no proposal uses.
 func (b Ballot) IsZero() bool { return b == Ballot{} }
 
-// PaxosMeta holds the CASPaxos metadata of a version. Only versions of linearizable items have it, and
-// such an item has at most one version. It is immutable.
+// PaxosMeta holds the CASPaxos metadata of a version. Only versions of linearizable items have it,
+// and such an item has at most one version. It is immutable.
 type PaxosMeta struct {
 	// Ballot is the ballot at which the version was proposed. A merge keeps the version with the
 	// higher ballot, regardless of dots.
 	Ballot Ballot
 	// FencingToken is the highest fencing token with which the item was written, or 0.
 	FencingToken HLC
-	// NewestEvictedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was evicted
-	// from the version while it could still be retried (see RetryWindow). It is 0 if there is none.
+	// NewestEvictedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was
+	// evicted from the version while it could still be retried (see RetryWindow). It is 0 if there
+	// is none.
 	NewestEvictedMillis int64
-	// NewestRetriedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was applied or
-	// rejected on a retry rather than on its first attempt, or 0. The first attempt of that request
-	// may still arrive.
+	// NewestRetriedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was
+	// applied or rejected on a retry rather than on its first attempt, or 0. The first attempt of
+	// that request may still arrive.
 	NewestRetriedMillis int64
 	// RejectedIDs lists the request IDs of the conditional writes whose rejection was recorded, in
 	// ascending order.

@@ -94,7 +94,8 @@ func ApplyRegisterWrite(s State, d Dot, w Write, fence HLC) State {
 		if last.Paxos != nil {
 			order = *last.Paxos
 		}
-		v.Paxos.FencingToken, v.Paxos.NewestEvictedMillis, v.Paxos.NewestRetriedMillis = max(fence, order.FencingToken), order.NewestEvictedMillis, order.NewestRetriedMillis
+		v.Paxos.FencingToken, v.Paxos.NewestEvictedMillis, v.Paxos.NewestRetriedMillis = max(fence,
+			order.FencingToken), order.NewestEvictedMillis, order.NewestRetriedMillis
 		v.retainRequestIDs(insertRequestID(last.Past.requestIDs, last.RequestID), order.RejectedIDs, d.HLC)
 	}
 	return State{Versions: []Version{v}}

@@ -79,7 +79,8 @@ func TestNoteKeepsContent(t *testing.T) {
 	w := Write{RequestID: asked(1_000_000, 1), Value: []byte("v"), TTL: time.Second}
 	s := ApplyRegisterWrite(State{}, at(1_000_000), w, 9)
 	live := RecordRejection(s, at(1_000_500), asked(1_000_500, 2)).Versions[0]
-	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone || live.Paxos.FencingToken != 9 || live.RequestID != w.RequestID {
+	if live.Dot != at(1_000_000) || string(live.Value) != "v" || live.Tombstone ||
+		live.Paxos.FencingToken != 9 || live.RequestID != w.RequestID {
 		t.Errorf("a value that a refusal was noted upon is %+v", live)
 	}
 	gone := RecordRejection(s, at(1_001_000), asked(1_000_500, 2)).Versions[0]
@@ -89,7 +90,8 @@ func TestNoteKeepsContent(t *testing.T) {
 	if s.Versions[0].Tombstone || len(s.Versions[0].Paxos.RejectedIDs) != 0 {
 		t.Error("the state before was changed")
 	}
-	if none := RecordRejection(State{}, at(5), asked(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone || !slices.Equal(none.Paxos.RejectedIDs, []RequestID{asked(5, 2)}) {
+	if none := RecordRejection(State{}, at(5), asked(5, 2)).Versions[0]; none.Dot != at(5) || !none.Tombstone ||
+		!slices.Equal(none.Paxos.RejectedIDs, []RequestID{asked(5, 2)}) {
 		t.Errorf("a refusal of a change of nothing left %+v", none)
 	}
 }

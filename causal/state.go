@@ -90,8 +90,8 @@ func (s State) Context() Past {
 	return joinPasts(s.Versions, true)
 }
 
-// joinPasts returns the join of the histories of vs. If includeOwnWrites is true, it includes their own
-// dots and request IDs. Siblings usually share most of their history, so it avoids sorting
+// joinPasts returns the join of the histories of vs. If includeOwnWrites is true, it includes their
+// own dots and request IDs. Siblings usually share most of their history, so it avoids sorting
 // histories that the first one includes.
 func joinPasts(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
@@ -113,8 +113,8 @@ func joinPasts(vs []Version, includeOwnWrites bool) Past {
 	return first.Join(normalizePast(vector, replaced))
 }
 
-// FindRequest reports whether s has a record of the write with the given request ID. v is the write's
-// version, or nil if the write has been replaced or is unknown. The zero ID is never known.
+// FindRequest reports whether s has a record of the write with the given request ID. v is the
+// write's version, or nil if the write has been replaced or is unknown. The zero ID is never known.
 func (s State) FindRequest(id RequestID) (v *Version, known bool) {
 	if id.IsZero() {
 		return nil, false

@@ -17,8 +17,8 @@ import (
 // TTLUpdate describes a write that depends on the item's current values: a touch (which changes
 // only their expiration time), or a put that keeps their expiration time.
 type TTLUpdate struct {
-	// ReadState is the state that the coordinator read from the replicas, because its own copy may be
-	// stale.
+	// ReadState is the state that the coordinator read from the replicas, because its own copy may
+	// be stale.
 	ReadState State
 	// If Touch is true, the write only applies its TTL to the live versions; a nonempty OnlyDots
 	// limits it to the versions with those dots. If Touch is false, the write is a put whose TTL
@@ -91,8 +91,8 @@ func (s State) LastTouched() (h HLC) {
 	return h
 }
 
-// RemainingTTL returns the TTL that makes a write at h expire with the longest-lived value of s, or 0 if
-// that value never expires. It returns initial if s has no live value at h.
+// RemainingTTL returns the TTL that makes a write at h expire with the longest-lived value of s, or
+// 0 if that value never expires. It returns initial if s has no live value at h.
 func (s State) RemainingTTL(h HLC, initial time.Duration) time.Duration {
 	var latestExpiry HLC
 	for i := range s.Versions {

@@ -82,7 +82,8 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 		return c.putEachConditionally(ctx, bucket, items, &o)
 	}
 	op := call{
-		opName: "batch put", kind: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(items),
+		opName: "batch put", kind: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		batchSize: len(items),
 		optionErr: o.validateWrite(),
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
@@ -146,7 +147,10 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 // order as keys. It supports the options of [Client.Delete]. All options, including [Timeout],
 // apply to each item separately.
 func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
-	return writeConcurrently(len(keys), func(i int) (*Written, error) { return c.Delete(ctx, bucket, keys[i], opts...) })
+	return writeConcurrently(len(keys), func(i int) (*Written,
+		error) {
+		return c.Delete(ctx, bucket, keys[i], opts...)
+	})
 }
 
 // BatchGet reads any number of items and returns their outcomes in the same order as keys. A node
@@ -167,7 +171,8 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 	defer func() { w.end(ctx, firstFailure(outcomes, func(o GetOutcome) error { return o.Err })) }()
 	work := make([]batchItem, len(keys))
 	for i, key := range keys {
-		work[i] = batchItem{index: i, partitionKey: key.Partition, requestBytes: len(key.Partition) + len(key.Sort) + 16}
+		work[i] = batchItem{index: i, partitionKey: key.Partition,
+			requestBytes: len(key.Partition) + len(key.Sort) + 16}
 	}
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.GetResponse], error) {
@@ -275,14 +280,16 @@ func (d *discovery) groupByNode(op call, items []batchItem) [][]batchItem {
 	return groups
 }
 
-// sendGroupWithRetries sends a group of items as one request, retrying until every item has succeeded or failed
-// permanently. Items with retryable errors are resent together, with the same request IDs.
+// sendGroupWithRetries sends a group of items as one request, retrying until every item has
+// succeeded or failed permanently. Items with retryable errors are resent together, with the same
+// request IDs.
 func sendGroupWithRetries[R any](ctx context.Context, c *Client, op call, group []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
 	op.target.partitionKey = group[0].partitionKey
-	g := batchGroup[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool), onItemDone: done}
+	g := batchGroup[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool),
+		onItemDone: done}
 	for {
 		sent := g.pendingItems
 		replies, failed := sendAttempt(ctx, g.retry,
@@ -326,8 +333,8 @@ type batchGroup[R any] struct {
 
 // handleReplies delivers the final replies and leaves the other items pending. It returns the
 // failure of one pending item, which determines how the whole group is retried, or nil if no item
-// is pending. It prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate
-// and happens only once.
+// is pending. It prefers a failure classified as retryOnceOnOtherNode, because that retry is
+// immediate and happens only once.
 func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt

@@ -5,9 +5,12 @@ import (
 	"sync"
 )
 
-// putEachConditionally implements a BatchPut with a condition or a fencing token. The batch request can carry
-// neither, so each item is a conditional write of its own. The timeout applies to the whole call.
-func (c *Client) putEachConditionally(ctx context.Context, bucket string, items []PutItem, o *callOptions) []PutOutcome {
+// putEachConditionally implements a BatchPut with a condition or a fencing token. The batch request
+// can carry neither, so each item is a conditional write of its own. The timeout applies to the
+// whole call.
+func (c *Client) putEachConditionally(
+	ctx context.Context, bucket string, items []PutItem, o *callOptions,
+) []PutOutcome {
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()
 	return writeConcurrently(len(items), func(i int) (*Written, error) {

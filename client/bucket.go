@@ -105,7 +105,8 @@ func (c *Client) AlterBucket(
 ) (Bucket, error) {
 	request := &pb.AlterBucketRequest{
 		Name: name, R: change.R.proto(), W: change.W.proto(), Durability: change.Durability.proto(),
-		RpoMs: recoveryObjectiveProto(change.RPO, change.NoRPO), RtoMs: recoveryObjectiveProto(change.RTO, change.NoRTO),
+		RpoMs: recoveryObjectiveProto(change.RPO, change.NoRPO),
+		RtoMs: recoveryObjectiveProto(change.RTO, change.NoRTO),
 	}
 	switch {
 	case change.NoTTL:
@@ -121,8 +122,8 @@ func (c *Client) AlterBucket(
 	return bucketFromProto(reply.GetBucket()), nil
 }
 
-// recoveryObjectiveProto encodes a change to a recovery objective. It returns nil if the objective is
-// unchanged.
+// recoveryObjectiveProto encodes a change to a recovery objective. It returns nil if the objective
+// is unchanged.
 func recoveryObjectiveProto(objective time.Duration, none bool) *int64 {
 	switch {
 	case none:

@@ -148,8 +148,11 @@ func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool)
 	}
 }
 
-// yieldExistingItems yields all items in the bucket, and sets the feed to start at a time before the scan.
-func (s *changeStream) yieldExistingItems(ctx context.Context, yield func(Changes, error) bool) (proceed bool, err error) {
+// yieldExistingItems yields all items in the bucket, and sets the feed to start at a time before
+// the scan.
+func (s *changeStream) yieldExistingItems(
+	ctx context.Context, yield func(Changes, error) bool,
+) (proceed bool, err error) {
 	first, err := s.open(ctx)
 	s.close()
 	if err != nil {
@@ -195,7 +198,8 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 			err = status.Error(codes.Unavailable, "the node closed the stream")
 		}
 		failed := failedAttempt{err: newError("watch", s.addr, status.Convert(err)), maybeSent: true}
-		hasNewToken := failed.err.Reason == reasonUnauthenticated && s.client.opts.credential.invalidateTokenForRetry(s.tokenGeneration)
+		hasNewToken := failed.err.Reason == reasonUnauthenticated &&
+			s.client.opts.credential.invalidateTokenForRetry(s.tokenGeneration)
 		if failed.err.Is(ErrQuorum) || failed.err.Reason == reasonDiskFull {
 			s.quorumFailures++
 		}
@@ -216,7 +220,8 @@ func (s *changeStream) open(ctx context.Context) (*pb.WatchResponse, error) {
 	if !s.options.From.IsZero() {
 		request.FromMs = s.options.From.UnixMilli()
 	}
-	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: s.callOpts.timeout, optionErr: s.callOpts.validateRead()}
+	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: s.callOpts.timeout,
+		optionErr: s.callOpts.validateRead()}
 	return invoke(ctx, s.client, op, func(tryCtx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (*pb.WatchResponse, error) {
 		s.close()

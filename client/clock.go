@@ -49,8 +49,8 @@ func (s *serverClock) observeWrite(at *pb.Dot) {
 	}
 }
 
-// maxTimestampAheadMillis is how far, in milliseconds, a write's timestamp may be ahead of the estimated
-// server time. Later timestamps come from a faulty clock and are ignored.
+// maxTimestampAheadMillis is how far, in milliseconds, a write's timestamp may be ahead of the
+// estimated server time. Later timestamps come from a faulty clock and are ignored.
 const maxTimestampAheadMillis = 1000
 
 // nowMillis returns the estimated server time in Unix milliseconds, but never less than the

@@ -390,7 +390,8 @@ func partitionsProto(partitions []int) []uint32 {
 // supports Timeout and the options in extra.
 func adminCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
-	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr, target: routeTarget{seedsFirst: true}}
+	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr,
+		target: routeTarget{seedsFirst: true}}
 }
 
 // invokeCluster calls a method of the Cluster service.

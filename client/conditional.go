@@ -127,7 +127,8 @@ func (c *Client) conditionalWrite(
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
 		defer func() { request.Again = true }() // this attempt may have taken effect
-		return sendSessionOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange, e.kv.Change, opts)
+		return sendSessionOrUnary(ctx, e, fieldConditionalWrite, request, (*pb.SessionReply).GetChange,
+			e.kv.Change, opts)
 	})
 	if err != nil {
 		return nil, nil, translateUnsupported(err)

@@ -26,8 +26,9 @@ const (
 	// is not resent with every call. While the previous token is valid, the delay is
 	// tokenRefreshInterval instead.
 	renewRetryDelay = time.Second
-	// minTokenAgeToReplace is how old a bearer token must be for the Client to fetch a new one when a node
-	// rejects it. If a token that was just fetched is rejected, fetching again would not help.
+	// minTokenAgeToReplace is how old a bearer token must be for the Client to fetch a new one when
+	// a node rejects it. If a token that was just fetched is rejected, fetching again would not
+	// help.
 	minTokenAgeToReplace = 10 * time.Second
 )
 
@@ -193,9 +194,9 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	close(done)
 }
 
-// invalidateTokenForRetry handles a node's rejection of the bearer token with the given generation. It reports
-// whether the call should be retried with a new token. If so, and the rejected token is still the
-// cached one, it marks that token as rejected, so that the next call fetches a new one.
+// invalidateTokenForRetry handles a node's rejection of the bearer token with the given generation.
+// It reports whether the call should be retried with a new token. If so, and the rejected token is
+// still the cached one, it marks that token as rejected, so that the next call fetches a new one.
 func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 	if k == nil {
 		return false

@@ -42,8 +42,8 @@ type directRead struct {
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
 	group       callGroup
-	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateOwnerAddr is the
-	// address of an owner that did not respond in time, which the fallback get tries last.
+	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateOwnerAddr is
+	// the address of an owner that did not respond in time, which the fallback get tries last.
 	limiterOutcome adaptive.Outcome
 	lateOwnerAddr  string
 }

@@ -10,8 +10,9 @@ const (
 	// example because the ring changed or the node is rebuilding.
 	rejectionCooldown = time.Second
 	// A node counts as unresponsive if a response is overdue and the node has answered no
-	// client-coordinated read for unresponsiveAfter. Such reads then skip it for unresponsiveCooldown.
-	// One late response alone is not enough, because that is normal under load.
+	// client-coordinated read for unresponsiveAfter. Such reads then skip it for
+	// unresponsiveCooldown. One late response alone is not enough, because that is normal under
+	// load.
 	unresponsiveAfter    = 100 * time.Millisecond
 	unresponsiveCooldown = 250 * time.Millisecond
 	// When failed client-coordinated reads outnumber successful ones by breakerThreshold, the
@@ -35,8 +36,8 @@ func (r *directReadCooldown) start(now time.Time, d time.Duration) {
 
 func (r *directReadCooldown) active(now time.Time) bool { return now.UnixNano() < r.untilNanos.Load() }
 
-// startIfUnresponsive is called when a response from the node is overdue. It reports whether the node has
-// sent no response for unresponsiveAfter, and if so, starts a cooldown.
+// startIfUnresponsive is called when a response from the node is overdue. It reports whether the
+// node has sent no response for unresponsiveAfter, and if so, starts a cooldown.
 func (r *directReadCooldown) startIfUnresponsive(now time.Time) (silent bool) {
 	if silent = now.UnixNano()-r.lastReplyNanos.Load() > int64(unresponsiveAfter); silent {
 		r.start(now, unresponsiveCooldown)

@@ -93,7 +93,8 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 			c := &r.calls[i]
 			silent = !c.completed.Load() && c.endpoint.directReadCooldown.startIfUnresponsive(now) || silent
 		}
-		if r.group.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() && r.client.hedges.tryWithdraw()) {
+		if r.group.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() &&
+			r.client.hedges.tryWithdraw()) {
 			return false
 		}
 		late.Reset(min(unresponsiveAfter, deadline.Sub(now)))
@@ -107,8 +108,8 @@ func earliest(a, b time.Time) time.Time {
 	return b
 }
 
-// hasExpiredVersion reports whether a returned version has expired according to latest, the most advanced
-// clock among the owners. A server-side coordinator applies the same rule.
+// hasExpiredVersion reports whether a returned version has expired according to latest, the most
+// advanced clock among the owners. A server-side coordinator applies the same rule.
 func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 	for _, v := range item.GetVersions() {
 		if v.GetExpiresAtMs() > 0 && v.GetExpiresAtMs() <= latest.Millis() {

@@ -66,8 +66,8 @@ func (d *discovery) refreshLoop(ctx context.Context, interval time.Duration) {
 const (
 	// probeInterval is the interval between checks for slow nodes that are due for a probe.
 	probeInterval = 250 * time.Millisecond
-	// probesToReadmit is the number of consecutive fast responses required to reinstate a slow node. A
-	// single one could be chance.
+	// probesToReadmit is the number of consecutive fast responses required to reinstate a slow
+	// node. A single one could be chance.
 	probesToReadmit = 3
 )
 

@@ -218,8 +218,8 @@ type ReplicaFailure struct {
 	Message string
 }
 
-// opDisplayNames holds the names that error messages use for some operations. Error.Op keeps the original
-// names, because programs may compare them.
+// opDisplayNames holds the names that error messages use for some operations. Error.Op keeps the
+// original names, because programs may compare them.
 var opDisplayNames = map[string]string{
 	"abort move":    "abort rebalance",
 	"change keys":   "rotate keys",

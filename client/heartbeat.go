@@ -17,8 +17,8 @@ import (
 // it. All polls to a node share the pings.
 const (
 	heartbeatInterval = 500 * time.Millisecond
-	// initialPingTimeout is how long a node may leave pings unanswered before a long poll fails over
-	// to another node. WaitChange doubles the limit after each such failover.
+	// initialPingTimeout is how long a node may leave pings unanswered before a long poll fails
+	// over to another node. WaitChange doubles the limit after each such failover.
 	initialPingTimeout = 1200 * time.Millisecond
 )
 
@@ -47,8 +47,8 @@ func (e *endpoint) pollWhileResponsive(ctx context.Context, maxSilence time.Dura
 	return err
 }
 
-// pingUntilUnresponsive returns errNodeUnresponsive when the node has not responded for maxSilence, or nil when ctx
-// ends.
+// pingUntilUnresponsive returns errNodeUnresponsive when the node has not responded for maxSilence,
+// or nil when ctx ends.
 func (e *endpoint) pingUntilUnresponsive(ctx context.Context, maxSilence time.Duration) error {
 	start := time.Now().UnixNano()
 	for {

@@ -77,18 +77,18 @@ func computeHedgeDelay(times []time.Duration) time.Duration {
 	return 0
 }
 
-// p95Estimator is a streaming estimator of the p95 latency. The estimate starts as the p95 of the first
-// minLatencySamples samples. After that, each sample above the estimate raises it by 19 steps, and any
-// other sample lowers it by one step. The two cancel out when 1 in 20 samples is above the
-// estimate, which is the p95. The endpoint's mutex guards it.
+// p95Estimator is a streaming estimator of the p95 latency. The estimate starts as the p95 of the
+// first minLatencySamples samples. After that, each sample above the estimate raises it by 19
+// steps, and any other sample lowers it by one step. The two cancel out when 1 in 20 samples is
+// above the estimate, which is the p95. The endpoint's mutex guards it.
 type p95Estimator struct {
 	value             time.Duration // 0 until there are minLatencySamples samples
 	numInitialSamples int           // number of entries in initialSamples
 	initialSamples    [minLatencySamples]time.Duration
 }
 
-// p95StepDivisor sets the step size to 1/p95StepDivisor of the estimate. The step is small enough for
-// a stable estimate, and large enough to track a change within 100 samples.
+// p95StepDivisor sets the step size to 1/p95StepDivisor of the estimate. The step is small enough
+// for a stable estimate, and large enough to track a change within 100 samples.
 const p95StepDivisor = 80
 
 func (q *p95Estimator) add(d time.Duration) {
@@ -173,7 +173,8 @@ func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration
 	}
 }
 
-// hedgedRequest is the second request of a hedged read, sent to another node because the first is slow.
+// hedgedRequest is the second request of a hedged read, sent to another node because the first is
+// slow.
 type hedgedRequest[T any] struct {
 	client *Client
 	addr   string

@@ -52,8 +52,8 @@ func (ci *clusterIdentity) matches(r *pb.RingResponse) bool {
 		slices.ContainsFunc(r.GetNodes(), func(n *pb.NodeAddress) bool { return ci.members[string(n.GetId())] })
 }
 
-// withRing returns a copy of the identity with the cluster ID and members learned from r, which must
-// belong to this cluster.
+// withRing returns a copy of the identity with the cluster ID and members learned from r, which
+// must belong to this cluster.
 func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	var next clusterIdentity
 	if ci != nil {
@@ -72,8 +72,8 @@ func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	return &next
 }
 
-// checkRingCluster returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise it
-// updates the Client's identity.
+// checkRingCluster returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise
+// it updates the Client's identity.
 func (d *discovery) checkRingCluster(r *pb.RingResponse) error {
 	for {
 		known := d.identity.Load()
@@ -113,8 +113,8 @@ type clusterCheck struct {
 	verifySem chan struct{}
 }
 
-// verifyCallKey is the context key that marks the Ring call that verifies a connection. Its value is a
-// *uint64 in which GetRequestMetadata stores the connection's sequence number.
+// verifyCallKey is the context key that marks the Ring call that verifies a connection. Its value
+// is a *uint64 in which GetRequestMetadata stores the connection's sequence number.
 type verifyCallKey struct{}
 
 // countDials wraps a dial function so that every new connection starts unverified.
@@ -190,11 +190,12 @@ func (k *clusterCheck) verify(ctx context.Context) error {
 	return status.Error(codes.Unavailable, failure.Message)
 }
 
-// fetchRingAndVerify fetches the node's ring, and thereby verifies the connection. It never returns the ring of
-// another cluster. Its error is a gRPC status.
+// fetchRingAndVerify fetches the node's ring, and thereby verifies the connection. It never returns
+// the ring of another cluster. Its error is a gRPC status.
 func (k *clusterCheck) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
 	var conn uint64
-	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallKey{}, &conn), &pb.RingRequest{KnownEpoch: knownEpoch})
+	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallKey{}, &conn),
+		&pb.RingRequest{KnownEpoch: knownEpoch})
 	if err != nil {
 		return nil, err
 	}

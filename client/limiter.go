@@ -9,9 +9,9 @@ import (
 )
 
 // Bounds of the adaptive concurrency limit, which applies to single-item calls with values of at
-// most maxThrottledValueBytes bytes. The limit adapts to the observed latency, and calls beyond it wait.
-// Limiting on the client matters because shedding a request costs a node a large fraction of the
-// work of serving it.
+// most maxThrottledValueBytes bytes. The limit adapts to the observed latency, and calls beyond it
+// wait. Limiting on the client matters because shedding a request costs a node a large fraction of
+// the work of serving it.
 const (
 	minConcurrency         = 2
 	initialConcurrency     = 16
@@ -19,8 +19,8 @@ const (
 	maxThrottledValueBytes = 64 << 10
 )
 
-// acquireConcurrencySlot acquires a concurrency slot for an attempt. Multi-item calls and large values are
-// exempt because they are rare and slow.
+// acquireConcurrencySlot acquires a concurrency slot for an attempt. Multi-item calls and large
+// values are exempt because they are rare and slow.
 func (p *retryState) acquireConcurrencySlot(ctx context.Context, e *endpoint) (*adaptive.Permit, error) {
 	if p.call.attemptTimeout == 0 || p.call.attemptTimeout > attemptTimeout(maxThrottledValueBytes) ||
 		p.call.kind == kindRead && e.session.hasLargeValues(p.call.target.bucket) {

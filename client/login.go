@@ -69,7 +69,8 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
 // login. The present argument is the current password of the authenticated user.
 func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, c.opts.secretCall("set a password", kindNonIdempotent, opts), pb.ClusterClient.SetPassword,
+	_, err := invokeCluster(ctx, c, c.opts.secretCall("set a password", kindNonIdempotent, opts),
+		pb.ClusterClient.SetPassword,
 		&pb.SetPasswordRequest{User: user, Password: password, Present: present})
 	return err
 }

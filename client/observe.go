@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// statsOpNames lists the operations for which Stats keeps separate metrics. All remaining operations
-// are counted under the last entry, "other".
+// statsOpNames lists the operations for which Stats keeps separate metrics. All remaining
+// operations are counted under the last entry, "other".
 var statsOpNames = [...]string{"get", "put", "set", "delete", "batch get", "batch put", "query", "scan", "other"}
 
 // Call outcomes, in order of precedence. outcomeNames holds their names in Stats.

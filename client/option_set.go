@@ -111,7 +111,7 @@ func (s optionSet) String() string {
 	return strings.Join(names, ", ")
 }
 
-// markValidated is the CallOption that a composite call, such as Update, adds when it forwards options
-// that it has validated. The underlying reads and writes then ignore the options that they do not
-// support.
+// markValidated is the CallOption that a composite call, such as Update, adds when it forwards
+// options that it has validated. The underlying reads and writes then ignore the options that they
+// do not support.
 func markValidated(o *callOptions) { o.validated = true }

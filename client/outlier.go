@@ -7,20 +7,20 @@ import (
 )
 
 const (
-	// A response is slow if it takes longer than both minSlowThreshold and slowLatencyFactor times the
-	// typical latency across nodes.
+	// A response is slow if it takes longer than both minSlowThreshold and slowLatencyFactor times
+	// the typical latency across nodes.
 	slowLatencyFactor = 4
 	minSlowThreshold  = 50 * time.Millisecond
 	// maxConsecutiveSlow is the number of consecutive slow responses after which a node is marked
 	// slow.
 	maxConsecutiveSlow = 2
-	// A pause on a node delays all calls in flight. If the pause lasts at most maxToleratedPause, all of
-	// those calls together count as one slow response, so the node is not marked slow. Avoiding the
-	// node would cost more than the pause did. That is especially true in linearizable buckets,
-	// where switching coordinators costs extra round trips per item.
+	// A pause on a node delays all calls in flight. If the pause lasts at most maxToleratedPause,
+	// all of those calls together count as one slow response, so the node is not marked slow.
+	// Avoiding the node would cost more than the pause did. That is especially true in linearizable
+	// buckets, where switching coordinators costs extra round trips per item.
 	maxToleratedPause = 250 * time.Millisecond
-	// A slow node is probed after minProbeDelay. The interval doubles, up to maxProbeDelay, each time
-	// the node is found slow again. It resets once the node has been healthy for
+	// A slow node is probed after minProbeDelay. The interval doubles, up to maxProbeDelay, each
+	// time the node is found slow again. It resets once the node has been healthy for
 	// probeDelayResetWindow.
 	minProbeDelay         = time.Second
 	maxProbeDelay         = 30 * time.Second
@@ -34,8 +34,8 @@ type outlierState struct {
 	consecutiveSlow int           // consecutive slow responses
 	lastSlowAt      time.Time     // time of the last slow response counted
 	ejected         bool
-	// While the node is marked slow, nextProbeAt is the time of the next probe and probeDelay is the
-	// interval between probes.
+	// While the node is marked slow, nextProbeAt is the time of the next probe and probeDelay is
+	// the interval between probes.
 	nextProbeAt time.Time
 	probeDelay  time.Duration
 	// readmittedAt is when the node last passed a probe and stopped being marked slow.

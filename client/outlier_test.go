@@ -50,8 +50,9 @@ func TestSlowNodeIsEjected(t *testing.T) {
 }
 
 func TestShortPauseCountsOnce(t *testing.T) {
-	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, maxToleratedPause: false, maxToleratedPause +
-		1: true} {
+	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, maxToleratedPause: false,
+		maxToleratedPause +
+			1: true} {
 		now := time.Unix(1000, 0)
 		var s outlierState
 		for range 64 {

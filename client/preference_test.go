@@ -12,7 +12,8 @@ import (
 // first those of both. A map from before the move names the old ones.
 func TestRoutesDuringRebalance(t *testing.T) {
 	var members []ring.Member
-	known := &topology{nodesByID: map[ring.NodeID]nodeRoute{}, buckets: map[string]bucketRoute{"b": {id: 7, replicationFactor: 3}}}
+	known := &topology{nodesByID: map[ring.NodeID]nodeRoute{},
+		buckets: map[string]bucketRoute{"b": {id: 7, replicationFactor: 3}}}
 	for i := range 7 {
 		id := ring.NodeID{byte(i + 1)}
 		members = append(members, ring.Member{ID: id, Weight: 1})
@@ -45,7 +46,8 @@ func TestRoutesDuringRebalance(t *testing.T) {
 			base, next := from.Owners(from.PartitionOf(token), 3), to.Owners(to.PartitionOf(token), 3)
 			inBoth := func(r nodeRoute) bool {
 				in := func(ids []ring.NodeID) bool {
-					return slices.ContainsFunc(ids, func(id ring.NodeID) bool { return known.nodesByID[id].addr == r.addr })
+					return slices.ContainsFunc(ids,
+						func(id ring.NodeID) bool { return known.nodesByID[id].addr == r.addr })
 				}
 				return in(base) && in(next)
 			}
@@ -70,7 +72,8 @@ func TestRoutesDuringRebalance(t *testing.T) {
 				t.Fatalf("%s, key %d: %d rows, owners %v, want %v", name, i, len(rows), got, want)
 			}
 			known.epoch = ring.Genesis(from)
-			if rows, owners := known.preferenceList("b", key); owners != 3 || rows[0].addr != known.nodesByID[base[0]].addr {
+			if rows, owners := known.preferenceList("b", key); owners != 3 ||
+				rows[0].addr != known.nodesByID[base[0]].addr {
 				t.Fatalf("key %d by the map from before: %v", i, rows)
 			}
 		}

@@ -18,8 +18,8 @@ const (
 	kindRead retrySafety = iota
 	// kindWrite marks a call that is idempotent, either inherently or through its request ID.
 	kindWrite
-	// kindNonIdempotent marks a call that is not idempotent. It may be resent only if the previous attempt
-	// is known to have had no effect.
+	// kindNonIdempotent marks a call that is not idempotent. It may be resent only if the previous
+	// attempt is known to have had no effect.
 	kindNonIdempotent
 )
 
@@ -122,8 +122,8 @@ func attemptTimeout(bytes int) time.Duration {
 	return baseAttemptTimeout + time.Duration(bytes)*time.Second/minBytesPerSecond
 }
 
-// attemptTimeoutReduction returns the amount by which to shorten the attempt timeout, given the typical
-// latency (0 if unknown).
+// attemptTimeoutReduction returns the amount by which to shorten the attempt timeout, given the
+// typical latency (0 if unknown).
 func attemptTimeoutReduction(typical time.Duration) time.Duration {
 	if typical == 0 {
 		return 0

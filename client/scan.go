@@ -54,7 +54,8 @@ func (c *Client) Scan(ctx context.Context, bucket string, s ScanOptions, opts ..
 	}
 }
 
-// scanStream holds the stream of a running scan and the position at which to resume if the stream breaks.
+// scanStream holds the stream of a running scan and the position at which to resume if the stream
+// breaks.
 type scanStream struct {
 	client   *Client
 	bucket   string
@@ -74,7 +75,8 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if r.finished {
 		return Page{}, io.EOF
 	}
-	op := call{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout, optionErr: r.callOpts.validateRead()}
+	op := call{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout,
+		optionErr: r.callOpts.validateRead()}
 	reply, err := invoke(ctx, r.client, op,
 		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.ScanResponse, error) {
 			return r.receive(valuesContext{ctx, tryCtx}, tryCtx, e)

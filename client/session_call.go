@@ -41,8 +41,8 @@ type callGroup struct {
 	done      chan struct{} // has capacity for one signal per call
 }
 
-// maxCallOverheadBytes is the maximum protobuf overhead per call in a frame: the request's tag and length,
-// plus a tag and a varint each for its ID and its timeout.
+// maxCallOverheadBytes is the maximum protobuf overhead per call in a frame: the request's tag and
+// length, plus a tag and a varint each for its ID and its timeout.
 const maxCallOverheadBytes = 1 + 5 + 2*(1+10)
 
 func newSessionCall(kind protowire.Number, request proto.Message, size int) *sessionCall {

@@ -66,9 +66,9 @@ func (s *session) wakeWriter() {
 	workers.Notify(s.wakeWriterCh)
 }
 
-// callErrorFromStreamStatus converts the final status of a stream to the error for one of its calls. A node
-// that is shutting down reports NOT_READY, which guarantees that it has not executed any unanswered
-// call. After any other failure, the outcome of a sent call is unknown.
+// callErrorFromStreamStatus converts the final status of a stream to the error for one of its
+// calls. A node that is shutting down reports NOT_READY, which guarantees that it has not executed
+// any unanswered call. After any other failure, the outcome of a sent call is unknown.
 func callErrorFromStreamStatus(end *status.Status, sent bool) error {
 	if end.Code() == codes.Unimplemented { // gRPC reports this before any request is read
 		return errUseUnary

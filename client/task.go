@@ -137,7 +137,8 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 		req.NodeId = scope.Node[:]
 	}
 	// Do not retry, because a second task would duplicate the work.
-	reply, err := invokeCluster(ctx, c, adminCall("start repair", kindNonIdempotent, opts), pb.ClusterClient.StartRepair, req)
+	reply, err := invokeCluster(ctx, c, adminCall("start repair", kindNonIdempotent, opts),
+		pb.ClusterClient.StartRepair, req)
 	if err != nil {
 		return nil, err
 	}

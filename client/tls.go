@@ -101,8 +101,8 @@ func readTLS(dir string) (*tlsFiles, error) {
 	return f, nil
 }
 
-// verifyClientCert validates the client certificate as a node would, because a node cannot report why it
-// rejects one.
+// verifyClientCert validates the client certificate as a node would, because a node cannot report
+// why it rejects one.
 func (f *tlsFiles) verifyClientCert() error {
 	if f.cert.Leaf == nil {
 		return nil

@@ -92,7 +92,8 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 		}
 	}
 	for _, b := range reply.GetBuckets() {
-		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()), defaultReadLevel: levelFromProto(b.GetR())}
+		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()),
+			defaultReadLevel: levelFromProto(b.GetR())}
 	}
 	return t, nil
 }
@@ -151,12 +152,13 @@ func (t *topology) preferenceList(bucket string, partition []byte) (nodes []node
 	return nodes, owners
 }
 
-// routeTarget holds the properties of a call that determine its route. A nil partition means any node.
+// routeTarget holds the properties of a call that determine its route. A nil partition means any
+// node.
 type routeTarget struct {
 	bucket       string
 	partitionKey []byte
-	// roundRobin selects round-robin among the owners. Otherwise the first live owner is used, so that
-	// all writes to an item have the same coordinator.
+	// roundRobin selects round-robin among the owners. Otherwise the first live owner is used, so
+	// that all writes to an item have the same coordinator.
 	roundRobin bool
 	// avoidAddr is the address of a node to try last.
 	avoidAddr string

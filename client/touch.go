@@ -150,8 +150,8 @@ func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, u
 	return writtenFromPut(id, reply), nil
 }
 
-// touchViaUpdate changes the TTL by rewriting the value with Update, for clusters with nodes that do not
-// support Touch. opts include the new TTL.
+// touchViaUpdate changes the TTL by rewriting the value with Update, for clusters with nodes that
+// do not support Touch. opts include the new TTL.
 func (t toucher) touchViaUpdate(ctx context.Context, opts []CallOption) (*Updated, error) {
 	done, err := t.client.Update(ctx, t.bucket, t.key, (*Result).Value, opts...)
 	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {

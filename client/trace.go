@@ -78,8 +78,8 @@ func (t *Tracer) traceparentInterceptor(
 	return invoke(ctx, method, req, reply, conn, opts...)
 }
 
-// withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's context. A
-// request to any node other than first is a hedge.
+// withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's
+// context. A request to any node other than first is a hedge.
 func withAttemptTracing[T any](ctx context.Context, p *retryState, first *endpoint, send sender[T]) sender[T] {
 	onAttempt := p.client.opts.tracer.Attempt
 	if onAttempt == nil {

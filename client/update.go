@@ -175,7 +175,9 @@ func (u *updateCall) read(ctx context.Context) (*Result, error) {
 }
 
 // write writes a value or tombstone that replaces the versions covered by seen.
-func (u *updateCall) write(ctx context.Context, seen Context, value []byte, remove bool, id RequestID) (*Updated, error) {
+func (u *updateCall) write(
+	ctx context.Context, seen Context, value []byte, remove bool, id RequestID,
+) (*Updated, error) {
 	opts := append(append([]CallOption(nil), u.opts...), WithContext(seen), WithRequestID(id))
 	if remove {
 		w, err := u.client.Delete(ctx, u.bucket, u.key, opts...)

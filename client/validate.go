@@ -14,7 +14,8 @@ import (
 // This file validates the values passed to options. The client rejects a value only if every node
 // would reject it too. option_set.go decides which options a call supports.
 
-// invalidOptionError returns the error for an invalid option. reason is the one that a node would return.
+// invalidOptionError returns the error for an invalid option. reason is the one that a node would
+// return.
 func invalidOptionError(reason, format string, args ...any) *Error {
 	return &Error{
 		Code: codes.InvalidArgument, Reason: reason, Message: fmt.Sprintf(format, args...),
@@ -90,7 +91,8 @@ func validateRequestID(id RequestID) *Error {
 		return nil
 	}
 	if _, err := causal.ParseRequestID(id[:]); err != nil {
-		return invalidOptionError(reasonInvalidArgument, "WithRequestID: %v is not a UUIDv7: use an ID from NewRequestID", id)
+		return invalidOptionError(reasonInvalidArgument,
+			"WithRequestID: %v is not a UUIDv7: use an ID from NewRequestID", id)
 	}
 	return nil
 }

@@ -14,7 +14,8 @@ import (
 // another node is tried.
 const longPollTimeout = 30 * time.Second
 
-// A node answers a long poll shortly before the call's deadline, at most longPollReplyMargin before it.
+// A node answers a long poll shortly before the call's deadline, at most longPollReplyMargin before
+// it.
 const longPollReplyMargin = 100 * time.Millisecond
 
 // WaitChange blocks until the current version of an item in a linearizable bucket differs from

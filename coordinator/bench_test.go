@@ -31,7 +31,8 @@ func BenchmarkRequests(b *testing.B) {
 		},
 		Replicas: &fakeReplicas{
 			createVersion: func(context.Context, CreateVersionRequest) (CreatedVersion, error) {
-				return CreatedVersion{State: state, Version: version, NotifyWhenDurable: func(_ context.Context, done func(error)) { done(nil) }}, nil
+				return CreatedVersion{State: state, Version: version,
+					NotifyWhenDurable: func(_ context.Context, done func(error)) { done(nil) }}, nil
 			},
 			write: func(_ context.Context, _ ring.NodeID, _ WriteRequest, done func(error)) { done(nil) },
 			read:  func(_ context.Context, _ ring.NodeID, _ ReadRequest, done func(ReadReply, error)) { done(answer, nil) },

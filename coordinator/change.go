@@ -46,9 +46,9 @@ type ChangeResult struct {
 // Change commits a write to a linearizable item through CASPaxos. This node must own the item.
 // Changes to one item are queued and take effect in the order in which they reach this node.
 //
-// A *QuorumError of kind ErrOutcomeUnknown means that no majority of the owners answered in time and that
-// the change may still take effect. A retry with the same request ID and IsRetry set returns the
-// true outcome. Any other error means that this call did not apply the change.
+// A *QuorumError of kind ErrOutcomeUnknown means that no majority of the owners answered in time
+// and that the change may still take effect. A retry with the same request ID and IsRetry set
+// returns the true outcome. Any other error means that this call did not apply the change.
 func (c *Coordinator) Change(ctx context.Context, req ChangeRequest) (ChangeResult, error) {
 	return workers.Await(func(done func(ChangeResult, error)) { c.StartChange(ctx, req, done) })
 }

@@ -19,8 +19,8 @@ const (
 	maxBatchBytes   = 1 << 20
 )
 
-// changeWaiter is a linearizable write (see ChangeRequest) that is queued or is part of a running Paxos
-// round.
+// changeWaiter is a linearizable write (see ChangeRequest) that is queued or is part of a running
+// Paxos round.
 type changeWaiter struct {
 	ctx  context.Context
 	req  ChangeRequest

@@ -29,18 +29,19 @@ func TestQueueIsBounded(t *testing.T) {
 			if late {
 				ctx = impatient
 			}
-			places[0].coord.StartChange(ctx, request(item, i, Change{IsIncrement: true, Delta: 1}), func(res ChangeResult, err error) {
-				switch {
-				case errors.Is(err, ErrQueueFull):
-					crowded++
-				case late && errors.Is(err, ErrRefused) && errors.Is(err, context.DeadlineExceeded):
-					left++
-				case err != nil || late || valueOf(res.State) != fmt.Sprint(made+1):
-					t.Errorf("change %d: %q after %d others, %v", i, valueOf(res.State), made, err)
-				default:
-					made++
-				}
-			})
+			places[0].coord.StartChange(ctx, request(item, i, Change{IsIncrement: true, Delta: 1}),
+				func(res ChangeResult, err error) {
+					switch {
+					case errors.Is(err, ErrQueueFull):
+						crowded++
+					case late && errors.Is(err, ErrRefused) && errors.Is(err, context.DeadlineExceeded):
+						left++
+					case err != nil || late || valueOf(res.State) != fmt.Sprint(made+1):
+						t.Errorf("change %d: %q after %d others, %v", i, valueOf(res.State), made, err)
+					default:
+						made++
+					}
+				})
 			if i == 0 {
 				synctest.Wait() // it is on its way, and waits no more
 			}

@@ -46,7 +46,8 @@ func valueOf(s causal.State) string {
 func wantValue(t *testing.T, res ChangeResult, refused Refusal, value string) {
 	t.Helper()
 	if res.RefusalReason != refused || valueOf(res.State) != value {
-		t.Fatalf("refused for reason %d with value %q, want reason %d and %q", res.RefusalReason, valueOf(res.State), refused, value)
+		t.Fatalf("refused for reason %d with value %q, want reason %d and %q", res.RefusalReason,
+			valueOf(res.State), refused, value)
 	}
 }
 
@@ -76,7 +77,8 @@ func TestChangeRoundTrips(t *testing.T) {
 			if trips := time.Since(begun) / (10 * time.Millisecond); trips != step.trips {
 				t.Errorf("change %d took %d round trips, want %d", i, trips, step.trips)
 			}
-			if applied := !res.Dot.HLC.Time().IsZero() && res.Dot.HLC != 0; applied != (step.refused == 0) || res.IsDuplicate {
+			if applied := !res.Dot.HLC.Time().IsZero() && res.Dot.HLC != 0; applied != (step.refused == 0) ||
+				res.IsDuplicate {
 				t.Errorf("change %d: %+v", i, res)
 			}
 		}
@@ -128,7 +130,8 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 					places[lost].set(away.delay, away.down, away.silent)
 					begun := time.Now()
 					for i := range 5 {
-						wantValue(t, change(t, places[0], request(item, i, Change{IsIncrement: true, Delta: 1})), 0, fmt.Sprint(i+1))
+						wantValue(t, change(t, places[0], request(item, i, Change{IsIncrement: true, Delta: 1})),
+							0, fmt.Sprint(i+1))
 					}
 					if took := time.Since(begun); took != 0 {
 						t.Errorf("took %v", took)
@@ -178,7 +181,8 @@ func TestChangeInAnyOrderOfAnswers(t *testing.T) {
 					})
 				}
 				for i := range 4 { // by two coordinators in turn
-					wantValue(t, change(t, places[i%2], request(item, i, Change{IsIncrement: true, Delta: 1})), 0, fmt.Sprint(i+1))
+					wantValue(t, change(t, places[i%2], request(item, i, Change{IsIncrement: true, Delta: 1})),
+						0, fmt.Sprint(i+1))
 				}
 				synctest.Wait()
 			})
@@ -211,7 +215,8 @@ func TestConcurrentAdds(t *testing.T) {
 						req.IsRetry = try > 0
 						res, err := at.coord.Change(t.Context(), req)
 						if err != nil || res.RefusalReason != 0 || !res.IsDuplicate && try > 0 {
-							t.Errorf("caller %d, request %d, try %d: refused for reason %d, repeated %t, %v", caller, i, try, res.RefusalReason, res.IsDuplicate, err)
+							t.Errorf("caller %d, request %d, try %d: refused for reason %d, repeated %t, %v",
+								caller, i, try, res.RefusalReason, res.IsDuplicate, err)
 							return
 						}
 						mu.Lock()
@@ -260,7 +265,8 @@ func TestRepeatedChange(t *testing.T) {
 			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != RefusedBefore {
 				t.Errorf("a refused change that comes once more: %+v", again)
 			}
-			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != (causal.Dot{}) {
+			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 ||
+				again.Dot != (causal.Dot{}) {
 				t.Errorf("an applied change that comes once more: %+v", again)
 			}
 		}
@@ -334,7 +340,8 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				req := request(item, 2, Change{IsIncrement: true, Delta: 1})
 				_, err := places[0].coord.Change(ctx, req)
 				q, ok := errors.AsType[*QuorumError](err)
-				if !ok || !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) || q.Required != 2 || q.Received != 1 || len(q.Causes) == 0 {
+				if !ok || !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) ||
+					q.Required != 2 || q.Received != 1 || len(q.Causes) == 0 {
 					t.Errorf("without a majority: %v", err)
 				}
 				if took := time.Since(begun); took != time.Second {
@@ -398,7 +405,8 @@ func TestCompetingProposers(t *testing.T) {
 			both.Go(func() {
 				for i := range each {
 					for try := 0; ; try++ { // compare and set
-						now := change(t, places[rival], request(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
+						now := change(t, places[rival],
+							request(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
 						value := valueOf(now.State)
 						condition := Condition{Kind: IfValue, Value: []byte(value)}
 						if value == "" {
@@ -436,11 +444,12 @@ func TestOvertakenChange(t *testing.T) {
 			return time.Hour
 		})
 		var first ChangeResult
-		places[0].coord.StartChange(t.Context(), request(item, 1, Change{IsIncrement: true, Delta: 1}), func(res ChangeResult, err error) {
-			if first = res; err != nil {
-				t.Error(err)
-			}
-		})
+		places[0].coord.StartChange(t.Context(), request(item, 1, Change{IsIncrement: true, Delta: 1}),
+			func(res ChangeResult, err error) {
+				if first = res; err != nil {
+					t.Error(err)
+				}
+			})
 		time.Sleep(time.Millisecond)
 		wantValue(t, change(t, places[1], request(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		time.Sleep(time.Second)
@@ -505,7 +514,8 @@ func TestReportedStateIsChosen(t *testing.T) {
 		defer coord.Close()
 		res, err := coord.Change(t.Context(), request(item, 1, putting("mine", Condition{Kind: IfAbsent})))
 		if err != nil || res.RefusalReason == 0 || valueOf(res.State) != "old" || len(proposals) != 4 {
-			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.RefusalReason, valueOf(res.State), len(proposals), err)
+			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.RefusalReason,
+				valueOf(res.State), len(proposals), err)
 		}
 		if got := latestOf(t, places[1], item); got != "old" {
 			t.Errorf("%q is there", got)
@@ -535,7 +545,8 @@ func TestChangeReevaluationFails(t *testing.T) {
 			return max(h, wallClock()).Next(), nil
 		}})
 		defer coord.Close()
-		if _, err := coord.Change(t.Context(), request(item, 1, putting("a", Condition{}))); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, broken) {
+		if _, err := coord.Change(t.Context(), request(item, 1, putting("a", Condition{}))); !errors.Is(err,
+			ErrOutcomeUnknown) || !errors.Is(err, broken) {
 			t.Errorf("%v", err)
 		}
 		if _, err := coord.Change(t.Context(), request(item, 2, putting("b", Condition{}))); err != broken {
@@ -561,7 +572,8 @@ func TestChangeByASlowClock(t *testing.T) {
 		before := change(t, places[0], request(item, 1, putting("a", Condition{}))).Dot
 		begun := time.Now()
 		res, err := slow.Change(t.Context(), request(item, 2, putting("b", Condition{Kind: IfValue, Value: []byte("a")})))
-		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC || time.Since(begun) > 10*time.Millisecond {
+		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC ||
+			time.Since(begun) > 10*time.Millisecond {
 			t.Errorf("%+v, %v after %v", res, err, time.Since(begun))
 		}
 	})
@@ -642,7 +654,8 @@ func TestChangeDuringRebalance(t *testing.T) {
 				n.set(0, true, false)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-			if res, err := at.coord.Change(ctx, request(m.item, 3+i, Change{IsIncrement: true, Delta: 1})); !errors.Is(err, ErrQuorum) {
+			if res, err := at.coord.Change(ctx,
+				request(m.item, 3+i, Change{IsIncrement: true, Delta: 1})); !errors.Is(err, ErrQuorum) {
 				t.Errorf("with one layout alone: %+v, %v", res, err)
 			}
 			cancel()
@@ -662,7 +675,8 @@ func TestChangeDuringRebalance(t *testing.T) {
 		}
 		// The outcome of the other two changes is unknown to the caller. The acknowledged write
 		// must be present.
-		if n, _ := parseNumber(&change(t, only(m.next, m.base)[0], request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
+		if n, _ := parseNumber(&change(t, only(m.next, m.base)[0],
+			request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
 			t.Errorf("the number is %d after the move", n)
 		}
 	})

@@ -172,7 +172,8 @@ func TestOnlyEligibleNodesCoordinate(t *testing.T) {
 			t.Errorf("error %v, want ErrNotCoordinator", err)
 		}
 		route := outsider.coord.Route(item, 1, false)
-		if route.IsOwner || route.LocalFallback || !slices.Equal(route.HealthyNodes, []ring.NodeID{places[0].id, places[1].id}) {
+		if route.IsOwner || route.LocalFallback ||
+			!slices.Equal(route.HealthyNodes, []ring.NodeID{places[0].id, places[1].id}) {
 			t.Errorf("route %+v, want owner then fallback", route)
 		}
 		c.see(places[0].id, Down)
@@ -353,7 +354,8 @@ func TestSlowNodesAreTriedLast(t *testing.T) {
 		}
 		c.see(places[0].id, Slow)
 		route := outsider.coord.Route(item, 1, false)
-		if !slices.Equal(route.HealthyNodes, []ring.NodeID{places[1].id}) || !slices.Equal(route.SlowNodes, []ring.NodeID{places[0].id}) {
+		if !slices.Equal(route.HealthyNodes, []ring.NodeID{places[1].id}) ||
+			!slices.Equal(route.SlowNodes, []ring.NodeID{places[0].id}) {
 			t.Errorf("route %+v, want the fallback first and the slow owner last", route)
 		}
 		c.see(places[1].id, Slow)

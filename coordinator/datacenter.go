@@ -156,7 +156,8 @@ func (pl *placement) datacenterIDs() []int {
 	return out
 }
 
-// datacenterDistanceFunc returns a function that maps nodes in the local datacenter to 0 and all others to 1.
+// datacenterDistanceFunc returns a function that maps nodes in the local datacenter to 0 and all
+// others to 1.
 func (c *Coordinator) datacenterDistanceFunc(epoch *ring.Epoch) func(ring.NodeID) int {
 	if !isMultiDatacenter(epoch) {
 		return func(ring.NodeID) int { return 0 }

@@ -90,7 +90,8 @@ func TestLocalLevelsIgnoreRemoteOwners(t *testing.T) {
 		lose(c.us...)
 		for _, level := range []int{ring.LocalOne, ring.LocalQuorum} {
 			res := put(t, c.eu[0], c.put(byte(3-level), level))
-			if want := ring.RequiredResponses(level, 3); res.Required != want || res.Received < want || res.Fallbacks > 0 || res.Trace.Duration > 0 {
+			if want := ring.RequiredResponses(level, 3); res.Required != want || res.Received < want ||
+				res.Fallbacks > 0 || res.Trace.Duration > 0 {
 				t.Errorf("level %d: %+v after %v, want %d", level, res.Count, res.Trace.Duration, want)
 			}
 			got, err := c.eu[1].coord.Get(t.Context(), c.get(level))
@@ -162,7 +163,8 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 		c := newFakeDatacenters(t)
 		near := func(id ring.NodeID) bool { return slices.Contains(c.eu, c.nodes[id]) }
 		local, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.LocalQuorum})
-		if err != nil || local.IsOwner || local.LocalFallback || len(local.HealthyNodes) != 3 || !near(local.HealthyNodes[0]) || !near(local.HealthyNodes[2]) {
+		if err != nil || local.IsOwner || local.LocalFallback || len(local.HealthyNodes) != 3 ||
+			!near(local.HealthyNodes[0]) || !near(local.HealthyNodes[2]) {
 			t.Errorf("local: %+v, %v", local, err)
 		}
 		each, err := c.idle.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.EachQuorum})
@@ -170,7 +172,8 @@ func TestWritesAreForwardedLocally(t *testing.T) {
 			t.Errorf("each: %+v, %v", each, err)
 		}
 		for _, r := range []Route{each, c.idle.coord.Route(c.item, 6, true)} {
-			if len(r.HealthyNodes) != 6 || !near(r.HealthyNodes[0]) || !near(r.HealthyNodes[2]) || near(r.HealthyNodes[3]) {
+			if len(r.HealthyNodes) != 6 || !near(r.HealthyNodes[0]) || !near(r.HealthyNodes[2]) ||
+				near(r.HealthyNodes[3]) {
 				t.Errorf("want the near ones first: %+v", r)
 			}
 		}

@@ -14,15 +14,16 @@ var (
 	ErrQuorum = errors.New("quorum not reached")
 	// ErrRefused means that too few replicas are live. Nothing was written.
 	ErrRefused = errors.New("rejected: too few replicas are live")
-	// ErrOutcomeUnknown means that too few replicas acknowledged a write. The write may still take effect.
+	// ErrOutcomeUnknown means that too few replicas acknowledged a write. The write may still take
+	// effect.
 	ErrOutcomeUnknown = errors.New("outcome unknown: too few replicas acknowledged the write")
-	// ErrWriteBackFailed means that a read could not write its result back to enough owners, so a later
-	// read might miss it.
+	// ErrWriteBackFailed means that a read could not write its result back to enough owners, so a
+	// later read might miss it.
 	ErrWriteBackFailed = errors.New("read repair could not write the item's newest version to enough replicas")
 	// ErrTooFewResponses means that too few replicas answered a read.
 	ErrTooFewResponses = errors.New("too few replicas responded")
-	// ErrAbsenceUnconfirmed means that only fallbacks, or owners still receiving their data, answered a read
-	// and none has the item, so its existence is unknown.
+	// ErrAbsenceUnconfirmed means that only fallbacks, or owners still receiving their data,
+	// answered a read and none has the item, so its existence is unknown.
 	ErrAbsenceUnconfirmed = errors.New(
 		"cannot confirm that the data does not exist, because no fully synchronized owner responded",
 	)
@@ -40,9 +41,9 @@ var (
 	ErrQueueFull = errors.New("too many writes are queued for this item")
 )
 
-// ClosedTimestampError is a replica's rejection of a version at or below its closed timestamp, up to which
-// it has promised to reject new writes. The coordinator must create the version again with a
-// timestamp above ClosedTimestamp.
+// ClosedTimestampError is a replica's rejection of a version at or below its closed timestamp, up
+// to which it has promised to reject new writes. The coordinator must create the version again with
+// a timestamp above ClosedTimestamp.
 type ClosedTimestampError struct {
 	ClosedTimestamp causal.HLC
 	Err             error

@@ -14,8 +14,8 @@ type Change struct {
 	// Write is the new value or tombstone. Its Context is used only by IfLatestSeen.
 	Write causal.Write
 	If    Condition
-	// IsIncrement makes the change an increment: Delta is added to the current number, and Write.Value is
-	// ignored. Numbers are stored as decimal text. An absent item counts as 0.
+	// IsIncrement makes the change an increment: Delta is added to the current number, and
+	// Write.Value is ignored. Numbers are stored as decimal text. An absent item counts as 0.
 	IsIncrement bool
 	Delta       int64
 	// IsTouch makes the change a touch, which rewrites the current value with a new TTL and ignores
@@ -24,8 +24,8 @@ type Change struct {
 	// KeepsTTL preserves the expiration time of a present value. If the item is absent, Write.TTL
 	// applies.
 	KeepsTTL bool
-	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects tokens below
-	// the highest token that it was written with.
+	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects
+	// tokens below the highest token that it was written with.
 	FencingToken causal.HLC
 }
 
@@ -49,9 +49,9 @@ const (
 	IfVersion
 	// IfValue holds if the item is present and its value equals Condition.Value.
 	IfValue
-	// IfLatestSeen holds if the write's causal context includes the item's latest version, even if that
-	// is a tombstone. If the item has no version, it holds if the read that produced the context
-	// found no value.
+	// IfLatestSeen holds if the write's causal context includes the item's latest version, even if
+	// that is a tombstone. If the item has no version, it holds if the read that produced the
+	// context found no value.
 	IfLatestSeen
 	// IfAtLeast holds if the current number, before any increment, is at least Condition.Min. An
 	// absent item counts as 0.

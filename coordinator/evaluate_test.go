@@ -67,9 +67,12 @@ func TestEvaluate(t *testing.T) {
 		{"another value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("8")}}, register.Refuse, ConditionFalse, "7"},
 		{"an empty value, nothing there", none, Change{Write: put, If: Condition{Kind: IfValue}}, register.Refuse, ConditionFalse, ""},
 		{"seen", seven, Change{Write: with(seen), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
-		{"seen by its request id", seven, Change{Write: with(causal.NewPast(nil, []causal.RequestID{askedAt(noon, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
-		{"seen something older", seven, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}}, register.Refuse, ConditionFalse, "7"},
-		{"seen before it was deleted", gone, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}}, register.Refuse, ConditionFalse, ""},
+		{"seen by its request id", seven, Change{Write: with(causal.NewPast(nil,
+			[]causal.RequestID{askedAt(noon, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
+		{"seen something older", seven, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}},
+			register.Refuse, ConditionFalse, "7"},
+		{"seen before it was deleted", gone, Change{Write: with(old), If: Condition{Kind: IfLatestSeen}},
+			register.Refuse, ConditionFalse, ""},
 		{"seen a value, purged", none, ifSeen(seven.Context()), register.Refuse, ConditionFalse, ""},
 		{"seen the tombstone", gone, ifSeen(gone.Context()), register.Apply, 0, "new"},
 		{"seen the tombstone, purged", none, ifSeen(gone.Context()), register.Apply, 0, "new"},
@@ -82,8 +85,10 @@ func TestEvaluate(t *testing.T) {
 		{"add too much", seven, add(math.MaxInt64 - 6), register.Refuse, NumberTooLarge, "7"},
 		{"add as much as there is room for", seven, add(math.MaxInt64 - 7), register.Apply, 0, "9223372036854775807"},
 		{"subtract too much", made("-2", causal.Write{}, 0), add(math.MinInt64 + 1), register.Refuse, NumberTooLarge, "-2"},
-		{"enough", seven, Change{IsIncrement: true, Delta: -7, If: Condition{Kind: IfAtLeast, Min: 7}}, register.Apply, 0, "0"},
-		{"not enough", seven, Change{IsIncrement: true, Delta: -8, If: Condition{Kind: IfAtLeast, Min: 8}}, register.Refuse, ConditionFalse, "7"},
+		{"enough", seven, Change{IsIncrement: true, Delta: -7, If: Condition{Kind: IfAtLeast, Min: 7}},
+			register.Apply, 0, "0"},
+		{"not enough", seven, Change{IsIncrement: true, Delta: -8, If: Condition{Kind: IfAtLeast, Min: 8}},
+			register.Refuse, ConditionFalse, "7"},
 		{"the same token", locked, Change{Write: put, FencingToken: 50}, register.Apply, 0, "new"},
 		{"a lower token", locked, Change{Write: put, FencingToken: 49}, register.Refuse, StaleFencingToken, "7"},
 		{"no token", locked, Change{Write: put}, register.Apply, 0, "new"},
@@ -111,7 +116,8 @@ func TestEvaluate(t *testing.T) {
 			if c.why == StaleFencingToken { // a token stays stale
 				why = StaleFencingToken
 			}
-			if once := c.change.evaluate(noted.state, dotAt(noon+6), true); once.decision != register.AlreadyRefused || once.reason != why {
+			if once := c.change.evaluate(noted.state, dotAt(noon+6),
+				true); once.decision != register.AlreadyRefused || once.reason != why {
 				t.Errorf("once more: %+v", once)
 			}
 		})
@@ -125,7 +131,8 @@ func TestEvaluateDeduplicatesRequests(t *testing.T) {
 	first := Change{Write: causal.Write{RequestID: askedAt(noon, 1)}, If: Condition{Kind: IfAbsent}, FencingToken: 50}
 	second := Change{Write: causal.Write{RequestID: askedAt(noon+1, 2)}}
 	state := second.evaluate(first.evaluate(causal.State{}, dotAt(noon), false).state, dotAt(noon+1), false).state
-	if got := first.evaluate(state, dotAt(noon+2), true); got.decision != register.AlreadyApplied || got.reason != NotRefused {
+	if got := first.evaluate(state, dotAt(noon+2), true); got.decision != register.AlreadyApplied ||
+		got.reason != NotRefused {
 		t.Errorf("a change that comes once more: %+v", got)
 	}
 	third := Change{Write: causal.Write{RequestID: askedAt(noon+2, 3)}, FencingToken: 49}

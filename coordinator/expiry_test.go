@@ -136,7 +136,8 @@ func TestARetryKeepsTheExpiry(t *testing.T) {
 		w.TTL = time.Hour
 		again := put(t, places[1], PutRequest{Item: item, Group: 3, W: 3, Write: w})
 		if !again.IsDuplicate || again.Version.ExpiresAt != first.Version.ExpiresAt {
-			t.Errorf("repeated is %t, expires at %v, before at %v", again.IsDuplicate, again.Version.ExpiresAt, first.Version.ExpiresAt)
+			t.Errorf("repeated is %t, expires at %v, before at %v", again.IsDuplicate, again.Version.ExpiresAt,
+				first.Version.ExpiresAt)
 		}
 	})
 }

@@ -20,7 +20,8 @@ import (
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
 // refuse. An expired value is replaced by a tombstone before the read returns.
 //
-// The error is ErrClosed or a *QuorumError of kind ErrRefused, ErrTooFewResponses or ErrWriteBackFailed.
+// The error is ErrClosed or a *QuorumError of kind ErrRefused, ErrTooFewResponses or
+// ErrWriteBackFailed.
 func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult, error) {
 	if err := c.beginRequest(); err != nil {
 		return GetResult{}, err
@@ -64,8 +65,8 @@ func (l *linearizableRead) result(state causal.State) (GetResult, error) {
 	return l.recommit()
 }
 
-// hasExpiredValue reports whether the item holds an expired value. A tombstone must replace the value
-// before a client may observe the expiration.
+// hasExpiredValue reports whether the item holds an expired value. A tombstone must replace the
+// value before a client may observe the expiration.
 func hasExpiredValue(s causal.State, now causal.HLC) bool {
 	last, _ := lastVersion(s, 0)
 	return last != nil && last.Expired(now)
@@ -171,7 +172,8 @@ func (l *linearizableRead) expectedLatency() (d time.Duration) {
 	return d
 }
 
-// awaitVote returns the next vote. ok is false if the deadline passes first. An error ends the read.
+// awaitVote returns the next vote. ok is false if the deadline passes first. An error ends the
+// read.
 func (l *linearizableRead) awaitVote(deadline time.Time) (v vote, ok bool, err error) {
 	for {
 		now := time.Now()

@@ -66,10 +66,12 @@ func TestGetLatestHelps(t *testing.T) {
 		places[2].set(0, true, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if _, err := places[0].coord.Change(ctx, request(item, 2, putting("b", Condition{}))); !errors.Is(err, ErrOutcomeUnknown) {
+		if _, err := places[0].coord.Change(ctx, request(item, 2, putting("b", Condition{}))); !errors.Is(err,
+			ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
-		if _, err := places[0].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err, ErrTooFewResponses) {
+		if _, err := places[0].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err,
+			ErrTooFewResponses) {
 			t.Errorf("without a majority: %v", err)
 		}
 		places[1].set(0, false, false)
@@ -164,7 +166,8 @@ func TestExpiredStaysGone(t *testing.T) {
 							t.Errorf("a page has %+v, %v", page.Items, err)
 						}
 					case "change":
-						if res := change(t, places[0], request(item, 2+i, putting("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
+						if res := change(t, places[0],
+							request(item, 2+i, putting("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
 							t.Errorf("%+v", res)
 						}
 					}

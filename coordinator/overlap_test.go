@@ -87,7 +87,8 @@ func TestRetryOfExpiredAddHasNoSum(t *testing.T) {
 			t.Fatalf("read %q after the TTL", got)
 		}
 		req.IsRetry = true
-		if got := change(t, places[1], req); got.RefusalReason != NotRefused || !got.IsDuplicate || got.Dot != (causal.Dot{}) {
+		if got := change(t, places[1], req); got.RefusalReason != NotRefused || !got.IsDuplicate ||
+			got.Dot != (causal.Dot{}) {
 			t.Errorf("retry: %+v; want a repeated write without a dot", got)
 		}
 	})

@@ -50,7 +50,8 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 // and Refused, the decisions for duplicate requests, need neither.
 func decisionRank(r register.Decision) int {
 	return [...]int{
-		register.AlreadyApplied: 0, register.AlreadyRefused: 1, register.Refuse: 2, register.RecordRefusal: 3, register.Apply: 4,
+		register.AlreadyApplied: 0, register.AlreadyRefused: 1, register.Refuse: 2, register.RecordRefusal: 3,
+		register.Apply: 4,
 	}[r]
 }
 
@@ -94,10 +95,10 @@ func (r *paxosRound) complete(step register.Step[causal.State]) {
 	r.waiters = nil
 }
 
-// restoreProposedResult handles a change that looks like a duplicate of itself: a competing coordinator
-// completed the change's proposal, so the next attempt found the request ID already recorded. If
-// exactly that proposal is known to have taken effect, restoreProposedResult restores the result that was
-// computed for it.
+// restoreProposedResult handles a change that looks like a duplicate of itself: a competing
+// coordinator completed the change's proposal, so the next attempt found the request ID already
+// recorded. If exactly that proposal is known to have taken effect, restoreProposedResult restores
+// the result that was computed for it.
 //
 // That is not known if the change was proposed several times, if it is a retry, or if a retry may
 // have overtaken this first attempt. The write may then have been applied to a different value than
@@ -125,7 +126,8 @@ func (w *changeWaiter) wroteLatestVersion() bool {
 func (w *changeWaiter) result() ChangeResult {
 	w.restoreProposedResult()
 	out := ChangeResult{
-		RefusalReason: w.reason, IsDuplicate: w.decision == register.AlreadyApplied || w.decision == register.AlreadyRefused,
+		RefusalReason: w.reason, IsDuplicate: w.decision == register.AlreadyApplied ||
+			w.decision == register.AlreadyRefused,
 		State: w.state, AsOf: w.dot.HLC,
 	}
 	if w.reason == NotRefused && w.wroteLatestVersion() {
@@ -142,9 +144,9 @@ func (r *paxosRound) fail(waiters []*changeWaiter, cause error) {
 	r.waiters = withoutWaiters(r.waiters, waiters)
 }
 
-// failIfMajorityCannotAccept fails the round and returns true if err is an CannotAcceptError and the remaining owners
-// cannot form a majority. It first waits for outstanding votes on a proposal: if no owner could
-// store a change's only proposal, the change definitely had no effect.
+// failIfMajorityCannotAccept fails the round and returns true if err is an CannotAcceptError and
+// the remaining owners cannot form a majority. It first waits for outstanding votes on a proposal:
+// if no owner could store a change's only proposal, the change definitely had no effect.
 func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) bool {
 	able := func(replica int) bool { return !r.cannotAcceptOwners.Has(replica) }
 	unable, isUnable := errors.AsType[*CannotAcceptError](err)

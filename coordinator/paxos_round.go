@@ -121,8 +121,8 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 	}
 }
 
-// unresponsiveBallot is the value in highestBallot for an owner whose last vote was an error. It sorts
-// above all ballot numbers.
+// unresponsiveBallot is the value in highestBallot for an owner whose last vote was an error. It
+// sorts above all ballot numbers.
 const unresponsiveBallot = math.MaxUint64
 
 // nextBallot returns a ballot above those reported by a majority of the owners. It does not use the
@@ -143,10 +143,10 @@ func (r *paxosRound) nextBallot() register.Ballot {
 	return r.c.ballots.next(max(r.c.clock.Current(), causal.HLC(ballotNum).Next()))
 }
 
-// prepareAttempt recomputes the placement and reports whether any waiters remain. It fails timed-out and
-// canceled waiters, so that nothing is proposed for them. If this node no longer owns the item, it
-// fails the waiters that only an owner may coordinate. If too few owners are up, it fails the
-// waiters that were never proposed.
+// prepareAttempt recomputes the placement and reports whether any waiters remain. It fails
+// timed-out and canceled waiters, so that nothing is proposed for them. If this node no longer owns
+// the item, it fails the waiters that only an owner may coordinate. If too few owners are up, it
+// fails the waiters that were never proposed.
 func (r *paxosRound) prepareAttempt() bool {
 	item := &r.waiters[0].req
 	old := r.pl

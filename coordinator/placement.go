@@ -107,11 +107,11 @@ func (pl *placement) numLive(strict bool) int {
 
 // Route lists the nodes that may coordinate a write.
 type Route struct {
-	// IsOwner reports that this node owns the item and should coordinate. HealthyNodes and SlowNodes
-	// are then used only if the local attempt fails, for example on a full disk.
+	// IsOwner reports that this node owns the item and should coordinate. HealthyNodes and
+	// SlowNodes are then used only if the local attempt fails, for example on a full disk.
 	IsOwner bool
-	// HealthyNodes are the healthy nodes to forward the write to, best first. If none is reachable and
-	// LocalFallback is set, this node may coordinate as a fallback.
+	// HealthyNodes are the healthy nodes to forward the write to, best first. If none is reachable
+	// and LocalFallback is set, this node may coordinate as a fallback.
 	HealthyNodes  []ring.NodeID
 	LocalFallback bool
 	// SlowNodes lists the nodes that have been responding late. They are tried last.

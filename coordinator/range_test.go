@@ -161,7 +161,8 @@ func TestRangeRequiresOwner(t *testing.T) {
 		places[0].down, places[0].silent = false, true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if page, err := places[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) || !errors.Is(err, context.DeadlineExceeded) {
+		if page, err := places[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) ||
+			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a silent owner: %d items, %v", len(page.Items), err)
 		}
 	})

@@ -7,10 +7,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// initForRebalance fills in the placement during a rebalance, when both the current and the next ring
-// layout need a quorum. It lists the owners in both layouts first, then those only in the current
-// layout, which hold the item, then those only in the next layout, which may not have received it
-// yet. The fallbacks of both layouts follow.
+// initForRebalance fills in the placement during a rebalance, when both the current and the next
+// ring layout need a quorum. It lists the owners in both layouts first, then those only in the
+// current layout, which hold the item, then those only in the next layout, which may not have
+// received it yet. The fallbacks of both layouts follow.
 //
 // If the next layout has more partitions, the epoch uses its partitions. Each of them lies within
 // one partition of the current layout, so it has exactly one owner set per layout.
@@ -41,9 +41,9 @@ func (pl *placement) ownerSet(owners []ring.NodeID) quorum.OwnerSet {
 	return set
 }
 
-// requiredResponses returns how many owners of the current layout must answer at a consistency level. A
-// numeric level is not capped at N, so the request is rejected if the bucket's N has dropped below
-// it since the request was admitted.
+// requiredResponses returns how many owners of the current layout must answer at a consistency
+// level. A numeric level is not capped at N, so the request is rejected if the bucket's N has
+// dropped below it since the request was admitted.
 func (pl *placement) requiredResponses(level int) int {
 	if level > 0 {
 		return level

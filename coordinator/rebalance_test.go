@@ -109,7 +109,8 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 					n.down = true
 				}
 				_, err := m.both[0].coord.Put(t.Context(), m.write(2))
-				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrOutcomeUnknown) || q.Required != 2 || q.Received != 1 {
+				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrOutcomeUnknown) ||
+					q.Required != 2 || q.Received != 1 {
 					t.Errorf("%s owners lost: %v", side, err)
 				}
 				synctest.Wait()
@@ -320,7 +321,8 @@ func TestRouteDuringRebalance(t *testing.T) {
 			if route.IsOwner != slices.Contains(want, n) {
 				t.Errorf("%v coordinates: %v", n.id, route.IsOwner)
 			}
-			if got := m.named(route.HealthyNodes); !slices.Equal(got, only(want, []*fakeNode{n})) || route.NumLive != 3 {
+			if got := m.named(route.HealthyNodes); !slices.Equal(got, only(want, []*fakeNode{n})) ||
+				route.NumLive != 3 {
 				t.Errorf("by %v: %v, live %d", n.id, route.HealthyNodes, route.NumLive)
 			}
 		}

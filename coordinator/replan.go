@@ -23,12 +23,14 @@ func (e *StaleEpochError) Error() string { return e.Err.Error() }
 // Unwrap returns the replica's error.
 func (e *StaleEpochError) Unwrap() error { return e.Err }
 
-// newestStaleEpochError returns the StaleEpochError with the highest epoch in err or its causes, or nil.
+// newestStaleEpochError returns the StaleEpochError with the highest epoch in err or its causes, or
+// nil.
 func newestStaleEpochError(err error) (newest *StaleEpochError) {
 	newest, _ = errors.AsType[*StaleEpochError](err)
 	if q, ok := errors.AsType[*QuorumError](err); ok {
 		for _, c := range q.Causes {
-			if stale, ok := errors.AsType[*StaleEpochError](c.Err); ok && (newest == nil || stale.Epoch > newest.Epoch) {
+			if stale, ok := errors.AsType[*StaleEpochError](c.Err); ok &&
+				(newest == nil || stale.Epoch > newest.Epoch) {
 				newest = stale
 			}
 		}
@@ -36,8 +38,8 @@ func newestStaleEpochError(err error) (newest *StaleEpochError) {
 	return newest
 }
 
-// replan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long as
-// shouldRetry returns true. It passes the final result to done. The caller must have called
+// replan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long
+// as shouldRetry returns true. It passes the final result to done. The caller must have called
 // beginRequest.
 func replan[Result any](
 	c *Coordinator, attempt func(done func(Result, error)),

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// requestLoop is the event loop of one put or get. It has no goroutine of its own. A goroutine that posts
-// an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
+// requestLoop is the event loop of one put or get. It has no goroutine of its own. A goroutine that
+// posts an event (an answer or a timeout) to an idle loop takes ownership of the loop and processes
 // events until the queue is empty. At most one goroutine owns the loop at a time.
 type requestLoop struct {
 	c       *Coordinator
@@ -50,7 +50,8 @@ type requestHandler interface {
 	onSlow(replica int)
 	// stalledLocally reports whether the request is waiting for this node rather than for replicas.
 	stalledLocally() bool
-	// checkOutcome reports whether the outcome is known, and returns the error if the request failed.
+	// checkOutcome reports whether the outcome is known, and returns the error if the request
+	// failed.
 	checkOutcome() (bool, error)
 	// quorumError returns the error for a request that ended before reaching its quorum because of
 	// cause.

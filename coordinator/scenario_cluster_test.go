@@ -325,7 +325,8 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 		}
 		return p.acked(ctx)
 	})
-	return CreatedVersion{State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable}, nil
+	return CreatedVersion{State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied,
+		NotifyWhenDurable: durable}, nil
 }
 
 func (p *process) write(ctx context.Context, req WriteRequest) error {

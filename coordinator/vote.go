@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a second
-// time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
+// vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a
+// second time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
 type vote struct {
 	replica  int
 	answer   register.Answer[causal.State]
@@ -43,8 +43,8 @@ func (pl *placement) majoritySize() (need int) {
 }
 
 // broadcast sends a Paxos message to all owners and delivers their responses to votes, which must
-// have capacity for two votes per owner (see fetchEpochAndResendVote). If hints is not nil, owners that do not
-// grant the message are added to it, even after the caller has stopped reading votes.
+// have capacity for two votes per owner (see fetchEpochAndResendVote). If hints is not nil, owners
+// that do not grant the message are added to it, even after the caller has stopped reading votes.
 //
 // An accept message goes to this node first, because this node passes the proposal to the backup
 // archive. The archive must not lack a value that other owners have accepted.
@@ -89,8 +89,8 @@ func (c *Coordinator) broadcast(
 	}
 }
 
-// fetchEpochAndResendVote fetches the epoch that an owner reported, in the background, and then sends the vote
-// to votes again, with newEpoch set if this node now has a newer epoch.
+// fetchEpochAndResendVote fetches the epoch that an owner reported, in the background, and then
+// sends the vote to votes again, with newEpoch set if this node now has a newer epoch.
 func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {

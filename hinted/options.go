@@ -54,9 +54,9 @@ type Sender interface {
 	// Owns reports whether this node owns the item. When an item's last hint is deleted, an owner
 	// keeps the record and a fallback drops it.
 	Owns(storage.Key) bool
-	// OwnersChanged reports whether the item's owners have changed since the epoch of the hinted write.
-	// Such hints are sent even if their target is down: the target may no longer be an owner or may
-	// never return, and the hint may have counted toward a quorum.
+	// OwnersChanged reports whether the item's owners have changed since the epoch of the hinted
+	// write. Such hints are sent even if their target is down: the target may no longer be an owner
+	// or may never return, and the hint may have counted toward a quorum.
 	OwnersChanged(storage.Hint) bool
 }
 

@@ -144,7 +144,8 @@ func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Han
 	return batch, last, p.deleteObsolete(ctx, obsolete)
 }
 
-// deleteObsolete deletes hints that were delivered, or whose bucket was dropped, since they were listed.
+// deleteObsolete deletes hints that were delivered, or whose bucket was dropped, since they were
+// listed.
 func (p *pass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
 	_, errs := p.o.Store.Ack(ctx, obsolete)
 	return p.skipCorrupt(errors.Join(errs...))

@@ -152,7 +152,8 @@ func (r *Replayer) finishPass(t *target, done *pass) {
 		}
 		return
 	}
-	delay := backoff.EqualJitter(backoff.Policy{Min: backoffMin, Max: backoffMax}.Delay(t.numFailedPasses), r.o.Rand.Uint64())
+	delay := backoff.EqualJitter(backoff.Policy{Min: backoffMin, Max: backoffMax}.Delay(t.numFailedPasses),
+		r.o.Rand.Uint64())
 	t.numFailedPasses++
 	t.retryAt = r.o.Now().Add(delay)
 	if !errors.Is(done.err, context.Canceled) {

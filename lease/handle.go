@@ -31,9 +31,9 @@ func newHandle(c *client.Client, name string, opts []Option) (*handle, error) {
 
 func (s *handle) key() client.Key { return client.NewKey(s.name, "") }
 
-// writeUntilOutcomeKnown performs a write and repeats it with the same request ID until its outcome is
-// known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The write
-// cannot have taken effect earlier, so it is safe to measure the lease's TTL from then.
+// writeUntilOutcomeKnown performs a write and repeats it with the same request ID until its outcome
+// is known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The
+// write cannot have taken effect earlier, so it is safe to measure the lease's TTL from then.
 func writeUntilOutcomeKnown(
 	ctx context.Context, write func(...client.CallOption) (*client.Written, error), opts ...client.CallOption,
 ) (w *client.Written, sent time.Time, err error) {
@@ -71,9 +71,9 @@ func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (
 	return i, nil
 }
 
-// holderFromConflict extracts the lease's holder from the error of a conditional write. conflict is true
-// if the write's condition was not met. i is then the holder at that time, or nil if the lease was
-// free.
+// holderFromConflict extracts the lease's holder from the error of a conditional write. conflict is
+// true if the write's condition was not met. i is then the holder at that time, or nil if the lease
+// was free.
 func (s *handle) holderFromConflict(err error) (i *Info, conflict bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrPrecondition) {

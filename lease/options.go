@@ -64,7 +64,8 @@ func newOptions(opts []Option) (options, error) {
 	case o.ttl < MinTTL, o.ttl > MaxTTL:
 		return o, &invalidArgumentError{fmt.Sprintf("invalid TTL %v: must be between %v and %v", o.ttl, MinTTL, MaxTTL)}
 	case len(o.label) > maxLabelBytes:
-		return o, &invalidArgumentError{fmt.Sprintf("label is %d bytes long: must be at most %d", len(o.label), maxLabelBytes)}
+		return o, &invalidArgumentError{fmt.Sprintf("label is %d bytes long: must be at most %d", len(o.label),
+			maxLabelBytes)}
 	}
 	return o, nil
 }

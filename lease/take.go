@@ -154,7 +154,8 @@ func (s *handle) release(ctx context.Context, i Info) error {
 	}
 }
 
-// getIfTokenMatches returns the lease if it is held with the given token, and a LostError otherwise.
+// getIfTokenMatches returns the lease if it is held with the given token, and a LostError
+// otherwise.
 func (s *handle) getIfTokenMatches(ctx context.Context, token uint64) (*Info, error) {
 	i, err := s.get(ctx)
 	if err == nil && (i == nil || i.Token != token) {

@@ -40,9 +40,10 @@ func TestRestoreOldArchive(t *testing.T) {
 	var want oldArchive
 	must(t, json.Unmarshal(text, &want))
 
-	c := besideOthers(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) {
-		c.Archive, c.ArchiveKey = filepath.Join(dir, "archive"), filepath.Join(dir, "key")
-	}})
+	c := besideOthers(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true,
+		Configure: func(_ int, c *config.Config) {
+			c.Archive, c.ArchiveKey = filepath.Join(dir, "archive"), filepath.Join(dir, "key")
+		}})
 	c.restored(0, &pb.RestoreBucketRequest{Bucket: "carts", To: "then", AtMs: want.At.UnixMilli()})
 	c.wantContents(1, "then", want.AtThat)
 	c.restored(1, &pb.RestoreBucketRequest{Bucket: "carts", To: "latest"})

@@ -40,10 +40,11 @@ const restoreItemSize = 1024
 func archiveAndStop(b *testing.B, configure func(int, *config.Config)) testcluster.Options {
 	const size = restoreItemSize
 	items, copies := *restoreItems, min(*restoreNodes, 3)
-	options := testcluster.Options{Nodes: *restoreNodes, RealDisk: true, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
-		configure(i, c)
-		c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
-	}}
+	options := testcluster.Options{Nodes: *restoreNodes, RealDisk: true, IgnoreUnrelatedGoroutines: true,
+		Configure: func(i int, c *config.Config) {
+			configure(i, c)
+			c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
+		}}
 	c := &cluster{testcluster.New(b, options), b}
 	c.archiving(true)
 	c.archived(0)

@@ -207,10 +207,11 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		before.Crash(i)
 	}
 
-	after := newCluster(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
-		configure(i, c)
-		c.Partitions = 16
-	}})
+	after := newCluster(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true,
+		Configure: func(i int, c *config.Config) {
+			configure(i, c)
+			c.Partitions = 16
+		}})
 	after.restored(0, &pb.RestoreBucketRequest{Bucket: "default", To: "default"})
 	after.wantContents(1, "default", want)
 	resp := after.restored(1, &pb.RestoreBucketRequest{Bucket: "last", To: "last"})

@@ -15,11 +15,12 @@ import (
 // shows the cost of archiving; see docs/reference/benchmarks.md.
 func BenchmarkArchivedPut(b *testing.B) {
 	configure := newArchive(b)
-	c := &cluster{testcluster.New(b, testcluster.Options{Nodes: 3, RealDisk: true, IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
-		configure(i, c)
-		c.ArchiveInterval = config.Default().ArchiveInterval
-		c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
-	}}), b}
+	c := &cluster{testcluster.New(b, testcluster.Options{Nodes: 3, RealDisk: true,
+		IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
+			configure(i, c)
+			c.ArchiveInterval = config.Default().ArchiveInterval
+			c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = config.Default().CacheBytes, config.Default().MemTableBytes, config.Default().ItemCacheBytes
+		}}), b}
 	c.archiving(true)
 	c.createBucket(&pb.Bucket{Name: "carts", N: 3})
 	c.archived(0) // the first base is done, too

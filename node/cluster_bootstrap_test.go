@@ -107,7 +107,8 @@ func TestRestartAlone(t *testing.T) {
 	c.stopAll()
 	const alone = 2
 	c.Start(alone)
-	took := c.EventuallyWithin(testcluster.DefaultTimeout, "the node serves alone", func() bool { return c.reasonNotReady(alone) == "" })
+	took := c.EventuallyWithin(testcluster.DefaultTimeout, "the node serves alone",
+		func() bool { return c.reasonNotReady(alone) == "" })
 	t.Logf("served after %v", took.Round(time.Millisecond))
 	var keys []*pb.ItemKey
 	for n := range 20 {

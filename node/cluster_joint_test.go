@@ -260,7 +260,8 @@ func TestHintsOfThePastAreRefused(t *testing.T) {
 	c.hear(joint, c.alive()...)
 	_, next := c.sides(joint, bucket, moves)
 	for _, to := range append(next, owner(moves)) {
-		if stale, ok := errors.AsType[*coordinator.StaleEpochError](send(to, 0, moves)); !ok || stale.Epoch != joint.Number || stale.Node != c.ID(to) {
+		if stale, ok := errors.AsType[*coordinator.StaleEpochError](send(to, 0, moves)); !ok ||
+			stale.Epoch != joint.Number || stale.Node != c.ID(to) {
 			t.Errorf("a hint of before the move to %s: %v", c.Name(to), stale)
 		}
 		if err := send(to, joint.Number, moves); err != nil {

@@ -33,7 +33,8 @@ func (c *cluster) changeItem(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
 func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Message[causal.State]) {
 	c.t.Helper()
 	k := storage.Key{Bucket: item.Bucket, Token: uint64(ring.TokenOf(item.Bucket, item.Partition)), Partition: item.Partition}
-	a, commit, err := c.Node(at).StartVote(c.t.Context(), storage.Vote{Key: k, Group: 3, Message: m, SenderProcessID: from})
+	a, commit, err := c.Node(at).StartVote(c.t.Context(),
+		storage.Vote{Key: k, Group: 3, Message: m, SenderProcessID: from})
 	must(c.t, err)
 	must(c.t, commit.Wait(c.t.Context()))
 	if !a.Granted {
@@ -74,7 +75,8 @@ func TestRestoreALinearBucket(t *testing.T) {
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	b := causal.Ballot{Number: uint64(now), Actor: 9}
 	c.votes(owners[1], left, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
-		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"), Paxos: &causal.PaxosMeta{Ballot: b},
+		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
+		Paxos: &causal.PaxosMeta{Ballot: b},
 	}}}})
 	c.Eventually("a node that is no owner finishes it", func() bool {
 		got, err := c.Node(others[0]).GetLatest(t.Context(), coordinator.GetRequest{Item: left, Group: 3})

@@ -91,7 +91,8 @@ func (c *cluster) add(item causal.ItemKey, id causal.RequestID, at int) (coordin
 		if n := c.Node((at + try) % 3); n != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			got, err := n.Change(ctx, coordinator.ChangeRequest{
-				Item: item, Group: 3, IsRetry: try > 0, Change: coordinator.Change{Write: causal.Write{RequestID: id}, IsIncrement: true, Delta: 1},
+				Item: item, Group: 3, IsRetry: try > 0,
+				Change: coordinator.Change{Write: causal.Write{RequestID: id}, IsIncrement: true, Delta: 1},
 			})
 			cancel()
 			if err == nil {

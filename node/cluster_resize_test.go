@@ -29,7 +29,8 @@ func (c *cluster) onlyOnOwnersOf(bucket *pb.Bucket, n int, keys []*pb.ItemKey) {
 			c.t.Log(why)
 		}
 	}()
-	c.EventuallyWithin(3*time.Minute, fmt.Sprintf("all items of %s are on %d owners, and nowhere else", bucket.GetName(), n), func() bool {
+	c.EventuallyWithin(3*time.Minute, fmt.Sprintf("all items of %s are on %d owners, and nowhere else",
+		bucket.GetName(), n), func() bool {
 		e := c.Node(c.alive()[0]).Ring()
 		for _, key := range keys {
 			k := storage.Key{Bucket: bucket.GetId(), Token: uint64(ring.TokenOf(bucket.GetId(), key.GetPartitionKey())), Partition: key.GetPartitionKey()}

@@ -76,7 +76,8 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
 	// Of five nodes each owns three fifths of the partitions, or one less.
-	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a floor", func() bool { return len(claimed(c.Node(4).Store())) >= roundPartitions*3/5-1 })
+	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a floor",
+		func() bool { return len(claimed(c.Node(4).Store())) >= roundPartitions*3/5-1 })
 	c.lose(4)
 	floors := c.claims(4)
 	if len(floors) < roundPartitions*3/5-1 {

@@ -61,7 +61,8 @@ func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
 // moved waits until all nodes that run know an epoch, or a later one.
 func (c *cluster) moved(at int, epoch uint64) {
 	c.t.Helper()
-	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch), func() bool { return c.Node(at).Ring().Number >= epoch })
+	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the move to epoch %d has ended", epoch),
+		func() bool { return c.Node(at).Ring().Number >= epoch })
 	for _, i := range c.alive() {
 		c.Eventually(c.Name(i)+" knows it", func() bool { return c.Node(i).Ring().Number >= epoch })
 	}

@@ -42,8 +42,10 @@ type eventRouter struct {
 func newEventRouter(n *Node) *eventRouter {
 	return &eventRouter{
 		log: n.log, metadataManager: n.metadataManager, membership: n.membership, detector: n.failureDetector,
-		view: n.view, pool: n.peerPool, metadataFetcher: n.metadataFetcher, hintReplayer: n.hintReplayer, topology: n.topology,
-		repairSessions: n.repairSessions, watermarkRounds: n.watermarkRounds, watermarks: n.watermarks, scrubber: n.scrubber,
+		view: n.view, pool: n.peerPool, metadataFetcher: n.metadataFetcher, hintReplayer: n.hintReplayer,
+		topology:       n.topology,
+		repairSessions: n.repairSessions, watermarkRounds: n.watermarkRounds, watermarks: n.watermarks,
+		scrubber: n.scrubber,
 		archiver: n.backup.Archiver,
 	}
 }

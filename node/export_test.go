@@ -63,13 +63,15 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 
 // Blocked says what a commit of the move under way waits for, as this node hears from the others.
 func (n *Node) Blocked(ctx context.Context) []ring.Block {
-	return n.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(), n.metadataManager.Snapshot().Quorums()))
+	return n.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
+		n.metadataManager.Snapshot().Quorums()))
 }
 
 // AskPage asks another node for the first page of a partition at N=3, as one that planned at an epoch.
 func (n *Node) AskPage(ctx context.Context, source ring.NodeID, epoch uint64, p int) error {
 	first, last := n.metadataManager.Epoch().PartitionRange(p)
-	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch, &pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
+	_, err := n.rangeStreamer.FetchPage(ctx, source, epoch,
+		&pb.PullRange{N: 3, FirstToken: uint64(first), LastToken: uint64(last)})
 	return err
 }
 
@@ -94,7 +96,8 @@ func (n *Node) Pulling() transfer.Progress { return n.rangeStreamer.StreamProgre
 func (n *Node) Vouch(ctx context.Context, through causal.HLC) error {
 	at, err := n.clockGuard.NowAfter(through)
 	if err == nil {
-		_, err = n.watermarkRounds.CloseTimestamp(ctx, n.peers.EpochNumber(), &pb.Attest{At: uint64(at), Through: uint64(through)})
+		_, err = n.watermarkRounds.CloseTimestamp(ctx, n.peers.EpochNumber(),
+			&pb.Attest{At: uint64(at), Through: uint64(through)})
 	}
 	return err
 }
@@ -128,7 +131,8 @@ func (n *Node) VouchFor(ctx context.Context, first, last ring.Token, floor causa
 // DropPartition drops a partition at N=3 as was planned at an epoch.
 func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	first, last := e.PartitionRange(p)
-	return n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first), Last: uint64(last)})
+	return n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first),
+		Last: uint64(last)})
 }
 
 // Floor is what the node claims at N=3 of the partition that a token is in.
@@ -143,7 +147,8 @@ func (n *Node) RebuildFurther(ctx context.Context, e *ring.Epoch, p int) bool {
 	for _, m := range e.Base.Members() {
 		r.MarkSynced(m.ID, 0, true)
 	}
-	n.rebuilder.Rebuild(ctx, &repair.RebuildState{PartitionBits: watermark.PartitionBits(e), ByPartition: map[antientropy.GroupPartition]*antientropy.Rebuild{{Group: 3, Partition: p}: r}})
+	n.rebuilder.Rebuild(ctx, &repair.RebuildState{PartitionBits: watermark.PartitionBits(e),
+		ByPartition: map[antientropy.GroupPartition]*antientropy.Rebuild{{Group: 3, Partition: p}: r}})
 	first, _ := n.metadataManager.Epoch().PartitionRange(p)
 	return n.store.WatermarksFor(3, uint64(first)).Rebuilding
 }

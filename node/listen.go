@@ -23,7 +23,8 @@ type listeners struct {
 	clientAdvertise, peerAdvertise, gossipAdvertise string
 }
 
-// enableFaultInjection wraps the listeners and the gossip transport so that faults can be injected into them.
+// enableFaultInjection wraps the listeners and the gossip transport so that faults can be injected
+// into them.
 func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 	l.client, l.http = faults.WrapClientListener(l.client), faults.WrapClientListener(l.http)
 	l.peer, l.gossip = faults.WrapPeerListener(l.peer), faults.WrapGossip(l.gossip)

@@ -27,13 +27,15 @@ func (m metricSource) Sample() telemetry.Sample {
 		Lag: m.LagStats(), Watermarks: m.Watermarks(),
 		Archive: telemetry.Archive(n.backup.Monitor.Stats()),
 		Gossip: telemetry.Gossip{
-			ForeignCluster: gossip.ForeignCluster, InvalidMessages: gossip.InvalidTraffic, RefusedNodes: gossip.RefusedNodes,
+			ForeignCluster: gossip.ForeignCluster, InvalidMessages: gossip.InvalidTraffic,
+			RefusedNodes:     gossip.RefusedNodes,
 			AddressConflicts: gossip.AddressConflicts, Rejoins: gossip.Rejoins, Encrypted: gossip.Encrypted,
 			Stalls: n.failureDetector.NumStalls(),
 		},
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
-		Sessions:            n.kv.SessionStats(),
-		RejectedConnections: slices.Concat(n.rejections.client.Stats(), n.rejections.http.Stats(), n.rejections.peer.Stats()),
+		Sessions: n.kv.SessionStats(),
+		RejectedConnections: slices.Concat(n.rejections.client.Stats(), n.rejections.http.Stats(),
+			n.rejections.peer.Stats()),
 	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()

@@ -14,10 +14,12 @@ import (
 // request, calls the subsystem that serves it and wraps the result. See peerRoutes.
 type peerHandlers struct{ n *Node }
 
-// coordinateForwarded coordinates a write that another node forwarded, and never forwards it again. It fails if
-// this node may not coordinate writes to the item. If the sender's ring is outdated, that failure
-// is reported as a stale-epoch error.
-func (h peerHandlers) coordinateForwarded(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+// coordinateForwarded coordinates a write that another node forwarded, and never forwards it again.
+// It fails if this node may not coordinate writes to the item. If the sender's ring is outdated,
+// that failure is reported as a stale-epoch error.
+func (h peerHandlers) coordinateForwarded(
+	ctx context.Context, _ ring.NodeID, m *pb.PeerRequest,
+) (*pb.PeerReply, error) {
 	reply, err := h.n.kv.CoordinateForwarded(ctx, m.GetForward())
 	_, started := errors.AsType[*coordinator.QuorumError](err)
 	if now := h.n.view.Epoch(); !started && errors.Is(err, coordinator.ErrNotCoordinator) && now.Number > m.GetEpoch() {
@@ -75,8 +77,8 @@ func (h peerHandlers) runAntiEntropy(ctx context.Context, _ ring.NodeID, m *pb.P
 	return &pb.PeerReply{Body: &pb.PeerReply_Compare{Compare: reply}}, err
 }
 
-// closeTimestamp serves the first step of a watermark round (a periodic repair): this node durably promises
-// to reject new writes at or below the requested timestamp.
+// closeTimestamp serves the first step of a watermark round (a periodic repair): this node durably
+// promises to reject new writes at or below the requested timestamp.
 func (h peerHandlers) closeTimestamp(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.watermarkRounds.CloseTimestamp(ctx, m.GetEpoch(), m.GetAttest())
 	return &pb.PeerReply{Body: &pb.PeerReply_Attest{Attest: reply}}, err
@@ -92,7 +94,8 @@ func (h peerHandlers) pullRange(ctx context.Context, from ring.NodeID, m *pb.Pee
 	return &pb.PeerReply{Body: &pb.PeerReply_PullRange{PullRange: reply}}, err
 }
 
-// readStreamedRanges reports which of the requested ranges this node has finished streaming in a rebalance.
+// readStreamedRanges reports which of the requested ranges this node has finished streaming in a
+// rebalance.
 func (h peerHandlers) readStreamedRanges(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.rangeStreamer.HandleReadMoves(m.GetReadMoves())
 	return &pb.PeerReply{Body: &pb.PeerReply_ReadMoves{ReadMoves: reply}}, err

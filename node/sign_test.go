@@ -45,7 +45,8 @@ func TestSign(t *testing.T) {
 		sign, get string        // parts of errors; empty: it works
 	}{
 		{"a node", identity.Name{Cluster: "starling", Kind: identity.Node, Name: "n4"}, "", "requires a user certificate"},
-		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.WildcardName}, "only a certificate that names one specific node", "requires a user certificate"},
+		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.WildcardName},
+			"only a certificate that names one specific node", "requires a user certificate"},
 		{"a user", identity.Name{Cluster: "starling", Kind: identity.User, Name: "admin"}, "certificate renewal requires a valid node certificate", ""},
 		{"nobody", identity.Name{}, "certificate renewal requires a valid node certificate", "requires a user certificate"},
 	} {

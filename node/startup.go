@@ -11,9 +11,9 @@ import (
 // startupPollInterval is how often a starting node rechecks a condition that it waits for.
 const startupPollInterval = 50 * time.Millisecond
 
-// metadataCatchUpTimeout is how long a starting node tries to update its metadata from a peer. It then
-// serves with its stored metadata, because an isolated node must still accept sloppy-quorum writes.
-// The same limit applies to the wait for the peers' clock readings.
+// metadataCatchUpTimeout is how long a starting node tries to update its metadata from a peer. It
+// then serves with its stored metadata, because an isolated node must still accept sloppy-quorum
+// writes. The same limit applies to the wait for the peers' clock readings.
 const metadataCatchUpTimeout = 5 * time.Second
 
 // peerWaitTimeout is how long a starting node waits for the other members to appear alive, and
@@ -36,7 +36,8 @@ func (n *Node) becomeReady(ctx context.Context) {
 	n.prober.ProbeLive(ctx)
 	n.status.SetNotServing("comparing this node's clock with the clocks of other nodes")
 	start := n.opts.Elapsed()
-	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout && workers.Sleep(ctx, startupPollInterval) {
+	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout &&
+		workers.Sleep(ctx, startupPollInterval) {
 		n.prober.ProbeLive(ctx)
 	}
 	n.status.SetNotServing("querying other nodes to check whether this node's disk was rolled back")

@@ -16,9 +16,9 @@ type wipeState struct {
 	// eligible is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
 	eligible bool
-	// pendingHandoff describes the local data that peers may still need, or is "" if there is none. It is
-	// valid only if handoffChecked is set, which happens during shutdown after all writers have
-	// stopped.
+	// pendingHandoff describes the local data that peers may still need, or is "" if there is none.
+	// It is valid only if handoffChecked is set, which happens during shutdown after all writers
+	// have stopped.
 	pendingHandoff string
 	handoffChecked bool
 }

@@ -21,7 +21,8 @@ func (n *Node) openAdmin() {
 		SlowLog: n.slowLog, Faults: n.faults,
 		State: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership, Detector: n.failureDetector,
 		Peers: n.peers, Decider: n.epochConsensus, Topology: n.topology, Mover: n.rangeStreamer,
-		Sessions: n.repairSessions, Rounds: n.watermarkRounds, Watermarks: n.watermarks, Backup: n.backup, Undo: undoRunner,
+		Sessions: n.repairSessions, Rounds: n.watermarkRounds, Watermarks: n.watermarks, Backup: n.backup,
+		Undo:   undoRunner,
 		Access: n.security, Keys: n.sharedKeys, Exposure: n.exposure, Certs: n.tls.certs,
 	})
 }

@@ -8,7 +8,8 @@ import (
 func (n *Node) openCoordinator(undo *cleanup) {
 	n.coordinator = coordinator.New(coordinator.Options{
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
-		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log, SlowWriteThreshold: n.cfg.SlowReplica,
+		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,
+		SlowWriteThreshold: n.cfg.SlowReplica,
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

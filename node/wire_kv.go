@@ -7,6 +7,7 @@ func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
 		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, State: n.metadataManager, Cluster: n.view, Buckets: n.buckets,
 		Keys: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
-		Backup: n.backup.Feed, Workers: n.workers, Waits: &n.changeWaiters, Ready: n.status.Ready(), Stopping: n.stopping,
+		Backup: n.backup.Feed, Workers: n.workers, Waits: &n.changeWaiters, Ready: n.status.Ready(),
+		Stopping: n.stopping,
 	})
 }

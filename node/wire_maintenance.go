@@ -37,8 +37,9 @@ func (n *Node) prepareMaintenance() {
 // before the first peer connection.
 func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 	n.watermarks = watermark.NewTable(watermark.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Guard: n.watermarkGuard, Stopping: n.stopping,
-		Logger: n.log,
+		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Guard: n.watermarkGuard,
+		Stopping: n.stopping,
+		Logger:   n.log,
 	})
 	n.rollbackDetector, err = rollback.Open(rollback.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Watermarks: n.watermarks,
@@ -63,15 +64,18 @@ func (l rollbackListener) OnRollback() error {
 func (n *Node) openAntiEntropy() {
 	n.tombstonePurger = gc.NewPurger(n.store, n.metadataManager, n.log)
 	n.repairSessions = repair.NewSessions(repair.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, State: n.metadataManager, Detector: n.failureDetector,
-		Members: n.view, Peers: n.peers, Watermarks: n.watermarks, Rollback: n.rollbackDetector, Purger: n.tombstonePurger,
+		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, State: n.metadataManager,
+		Detector: n.failureDetector,
+		Members:  n.view, Peers: n.peers, Watermarks: n.watermarks, Rollback: n.rollbackDetector,
+		Purger: n.tombstonePurger,
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stopping, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})
 	n.watermarkRounds, n.rebuilder = repair.NewRounds(n.repairSessions), repair.NewRebuilder(n.repairSessions)
 }
 
-// openRangeStreamer creates the component that streams ranges to their new owners during a rebalance.
+// openRangeStreamer creates the component that streams ranges to their new owners during a
+// rebalance.
 func (n *Node) openRangeStreamer() {
 	n.rangeStreamer = transfer.NewMover(transfer.MoverOptions{
 		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Peers: n.peers,
@@ -91,8 +95,9 @@ func (n *Node) openScrubber() {
 func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, View: n.view, Peers: n.peers,
-		Decider: n.epochConsensus, Mover: n.rangeStreamer, Archive: n.backup.Archiver, DisableAutomation: n.opts.ManualMoves,
-		RequestTimeout: n.cfg.RequestTimeout, Stopping: n.stopping, Logger: n.log,
+		Decider: n.epochConsensus, Mover: n.rangeStreamer, Archive: n.backup.Archiver,
+		DisableAutomation: n.opts.ManualMoves,
+		RequestTimeout:    n.cfg.RequestTimeout, Stopping: n.stopping, Logger: n.log,
 	})
 }
 

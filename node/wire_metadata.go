@@ -38,7 +38,8 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanup) er
 	undo.add(func() error { manager.Close(); return nil })
 	n.metadataManager = manager
 	n.view = cluster.NewView(cluster.Options{
-		Self: n.id, State: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector, Hedge: n.cfg.Hedge, Elapsed: n.opts.Elapsed,
+		Self: n.id, State: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector,
+		Hedge: n.cfg.Hedge, Elapsed: n.opts.Elapsed,
 	})
 	return nil
 }

@@ -11,7 +11,8 @@ func (n *Node) openPeers(undo *cleanup) {
 	n.peerPool = transport.NewPool(n.transportOptions())
 	undo.add(func() error { n.peerPool.Close(); return nil })
 	n.peers = peers.New(peers.Options{
-		View: n.view, State: n.metadataManager, Detector: n.failureDetector, Pool: n.peerPool, Metrics: n.metrics, Now: n.opts.Now,
+		View: n.view, State: n.metadataManager, Detector: n.failureDetector, Pool: n.peerPool,
+		Metrics: n.metrics, Now: n.opts.Now,
 		RequestTimeout: n.cfg.RequestTimeout,
 	})
 }

@@ -8,7 +8,7 @@ var (
 	ErrPlan = errors.New("cannot plan a ring layout")
 	// ErrEncoding matches every error returned by [DecodeEpoch].
 	ErrEncoding = errors.New("malformed ring epoch encoding")
-	// ErrInvalidTransition indicates an invalid epoch transition. It matches every error returned by
-	// [Epoch.Begin], [Epoch.Commit], [Epoch.Abort] and [Epoch.Follows].
+	// ErrInvalidTransition indicates an invalid epoch transition. It matches every error returned
+	// by [Epoch.Begin], [Epoch.Commit], [Epoch.Abort] and [Epoch.Follows].
 	ErrInvalidTransition = errors.New("invalid ring epoch transition")
 )

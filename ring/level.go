@@ -24,9 +24,10 @@ func IsPerDatacenter(level int) bool { return level < 0 && level >= EachQuorum }
 // IsLocal reports whether an R or W level applies only to the coordinator's datacenter.
 func IsLocal(level int) bool { return level == LocalOne || level == LocalQuorum }
 
-// RequiredResponses returns the number of responses that an R or W level requires. owners is the number of
-// owners in one datacenter for a datacenter-aware level, and the replication factor otherwise. A
-// count above owners, which can remain after the replication factor is lowered, means all owners.
+// RequiredResponses returns the number of responses that an R or W level requires. owners is the
+// number of owners in one datacenter for a datacenter-aware level, and the replication factor
+// otherwise. A count above owners, which can remain after the replication factor is lowered, means
+// all owners.
 func RequiredResponses(level, owners int) int {
 	switch {
 	case level >= 0:

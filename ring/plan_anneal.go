@@ -369,7 +369,8 @@ func (a *annealer) tryAssign(p, m, node int) {
 	}
 	for x := from; x < to; x++ {
 		gainer, loser := x*len(a.members)+in, x*len(a.members)+out
-		if a.exchangePool[gainer] != a.exchangePool[loser] || a.surplusSlots[loser] <= 0 || a.surplusSlots[gainer] >= 1 ||
+		if a.exchangePool[gainer] != a.exchangePool[loser] || a.surplusSlots[loser] <= 0 ||
+			a.surplusSlots[gainer] >= 1 ||
 			a.surplusSlots[gainer] == 0 && !a.allowExtra[gainer] {
 			return
 		}

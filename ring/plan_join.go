@@ -16,11 +16,12 @@ const (
 	holeBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
 )
 
-// newNodeInserter inserts new nodes into the rows of the previous layout such that no existing node becomes
-// a new owner at any replication factor. A new node displaces an owner, which either displaces a
-// later owner or leaves the row, and so on; this sequence is a chain. At every replication factor
-// at which the new node is an owner, exactly one existing node therefore loses the partition. The
-// inserter prefers chains that take partitions from nodes that have more than their share.
+// newNodeInserter inserts new nodes into the rows of the previous layout such that no existing node
+// becomes a new owner at any replication factor. A new node displaces an owner, which either
+// displaces a later owner or leaves the row, and so on; this sequence is a chain. At every
+// replication factor at which the new node is an owner, exactly one existing node therefore loses
+// the partition. The inserter prefers chains that take partitions from nodes that have more than
+// their share.
 type newNodeInserter struct {
 	*planner
 	*slotBounds

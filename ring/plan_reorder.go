@@ -36,8 +36,8 @@ func (pl *planner) swapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// moveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and gives column
-// m to a node from pending. It reports whether it made the move.
+// moveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and gives
+// column m to a node from pending. It reports whether it made the move.
 func (pl *planner) moveOwnerBack(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {
@@ -51,8 +51,8 @@ func (pl *planner) moveOwnerBack(p, m, x int, pending []int) bool {
 	return false
 }
 
-// moveOwnerForward moves the owner of column x forward to column m and leaves column x empty. It reports
-// whether it made the move.
+// moveOwnerForward moves the owner of column x forward to column m and leaves column x empty. It
+// reports whether it made the move.
 func (pl *planner) moveOwnerForward(p, m, x int) bool {
 	later := pl.row(p)[x]
 	return pl.belowQuota(m, later) && pl.aboveQuota(x, later) && pl.trySetCellPair(p, m, later, x, hole)

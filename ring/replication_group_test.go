@@ -34,7 +34,8 @@ func newBucketOracle(h history, b Resize) (o bucketOracle) {
 		}
 		own, _ := e.Resized(c)
 		for i := range at {
-			at[i] = [2]sized{of(e.Base, i, e.Replicas(c), own.Centers), of(e.partitioningLayout(), i, e.NextReplicas(c), own.NextCenters)}
+			at[i] = [2]sized{of(e.Base, i, e.Replicas(c), own.Centers),
+				of(e.partitioningLayout(), i, e.NextReplicas(c), own.NextCenters)}
 		}
 		o = append(o, at)
 	}
@@ -144,9 +145,11 @@ func checkColumn(t *testing.T, e *Epoch, p, c int, of bucketOracle, i int) {
 	}
 	own, _ := e.Resized(c)
 	if own.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
-		own.NextCenters == nil && !slices.Equal(e.NextOwners(p, c), e.partitioningLayout().Owners(p, e.NextReplicas(c))) ||
+		own.NextCenters == nil && !slices.Equal(e.NextOwners(p, c),
+			e.partitioningLayout().Owners(p, e.NextReplicas(c))) ||
 		own.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), own.Centers, 1)) ||
-		own.NextCenters != nil && !sameSet(e.NextOwners(p, c), oraclePlacement(e.partitioningLayout(), p, own.NextCenters, 1)) {
+		own.NextCenters != nil && !sameSet(e.NextOwners(p, c),
+			oraclePlacement(e.partitioningLayout(), p, own.NextCenters, 1)) {
 		t.Fatalf("epoch %d, partition %d, column %d: other owners than the layouts'", i, p, c)
 	}
 }
@@ -191,7 +194,8 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 			}
 			e := *decoded
 			e.dedicatedGroups = e.dedicatedGroups[:len(e.dedicatedGroups)-1]
-			if err := h[i].Follows(&e); !errors.Is(err, ErrInvalidTransition) && (!next.Joint() || len(h[i].dedicatedGroups) == len(next.dedicatedGroups)) {
+			if err := h[i].Follows(&e); !errors.Is(err, ErrInvalidTransition) &&
+				(!next.Joint() || len(h[i].dedicatedGroups) == len(next.dedicatedGroups)) {
 				t.Fatalf("epoch %d without the column of a bucket: %v", next.Number, err)
 			}
 		}

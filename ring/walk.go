@@ -32,10 +32,10 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 	})
 }
 
-// preferenceWalker builds a preference list by walking the ring clockwise. It arranges the nodes that it
-// visits in round-robin passes. Every datacenter with an unused node appears once per pass, and
-// rotates through its own zones in the same way. A node is deferred until both its datacenter and
-// its zone are eligible.
+// preferenceWalker builds a preference list by walking the ring clockwise. It arranges the nodes
+// that it visits in round-robin passes. Every datacenter with an unused node appears once per pass,
+// and rotates through its own zones in the same way. A node is deferred until both its datacenter
+// and its zone are eligible.
 type preferenceWalker struct {
 	layout     *Layout
 	visited    []bool           // indexed by member
@@ -142,9 +142,10 @@ func (w *preferenceWalker) add(m uint16) {
 	}
 }
 
-// roundRobinPass is one round-robin pass over datacenters or zones. Of those that still have unused nodes,
-// the ones with the fewest nodes in the list take part. startCount is how many nodes each of them
-// had in the list when the pass began. remaining is how many of them have yet to contribute a node.
+// roundRobinPass is one round-robin pass over datacenters or zones. Of those that still have unused
+// nodes, the ones with the fewest nodes in the list take part. startCount is how many nodes each of
+// them had in the list when the pass began. remaining is how many of them have yet to contribute a
+// node.
 type roundRobinPass struct{ startCount, remaining int }
 
 // nextPass returns the next round-robin pass over groups, which are datacenters or zones, given

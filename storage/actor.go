@@ -18,8 +18,8 @@ import (
 // crash, because the versions of a durable actor are replicated only after the local fsync. See
 // docs/internals/causality.md.
 const (
-	// durableActorStartVectorLen is the version vector length at which a record switches to a durable
-	// actor, one that is reused after a restart.
+	// durableActorStartVectorLen is the version vector length at which a record switches to a
+	// durable actor, one that is reused after a restart.
 	durableActorStartVectorLen = 48
 	// durableActorStopVectorLen is the version vector length below which a record stops using its
 	// durable actor.
@@ -30,18 +30,20 @@ const (
 // process may use the directory's durable actors, which are the actors that outlive a restart.
 type Actors struct {
 	engine *engine
-	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable actors.
+	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable
+	// actors.
 	rollbackCount        monotonicValue
 	durableActorsAllowed atomic.Bool
 }
 
-// AllowDurableActors allows this process to use durable actors, which are reused across restarts. Call it once
-// another node has confirmed that the directory was not rolled back, or if there is no other node.
+// AllowDurableActors allows this process to use durable actors, which are reused across restarts.
+// Call it once another node has confirmed that the directory was not rolled back, or if there is no
+// other node.
 func (a *Actors) AllowDurableActors() { a.durableActorsAllowed.Store(true) }
 
-// RetireDurableActors permanently stops the use of all existing durable actors, which are otherwise reused
-// across restarts. Call it when the directory is found to have been rolled back: its records may
-// lack versions that their actors created.
+// RetireDurableActors permanently stops the use of all existing durable actors, which are otherwise
+// reused across restarts. Call it when the directory is found to have been rolled back: its records
+// may lack versions that their actors created.
 func (a *Actors) RetireDurableActors() error {
 	return a.engine.raiseMonotonic(context.Background(), &a.rollbackCount, a.rollbackCount.durable.Load()+1)
 }

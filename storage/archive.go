@@ -33,11 +33,11 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	return causal.HLC(sl.archivedUpTo.Load())
 }
 
-// CopyItems calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each item
-// in the Merkle leaves r, read from a snapshot. It returns an upper bound on the timestamps of the
-// visited versions, after all of them are durable. An unreadable item fails the copy with
-// *CorruptError, because the copy would be incomplete. CopyItems periodically passes the number of bytes
-// read to throttle, which may block.
+// CopyItems calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each
+// item in the Merkle leaves r, read from a snapshot. It returns an upper bound on the timestamps of
+// the visited versions, after all of them are durable. An unreadable item fails the copy with
+// *CorruptError, because the copy would be incomplete. CopyItems periodically passes the number of
+// bytes read to throttle, which may block.
 func (sl *SegmentLog) CopyItems(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {

@@ -28,9 +28,9 @@ func newBallast(fs vfs.FS, dir string) *ballast { return &ballast{fs: fs, dir: d
 
 func (b *ballast) path() string { return b.fs.PathJoin(b.dir, ballastFile) }
 
-// detectExisting sets the desired size and checks for a ballast left by an earlier process. That file may
-// have another size, be incomplete, or be a copy that reserves no space. It is therefore used only
-// to start on a full disk, and is recreated once space is available.
+// detectExisting sets the desired size and checks for a ballast left by an earlier process. That
+// file may have another size, be incomplete, or be a copy that reserves no space. It is therefore
+// used only to start on a full disk, and is recreated once space is available.
 func (b *ballast) detectExisting(size uint64) {
 	b.size = size
 	_, err := b.fs.Stat(b.path())

@@ -59,7 +59,8 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 				len(sh.slots))
 		}
 		if counted != sh.bytes || counted > s.engine.cache.shardCapacityBytes {
-			t.Errorf("shard %d: %d bytes there, %d counted, %d allowed", i, counted, sh.bytes, s.engine.cache.shardCapacityBytes)
+			t.Errorf("shard %d: %d bytes there, %d counted, %d allowed", i, counted, sh.bytes,
+				s.engine.cache.shardCapacityBytes)
 		}
 	}
 	if have := s.engine.cache.bytes.Load(); have != size {
@@ -337,7 +338,8 @@ func TestCacheEviction(t *testing.T) {
 		t.Errorf("%d items and %d digests, want fewer than 9 items and all digests", items, digests)
 	}
 	if c.bytes.Load() != c.shards[0].bytes || c.shards[0].bytes > c.shardCapacityBytes {
-		t.Errorf("%d bytes counted, %d in the shard, %d allowed", c.bytes.Load(), c.shards[0].bytes, c.shardCapacityBytes)
+		t.Errorf("%d bytes counted, %d in the shard, %d allowed", c.bytes.Load(), c.shards[0].bytes,
+			c.shardCapacityBytes)
 	}
 }
 

@@ -70,8 +70,8 @@ func (q *Quarantine) TakeCorruptKeys() [][]byte {
 	return keys
 }
 
-// quarantineIndexFormat is the format of the index that lists quarantined items without a full scan.
-// An index key is the item's key with the prefix 'x' instead of 'd'.
+// quarantineIndexFormat is the format of the index that lists quarantined items without a full
+// scan. An index key is the item's key with the prefix 'x' instead of 'd'.
 const quarantineIndexFormat = 1
 
 // stageQuarantineIndex adds the item to the index of quarantined items, or removes it, if its
@@ -128,9 +128,9 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*item, error) {
 	return it, nil
 }
 
-// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen holds
-// the items that are already loaded, whose staged changes the database does not show yet. seen is
-// nil for a single-item batch.
+// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen
+// holds the items that are already loaded, whose staged changes the database does not show yet.
+// seen is nil for a single-item batch.
 func (t *itemTable) loadForBatch(seen map[string]*item, k Key, read readFunc) (*item, error) {
 	if err := k.Validate(); err != nil {
 		return nil, err
@@ -149,8 +149,8 @@ func (t *itemTable) loadForBatch(seen map[string]*item, k Key, read readFunc) (*
 	return it, err
 }
 
-// readQuarantinedRecord reads a possibly quarantined record. It bypasses the cache, which holds no such
-// records.
+// readQuarantinedRecord reads a possibly quarantined record. It bypasses the cache, which holds no
+// such records.
 func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
 	value, err := t.engine.read(dbKey)
 	if err != nil || value == nil {
@@ -222,8 +222,8 @@ func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
 	return q.items.writeItem(it, nil, remove, true)
 }
 
-// HasQuarantinedItems reports whether the given buckets have a quarantined item in the Merkle leaves first
-// through last.
+// HasQuarantinedItems reports whether the given buckets have a quarantined item in the Merkle
+// leaves first through last.
 func (mt *MerkleTrees) HasQuarantinedItems(buckets []uint64, first, last int) (found bool, err error) {
 	if err := mt.engine.enter(); err != nil {
 		return false, err

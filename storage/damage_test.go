@@ -461,13 +461,14 @@ type Quarantined struct{ Key, Value []byte }
 // quarantined visits the saved bytes of quarantined records, by bucket and then oldest first. visit
 // must not retain them.
 func (s *testStore) quarantined(visit func(Quarantined) error) error {
-	return s.engine.forEachRecord([]byte{quarantinePrefix}, []byte{quarantinePrefix + 1}, func(key, value []byte) (bool, error) {
-		q, err := decodeQuarantined(key, value)
-		if err != nil {
-			return false, &CorruptError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}
-		}
-		return true, visit(q)
-	})
+	return s.engine.forEachRecord([]byte{quarantinePrefix}, []byte{quarantinePrefix + 1},
+		func(key, value []byte) (bool, error) {
+			q, err := decodeQuarantined(key, value)
+			if err != nil {
+				return false, &CorruptError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}
+			}
+			return true, visit(q)
+		})
 }
 
 func decodeQuarantined(key, value []byte) (Quarantined, error) {

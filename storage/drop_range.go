@@ -13,8 +13,8 @@ const dropItemBatchSize = 128
 // DropStats is the result of DropRange.
 type DropStats struct {
 	DroppedItems int
-	// SkippedItems counts the items that were kept because they have hints or are unreadable. A later
-	// call drops them after handoff or repair.
+	// SkippedItems counts the items that were kept because they have hints or are unreadable. A
+	// later call drops them after handoff or repair.
 	SkippedItems int
 	BytesRead    int64
 }

@@ -29,8 +29,8 @@ type engine struct {
 	clock        atomic.Pointer[causal.Clock]
 	hlcBound     monotonicValue // durable upper bound on the clock's timestamps
 
-	// processID is this process's random ID. A record stores it next to its actor (version vector ID),
-	// so that a later process knows not to reuse that actor. See Actors.assignActor.
+	// processID is this process's random ID. A record stores it next to its actor (version vector
+	// ID), so that a later process knows not to reuse that actor. See Actors.assignActor.
 	processID   uint64
 	randMu      sync.Mutex
 	stripes     *stripes
@@ -205,7 +205,8 @@ func (e *engine) enter() error {
 	return e.ops.enter()
 }
 
-// lockStripes acquires the latches of the given stripes, unless ctx has ended or the store has failed.
+// lockStripes acquires the latches of the given stripes, unless ctx has ended or the store has
+// failed.
 func (e *engine) lockStripes(ctx context.Context, indexes ...int) error {
 	if err := ctx.Err(); err != nil {
 		return err // do not start an operation after its deadline

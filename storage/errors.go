@@ -167,9 +167,9 @@ func (e *LimitError) Error() string {
 		e.Value, e.What, e.Limit)
 }
 
-// ErrRequestIDEvicted is returned for a request ID that may have been evicted from the causal history of a
-// frequently overwritten item. The store cannot determine whether such a request was already
-// applied.
+// ErrRequestIDEvicted is returned for a request ID that may have been evicted from the causal
+// history of a frequently overwritten item. The store cannot determine whether such a request was
+// already applied.
 var ErrRequestIDEvicted = fmt.Errorf(
 	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
 	ErrTooOld)
@@ -205,8 +205,8 @@ func (e *LateWriteError) Error() string {
 // Is reports true for ErrLateWrite.
 func (e *LateWriteError) Is(target error) bool { return target == ErrLateWrite }
 
-// ExcludedFromQuorumError indicates that this replica of a linearizable item is excluded from quorums, because
-// it may have lost its Paxos promises.
+// ExcludedFromQuorumError indicates that this replica of a linearizable item is excluded from
+// quorums, because it may have lost its Paxos promises.
 type ExcludedFromQuorumError struct{ Err error }
 
 func (e *ExcludedFromQuorumError) Error() string {

@@ -12,7 +12,8 @@ import (
 // reads the old one.
 func TestGolden(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
-	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindReference, createdAt: 3, epoch: 300}}}
+	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindReference,
+		createdAt: 3, epoch: 300}}}
 	r.state = causal.State{Versions: []causal.Version{{
 		Dot:       causal.Dot{Actor: 2, HLC: 7},
 		RequestID: causal.RequestID{1},

@@ -17,8 +17,8 @@ type hintUsage struct {
 	totalBytes int64
 }
 
-// hintUsageDelta is a change to the hint count and byte total of one target node. If enforceQuota is
-// set and the entry would exceed a quota, tryApply rejects it and all accompanying entries.
+// hintUsageDelta is a change to the hint count and byte total of one target node. If enforceQuota
+// is set and the entry would exceed a quota, tryApply rejects it and all accompanying entries.
 type hintUsageDelta struct {
 	target       NodeID
 	items        int64
@@ -45,7 +45,8 @@ func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 			return &HintQuotaError{Target: e.target, NeededBytes: e.bytes, UsedBytes: used, Limit: l.maxBytesPerTarget}
 		}
 		if l.totalBytes+growth > l.maxTotalBytes {
-			return &HintQuotaError{Target: e.target, NeededBytes: growth, UsedBytes: l.totalBytes, Limit: l.maxTotalBytes, NodeWide: true}
+			return &HintQuotaError{Target: e.target, NeededBytes: growth, UsedBytes: l.totalBytes,
+				Limit: l.maxTotalBytes, NodeWide: true}
 		}
 	}
 	for _, e := range entries {

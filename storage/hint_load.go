@@ -19,8 +19,8 @@ func (hs *HintStore) loadUsage() error {
 	})
 }
 
-// restoreCorruptHint rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch. It
-// leaves an unrecoverable hint in place for List to report.
+// restoreCorruptHint rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch.
+// It leaves an unrecoverable hint in place for List to report.
 func (hs *HintStore) restoreCorruptHint(key []byte) error {
 	h, err := decodeHintKey(key)
 	if err != nil {

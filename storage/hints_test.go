@@ -49,7 +49,8 @@ func TestHintLifeCycle(t *testing.T) {
 	if s.mustAck(t, h, sent.Digest(), true) {
 		t.Fatal("settled with an older state")
 	}
-	if now := s.hints(t, node(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt || now[0].QuotaBytes <= h.QuotaBytes {
+	if now := s.hints(t, node(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt ||
+		now[0].QuotaBytes <= h.QuotaBytes {
 		t.Fatalf("got %+v", now)
 	}
 	now := s.get(t, k).Digest()

@@ -152,8 +152,8 @@ func (t *itemTable) writeItem(it *item, quotaTargets []NodeID, remove, sync bool
 	return t.engine.apply(b, sync, stripeIndex(it.key.Token))
 }
 
-// hintUsageDeltas returns the changes to the per-target hint totals that result from replacing it.old
-// with it.new.
+// hintUsageDeltas returns the changes to the per-target hint totals that result from replacing
+// it.old with it.new.
 func (it *item) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	if len(it.old.hintTargets) == 0 && len(it.new.hintTargets) == 0 {
 		return nil

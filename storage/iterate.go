@@ -60,8 +60,11 @@ func (e *engine) walk(
 	return ctx.Err()
 }
 
-// forEachValueSize visits the keys in [lower, upper) with their value sizes, without reading blob files.
-func (e *engine) forEachValueSize(lower, upper []byte, visit func(key []byte, size int) (more bool, err error)) (err error) {
+// forEachValueSize visits the keys in [lower, upper) with their value sizes, without reading blob
+// files.
+func (e *engine) forEachValueSize(
+	lower, upper []byte, visit func(key []byte, size int) (more bool, err error),
+) (err error) {
 	return e.walk(context.Background(), e.db, lower, upper, false, func(it *pebble.Iterator) (bool, error) {
 		value := it.LazyValue()
 		return visit(it.Key(), value.Len())
@@ -81,9 +84,9 @@ func (e *engine) hasKeys(lower, upper []byte) (found bool, err error) {
 // function.
 const throttleIntervalBytes = 256 << 10
 
-// forEachItemInLeaves visits the items in the range r of Merkle leaves. It periodically calls throttle with
-// the number of bytes read since the previous call. throttle may block, and its error aborts the
-// scan.
+// forEachItemInLeaves visits the items in the range r of Merkle leaves. It periodically calls
+// throttle with the number of bytes read since the previous call. throttle may block, and its error
+// aborts the scan.
 func (e *engine) forEachItemInLeaves(
 	ctx context.Context, src pebble.Reader, r LeafRange, throttle func(bytes int) error, visit func(key, value []byte),
 ) error {

@@ -28,8 +28,8 @@ const (
 	transferPrefix  = 'v'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
-	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks the index
-	// of quarantined items.
+	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks
+	// the index of quarantined items.
 	quarantinePrefix      = 'q'
 	quarantineIndexPrefix = 'x'
 )

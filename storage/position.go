@@ -37,9 +37,9 @@ func (p *LogPosition) Acknowledged() uint64 {
 	return 0
 }
 
-// AdvanceTo durably ensures that the log position is at least the given value whenever the directory
-// is opened again. A node calls it after detecting a disk rollback, because its peers still
-// remember the higher position.
+// AdvanceTo durably ensures that the log position is at least the given value whenever the
+// directory is opened again. A node calls it after detecting a disk rollback, because its peers
+// still remember the higher position.
 func (p *LogPosition) AdvanceTo(to uint64) error {
 	return p.engine.raiseMonotonic(context.Background(), &p.offset, max(to, p.openSeqNum)-p.openSeqNum)
 }

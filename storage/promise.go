@@ -37,9 +37,9 @@ type promise struct {
 type promiseTable struct {
 	engine     *engine
 	watermarks *WatermarkStore
-	// filterCounts is a counting Bloom filter (with one hash function) over the keys of stored promises.
-	// It saves a database lookup for most items that have no stored promise. A count may be too
-	// high, but never too low.
+	// filterCounts is a counting Bloom filter (with one hash function) over the keys of stored
+	// promises. It saves a database lookup for most items that have no stored promise. A count may
+	// be too high, but never too low.
 	filterCounts [1 << 14]atomic.Int32
 }
 
@@ -123,7 +123,8 @@ func (pt *promiseTable) stage(b *batch, it *item) error {
 	// The node rejects all ballots up to its closed timestamp, so a promise at or below it is
 	// redundant. Compare with the durable value: with the in-memory one, a crash could lose both
 	// the closed timestamp and the deleted promise.
-	if p.ballot.Number <= pt.watermarks.durableClosedTimestamp.durable.Load() || p.ballot.Compare(it.new.impliedPromise()) <= 0 {
+	if p.ballot.Number <= pt.watermarks.durableClosedTimestamp.durable.Load() ||
+		p.ballot.Compare(it.new.impliedPromise()) <= 0 {
 		p.ballot = causal.Ballot{}
 	}
 	key, existed := p.key, p.exists
@@ -176,10 +177,11 @@ func decodePromise(key, value []byte) (causal.Ballot, error) {
 
 // loadCounts builds the filter of stored promises (pt.filterCounts) during Open.
 func (pt *promiseTable) loadCounts() error {
-	return pt.engine.forEachValueSize([]byte{promisePrefix}, []byte{promisePrefix + 1}, func(key []byte, _ int) (bool, error) {
-		pt.filterCounter(key).Add(1)
-		return true, nil
-	})
+	return pt.engine.forEachValueSize([]byte{promisePrefix}, []byte{promisePrefix + 1},
+		func(key []byte, _ int) (bool, error) {
+			pt.filterCounter(key).Add(1)
+			return true, nil
+		})
 }
 
 // dropBucket stages the removal of a bucket's promises.

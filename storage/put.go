@@ -15,9 +15,9 @@ type Put struct {
 	// Write is the client's write. The result aliases its value, which must not be modified
 	// afterward.
 	Write causal.Write
-	// TTLUpdate is nil for an ordinary write. If set, it selects one of two kinds of write: a touch,
-	// which changes only the item's expiration time and can fail with ErrNothingToTouch, or a put
-	// that keeps the current expiration time.
+	// TTLUpdate is nil for an ordinary write. If set, it selects one of two kinds of write: a
+	// touch, which changes only the item's expiration time and can fail with ErrNothingToTouch, or
+	// a put that keeps the current expiration time.
 	TTLUpdate *causal.TTLUpdate
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
@@ -30,10 +30,10 @@ type Put struct {
 	HintTargets []NodeID
 	// Group is the bucket's replication group, which selects the watermarks attached to the result.
 	Group int
-	// TimestampAbove is an exclusive lower bound for the new version's timestamp. The coordinator sets it
-	// after a replica has rejected the write with *LateWriteError. If the request ID already has a
-	// version at or below this bound, Put creates a new version instead of treating the request as
-	// already applied.
+	// TimestampAbove is an exclusive lower bound for the new version's timestamp. The coordinator
+	// sets it after a replica has rejected the write with *LateWriteError. If the request ID
+	// already has a version at or below this bound, Put creates a new version instead of treating
+	// the request as already applied.
 	TimestampAbove causal.HLC
 	// Epoch is the ring epoch in which the request was routed. Hints record it.
 	Epoch uint64
@@ -148,7 +148,8 @@ func (s *Store) createVersion(clock *causal.Clock, it *item, p Put) (PutResult, 
 	// Merges cannot change the item while the latch is held. The state loaded earlier therefore
 	// still has every write up to the low watermark that is read here.
 	watermarks := s.watermarks.For(p.Group, p.Key.Token).forReport()
-	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
+	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
+		p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {
 		return PutResult{}, err

@@ -42,7 +42,8 @@ func (q *quarantineLog) entryKey(e quarantineEntry) []byte {
 // within the limit. A record larger than the limit is not saved.
 func (q *quarantineLog) stage(b *batch, key, value []byte) error {
 	e := quarantineEntry{
-		bucket: binary.BigEndian.Uint64(key[1:]), seqNum: q.nextSeqNum, size: int64(len(key)+len(value)) + quarantineOverhead,
+		bucket: binary.BigEndian.Uint64(key[1:]), seqNum: q.nextSeqNum,
+		size: int64(len(key)+len(value)) + quarantineOverhead,
 	}
 	if e.size > q.maxBytes {
 		q.numDropped.Add(1)

@@ -13,8 +13,8 @@ type Quarantine struct {
 	items    *itemTable
 	promises *promiseTable
 	trees    *MerkleTrees
-	// savedRecords tracks the copies of corrupt records that are kept for diagnosis. It is guarded by the
-	// latch of recountStripe.
+	// savedRecords tracks the copies of corrupt records that are kept for diagnosis. It is guarded
+	// by the latch of recountStripe.
 	savedRecords quarantineLog
 }
 

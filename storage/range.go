@@ -31,8 +31,8 @@ type RangeItem struct {
 	// Key is the item's encoded token, partition key and sort key. See DecodeRangeKey.
 	Key   []byte
 	State causal.State
-	// Unvoted is set if this node stored a linearizable item's version without accepting it in Paxos,
-	// so the version does not count as this node's vote.
+	// Unvoted is set if this node stored a linearizable item's version without accepting it in
+	// Paxos, so the version does not count as this node's vote.
 	Unvoted bool
 }
 

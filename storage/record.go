@@ -14,8 +14,8 @@ import (
 
 const (
 	recordFormat = 1
-	// quarantinedFormat marks a quarantined record, which holds only the states merged since the item
-	// was quarantined.
+	// quarantinedFormat marks a quarantined record, which holds only the states merged since the
+	// item was quarantined.
 	quarantinedFormat = 2
 	// unvotedFormat marks a linearizable item's record whose version this node stored without
 	// casting a Paxos vote for it.
@@ -36,21 +36,21 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* state
 //	target = node(16) kind(1) since(8) epoch(varint)
 //
-// Targets are sorted by node ID. The format is recordFormat, unvotedFormat or quarantinedFormat. In a
-// quarantined record, actorProcessID and actor are 0.
+// Targets are sorted by node ID. The format is recordFormat, unvotedFormat or quarantinedFormat. In
+// a quarantined record, actorProcessID and actor are 0.
 type record struct {
-	// actorProcessID is the ID of the process that generated actor, or the value of Actors.durableProcessID
-	// if the actor may be reused after a restart. See Actors.assignActor.
+	// actorProcessID is the ID of the process that generated actor, or the value of
+	// Actors.durableProcessID if the actor may be reused after a restart. See Actors.assignActor.
 	actorProcessID uint64
 	actor          causal.Actor
 	hintTargets    []hintTarget
 	state          causal.State
-	// quarantined is set if this record replaces a corrupt one, so state may lack acknowledged writes.
-	// Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put rejects
-	// it.
+	// quarantined is set if this record replaces a corrupt one, so state may lack acknowledged
+	// writes. Until Repair, the record is excluded from quorums and from its Merkle leaf, and Put
+	// rejects it.
 	quarantined bool
-	// unvoted is set if this node stored a linearizable item's version without accepting it in Paxos,
-	// so the version does not count as this node's vote. See register.Register.Unvoted.
+	// unvoted is set if this node stored a linearizable item's version without accepting it in
+	// Paxos, so the version does not count as this node's vote. See register.Register.Unvoted.
 	unvoted bool
 }
 

@@ -28,14 +28,16 @@ func TestRecordRoundTrip(t *testing.T) {
 	damaged.actorProcessID, damaged.actor, damaged.quarantined = 0, 0, true
 	late := sampleRecord(1)
 	late.unvoted = true
-	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets), {quarantined: true},
+	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets),
+		{quarantined: true},
 		damaged, late} {
 		b := appendRecord([]byte("before"), dbKey, &want)[6:]
 		got, err := decodeRecord(dbKey, b)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got.quarantined != want.quarantined || got.unvoted != want.unvoted || got.actorProcessID != want.actorProcessID || got.actor != want.actor ||
+		if got.quarantined != want.quarantined || got.unvoted != want.unvoted ||
+			got.actorProcessID != want.actorProcessID || got.actor != want.actor ||
 			!reflect.DeepEqual(got.hintTargets, want.hintTargets) ||
 			!bytes.Equal(causal.AppendState(nil, got.state), causal.AppendState(nil, want.state)) {
 			t.Fatalf("got %+v, want %+v", got, want)

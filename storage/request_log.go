@@ -25,8 +25,8 @@ type requestLog struct {
 type loggedItem struct {
 	actor causal.Actor
 	ids   map[causal.RequestID]struct{}
-	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing from ids.
-	// Every later request ID that this actor applied is in ids.
+	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing
+	// from ids. Every later request ID that this actor applied is in ids.
 	evictedUpToMillis int64
 }
 
@@ -42,7 +42,8 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	defer l.mu.Unlock()
 	item := l.items[v.Dot.Actor]
 	if item == nil && v.Past.EvictionHorizon() != 0 {
-		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{}, evictedUpToMillis: before.EvictionHorizon()}
+		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{},
+			evictedUpToMillis: before.EvictionHorizon()}
 		if l.items == nil {
 			l.items = map[causal.Actor]*loggedItem{}
 		}
@@ -53,7 +54,8 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	}
 	if item != nil {
 		// Log the request IDs of the previous versions too. The new version may replace an expired
-		// one by request ID alone, without a version vector entry; see causal.State.historyReplacingExpired.
+		// one by request ID alone, without a version vector entry; see
+		// causal.State.historyReplacingExpired.
 		for i := range before.Versions {
 			l.push(item, before.Versions[i].RequestID)
 		}

@@ -92,8 +92,8 @@ func (mt *MerkleTrees) SaveScrubProgress(p ScrubProgress) error {
 	return mt.engine.setMeta(scrubMetaName, binary.BigEndian.AppendUint16(b, uint16(p.Position.Leaf)), true)
 }
 
-// ScrubProgress returns the progress stored by SaveScrubProgress, or the zero value if the record is
-// missing or corrupt.
+// ScrubProgress returns the progress stored by SaveScrubProgress, or the zero value if the record
+// is missing or corrupt.
 func (mt *MerkleTrees) ScrubProgress() (ScrubProgress, error) {
 	b, err := mt.engine.getMeta(scrubMetaName)
 	if corrupt, ok := errors.AsType[*CorruptError](err); ok {

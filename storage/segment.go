@@ -27,13 +27,13 @@ import (
 // boundary. Each applied change is recorded in the segment that is open at the time.
 
 const (
-	// maxFinishedSegments bounds the finished segments that readers have not yet closed. At the limit, the
-	// open segment stays open and grows beyond one second.
+	// maxFinishedSegments bounds the finished segments that readers have not yet closed. At the
+	// limit, the open segment stays open and grows beyond one second.
 	maxFinishedSegments = 30
 	// maxSegmentEntries bounds the entries of all segments. An entry takes about 130 bytes.
 	maxSegmentEntries = 1 << 20
-	// maxRetainedRecordBytes bounds the records that entries retain until they are read. It covers a
-	// second or two of writes, whose memory is mostly shared with the item cache.
+	// maxRetainedRecordBytes bounds the records that entries retain until they are read. It covers
+	// a second or two of writes, whose memory is mostly shared with the item cache.
 	maxRetainedRecordBytes = 32 << 20
 	// segmentShards is the number of shards per segment. Sharding reduces lock contention.
 	segmentShards = 16
@@ -309,7 +309,8 @@ func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
 	}
 	*word |= bit
 	n := segmentEntry{
-		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID, extraState: ch.removedState,
+		key: ch.dbKey, token: binary.BigEndian.Uint64(ch.dbKey[9:]), processID: ch.processID,
+		extraState: ch.removedState,
 	}
 	if own && !ch.skipCache && !needsScan && sl.retainedBytes.Load() < maxRetainedRecordBytes {
 		n.record = ch.value()
@@ -340,7 +341,8 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 	sh := sl.openSegment.shardFor(key)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	sh.entries = append(sh.entries, segmentEntry{key: key, token: k.Token, processID: sl.engine.processID, extraState: &state})
+	sh.entries = append(sh.entries, segmentEntry{key: key, token: k.Token, processID: sl.engine.processID,
+		extraState: &state})
 	if sl.numEntries.Add(1) > sl.maxEntries {
 		sl.openSegment.needsScan.Store(true)
 	}
@@ -529,13 +531,14 @@ func (l *Segment) emitByScan(
 		}
 		entries = entries[n:]
 		lower, upper := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}.bounds(itemPrefix)
-		err := l.log.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false, func(key, value []byte) (bool, error) {
-			r, err := decodeRecord(key, value)
-			if err == nil && maxStoreTime(r.state) <= l.From {
-				return true, nil
-			}
-			return true, l.log.emitRecord(key, value, emit)
-		})
+		err := l.log.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false,
+			func(key, value []byte) (bool, error) {
+				r, err := decodeRecord(key, value)
+				if err == nil && maxStoreTime(r.state) <= l.From {
+					return true, nil
+				}
+				return true, l.log.emitRecord(key, value, emit)
+			})
 		if err != nil {
 			return err
 		}

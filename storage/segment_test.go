@@ -104,7 +104,8 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
 	s.overwrite(t, key("a", ""), "4")
-	if got, notes, held := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(), s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
+	if got, notes, held := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(),
+		s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
 		t.Errorf("%d slices, %d notes and %d bytes of records are left", len(got), notes, held)
 	}
 }
@@ -194,7 +195,8 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	last.time.ms.Store(again.time.ms.Load())
 	must(t, last.SegmentLog().Start(t.Context(), archived))
 	last.nextSegment(t)
-	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil || len(leaves) < 50 {
+	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil ||
+		len(leaves) < 50 {
 		t.Errorf("times that were given up are believed: %d leaves, %v", len(leaves), err)
 	}
 }

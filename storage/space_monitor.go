@@ -40,8 +40,9 @@ type spaceMonitor struct {
 
 func newSpaceMonitor(o Options) *spaceMonitor {
 	return &spaceMonitor{
-		fs: o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve), memTableBytes: uint64(o.MemTableBytes),
-		ballast: newBallast(o.FS, o.Dir),
+		fs: o.FS, dir: o.Dir, logger: o.Logger, configuredReserve: uint64(o.DiskReserve),
+		memTableBytes: uint64(o.MemTableBytes),
+		ballast:       newBallast(o.FS, o.Dir),
 	}
 }
 
@@ -161,7 +162,8 @@ func (w *spaceMonitor) admitUsingReserve(n int) error { return w.check(spaceFull
 
 func (w *spaceMonitor) check(maxLevel spaceLevel, extraBytes int) error {
 	n := uint64(extraBytes)
-	if spaceLevel(w.level.Load()) == spaceOK && w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&
+	if spaceLevel(w.level.Load()) == spaceOK &&
+		w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&
 		w.pollThresholdBytes.Load() > 0 {
 		w.poll(n)
 	}

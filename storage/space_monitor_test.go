@@ -77,7 +77,8 @@ func TestFullDisk(t *testing.T) {
 	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // a retry learns that it is done
 		t.Error("not recognized")
 	}
-	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true, RejectedWrites: 4}) {
+	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true,
+		RejectedWrites: 4}) {
 		t.Errorf("got %+v", got)
 	}
 	wantValues(t, s.get(t, a), "x")

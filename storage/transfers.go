@@ -135,7 +135,8 @@ func (tl *TransferLog) Delete(ctx context.Context, transfers ...Transfer) error 
 	}
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, m := range transfers {
-			if err := errors.Join(b.Delete(transferKey(transferCompleteKind, m), nil), stageDeleteProgress(b, m)); err != nil {
+			if err := errors.Join(b.Delete(transferKey(transferCompleteKind, m), nil),
+				stageDeleteProgress(b, m)); err != nil {
 				return err
 			}
 		}

@@ -311,8 +311,8 @@ func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err
 	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
 }
 
-// markCleanShutdown records a clean shutdown, so that the next start need not recount the leaves. The store
-// must have no other users.
+// markCleanShutdown records a clean shutdown, so that the next start need not recount the leaves.
+// The store must have no other users.
 func (mt *MerkleTrees) markCleanShutdown() error {
 	if mt.needsRecount.Load() {
 		return nil
@@ -386,7 +386,8 @@ type RecountStats struct {
 
 func (r RecountStats) plus(o RecountStats) RecountStats {
 	return RecountStats{
-		Items: r.Items + o.Items, CorrectedLeaves: r.CorrectedLeaves + o.CorrectedLeaves, CorruptItems: r.CorruptItems + o.CorruptItems,
+		Items: r.Items + o.Items, CorrectedLeaves: r.CorrectedLeaves + o.CorrectedLeaves,
+		CorruptItems:     r.CorruptItems + o.CorruptItems,
 		QuarantinedItems: r.QuarantinedItems + o.QuarantinedItems,
 	}
 }

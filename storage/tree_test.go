@@ -150,12 +150,14 @@ func TestRecount(t *testing.T) {
 	// Three are wrong: one says too much, one has lost its items, one is of no item at all.
 	wrong := []leafID{leafIDForItem(AppendKey(nil, key("1", ""))), leafIDForItem(AppendKey(nil, key("2", ""))),
 		{bucket: 7, leaf: 4711}}
-	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 3}))
+	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"),
+		causal.Digest{}), 3}))
 	s.engine.merkleLeaves.set(wrong[1], Leaf{})
 	s.engine.merkleLeaves.set(wrong[2], Leaf{Items: -5})
 
 	one := LeafRange{Bucket: 7, First: int(wrong[2].leaf), Last: int(wrong[2].leaf)}
-	if found, err := s.MerkleTrees().Recount(ctx, one, noDelay); err != nil || found != (RecountStats{CorrectedLeaves: 1}) {
+	if found, err := s.MerkleTrees().Recount(ctx, one, noDelay); err != nil ||
+		found != (RecountStats{CorrectedLeaves: 1}) {
 		t.Fatalf("one leaf: %+v, %v", found, err)
 	}
 	var writers sync.WaitGroup
@@ -181,7 +183,8 @@ func TestRecount(t *testing.T) {
 		t.Errorf("all: %+v, %v", found, err)
 	}
 	s.checkTrees(t)
-	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay); err != nil || found.CorrectedLeaves != 0 ||
+	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay); err != nil ||
+		found.CorrectedLeaves != 0 ||
 		s.MerkleTrees().NeedsRecount() {
 		t.Errorf("once more: %+v, %v", found, err)
 	}
@@ -208,7 +211,8 @@ func TestTreesDamaged(t *testing.T) {
 	}
 	s.raw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
 	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
-	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) || !s.MerkleTrees().NeedsRecount() {
+	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) ||
+		!s.MerkleTrees().NeedsRecount() {
 		t.Errorf("%+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 }

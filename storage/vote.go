@@ -28,8 +28,8 @@ type Vote struct {
 	// ballot, and the result aliases it. The caller must have advanced the clock past the value's
 	// timestamps and the ballot number.
 	register.Message[causal.State]
-	// SenderProcessID is the ID of the coordinating process, which continuous backup uses to attribute the
-	// change. Zero means this process.
+	// SenderProcessID is the ID of the coordinating process, which continuous backup uses to
+	// attribute the change. Zero means this process.
 	SenderProcessID uint64
 }
 

@@ -37,7 +37,8 @@ func proposed(b causal.Ballot, value string) causal.State {
 	for _, c := range []byte(value) {
 		dot.Actor = dot.Actor*31 + causal.Actor(c)
 	}
-	return causal.State{Versions: []causal.Version{{Dot: dot, Value: []byte(value), Paxos: &causal.PaxosMeta{Ballot: b}}}}
+	return causal.State{Versions: []causal.Version{{Dot: dot, Value: []byte(value),
+		Paxos: &causal.PaxosMeta{Ballot: b}}}}
 }
 
 func (s *testStore) vote(t testing.TB, k Key, m register.Message[causal.State]) register.Answer[causal.State] {
@@ -87,10 +88,11 @@ func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.
 // storedPromises is how many promises there are on disk, and whether the counts in memory say the same.
 func (s *testStore) storedPromises(t testing.TB) (n int) {
 	t.Helper()
-	must(t, s.engine.forEachRecord([]byte{promisePrefix}, []byte{promisePrefix + 1}, func([]byte, []byte) (bool, error) {
-		n++
-		return true, nil
-	}))
+	must(t, s.engine.forEachRecord([]byte{promisePrefix}, []byte{promisePrefix + 1},
+		func([]byte, []byte) (bool, error) {
+			n++
+			return true, nil
+		}))
 	counted := 0
 	for i := range s.promises.filterCounts {
 		counted += int(s.promises.filterCounts[i].Load())

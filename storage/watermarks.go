@@ -147,10 +147,12 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	return nil
 }
 
-// closeTimestampAfterRebuild raises the closed timestamp to the current time if changed ends the rebuild of
-// a partition. The node may have promised any Paxos ballot up to now and forgotten it. Anti-entropy
-// with the other owners has advanced the clock past all such ballots.
-func (ws *WatermarkStore) closeTimestampAfterRebuild(ctx context.Context, old *watermarkTable, changed []Watermarks) error {
+// closeTimestampAfterRebuild raises the closed timestamp to the current time if changed ends the
+// rebuild of a partition. The node may have promised any Paxos ballot up to now and forgotten it.
+// Anti-entropy with the other owners has advanced the clock past all such ballots.
+func (ws *WatermarkStore) closeTimestampAfterRebuild(
+	ctx context.Context, old *watermarkTable, changed []Watermarks,
+) error {
 	ended := slices.ContainsFunc(changed, func(c Watermarks) bool {
 		return !c.Rebuilding && old.byPartition[[2]int{c.Group, c.Partition}].Rebuilding
 	})
@@ -210,20 +212,21 @@ func decodeWatermarks(key, value []byte) (bits int, c Watermarks, err error) {
 // record is corrupt is marked as rebuilding, because its GC threshold is unknown.
 func (ws *WatermarkStore) load() error {
 	table := &watermarkTable{byPartition: make(map[[2]int]Watermarks)}
-	err := ws.engine.forEachRecord([]byte{watermarkPrefix}, []byte{watermarkPrefix + 1}, func(key, value []byte) (bool, error) {
-		bits, c, err := decodeWatermarks(key, value)
-		if err != nil {
-			ws.engine.logger.Error("corrupt watermark record; the partition will be rebuilt", "key", slices.Clone(key),
-				"error", err)
-			c = Watermarks{Group: c.Group, Partition: c.Partition, Rebuilding: true}
-			if len(key) != watermarkKeySize || bits > LeafBits || c.Partition >= 1<<bits {
-				return true, nil
+	err := ws.engine.forEachRecord([]byte{watermarkPrefix}, []byte{watermarkPrefix + 1},
+		func(key, value []byte) (bool, error) {
+			bits, c, err := decodeWatermarks(key, value)
+			if err != nil {
+				ws.engine.logger.Error("corrupt watermark record; the partition will be rebuilt", "key", slices.Clone(key),
+					"error", err)
+				c = Watermarks{Group: c.Group, Partition: c.Partition, Rebuilding: true}
+				if len(key) != watermarkKeySize || bits > LeafBits || c.Partition >= 1<<bits {
+					return true, nil
+				}
 			}
-		}
-		table.partitionBits = bits
-		table.set(c)
-		return true, nil
-	})
+			table.partitionBits = bits
+			table.set(c)
+			return true, nil
+		})
 	if err != nil {
 		return err
 	}

@@ -155,13 +155,15 @@ func TestPutAboveClosedTimestamp(t *testing.T) {
 	}
 	s.setWatermarks(t, k, 0, 40, true)
 	put.TimestampAbove = first.Version.Dot.HLC - 1
-	if again, _, err := s.Put(context.Background(), put); err != nil || !again.AlreadyApplied || again.State.Floor != 0 ||
+	if again, _, err := s.Put(context.Background(), put); err != nil || !again.AlreadyApplied ||
+		again.State.Floor != 0 ||
 		again.State.PurgeLevel != 0 {
 		t.Fatalf("%+v %v", again, err)
 	}
 	put.TimestampAbove = first.Version.Dot.HLC + 5
 	again, _, err := s.Put(context.Background(), put)
-	if err != nil || again.AlreadyApplied || again.Version.Dot.HLC <= put.TimestampAbove || len(again.State.Versions) != 1 {
+	if err != nil || again.AlreadyApplied || again.Version.Dot.HLC <= put.TimestampAbove ||
+		len(again.State.Versions) != 1 {
 		t.Fatalf("%+v %v", again, err)
 	}
 	wantValues(t, s.get(t, k), "x")

@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// noHintConfirmations records, for each partition whose watermark rounds this node leads, which members
-// have confirmed since the last ring change that they hold no hints at or below a round's proposed
-// low watermark.
+// noHintConfirmations records, for each partition whose watermark rounds this node leads, which
+// members have confirmed since the last ring change that they hold no hints at or below a round's
+// proposed low watermark.
 //
 // Any eligible coordinator of an earlier layout may still hold hints, and those nodes are not
 // tracked. After a ring change, a partition's rounds therefore include each member until it has
@@ -57,7 +57,9 @@ func (c *noHintConfirmations) participants(
 // recordReply records a node's reply to the first step of a watermark round, in which it promises
 // to reject new writes up to a timestamp. hinted holds the indexes of the partitions for which the
 // node still has hints at or below that timestamp.
-func (c *noHintConfirmations) recordReply(epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32) {
+func (c *noHintConfirmations) recordReply(
+	epoch uint64, id ring.NodeID, parts []antientropy.GroupPartition, hinted []uint32,
+) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if epoch == 0 || epoch < c.epoch {

@@ -18,9 +18,11 @@ const pairSyncTimeout = time.Hour
 // roundPeer implements antientropy.RoundPeer. It handles requests to this node directly.
 type roundPeer struct{ rounds *Rounds }
 
-// sendAttestRequest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node including this
-// one.
-func (p roundPeer) sendAttestRequest(ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
+// sendAttestRequest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node
+// including this one.
+func (p roundPeer) sendAttestRequest(
+	ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest,
+) (*pb.AttestReply, error) {
 	r := p.rounds
 	if id == r.opts.Self {
 		return r.CloseTimestamp(ctx, epoch, m)

@@ -179,7 +179,8 @@ func (s *Sessions) HandleSession(ctx context.Context, from ring.NodeID, m *pb.Pe
 }
 
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from), StaleHandler: s.opts.Watermarks}
+	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from),
+		StaleHandler: s.opts.Watermarks}
 	switch body := m.GetBody().(type) {
 	case *pb.PeerRequest_CompareRoots:
 		reply, err := responder.CompareRoots(body.CompareRoots)

@@ -90,8 +90,9 @@ type Detector struct {
 // must already be loaded.
 func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 	d := &Detector{
-		opts: o, startClockBound: startClockBound, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions(),
-		rollbackSem: make(chan struct{}, 1),
+		opts: o, startClockBound: startClockBound, peerClockBounds: newClockPositions(),
+		peerLogPositions: newLogPositions(),
+		rollbackSem:      make(chan struct{}, 1),
 	}
 	if err := d.loadPeerPositions(); err != nil {
 		return nil, err
@@ -163,7 +164,8 @@ func (d *Detector) OnHello(id ring.NodeID, process uint64, r *pb.RememberedLog) 
 		return // older releases do not report log positions
 	}
 	d.peerLogPositions.record(id, process, 0, d.isMember)
-	lostPosition := d.peerLogPositions.checkRollback(id, r, d.opts.Store.ProcessID(), d.opts.Store.LogPosition().AtOpen())
+	lostPosition := d.peerLogPositions.checkRollback(id, r, d.opts.Store.ProcessID(),
+		d.opts.Store.LogPosition().AtOpen())
 	if lostPosition == 0 {
 		if max(r.GetEarlier(), r.GetAcknowledged()) > 0 {
 			d.opts.Store.Actors().AllowDurableActors()

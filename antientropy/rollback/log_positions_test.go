@@ -109,7 +109,8 @@ func TestLogPositionsEncoding(t *testing.T) {
 		}
 	}
 	l.start(7, []ring.NodeID{{2}})
-	if got, err := newLogPositions().decode(encoded(l)); err != nil || len(got) != 1 || got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encoded(l)) {
+	if got, err := newLogPositions().decode(encoded(l)); err != nil || len(got) != 1 ||
+		got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encoded(l)) {
 		t.Error(got, err)
 	}
 }

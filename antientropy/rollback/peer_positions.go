@@ -54,10 +54,10 @@ type peerPosition struct {
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	current             uint64    // highest value reported by the member's current process
 	maxPrevious         uint64    // highest value reported by earlier processes
-	// unconfirmedStartPosition is used only for log positions. It is this node's log position at startup,
-	// or 0 once the member has sent its own record of this node's log position for comparison. If
-	// this node restarts again before then, the value is kept, because writes made since a disk
-	// rollback could otherwise hide the rollback.
+	// unconfirmedStartPosition is used only for log positions. It is this node's log position at
+	// startup, or 0 once the member has sent its own record of this node's log position for
+	// comparison. If this node restarts again before then, the value is kept, because writes made
+	// since a disk rollback could otherwise hide the rollback.
 	unconfirmedStartPosition uint64
 }
 

@@ -81,7 +81,8 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)}, peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
+	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)},
+		peerClockBounds: newClockPositions(), peerLogPositions: newLogPositions()}
 	clocks := d.peerClockBounds
 	due := func() bool { return len(clocks.changedCh) > 0 }
 	if due() {

@@ -138,7 +138,8 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 		result, next, more, err := s.opts.Store.MerkleTrees().Scrub(ctx, p.Position, throttle)
 		s.verifiedRecords.Add(uint64(result.Items))
 		total.Items, total.CorrectedLeaves, total.CorruptItems =
-			total.Items+result.Items, total.CorrectedLeaves+result.CorrectedLeaves, total.CorruptItems+result.CorruptItems
+			total.Items+result.Items, total.CorrectedLeaves+result.CorrectedLeaves,
+			total.CorruptItems+result.CorruptItems
 		if err == nil && result.CorruptItems > 0 && s.quarantineCorrupt(ctx) > 0 {
 			s.TriggerRepair()
 			continue // rescan: the store remembers only a limited number of corrupt records
@@ -175,8 +176,8 @@ type Stats struct {
 	AwaitingRepair        uint64 // items whose last repair attempt failed
 
 	QuarantineBytes, QuarantineDropped uint64
-	// TimeSinceLastPass is the time since the last full scrub pass ended or, if none has, since the first pass
-	// started.
+	// TimeSinceLastPass is the time since the last full scrub pass ended or, if none has, since the
+	// first pass started.
 	TimeSinceLastPass time.Duration
 }
 

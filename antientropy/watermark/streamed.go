@@ -28,8 +28,8 @@ func (t *Table) AcceptGCThreshold(ctx context.Context, task transfer.Task, gcThr
 		}, gcThreshold)
 }
 
-// AdvanceStreamedWatermarks raises the low watermarks of fully streamed ranges. Before that, it makes the
-// store reject new writes at or below the highest new watermark.
+// AdvanceStreamedWatermarks raises the low watermarks of fully streamed ranges. Before that, it
+// makes the store reject new writes at or below the highest new watermark.
 func (t *Table) AdvanceStreamedWatermarks(ctx context.Context, updates []transfer.WatermarkUpdate) error {
 	var maxWatermark causal.HLC
 	for _, r := range updates {

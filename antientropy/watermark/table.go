@@ -65,8 +65,8 @@ func (t *Table) PartitionBits() int { return PartitionBits(t.opts.State.Snapshot
 // PartitionBits returns log2 of the epoch's number of partitions.
 func PartitionBits(e *ring.Epoch) int { return bits.TrailingZeros(uint(e.Partitions())) }
 
-// LocalPartitions returns the partitions that this node owns, will own after the current rebalance, or
-// has watermarks for.
+// LocalPartitions returns the partitions that this node owns, will own after the current rebalance,
+// or has watermarks for.
 func (t *Table) LocalPartitions() []antientropy.GroupPartition {
 	if !t.opts.State.Snapshot().Bootstrapped() {
 		return nil

@@ -100,8 +100,8 @@ func (c *Cluster) Settle() {
 	}
 }
 
-// unsettledReason explains why Settle must keep waiting: it describes a node whose view of the other
-// nodes' liveness is out of date. It returns "" if there is no such node.
+// unsettledReason explains why Settle must keep waiting: it describes a node whose view of the
+// other nodes' liveness is out of date. It returns "" if there is no such node.
 func (c *Cluster) unsettledReason() string {
 	for observer := range c.Nodes() {
 		if c.inner.Node(observer) == nil {

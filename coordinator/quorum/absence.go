@@ -5,8 +5,8 @@ import "github.com/starling-db/starling/causal"
 // emptyDigest is the digest of a state without versions.
 var emptyDigest causal.Digest
 
-// MarkIncomplete marks a replica as an owner that is still receiving its data and may lack any item,
-// however old. It must be called before RecordReply.
+// MarkIncomplete marks a replica as an owner that is still receiving its data and may lack any
+// item, however old. It must be called before RecordReply.
 func (g *Get) MarkIncomplete(replica int) {
 	if p := g.replica(replica); p != nil {
 		p.incomplete = true
@@ -26,8 +26,8 @@ func (g *Get) emptyUnconfirmed() bool {
 	return g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) && !g.isResultConfirmed(emptyDigest)
 }
 
-// isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm a
-// nonempty state, but absence must be confirmed by owners of each owner set. During a rebalance,
+// isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm
+// a nonempty state, but absence must be confirmed by owners of each owner set. During a rebalance,
 // neither ring layout can confirm for the other: a future owner may not have received the data yet,
 // and a former owner may not know that the rebalance has ended.
 func (g *Get) isResultConfirmed(d causal.Digest) bool {
@@ -42,10 +42,10 @@ func (g *Get) isResultConfirmed(d causal.Digest) bool {
 	return true
 }
 
-// absenceConfirmedBy reports whether the owners of a set confirm that the item is absent. One owner that has
-// all its data suffices. Incomplete owners, which are still receiving their data, suffice if they
-// are a majority or if all other owners have failed, because a read must not fail merely because no
-// complete owner exists.
+// absenceConfirmedBy reports whether the owners of a set confirm that the item is absent. One owner
+// that has all its data suffices. Incomplete owners, which are still receiving their data, suffice
+// if they are a majority or if all other owners have failed, because a read must not fail merely
+// because no complete owner exists.
 func (g *Get) absenceConfirmedBy(set *OwnerSet) bool {
 	incomplete, others := 0, 0
 	for i := range g.replicas[:min(g.plan.NumOwners, len(g.replicas))] {

@@ -44,8 +44,10 @@ func TestIncompleteOwnersExhaustive(t *testing.T) {
 	plans := []GetPlan{
 		{N: 3, R: 1, NumCandidates: 4, NumOwners: 2},
 		{N: 3, R: 2, NumCandidates: 4, NumOwners: 2},
-		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 1, Replicas: 0b0111}, {N: 3, QuorumSize: 1, Replicas: 0b1110}}},
-		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 2, Replicas: 0b0111}, {N: 3, QuorumSize: 2, Replicas: 0b1110}}},
+		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 1, Replicas: 0b0111},
+			{N: 3, QuorumSize: 1, Replicas: 0b1110}}},
+		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 3, QuorumSize: 2, Replicas: 0b0111},
+			{N: 3, QuorumSize: 2, Replicas: 0b1110}}},
 		{NumCandidates: 4, NumOwners: 4, OwnerSets: []OwnerSet{{N: 2, QuorumSize: 1, Replicas: 0b1001}}},
 	}
 	for n := 1; n <= 4; n++ {

@@ -80,7 +80,8 @@ func checkPutIn(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet)
 			want = PutFailed
 		}
 		got := sides[p.WorstSet()]
-		if gotLive := bits.OnesCount64(uint64(got.Replicas &^ failed)); live < s.QuorumSize && gotLive >= got.QuorumSize {
+		if gotLive := bits.OnesCount64(uint64(got.Replicas &^ failed)); live < s.QuorumSize &&
+			gotLive >= got.QuorumSize {
 			worst = i + 1
 		}
 	}
@@ -134,7 +135,8 @@ func TestNothingIsMissedInDatacenters(t *testing.T) {
 				}
 			}
 			before := w.done
-			if w.get(GetPlan{NumCandidates: n, NumOwners: n, OwnerSets: level}); w.done > before && level[0].QuorumSize > 1 {
+			if w.get(GetPlan{NumCandidates: n, NumOwners: n, OwnerSets: level}); w.done > before &&
+				level[0].QuorumSize > 1 {
 				past = append(past, seen{w.promised, level})
 			}
 		}

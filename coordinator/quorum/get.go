@@ -39,16 +39,16 @@ type GetPlan struct {
 	R int
 	// NumCandidates is the number of replicas that may be contacted.
 	NumCandidates int
-	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks. Only an
-	// owner can confirm that an item is absent, because a fallback holds only hinted writes.
+	// NumOwners is the number of leading candidates that are owners. The rest are fallbacks. Only
+	// an owner can confirm that an item is absent, because a fallback holds only hinted writes.
 	NumOwners int
 	// OwnerSets lists the owner sets if there are several, each with its candidates, N and R. Every
 	// rule about R then applies to each set. If it is empty, all candidates form one set.
 	OwnerSets []OwnerSet
 }
 
-// ShouldReject returns the quorum counts and reports whether the get must be rejected because there are
-// too few candidates to reach R.
+// ShouldReject returns the quorum counts and reports whether the get must be rejected because there
+// are too few candidates to reach R.
 func (p GetPlan) ShouldReject() (Count, bool) {
 	_, count := p.worstSet()
 	return count, count.Live < count.Required
@@ -156,9 +156,9 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 	return best
 }
 
-// RecordReply reports a replica's digest and whether the answer included the state. Only a replica's
-// latest answer counts. An answer to a full read that lacks the state is treated as a failure. An
-// unsolicited answer from a replica that has not been contacted counts normally.
+// RecordReply reports a replica's digest and whether the answer included the state. Only a
+// replica's latest answer counts. An answer to a full read that lacks the state is treated as a
+// failure. An unsolicited answer from a replica that has not been contacted counts normally.
 //
 // Once R replicas have answered, RecordReply requests missing states, from one replica per digest.
 // If none of them has the item and the absence is unconfirmed, it contacts another candidate. After
@@ -182,8 +182,8 @@ func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action
 	return append(g.fetchStates(), g.confirmAbsence()...)
 }
 
-// MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a digest
-// earlier, because its state cannot be fetched. The next candidate replaces it.
+// MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a
+// digest earlier, because its state cannot be fetched. The next candidate replaces it.
 func (g *Get) MarkReadFailed(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || !p.reading {
@@ -199,8 +199,8 @@ func (g *Get) MarkReadFailed(replica int) []Action {
 	return append(actions, g.confirmAbsence()...)
 }
 
-// MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged read. If
-// the overdue read was fetching a state, the hedge goes to a replica with the same digest.
+// MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged
+// read. If the overdue read was fetching a state, the hedge goes to a replica with the same digest.
 // Otherwise it goes to the next candidate, at most once per slow replica, and is a full read if no
 // state has arrived yet.
 func (g *Get) MarkSlow(replica int) []Action {
@@ -284,9 +284,9 @@ func (g *Get) haveState(d causal.Digest) bool {
 	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.hasFullState })
 }
 
-// updateVerdict moves the verdict out of ReadPending if possible. Any R matching answers suffice, even if
-// others differ. R owners intersect every write quorum (R+W>N), and they also intersect the N-R+1
-// owners that hold the result of an earlier read.
+// updateVerdict moves the verdict out of ReadPending if possible. Any R matching answers suffice,
+// even if others differ. R owners intersect every write quorum (R+W>N), and they also intersect the
+// N-R+1 owners that hold the result of an earlier read.
 //
 // An answer counts only if its state is available, so that the merge of a conflict covers R
 // replicas. Absence must be confirmed by an owner; otherwise the read could miss an item that a
@@ -333,8 +333,8 @@ func (g *Get) markHolders() {
 	}
 }
 
-// IsPartOfResult reports whether a replica's state is part of the result. If the verdict is Agreed, the
-// replica must have returned the agreed digest. Otherwise any valid answer counts.
+// IsPartOfResult reports whether a replica's state is part of the result. If the verdict is Agreed,
+// the replica must have returned the agreed digest. Otherwise any valid answer counts.
 func (g *Get) IsPartOfResult(replica int) bool {
 	p := g.replica(replica)
 	if p == nil {

@@ -199,7 +199,8 @@ func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
 			winnable = e.step(g, h, facts, ev, late, failures) || winnable
 		}
 		// That there are too few to hold a join is said once it is there, and was sent to those it can be.
-		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending && h.plan.needsAJoin(facts)
+		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
+			h.plan.needsAJoin(facts)
 		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
 			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), winnable)
 		}
@@ -258,7 +259,8 @@ func (e *getExplorer) held(h getHistory, facts []placeFacts, bound int) []causal
 			digests = append(digests, f.digest)
 		}
 	}
-	if h.plan.NumOwners < h.plan.NumCandidates && !state.hasResult() && state.verdict == ReadPending && !slices.Contains(digests, emptyDigest) {
+	if h.plan.NumOwners < h.plan.NumCandidates && !state.hasResult() && state.verdict == ReadPending &&
+		!slices.Contains(digests, emptyDigest) {
 		digests = append(digests, emptyDigest)
 	}
 	if len(digests) < bound {

@@ -168,7 +168,8 @@ func TestFallbacksCannotConfirmAbsence(t *testing.T) {
 }
 
 func TestGetRefusal(t *testing.T) {
-	if count, refused := (GetPlan{N: 3, R: 2, NumCandidates: 1}).ShouldReject(); !refused || count != (Count{Required: 2, Live: 1}) {
+	if count, refused := (GetPlan{N: 3, R: 2, NumCandidates: 1}).ShouldReject(); !refused ||
+		count != (Count{Required: 2, Live: 1}) {
 		t.Fatalf("%+v, refused %v", count, refused)
 	}
 	if _, refused := (GetPlan{N: 3, R: 2, NumCandidates: 2}).ShouldReject(); refused {

@@ -8,10 +8,10 @@ type ReplicaDigest struct {
 	Digest  causal.Digest
 }
 
-// NewGetFromAnswers returns a Get for full states that the caller has already collected from R replicas of
-// each owner set. The result is the merge of all answers, even if R of them agree, as for the items
-// of a range page. The verdict is Conflict if the digests differ, unless there is a single owner
-// set with R = 1.
+// NewGetFromAnswers returns a Get for full states that the caller has already collected from R
+// replicas of each owner set. The result is the merge of all answers, even if R of them agree, as
+// for the items of a range page. The verdict is Conflict if the digests differ, unless there is a
+// single owner set with R = 1.
 func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g := NewGet(plan)
 	g.Start()
@@ -53,8 +53,8 @@ func (g *Get) StartWriteBack(digest causal.Digest) []Action {
 // WriteBackStarted reports whether the write-back phase has started (see StartWriteBack).
 func (g *Get) WriteBackStarted() bool { return g.writeBackStarted }
 
-// MarkWriteBackAcked reports that a replica has stored the merged state durably. Like Put.Ack, it never returns
-// any actions.
+// MarkWriteBackAcked reports that a replica has stored the merged state durably. Like Put.Ack, it
+// never returns any actions.
 func (g *Get) MarkWriteBackAcked(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || p.writeBackStatus != writeInFlight {
@@ -65,8 +65,8 @@ func (g *Get) MarkWriteBackAcked(replica int) []Action {
 	return nil
 }
 
-// MarkWriteBackFailed reports that a write-back failed. The replica no longer counts, and a read in flight
-// to it is ignored. If necessary, the merged state is sent to another candidate.
+// MarkWriteBackFailed reports that a write-back failed. The replica no longer counts, and a read in
+// flight to it is ignored. If necessary, the merged state is sent to another candidate.
 func (g *Get) MarkWriteBackFailed(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || p.writeBackStatus != writeInFlight {
@@ -107,8 +107,8 @@ func (p *getReplica) canWriteBack() bool {
 	return !p.failed && !p.hasResult && p.writeBackStatus == writeNotSent
 }
 
-// nextWriteBackTarget picks the next write-back target in the unsatisfied sets. It prefers replicas that
-// have answered, then uncontacted ones, then unresponsive ones. Among equals, it prefers the
+// nextWriteBackTarget picks the next write-back target in the unsatisfied sets. It prefers replicas
+// that have answered, then uncontacted ones, then unresponsive ones. Among equals, it prefers the
 // replica that belongs to more of these owner sets.
 func (g *Get) nextWriteBackTarget(unsatisfied setMask) int {
 	best, bestScore := -1, 0

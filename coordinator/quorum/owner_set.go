@@ -116,8 +116,9 @@ func (s ownerSets) numContaining(mask setMask, replica int) int {
 	return bits.OnesCount16(uint16(mask & s.containing(replica)))
 }
 
-// farthestFromQuorum returns the index and count of the set that is farthest from its quorum. It prefers a set
-// that can no longer reach its quorum, then the set that lacks the most replies, then the first.
+// farthestFromQuorum returns the index and count of the set that is farthest from its quorum. It
+// prefers a set that can no longer reach its quorum, then the set that lacks the most replies, then
+// the first.
 func (s ownerSets) farthestFromQuorum(count func(set int) Count) (set int, worst Count) {
 	worst = count(0)
 	for i := 1; i < len(s); i++ {

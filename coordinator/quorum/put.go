@@ -25,11 +25,11 @@ type PutPlan struct {
 	Datacenters []int
 }
 
-// ShouldReject reports whether the put must be rejected without writing anything. It is rejected if some
-// owner set has Live < Required, where Live counts the owners that are up and, unless the quorum is
-// strict, one fallback per owner that is down. It is also rejected if the coordinator's own copy
-// would not count, because it is a fallback and the quorum is strict or no owner is down. In the
-// second case, an owner should coordinate instead.
+// ShouldReject reports whether the put must be rejected without writing anything. It is rejected if
+// some owner set has Live < Required, where Live counts the owners that are up and, unless the
+// quorum is strict, one fallback per owner that is down. It is also rejected if the coordinator's
+// own copy would not count, because it is a fallback and the quorum is strict or no owner is down.
+// In the second case, an owner should coordinate instead.
 func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() }
 
 // ShouldReject is like PutPlan.ShouldReject. It is valid only before any event is reported.
@@ -126,7 +126,8 @@ func (p *Put) nextUncoveredOwner() int {
 	unsatisfied := p.sets.unsatisfied(live, p.sets.quorumSizes())
 	best, bestScore := -1, -1
 	for owner := range p.numOwners {
-		if score := p.sets.numContaining(unsatisfied, owner); score > bestScore && !p.ownerHasStatus(owner, writeInFlight) {
+		if score := p.sets.numContaining(unsatisfied, owner); score > bestScore &&
+			!p.ownerHasStatus(owner, writeInFlight) {
 			best, bestScore = owner, score
 		}
 	}
@@ -148,8 +149,8 @@ func (p *Put) Ack(replica int) []Send {
 	return nil
 }
 
-// MarkFailed reports that a write failed or was abandoned. The next fallback substitutes for the same
-// owner, even after the verdict, so that an acknowledged write ends up on N nodes.
+// MarkFailed reports that a write failed or was abandoned. The next fallback substitutes for the
+// same owner, even after the verdict, so that an acknowledged write ends up on N nodes.
 func (p *Put) MarkFailed(replica int) []Send {
 	if !p.isInFlight(replica) {
 		return nil
@@ -158,9 +159,9 @@ func (p *Put) MarkFailed(replica int) []Send {
 	return p.replace(replica)
 }
 
-// MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback substitutes
-// for the same owner, and the first acknowledgment of the two counts. After the put has succeeded,
-// MarkSlow uses no further fallback, because most slow writes complete.
+// MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback
+// substitutes for the same owner, and the first acknowledgment of the two counts. After the put has
+// succeeded, MarkSlow uses no further fallback, because most slow writes complete.
 func (p *Put) MarkSlow(replica int) []Send {
 	if !p.isInFlight(replica) || p.Verdict() == PutSucceeded {
 		return nil
@@ -219,7 +220,8 @@ func (p *Put) isInFlight(replica int) bool {
 	return replica >= 0 && replica < len(p.copies) && p.copies[replica].status == writeInFlight
 }
 
-// ownerHasStatus reports whether the write to the owner, or to any of its fallbacks, has the given status.
+// ownerHasStatus reports whether the write to the owner, or to any of its fallbacks, has the given
+// status.
 func (p *Put) ownerHasStatus(owner int, status writeStatus) bool {
 	return slices.ContainsFunc(p.copies, func(c replicaWrite) bool { return c.status == status && c.owner == owner })
 }

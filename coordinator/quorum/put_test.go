@@ -124,7 +124,8 @@ func TestPutRefusal(t *testing.T) {
 
 func TestNames(t *testing.T) {
 	for _, c := range []struct{ got, want string }{
-		{PutPending.String(), "pending"}, {PutSucceeded.String(), "won"}, {PutFailed.String(), "lost"}, {Verdict(9).String(), "invalid"},
+		{PutPending.String(), "pending"}, {PutSucceeded.String(), "won"}, {PutFailed.String(), "lost"},
+		{Verdict(9).String(), "invalid"},
 		{ReadPending.String(), "pending"}, {Agreed.String(), "agreed"}, {Conflict.String(), "conflict"},
 		{WrittenBack.String(), "stable"}, {ReadFailed.String(), "lost"},
 		{ReadFull.String(), "read"}, {ReadDigest.String(), "digest"}, {WriteBack.String(), "write-back"},

@@ -30,8 +30,8 @@ const (
 // String returns the name of the verdict.
 func (v Verdict) String() string { return enumName(v, "pending", "won", "lost") }
 
-// GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadFailed, and
-// from Conflict, after Get.StartWriteBack, to WrittenBack or ReadFailed. It never moves back.
+// GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadFailed,
+// and from Conflict, after Get.StartWriteBack, to WrittenBack or ReadFailed. It never moves back.
 type GetVerdict uint8
 
 const (
@@ -45,8 +45,8 @@ const (
 	// states are available. The caller must merge the states, call Get.StartWriteBack and wait for
 	// WrittenBack.
 	Conflict
-	// WrittenBack means that enough replicas hold the merged state that no later quorum read can miss
-	// it. The caller can reply.
+	// WrittenBack means that enough replicas hold the merged state that no later quorum read can
+	// miss it. The caller can reply.
 	WrittenBack
 	// ReadFailed means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
 	// the merged state.

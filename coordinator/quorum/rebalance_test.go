@@ -63,7 +63,8 @@ func (w *moveWorld) play() int {
 			w.put(write, w.move.sides(w.w[0], w.w[1]))
 		}
 		if w.rng.IntN(2) == 0 {
-			w.get(GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])})
+			w.get(GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(),
+				OwnerSets: w.move.sides(w.r[0], w.r[1])})
 		}
 	}
 	if w.rng.IntN(2) == 0 {
@@ -77,7 +78,8 @@ func (w *moveWorld) play() int {
 
 // alone is a read of one side. Its machine knows one owner set whose places are the side's, whatever the numbers are.
 func (w *moveWorld) alone(side int) GetPlan {
-	return GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(), OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
+	return GetPlan{NumCandidates: w.move.owners(), NumOwners: w.move.owners(),
+		OwnerSets: w.move.sides(w.r[0], w.r[1])[side : side+1]}
 }
 
 // pull: W owners of the next layout each take what N-W+1 owners of the old one have.

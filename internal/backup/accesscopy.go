@@ -179,9 +179,11 @@ type accessCopies struct {
 	names archive.AccessCopies
 }
 
-// listAccessCopies lists the access copies in a cluster's folder. The result also includes recorded, the
-// names that the cluster metadata refers to, whether or not these objects exist.
-func listAccessCopies(ctx context.Context, st *store.Store, key archive.Key, recorded ...string) (*accessCopies, error) {
+// listAccessCopies lists the access copies in a cluster's folder. The result also includes
+// recorded, the names that the cluster metadata refers to, whether or not these objects exist.
+func listAccessCopies(
+	ctx context.Context, st *store.Store, key archive.Key, recorded ...string,
+) (*accessCopies, error) {
 	names := recorded
 	for entry, err := range st.List(ctx, archive.AccessPrefix, "") {
 		if err != nil {

@@ -128,8 +128,8 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	return a.saveState(false, a.o.Store.SetMeta)
 }
 
-// resumeFromSavedState loads the archiving progress that the previous server process saved into l, and returns
-// the end of the last segment that the process spooled.
+// resumeFromSavedState loads the archiving progress that the previous server process saved into l,
+// and returns the end of the last segment that the process spooled.
 func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archivedUntil, l.takenOver = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
@@ -196,7 +196,8 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 	a.mu.Lock()
 	identity := a.conn.currentIdentity()
 	state := &pb.ArchiveMemory{
-		Process: a.ledger.process, Complete: complete, Archived: uint64(a.ledger.archivedUntil), Covered: a.ledger.takenOver,
+		Process: a.ledger.process, Complete: complete, Archived: uint64(a.ledger.archivedUntil),
+		Covered:   a.ledger.takenOver,
 		ArchiveId: []byte(identity.id), ArchiveAddress: []byte(identity.address),
 	}
 	for process, e := range a.ledger.endedProcesses {
@@ -326,8 +327,9 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	return frontier, healthy && (a.uploadedHeadersLag(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// uploadedHeadersLag reports whether the uploaded log headers are out of date: both the archive frontier
-// and the newest write are later than the time that they show as restorable. The caller holds mu.
+// uploadedHeadersLag reports whether the uploaded log headers are out of date: both the archive
+// frontier and the newest write are later than the time that they show as restorable. The caller
+// holds mu.
 func (a *Archiver) uploadedHeadersLag(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable

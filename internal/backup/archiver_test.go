@@ -44,7 +44,8 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 			o := &Options{Self: id(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
 			a := &Archiver{o: o, conn: &connection{o: o}}
 			l := newProgressLedger(id(1), 8)
-			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete, Archived: uint64(second(c.archived))}, s)
+			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete,
+				Archived: uint64(second(c.archived))}, s)
 			if from != second(c.beginsFrom) {
 				t.Errorf("slices begin at %v, want %v", from, second(c.beginsFrom))
 			}

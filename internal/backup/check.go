@@ -23,8 +23,8 @@ import (
 // to the number of object store requests that the check made. This bounds the request rate for an
 // archive of any size.
 
-// checkReusePolicy determines how long the result of an archive check is reused: for perRequest times
-// the number of store requests that the check made, and at least for minAge.
+// checkReusePolicy determines how long the result of an archive check is reused: for perRequest
+// times the number of store requests that the check made, and at least for minAge.
 type checkReusePolicy struct{ minAge, perRequest time.Duration }
 
 var (
@@ -54,8 +54,8 @@ type checkResult struct {
 	numRequests int64
 }
 
-// currentBackupState is the backup state under which an archive check ran. Any change makes the result
-// obsolete.
+// currentBackupState is the backup state under which an archive check ran. Any change makes the
+// result obsolete.
 type checkedBackupState struct {
 	archiving    metadata.Archiving
 	fullBackedUp bool

@@ -49,7 +49,8 @@ func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error
 	}
 	st, key, err := c.openStore(store.FailFast(ctx))
 	if err == nil {
-		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.cachedArchive.CompareAndSwap(nil, &openedArchive{st, key}) {
+		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.cachedArchive.CompareAndSwap(nil,
+			&openedArchive{st, key}) {
 			st.CloseIdle() // a concurrent call opened the archive first
 			st = c.cachedArchive.Load().Store
 		}

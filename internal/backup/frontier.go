@@ -44,9 +44,9 @@ func (a *Archiver) recordWrite(at causal.HLC) {
 	a.ledger.lastWrite = max(a.ledger.lastWrite, at)
 }
 
-// ensureArchivedUntil reports whether the archive is complete up to the segment boundary at. If it is not,
-// the function prompts all members to upload a log object, which an idle cluster does only once a
-// minute. It does so by reporting a write in this node's latest segment. It does not block.
+// ensureArchivedUntil reports whether the archive is complete up to the segment boundary at. If it
+// is not, the function prompts all members to upload a log object, which an idle cluster does only
+// once a minute. It does so by reporting a write in this node's latest segment. It does not block.
 func (a *Archiver) ensureArchivedUntil(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -220,7 +220,8 @@ func (f *fullBackups) backUpRestoredPartitions(
 			func(w *fullBackupWriter) error {
 				w.restoreThrottle = f.restoreThrottle
 				for ; len(partitions) > 0 && !w.isFull(); partitions = partitions[1:] {
-					if err := w.copyPartition(ctx, snap.Epoch, partitions[0], causal.HLC(b.Restore.GetBegunHlc())); err != nil {
+					if err := w.copyPartition(ctx, snap.Epoch, partitions[0],
+						causal.HLC(b.Restore.GetBegunHlc())); err != nil {
 						return fmt.Errorf("partition %d: %w", partitions[0], err)
 					}
 				}
@@ -298,9 +299,11 @@ func (w *fullBackupWriter) isFull() bool {
 	return size >= maxObjectBytes
 }
 
-// copyPartition copies one partition of each bucket in the header, in ranges of at most leavesPerRange
-// leaves.
-func (w *fullBackupWriter) copyPartition(ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC) error {
+// copyPartition copies one partition of each bucket in the header, in ranges of at most
+// leavesPerRange leaves.
+func (w *fullBackupWriter) copyPartition(
+	ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC,
+) error {
 	start, end := epoch.PartitionRange(partition)
 	last := storage.LeafOf(uint64(end))
 	for first := storage.LeafOf(uint64(start)); first <= last; first = (first/leavesPerRange + 1) * leavesPerRange {
@@ -317,7 +320,8 @@ func (w *fullBackupWriter) copyPartition(ctx context.Context, epoch *ring.Epoch,
 // segment boundary at or after every copied write.
 func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, lowWatermark causal.HLC) error {
 	out := archive.Range{
-		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark, End: lowWatermark.Next().Boundary(),
+		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark,
+		End: lowWatermark.Next().Boundary(),
 	}
 	before := len(w.packer.Sizes)
 	for _, r.Bucket = range w.header.Buckets {

@@ -21,15 +21,15 @@ type backupRecord struct{ lowWatermark, end causal.HLC }
 // backupRecords holds the zero record for a partition that this node has never backed up.
 type backupRecords map[antientropy.GroupPartition]backupRecord
 
-// meetsRequirement reports whether the full backup ended after backups were enabled, and also fulfills the
-// latest request for a full backup, if any. A requested backup must not depend on the log from
-// before the request, because the archive may have lost that part of the log.
+// meetsRequirement reports whether the full backup ended after backups were enabled, and also
+// fulfills the latest request for a full backup, if any. A requested backup must not depend on the
+// log from before the request, because the archive may have lost that part of the log.
 func (r backupRecord) meetsRequirement(archiving metadata.Archiving) bool {
 	return r.end > archiving.From && (archiving.FullBackup == 0 || r.lowWatermark > archiving.FullBackup)
 }
 
-// fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last requested,
-// whichever is later.
+// fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last
+// requested, whichever is later.
 func fullBackupRequiredAt(archiving metadata.Archiving) causal.HLC {
 	return max(archiving.From, archiving.FullBackup)
 }
@@ -142,8 +142,8 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	return out
 }
 
-// oldestBackupAge returns the age of the oldest full backup among the partitions that this node leads. For a
-// partition without a full backup, the age is the time since backups were enabled.
+// oldestBackupAge returns the age of the oldest full backup among the partitions that this node
+// leads. For a partition without a full backup, the age is the time since backups were enabled.
 func (f *fullBackups) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	records, err := f.loadRecords()
 	parts := f.o.Rounds.LedPartitions()

@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// requestHedger is a hedged request: it starts an upload on one route, adds the next route whenever an
-// attempt fails or all attempts stall, and takes the first success. A route is the ID of the node
-// that writes to the archive.
+// requestHedger is a hedged request: it starts an upload on one route, adds the next route whenever
+// an attempt fails or all attempts stall, and takes the first success. A route is the ID of the
+// node that writes to the archive.
 type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.

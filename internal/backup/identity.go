@@ -6,7 +6,8 @@ package backup
 // for every archive made by "backup init" or "backup copy", even with the same key. A byte-for-byte
 // copy made with another tool has the same ID as its source.
 
-// archiveIdentity is the ID of the archive that this node last opened, and the address that it used.
+// archiveIdentity is the ID of the archive that this node last opened, and the address that it
+// used.
 type archiveIdentity struct{ id, address string }
 
 // expectedArchive returns the ID of the archive that must receive this node's objects, or "" if it

@@ -79,13 +79,16 @@ type peerHealth struct {
 
 func newProgressLedger(self ring.NodeID, process uint64) *progressLedger {
 	return &progressLedger{
-		self: self, process: process, members: make(map[ring.NodeID]*memberProgress), endedProcesses: make(map[uint64]*endedProcess),
+		self: self, process: process, members: make(map[ring.NodeID]*memberProgress),
+		endedProcesses: make(map[uint64]*endedProcess),
 	}
 }
 
 // applyReport records a report from a process of another member, and reports whether the frontier
 // may be able to advance as a result.
-func (l *progressLedger) applyReport(id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time) (changed bool) {
+func (l *progressLedger) applyReport(
+	id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time,
+) (changed bool) {
 	m := l.members[id]
 	if m == nil || m.process != process {
 		next := &memberProgress{process: process}
@@ -96,7 +99,8 @@ func (l *progressLedger) applyReport(id ring.NodeID, process uint64, r *pb.Archi
 		l.members[id] = m
 	}
 	// Reports may arrive out of order, and a process's progress never decreases.
-	m.archivedUntil, m.lastWrite = max(m.archivedUntil, causal.HLC(r.GetArchived())), max(m.lastWrite, causal.HLC(r.GetWrote()))
+	m.archivedUntil, m.lastWrite = max(m.archivedUntil, causal.HLC(r.GetArchived())),
+		max(m.lastWrite, causal.HLC(r.GetWrote()))
 	if m.uploadedUntil = max(m.uploadedUntil, causal.HLC(r.GetUploaded())); r.Uploaded == nil {
 		m.uploadedUntil = m.archivedUntil // older releases do not report this field
 	}
@@ -151,7 +155,9 @@ func (l *progressLedger) markTakenOver(process uint64) {
 // update marks unresponsive members as dead, and marks an ended process as done once all live
 // members have archived the writes that they received from it. serving means that this node has
 // contacted its peers since it started; before that, it cannot know which of them are alive.
-func (l *progressLedger) update(members []ring.NodeID, healthOf func(ring.NodeID) peerHealth, now time.Time, serving bool) {
+func (l *progressLedger) update(
+	members []ring.NodeID, healthOf func(ring.NodeID) peerHealth, now time.Time, serving bool,
+) {
 	live := make(map[ring.NodeID]*memberProgress, len(members))
 	for _, id := range members {
 		if id == l.self {
@@ -191,8 +197,8 @@ func (l *progressLedger) update(members []ring.NodeID, healthOf func(ring.NodeID
 	maps.DeleteFunc(l.members, func(id ring.NodeID, _ *memberProgress) bool { return !slices.Contains(members, id) })
 }
 
-// takenOverByAll reports whether all live members have archived the writes that they received from an
-// ended process of the given node. That node itself is exempt unless it is the only live member.
+// takenOverByAll reports whether all live members have archived the writes that they received from
+// an ended process of the given node. That node itself is exempt unless it is the only live member.
 func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live map[ring.NodeID]*memberProgress) bool {
 	others := 0
 	for id, m := range live {
@@ -206,8 +212,8 @@ func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live m
 	return slices.Contains(l.takenOver, process) || node == l.self && others > 0
 }
 
-// canForgetProcess reports whether an ended process whose writes are all archived can be dropped from
-// l.endedProcesses, because its node will not report it again.
+// canForgetProcess reports whether an ended process whose writes are all archived can be dropped
+// from l.endedProcesses, because its node will not report it again.
 func (l *progressLedger) canForgetProcess(process uint64, node ring.NodeID) bool {
 	if node == l.self {
 		return slices.Contains(l.takenOver, process)
@@ -243,9 +249,9 @@ func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 	return node
 }
 
-// frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own writes.
-// It need not if the member is dead and its peers archive the writes instead. A dead member that
-// has not reported since backups were enabled has written nothing.
+// frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own
+// writes. It need not if the member is dead and its peers archive the writes instead. A dead member
+// that has not reported since backups were enabled has written nothing.
 func (l *progressLedger) frontierWaitsFor(id ring.NodeID) bool {
 	m := l.members[id]
 	return m == nil || !m.dead || m.process != 0 && l.endedProcesses[m.process] == nil

@@ -164,7 +164,8 @@ func (a *Archiver) upload(ctx context.Context, stopping bool) error {
 		}
 		pack := a.packs.Add(b.name, b.header, b.files)
 		a.mu.Lock()
-		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.Number, b.name.End, a.o.Now(), nil
+		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.Number, b.name.End,
+			a.o.Now(), nil
 		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.upTo)
 		a.ledger.lastHeader = b.header
 		for _, c := range b.takeovers {

@@ -26,7 +26,8 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 	uploadLog(before)
 	a.recordWrite(end)
 	a.fullBackupReport.Store(&pb.FullBackupReport{
-		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32, EndHlc: uint64(end),
+		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32,
+		EndHlc: uint64(end),
 	})
 	// Describe reads the wall clock just after the restorable time.
 	a.o.Clock = causal.NewClock(func() time.Time { uploadLog(end); return now }, time.Second, 0)

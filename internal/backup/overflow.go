@@ -39,8 +39,8 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 	return a.overflowEnd
 }
 
-// replacesDiscardedSegments reports whether a segment spans a period whose segments this process or an
-// earlier one has discarded. Only a widened segment, whose changes are found by scanning the
+// replacesDiscardedSegments reports whether a segment spans a period whose segments this process or
+// an earlier one has discarded. Only a widened segment, whose changes are found by scanning the
 // database, can do so. The first segment of a process is always widened, so this function also
 // loads the persisted overflowEnd after a restart.
 func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, error) {

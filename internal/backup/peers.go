@@ -18,7 +18,8 @@ type peerReports struct {
 }
 
 func newPeerReports() *peerReports {
-	return &peerReports{reports: make(map[ring.NodeID]*pb.ArchiveReport), lastContactTimes: make(map[ring.NodeID]time.Time)}
+	return &peerReports{reports: make(map[ring.NodeID]*pb.ArchiveReport),
+		lastContactTimes: make(map[ring.NodeID]time.Time)}
 }
 
 func (p *peerReports) record(id ring.NodeID, r *pb.ArchiveReport, now time.Time) {

@@ -48,17 +48,19 @@ func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool)
 	return b, warnings, nil
 }
 
-// hasUnarchivedChanges reports whether some changes to users and permissions were never archived: the
-// metadata marks an archived copy of them as outdated, and no later copy exists.
+// hasUnarchivedChanges reports whether some changes to users and permissions were never archived:
+// the metadata marks an archived copy of them as outdated, and no later copy exists.
 func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
 	name, outdated := metadata.AccessCopy()
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)
 }
 
-// nearestIntact returns the first intact copy of the users and permissions, searching c.names from index
-// i in the direction step (1 or -1), or an empty copy if there is none. It also describes the
+// nearestIntact returns the first intact copy of the users and permissions, searching c.names from
+// index i in the direction step (1 or -1), or an empty copy if there is none. It also describes the
 // copies that it had to skip.
-func (c *accessCopies) nearestIntact(ctx context.Context, i, step int) (found auth.ArchiveCopy, lost []string, err error) {
+func (c *accessCopies) nearestIntact(
+	ctx context.Context, i, step int,
+) (found auth.ArchiveCopy, lost []string, err error) {
 	for ; i >= 0 && i < len(c.names); i += step {
 		switch found, err = c.read(ctx, i); {
 		case errors.Is(err, store.ErrNotFound):
@@ -72,7 +74,8 @@ func (c *accessCopies) nearestIntact(ctx context.Context, i, step int) (found au
 	return auth.ArchiveCopy{}, lost, nil
 }
 
-// laterRevocationWarnings warns of grants and passwords of b that were revoked after the restore time.
+// laterRevocationWarnings warns of grants and passwords of b that were revoked after the restore
+// time.
 func (c *accessCopies) laterRevocationWarnings(ctx context.Context, b *auth.Backup) (warnings []string, err error) {
 	newest, lost, err := c.nearestIntact(ctx, len(c.names)-1, -1)
 	if len(lost) > 0 {

@@ -244,7 +244,9 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 
 // sourceBucketAt finds the bucket that had a name at a time, given the metadata that readMetadata
 // returned.
-func sourceBucketAt(versions []*metadata.Archived, name string, at causal.HLC) (bucket *pb.Bucket, r *pb.Restore, err error) {
+func sourceBucketAt(
+	versions []*metadata.Archived, name string, at causal.HLC,
+) (bucket *pb.Bucket, r *pb.Restore, err error) {
 	archiving := versions[0].Archiving
 	for _, t := range versions {
 		if archiving.Changed > at {
@@ -253,7 +255,8 @@ func sourceBucketAt(versions []*metadata.Archived, name string, at causal.HLC) (
 	}
 	switch bucket = bucketsAt(versions, at)[name]; {
 	case !archiving.On || archiving.From >= at:
-		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at), history.ErrNotRestorable)
+		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at),
+			history.ErrNotRestorable)
 	case bucket == nil:
 		return nil, nil, fmt.Errorf("bucket %q did not exist at %s: %w",
 			name, archive.FormatBoundary(at), metadata.ErrUnknownBucket)

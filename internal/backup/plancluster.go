@@ -126,9 +126,9 @@ func (pl *Planner) sourceFolder(
 		st.Location, folder, strings.Join(others, ", "), history.ErrNotRestorable)
 }
 
-// clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. Unless a time is
-// requested, it is that of the last cluster restore from the same folder: the latest restorable
-// time may have advanced since, and all buckets must get the same time.
+// clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. Unless a
+// time is requested, it is that of the last cluster restore from the same folder: the latest
+// restorable time may have advanced since, and all buckets must get the same time.
 func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, requested int64) int64 {
 	var last *pb.Restore
 	for _, r := range localRestores {

@@ -126,7 +126,8 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 	case u.proxySem <- struct{}{}:
 		defer func() { <-u.proxySem }()
 	default:
-		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.o.Config.Name, maxProxiedUploads)
+		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.o.Config.Name,
+			maxProxiedUploads)
 	}
 	o.blocks = &remoteBlocks{ctx: ctx, peers: u.o.Peers, sender: from, transfer: req.GetTransfer()}
 	if err = u.putDirect(ctx, o); errors.Is(err, history.ErrNameTaken) {

@@ -86,9 +86,11 @@ func TestHedge(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				start, upload := time.Now(), &scriptedUpload{script: test.routes}
-				got := requestHedger{self: ring.NodeID{0}, stallTimeout: 2 * s, overdueAfter: test.overdue}.run(t.Context(), upload)
+				got := requestHedger{self: ring.NodeID{0}, stallTimeout: 2 * s,
+					overdueAfter: test.overdue}.run(t.Context(), upload)
 				attempts := int(upload.attempts.Load())
-				if got.winningRoute[0] != test.winner || !errors.Is(got.err, test.err) || !errors.Is(got.directErr, test.directErr) ||
+				if got.winningRoute[0] != test.winner || !errors.Is(got.err, test.err) ||
+					!errors.Is(got.directErr, test.directErr) ||
 					time.Since(start) != test.took || attempts != test.attempts {
 					t.Errorf("%+v after %v and %d attempts, want %+v", got, time.Since(start), attempts, test)
 				}

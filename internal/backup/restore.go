@@ -135,9 +135,9 @@ func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 	return rs.fullBackups.backUpRestoredBucket(ctx, snap, b)
 }
 
-// phaseComplete reports whether a restore phase that this node has finished is complete: all members
-// must satisfy done, including a majority of each partition's owners. A member that has been dead
-// for failureGracePeriod is not waited for; repair catches it up when it returns.
+// phaseComplete reports whether a restore phase that this node has finished is complete: all
+// members must satisfy done, including a majority of each partition's owners. A member that has
+// been dead for failureGracePeriod is not waited for; repair catches it up when it returns.
 func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
 	finished := map[ring.NodeID]bool{rs.o.Self: true}
 	for _, m := range snap.Members() {
@@ -276,7 +276,8 @@ func (w *bucketWriter) add(key []byte) error {
 	if !w.rs.throttle.hasClients() {
 		factor = idleBatchFactor
 	}
-	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes && len(w.merges) < factor*maxMergeItems {
+	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes &&
+		len(w.merges) < factor*maxMergeItems {
 		return nil
 	}
 	return w.flush()

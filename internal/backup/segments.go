@@ -146,8 +146,8 @@ func (a *Archiver) takenOverProcesses() (out []uint64) {
 	return out
 }
 
-// takeOverEndedProcesses spools the writes that this node received from ended processes. It keeps the
-// one-second granularity for segments that are still retained.
+// takeOverEndedProcesses spools the writes that this node received from ended processes. It keeps
+// the one-second granularity for segments that are still retained.
 func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	a.mu.Lock()
 	for process, e := range a.ledger.endedProcesses { // this node must also archive their writes
@@ -186,8 +186,8 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 	}
 }
 
-// takeOverProcess spools the writes of one process from the retained segments. If those do not reach
-// back far enough, it widens the open segment to include the older writes and returns true.
+// takeOverProcess spools the writes of one process from the retained segments. If those do not
+// reach back far enough, it widens the open segment to include the older writes and returns true.
 func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened bool, err error) {
 	segments := a.o.Store.SegmentLog().FinishedSegments()
 	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].From > c.from); widened {

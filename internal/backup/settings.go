@@ -24,14 +24,14 @@ func (e *DestinationOccupiedError) Error() string {
 	return fmt.Sprintf("bucket %q already exists and %s", e.Bucket, e.Reason)
 }
 
-// AdaptSettings returns the settings of a restored bucket, and one sentence for each way in which they
-// differ from the archived settings. existing is the empty destination bucket, or nil if the restore
-// creates it. members is the size of the cluster.
+// AdaptSettings returns the settings of a restored bucket, and one sentence for each way in which
+// they differ from the archived settings. existing is the empty destination bucket, or nil if the
+// restore creates it. members is the size of the cluster.
 //
 // An existing bucket takes the archived settings, except for its conflict policy and replication
-// factor, which a restore cannot change. The error is an *DestinationOccupiedError if the policy differs, or if
-// the bucket has fewer replicas than a new bucket would have. The default bucket is exempt from the
-// second rule because it cannot be dropped.
+// factor, which a restore cannot change. The error is an *DestinationOccupiedError if the policy
+// differs, or if the bucket has fewer replicas than a new bucket would have. The default bucket is
+// exempt from the second rule because it cannot be dropped.
 func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []string, error) {
 	b := proto.CloneOf(archived)
 	b.Id, b.CreatedHlc, b.AlteredHlc, b.NextN, b.Datacenters, b.NextDatacenters = 0, 0, 0, 0, nil, nil
@@ -61,8 +61,8 @@ func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []st
 	return b, append(notes, adaptQuorums(b, int(archived.GetN()))...), nil
 }
 
-// checkExisting returns an *DestinationOccupiedError if the settings of an existing bucket prevent a restore
-// into it.
+// checkExisting returns an *DestinationOccupiedError if the settings of an existing bucket prevent
+// a restore into it.
 func checkExisting(want, existing *pb.Bucket) error {
 	var differences []string
 	if have, want := existing.GetConflict(), want.GetConflict(); have != want {

@@ -28,10 +28,10 @@ import (
 // name must therefore have the same contents.
 
 const (
-	// minLogStallTimeout and maxLogStallTimeout bound how long the upload of a log object or of the cluster
-	// metadata may make no progress before another route (direct or through a proxy) is tried as
-	// well. bulkStallTimeout is the corresponding timeout for full backups and packs, which do not
-	// affect the recovery point.
+	// minLogStallTimeout and maxLogStallTimeout bound how long the upload of a log object or of the
+	// cluster metadata may make no progress before another route (direct or through a proxy) is
+	// tried as well. bulkStallTimeout is the corresponding timeout for full backups and packs,
+	// which do not affect the recovery point.
 	minLogStallTimeout = 2 * time.Second
 	maxLogStallTimeout = 30 * time.Second
 	bulkStallTimeout   = time.Minute
@@ -93,11 +93,11 @@ type uploadRouting struct {
 	healthy bool
 	// latency is the duration of the last successful attempt to upload a log object.
 	latency time.Duration
-	// directStalledAt is when a proxy last finished uploading a log object while the direct upload was
-	// still running.
+	// directStalledAt is when a proxy last finished uploading a log object while the direct upload
+	// was still running.
 	directStalledAt time.Time
-	// hedgeIneffectiveAt is when an upload last took longer than logOverdueAfter even though it was allowed to
-	// try a second route.
+	// hedgeIneffectiveAt is when an upload last took longer than logOverdueAfter even though it was
+	// allowed to try a second route.
 	hedgeIneffectiveAt time.Time
 	// lastProxy is the proxy that was last used. The search for proxies starts there, or after it
 	// if skipLastProxy is set because that proxy did not succeed.

@@ -43,7 +43,8 @@ type Watch struct {
 	emitSem    chan struct{} // held while emit runs
 	checkpoint causal.HLC
 	sources    map[ring.NodeID]*watchSource
-	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of its departure.
+	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of
+	// its departure.
 	departureEpochs map[ring.NodeID]uint64
 }
 
@@ -56,9 +57,9 @@ func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([
 	}
 }
 
-// addDepartedSources adds an entry to w.sources for each departed node that may have archived changes
-// after w.checkpoint. It runs in every poll, because a node can join and leave while the client is
-// not reading.
+// addDepartedSources adds an entry to w.sources for each departed node that may have archived
+// changes after w.checkpoint. It runs in every poll, because a node can join and leave while the
+// client is not reading.
 func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 	for _, departures := range []map[ring.NodeID]metadata.Departure{snap.Departed, snap.AbortedJoins} {
 		for id, d := range departures {

@@ -50,9 +50,9 @@ func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.N
 	return n
 }
 
-// findPartialPartition detects a partial network partition. It finds a member that has not responded to
-// this node for failureGracePeriod, and a live peer whose latest report does not treat that member
-// as failed.
+// findPartialPartition detects a partial network partition. It finds a member that has not
+// responded to this node for failureGracePeriod, and a live peer whose latest report does not treat
+// that member as failed.
 func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
@@ -66,7 +66,8 @@ func (l *progressLedger) findPartialPartition(
 	}
 	for process, e := range l.endedProcesses {
 		m := l.members[e.node]
-		if e.takeoverDone || m == nil || m.process != process || alive(e.node) || now.Sub(m.lastSeen) < failureGracePeriod {
+		if e.takeoverDone || m == nil || m.process != process || alive(e.node) ||
+			now.Sub(m.lastSeen) < failureGracePeriod {
 			continue
 		}
 		same := func(p *pb.EndedProcess) bool { return p.GetProcess() == process }
@@ -92,14 +93,15 @@ func (l *progressLedger) stoppedWaitingAt(m *memberProgress) (at time.Time, stop
 	return m.lastSeen.Add(failureGracePeriod), m.process == 0
 }
 
-// peerSighting records that a peer's log header still lists a member that this node considers failed.
+// peerSighting records that a peer's log header still lists a member that this node considers
+// failed.
 type peerSighting struct {
 	node, reporter ring.NodeID
 	at             time.Time // end time of the peer's log object
 }
 
-// peerSightings returns the members that this node considers failed but that a live peer's latest log
-// header still lists. A peer lists a member until that member has failed and its writes are
+// peerSightings returns the members that this node considers failed but that a live peer's latest
+// log header still lists. A peer lists a member until that member has failed and its writes are
 // archived, and again once it restarts. The peer sends the header in the same report as its own
 // progress, so this node learns of a restarted member before the archive frontier can pass that
 // member's writes.

@@ -37,9 +37,9 @@ type watchSource struct {
 	spoolHasGap bool
 	// silentSince is when the node stopped responding, or zero if it answered the last request.
 	silentSince time.Time
-	// archivedAtLastRead is the time up to which the node had reported its log as archived when the watch
-	// last read that log from the archive. It is nil if the watch has not done so since the node
-	// last responded.
+	// archivedAtLastRead is the time up to which the node had reported its log as archived when the
+	// watch last read that log from the archive. It is nil if the watch has not done so since the
+	// node last responded.
 	archivedAtLastRead *causal.HLC
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool

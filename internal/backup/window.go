@@ -152,7 +152,8 @@ func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.H
 	if err != nil {
 		return nil, err
 	}
-	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.ensureArchivedUntil(at) && pl.o.Now().Before(deadline); {
+	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.ensureArchivedUntil(at) &&
+		pl.o.Now().Before(deadline); {
 		if !workers.Sleep(ctx, windowPollInterval) {
 			return nil, ctx.Err()
 		}

@@ -5,8 +5,8 @@ import (
 	"sync"
 )
 
-// itemsPerPartitionKey is the approximate number of items per partition key in a workload that uses sort keys
-// (see Workload.Grouped).
+// itemsPerPartitionKey is the approximate number of items per partition key in a workload that uses
+// sort keys (see Workload.Grouped).
 const itemsPerPartitionKey = 1000
 
 // Items is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
@@ -24,8 +24,8 @@ type Items struct {
 }
 
 // NewItems returns a key space with the given number of preloaded items, at least 1. If grouped is
-// set, about itemsPerPartitionKey items share each partition key and have sort keys. run is appended to the
-// keys of inserted items, so that different runs insert different keys.
+// set, about itemsPerPartitionKey items share each partition key and have sort keys. run is
+// appended to the keys of inserted items, so that different runs insert different keys.
 func NewItems(loaded uint64, grouped bool, run uint64) (*Items, error) {
 	if loaded == 0 {
 		return nil, fmt.Errorf("a benchmark needs at least one item")

@@ -68,7 +68,8 @@ func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string)
 
 // result summarizes the run. It must be called only after all recording has finished.
 func (r *recorder) result(elapsed time.Duration, missed uint64, interrupted bool) *Result {
-	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted, Lag: newLatency(r.startLag)}
+	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted,
+		Lag: newLatency(r.startLag)}
 	all := opCounters{latency: newHistogram(), errors: make(map[string]uint64)}
 	for k, t := range r.countersByKind {
 		if t.latency.TotalCount() == 0 && len(t.errors) == 0 {

@@ -63,7 +63,8 @@ func Workloads() []Workload {
 			Distribution: Zipfian, Grouped: true,
 		},
 		{
-			Name: "f", Description: "50% reads, 50% read-modify-writes", Mix: [numKinds]int{Read: 50, ReadModifyWrite: 50},
+			Name: "f", Description: "50% reads, 50% read-modify-writes",
+			Mix:          [numKinds]int{Read: 50, ReadModifyWrite: 50},
 			Distribution: Zipfian,
 		},
 		UpdatesOnly(),

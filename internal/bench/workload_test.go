@@ -82,7 +82,8 @@ func TestSeedDeterminesOperations(t *testing.T) {
 
 func TestValues(t *testing.T) {
 	v := NewValues(1024, 1)
-	if got := v.InitialValue(5); len(got) != 1024 || cap(got) != 1024 || !bytes.Equal(got, NewValues(1024, 1).InitialValue(5)) {
+	if got := v.InitialValue(5); len(got) != 1024 || cap(got) != 1024 ||
+		!bytes.Equal(got, NewValues(1024, 1).InitialValue(5)) {
 		t.Errorf("%d bytes, or not the same ones for one seed", len(got))
 	}
 	if bytes.Equal(v.InitialValue(5), v.InitialValue(6)) {

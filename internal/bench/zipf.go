@@ -72,8 +72,8 @@ func (z *zipf) next(rng *rand.Rand) uint64 {
 // maxExactZetaTerms is the number of terms that zeta sums directly.
 const maxExactZetaTerms = 1_000_000
 
-// zeta returns the sum of 1/i^theta for i from 1 to n. It approximates the terms beyond maxExactZetaTerms
-// with the Euler-Maclaurin formula, whose error there is below float64 precision.
+// zeta returns the sum of 1/i^theta for i from 1 to n. It approximates the terms beyond
+// maxExactZetaTerms with the Euler-Maclaurin formula, whose error there is below float64 precision.
 func zeta(n uint64, theta float64) float64 {
 	head := min(n, maxExactZetaTerms)
 	sum := 0.0

@@ -13,8 +13,8 @@ import (
 
 // addBucketFlagToAll adds -b/--bucket to every command whose usage line starts with a BUCKET
 // argument. The flag's value is inserted as the first argument, so the commands need no code for
-// it. addBucketFlagToAll wraps each command's argument validation and shell completion, so it must be
-// called after both are set up.
+// it. addBucketFlagToAll wraps each command's argument validation and shell completion, so it must
+// be called after both are set up.
 func addBucketFlagToAll(root *cobra.Command) {
 	for _, cmd := range cmdflag.AllCommands(root) {
 		if words := strings.Fields(cmd.Use); len(words) > 1 && strings.Trim(words[1], "[]") == "BUCKET" {
@@ -87,7 +87,8 @@ func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) erro
 	return nil
 }
 
-// prependToArgs returns args with the bucket inserted first, or args unchanged if the flag was not given.
+// prependToArgs returns args with the bucket inserted first, or args unchanged if the flag was not
+// given.
 func (b *bucketFlagValue) prependToArgs(args []string) []string {
 	if b.name == "" {
 		return args

@@ -17,9 +17,10 @@ import (
 func TestClusterScale(t *testing.T) {
 	longParallel(t)
 	cluster := testcluster.New(t,
-		testcluster.Options{Nodes: 3, SpareNodes: 2, IgnoreUnrelatedGoroutines: true, NoWait: true, Configure: func(i int, c *config.Config) {
-			c.Name = fmt.Sprint("s-", i)
-		}})
+		testcluster.Options{Nodes: 3, SpareNodes: 2, IgnoreUnrelatedGoroutines: true, NoWait: true,
+			Configure: func(i int, c *config.Config) {
+				c.Name = fmt.Sprint("s-", i)
+			}})
 	for i := range 3 {
 		<-cluster.Node(i).Ready()
 	}

@@ -13,9 +13,9 @@ func restartHelp(name string) string {
 		"if the node's data is lost, run starling cluster replace " + name
 }
 
-// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. helpFor uses the
-// first entry that has a fragment that is a substring of the reason. The fragments include the
-// wording of both current and older releases, because the command may run against either.
+// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. helpFor
+// uses the first entry that has a fragment that is a substring of the reason. The fragments include
+// the wording of both current and older releases, because the command may run against either.
 var adviceByReason = []struct {
 	fragments []string
 	help      string

@@ -53,8 +53,8 @@ func Plural(n int, one, many string) string {
 	return strconv.Itoa(n) + " " + many
 }
 
-// Duration formats d, rounded to 1ms below a second, to 100ms below a minute, and to 1s above that. It
-// returns "" if d is not positive.
+// Duration formats d, rounded to 1ms below a second, to 100ms below a minute, and to 1s above that.
+// It returns "" if d is not positive.
 func Duration(d time.Duration) string {
 	switch {
 	case d <= 0:

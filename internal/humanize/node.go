@@ -56,8 +56,8 @@ func LeastHealthyFirst(nodes []client.NodeStatus) []client.NodeStatus {
 	return nodes
 }
 
-// LagSeverity returns the severity of a node's repair lag, or SeverityUnknown if the node reports no
-// lag information.
+// LagSeverity returns the severity of a node's repair lag, or SeverityUnknown if the node reports
+// no lag information.
 func LagSeverity(n client.NodeStatus) client.Severity {
 	if n.Lag == nil {
 		return client.SeverityUnknown
@@ -65,8 +65,8 @@ func LagSeverity(n client.NodeStatus) client.Severity {
 	return n.Lag.Severity
 }
 
-// MaxRepairLag returns a node's highest repair lag: the longest time for which one of its partitions has
-// not been verified to match the other replicas. It returns 0 if the lag is unknown.
+// MaxRepairLag returns a node's highest repair lag: the longest time for which one of its
+// partitions has not been verified to match the other replicas. It returns 0 if the lag is unknown.
 func MaxRepairLag(l *client.Lag) time.Duration {
 	if l == nil || l.Worst == nil {
 		return 0

@@ -41,8 +41,8 @@ func RingChange(c client.RingChange) string {
 // Percent formats a fraction from 0 to 1 as a percentage.
 func Percent(share float64) string { return fmt.Sprintf("%.1f%%", 100*share) }
 
-// RebalanceProgress describes a member's part in a rebalance. fetched summarizes the key ranges that the
-// member has received, and left summarizes its remaining work.
+// RebalanceProgress describes a member's part in a rebalance. fetched summarizes the key ranges
+// that the member has received, and left summarizes its remaining work.
 func RebalanceProgress(m client.RingMember) (fetched, left string) {
 	p := m.Progress
 	switch {

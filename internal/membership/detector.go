@@ -18,8 +18,8 @@ type Detector struct {
 	opts DetectorOptions
 	// nodes is copy-on-write: it is replaced under mu when a node is added.
 	nodes atomic.Pointer[map[ring.NodeID]*nodeHealth]
-	// lastTickNanos is the time of the last Tick, and graceUntil the end of the grace period after a
-	// pause of this process (see inStallGracePeriod). Both are in nanoseconds since start, which
+	// lastTickNanos is the time of the last Tick, and graceUntil the end of the grace period after
+	// a pause of this process (see inStallGracePeriod). Both are in nanoseconds since start, which
 	// keeps them monotonic.
 	start                     time.Time
 	lastTickNanos, graceUntil atomic.Int64
@@ -45,12 +45,12 @@ type nodeHealth struct {
 	// written only under Detector.mu.
 	consecutiveTimeouts atomic.Int32
 
-	// lastReplyNanos is the time of the last reply in nanoseconds since Detector.start, or the constant
-	// noReply if there was no reply or a connection has failed since then.
+	// lastReplyNanos is the time of the last reply in nanoseconds since Detector.start, or the
+	// constant noReply if there was no reply or a connection has failed since then.
 	lastReplyNanos atomic.Int64
-	// nextProbeTime is when a Suspect node is pinged next: the backoff duration, with jitter, after the
-	// previous probe ended. probing is set while a probe is in flight. recoveredAt is when a reply
-	// last cleared a suspicion.
+	// nextProbeTime is when a Suspect node is pinged next: the backoff duration, with jitter, after
+	// the previous probe ended. probing is set while a probe is in flight. recoveredAt is when a
+	// reply last cleared a suspicion.
 	nextProbeTime, recoveredAt time.Time
 	backoff                    time.Duration
 	probing                    bool

@@ -59,10 +59,10 @@ func (d *Detector) Tick() {
 // NumStalls returns the number of detected stalls of this process.
 func (d *Detector) NumStalls() uint64 { return d.numStalls.Load() }
 
-// inStallGracePeriod reports whether this process is in the grace period after a stall (SIGSTOP, a long GC
-// pause, CPU starvation), when apparent failures of peers are probably caused by the stall. It
-// detects a new stall itself instead of relying on Tick, because after a pause an overdue timer may
-// report a failure before the next Tick runs.
+// inStallGracePeriod reports whether this process is in the grace period after a stall (SIGSTOP, a
+// long GC pause, CPU starvation), when apparent failures of peers are probably caused by the stall.
+// It detects a new stall itself instead of relying on Tick, because after a pause an overdue timer
+// may report a failure before the next Tick runs.
 func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	at := int64(now.Sub(d.start))
 	ticked := d.lastTickNanos.Load()

@@ -15,9 +15,10 @@ type DetectorOptions struct {
 	Now func() time.Time
 	// Rand is the source of probe jitter. The default is randomly seeded.
 	Rand *rand.Rand
-	// SlowReplyThreshold is the latency above which a reply does not reset the node's count of consecutive
-	// timeouts, which is what makes a node Suspect. A reply during a probe always resets the count.
-	// SlowReplyThreshold should match the time after which callers report a Timeout. The default is 100 ms.
+	// SlowReplyThreshold is the latency above which a reply does not reset the node's count of
+	// consecutive timeouts, which is what makes a node Suspect. A reply during a probe always
+	// resets the count. SlowReplyThreshold should match the time after which callers report a
+	// Timeout. The default is 100 ms.
 	SlowReplyThreshold time.Duration
 }
 

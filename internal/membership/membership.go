@@ -36,8 +36,8 @@ type Membership struct {
 	// conflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
 	// soon and reset its backoff.
 	conflictCh, rejoinTrigger chan struct{}
-	// conflictRoundsLeft is the number of remaining rejoin rounds in which this node announces itself
-	// because a peer still has its previous address.
+	// conflictRoundsLeft is the number of remaining rejoin rounds in which this node announces
+	// itself because a peer still has its previous address.
 	conflictRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64

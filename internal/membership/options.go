@@ -147,9 +147,9 @@ func (e *MetaTooLongError) Error() string {
 		e.Size, e.Limit)
 }
 
-// fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large, fitMetaToSizeLimit omits
-// the node's feature level. Older releases do not gossip that field, and a node whose metadata fit
-// the limit before an upgrade must still start after it.
+// fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large,
+// fitMetaToSizeLimit omits the node's feature level. Older releases do not gossip that field, and a
+// node whose metadata fit the limit before an upgrade must still start after it.
 func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
 	err := checkMeta(id, meta)
 	if _, long := errors.AsType[*MetaTooLongError](err); long && meta.GetAttributes().GetKnows() > 0 {

@@ -57,8 +57,8 @@ func (m *Membership) TriggerRejoin() {
 	workers.Notify(m.rejoinTrigger) // coalesces with a pending trigger
 }
 
-// waitForNextRejoin sleeps for d, or less after an address conflict or TriggerRejoin. restart reports
-// whether to reset the backoff. ok is false if ctx is done.
+// waitForNextRejoin sleeps for d, or less after an address conflict or TriggerRejoin. restart
+// reports whether to reset the backoff. ok is false if ctx is done.
 func (m *Membership) waitForNextRejoin(ctx context.Context, d time.Duration) (restart, ok bool) {
 	if m.conflictRoundsLeft.Load() > 0 {
 		d = min(d, conflictInterval)

@@ -110,7 +110,8 @@ func (s *keyManager) rebuildLocked() {
 	for _, k := range keys.AcceptedKeys(now, KeyGracePeriod) {
 		next.decryptionKeys = append(next.decryptionKeys, newPacketKey(k))
 	}
-	next.requireEncryption = s.policy.AllNodesShareKeys && keys.KeyRequired(now, KeyGracePeriod) && now.Sub(s.policy.LastUnsharedKeyTime) > KeyGracePeriod
+	next.requireEncryption = s.policy.AllNodesShareKeys && keys.KeyRequired(now, KeyGracePeriod) &&
+		now.Sub(s.policy.LastUnsharedKeyTime) > KeyGracePeriod
 	if k, used := keys.Active(now); used && s.policy.Encrypt {
 		next.encryptionKey = newPacketKey(k)
 	}

@@ -41,7 +41,8 @@ func TestAcceptedPackets(t *testing.T) {
 		to.setKeys(c.to, KeyPolicy{AllNodesShareKeys: c.asks, LastUnsharedKeyTime: time.Now().Add(-c.apart)})
 		body := []byte("a message of gossip")
 		packet := from.current.Load().encrypt(append(bytes.Clone(label), body...), body)
-		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed && len(packet) != len(label)+len(body)+encryptionOverheadBytes {
+		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed &&
+			len(packet) != len(label)+len(body)+encryptionOverheadBytes {
 			t.Errorf("%s: sealed: %v, with %d bytes", name, sealed, len(packet))
 		}
 		got, err := to.current.Load().decrypt(packet, packet[len(label):])
@@ -82,7 +83,8 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 	c := socketNode(t, 3, "one", a.Addr())
 	c.UseKeys(nil, all)
 	soon(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
-	soon(t, "the new node did not hear the keys", func() bool { return c.transport.keys.current.Load().encryptionKey != nil })
+	soon(t, "the new node did not hear the keys",
+		func() bool { return c.transport.keys.current.Load().encryptionKey != nil })
 
 	conn, err := net.Dial("udp", a.Addr())
 	if err != nil {

@@ -34,8 +34,8 @@ func (t *Tree) Node(depth, i int) Hash {
 	return s
 }
 
-// Descendants returns the hashes of the 2^levels descendants that are the given number of levels below
-// node i at depth.
+// Descendants returns the hashes of the 2^levels descendants that are the given number of levels
+// below node i at depth.
 func (t *Tree) Descendants(depth, i, levels int) []Hash {
 	hashes := make([]Hash, 1<<levels)
 	for c := range hashes {

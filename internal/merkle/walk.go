@@ -73,8 +73,8 @@ func (w *Walk) Compare(local *Tree, remote []Hash) error {
 }
 
 // DescendantHashes returns the hashes that a peer's [Walk] needs for its pending nodes. The
-// arguments are untrusted, so it returns [ErrInvalidWalk] if the depth or nodes are out of range, or the
-// nodes are not in ascending order.
+// arguments are untrusted, so it returns [ErrInvalidWalk] if the depth or nodes are out of range,
+// or the nodes are not in ascending order.
 func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 	if depth < 0 || depth >= t.height {
 		return nil, fmt.Errorf("%w: depth %d is out of range for a tree of height %d", ErrInvalidWalk, depth, t.height)
@@ -83,7 +83,8 @@ func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 	hashes := make([]Hash, 0, min(len(nodes), 1<<depth)<<levels)
 	for i, node := range nodes {
 		if node < 0 || node >= 1<<depth || i > 0 && node <= nodes[i-1] {
-			return nil, fmt.Errorf("%w: tree node %d at depth %d is out of range or out of order", ErrInvalidWalk, node, depth)
+			return nil, fmt.Errorf("%w: tree node %d at depth %d is out of range or out of order",
+				ErrInvalidWalk, node, depth)
 		}
 		hashes = append(hashes, t.Descendants(depth, node, levels)...)
 	}

@@ -69,8 +69,8 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 	return out
 }
 
-// WasDroppedAtOrBefore reports whether this version of the metadata proves that b, which may come from another
-// version, was dropped at or before the timestamp at.
+// WasDroppedAtOrBefore reports whether this version of the metadata proves that b, which may come
+// from another version, was dropped at or before the timestamp at.
 func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
@@ -83,7 +83,8 @@ func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	return e.GetDropped() && causal.HLC(e.GetDroppedHlc()) <= at
 }
 
-// RestoreEnded reports whether the archived metadata shows that the latest restore into b has ended.
+// RestoreEnded reports whether the archived metadata shows that the latest restore into b has
+// ended.
 func (a *Archived) RestoreEnded(b *Bucket) bool {
 	for _, archived := range a.buckets {
 		if r := archived.entry.GetRestore(); archived.entry.GetBucket().GetId() == b.ID {
@@ -93,8 +94,8 @@ func (a *Archived) RestoreEnded(b *Bucket) bool {
 	return false
 }
 
-// NextBucketID returns the ID that the next bucket with the same name as the given one would have, or 0
-// if the document does not list the bucket.
+// NextBucketID returns the ID that the next bucket with the same name as the given one would have,
+// or 0 if the document does not list the bucket.
 func (a *Archived) NextBucketID(id uint64) uint64 {
 	for _, b := range a.buckets {
 		if b.entry.GetBucket().GetId() == id {

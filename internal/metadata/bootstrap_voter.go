@@ -17,8 +17,8 @@ const proposalIDLen = 16
 // ErrBootstrap means that a bootstrap request is malformed or not permitted.
 var ErrBootstrap = errors.New("bootstrap request rejected")
 
-// bootstrapVoter holds the state that determines a node's reply to a bootstrap request. Its methods are
-// pure: handle computes the result, and the caller persists it.
+// bootstrapVoter holds the state that determines a node's reply to a bootstrap request. Its methods
+// are pure: handle computes the result, and the caller persists it.
 type bootstrapVoter struct {
 	self            ring.NodeID
 	cluster         string
@@ -130,9 +130,11 @@ func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
 	return d, nil
 }
 
-// HandleBootstrapRequest handles a bootstrap request from a peer or from this node. It persists a vote before
-// reporting it as granted.
-func (m *Manager) HandleBootstrapRequest(ctx context.Context, from ring.NodeID, p *pb.Propose) (*pb.ProposeReply, error) {
+// HandleBootstrapRequest handles a bootstrap request from a peer or from this node. It persists a
+// vote before reporting it as granted.
+func (m *Manager) HandleBootstrapRequest(
+	ctx context.Context, from ring.NodeID, p *pb.Propose,
+) (*pb.ProposeReply, error) {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {
 		return nil, err

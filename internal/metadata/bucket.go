@@ -153,8 +153,8 @@ func PolicyToProto(p causal.Policy) pb.ConflictPolicy {
 	return pb.ConflictPolicy(slices.Index(policies[1:], p) + 1)
 }
 
-// ResolveConsistency converts a consistency setting to a replica count or a level such as ring.Majority. ok is
-// false if the setting is missing, unknown, or a count outside [1, n].
+// ResolveConsistency converts a consistency setting to a replica count or a level such as
+// ring.Majority. ok is false if the setting is missing, unknown, or a count outside [1, n].
 func ResolveConsistency(c *pb.Consistency, n int) (level int, ok bool) {
 	replicas := 0
 	switch k := c.GetKind().(type) {

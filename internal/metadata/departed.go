@@ -149,8 +149,8 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 	return nil
 }
 
-// deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is true,
-// their data is also marked as lost. If voteless is true, they no longer count toward the
+// deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is
+// true, their data is also marked as lost. If voteless is true, they no longer count toward the
 // majorities for ring epochs and bucket changes.
 func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
@@ -166,7 +166,8 @@ func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) 
 	return out
 }
 
-// departuresByNode returns the former members or, if candidates is true, the nodes whose join was aborted.
+// departuresByNode returns the former members or, if candidates is true, the nodes whose join was
+// aborted.
 func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for key, departure := range d.wire.GetDeparted() {

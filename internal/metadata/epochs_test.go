@@ -51,7 +51,8 @@ func TestInstall(t *testing.T) {
 	committed := mustEpoch(begun.Commit())
 	other := moveTo(t, first, 0, 2)
 	away := c.node(1) // misses the epoch between
-	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 || len(away.Snapshot().History) != 0 {
+	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 ||
+		len(away.Snapshot().History) != 0 {
 		t.Errorf("skipped one: %v, at %d", err, away.Snapshot().Epoch.Number)
 	}
 	for i, step := range []struct {
@@ -218,7 +219,8 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 		}
 	}
 	var open *ReservationsError
-	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, false); !errors.As(err, &open) || !slices.Equal(open.Buckets, []string{"open"}) {
+	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, false); !errors.As(err, &open) ||
+		!slices.Equal(open.Buckets, []string{"open"}) {
 		t.Fatalf("an open claim: %v", err)
 	}
 	if err := c.node(4).Catalog().ResolveReservations(ctx, open.Reservations); err != nil {

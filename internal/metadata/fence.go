@@ -178,8 +178,8 @@ func (c *Catalog) resolveReservation(ctx context.Context, name string, requested
 	return fmt.Errorf("failed to create bucket %q: %w", name, ErrContended)
 }
 
-// tryResolveReservation makes one attempt to complete the bucket creation that made the requested reservation.
-// It returns the reservation to try next, or nil if no further attempt is needed.
+// tryResolveReservation makes one attempt to complete the bucket creation that made the requested
+// reservation. It returns the reservation to try next, or nil if no further attempt is needed.
 func (c *Catalog) tryResolveReservation(
 	ctx context.Context, name string, requested *pb.BucketEntry,
 ) (next *pb.BucketEntry, err error) {

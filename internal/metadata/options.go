@@ -63,8 +63,8 @@ type Options struct {
 	// ClusterID is the cluster that the data directory belongs to, or zero if there is none. A node
 	// with a cluster ID never bootstraps another cluster.
 	ClusterID [16]byte
-	// ExpectedMembers is the number of initial members (--bootstrap-expect). If it is 0, this node does not
-	// take part in bootstrap.
+	// ExpectedMembers is the number of initial members (--bootstrap-expect). If it is 0, this node
+	// does not take part in bootstrap.
 	ExpectedMembers int
 	// AutoJoin makes the node adopt the metadata of any cluster with the configured name, even if
 	// that metadata does not list the node yet.
@@ -114,7 +114,8 @@ func (o *Options) Validate() error {
 		return fmt.Errorf("cluster state: the cluster name is %d bytes long, but must be 1 to %d bytes",
 			len(o.Cluster), maxNameBytes)
 	case o.ExpectedMembers < 0 || o.ExpectedMembers > maxNodes:
-		return fmt.Errorf("cluster state: bootstrap-expect is %d, but must be between 0 and %d", o.ExpectedMembers, maxNodes)
+		return fmt.Errorf("cluster state: bootstrap-expect is %d, but must be between 0 and %d",
+			o.ExpectedMembers, maxNodes)
 	case o.Store == nil || o.Clock == nil || o.Rand == nil || o.Peers == nil:
 		return errors.New("cluster state: a required dependency is missing from the options")
 	}

@@ -133,9 +133,9 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	return c.resolveReservationEntries(ctx, pending)
 }
 
-// recordOrphanBuckets persists the IDs of buckets that cur records and next no longer does (orphans), so
-// that their local data can still be found and deleted. It skips buckets whose data this node has
-// already deleted. It must be called before next is persisted.
+// recordOrphanBuckets persists the IDs of buckets that cur records and next no longer does
+// (orphans), so that their local data can still be found and deleted. It skips buckets whose data
+// this node has already deleted. It must be called before next is persisted.
 func (m *Manager) recordOrphanBuckets(cur, next *Document) error {
 	var orphans []uint64
 	for _, b := range cur.buckets {
@@ -178,8 +178,8 @@ func (m *Manager) PruneOrphanBuckets(ctx context.Context) error {
 	return nil
 }
 
-// saveOrphanBucketIDs persists the IDs of orphans: purged buckets whose local data has yet to be deleted.
-// The caller must hold stateLock.
+// saveOrphanBucketIDs persists the IDs of orphans: purged buckets whose local data has yet to be
+// deleted. The caller must hold stateLock.
 func (m *Manager) saveOrphanBucketIDs(ids []uint64) error {
 	slices.Sort(ids)
 	ids = slices.Compact(ids)
@@ -222,8 +222,8 @@ func (d *Document) droppedUpTo(upTo causal.HLC) map[string]*pb.BucketEntry {
 	return out
 }
 
-// withoutDroppedBuckets returns a copy of d without the given entries, except for names that have since been
-// reused. The caller must ensure that d has every entry created at or before upTo.
+// withoutDroppedBuckets returns a copy of d without the given entries, except for names that have
+// since been reused. The caller must ensure that d has every entry created at or before upTo.
 func (d *Document) withoutDroppedBuckets(entries map[string]*pb.BucketEntry, upTo causal.HLC) (*Document, error) {
 	return d.withChange(func(w *pb.ClusterDocument) {
 		w.Buckets = maps.Clone(w.GetBuckets())

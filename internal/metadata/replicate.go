@@ -104,9 +104,9 @@ func (c *Catalog) broadcast(
 	return nil
 }
 
-// reserveBucketName asks this node and the other live voters to reserve a bucket name for the requested
-// entry. If the vote is decided, it returns the outcome and, for reserveLost and reserveSuperseded,
-// the prevailing entry. Otherwise it returns a *MajorityError.
+// reserveBucketName asks this node and the other live voters to reserve a bucket name for the
+// requested entry. If the vote is decided, it returns the outcome and, for reserveLost and
+// reserveSuperseded, the prevailing entry. Otherwise it returns a *MajorityError.
 func (c *Catalog) reserveBucketName(
 	ctx context.Context, requested *pb.BucketEntry, epoch *ring.Epoch,
 ) (reserveOutcome, *pb.BucketEntry, error) {
@@ -273,8 +273,8 @@ func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool,
 	return m.MergeRemote(ctx, reply.GetDocument())
 }
 
-// HandlePushState handles a peer's PushState request, which carries a bucket reservation, a single bucket
-// entry or a whole document.
+// HandlePushState handles a peer's PushState request, which carries a bucket reservation, a single
+// bucket entry or a whole document.
 func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
 	if req.GetCreateBucket() != "" {
 		return m.catalog.handleReservation(ctx, req)

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxTrackedGenerations is the number of earlier buckets with the same name (generations) whose IDs a
-// Snapshot lists as dropped.
+// maxTrackedGenerations is the number of earlier buckets with the same name (generations) whose IDs
+// a Snapshot lists as dropped.
 const maxTrackedGenerations = 256
 
 // NodeAttributes holds a node's immutable ID and the mutable attributes that it advertises.
@@ -176,7 +176,8 @@ func (s *Snapshot) Buckets() []*Bucket { return s.sortedBuckets }
 // slice.
 func (s *Snapshot) DroppedBuckets() []uint64 { return s.droppedBucketIDs }
 
-// IsBucketDropped reports whether id belongs to a dropped bucket. Replicas reject writes to such buckets.
+// IsBucketDropped reports whether id belongs to a dropped bucket. Replicas reject writes to such
+// buckets.
 func (s *Snapshot) IsBucketDropped(id uint64) bool {
 	_, found := slices.BinarySearch(s.droppedBucketIDs, id)
 	return found
@@ -215,8 +216,8 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 	return ring.NodeID{}, false
 }
 
-// IsStagedReplacement reports whether a staged change allows a given node (by) to replace member. The
-// change either names that node or accepts any node that starts with the member's name.
+// IsStagedReplacement reports whether a staged change allows a given node (by) to replace member.
+// The change either names that node or accepts any node that starts with the member's name.
 func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&

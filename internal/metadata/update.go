@@ -117,10 +117,10 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	return true, nil
 }
 
-// withOwnAttributes returns d with this node's current attributes. Only a node writes its own entry. If d
-// has different attributes for this node, withOwnAttributes replaces them and increments their generation
-// so that the new ones win merges. This happens, for example, when a peer sends back attributes
-// that this node lost in a disk rollback.
+// withOwnAttributes returns d with this node's current attributes. Only a node writes its own
+// entry. If d has different attributes for this node, withOwnAttributes replaces them and
+// increments their generation so that the new ones win merges. This happens, for example, when a
+// peer sends back attributes that this node lost in a disk rollback.
 func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 	if m.self.Name == "" {
 		return d, nil // SetSelf has not been called yet
@@ -139,9 +139,9 @@ func (m *Manager) withOwnAttributes(d *Document) (*Document, error) {
 	})
 }
 
-// withChange returns a modified and validated copy of d. change receives a shallow copy of the message,
-// so it must replace maps rather than write to them. It must not change the epoch; use withEpoch
-// for that.
+// withChange returns a modified and validated copy of d. change receives a shallow copy of the
+// message, so it must replace maps rather than write to them. It must not change the epoch; use
+// withEpoch for that.
 func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, error) {
 	w := shallowCopy(d.wire)
 	change(w)

@@ -51,7 +51,8 @@ func (a *Acceptor) Prepare(instance uint64, b Ballot) (Reply, *Record, error) {
 		return a.rejection(), nil, nil
 	}
 	a.record.Instance, a.record.Promised = instance, b
-	reply := Reply{Kind: Promised, Instance: instance, Ballot: b, AcceptedBallot: a.record.Accepted, Value: a.record.Value}
+	reply := Reply{Kind: Promised, Instance: instance, Ballot: b, AcceptedBallot: a.record.Accepted,
+		Value: a.record.Value}
 	return reply, a.recordToPersist(), nil
 }
 
@@ -75,9 +76,9 @@ func (a *Acceptor) Accept(instance uint64, b Ballot, value []byte) (Reply, *Reco
 	return Reply{Kind: Accepted, Instance: instance, Ballot: b}, a.recordToPersist(), nil
 }
 
-// RecordDecision records that value was chosen in the instance before next, discards the current record
-// and opens next. The caller must already have persisted the decision. Decisions that are already
-// known are ignored.
+// RecordDecision records that value was chosen in the instance before next, discards the current
+// record and opens next. The caller must already have persisted the decision. Decisions that are
+// already known are ignored.
 func (a *Acceptor) RecordDecision(next Instance, value []byte) {
 	if next.number > a.openInstance.number {
 		a.openInstance, a.lastDecidedValue, a.record = next, value, Record{}
@@ -87,7 +88,8 @@ func (a *Acceptor) RecordDecision(next Instance, value []byte) {
 // OpenInstance returns the instance in which the acceptor currently votes.
 func (a *Acceptor) OpenInstance() Instance { return a.openInstance }
 
-// AcceptedValue returns the value accepted in the open instance, or nil. The caller must not modify it.
+// AcceptedValue returns the value accepted in the open instance, or nil. The caller must not modify
+// it.
 func (a *Acceptor) AcceptedValue() []byte {
 	if a.record.Accepted.IsZero() {
 		return nil

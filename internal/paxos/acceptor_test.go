@@ -40,7 +40,8 @@ func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 }
 
 func equalReplies(a, b Reply) bool {
-	return a.Kind == b.Kind && a.Instance == b.Instance && a.Ballot == b.Ballot && a.AcceptedBallot == b.AcceptedBallot && a.OpenInstance == b.OpenInstance && bytes.Equal(a.Value, b.Value)
+	return a.Kind == b.Kind && a.Instance == b.Instance && a.Ballot == b.Ballot &&
+		a.AcceptedBallot == b.AcceptedBallot && a.OpenInstance == b.OpenInstance && bytes.Equal(a.Value, b.Value)
 }
 
 // TestAcceptorRejectsInvalidRequests: what no proposer sends is an error, and changes nothing.
@@ -117,7 +118,8 @@ func TestRecordIsDiscardedAfterDecision(t *testing.T) {
 	a.RecordDecision(testInstance(t, 6, 3), []byte("five"))
 	for name, a := range map[string]*Acceptor{"told": a, "restarted": testAcceptor(t, 6, "five", old)} {
 		reply, record, err := a.Prepare(6, Ballot{1, testNode(1)})
-		if err != nil || reply.Kind != Promised || !reply.AcceptedBallot.IsZero() || record.Instance != 6 || !record.Accepted.IsZero() || record.Value != nil {
+		if err != nil || reply.Kind != Promised || !reply.AcceptedBallot.IsZero() || record.Instance != 6 ||
+			!record.Accepted.IsZero() || record.Value != nil {
 			t.Errorf("%s: %+v, %+v, %v", name, reply, record, err)
 		}
 		if a.OpenInstance().Number() != 6 {

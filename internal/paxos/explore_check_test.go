@@ -13,7 +13,8 @@ func (e *explorer) prune(w world) world {
 	sent.each(func(number int) {
 		m := e.messages.list[number]
 		a := e.askers.list[w.proposers[m.who]]
-		waits := a.life == m.life && e.rules.sent(a.p, a.p.ballot) == m.ballot && (a.p.phase == phaseLocalPrepare || a.p.phase == phasePreparing)
+		waits := a.life == m.life && e.rules.sent(a.p, a.p.ballot) == m.ballot &&
+			(a.p.phase == phaseLocalPrepare || a.p.phase == phasePreparing)
 		if m.reply != nil {
 			if e.idle(w, number) && !(waits && a.p.phase == phaseLocalPrepare) {
 				w.sent.drop(number)

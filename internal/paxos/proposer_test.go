@@ -30,7 +30,8 @@ func want(t *testing.T, s Step, form string) {
 const waits = `wait to "" at 0: "", own false`
 
 func promised(counter uint64, accepted Ballot, value string) Reply {
-	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, AcceptedBallot: accepted, Value: []byte(value)}
+	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, AcceptedBallot: accepted,
+		Value: []byte(value)}
 }
 
 func accepted(counter uint64) Reply {

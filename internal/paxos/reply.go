@@ -36,13 +36,13 @@ type Reply struct {
 	Instance uint64
 	// Ballot is the requested ballot or, in a rejection, the promised ballot.
 	Ballot Ballot
-	// AcceptedBallot is set in a promise to the highest previously accepted ballot, or zero if there is
-	// none.
+	// AcceptedBallot is set in a promise to the highest previously accepted ballot, or zero if
+	// there is none.
 	AcceptedBallot Ballot
 	// Value is the value accepted at AcceptedBallot, or the chosen value. It is shared with the
 	// acceptor and must not be modified.
 	Value []byte
-	// OpenInstance is the number of the instance in which the acceptor currently votes. It is set in
-	// Decided, Obsolete and Behind replies.
+	// OpenInstance is the number of the instance in which the acceptor currently votes. It is set
+	// in Decided, Obsolete and Behind replies.
 	OpenInstance uint64
 }

@@ -33,10 +33,10 @@ func (r *Read[V]) newest() (Answer[V], bool) {
 	return newest(r.answers, func(int) bool { return true }, r.quorum)
 }
 
-// WriteBack asks the owners to accept the newest value at its original ballot. The coordinator calls it
-// when no ballot has a quorum and all owners have answered or timed out, which indicates a change
-// that is in flight or was abandoned. If it was already called in this attempt, or there is no
-// value, it returns a Retry step with the newest value.
+// WriteBack asks the owners to accept the newest value at its original ballot. The coordinator
+// calls it when no ballot has a quorum and all owners have answered or timed out, which indicates a
+// change that is in flight or was abandoned. If it was already called in this attempt, or there is
+// no value, it returns a Retry step with the newest value.
 func (r *Read[V]) WriteBack() Step[V] {
 	best, _ := r.newest()
 	if r.writeBackSent || best.Accepted.IsZero() {

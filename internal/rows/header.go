@@ -61,7 +61,8 @@ func findHeader(w *lookaheadBuffer, o Options) (delimiter string, err error) {
 func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best string, columns int, hasKeys bool) {
 	best = candidates[0]
 	for _, delimiter := range candidates {
-		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, trimLeadingSpaces: true}, detectionBytes)
+		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, trimLeadingSpaces: true},
+			detectionBytes)
 		if err == nil && r.malformed {
 			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, detectionBytes)
 		}
@@ -101,8 +102,8 @@ func findLaterHeaderLine(w *lookaheadBuffer, candidates, keys []string) int {
 	return 0
 }
 
-// hasSpaceAfterDelimiters reports whether a space follows every delimiter of a header. If so, the spaces are part
-// of the delimiter in all rows.
+// hasSpaceAfterDelimiters reports whether a space follows every delimiter of a header. If so, the
+// spaces are part of the delimiter in all rows.
 func hasSpaceAfterDelimiters(header []byte, delimiter string) bool {
 	n := bytes.Count(header, []byte(delimiter))
 	return n > 0 && n == bytes.Count(header, []byte(delimiter+" "))

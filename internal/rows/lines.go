@@ -76,7 +76,8 @@ func (l *lineReader) nextRow() (Row, error) {
 	if err == nil && !utf8.Valid(line) {
 		err = errNotUTF8
 	}
-	return Row{Number: l.lineNumber, Line: l.skippedLines + l.lineNumber, End: l.offset, Value: trimLine(line), Err: err}, nil
+	return Row{Number: l.lineNumber, Line: l.skippedLines + l.lineNumber, End: l.offset, Value: trimLine(line),
+		Err: err}, nil
 }
 
 // trimLine removes a trailing carriage return. It returns nil for a blank line.

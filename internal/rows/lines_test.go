@@ -47,7 +47,8 @@ func FuzzLines(f *testing.F) {
 func TestLongLines(t *testing.T) {
 	long := strings.Repeat("x", 3<<20)
 	l := newLineReader(bufio.NewReader(strings.NewReader(long+"\nshort")), 7, 100)
-	if got, err := l.next(); err != nil || string(got) != long || l.lineNumber != 8 || l.offset != int64(101+len(long)) {
+	if got, err := l.next(); err != nil || string(got) != long || l.lineNumber != 8 ||
+		l.offset != int64(101+len(long)) {
 		t.Fatalf("%d bytes, %v, line %d, offset %d", len(got), err, l.lineNumber, l.offset)
 	}
 	if got, err := l.next(); err != nil || string(got) != "short" {

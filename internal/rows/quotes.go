@@ -52,8 +52,8 @@ type quoteEvidence struct {
 	mergedRowsLine int
 }
 
-// gatherQuoteEvidence examines how quotation marks are used in the next detectionBytes bytes of a TSV
-// file, without consuming them.
+// gatherQuoteEvidence examines how quotation marks are used in the next detectionBytes bytes of a
+// TSV file, without consuming them.
 func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvidence, error) {
 	var e quoteEvidence
 	d.quoted = true

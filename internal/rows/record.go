@@ -7,9 +7,9 @@ import (
 	"slices"
 )
 
-// lookaheadBuffer is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are relative
-// to the first unconsumed byte. It waits only for as much input as its callers peek at, so it also
-// works on a pipe that stays open.
+// lookaheadBuffer is a lookahead buffer over the unconsumed lines of a CSV or TSV file. Offsets are
+// relative to the first unconsumed byte. It waits only for as much input as its callers peek at, so
+// it also works on a pipe that stays open.
 type lookaheadBuffer struct {
 	r   io.Reader
 	buf []byte
@@ -122,8 +122,8 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 	return r, nil
 }
 
-// readQuotedField reads a field of r, the record at off. text is the rest of the current line after the
-// opening quote, and rest is the rest of the last line after the closing quote.
+// readQuotedField reads a field of r, the record at off. text is the rest of the current line after
+// the opening quote, and rest is the rest of the last line after the closing quote.
 func (w *lookaheadBuffer) readQuotedField(r *record, text []byte, off, limit int) (field, rest []byte, err error) {
 	for lineStart := off; ; {
 		part, after, found := bytes.Cut(text, []byte(`"`))

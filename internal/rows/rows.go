@@ -84,8 +84,8 @@ type Options struct {
 	Quotes Quotes
 	// SkipLines is the number of lines to ignore at the start of the file.
 	SkipLines int
-	// KeyFields are fields that every row should have. Open uses them to recognize the header line and
-	// its delimiter.
+	// KeyFields are fields that every row should have. Open uses them to recognize the header line
+	// and its delimiter.
 	KeyFields []string
 }
 
@@ -170,8 +170,8 @@ func detectJSON(text *bufio.Reader) Format {
 	return Lines
 }
 
-// ExplainTrailingComma adds an explanation to an encoding/json syntax error that a trailing comma caused. It
-// returns other errors unchanged.
+// ExplainTrailingComma adds an explanation to an encoding/json syntax error that a trailing comma
+// caused. It returns other errors unchanged.
 func ExplainTrailingComma(err error) error {
 	if syntax, ok := errors.AsType[*json.SyntaxError](err); ok {
 		switch strings.TrimPrefix(syntax.Error(), "invalid character ") {

@@ -25,7 +25,8 @@ type tableReader struct {
 	// until the first quotation mark, at which the quoting is fixed for the whole file.
 	// quotingGuessed is set if the evidence for that choice was ambiguous.
 	detectQuoting, quotingUndecided, quotingGuessed bool
-	// warnedMultiline is set once checkMultiline has issued its warning, which it does once per file.
+	// warnedMultiline is set once checkMultiline has issued its warning, which it does once per
+	// file.
 	warnedMultiline bool
 }
 

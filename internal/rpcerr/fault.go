@@ -56,9 +56,9 @@ type Fault struct {
 	Metadata map[string]string
 }
 
-// RequestIDEvicted reports whether a write was rejected because the replica cannot tell whether it is a
-// duplicate. A frequently written item retains only its latest request IDs, and this write's ID may
-// have been evicted.
+// RequestIDEvicted reports whether a write was rejected because the replica cannot tell whether it
+// is a duplicate. A frequently written item retains only its latest request IDs, and this write's
+// ID may have been evicted.
 func (f *Fault) RequestIDEvicted() bool {
 	return f.Reason == pb.Reason_REASON_REQUEST_TOO_OLD && f.Metadata[evictedKey] != ""
 }
@@ -157,9 +157,9 @@ func From(err error) *Fault {
 	return f
 }
 
-// ConvertLateWriteError returns a *coordinator.ClosedTimestampError if a local or remote replica rejected a
-// write because its timestamp was too old (see storage.LateWriteError). It returns other errors
-// unchanged.
+// ConvertLateWriteError returns a *coordinator.ClosedTimestampError if a local or remote replica
+// rejected a write because its timestamp was too old (see storage.LateWriteError). It returns other
+// errors unchanged.
 func ConvertLateWriteError(err error) error {
 	if late, ok := errors.AsType[*storage.LateWriteError](err); ok {
 		return &coordinator.ClosedTimestampError{ClosedTimestamp: late.Cutoff, Err: err}
@@ -178,8 +178,8 @@ func ConvertLateWriteError(err error) error {
 	return &coordinator.ClosedTimestampError{ClosedTimestamp: causal.HLC(lowWatermark), Err: err}
 }
 
-// ConvertPaxosDiskFullError returns a *coordinator.CannotAcceptError if a replica could not answer a Paxos request
-// because its disk is full. It returns other errors unchanged.
+// ConvertPaxosDiskFullError returns a *coordinator.CannotAcceptError if a replica could not answer
+// a Paxos request because its disk is full. It returns other errors unchanged.
 func ConvertPaxosDiskFullError(err error) error {
 	if err != nil && From(err).Reason == pb.Reason_REASON_DISK_FULL {
 		return &coordinator.CannotAcceptError{Err: err}
@@ -229,8 +229,8 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 	return f
 }
 
-// WithNodeNames returns a copy of f whose message refers to failed replicas by name instead of by id.
-// The metadata keeps the ids, because programs read it.
+// WithNodeNames returns a copy of f whose message refers to failed replicas by name instead of by
+// id. The metadata keeps the ids, because programs read it.
 func WithNodeNames(f *Fault, name func(ring.NodeID) string) *Fault {
 	out := *f // f may be shared with other requests
 	for key := range f.Metadata {
@@ -293,8 +293,8 @@ func (f *Fault) setCodeFromReason() {
 	}
 }
 
-// bucketOpPrefix matches the operation name at the start of a bucket error's message. FromBucketError
-// removes the name, because the client prefixes the message with it again.
+// bucketOpPrefix matches the operation name at the start of a bucket error's message.
+// FromBucketError removes the name, because the client prefixes the message with it again.
 var bucketOpPrefix = regexp.MustCompile(`^(failed to )?(create|alter|drop|restore) bucket "`)
 
 // FromBucketError is like From, for errors from creating, altering, dropping or restoring a bucket.
@@ -341,7 +341,8 @@ func ClassifyCoordinatorError(err error) coordinator.Failure {
 	return coordinator.Failure{
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late,
 		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull), NumAcks: received,
-		DiskFull: f.Reason == pb.Reason_REASON_DISK_FULL, TooFewReplicas: f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
+		DiskFull:       f.Reason == pb.Reason_REASON_DISK_FULL,
+		TooFewReplicas: f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
 	}
 }
 

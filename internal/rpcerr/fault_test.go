@@ -33,8 +33,10 @@ func TestFaults(t *testing.T) {
 		{&causal.OffsetError{}, codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET},
 		{&causal.ContextError{Problem: "x"}, codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT},
 		{&coordinator.QuorumError{Kind: coordinator.ErrRefused}, codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE},
-		{&coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown, Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
-		{&coordinator.QuorumError{Kind: coordinator.ErrWriteBackFailed}, codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED},
+		{&coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
+			Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
+		{&coordinator.QuorumError{Kind: coordinator.ErrWriteBackFailed}, codes.Unavailable,
+			pb.Reason_REASON_QUORUM_NOT_REACHED},
 		{fmt.Errorf("wrapped: %w", coordinator.ErrClosed), codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{errors.New("surprise"), codes.Internal, pb.Reason_REASON_INTERNAL},
 	} {
@@ -58,9 +60,10 @@ func TestInvalidContextFault(t *testing.T) {
 
 // A client learns which replicas failed, and why, also when it asked another node.
 func TestFailuresOfReplicas(t *testing.T) {
-	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown, Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.Cause{
-		{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxFailureBytes))},
-	}}
+	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
+		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.Cause{
+			{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxFailureBytes))},
+		}}
 	got := FromPeer(ToPeer(err)).Metadata
 	if got["failed-a"] != "gone" || got["failed-b"] != strings.Repeat("ü", maxFailureBytes/2) || got["received"] != "1" {
 		t.Fatal(got)

@@ -117,7 +117,8 @@ func (p *Process) PID() int {
 	return cmd.Process.Pid
 }
 
-// Exited returns a channel that is closed when the current run exits, or nil before the first Start.
+// Exited returns a channel that is closed when the current run exits, or nil before the first
+// Start.
 func (p *Process) Exited() <-chan struct{} {
 	_, done := p.current()
 	return done

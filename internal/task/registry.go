@@ -71,7 +71,8 @@ func New(node string, now func() time.Time) *Registry {
 
 // Start calls run in a new goroutine and returns the new task. run must return promptly when its
 // context is canceled. A nil result makes the task Done. An error makes it Failed, or Cancelled if
-// cancellation was requested. Start returns ErrTooManyRunning or ErrClosed if it cannot start the task.
+// cancellation was requested. Start returns ErrTooManyRunning or ErrClosed if it cannot start the
+// task.
 func (r *Registry) Start(
 	kind string, arguments []Argument, run func(ctx context.Context, p *Progress) error,
 ) (Task, error) {

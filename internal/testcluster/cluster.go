@@ -33,16 +33,16 @@ type Options struct {
 	RealDisk bool
 	// DeferredNodes lists the nodes that New does not start.
 	DeferredNodes []int
-	// SpareNodes is the number of additional nodes, indexed after the others, that are not started and
-	// take no part in bootstrap.
+	// SpareNodes is the number of additional nodes, indexed after the others, that are not started
+	// and take no part in bootstrap.
 	SpareNodes int
 	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
 	// that the test can drive each step. See node.Options.ManualMoves.
 	ManualMoves bool
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
-	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in this process. The
-	// leak check then considers only goroutines started by the cluster's nodes.
+	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in
+	// this process. The leak check then considers only goroutines started by the cluster's nodes.
 	IgnoreUnrelatedGoroutines bool
 }
 

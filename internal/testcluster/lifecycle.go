@@ -142,8 +142,8 @@ func (c *Cluster) Wipe(i int) {
 	m.fs = vfs.NewCrashableMem()
 }
 
-// SnapshotDisk snapshots the disk of a stopped node. The returned function rolls the disk back to the
-// snapshot, and must also be called while the node is stopped.
+// SnapshotDisk snapshots the disk of a stopped node. The returned function rolls the disk back to
+// the snapshot, and must also be called while the node is stopped.
 func (c *Cluster) SnapshotDisk(i int) (rollBack func()) {
 	m := c.members[i]
 	m.mu.Lock()

@@ -81,9 +81,9 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 	return subranges
 }
 
-// compareHashes fetches the source's Merkle hashes and returns the subranges that differ and must be
-// read. It also passes the source's watermarks to acceptWatermarks. If the local range is empty or
-// the local hashes may be wrong, it returns the whole range without contacting the source, and
+// compareHashes fetches the source's Merkle hashes and returns the subranges that differ and must
+// be read. It also passes the source's watermarks to acceptWatermarks. If the local range is empty
+// or the local hashes may be wrong, it returns the whole range without contacting the source, and
 // started is false.
 //
 // The caller throttles a comparison as it does a page request. All owners compare their ranges when

@@ -67,7 +67,9 @@ func (mv *Mover) queryNodeCompletion(
 }
 
 // queryCompletedRanges asks a node, which may be this one, which ranges it has finished streaming.
-func (mv *Mover) queryCompletedRanges(ctx context.Context, id ring.NodeID, req *pb.ReadMoves) (*pb.ReadMovesReply, error) {
+func (mv *Mover) queryCompletedRanges(
+	ctx context.Context, id ring.NodeID, req *pb.ReadMoves,
+) (*pb.ReadMovesReply, error) {
 	if id == mv.opts.Self {
 		return mv.HandleReadMoves(req)
 	}

@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// CanStreamWithoutDead reports whether a partition can be streamed without its dead owners and lose no write
-// that was acknowledged at the default W of a bucket in the replication group.
+// CanStreamWithoutDead reports whether a partition can be streamed without its dead owners and lose
+// no write that was acknowledged at the default W of a bucket in the replication group.
 //
 // The usual number of sources to read (ring.Pull.Need) can exceed the number of surviving owners
 // even when no acknowledged write would be lost, as with N = R = W = 2. That is because it also
@@ -19,9 +19,9 @@ func CanStreamWithoutDead(e *ring.Epoch, p, group int, quorums []ring.Quorums, d
 	})
 }
 
-// MarkOptionalSources lists a task's dead sources in Task.OptionalSources if its range can safely be
-// streamed without them. tasks is the result of Plan. dead reports whether an operator has declared
-// a node permanently dead, with or without accepting the loss of its data.
+// MarkOptionalSources lists a task's dead sources in Task.OptionalSources if its range can safely
+// be streamed without them. tasks is the result of Plan. dead reports whether an operator has
+// declared a node permanently dead, with or without accepting the loss of its data.
 func MarkOptionalSources(tasks []Task, e *ring.Epoch, quorums []ring.Quorums, dead func(ring.NodeID) bool) {
 	for i := range tasks {
 		task := &tasks[i]

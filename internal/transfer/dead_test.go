@@ -30,7 +30,8 @@ func TestMarkOptional(t *testing.T) {
 		if c.optional {
 			want = c.dead
 		}
-		if got := slices.SortedFunc(slices.Values(works[0].OptionalSources), ring.NodeID.Compare); !slices.Equal(got, want) {
+		if got := slices.SortedFunc(slices.Values(works[0].OptionalSources),
+			ring.NodeID.Compare); !slices.Equal(got, want) {
 			t.Errorf("%s: optional sources %v, want %v", c.name, got, want)
 		}
 	}

@@ -81,8 +81,8 @@ func (mv *Mover) HandlePullRange(
 	return reply, nil
 }
 
-// validatePageRequest checks the request's epoch, and verifies that this node is a current owner of the
-// range and that the requester is a current or future owner.
+// validatePageRequest checks the request's epoch, and verifies that this node is a current owner of
+// the range and that the requester is a current or future owner.
 func (mv *Mover) validatePageRequest(from ring.NodeID, epoch uint64, r storage.Transfer) error {
 	e := mv.opts.State.Epoch()
 	first, last := ring.Token(r.First), ring.Token(r.Last)

@@ -74,7 +74,8 @@ type Watermarks interface {
 	// A replica in state ReplicaIncoming only raises its threshold. One in state ReplicaComplete
 	// has evidently lost data and must be rebuilt.
 	AcceptGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
-	// AdvanceStreamedWatermarks durably raises the low watermarks of fully streamed incoming replicas.
+	// AdvanceStreamedWatermarks durably raises the low watermarks of fully streamed incoming
+	// replicas.
 	AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error
 }
 

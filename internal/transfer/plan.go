@@ -32,18 +32,18 @@ type Task struct {
 	RequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
-	// NumLeavingSources is the number of leading Sources that are giving up the range. While they are up,
-	// the streamer waits for them rather than read another source, because a write with a lower W
-	// than the bucket's default may exist only on one of them.
+	// NumLeavingSources is the number of leading Sources that are giving up the range. While they
+	// are up, the streamer waits for them rather than read another source, because a write with a
+	// lower W than the bucket's default may exist only on one of them.
 	NumLeavingSources int
-	// OptionalSources lists the Sources that were declared dead and are not needed. They are read only
-	// while they are up. See MarkOptionalSources.
+	// OptionalSources lists the Sources that were declared dead and are not needed. They are read
+	// only while they are up. See MarkOptionalSources.
 	OptionalSources []ring.NodeID
 	// SelfIsSource is true if the local replica counts as a source.
 	SelfIsSource bool
 	State        ReplicaState
-	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from earlier
-	// epochs are invalid.
+	// OwnersChangedEpoch is the epoch at which the range's owners last changed. Checkpoints from
+	// earlier epochs are invalid.
 	OwnersChangedEpoch uint64
 }
 
@@ -86,7 +86,8 @@ func Plan(
 	return tasks
 }
 
-// moveLeavingSourcesFirst moves the sources that are not in next to the front and returns their number.
+// moveLeavingSourcesFirst moves the sources that are not in next to the front and returns their
+// number.
 func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	for i, id := range sources {
 		if !slices.Contains(next, id) {
@@ -221,8 +222,8 @@ type Range struct {
 // Leaves returns the range's first and last Merkle leaves.
 func (r Range) Leaves() (first, last int) { return storage.LeafOf(r.First), storage.LeafOf(r.Last) }
 
-// DroppableRanges returns those of the no longer owned ranges in leftovers that self can safely delete,
-// because their owners have finished streaming them.
+// DroppableRanges returns those of the no longer owned ranges in leftovers that self can safely
+// delete, because their owners have finished streaming them.
 func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts ring.Facts) []Range {
 	var out []Range
 	for _, r := range leftovers {
@@ -233,9 +234,9 @@ func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts r
 	return out
 }
 
-// LeftoverRanges returns the ranges for which self has data but which it does not own in the current or
-// the next layout. It skips partitions whose owners never changed, because a non-owner's data there
-// consists only of pending hints.
+// LeftoverRanges returns the ranges for which self has data but which it does not own in the
+// current or the next layout. It skips partitions whose owners never changed, because a non-owner's
+// data there consists only of pending hints.
 func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
 	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}
 	var out []Range

@@ -205,7 +205,8 @@ func TestPick(t *testing.T) {
 	now := time.Unix(1000, 0)
 	at := func(s int) time.Time { return now.Add(time.Duration(s) * time.Second) }
 	fresh := func(change func(*job)) *job {
-		j := &job{Task: Task{RequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}}, sourcesRead: map[ring.NodeID]bool{}, sourceRetryTimes: map[ring.NodeID]time.Time{}}
+		j := &job{Task: Task{RequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}},
+			sourcesRead: map[ring.NodeID]bool{}, sourceRetryTimes: map[ring.NodeID]time.Time{}}
 		change(j)
 		return j
 	}
@@ -230,17 +231,21 @@ func TestPick(t *testing.T) {
 		},
 		"the first is down":  {from: 2, down: 1, change: func(*job) {}},
 		"the first was read": {from: 2, change: func(j *job) { j.sourcesRead[id(1)] = true }},
-		"it failed":          {from: 2, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(1)}}, change: func(*job) {}},
-		"it failed long ago": {from: 1, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(0)}}, change: func(*job) {}},
+		"it failed": {from: 2, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(1)}},
+			change: func(*job) {}},
+		"it failed long ago": {from: 1, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(0)}},
+			change: func(*job) {}},
 		"both failed": {
-			wait: 2 * time.Second, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(3)}, id(2): {until: at(2)}}, change: func(*job) {},
+			wait: 2 * time.Second, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(3)},
+				id(2): {until: at(2)}}, change: func(*job) {},
 		},
 		"it is damaged": {from: 2, change: func(j *job) { j.sourceRetryTimes[id(1)] = at(1) }},
 		"complete":      {change: func(j *job) { j.done = true }},
 		"it runs":       {change: func(j *job) { j.running = true }},
 		"it waits":      {wait: time.Second, change: func(j *job) { j.retryAt = at(1) }},
 	} {
-		j, from, wait := pickNextRead([]*job{fresh(c.change)}, c.busy, c.out, func(n ring.NodeID) bool { return n != id(c.down) }, now)
+		j, from, wait := pickNextRead([]*job{fresh(c.change)}, c.busy, c.out,
+			func(n ring.NodeID) bool { return n != id(c.down) }, now)
 		if (j != nil) != (c.from > 0) || c.from > 0 && from != id(c.from) || wait != c.wait {
 			t.Errorf("%s: from %v after %v, want %d after %v", name, from, wait, c.from, c.wait)
 		}

@@ -87,7 +87,8 @@ func newRig(t testing.TB) *rig {
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, saveBytes: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, Origin: 5}, RequiredSources: 2, OwnersChangedEpoch: 5}
+	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, Origin: 5}, RequiredSources: 2,
+		OwnersChangedEpoch: 5}
 	for i := 1; i <= 3; i++ {
 		r.sources[id(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
 		r.work.Sources = append(r.work.Sources, id(i))
@@ -264,7 +265,8 @@ func (r *rig) complete() bool {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer, NumSources: r.work.RequiredSources}})) == 1
+	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer,
+		NumSources: r.work.RequiredSources}})) == 1
 }
 
 // crash reopens the new owner as after a loss of power. It is not sure of its sums then.

@@ -22,8 +22,8 @@ type job struct {
 	// extraSources is the number of sources needed beyond RequiredSources. See
 	// requireAnotherSource.
 	extraSources int
-	// numOptionalDown is the number of optional sources that were down and not yet read when countOptionalDown
-	// last ran.
+	// numOptionalDown is the number of optional sources that were down and not yet read when
+	// countOptionalDown last ran.
 	numOptionalDown int
 }
 
@@ -48,8 +48,8 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 	return have >= need && (have >= need+j.extraSources || !j.hasUnreadSource())
 }
 
-// numAvailableSources counts the sources that are neither declared lost nor counted in numOptionalDown,
-// including this node if it is a source.
+// numAvailableSources counts the sources that are neither declared lost nor counted in
+// numOptionalDown, including this node if it is a source.
 func (j *job) numAvailableSources() int {
 	if j.SelfIsSource {
 		return len(j.Sources) - j.numOptionalDown + 1
@@ -57,8 +57,8 @@ func (j *job) numAvailableSources() int {
 	return len(j.Sources) - j.numOptionalDown
 }
 
-// wouldHaveEnoughSources reports whether the job would have enough sources after reading the given number of
-// additional ones.
+// wouldHaveEnoughSources reports whether the job would have enough sources after reading the given
+// number of additional ones.
 func (j *job) wouldHaveEnoughSources(extra int) bool {
 	if j.SelfIsSource {
 		extra++
@@ -79,11 +79,11 @@ type sourceBackoff struct {
 // page overlaps with merging and syncing another.
 const maxReadsPerSource = 3
 
-// pickNextRead returns the first job that can run, and the source to read for it. A source qualifies if
-// it is up, has not been read for this job, is not backing off and has fewer than maxReadsPerSource
-// reads in flight. pickNextRead waits for a busy source that is giving up the range (see
-// Task.NumLeavingSources) rather than replace it with another. If nothing is runnable, wait is the time
-// until the next backoff expires, or zero.
+// pickNextRead returns the first job that can run, and the source to read for it. A source
+// qualifies if it is up, has not been read for this job, is not backing off and has fewer than
+// maxReadsPerSource reads in flight. pickNextRead waits for a busy source that is giving up the
+// range (see Task.NumLeavingSources) rather than replace it with another. If nothing is runnable,
+// wait is the time until the next backoff expires, or zero.
 func pickNextRead(
 	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
 	now time.Time,
@@ -113,7 +113,8 @@ func pickNextRead(
 				wakeAt(outages[id].until)
 			case j.sourceRetryTimes[id].After(now):
 				wakeAt(j.sourceRetryTimes[id])
-			case isUp(id) && (i < j.NumLeavingSources || numBusyLeaving == 0 || !j.wouldHaveEnoughSources(numBusyLeaving)):
+			case isUp(id) && (i < j.NumLeavingSources || numBusyLeaving == 0 ||
+				!j.wouldHaveEnoughSources(numBusyLeaving)):
 				return j, id, 0
 			}
 		}

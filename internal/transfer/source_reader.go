@@ -202,7 +202,8 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 			continue
 		}
 		items, _, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
-			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(hashes), LimitBytes: 4 * MaxPageBytes,
+			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(hashes),
+			LimitBytes: 4 * MaxPageBytes,
 		})
 		if errors.As(err, new(*storage.CorruptError)) {
 			continue // the source sends the full states, which repair the item
@@ -273,8 +274,8 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 	return nil
 }
 
-// mergesForPurgedItems handles local items that are missing from the page, if the source may have purged
-// their tombstones. For each such item it returns a merge of an empty state that carries the
+// mergesForPurgedItems handles local items that are missing from the page, if the source may have
+// purged their tombstones. For each such item it returns a merge of an empty state that carries the
 // source's watermarks. Applying that merge removes the local versions that were deleted on the
 // source.
 func (sr *sourceReader) mergesForPurgedItems(

@@ -71,9 +71,9 @@ type streamRun struct {
 	results        chan jobResult
 	numGoroutines  int // running goroutines of startRead and finalizeReadyJobs
 	numActiveReads int
-	// jobsToFinalize holds the jobs that have read enough sources. Finalizing a job (durably marking its
-	// range complete) takes several fsyncs, so a single goroutine finalizes them in batches while
-	// further jobs accumulate.
+	// jobsToFinalize holds the jobs that have read enough sources. Finalizing a job (durably
+	// marking its range complete) takes several fsyncs, so a single goroutine finalizes them in
+	// batches while further jobs accumulate.
 	jobsToFinalize []*job
 	finalizing     bool
 }
@@ -349,8 +349,8 @@ func (r *streamRun) retryLater(ctx context.Context, j *job, err error) error {
 	return nil
 }
 
-// isLocalReplicaUsable reports whether the local replica is a source and has no corrupt items. A rebuilding
-// replica needs no check here, because canFinalize rejects it.
+// isLocalReplicaUsable reports whether the local replica is a source and has no corrupt items. A
+// rebuilding replica needs no check here, because canFinalize rejects it.
 func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
 		return false, nil

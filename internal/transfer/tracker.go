@@ -80,8 +80,8 @@ func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.Co
 	}
 }
 
-// StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that committing the
-// rebalance does not wait for it to learn the current one.
+// StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that
+// committing the rebalance does not wait for it to learn the current one.
 func (t *Tracker) StopWaitingForEpoch(id ring.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -115,8 +115,8 @@ func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
 	return blockers
 }
 
-// CompletedRangeIndexes returns the indexes of the queried ranges that the completion markers cover with
-// at least the requested number of sources.
+// CompletedRangeIndexes returns the indexes of the queried ranges that the completion markers cover
+// with at least the requested number of sources.
 func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
 	index := indexMarkers(markers)
 	var out []uint32

@@ -57,7 +57,8 @@ func TestFramesAreBounded(t *testing.T) {
 	for batch := s.takeBatch(); len(batch) > 0; batch = s.takeBatch() {
 		frames = append(frames, len(batch))
 	}
-	if want := []int{3, 1, 1, 4, 1}; len(frames) != len(want) || frames[0] != 3 || frames[2] != 1 || len(s.inFlightCalls) != 10 {
+	if want := []int{3, 1, 1, 4, 1}; len(frames) != len(want) || frames[0] != 3 || frames[2] != 1 ||
+		len(s.inFlightCalls) != 10 {
 		t.Errorf("frames of %v with %d under way, expected %v with 10", frames, len(s.inFlightCalls), want)
 	}
 	for id := range s.inFlightCalls {

@@ -123,8 +123,8 @@ var DefaultLimits = Limits{
 }
 
 const (
-	// MaxMessageBytes is the maximum frame size. maxRequestOrReplyBytes, the maximum size of a request or
-	// reply, leaves space for the frame's own fields.
+	// MaxMessageBytes is the maximum frame size. maxRequestOrReplyBytes, the maximum size of a
+	// request or reply, leaves space for the frame's own fields.
 	MaxMessageBytes        = 128 << 20
 	maxRequestOrReplyBytes = MaxMessageBytes - 4<<10
 	// bulkThresholdBytes is the size at or above which a request always uses the bulk stream.

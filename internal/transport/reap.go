@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// expiryGranularity bounds how late the expiry of an asynchronous call is detected. One timer serves
-// all calls of a stream, and it rarely fires because most calls complete well before their
+// expiryGranularity bounds how late the expiry of an asynchronous call is detected. One timer
+// serves all calls of a stream, and it rarely fires because most calls complete well before their
 // deadline.
 const expiryGranularity = 20 * time.Millisecond
 

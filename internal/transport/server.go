@@ -33,8 +33,8 @@ type Server struct {
 
 	mu      sync.Mutex
 	closing bool
-	// inFlight and inFlightBytes are the number and total size of admitted, unanswered requests on all
-	// streams.
+	// inFlight and inFlightBytes are the number and total size of admitted, unanswered requests on
+	// all streams.
 	inFlight, inFlightBytes int
 
 	idle chan struct{}  // signaled when inFlight drops to zero

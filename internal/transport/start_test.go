@@ -61,7 +61,8 @@ func TestStart(t *testing.T) {
 		}
 		for name, after := range map[string]time.Duration{"sooner": time.Second, "late": 2 * time.Second} {
 			e := ends[name]
-			if len(e) != 1 || !errors.As(e[0].err, &expired) || !expired.Sent || e[0].after < after || e[0].after > after+2*expiryGranularity {
+			if len(e) != 1 || !errors.As(e[0].err, &expired) || !expired.Sent || e[0].after < after ||
+				e[0].after > after+2*expiryGranularity {
 				t.Errorf("%s: %v", name, e)
 			}
 		}

@@ -15,8 +15,8 @@ import (
 // fewest partitions are dropped.
 const maxFailureReasons = 16
 
-// repairFailureReasons maps a partition to the reason why its watermark rounds (periodic repairs that
-// advance the partition's low watermark) fail.
+// repairFailureReasons maps a partition to the reason why its watermark rounds (periodic repairs
+// that advance the partition's low watermark) fail.
 type repairFailureReasons map[antientropy.GroupPartition]string
 
 // partitionLags returns the repair lag (time since the last complete repair) of each partition that
@@ -80,7 +80,8 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 	}
 	warn, alarm := s.cfg.LagLimits()
 	facts := lagInputs{
-		worstPartition: out.Worst, periodicRepairEnabled: s.cfg.RepairInterval > 0, numRebuilding: int(out.Rebuilding), hints: hints,
+		worstPartition: out.Worst, periodicRepairEnabled: s.cfg.RepairInterval > 0,
+		numRebuilding: int(out.Rebuilding), hints: hints,
 	}
 	out.Severity, out.Findings = evaluateLag(facts, lagThresholds{warn, alarm})
 	return out

@@ -25,7 +25,8 @@ import (
 // registry. Instead, every node builds the same task description from the cluster metadata.
 
 const (
-	// restoreTaskKind is the kind of a restore task, and takes the place of the node name in its ID.
+	// restoreTaskKind is the kind of a restore task, and takes the place of the node name in its
+	// ID.
 	restoreTaskKind = "restore"
 	// maxEndedRestores is the maximum number of finished restores in a task list.
 	maxEndedRestores = 100

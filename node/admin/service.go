@@ -109,7 +109,8 @@ func New(o Options) *Service {
 	}
 	s.topologyHandler = &topologyHandler{
 		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.State, view: o.View,
-		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.Decider, topology: o.Topology, rangeStreamer: o.Mover,
+		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.Decider, topology: o.Topology,
+		rangeStreamer: o.Mover,
 	}
 	s.securityHandler = &securityHandler{
 		clock: o.Clock, admission: o.Admission, state: o.State, view: o.View, access: o.Access, keys: o.Keys,

@@ -14,8 +14,8 @@ import (
 type lagInputs struct {
 	// worstPartition is the partition with the largest repair lag, or nil if the node owns none.
 	worstPartition *pb.PartitionLag
-	// periodicRepairEnabled is true if periodic repairs (watermark rounds) are enabled. Without them the
-	// repair lag grows forever, so it does not indicate a problem.
+	// periodicRepairEnabled is true if periodic repairs (watermark rounds) are enabled. Without
+	// them the repair lag grows forever, so it does not indicate a problem.
 	periodicRepairEnabled bool
 	numRebuilding         int // number of local partition replicas that are being rebuilt
 	// hints describes the hints stored on this node, one entry per target.
@@ -51,7 +51,8 @@ func evaluateLag(f lagInputs, limits lagThresholds) (pb.Severity, []*pb.LagFindi
 		age := milliseconds(f.worstPartition.GetAgeMs())
 		add(limits.severity(age), pb.LagFinding_KIND_WATERMARK, f.worstPartition.GetReason(),
 			"the replicas of partition %d (N=%d%s) have not been fully repaired for %s",
-			f.worstPartition.GetPartition(), f.worstPartition.GetN(), bucketSuffix(f.worstPartition.GetBucket()), roundAge(age))
+			f.worstPartition.GetPartition(), f.worstPartition.GetN(), bucketSuffix(f.worstPartition.GetBucket()),
+			roundAge(age))
 	}
 	if f.numRebuilding > 0 {
 		summary := "this node is rebuilding its replica of one partition; " +

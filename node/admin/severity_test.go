@@ -26,16 +26,20 @@ func TestJudge(t *testing.T) {
 		want  pb.Severity
 		lines []string
 	}{
-		"nothing is owned":        {lagInputs{periodicRepairEnabled: true}, green, nil},
-		"all is fresh":            {lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Minute, "")}, green, nil},
-		"at the limit":            {lagInputs{periodicRepairEnabled: true, worstPartition: at(30*time.Minute, "")}, green, nil},
-		"a failure, but no delay": {lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Minute, "n4 did not take part in the watermark round")}, green, nil},
+		"nothing is owned": {lagInputs{periodicRepairEnabled: true}, green, nil},
+		"all is fresh": {lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Minute, "")},
+			green, nil},
+		"at the limit": {lagInputs{periodicRepairEnabled: true,
+			worstPartition: at(30*time.Minute, "")}, green, nil},
+		"a failure, but no delay": {lagInputs{periodicRepairEnabled: true,
+			worstPartition: at(time.Minute, "n4 did not take part in the watermark round")}, green, nil},
 		"above the limit": {
 			lagInputs{periodicRepairEnabled: true, worstPartition: at(30*time.Minute+time.Millisecond, "")}, yellow,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 30m0s"},
 		},
 		"with a reason": {
-			lagInputs{periodicRepairEnabled: true, worstPartition: at(31*time.Minute, "n4 did not take part in the watermark round: gone")}, yellow,
+			lagInputs{periodicRepairEnabled: true,
+				worstPartition: at(31*time.Minute, "n4 did not take part in the watermark round: gone")}, yellow,
 			[]string{"the replicas of partition 17 (N=3) have not been fully repaired for 31m0s: n4 did not take part in the watermark round: gone"},
 		},
 		"at the alarm": {
@@ -52,7 +56,8 @@ func TestJudge(t *testing.T) {
 			[]string{"this node is rebuilding its replicas of 12 partitions; those replicas are excluded from quorums until the rebuild finishes"},
 		},
 		"rebuilding without rounds": {
-			lagInputs{numRebuilding: 1}, yellow, []string{"this node is rebuilding its replica of one partition; that replica is excluded from quorums until the rebuild finishes"},
+			lagInputs{numRebuilding: 1}, yellow,
+			[]string{"this node is rebuilding its replica of one partition; that replica is excluded from quorums until the rebuild finishes"},
 		},
 		"fresh hints": {lagInputs{hints: []*pb.HintStatus{hint("n4", time.Second)}}, green, nil},
 		"old hints without rounds": {
@@ -62,7 +67,8 @@ func TestJudge(t *testing.T) {
 			lagInputs{hints: []*pb.HintStatus{hint("n4", 25*time.Hour)}}, red, []string{"hints for n4 (12 pending) are up to 25h0m0s old"},
 		},
 		"all at once, the worst first": {
-			lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Hour, ""), numRebuilding: 2, hints: []*pb.HintStatus{hint("n4", 25*time.Hour), hint("n5", time.Hour)}}, red,
+			lagInputs{periodicRepairEnabled: true, worstPartition: at(time.Hour, ""), numRebuilding: 2,
+				hints: []*pb.HintStatus{hint("n4", 25*time.Hour), hint("n5", time.Hour)}}, red,
 			[]string{
 				"hints for n4 (12 pending) are up to 25h0m0s old",
 				"the replicas of partition 17 (N=3) have not been fully repaired for 1h0m0s",

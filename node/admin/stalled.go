@@ -114,13 +114,14 @@ func (o rebalanceOutage) remedyFor(id ring.NodeID, ifLeaving remedy) remedy {
 	return ifLeaving
 }
 
-// adviceForBlockers returns instructions for the operator, one line per remedy, for the unreachable nodes that
-// block the rebalance in joint epoch e.
+// adviceForBlockers returns instructions for the operator, one line per remedy, for the unreachable
+// nodes that block the rebalance in joint epoch e.
 func (s *topologyHandler) adviceForBlockers(
 	snap *metadata.Snapshot, e *ring.Epoch, quorums []ring.Quorums, blocked []ring.Block,
 ) []string {
 	o := rebalanceOutage{
-		epoch: e, quorums: quorums, down: map[ring.NodeID]bool{}, declaredDead: snap.DeclaredDead(e), departed: snap.Departed,
+		epoch: e, quorums: quorums, down: map[ring.NodeID]bool{}, declaredDead: snap.DeclaredDead(e),
+		departed: snap.Departed,
 	}
 	for _, m := range slices.Concat(e.Base.Members(), e.Next.Members()) {
 		o.down[m.ID] = m.ID != s.self && s.detector.State(m.ID) != membership.Alive
@@ -157,8 +158,8 @@ func (r remedy) instructions(names []string) string {
 		nodes)
 }
 
-// adviceForPlan returns instructions for the operator about the unreachable nodes that would block a
-// rebalance that has not started yet.
+// adviceForPlan returns instructions for the operator about the unreachable nodes that would block
+// a rebalance that has not started yet.
 func (s *topologyHandler) adviceForPlan(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	var quorums []ring.Quorums
 	for _, b := range snap.Buckets() {

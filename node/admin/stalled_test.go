@@ -46,8 +46,9 @@ func TestRemedies(t *testing.T) {
 			e := replaceFirst(t, c.zones)
 			o := rebalanceOutage{
 				epoch: e, quorums: c.quorums,
-				down: map[ring.NodeID]bool{old: true, other: c.otherDown}, declaredDead: map[ring.NodeID]bool{old: !c.leaving},
-				departed: map[ring.NodeID]metadata.Departure{old: {Gone: c.skipped, DataLost: c.lost}},
+				down:         map[ring.NodeID]bool{old: true, other: c.otherDown},
+				declaredDead: map[ring.NodeID]bool{old: !c.leaving},
+				departed:     map[ring.NodeID]metadata.Departure{old: {Gone: c.skipped, DataLost: c.lost}},
 			}
 			known := transfer.NewTracker(e, c.quorums)
 			if c.skipped {

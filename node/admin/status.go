@@ -204,7 +204,8 @@ func (s *statusHandler) LocalHints() []*pb.HintStatus {
 		target := ring.NodeID(h.Target)
 		out = append(out, &pb.HintStatus{
 			HolderId: s.self[:], Holder: s.cfg.Name, TargetId: target[:], Target: s.view.Name(target),
-			Items: uint64(h.Items), Bytes: uint64(h.Bytes), OldestMs: max(0, now.Sub(h.OldestCreatedAt.Time())).Milliseconds(),
+			Items: uint64(h.Items), Bytes: uint64(h.Bytes),
+			OldestMs: max(0, now.Sub(h.OldestCreatedAt.Time())).Milliseconds(),
 		})
 	}
 	return out
@@ -229,7 +230,8 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 	req := &pb.ListHints{Lag: lag}
 	out.add(s.self, s.ListHints(req))
 	if !local {
-		out.unresponsiveNodes = s.peers.Broadcast(ctx, s.view, &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: req}},
+		out.unresponsiveNodes = s.peers.Broadcast(ctx, s.view,
+			&pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: req}},
 			func(id ring.NodeID, reply *pb.PeerReply) { out.add(id, reply.GetListHints()) })
 	}
 	return out

@@ -224,7 +224,8 @@ func (s *taskHandler) taskProto(t task.Task) *pb.Task {
 		Id: t.ID, Kind: t.Kind, NodeId: s.self[:], Node: s.cfg.Name, State: taskStates[t.State],
 		StartedMs: t.Started.UnixMilli(),
 		Counters:  countersProto(t.Counters), PartsLeftOut: uint32(t.PartsOmitted), Error: t.Error, Version: t.Version,
-		ArchiveIncomplete: errors.Is(t.Cause, history.ErrNotRestorable) || errors.As(t.Cause, new(*archive.DamagedError)),
+		ArchiveIncomplete: errors.Is(t.Cause, history.ErrNotRestorable) ||
+			errors.As(t.Cause, new(*archive.DamagedError)),
 	}
 	if !t.Ended.IsZero() {
 		out.EndedMs = t.Ended.UnixMilli()

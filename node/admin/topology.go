@@ -230,7 +230,8 @@ func topologyRPCError(err error) *rpcerr.Fault {
 		}
 	case errors.Is(err, consensus.ErrOutcomeUnknown):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
-	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing), errors.Is(err, consensus.ErrProposalLost),
+	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing),
+		errors.Is(err, consensus.ErrProposalLost),
 		errors.Is(err, ring.ErrChange), errors.Is(err, ring.ErrPlan), errors.Is(err, ring.ErrInvalidTransition):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
 	case errors.Is(err, metadata.ErrMalformed):

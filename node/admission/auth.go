@@ -25,8 +25,8 @@ var unauthenticatedMethods = []string{
 	pb.Cluster_Login_FullMethodName, // verifies a password
 }
 
-// authenticateOrDeny authenticates the caller and records a denial on failure. It returns the user whose
-// permissions apply, or "" if the call needs no authentication.
+// authenticateOrDeny authenticates the caller and records a denial on failure. It returns the user
+// whose permissions apply, or "" if the call needs no authentication.
 func (g *Gate) authenticateOrDeny(ctx context.Context, method string) (user string, err error) {
 	if user, err = g.authenticate(ctx, method); err != nil {
 		g.recordDenial(ctx, method, err)

@@ -12,8 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// checkClusterID rejects a call whose gRPC metadata names another cluster. It accepts calls without a
-// cluster ID. A node's cluster never changes while it runs, so a stream is checked only when it
+// checkClusterID rejects a call whose gRPC metadata names another cluster. It accepts calls without
+// a cluster ID. A node's cluster never changes while it runs, so a stream is checked only when it
 // opens.
 //
 // The check precedes authentication: a client must learn that it reached the wrong node, and not

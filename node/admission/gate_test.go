@@ -140,7 +140,8 @@ func userContext(t testing.TB, name string) context.Context {
 	}
 	ctx := peer.NewContext(t.Context(), &peer.Peer{AuthInfo: auth})
 	c := tlsconn.FromContext(ctx)
-	c.UsesTLS, c.Identity, c.Expires = true, identity.Name{Cluster: "shop", Kind: identity.User, Name: name}, time.Now().Add(time.Hour)
+	c.UsesTLS, c.Identity, c.Expires = true, identity.Name{Cluster: "shop", Kind: identity.User, Name: name},
+		time.Now().Add(time.Hour)
 	return ctx
 }
 

@@ -48,16 +48,16 @@ type Call struct {
 	context.Context
 	// Quota is the memory reserved for the request's large messages.
 	Quota inflight.Quota
-	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. Call starts no timer for it.
-	// The deadline is enforced by the child context that Gate.Enter creates.
+	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. Call starts no
+	// timer for it. The deadline is enforced by the child context that Gate.Enter creates.
 	ReportedDeadline time.Time
 	// ReceivedAt, if nonzero, is when the node read the request, and latency is measured from then.
 	// It is set for client-coordinated reads, which execute so quickly that only their queueing
 	// time indicates the node's load.
 	ReceivedAt time.Time
-	// limiterPermit is the request's permit from the adaptive concurrency limiter. It is released early if
-	// the request turns out to be large, because waiting for memory would distort the latency
-	// signal.
+	// limiterPermit is the request's permit from the adaptive concurrency limiter. It is released
+	// early if the request turns out to be large, because waiting for memory would distort the
+	// latency signal.
 	limiterPermit *adaptive.Permit
 	// needsMemoryQuota is set once the request has asked to wait for a memory quota.
 	needsMemoryQuota atomic.Bool
@@ -229,10 +229,10 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 	return &desc
 }
 
-// receiveRequest reads and decodes a request. Large requests that are being received or are waiting for
-// their quota share undecodedRequestPool, a second pool of size --max-in-flight-bytes. A request counts
-// against that pool while it is being received only if the client declared its size in the gRPC
-// metadata.
+// receiveRequest reads and decodes a request. Large requests that are being received or are waiting
+// for their quota share undecodedRequestPool, a second pool of size --max-in-flight-bytes. A
+// request counts against that pool while it is being received only if the client declared its size
+// in the gRPC metadata.
 func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
 	var declaredQuota, actualQuota inflight.Quota
 	defer declaredQuota.Release()

@@ -55,7 +55,8 @@ func (r *RejectionCounter) record(reason rejectReason, from net.Addr) {
 // Stats returns the number of closed connections for each limit.
 func (r *RejectionCounter) Stats() (out []telemetry.RejectedConnections) {
 	for reason, name := range rejectReasonNames {
-		out = append(out, telemetry.RejectedConnections{Port: r.port, Reason: name, Connections: r.countByReason[reason].Load()})
+		out = append(out, telemetry.RejectedConnections{Port: r.port, Reason: name,
+			Connections: r.countByReason[reason].Load()})
 	}
 	return out
 }

@@ -141,8 +141,8 @@ func (c *Call) updateReport(change func(*Call)) {
 	change(c)
 }
 
-// ReportIfSlowOrTraced emits the slow-request or trace report for an operation that has no request metrics of
-// its own, such as one page of a scan or a forwarded write.
+// ReportIfSlowOrTraced emits the slow-request or trace report for an operation that has no request
+// metrics of its own, such as one page of a scan or a forwarded write.
 func (g *Gate) ReportIfSlowOrTraced(c *Call, op string, req any, start time.Time, err error) {
 	outcome := "ok"
 	if err != nil {

@@ -51,7 +51,8 @@ func TestSlowRequestReports(t *testing.T) {
 					do(call)
 				}
 				time.Sleep(time.Second - time.Since(began))
-				g.ReportIfSlowOrTraced(call, "put", &pb.PutRequest{Key: &pb.ItemKey{PartitionKey: []byte("k")}}, began, errors.New("the key is planted"))
+				g.ReportIfSlowOrTraced(call, "put", &pb.PutRequest{Key: &pb.ItemKey{PartitionKey: []byte("k")}},
+					began, errors.New("the key is planted"))
 				if told != c.told {
 					t.Fatalf("told %q, want %q", told, c.told)
 				}

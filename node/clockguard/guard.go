@@ -68,8 +68,8 @@ func (g *Guard) SetConfirmer(peers Confirmer) {
 	g.confirmer = peers
 }
 
-// confirmWallClock reports whether the wall clock is correct after a jump. If no Confirmer is registered, it
-// only compares the wall clock with the hybrid clock. The caller must hold sem.
+// confirmWallClock reports whether the wall clock is correct after a jump. If no Confirmer is
+// registered, it only compares the wall clock with the hybrid clock. The caller must hold sem.
 func (g *Guard) confirmWallClock(ctx context.Context) bool {
 	if g.confirmer == nil {
 		return localClockProblem(g.clock) == ""

@@ -67,9 +67,9 @@ func (s *Skew) Reset() {
 	clear(s.offsets)
 }
 
-// ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The clock is
-// considered wrong if it differs too much from those of a majority of the compared nodes, where
-// this node counts as agreeing with itself.
+// ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The
+// clock is considered wrong if it differs too much from those of a majority of the compared nodes,
+// where this node counts as agreeing with itself.
 func (s *Skew) ClockProblem() string {
 	ahead, disagree, votes := s.compareClocks()
 	if 2*disagree <= votes+1 {
@@ -80,9 +80,9 @@ func (s *Skew) ClockProblem() string {
 		ahead.Round(time.Millisecond), disagree, votes, s.clock.MaxOffset())
 }
 
-// compareClocks compares this node's clock with those of the live members. votes is the number of members
-// compared, and disagree is the number whose clocks differ by more than the maximum offset. ahead
-// is how far this node is ahead of one disagreeing member (negative if it is behind).
+// compareClocks compares this node's clock with those of the live members. votes is the number of
+// members compared, and disagree is the number whose clocks differ by more than the maximum offset.
+// ahead is how far this node is ahead of one disagreeing member (negative if it is behind).
 func (s *Skew) compareClocks() (ahead time.Duration, disagree, votes int) {
 	limit := s.clock.MaxOffset()
 	s.mu.Lock()
@@ -100,9 +100,9 @@ func (s *Skew) compareClocks() (ahead time.Duration, disagree, votes int) {
 	return ahead, disagree, votes
 }
 
-// StartupClockProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock may be
-// ahead of the wall clock. A restarted node's hybrid clock resumes at its persisted upper bound
-// (see Guard), and the node must wait for the wall clock to catch up.
+// StartupClockProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock
+// may be ahead of the wall clock. A restarted node's hybrid clock resumes at its persisted upper
+// bound (see Guard), and the node must wait for the wall clock to catch up.
 func (s *Skew) StartupClockProblem() string {
 	if reason := s.ClockProblem(); reason != "" {
 		return reason

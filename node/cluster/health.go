@@ -86,7 +86,8 @@ func (v *View) Health(id ring.NodeID) coordinator.Health {
 const notReadyGracePeriod = time.Second
 
 // Bounds of the automatic delay before a hedged read. Without the minimum, a very low p95 latency
-// would cause nearly every read to be sent twice. disabledHedgeDelay is long enough to disable hedging.
+// would cause nearly every read to be sent twice. disabledHedgeDelay is long enough to disable
+// hedging.
 const (
 	minHedgeDelay      = 2 * time.Millisecond
 	maxHedgeDelay      = 100 * time.Millisecond

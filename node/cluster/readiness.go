@@ -97,7 +97,8 @@ func (v *View) UnreadyPeers() (ids []ring.NodeID) {
 	return ids
 }
 
-// NotReadySince reports whether a peer last reported not ready, and since when on the monotonic clock.
+// NotReadySince reports whether a peer last reported not ready, and since when on the monotonic
+// clock.
 func (v *View) NotReadySince(id ring.NodeID) (since time.Duration, unready bool) {
 	return v.readiness.notReadySince(id)
 }

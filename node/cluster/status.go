@@ -33,8 +33,8 @@ type Status struct {
 	stopping   context.Context
 	autoJoin   bool
 
-	// notServingReason is the reason why the node serves no data requests, or nil if it serves them. Writers
-	// hold reasonMu.
+	// notServingReason is the reason why the node serves no data requests, or nil if it serves
+	// them. Writers hold reasonMu.
 	notServingReason atomic.Pointer[string]
 	reasonMu         sync.Mutex
 	reasonIsFinal    bool // set during shutdown; the reason no longer changes
@@ -82,8 +82,8 @@ func (s *Status) NotServingPeersReason() string {
 	return s.skew.ClockProblem()
 }
 
-// SetNotServing stops serving data requests and records the reason, such as "starting". Once a reason
-// has been set during shutdown, later calls have no effect.
+// SetNotServing stops serving data requests and records the reason, such as "starting". Once a
+// reason has been set during shutdown, later calls have no effect.
 func (s *Status) SetNotServing(reason string) {
 	s.reasonMu.Lock()
 	defer s.reasonMu.Unlock()
@@ -106,8 +106,8 @@ func (s *Status) StartServingPeers() bool {
 }
 
 // StartServingClients marks the node ready for clients. It returns false during shutdown. It calls
-// announce while holding reasonMu, so the node never announces readiness after SetNotServing has recorded
-// the shutdown.
+// announce while holding reasonMu, so the node never announces readiness after SetNotServing has
+// recorded the shutdown.
 func (s *Status) StartServingClients(announce func()) bool {
 	s.reasonMu.Lock()
 	defer s.reasonMu.Unlock()

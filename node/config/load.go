@@ -153,7 +153,8 @@ func fileLayer(path string) (settingSource, error) {
 	if err := yaml.Unmarshal(raw, &tree); err != nil {
 		return settingSource{}, fmt.Errorf("invalid configuration file %s: %w", path, err)
 	}
-	l := settingSource{values: make(map[string]any), errPrefix: path + ": ", formatKey: func(key string) string { return key }}
+	l := settingSource{values: make(map[string]any), errPrefix: path + ": ",
+		formatKey: func(key string) string { return key }}
 	l.flatten("", tree)
 	return l, nil
 }

@@ -18,8 +18,8 @@ var errRemoteChange = errors.New("this node does not enforce permissions, so the
 	"from a browser on the same machine; " +
 	"enable access control (see --certs and --auth) or use the command line")
 
-// acceptsChangesFrom reports whether the console accepts form submissions from this browser. The user's
-// permissions are checked separately, by the call that makes the change.
+// acceptsChangesFrom reports whether the console accepts form submissions from this browser. The
+// user's permissions are checked separately, by the call that makes the change.
 func (c *console) acceptsChangesFrom(r *http.Request) bool {
 	if c.EnforcePermissions {
 		return true

@@ -98,7 +98,8 @@ func (c *console) backups(r *http.Request) (pageLayout, string, error) {
 	return f, "backups", nil
 }
 
-// applyArchiveCheck sets the restorable times and the page's state from an archive check, which may be nil.
+// applyArchiveCheck sets the restorable times and the page's state from an archive check, which may
+// be nil.
 func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	if check == nil || check.Time.IsZero() || check.Error != "" {
 		p.State = badge{classWarning, "the restorable times are unknown"}

@@ -55,9 +55,10 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, err := c.statusCache.get(ctx, c.Now(), statusFingerprint(s), func(ctx context.Context) (*client.Status, error) {
-		return c.Cluster.Status(ctx)
-	})
+	all, err := c.statusCache.get(ctx, c.Now(), statusFingerprint(s),
+		func(ctx context.Context) (*client.Status, error) {
+			return c.Cluster.Status(ctx)
+		})
 	if err != nil {
 		return s, nil //nolint:nilerr // fall back to the local view
 	}

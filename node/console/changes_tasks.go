@@ -78,7 +78,8 @@ func (c *console) topologyChanges(r *http.Request) (pageLayout, string, error) {
 		body.Members = append(body.Members, row)
 	}
 	for _, e := range slices.Backward(d.History) {
-		body.Events = append(body.Events, eventRow{e.Epoch, formatMinute(e.Time), e.Kind.String(), humanize.RingEvent(e)})
+		body.Events = append(body.Events, eventRow{e.Epoch, formatMinute(e.Time), e.Kind.String(),
+			humanize.RingEvent(e)})
 	}
 	if f.Status = c.localStatus(r.Context()); f.Status != nil {
 		for i := range f.Status.Nodes {
@@ -206,7 +207,8 @@ func (c *console) task(r *http.Request) (pageLayout, string, error) {
 	slices.SortStableFunc(parts, func(a, b client.TaskPart) int { return cmp.Compare(b.Error, a.Error) })
 	body.LeftOut += max(len(parts)-rowsPerPage, 0)
 	for _, p := range parts[:min(len(parts), rowsPerPage)] {
-		body.Parts = append(body.Parts, subtaskRow{strings.Join(p.Nodes, " and "), humanize.Counters(p.Counters), p.Error})
+		body.Parts = append(body.Parts, subtaskRow{strings.Join(p.Nodes, " and "), humanize.Counters(p.Counters),
+			p.Error})
 	}
 	f.Body, f.Status = body, c.localStatus(r.Context())
 	return f, "task", nil

@@ -50,8 +50,8 @@ type Options struct {
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
 	User func(context.Context) string
-	// EnforcePermissions is true if the node enforces permissions. If it is false, the console accepts changes
-	// only from loopback addresses.
+	// EnforcePermissions is true if the node enforces permissions. If it is false, the console
+	// accepts changes only from loopback addresses.
 	EnforcePermissions bool
 	// Hosts lists the host names of the node's machine.
 	Hosts []string

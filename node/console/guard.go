@@ -96,7 +96,8 @@ func (c *console) loginPage(w http.ResponseWriter, r *http.Request) {
 }
 
 func (c *console) login(w http.ResponseWriter, r *http.Request) {
-	form := loginForm{To: safeRedirectPath(r.FormValue("to")), User: r.PostFormValue("user"), Private: c.IsEncrypted(r.Context())}
+	form := loginForm{To: safeRedirectPath(r.FormValue("to")), User: r.PostFormValue("user"),
+		Private: c.IsEncrypted(r.Context())}
 	ctx := metadata.NewIncomingContext(r.Context(), nil) // an expired token must not block the login
 	token, err := c.Cluster.Login(ctx, form.User, r.PostFormValue("password"))
 	if err != nil {
@@ -122,8 +123,8 @@ func sessionCookie(token string, until time.Time) *http.Cookie {
 	}
 }
 
-// safeRedirectPath returns its argument if that is a path within the console, and "/" otherwise. This
-// prevents open redirects.
+// safeRedirectPath returns its argument if that is a path within the console, and "/" otherwise.
+// This prevents open redirects.
 func safeRedirectPath(to string) string {
 	u, err := url.Parse(to)
 	if err != nil || u.IsAbs() || u.Host != "" || !strings.HasPrefix(u.Path, "/") ||

@@ -132,7 +132,8 @@ func newTraceView(x *client.Explain) *traceView {
 	}
 	for _, r := range x.Replicas {
 		b := timelineBar{
-			Node: r.Node, Zone: r.Zone, Role: humanize.ReplicaRole(r), Action: r.Action, Outcome: humanize.ReplicaOutcome(r),
+			Node: r.Node, Zone: r.Zone, Role: humanize.ReplicaRole(r), Action: r.Action,
+			Outcome:  humanize.ReplicaOutcome(r),
 			Answered: r.Answered.String(), Class: classOK,
 		}
 		end := r.Answered

@@ -155,7 +155,8 @@ func (c *faultConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// waitForFaultEnd blocks until the active fault ends, the connection is closed or the deadline passes.
+// waitForFaultEnd blocks until the active fault ends, the connection is closed or the deadline
+// passes.
 func (c *faultConn) waitForFaultEnd(deadline *atomic.Int64) error {
 	done := c.faults.blockedUntil(c.isPeer)
 	if done == nil {

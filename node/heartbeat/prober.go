@@ -93,8 +93,8 @@ func New(o Options) *Prober {
 	}
 }
 
-// SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be passed to
-// New, because they use the Prober to announce changes.
+// SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be
+// passed to New, because they use the Prober to announce changes.
 func (p *Prober) SetPiggybackSources(archive Archive, access AccessList, rollback RollbackDetector) {
 	p.archive, p.access, p.rollback = archive, access, rollback
 }
@@ -202,8 +202,9 @@ func (p *Prober) ExchangeReports(ctx context.Context) {
 // ProbeLive probes all live peers concurrently.
 func (p *Prober) ProbeLive(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
 
-// HasMajorityOfClockReadings reports whether a majority of the live peers have reported their clocks. Until then a
-// wrong clock goes undetected, and its timestamps would persist after it is corrected.
+// HasMajorityOfClockReadings reports whether a majority of the live peers have reported their
+// clocks. Until then a wrong clock goes undetected, and its timestamps would persist after it is
+// corrected.
 func (p *Prober) HasMajorityOfClockReadings() bool {
 	alive := len(slices.Collect(p.view.LivePeers()))
 	return alive == 0 || 2*p.skew.NumOffsets() > alive

@@ -87,8 +87,8 @@ func (r *batchBudget) read(get func() (*pb.GetResponse, error)) (*pb.GetResponse
 	return resp, err
 }
 
-// beginRead blocks until another read may start, and returns false if the response is full. A read may
-// always start when no other is in flight, because only its result shows whether the item fits.
+// beginRead blocks until another read may start, and returns false if the response is full. A read
+// may always start when no other is in flight, because only its result shows whether the item fits.
 func (r *batchBudget) beginRead() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -55,7 +55,9 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 		})
 }
 
-func (s *Service) validateConditionalWrite(ctx context.Context, req *pb.ChangeRequest) (ch *conditionalWrite, err error) {
+func (s *Service) validateConditionalWrite(
+	ctx context.Context, req *pb.ChangeRequest,
+) (ch *conditionalWrite, err error) {
 	ch = new(conditionalWrite)
 	if err = s.checkValueSize(len(req.GetPut())); err != nil {
 		return nil, err
@@ -143,7 +145,8 @@ func (ch *conditionalWrite) request(isRetry bool) coordinator.ChangeRequest {
 
 // finishChange passes the outcome of a conditional write that this node coordinated to done.
 func (s *Service) finishChange(
-	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error, done func(*pb.ChangeResponse, error),
+	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error,
+	done func(*pb.ChangeResponse, error),
 ) {
 	explain := s.recordTrace(ctx, res.Trace, ch.explain)
 	if err != nil {
@@ -154,7 +157,9 @@ func (s *Service) finishChange(
 }
 
 // changeResponse builds the client response for an applied or rejected conditional write.
-func (s *Service) changeResponse(ch *conditionalWrite, res *coordinator.ChangeResult, explain *pb.Explain) *pb.ChangeResponse {
+func (s *Service) changeResponse(
+	ch *conditionalWrite, res *coordinator.ChangeResult, explain *pb.Explain,
+) *pb.ChangeResponse {
 	resp := &pb.ChangeResponse{
 		Context: s.sealContext(causal.Linear, ch.item, res.State), Repeated: res.IsDuplicate,
 		ClockOffsetMs: uint32(s.clock.MaxOffset().Milliseconds()),
@@ -165,7 +170,8 @@ func (s *Service) changeResponse(ch *conditionalWrite, res *coordinator.ChangeRe
 		last = &res.State.Versions[0]
 	}
 	if res.RefusalReason != coordinator.NotRefused {
-		resp.Refused, resp.Message = conditionalWriteRejections[res.RefusalReason].reason, conditionalWriteRejections[res.RefusalReason].text
+		resp.Refused, resp.Message = conditionalWriteRejections[res.RefusalReason].reason,
+			conditionalWriteRejections[res.RefusalReason].text
 		if visible := visibleVersionsAt(res.State, res.AsOf); len(visible) > 0 {
 			if resp.Present = visible[0]; len(resp.GetPresent().GetValue()) > maxCurrentValueBytes {
 				resp.Present.Value, resp.PresentCut = nil, true
@@ -184,8 +190,8 @@ func (s *Service) changeResponse(ch *conditionalWrite, res *coordinator.ChangeRe
 	return resp
 }
 
-// conditionalWriteRejections maps each cause of a rejected conditional write to the reason and message that the
-// client receives.
+// conditionalWriteRejections maps each cause of a rejected conditional write to the reason and
+// message that the client receives.
 var conditionalWriteRejections = [...]struct {
 	reason pb.Reason
 	text   string
@@ -201,8 +207,8 @@ var conditionalWriteRejections = [...]struct {
 		"write condition not met on an earlier attempt of this request"},
 }
 
-// startLinearizableWrite runs a Put or Delete in a linearizable bucket as a conditional write, on the
-// condition that the item has not changed since the request's causal context was read. Put and
+// startLinearizableWrite runs a Put or Delete in a linearizable bucket as a conditional write, on
+// the condition that the item has not changed since the request's causal context was read. Put and
 // Delete requests have no retry flag, so every request with a client-supplied id is treated as a
 // possible retry.
 func (s *Service) startLinearizableWrite(
@@ -242,8 +248,8 @@ func (s *Service) isLinearizable(ctx context.Context, bucket string) bool {
 	return err == nil && b.Policy == causal.Linear
 }
 
-// checkLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require a
-// majority, except that a read may use R=1 and accept a stale value or a proposal that never
+// checkLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require
+// a majority, except that a read may use R=1 and accept a stale value or a proposal that never
 // commits. For other buckets it returns level unchanged.
 func checkLinearizableLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
 	switch {

@@ -75,7 +75,8 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 		}
 		s.runInlineIfSmall(res.State.Size(), func() {
 			done(&pb.GetResponse{
-				Versions: visibleVersionsAt(res.State, res.AsOf), Context: s.sealContext(get.Policy, get.Item, res.State),
+				Versions: visibleVersionsAt(res.State, res.AsOf),
+				Context:  s.sealContext(get.Policy, get.Item, res.State),
 				Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
 			}, nil)
 		})

@@ -313,7 +313,9 @@ var maxKeySuffix = []byte{0xff, 0xff}
 
 // sendPage reads one page, sends its items and returns their count. It also sends empty pages,
 // which report the scan's progress to the client.
-func (s *scan) sendPage(call *admission.Call, read coordinator.PageRequest) (page coordinator.Page, sent int, err error) {
+func (s *scan) sendPage(
+	call *admission.Call, read coordinator.PageRequest,
+) (page coordinator.Page, sent int, err error) {
 	defer func() {
 		if err != nil {
 			call.Quota.Release()

@@ -106,7 +106,8 @@ func New(o Options) *Service {
 	return &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.State, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
-		peers: o.Peers, changeFeed: o.Backup, workers: o.Workers, changeWaiters: o.Waits, ready: o.Ready, stopping: o.Stopping,
+		peers: o.Peers, changeFeed: o.Backup, workers: o.Workers, changeWaiters: o.Waits, ready: o.Ready,
+		stopping: o.Stopping,
 	}
 }
 

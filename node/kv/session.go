@@ -178,9 +178,9 @@ func (s *session) queueFull() bool {
 	return len(s.replyQueue) >= maxSessionCalls
 }
 
-// startCalls admits and starts the calls of a frame. Reads of known buckets start inline because they
-// do not block. Other calls start on workers; a write, for example, waits for the item's latch in
-// the local replica.
+// startCalls admits and starts the calls of a frame. Reads of known buckets start inline because
+// they do not block. Other calls start on workers; a write, for example, waits for the item's latch
+// in the local replica.
 func (s *session) startCalls(requests []*pb.SessionRequest) {
 	now := time.Now()
 	serving := s.kv.gate.CheckServing() == nil

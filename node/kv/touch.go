@@ -70,8 +70,8 @@ func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 	return w, err
 }
 
-// touchLinearizable runs a touch (TTL update) in a linearizable bucket. It uses a conditional write, so
-// that Paxos orders the touch among the item's other writes.
+// touchLinearizable runs a touch (TTL update) in a linearizable bucket. It uses a conditional
+// write, so that Paxos orders the touch among the item's other writes.
 func (s *Service) touchLinearizable(ctx context.Context, req *pb.TouchRequest) (*pb.PutResponse, error) {
 	m := &pb.ChangeRequest{
 		Bucket: req.GetBucket(), Key: req.GetKey(), Action: &pb.ChangeRequest_Touch{Touch: true}, Ttl: req.GetTtl(),

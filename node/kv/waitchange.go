@@ -47,7 +47,8 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 	defer cancel()
 	defer context.AfterFunc(s.stopping, cancel)()
 	known := causal.Dot{Actor: causal.Actor(req.GetKnown().GetActor()), HLC: causal.HLC(req.GetKnown().GetHlc())}
-	result, err := s.changeWaiters.await(wait, item, known, func() (pollResult, error) { return s.pollItem(b.Name, item) })
+	result, err := s.changeWaiters.await(wait, item, known,
+		func() (pollResult, error) { return s.pollItem(b.Name, item) })
 	switch {
 	case err != nil:
 		return nil, err

@@ -128,9 +128,9 @@ func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.Wa
 	return since, err
 }
 
-// adjustStartForRecreatedBucket handles a watch on a bucket that may have been dropped and recreated under
-// the same name. It rejects a start time before the bucket's creation: dropping a bucket emits no
-// events, so the client would keep the dropped items.
+// adjustStartForRecreatedBucket handles a watch on a bucket that may have been dropped and
+// recreated under the same name. It rejects a start time before the bucket's creation: dropping a
+// bucket emits no events, so the client would keep the dropped items.
 //
 // Clients resume from checkpoints, which are whole seconds, so the first checkpoint of the new
 // bucket must be the first whole second after its creation. The method waits until then and returns

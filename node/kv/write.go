@@ -276,7 +276,9 @@ func (s *Service) checkWrite(
 
 // dispatchWrite passes w to the coordinator, which either runs the write on this node or sends
 // forwardReq to a node that is eligible to coordinate it.
-func (s *Service) dispatchWrite(ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error)) {
+func (s *Service) dispatchWrite(
+	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
+) {
 	if w.idRetriesLeft > 0 {
 		done = s.retryWithNewID(ctx, w, forwardReq, done)
 	}

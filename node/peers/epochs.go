@@ -93,9 +93,9 @@ func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
 	}}
 }
 
-// ConvertStaleError converts a stale-epoch error from node id to a *coordinator.StaleEpochError, and
-// returns other errors unchanged. If the peer's epoch is newer, it wakes the background metadata
-// fetcher, so this node catches up regardless of how the caller handles the error.
+// ConvertStaleError converts a stale-epoch error from node id to a *coordinator.StaleEpochError,
+// and returns other errors unchanged. If the peer's epoch is newer, it wakes the background
+// metadata fetcher, so this node catches up regardless of how the caller handles the error.
 func (p *Peers) ConvertStaleError(id ring.NodeID, err error) error {
 	f, ok := errors.AsType[*rpcerr.Fault](err)
 	if !ok || f.Reason != pb.Reason_REASON_STALE_EPOCH {

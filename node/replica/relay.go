@@ -52,7 +52,8 @@ func newRelayBuffer() *relayBuffer {
 // needed. It returns nil if the buffer is full. r.mu must be held.
 func (r *relayBuffer) getOrCreateLocked(d causal.Digest) *bufferedWrite {
 	for len(r.evictionQueue) > 0 &&
-		(r.entries[r.evictionQueue[0].digest] != r.evictionQueue[0].entry || time.Since(r.evictionQueue[0].createdAt) > relayTimeout) {
+		(r.entries[r.evictionQueue[0].digest] != r.evictionQueue[0].entry ||
+			time.Since(r.evictionQueue[0].createdAt) > relayTimeout) {
 		r.removeLocked(r.evictionQueue[0].digest, r.evictionQueue[0].entry)
 		r.evictionQueue = r.evictionQueue[1:]
 	}

@@ -94,13 +94,16 @@ func decodeBallot(b *pb.Ballot) causal.Ballot {
 	return causal.Ballot{Number: b.GetNumber(), Actor: b.GetActor()}
 }
 
-// runPaxosRequest runs a Paxos request on the local replica. It calls done once the result is durable and the
-// epoch has been rechecked. from identifies the proposing process, and is 0 for this one.
+// runPaxosRequest runs a Paxos request on the local replica. It calls done once the result is
+// durable and the epoch has been rechecked. from identifies the proposing process, and is 0 for
+// this one.
 //
 // If this node is the proposer, vote records the proposed value in the current segment of the
 // backup log before it returns, even if the local replica rejects the proposal. Other owners may
 // still accept the proposal, and they rely on the proposer to back it up.
-func (r *replica) runPaxosRequest(ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error)) {
+func (r *replica) runPaxosRequest(
+	ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error),
+) {
 	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
 	answer, commit, err := r.startPaxosRequest(ctx, epoch, storage.Vote{
 		Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from,
@@ -125,7 +128,8 @@ func (r *replica) runPaxosRequest(ctx context.Context, from uint64, req *coordin
 	})
 }
 
-// startPaxosRequest validates the epoch, the placement and the timestamps, then applies v to the store.
+// startPaxosRequest validates the epoch, the placement and the timestamps, then applies v to the
+// store.
 func (r *replica) startPaxosRequest(
 	ctx context.Context, epoch *ring.Epoch, v storage.Vote, reqEpoch uint64,
 ) (answer paxosReply, c storage.Commit, err error) {

@@ -114,7 +114,8 @@ func (a *Access) Logins() (*auth.Logins, error) {
 // Authorize returns an error if user may not make a client call.
 func (a *Access) Authorize(ctx context.Context, user, method string, req any) error {
 	err := a.AuthorizeLocally(user, method, req)
-	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Missing.Bucket != "" && denied.Missing.BucketID == 0 {
+	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Missing.Bucket != "" &&
+		denied.Missing.BucketID == 0 {
 		a.opts.Buckets.Refresh(ctx) // the bucket may have just been created
 		err = a.AuthorizeLocally(user, method, req)
 	}

@@ -27,8 +27,9 @@ const (
 	// contextKeyGracePeriod is how long a client's causal context stays valid after the key that
 	// signed it has been replaced.
 	contextKeyGracePeriod = time.Hour
-	// keysMissingMetaKey is the storage metadata key of keySharing.keysLastMissingAt, the last time that a
-	// member lacked the shared keys. The value is written at most once per keysMissingSaveInterval.
+	// keysMissingMetaKey is the storage metadata key of keySharing.keysLastMissingAt, the last time
+	// that a member lacked the shared keys. The value is written at most once per
+	// keysMissingSaveInterval.
 	keysMissingMetaKey      = "access/apart"
 	keysMissingSaveInterval = time.Minute
 )
@@ -66,9 +67,9 @@ func OpenKeys(access *Access) (*Keys, error) {
 // contexts that are signed with the cluster ID instead of a shared key.
 type keySharing struct {
 	mu sync.Mutex
-	// keysMissingSince is the start of the current period in which some member lacks the keys, or zero
-	// if there is none. keysLastMissingAt is the last time a member lacked them, or zero if none ever
-	// did. lastSaved is the persisted value of keysLastMissingAt.
+	// keysMissingSince is the start of the current period in which some member lacks the keys, or
+	// zero if there is none. keysLastMissingAt is the last time a member lacked them, or zero if
+	// none ever did. lastSaved is the persisted value of keysLastMissingAt.
 	keysMissingSince, keysLastMissingAt, lastSaved time.Time
 }
 
@@ -113,8 +114,8 @@ func (k *Keys) Apply(ctx context.Context, gossip Gossip) error {
 	return nil
 }
 
-// record notes whether some member currently lacks the keys, and returns the updated keysMissingSince
-// and keysLastMissingAt. If save is true, the caller should persist the latter.
+// record notes whether some member currently lacks the keys, and returns the updated
+// keysMissingSince and keysLastMissingAt. If save is true, the caller should persist the latter.
 func (s *keySharing) record(unshared bool, now time.Time) (since, last time.Time, save bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

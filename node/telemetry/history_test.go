@@ -30,7 +30,8 @@ func TestHistory(t *testing.T) {
 		}
 		all := h.Moments()
 		last := all[len(all)-1]
-		if len(all) != historyLength || last.End != time.Now() || last.End.Sub(all[0].End) != (historyLength-1)*historyInterval {
+		if len(all) != historyLength || last.End != time.Now() ||
+			last.End.Sub(all[0].End) != (historyLength-1)*historyInterval {
 			t.Errorf("%d moments until %v", len(all), last.End)
 		}
 		if last.Requests != 10 || last.Failed != 1 || last.DiskBytes != 4711 || last.Typical < time.Millisecond || last.Typical > 2*time.Millisecond ||

@@ -41,7 +41,8 @@ type Traces struct {
 	Dropped uint64 `metric:"traces_dropped_total" help:"Request traces that were dropped because the trace collector did not accept them in time."`
 }
 
-// RejectedConnections counts the connections that were closed for exceeding a limit, per port and limit.
+// RejectedConnections counts the connections that were closed for exceeding a limit, per port and
+// limit.
 type RejectedConnections struct {
 	Port        string `label:"port"`
 	Reason      string `label:"limit"`

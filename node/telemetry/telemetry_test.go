@@ -154,7 +154,8 @@ func TestMetricsAreServed(t *testing.T) {
 		t.Errorf("before there is anything to sample: %d", code)
 	}
 	m.SetSource(fixedSource{
-		Node:  Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3, RequestBytesInFlight: 4096, ConcurrencyLimit: 48},
+		Node: Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3,
+			RequestBytesInFlight: 4096, ConcurrencyLimit: 48},
 		Peers: []Peers{{"alive", 3}, {"suspect", 1}},
 		// Two nodes of one name must not break the scrape.
 		Hints:         []Hints{{Target: "n2", Items: 5, Bytes: 500, Oldest: 90 * time.Second}, {Target: "n2", Items: 1}},

@@ -16,8 +16,8 @@ type LivenessReports struct {
 	responders []string                 // names of the members that responded
 }
 
-// PlannerView returns the cluster state against which the planner validates topology changes. reports
-// may be the zero value if no members were queried.
+// PlannerView returns the cluster state against which the planner validates topology changes.
+// reports may be the zero value if no members were queried.
 func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) *planner.View {
 	v := &planner.View{
 		Epoch: snap.Epoch, Staged: snap.Staged, LivenessResponders: reports.responders,

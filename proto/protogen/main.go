@@ -83,7 +83,8 @@ func compile(dir string, sources []string) (linker.Files, error) {
 	return files, nil
 }
 
-// resolveLinkedImport resolves the imports that are linked into this binary: google/rpc and google/protobuf.
+// resolveLinkedImport resolves the imports that are linked into this binary: google/rpc and
+// google/protobuf.
 func resolveLinkedImport(path string) (protocompile.SearchResult, error) {
 	file, err := protoregistry.GlobalFiles.FindFileByPath(path)
 	if err != nil {

@@ -48,7 +48,8 @@ the messages that they persist or gossip. The protocol is private, and applicati
 // as a status detail, so no RPC refers to it.
 var publicRoots = []protoreflect.Name{"KV", "Cluster", "Reason", "ErrorInfo"}
 
-// fileOrder lists the files that come first on a page. The other files follow in alphabetical order.
+// fileOrder lists the files that come first on a page. The other files follow in alphabetical
+// order.
 var fileOrder = []string{
 	"kv.proto", "cluster.proto", "ring.proto", "errors.proto", "replica.proto", "state.proto",
 }
@@ -162,7 +163,8 @@ func (w *pageWriter) declarationsOnPage(f linker.File) []protoreflect.Descriptor
 	})
 }
 
-// writePage writes a table of contents and one section for each file that has declarations on this page.
+// writePage writes a table of contents and one section for each file that has declarations on this
+// page.
 func (w *pageWriter) writePage(files linker.Files) {
 	files = slices.DeleteFunc(slices.Clone(files), func(f linker.File) bool {
 		return len(w.declarationsOnPage(f)) == 0
@@ -291,8 +293,8 @@ func syntaxComment(f linker.File) string {
 	return commentToMarkdown(f.SourceLocations().ByPath(protoreflect.SourcePath{syntax}).LeadingComments)
 }
 
-// commentToMarkdown converts a comment to Markdown. It removes the leading space of each line, inserts a blank
-// line before each list, and escapes HTML tags.
+// commentToMarkdown converts a comment to Markdown. It removes the leading space of each line,
+// inserts a blank line before each list, and escapes HTML tags.
 func commentToMarkdown(comment string) string {
 	var lines []string
 	inList := false

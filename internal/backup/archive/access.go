@@ -79,8 +79,9 @@ func ParseAccessCopies(names []string) (out AccessCopies) {
 	return out
 }
 
-// RestoreTimesUsing returns the range of target times for which a restore reads c[i]. A restore reads the last
-// copy from before its time, and the next copy for the changes that were archived with a delay.
+// RestoreTimesUsing returns the range of target times for which a restore reads c[i]. A restore
+// reads the last copy from before its time, and the next copy for the changes that were archived
+// with a delay.
 func (c AccessCopies) RestoreTimesUsing(i int) Span {
 	span := Span{End: causal.MaxHLC}
 	if i > 0 {

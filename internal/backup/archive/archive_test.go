@@ -48,7 +48,8 @@ func pack(t testing.TB, name string, items []Item) []byte {
 	}
 	must(t, p.End())
 	slice := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: p.BlockCounts}
-	about := LogHeader{Frontier: boundary(5), ArchivedUntil: boundary(7), Members: []Member{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}}, Segments: []Segment{slice}}.Append(nil)
+	about := LogHeader{Frontier: boundary(5), ArchivedUntil: boundary(7),
+		Members: []Member{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}}, Segments: []Segment{slice}}.Append(nil)
 	object, size, err := key.Seal(name, fixedRand(), about, Blocks{p.Sizes, &packed})
 	if err != nil {
 		t.Fatal(err)
@@ -197,7 +198,8 @@ func TestPacked(t *testing.T) {
 		return Name{Kind: KindLog, Process: process, Number: number, NumEarlierMerged: with}
 	}
 	names := []Name{name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0), name(2, 2, 0), name(1, 6, 4), name(1, 9, 1), {Kind: KindFullBackup, Process: 1, Number: 3}}
-	if got, want := ContainedInPacks(names), []bool{false, true, true, true, true, false, false, false, false}; !slices.Equal(got, want) {
+	if got, want := ContainedInPacks(names), []bool{false, true, true, true, true, false, false, false,
+		false}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
 	}
 }

@@ -53,10 +53,10 @@ func newIndex(contents []BlockContent) bucketIndex {
 	return x
 }
 
-// coalesceBlockRuns joins one bucket's runs of consecutive blocks across the smallest gaps, so that a reader
-// needs fewer requests. The bytes to read may grow by a quarter, or to 1/NumLanes of the object's
-// size if that is more. offsets holds the byte offset of each block, followed by the end of the
-// last block.
+// coalesceBlockRuns joins one bucket's runs of consecutive blocks across the smallest gaps, so that
+// a reader needs fewer requests. The bytes to read may grow by a quarter, or to 1/NumLanes of the
+// object's size if that is more. offsets holds the byte offset of each block, followed by the end
+// of the last block.
 func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	bucketBytes := 0
 	for _, r := range runs {
@@ -87,15 +87,16 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	return out
 }
 
-// ObjectBody is the unencrypted blocks of an object. Sizes and Contents have an entry for each block.
+// ObjectBody is the unencrypted blocks of an object. Sizes and Contents have an entry for each
+// block.
 type ObjectBody struct {
 	Sizes    []int
 	Contents []BlockContent
 	Blocks   io.ReaderAt
 }
 
-// EncodeIndexedLog returns the header, block sizes and blocks of a log object with a bucket index. An
-// object without blocks gets no index. The arguments are not modified.
+// EncodeIndexedLog returns the header, block sizes and blocks of a log object with a bucket index.
+// An object without blocks gets no index. The arguments are not modified.
 func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(l.Segments, func(s Segment) bool { return s.BlockCounts != [NumSections]int{} })
 	if first < 0 {
@@ -115,9 +116,9 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 	return l.Append(nil), sizes, blocks
 }
 
-// EncodeIndexedFullBackup returns the header, block sizes and blocks of a full backup with a bucket index.
-// Unlike in EncodeIndexedLog, the runs of blocks are not coalesced, because each range is read with its own
-// request.
+// EncodeIndexedFullBackup returns the header, block sizes and blocks of a full backup with a bucket
+// index. Unlike in EncodeIndexedLog, the runs of blocks are not coalesced, because each range is
+// read with its own request.
 func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.NumBlocks > 0 })
 	if first < 0 {

@@ -25,7 +25,8 @@ func indexedFullBackup(t testing.TB, items []Item, edit func([]BlockContent)) []
 		edit(p.Contents)
 	}
 	base := FullBackupHeader{Ranges: []Range{{}, {NumBlocks: len(p.Sizes)}}}
-	about, sizes, blocks := EncodeIndexedFullBackup(base, ObjectBody{p.Sizes, p.Contents, bytes.NewReader(packed.Bytes())})
+	about, sizes, blocks := EncodeIndexedFullBackup(base,
+		ObjectBody{p.Sizes, p.Contents, bytes.NewReader(packed.Bytes())})
 	object, _, err := key.Seal("base/a", fixedRand(), about, Blocks{sizes, io.NewSectionReader(blocks, 0, 1<<40)})
 	must(t, err)
 	b, err := io.ReadAll(object)
@@ -141,9 +142,11 @@ func TestCoalesce(t *testing.T) {
 		sizes      []int
 		runs, want []indexRange
 	}{
-		"smallest gaps first": {[]int{10, 50, 10, 20, 10, 1200}, []indexRange{{0, 1}, {2, 3}, {4, 5}}, []indexRange{{0, 1}, {2, 5}}},
-		"large bucket":        {[]int{500, 200, 500}, []indexRange{{0, 1}, {2, 3}}, []indexRange{{0, 3}}},
-		"large gap":           {[]int{1, maxCoalescedGapBytes + 1, 1, 1 << 28}, []indexRange{{0, 1}, {2, 3}}, []indexRange{{0, 1}, {2, 3}}},
+		"smallest gaps first": {[]int{10, 50, 10, 20, 10, 1200}, []indexRange{{0, 1}, {2, 3}, {4, 5}},
+			[]indexRange{{0, 1}, {2, 5}}},
+		"large bucket": {[]int{500, 200, 500}, []indexRange{{0, 1}, {2, 3}}, []indexRange{{0, 3}}},
+		"large gap": {[]int{1, maxCoalescedGapBytes + 1, 1, 1 << 28}, []indexRange{{0, 1}, {2, 3}},
+			[]indexRange{{0, 1}, {2, 3}}},
 	} {
 		offsets := []int{0}
 		for i, size := range c.sizes {

@@ -51,7 +51,8 @@ type LogHeader struct {
 	// and dead nodes whose writes their peers have archived. The list is empty if an older release
 	// had too many members to list.
 	Members []Member
-	// MembersTruncated is set if Members lists only some of the members, because there are too many.
+	// MembersTruncated is set if Members lists only some of the members, because there are too
+	// many.
 	MembersTruncated bool
 	// Metadata identifies, by its fingerprint, the latest cluster metadata that the writer knew to
 	// be in the archive. Metadata.At is when the writer learned that it was archived. Metadata is

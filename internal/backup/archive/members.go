@@ -22,8 +22,8 @@ func (l LogHeader) HasMember(node [16]byte) bool {
 // OmitsMember reports whether the header lists all members and the node is not among them.
 func (l LogHeader) OmitsMember(node [16]byte) bool { return l.listsAllMembers() && !l.HasMember(node) }
 
-// RetractsMemberProgress reports whether the header omits a member that an earlier header lists, or records less
-// progress for it. This happens when the member goes down or restarts.
+// RetractsMemberProgress reports whether the header omits a member that an earlier header lists, or
+// records less progress for it. This happens when the member goes down or restarts.
 func (l LogHeader) RetractsMemberProgress(earlier LogHeader) bool {
 	return slices.ContainsFunc(earlier.Members, func(prev Member) bool {
 		return !slices.ContainsFunc(l.Members, func(m Member) bool {

@@ -30,8 +30,9 @@ type Name struct {
 	Process, Number uint64
 	// From and End are the segment boundaries that delimit the object's time range.
 	From, End causal.HLC
-	// NumEarlierMerged is the number of preceding log objects that a pack (a merge of consecutive log
-	// objects) also contains, so that readers can skip them. It is 0 if the object is not a pack.
+	// NumEarlierMerged is the number of preceding log objects that a pack (a merge of consecutive
+	// log objects) also contains, so that readers can skip them. It is 0 if the object is not a
+	// pack.
 	NumEarlierMerged uint64
 }
 

@@ -27,7 +27,8 @@ func TestPackedMatchesDefinition(t *testing.T) {
 		for i, got := range ContainedInPacks(names) {
 			n := names[i]
 			want := n.Kind == KindLog && slices.ContainsFunc(names, func(p Name) bool {
-				return p.Process == n.Process && p.NumEarlierMerged > n.NumEarlierMerged && p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
+				return p.Process == n.Process && p.NumEarlierMerged > n.NumEarlierMerged &&
+					p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
 			})
 			if got != want {
 				t.Fatalf("Packed reports %v for %v among %v", got, n, names)

@@ -104,8 +104,8 @@ func ValidateRuleName(name string) error {
 	return nil
 }
 
-// RestorePoints returns the restore points that the rule retains, newest first. Daily and monthly rules
-// count back from latest.
+// RestorePoints returns the restore points that the rule retains, newest first. Daily and monthly
+// rules count back from latest.
 func (k RetentionRule) RestorePoints(latest causal.HLC) (out []causal.HLC) {
 	if k.Kind == RetainPoint {
 		return []causal.HLC{k.At}

@@ -290,9 +290,9 @@ func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error
 	return packed, nil
 }
 
-// readUntilFull reads until p is full or r ends, and returns only the errors of r other than io.EOF. Unlike
-// io.ReadFull, it distinguishes a truncated object from a broken connection, for which net/http
-// returns io.ErrUnexpectedEOF.
+// readUntilFull reads until p is full or r ends, and returns only the errors of r other than
+// io.EOF. Unlike io.ReadFull, it distinguishes a truncated object from a broken connection, for
+// which net/http returns io.ErrUnexpectedEOF.
 func readUntilFull(r io.Reader, p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		var read int

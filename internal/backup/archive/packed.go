@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// ContainedInPacks reports, for each name, whether it is a log object whose contents are also in a larger
-// pack (a merge of consecutive log objects) among names. It takes O(n log n) time.
+// ContainedInPacks reports, for each name, whether it is a log object whose contents are also in a
+// larger pack (a merge of consecutive log objects) among names. It takes O(n log n) time.
 func ContainedInPacks(names []Name) []bool {
 	packs := make(map[uint64]packIndex) // by process
 	for _, n := range names {

@@ -36,7 +36,8 @@ func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 		}
 	}
 	must(t, p.End())
-	_, sizes, _ := EncodeIndexedLog(LogHeader{Segments: []Segment{{BlockCounts: p.BlockCounts}}}, ObjectBody{Sizes: p.Sizes, Contents: p.Contents})
+	_, sizes, _ := EncodeIndexedLog(LogHeader{Segments: []Segment{{BlockCounts: p.BlockCounts}}},
+		ObjectBody{Sizes: p.Sizes, Contents: p.Contents})
 	for _, n := range sizes {
 		size += n + tagSize
 	}

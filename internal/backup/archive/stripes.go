@@ -25,8 +25,8 @@ type SegmentBlocks struct {
 	Contents []BlockContent
 }
 
-// StripePiece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous part of
-// a merged log object that holds the blocks of a subset of the buckets.
+// StripePiece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous
+// part of a merged log object that holds the blocks of a subset of the buckets.
 type StripePiece struct {
 	Segment int
 	Blocks  []int // block indexes within the segment, ascending
@@ -35,8 +35,9 @@ type StripePiece struct {
 // laneSet is a bit set of lanes (see NumLanes).
 type laneSet uint32
 
-// ArrangeInStripes returns the order in which to store the blocks of segments. Each block is in exactly
-// one piece, each segment has at least one piece, and the blocks of each bucket keep their order.
+// ArrangeInStripes returns the order in which to store the blocks of segments. Each block is in
+// exactly one piece, each segment has at least one piece, and the blocks of each bucket keep their
+// order.
 func ArrangeInStripes(segments []SegmentBlocks) (pieces []StripePiece) {
 	stripeOf := chooseStripes(segments)
 	var stripes [NumLanes][]StripePiece

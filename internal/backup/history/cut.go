@@ -28,9 +28,9 @@ type Bucket struct {
 	// RestoredAt is when a restore into the bucket started, if that was before the time of the cut.
 	// The log lacks restored items, so the cut needs full backups from after that time.
 	RestoredAt causal.HLC
-	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same name
-	// after this one was dropped. Reading the Cut fails if the log shows that such a bucket already
-	// existed at the restore time.
+	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same
+	// name after this one was dropped. Reading the Cut fails if the log shows that such a bucket
+	// already existed at the restore time.
 	SuccessorID       uint64
 	successorCheckEnd causal.HLC // bucketItems looks for writes to SuccessorID up to this time
 	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
@@ -56,8 +56,8 @@ type Cut struct {
 }
 
 // Cut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The error
-// matches ErrNotRestorable if the archive does not cover that time, and is an *IncompleteError if parts of
-// the archive are missing or damaged.
+// matches ErrNotRestorable if the archive does not cover that time, and is an *IncompleteError if
+// parts of the archive are missing or damaged.
 func (h *History) Cut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	c, err := h.cut(ctx, b, at, logStart, false)
 	if err != nil {

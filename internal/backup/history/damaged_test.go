@@ -16,8 +16,10 @@ func withDamagedFullBackup(t *testing.T) (*History, string) {
 	place := memarchive.New()
 	w := &writer{t: t, place: place, node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(4, 5): {{1, "new", in(4)}}, slice(8, 9): {{1, "newer", in(8)}}})
-	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)}, write{1, "kept", in(0)})
-	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(7), End: second(8)}, write{1, "new", in(4)})
+	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)},
+		write{1, "kept", in(0)})
+	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(7), End: second(8)},
+		write{1, "new", in(4)})
 	name := place.Names()[1]
 	place.Change(name, func(b []byte) []byte { return b[:20] })
 	return read(t, place), name

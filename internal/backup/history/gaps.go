@@ -197,10 +197,10 @@ func (h *History) holeGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// wasDownWhenBackupsDisabled reports whether the hole x in a node's log is harmless. Disabling backups leaves
-// a hole in every node's log, and all logs resume at the same time. If the node was already down
-// then, its hole starts earlier than those of its peers, but nothing is missing because the peers
-// archived its writes.
+// wasDownWhenBackupsDisabled reports whether the hole x in a node's log is harmless. Disabling
+// backups leaves a hole in every node's log, and all logs resume at the same time. If the node was
+// already down then, its hole starts earlier than those of its peers, but nothing is missing
+// because the peers archived its writes.
 func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
 	if h.maxReportedTimeWithin(l.node, l.names[x.prevIndex].End, l.names[x.nextIndex].From) > 0 {
 		return false
@@ -208,7 +208,8 @@ func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
 	for i := range h.nodeLogs {
 		peer := &h.nodeLogs[i]
 		for _, y := range peer.holes {
-			if y.prevIndex < 0 || y.firstMissing <= y.lastMissing || peer.names[y.nextIndex].From != l.names[x.nextIndex].From {
+			if y.prevIndex < 0 || y.firstMissing <= y.lastMissing ||
+				peer.names[y.nextIndex].From != l.names[x.nextIndex].From {
 				continue
 			}
 			last := peer.names[y.prevIndex]
@@ -221,8 +222,8 @@ func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
 	return false
 }
 
-// maxReportedTimeWithin returns the highest archived time that peers reported for a node strictly between
-// from and end, or 0.
+// maxReportedTimeWithin returns the highest archived time that peers reported for a node strictly
+// between from and end, or 0.
 func (h *History) maxReportedTimeWithin(node [16]byte, from, end causal.HLC) (highest causal.HLC) {
 	for reported := range h.evidence.archivedTimes[node] {
 		if from < reported && reported < end {
@@ -252,8 +253,8 @@ func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// maxReportedTimeBeyond returns the highest archived time that peers reported for a node, if that is
-// after the end of the node's log, or 0.
+// maxReportedTimeBeyond returns the highest archived time that peers reported for a node, if that
+// is after the end of the node's log, or 0.
 func (h *History) maxReportedTimeBeyond(l *nodeLog) causal.HLC {
 	end := l.end()
 	if header := h.sampledHeaders[l.names[len(l.names)-1]]; header != nil {

@@ -160,7 +160,8 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(0, 9): {{1, "in bucket 7", in(4)}}})
 	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
-		cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at), second(0))
+		cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at),
+			second(0))
 		must(t, err)
 		err = cut.Items(t.Context(), func([]byte, causal.State) error { return errors.New("an item of another bucket") })
 		if !errors.Is(err, want) {
@@ -173,7 +174,8 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(6, 7): {{2, "logged", in(6)}}})
-	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)}, write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
+	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)},
+		write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
 	name := w.place.Names()[0]
 	w.place.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
 	cut, err := read(t, w.place).PartialCut(t.Context(), Bucket{ID: 7, Created: in(-9)}, second(9), second(0))

@@ -188,7 +188,8 @@ func TestMissingObjectIsDetected(t *testing.T) {
 	place.Change(place.Names()[1], func([]byte) []byte { return nil })
 	h := read(t, place)
 	for at, whole := range map[int]bool{1: true, 2: false, 4: false} {
-		if _, err := values(t, h, second(at), second(0)+1, second(0)); (err == nil) != whole || err != nil && !errors.Is(err, ErrNotRestorable) {
+		if _, err := values(t, h, second(at), second(0)+1, second(0)); (err == nil) != whole || err != nil &&
+			!errors.Is(err, ErrNotRestorable) {
 			t.Errorf("at %d: %v", at, err)
 		}
 	}
@@ -202,9 +203,11 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	w.log(second(9), second(9), map[archive.Segment][]write{
 		slice(0, 1): {{1, "replaced", in(0)}, {40000, "gone", in(0)}}, slice(4, 5): {{1, "new", in(4)}}, slice(8, 9): {{1, "newer", in(8)}},
 	})
-	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(3), End: second(5)}, write{1, "kept", in(0)}, write{1, "new", in(4)})
+	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(3), End: second(5)},
+		write{1, "kept", in(0)}, write{1, "new", in(4)})
 	w.fullBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: second(3), End: second(6)})
-	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(7), End: second(8)}, write{1, "later", in(0)})
+	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(7), End: second(8)},
+		write{1, "later", in(0)})
 	h := read(t, place)
 	for at, want := range map[int]map[uint16][]string{
 		4: {1: {"replaced"}, 40000: {"gone"}}, 5: {1: {"kept", "new", "new"}, 40000: {"gone"}}, 6: {1: {"kept", "new", "new"}}, 9: {1: {"later", "newer"}},

@@ -26,7 +26,8 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	p, blocks := packState(t, rejection)
 	head := archive.LogHeader{Frontier: second(100), ArchivedUntil: second(100)}
 	head.Segments = []archive.Segment{{From: second(9), End: second(10), Process: 1, BlockCounts: p.BlockCounts}}
-	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, Number: 5, NumEarlierMerged: 1, From: second(8), End: second(10)}
+	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, Number: 5, NumEarlierMerged: 1,
+		From: second(8), End: second(10)}
 	w.seal(pack, head.Append(nil), p.Sizes, blocks)
 	w.place.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 

@@ -29,7 +29,8 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 				must(t, p.Add(write{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), in(s)}.item()))
 			}
 			must(t, p.End())
-			l.Segments, sizes = append(l.Segments, archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
+			l.Segments, sizes = append(l.Segments,
+				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
 		}
 		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
 		(&writer{t: t, place: place}).seal(n, l.Append(nil), sizes, &blocks)
@@ -80,9 +81,11 @@ func TestPacksReplaceOriginals(t *testing.T) {
 		must(t, p.Begin(&blocks))
 		must(t, p.Add(x.item()))
 		must(t, p.End())
-		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
+		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11,
+			BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
 	}
-	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlierMerged: 1, From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)
+	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlierMerged: 1,
+		From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)
 	for _, name := range singles {
 		place.Change(name, func([]byte) []byte { return []byte("damaged") })
 	}

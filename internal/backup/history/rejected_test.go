@@ -45,7 +45,8 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 // fullBackupState writes a full backup with one state, which ends at second 5 and has its floor at 3.
 func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
-	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5), NumBlocks: len(p.Sizes)}
+	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5),
+		NumBlocks: len(p.Sizes)}
 	name := archive.Name{
 		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.LowWatermark, End: r.End,
 	}

@@ -68,7 +68,9 @@ func isOwnSegment(n archive.Name, s archive.Segment) bool {
 // readOpeningSegments returns the first segments that a server process uploaded: any that earlier
 // processes left in the spool, followed by its own first segment. It returns nil if they are
 // unknown or the process ran an older release. It calls probe for the headers that it needs.
-func (h *History) readOpeningSegments(l *nodeLog, r processRange, probe func(archive.Name)) (segments []archive.Segment) {
+func (h *History) readOpeningSegments(
+	l *nodeLog, r processRange, probe func(archive.Name),
+) (segments []archive.Segment) {
 	first := l.names[r.first]
 	last := l.names[h.lastReadableOfProcess(l, r)]
 	if first.FirstNumber() != 1 {
@@ -95,8 +97,8 @@ func (h *History) readOpeningSegments(l *nodeLog, r processRange, probe func(arc
 	return nil
 }
 
-// lastReadableOfProcess returns the index in l.names of the last object of the process r that is not
-// known to be damaged, or r.first if there is none.
+// lastReadableOfProcess returns the index in l.names of the last object of the process r that is
+// not known to be damaged, or r.first if there is none.
 func (h *History) lastReadableOfProcess(l *nodeLog, r processRange) int {
 	i := r.last
 	for i > r.first && (l.names[i].Process != l.names[r.last].Process || h.damaged[l.names[i]] != nil) {

@@ -29,7 +29,8 @@ func (r restart) write(t *testing.T) *memarchive.Backend {
 	w.place.Change(document.String(), func([]byte) []byte { return []byte("unread") })
 	put := func(process uint64, number, with, from, end int, peer int, segments ...archive.Segment) {
 		node := byte(process / 10)
-		head := archive.LogHeader{Frontier: second(max(min(end, peer), 1) - 1), ArchivedUntil: second(end), Segments: segments}
+		head := archive.LogHeader{Frontier: second(max(min(end, peer), 1) - 1), ArchivedUntil: second(end),
+			Segments: segments}
 		head.Members = []archive.Member{{Node: [16]byte{node}, ArchivedUntil: second(end)}}
 		if peer > 0 {
 			head.Members = append(head.Members, archive.Member{Node: [16]byte{3 - node}, ArchivedUntil: second(peer)})
@@ -38,8 +39,9 @@ func (r restart) write(t *testing.T) *memarchive.Backend {
 			head.Metadata = document
 		}
 		w.seal(archive.Name{
-			Kind: archive.KindLog, Node: [16]byte{node}, Process: process, Number: uint64(number), NumEarlierMerged: uint64(with),
-			From: second(from), End: second(end),
+			Kind: archive.KindLog, Node: [16]byte{node}, Process: process, Number: uint64(number),
+			NumEarlierMerged: uint64(with),
+			From:             second(from), End: second(end),
 		}, head.Append(nil), nil, nil)
 	}
 	segment := func(process uint64, from, end int) archive.Segment {
@@ -105,7 +107,8 @@ func TestRollbackDoesNotHideAMissingTail(t *testing.T) {
 					}
 				}
 				for _, span := range [][2]int{{0, kept}, {33, 35}} {
-					if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(span[0]), second(span[1])); err != nil {
+					if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(span[0]),
+						second(span[1])); err != nil {
 						t.Fatalf("%d objects kept, seconds %v: %v", kept, span, err)
 					}
 				}

@@ -26,8 +26,8 @@ const (
 	maxConcurrentHeaderReads = 32
 )
 
-// headerEvidence accumulates the information in log headers that reveals missing objects: how far the
-// other nodes had archived, and which cluster metadata existed.
+// headerEvidence accumulates the information in log headers that reveals missing objects: how far
+// the other nodes had archived, and which cluster metadata existed.
 type headerEvidence struct {
 	mu sync.Mutex
 	// archivedTimes holds, for each node, the times up to which its peers recorded it as archived.
@@ -270,8 +270,8 @@ func (h *History) findFrontier() {
 	h.Frontier = max(h.Frontier, min(archive.Frontier(last), h.completeLogSpans.End()))
 }
 
-// relistLaggingLogs lists a node's log again if it ends earlier than its peers report. A listing is not
-// atomic, so a header can refer to an object that was written after its folder was listed.
+// relistLaggingLogs lists a node's log again if it ends earlier than its peers report. A listing is
+// not atomic, so a header can refer to an object that was written after its folder was listed.
 func (h *History) relistLaggingLogs(ctx context.Context) error {
 	if h.lateObjects != nil {
 		return nil

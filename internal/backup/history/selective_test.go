@@ -109,12 +109,14 @@ func (w *workload) writeBase(perPartition int) {
 		must(w.t, p.End())
 		first := uint16(partition << 8)
 		base.Ranges = append(base.Ranges,
-			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1), NumBlocks: len(p.Sizes) - before})
+			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1),
+				NumBlocks: len(p.Sizes) - before})
 	}
 	for bucket := range w.sums {
 		base.Buckets = append(base.Buckets, bucket)
 	}
-	about, sizes, blocks := archive.EncodeIndexedFullBackup(base, archive.ObjectBody{Sizes: p.Sizes, Contents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
+	about, sizes, blocks := archive.EncodeIndexedFullBackup(base,
+		archive.ObjectBody{Sizes: p.Sizes, Contents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
 	w.upload(archive.Name{Kind: archive.KindFullBackup, Number: 1, From: second(0), End: second(1)}, about, sizes, blocks)
 	w.writeLog(2, 0, 2, false)
 }

@@ -25,10 +25,12 @@ func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	return archive.ParseAccessCopies(names)
 }
 
-// checkAccessCopies reports the copies of the users and permissions that the cluster metadata names but
-// the archive lacks, unless they were pruned. If readAll is set, it also reads the listed copies
-// and reports damaged ones.
-func (s *inventory) checkAccessCopies(ctx context.Context, recorded []string, readAll bool) (problems []Problem, err error) {
+// checkAccessCopies reports the copies of the users and permissions that the cluster metadata names
+// but the archive lacks, unless they were pruned. If readAll is set, it also reads the listed
+// copies and reports damaged ones.
+func (s *inventory) checkAccessCopies(
+	ctx context.Context, recorded []string, readAll bool,
+) (problems []Problem, err error) {
 	listed := make(map[string]bool)
 	for _, o := range s.accessCopyObjects {
 		listed[o.Path()] = true
@@ -59,8 +61,8 @@ func (s *inventory) checkAccessCopies(ctx context.Context, recorded []string, re
 	return problems, nil
 }
 
-// unneededAccessCopies returns the copies of the users and permissions that no restore to a retained time
-// reads. The newest copy is never among them.
+// unneededAccessCopies returns the copies of the users and permissions that no restore to a
+// retained time reads. The newest copy is never among them.
 func (s *inventory) unneededAccessCopies(retained archive.Spans) (out []Object) {
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {

@@ -160,7 +160,8 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 // Metadata and access copies come first, followed by the other objects in order of start time.
 func (c *copyPass) missingObjects() (out []Object) {
 	present := make(map[archive.Name]bool)
-	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs, c.dst.packedLogs} {
+	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs,
+		c.dst.packedLogs} {
 		for _, o := range objects {
 			present[o.Name] = true
 		}

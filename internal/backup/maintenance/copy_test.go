@@ -104,7 +104,8 @@ func TestCopyRecordsCoverage(t *testing.T) {
 // TestCopyIsComplete copies an archive to which nothing goes any more. Then the copy is like it.
 func TestCopyIsComplete(t *testing.T) {
 	w := newWorld(t, 120, 60)
-	must(t, w.open(w.memory).SetRule(t.Context(), folder, NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 3}}))
+	must(t, w.open(w.memory).SetRule(t.Context(), folder,
+		NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 3}}))
 	w.memory.put(folder+"/pack/of/tomorrow", []byte("what"))
 	to := newMemory()
 	to.now = w.memory.now

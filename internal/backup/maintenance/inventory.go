@@ -149,8 +149,8 @@ func (s *inventory) add(e store.Entry) {
 	}
 }
 
-// findLatestRestorable builds the history of the listed objects and sets s.latestRestorable, the last time
-// that can be restored.
+// findLatestRestorable builds the history of the listed objects and sets s.latestRestorable, the
+// last time that can be restored.
 func (s *inventory) findLatestRestorable(ctx context.Context) error {
 	names := make([]archive.Name, 0, len(s.logs)+len(s.packedLogs)+len(s.fullBackups))
 	for _, objects := range [][]Object{s.logs, s.packedLogs, s.fullBackups} {

@@ -14,7 +14,8 @@ import (
 // This file computes, for all times at once, whether a restore is possible. History.Cut makes the
 // same decision for one bucket and time. Both use History.Gaps.
 
-// firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a problem.
+// firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a
+// problem.
 const firstBackupGracePeriod = time.Minute
 
 // logLoss is a period whose log is missing.
@@ -96,7 +97,8 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timeline) {
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {
-		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created), cmp.Compare(a.RestoredAt, b.RestoredAt))
+		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created),
+			cmp.Compare(a.RestoredAt, b.RestoredAt))
 	})
 	var noBackup []archive.Span // times at which a restored bucket has no full backup
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
@@ -149,7 +151,8 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 // addUnrestorable finds the target times for which a restore of a bucket needs the missing part of
 // the log. It adds them to x.unrestorableTimes and returns them.
 func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []backupUse) archive.Spans {
-	times = times.Intersect(archive.Spans{x.affectedTimes}).Intersect(archive.Spans{{From: x.logSpan.From, End: causal.MaxHLC}})
+	times = times.Intersect(archive.Spans{x.affectedTimes}).Intersect(archive.Spans{{From: x.logSpan.From,
+		End: causal.MaxHLC}})
 	if len(times) == 0 {
 		return nil
 	}
@@ -173,7 +176,8 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 		v.report.Restorable = nil
 	}
 	for _, l := range periods {
-		if !l.enabled || v.latestRestorable <= l.times.From || v.latestRestorable > l.times.End || covered.End() == v.latestRestorable {
+		if !l.enabled || v.latestRestorable <= l.times.From || v.latestRestorable > l.times.End ||
+			covered.End() == v.latestRestorable {
 			continue
 		}
 		if l.logStart < boundaryMinus(v.latestRestorable, firstBackupGracePeriod) || covered.End() > l.logStart {

@@ -85,7 +85,8 @@ func (a *busyArchive) header(name string) ([]byte, error) {
 	case archive.KindFullBackup:
 		base := archive.FullBackupHeader{Buckets: []uint64{busyBucket}}
 		for p := int(n.Node[0]); p < 256; p += busyNodes {
-			base.Ranges = append(base.Ranges, archive.Range{FirstLeaf: uint16(p << 8), LastLeaf: uint16(p<<8 | 0xff), LowWatermark: n.From, End: n.End})
+			base.Ranges = append(base.Ranges, archive.Range{FirstLeaf: uint16(p << 8),
+				LastLeaf: uint16(p<<8 | 0xff), LowWatermark: n.From, End: n.End})
 		}
 		return base.Append(nil), nil
 	}

@@ -55,7 +55,8 @@ func (w retentionPolicy) setRules(t *testing.T, a *Archive) retentionPolicy {
 	}
 	w.points = points
 	if w.days > 0 {
-		must(t, a.SetRule(t.Context(), folder, NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: w.days}}))
+		must(t, a.SetRule(t.Context(), folder, NamedRule{DailyRuleName,
+			archive.RetentionRule{Kind: archive.RetainDaily, Count: w.days}}))
 	}
 	return w
 }
@@ -144,7 +145,8 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	w.memory.read = make(map[string]bool)
 	for i := range w.now + 1 {
 		if at(i) >= p.From {
-			if _, err := restored(t.Context(), w.memory, at(i)); err != nil && !errors.Is(err, history.ErrNotRestorable) {
+			if _, err := restored(t.Context(), w.memory, at(i)); err != nil &&
+				!errors.Is(err, history.ErrNotRestorable) {
 				t.Fatal(err)
 			}
 		}
@@ -325,7 +327,8 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 	var single string
 	for _, name := range w.memory.Names() { // some pack that is needed, and an object that is in it
 		n, ok := archive.ParseName(strings.TrimPrefix(name, folder+"/"))
-		if ok && n.NumEarlierMerged > 0 && n.End > at(w.now-36) && n.End < at(w.now-13) && !slices.Contains(before, n.String()) {
+		if ok && n.NumEarlierMerged > 0 && n.End > at(w.now-36) && n.End < at(w.now-13) &&
+			!slices.Contains(before, n.String()) {
 			pack = n
 		}
 	}
@@ -364,7 +367,8 @@ func TestFindBackupUses(t *testing.T) {
 		var heads []*archive.FullBackupHeader
 		for end := 40; end > 1; end -= 1 + rng.IntN(6) {
 			first := rng.IntN(3)
-			r := archive.Range{FirstLeaf: uint16(first * 20000), LastLeaf: uint16((first+1+rng.IntN(2))*20000 - 1), End: at(end), LowWatermark: at(end - 1)}
+			r := archive.Range{FirstLeaf: uint16(first * 20000),
+				LastLeaf: uint16((first+1+rng.IntN(2))*20000 - 1), End: at(end), LowWatermark: at(end - 1)}
 			bases = append(bases, Object{Name: archive.Name{From: r.LowWatermark, End: r.End}})
 			heads = append(heads, &archive.FullBackupHeader{Buckets: []uint64{uint64(rng.IntN(2))}, Ranges: []archive.Range{r}})
 		}

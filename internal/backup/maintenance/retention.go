@@ -68,8 +68,8 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 const maxArchiveLag = time.Hour
 
 // SetRule creates a retention rule, or changes the count of a daily or monthly rule. It rejects a
-// restore point that cannot be restored with an error that matches history.ErrNotRestorable. If the name
-// belongs to another restore point or kind of rule, the error matches ErrRuleExists.
+// restore point that cannot be restored with an error that matches history.ErrNotRestorable. If the
+// name belongs to another restore point or kind of rule, the error matches ErrRuleExists.
 func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) error {
 	if err := archive.ValidateRuleName(k.Name); err != nil {
 		return err

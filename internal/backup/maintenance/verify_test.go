@@ -30,7 +30,8 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 		w := newWorld(t, seed+50, 80)
 		for _, pruned := range []bool{false, true} {
 			if pruned {
-				must(t, w.open(w.memory).SetRule(t.Context(), folder, NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 5}}))
+				must(t, w.open(w.memory).SetRule(t.Context(), folder,
+					NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 5}}))
 				_, err := prune(t.Context(), w.open(w.memory), 2*day)
 				must(t, err)
 			}

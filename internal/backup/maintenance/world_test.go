@@ -307,7 +307,8 @@ func (w *world) fullBackup(column int) {
 	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, Process: n.process, Number: n.bases + 1, From: causal.MaxHLC}
 	var parts []part
 	for ; column < columns; column++ {
-		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / columns), LastLeaf: uint16((column+1)*archive.NumLeaves/columns - 1), End: at(w.now - w.rng.IntN(2))}
+		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / columns),
+			LastLeaf: uint16((column+1)*archive.NumLeaves/columns - 1), End: at(w.now - w.rng.IntN(2))}
 		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tick/time.Millisecond)<<16)), at(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 		copied := w.copied(b.Buckets, r)
@@ -333,7 +334,8 @@ func (w *world) copied(buckets []uint64, r archive.Range) (p part) {
 		for _, key := range slices.Sorted(maps.Keys(have[id])) {
 			s := have[id][key]
 			leaf := binary.BigEndian.Uint16([]byte(key))
-			if leaf >= r.FirstLeaf && leaf <= r.LastLeaf && (!s.Versions[0].Tombstone || s.Versions[0].Dot.HLC > r.LowWatermark) {
+			if leaf >= r.FirstLeaf && leaf <= r.LastLeaf &&
+				(!s.Versions[0].Tombstone || s.Versions[0].Dot.HLC > r.LowWatermark) {
 				p.items = append(p.items, archive.Item{Bucket: id, Key: []byte(key), State: causal.AppendState(nil, s)})
 			}
 		}

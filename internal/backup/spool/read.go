@@ -50,8 +50,8 @@ func (s *Spool) NextFileNumber() uint64 {
 	return s.nextFileNumber
 }
 
-// FilesFromNumber returns the files numbered number or higher, in write order. complete is false if any of
-// them has been deleted.
+// FilesFromNumber returns the files numbered number or higher, in write order. complete is false if
+// any of them has been deleted.
 func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return f.number >= number })
 	s.mu.Lock()
@@ -59,8 +59,9 @@ func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	return files, s.removed.maxNumber < number
 }
 
-// FilesFromNumberOrSince returns, in write order, the files that are numbered number or higher (unless number
-// is 0) or that end after h. complete is false if a file that ends after h may have been deleted.
+// FilesFromNumberOrSince returns, in write order, the files that are numbered number or higher
+// (unless number is 0) or that end after h. complete is false if a file that ends after h may have
+// been deleted.
 func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return number > 0 && f.number >= number || f.End > h })
 	s.mu.Lock()

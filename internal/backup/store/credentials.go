@@ -109,8 +109,8 @@ func (c *credentialCache) sourceVersion() string {
 	return ""
 }
 
-// ensureValid returns usable credentials, and loads them if necessary. While the cached credentials are
-// valid, only one caller waits for their renewal, and a failed renewal is not an error.
+// ensureValid returns usable credentials, and loads them if necessary. While the cached credentials
+// are valid, only one caller waits for their renewal, and a failed renewal is not an error.
 func (c *credentialCache) ensureValid(ctx context.Context) (*cachedCredentials, error) {
 	old := c.current.Load()
 	if !c.valid(old) {
@@ -136,8 +136,8 @@ func (c *credentialCache) valid(creds *cachedCredentials) bool {
 		(creds.Expiration.IsZero() || c.opts.Now().Before(creds.Expiration))
 }
 
-// reloadRejected reloads credentials that the store has rejected, and reports whether the new credentials
-// differ from them.
+// reloadRejected reloads credentials that the store has rejected, and reports whether the new
+// credentials differ from them.
 func (c *credentialCache) reloadRejected(ctx context.Context, rejected *cachedCredentials) bool {
 	creds, err := c.load(ctx, rejected)
 	return err == nil && (creds.AccessKeyID != rejected.AccessKeyID || creds.SessionToken != rejected.SessionToken)

@@ -13,8 +13,8 @@ const (
 	// stepTimeout is how long one step (a short group of system calls) of a directory operation may
 	// block.
 	stepTimeout = 30 * time.Second
-	// cancelGracePeriod is how long a canceled operation waits for its current step, so that it can clean
-	// up after itself on a healthy file system.
+	// cancelGracePeriod is how long a canceled operation waits for its current step, so that it can
+	// clean up after itself on a healthy file system.
 	cancelGracePeriod = 250 * time.Millisecond
 	// maxStuckSteps is the number of timed-out, still blocked steps (see fsSession) at which
 	// operations on a directory fail immediately.
@@ -40,9 +40,9 @@ func (c *counterMap) add(key string, delta int) int {
 	return n
 }
 
-// fsSession runs the system calls of one operation. A call on a hung mount cannot be interrupted, so
-// each step runs in its own goroutine, which the session abandons on timeout or cancellation. The
-// abandoned goroutine releases the session's resources if its call ever returns. A step must
+// fsSession runs the system calls of one operation. A call on a hung mount cannot be interrupted,
+// so each step runs in its own goroutine, which the session abandons on timeout or cancellation.
+// The abandoned goroutine releases the session's resources if its call ever returns. A step must
 // therefore not use the caller's memory, and its results are valid only if it returned nil.
 //
 // A session is not safe for concurrent use.

@@ -17,9 +17,9 @@ func IsClusterFolder(name string) bool {
 	return err == nil && len(id) == 16 && hex.EncodeToString(id) == name
 }
 
-// isForeignName reports whether name cannot belong to an object. File systems, file managers and sync
-// tools leave such entries: lost+found, .snapshot, .DS_Store, or an S3 key that ends in a slash.
-// Temporary files are foreign too.
+// isForeignName reports whether name cannot belong to an object. File systems, file managers and
+// sync tools leave such entries: lost+found, .snapshot, .DS_Store, or an S3 key that ends in a
+// slash. Temporary files are foreign too.
 func isForeignName(name string) bool {
 	for part := range strings.SplitSeq(name, "/") {
 		if part == "" || part[0] == '.' || part == "lost+found" {

@@ -140,7 +140,8 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 					return object.Err
 				}
 				name := strings.TrimPrefix(object.Key, b.prefix)
-				if !isForeignName(name) && !yield(Entry{Name: name, Size: object.Size, ModTime: object.LastModified}, nil) {
+				if !isForeignName(name) && !yield(Entry{Name: name, Size: object.Size,
+					ModTime: object.LastModified}, nil) {
 					return nil
 				}
 				o.StartAfter = object.Key

@@ -21,11 +21,13 @@ func init() { minio.DefaultRetryUnit = 0 }
 type retryPolicy struct {
 	// The backoff starts at minBackoff and doubles up to maxBackoff.
 	minBackoff, maxBackoff time.Duration
-	// retryBudget is how long an operation is retried after its first failure. shortRetryBudget replaces
-	// it under FailFast, and for failures that are more likely to be a configuration error.
+	// retryBudget is how long an operation is retried after its first failure. shortRetryBudget
+	// replaces it under FailFast, and for failures that are more likely to be a configuration
+	// error.
 	retryBudget, shortRetryBudget time.Duration
-	// timeout is how long a request may stall; see stallDetectingTransport. shortTimeout replaces it under
-	// FailFast. Both double after each stall, up to maxTimeout, so that a slow store still works.
+	// timeout is how long a request may stall; see stallDetectingTransport. shortTimeout replaces
+	// it under FailFast. Both double after each stall, up to maxTimeout, so that a slow store still
+	// works.
 	timeout, shortTimeout, maxTimeout time.Duration
 }
 

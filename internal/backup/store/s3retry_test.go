@@ -27,8 +27,9 @@ var quickRetries = retryPolicy{
 
 // persistentRetries detects stalls soon and does not give up.
 var persistentRetries = retryPolicy{
-	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, retryBudget: time.Minute, shortRetryBudget: time.Minute,
-	timeout: 100 * time.Millisecond, shortTimeout: 100 * time.Millisecond, maxTimeout: time.Minute,
+	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, retryBudget: time.Minute,
+	shortRetryBudget: time.Minute,
+	timeout:          100 * time.Millisecond, shortTimeout: 100 * time.Millisecond, maxTimeout: time.Minute,
 }
 
 func faultyStore(t *testing.T, policy retryPolicy) (*Store, *faultys3.Server) {

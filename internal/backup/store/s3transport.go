@@ -69,10 +69,10 @@ func stallTimeout(ctx context.Context) time.Duration {
 	return defaultRetryPolicy.maxTimeout
 }
 
-// stallDetectingTransport cancels a request that makes no progress for the stall timeout in its context,
-// whether it is connecting, sending, awaiting the response or receiving. Only time spent waiting
-// for the server counts, so objects may be of any size, and their producers and consumers may be
-// slow.
+// stallDetectingTransport cancels a request that makes no progress for the stall timeout in its
+// context, whether it is connecting, sending, awaiting the response or receiving. Only time spent
+// waiting for the server counts, so objects may be of any size, and their producers and consumers
+// may be slow.
 type stallDetectingTransport struct {
 	next          *http.Transport
 	everResponded atomic.Bool // whether any request has received a response

@@ -48,7 +48,8 @@ func TestRetryDoesNotClaimAnotherWritersObject(t *testing.T) {
 // patientRetries neither gives up nor times out on a busy machine.
 var patientRetries = retryPolicy{
 	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, retryBudget: quickRetries.timeout,
-	shortRetryBudget: quickRetries.timeout, timeout: quickRetries.timeout, shortTimeout: quickRetries.timeout, maxTimeout: quickRetries.timeout,
+	shortRetryBudget: quickRetries.timeout, timeout: quickRetries.timeout, shortTimeout: quickRetries.timeout,
+	maxTimeout: quickRetries.timeout,
 }
 
 func TestServerWithoutConditionalWritesOrVersions(t *testing.T) {

@@ -45,17 +45,17 @@ type item struct {
 	writtenSince bool
 }
 
-// decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions must be
-// replaced with versions, or deleted if there are none.
+// decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions
+// must be replaced with versions, or deleted if there are none.
 type decision struct {
 	outcome, reason string
 	versions        []causal.Version
 	fencingToken    causal.HLC
 }
 
-// changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window had
-// no visible effect. Both states are evaluated at the end of the window, because expiration is not
-// a change.
+// changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
+// had no visible effect. Both states are evaluated at the end of the window, because expiration is
+// not a change.
 func (r rules) changeKind(it *item) string {
 	after := visibleVersions(it.after, r.to)
 	switch {
@@ -202,8 +202,8 @@ func isRevert(key causal.ItemKey, v *causal.Version) bool {
 	return v.Touched == 0 && markRevertID(key, v.RequestID) == v.RequestID
 }
 
-// overwroteUnseenWrite reports whether the causal history of a last-write-wins revert names a client's
-// write that the preceding read did not return, which means that the revert overwrote it.
+// overwroteUnseenWrite reports whether the causal history of a last-write-wins revert names a
+// client's write that the preceding read did not return, which means that the revert overwrote it.
 func (r rules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
 	return slices.ContainsFunc(history.Replaced(), func(id causal.RequestID) bool {
 		_, seen := read.FindRequest(id)

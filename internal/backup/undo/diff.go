@@ -17,8 +17,8 @@ import (
 // the number of the read attempt that produced it.
 const headerBytes = 1 + 4
 
-// recordSource identifies the part of the archive (a cut of backup.Window) that a sorter record was read
-// from.
+// recordSource identifies the part of the archive (a cut of backup.Window) that a sorter record was
+// read from.
 type recordSource byte
 
 const (
@@ -92,7 +92,8 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) 
 		return err
 	}
 	return c.sorter.Each(ctx, add, func(key []byte) (err error) {
-		it := &item{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(), writtenSince: found[sourceSinceEnd]}
+		it := &item{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
+			writtenSince: found[sourceSinceEnd]}
 		written := found[sourceInWindow]
 		if clear(found[:]); !written {
 			return nil // a false positive of the filter, or only written after the window

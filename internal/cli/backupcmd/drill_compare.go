@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// compareWithOriginal checks each item of the original bucket against the restored copy. It skips items that
-// were written, had their TTL changed, or expired after the restore point.
+// compareWithOriginal checks each item of the original bucket against the restored copy. It skips
+// items that were written, had their TTL changed, or expired after the restore point.
 func (d *restoreDrill) compareWithOriginal(ctx context.Context) error {
 	bar := d.env.NewProgress("comparing", 100, false)
 	defer bar.Finish()

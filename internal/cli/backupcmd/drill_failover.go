@@ -64,7 +64,8 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 			if err := d.run(ctx); err != nil {
 				return err
 			}
-			return saveAndShowDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems, Failover: &d.report})
+			return saveAndShowDrill(ctx, env, c,
+				client.Drill{Began: d.startTime, Problems: d.problems, Failover: &d.report})
 		}),
 	}
 	cmd.Flags().StringVar(&fault, "fault", "", "fault to inject: pause, isolate or kill")

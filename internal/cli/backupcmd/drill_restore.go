@@ -77,7 +77,8 @@ restored items differ from the originals.`,
 				d.recordFailure(ctx, err)
 				return err
 			}
-			return saveAndShowDrill(ctx, env, c, client.Drill{Began: d.startTime, Problems: d.problems(), Restore: &d.report})
+			return saveAndShowDrill(ctx, env, c,
+				client.Drill{Began: d.startTime, Problems: d.problems(), Restore: &d.report})
 		}),
 	}
 	cmd.Flags().DurationVar(&rpo, "rpo", 0,
@@ -86,8 +87,8 @@ restored items differ from the originals.`,
 	return cmd
 }
 
-// saveAndShowDrill saves a drill's report to the archive and prints it. It returns an error if the drill
-// found problems or the report could not be saved.
+// saveAndShowDrill saves a drill's report to the archive and prints it. It returns an error if the
+// drill found problems or the report could not be saved.
 func saveAndShowDrill(ctx context.Context, env *cmdenv.Env, c *client.Client, d client.Drill) error {
 	saveErr := c.RecordDrill(ctx, d)
 	if err := showDrillReport(env, d); err != nil {
@@ -143,9 +144,9 @@ func (d *restoreDrill) run(ctx context.Context) (err error) {
 	return d.measureSizes(ctx)
 }
 
-// dropAbandonedBuckets drops the temporary buckets that killed drills left behind, which would accumulate
-// when drills run on a schedule. A failed cleanup does not indicate a problem with the backups, so
-// it does not fail the drill.
+// dropAbandonedBuckets drops the temporary buckets that killed drills left behind, which would
+// accumulate when drills run on a schedule. A failed cleanup does not indicate a problem with the
+// backups, so it does not fail the drill.
 func (d *restoreDrill) dropAbandonedBuckets(ctx context.Context) {
 	buckets, err := d.c.ListBuckets(ctx)
 	for _, b := range buckets {
@@ -220,7 +221,8 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 	defer bar.Finish()
 	for reported := false; ; {
 		began := time.Now()
-		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false), client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout)))
+		plan, err := d.c.RestoreBucket(ctx, d.restoreRequest(false),
+			client.Timeout(cmp.Or(d.env.Timeout, restorePlanTimeout)))
 		if err == nil && plan.Exact.IsZero() && plan.At.After(written) { // only an exact restore matches the source
 			d.report.At, d.report.Loss = plan.At, began.Sub(ackTime)
 			return nil

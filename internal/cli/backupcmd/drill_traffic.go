@@ -14,8 +14,8 @@ import (
 // trafficInterval is the delay between consecutive writes, and between consecutive reads.
 const trafficInterval = 10 * time.Millisecond
 
-// trafficGenerator runs one writer and one reader goroutine during a failover drill. Its results may be read
-// only after stop has returned.
+// trafficGenerator runs one writer and one reader goroutine during a failover drill. Its results
+// may be read only after stop has returned.
 type trafficGenerator struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup

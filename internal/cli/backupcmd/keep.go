@@ -83,7 +83,8 @@ func (f *retentionFlags) ruleChanges(cmd *cobra.Command, times []string) (out []
 		return nil, cmdenv.Usagef("--name requires a TIME argument")
 	}
 	for _, rule := range []maintenance.NamedRule{
-		{Name: maintenance.DailyRuleName, RetentionRule: archive.RetentionRule{Kind: archive.RetainDaily, Count: f.daily}},
+		{Name: maintenance.DailyRuleName, RetentionRule: archive.RetentionRule{Kind: archive.RetainDaily,
+			Count: f.daily}},
 		{
 			Name:          maintenance.MonthlyRuleName,
 			RetentionRule: archive.RetentionRule{Kind: archive.RetainMonthly, Count: f.monthly},
@@ -108,7 +109,8 @@ func (f *retentionFlags) ruleChanges(cmd *cobra.Command, times []string) (out []
 
 // updateRetention applies changes to the retention rules, then lists the rules.
 func updateRetention(
-	ctx context.Context, env *cmdenv.Env, archive *maintenance.Archive, f *retentionFlags, changes []maintenance.NamedRule,
+	ctx context.Context, env *cmdenv.Env, archive *maintenance.Archive, f *retentionFlags,
+	changes []maintenance.NamedRule,
 ) error {
 	if err := f.lock.checkSupported(archive); err != nil {
 		return err

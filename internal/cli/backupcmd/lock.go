@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// objectLockFlag is the value of --lock. It is the period, starting now, during which S3 Object Lock must
-// protect the archive's objects from deletion.
+// objectLockFlag is the value of --lock. It is the period, starting now, during which S3 Object
+// Lock must protect the archive's objects from deletion.
 type objectLockFlag daysDuration
 
 func (l *objectLockFlag) register(cmd *cobra.Command, subject string) {
@@ -22,8 +22,8 @@ func (l *objectLockFlag) register(cmd *cobra.Command, subject string) {
 	cmd.Flags().Lookup("lock").DefValue = "0" // pflag hides a default of "0" in help, but would show "0s"
 }
 
-// checkSupported returns a usage error if --lock is set but the archive is a directory, which has no object
-// locks. Commands call it before they change anything.
+// checkSupported returns a usage error if --lock is set but the archive is a directory, which has
+// no object locks. Commands call it before they change anything.
 func (l objectLockFlag) checkSupported(archive *maintenance.Archive) error {
 	if l > 0 && strings.HasPrefix(archive.Location(), "file://") {
 		return cmdenv.Usagef("--lock requires an S3 bucket with object lock; directories have no locks")

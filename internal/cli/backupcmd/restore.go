@@ -19,8 +19,8 @@ import (
 const (
 	// atLatest is the --at value that selects the most recent restorable second.
 	atLatest = "latest"
-	// restorePlanTimeout is how long a node may take to read the archive and plan a restore. --timeout
-	// overrides it.
+	// restorePlanTimeout is how long a node may take to read the archive and plan a restore.
+	// --timeout overrides it.
 	restorePlanTimeout = 10 * time.Minute
 	// restorePollInterval is the polling interval for a restore in progress.
 	restorePollInterval = 500 * time.Millisecond
@@ -147,15 +147,16 @@ func warnIfInexact(env *cmdenv.Env, plan *client.Restoration) {
 	}
 }
 
-// printSettingChanges prints how the settings of a restored bucket differ from the archived settings.
+// printSettingChanges prints how the settings of a restored bucket differ from the archived
+// settings.
 func printSettingChanges(env *cmdenv.Env, plan *client.Restoration) {
 	for _, text := range plan.Adjustments {
 		env.FlushNotef("Bucket %s: %s.", humanize.Printable([]byte(plan.Bucket.Name)), humanize.Printable([]byte(text)))
 	}
 }
 
-// describeRestoreSource returns a phrase that names the source of a restore: the bucket, the cluster and
-// key prefix if requested, and the point in time.
+// describeRestoreSource returns a phrase that names the source of a restore: the bucket, the
+// cluster and key prefix if requested, and the point in time.
 func describeRestoreSource(r client.RestoreRequest, plan *client.Restoration) string {
 	text := humanize.Printable([]byte(r.Bucket))
 	if r.Cluster != "" {

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// warnAboutDamage prints the missing and damaged parts of the archive that planning a restore has found.
+// warnAboutDamage prints the missing and damaged parts of the archive that planning a restore has
+// found.
 func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
 	for _, text := range plan.Warnings {
@@ -22,8 +23,8 @@ func warnAboutDamage(env *cmdenv.Env, plan *client.Restoration, partial bool) {
 	}
 }
 
-// warnAboutMissingParts warns about the parts of the archive that a bucket's restore needs but that are
-// missing, if there are any.
+// warnAboutMissingParts warns about the parts of the archive that a bucket's restore needs but that
+// are missing, if there are any.
 func warnAboutMissingParts(env *cmdenv.Env, bucket string, missing []string) {
 	if len(missing) > 0 {
 		env.FlushNotef("Bucket %s: the archive is incomplete. Items may be missing or outdated, "+

@@ -89,7 +89,8 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 		line(l[0], "%s", humanize.Printable([]byte(l[1])))
 	}
 	if p := archive.FullBackup; p != nil && !p.Done {
-		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions, render.FormatSecond(p.Requested))
+		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions,
+			render.FormatSecond(p.Requested))
 		if p.Problem != "" {
 			line("", "waiting: %s", humanize.Printable([]byte(p.Problem)))
 		}
@@ -128,8 +129,8 @@ func showRestores(env *cmdenv.Env, restores []client.RestoreProgress) {
 	t.Write(env.Stdout, nil)
 }
 
-// archiveCheckTimeout is the default request timeout of the "backup status" command. The node may spend
-// half of it checking the archive. --timeout overrides it.
+// archiveCheckTimeout is the default request timeout of the "backup status" command. The node may
+// spend half of it checking the archive. --timeout overrides it.
 const archiveCheckTimeout = 2 * time.Minute
 
 // describeArchiveCheck describes the result of an archive check, as pairs of a label and a text.

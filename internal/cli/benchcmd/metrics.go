@@ -44,8 +44,8 @@ func newMetricsScraper(ctx context.Context, c *client.Client, env *cmdenv.Env) *
 	return b
 }
 
-// scrapeAllNodes scrapes the metrics of all nodes in order, and then again in the same order. Package bench
-// compares the two passes to detect nodes that run in the same OS process.
+// scrapeAllNodes scrapes the metrics of all nodes in order, and then again in the same order.
+// Package bench compares the two passes to detect nodes that run in the same OS process.
 func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.Sample {
 	out := make([]bench.Sample, len(b.nodes))
 	for i, n := range b.nodes {

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// errItemNotFound means that a read or scan did not find an item that the load phase should have written.
+// errItemNotFound means that a read or scan did not find an item that the load phase should have
+// written.
 var errItemNotFound = errors.New("no item")
 
 // executeOp executes one operation of a workload.

@@ -46,12 +46,14 @@ type benchReport struct {
 func (b *benchRun) newReport() *benchReport {
 	return &benchReport{
 		Workload: b.workload.Name, Distribution: string(b.distribution), Bucket: b.bucket.Name, N: b.bucket.N,
-		Conflict: b.bucket.Conflict.String(), Items: b.flags.items, ValueBytes: b.flags.valueBytes, Clients: b.flags.numWorkers,
+		Conflict: b.bucket.Conflict.String(), Items: b.flags.items, ValueBytes: b.flags.valueBytes,
+		Clients:     b.flags.numWorkers,
 		Connections: b.flags.connections, Rate: b.flags.rate, Seed: b.flags.seed,
 	}
 }
 
-// computePerOpStats computes the per-operation CPU time and resource usage from the measured totals.
+// computePerOpStats computes the per-operation CPU time and resource usage from the measured
+// totals.
 func (r *benchReport) computePerOpStats() {
 	if r.Result == nil {
 		return

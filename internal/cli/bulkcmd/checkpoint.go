@@ -10,8 +10,8 @@ type checkpointTracker struct {
 	// endOffsets maps each completed line after the checkpoint to its end offset. Its size is
 	// bounded by the amount of work in flight.
 	endOffsets map[int]int64
-	// firstRetryLine is the first line that failed temporarily and must be retried when the import is
-	// resumed, or 0 if there is none. The checkpoint never reaches it.
+	// firstRetryLine is the first line that failed temporarily and must be retried when the import
+	// is resumed, or 0 if there is none. The checkpoint never reaches it.
 	firstRetryLine int
 }
 

@@ -200,8 +200,8 @@ func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput,
 	return o, nil
 }
 
-// reopenForResume opens the output of an interrupted export and truncates it to the offset in the state
-// file. found is false if there is no state file.
+// reopenForResume opens the output of an interrupted export and truncates it to the offset in the
+// state file. found is false if there is no state file.
 func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 	var old exportState
 	if found, err = o.stateFile.load(&old); err != nil || !found {
@@ -243,8 +243,8 @@ func (o *exportOutput) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// saveCheckpoint syncs the output file and then writes the state file, so that the saved position never
-// refers to unsynced output. It does nothing if the output is stdout.
+// saveCheckpoint syncs the output file and then writes the state file, so that the saved position
+// never refers to unsynced output. It does nothing if the output is stdout.
 func (o *exportOutput) saveCheckpoint() error {
 	if o.file == nil {
 		return nil

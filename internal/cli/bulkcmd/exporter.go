@@ -32,8 +32,9 @@ type exporter struct {
 	conflictPolicy string
 }
 
-// The exporter buffers up to formatSampleItems items or formatSampleBytes bytes of values before it chooses the
-// output format. One page is not a large enough sample, because it may hold few items or none.
+// The exporter buffers up to formatSampleItems items or formatSampleBytes bytes of values before it
+// chooses the output format. One page is not a large enough sample, because it may hold few items
+// or none.
 const (
 	formatSampleItems = 1000
 	formatSampleBytes = 8 << 20

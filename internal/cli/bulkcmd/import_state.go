@@ -35,8 +35,8 @@ type importState struct {
 	Offset int64 `json:"offset"`
 }
 
-// seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise the import
-// starts from the beginning.
+// seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise
+// the import starts from the beginning.
 func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	info, err := in.file.Stat()
 	if err != nil {

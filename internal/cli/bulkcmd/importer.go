@@ -82,7 +82,8 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importO
 	}
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
-		shardSeed: maphash.MakeSeed(), tracker: newCheckpointTracker(in.resumeLine, in.resumeOffset), lastSaveTime: time.Now(),
+		shardSeed: maphash.MakeSeed(), tracker: newCheckpointTracker(in.resumeLine, in.resumeOffset),
+		lastSaveTime: time.Now(),
 	}
 }
 
@@ -215,7 +216,8 @@ func (i *importer) parse(r *row, value []byte) error {
 		i.formatKnown = true
 		_, err := parseExportLine(value)
 		i.isExport = err == nil &&
-			(fields == keyFields{} || fields == exportKeyFields || fields == keyFields{Partition: exportKeyFields.Partition})
+			(fields == keyFields{} || fields == exportKeyFields ||
+				fields == keyFields{Partition: exportKeyFields.Partition})
 		if !i.isExport && fields.Partition == "" {
 			return cmdenv.Usagef("import: --partition-key is required; available fields: %s", fieldNames(object))
 		}

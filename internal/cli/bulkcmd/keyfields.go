@@ -115,8 +115,8 @@ func jsonKind(first byte) string {
 	return map[byte]string{'{': "an object", '[': "an array", 'n': "null"}[first]
 }
 
-// decodeKeyString decodes a JSON string. It rejects invalid Unicode, because encoding/json would replace
-// it with U+FFFD and could map two different keys to the same one.
+// decodeKeyString decodes a JSON string. It rejects invalid Unicode, because encoding/json would
+// replace it with U+FFFD and could map two different keys to the same one.
 func decodeKeyString(raw json.RawMessage) (string, error) {
 	var s string
 	if err := json.Unmarshal(raw, &s); err != nil {

@@ -280,8 +280,9 @@ func replacedChanges(before, after []client.RingChange) (replaced []client.RingC
 	return replaced
 }
 
-// stageJoinOfConnectedNode stages the addition of the node at --addr. Only members can stage changes, so stageJoinOfConnectedNode
-// gets their addresses from that node and sends the request to them.
+// stageJoinOfConnectedNode stages the addition of the node at --addr. Only members can stage
+// changes, so stageJoinOfConnectedNode gets their addresses from that node and sends the request to
+// them.
 func stageJoinOfConnectedNode(ctx context.Context, env *cmdenv.Env, change client.RingChange) error {
 	var members []string
 	s, err := localStatus(ctx, env)

@@ -169,9 +169,9 @@ func awaitRebalance(ctx context.Context, env *cmdenv.Env, c *client.Client, epoc
 	return env.CheckTaskResult(done)
 }
 
-// warnIfStillStreaming lists the nodes that are still receiving data. A rebalance commits as soon as a
-// quorum of replicas has the data, so the other replicas may still be incomplete. Operators need to
-// know this before they take another node down.
+// warnIfStillStreaming lists the nodes that are still receiving data. A rebalance commits as soon
+// as a quorum of replicas has the data, so the other replicas may still be incomplete. Operators
+// need to know this before they take another node down.
 func warnIfStillStreaming(ctx context.Context, env *cmdenv.Env, c *client.Client) {
 	r, err := c.DescribeRing(ctx)
 	if err != nil {

@@ -148,8 +148,8 @@ func (s scaleTarget) isScalingChange(c client.RingChange) bool {
 	return (c.Kind == client.AddNode || c.Kind == client.LeaveNode) && s.contains(c.Node)
 }
 
-// membershipDiff returns the nodes that must join, the nodes that must leave, and the departed nodes
-// that are still handing off data.
+// membershipDiff returns the nodes that must join, the nodes that must leave, and the departed
+// nodes that are still handing off data.
 func (s scaleTarget) membershipDiff(v scaleState) (join, leave []string, departing map[string]bool, err error) {
 	members, setHasNodes := make(map[string]bool), make(map[string]bool)
 	departing = make(map[string]bool)

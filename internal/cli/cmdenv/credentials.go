@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// LoginTokenPath returns the path of the saved login token. The file is named after the cluster's CA,
-// not an address, because every node of the cluster accepts the token.
+// LoginTokenPath returns the path of the saved login token. The file is named after the cluster's
+// CA, not an address, because every node of the cluster accepts the token.
 func (env *Env) LoginTokenPath() (string, error) {
 	if env.CertDir == "" {
 		return "", Usagef("passwords and tokens require TLS: " +

@@ -58,8 +58,8 @@ type Env struct {
 	Timeout    time.Duration
 	Output     Format
 
-	// CommandStarted is set once the command line has been parsed and the command has started. An error
-	// that occurs before then is reported as a usage error.
+	// CommandStarted is set once the command line has been parsed and the command has started. An
+	// error that occurs before then is reported as a usage error.
 	CommandStarted bool
 	// SkipToken is set if the command must connect without an access token, as starling login does.
 	SkipToken bool

@@ -18,7 +18,8 @@ import (
 func TestExitCodes(t *testing.T) {
 	for err, want := range map[error]int{
 		client.ErrConnect: ExitConnect, client.ErrPermission: ExitPermission, client.ErrNotFound: ExitNotFound,
-		client.ErrQuorum: ExitNoQuorum, client.ErrOutcomeUnknown: ExitOutcomeUnknown, client.ErrTooOld: ExitPrecondition,
+		client.ErrQuorum: ExitNoQuorum, client.ErrOutcomeUnknown: ExitOutcomeUnknown,
+		client.ErrTooOld: ExitPrecondition,
 		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown): ExitOutcomeUnknown,
 		Usagef("x"): ExitUsage, io.EOF: ExitFailed, &SilentError{Code: 5}: ExitNotFound,
 	} {

@@ -48,7 +48,8 @@ func (v *aliasedValue) Set(text string) error {
 func CheckAliases(cmd *cobra.Command) (err error) {
 	cmd.Flags().VisitAll(func(f *pflag.Flag) {
 		v, ok := f.Value.(*aliasedValue)
-		if ok && f != v.flag && v.lastValue != nil && v.counterpart.lastValue != nil && *v.lastValue != *v.counterpart.lastValue {
+		if ok && f != v.flag && v.lastValue != nil && v.counterpart.lastValue != nil &&
+			*v.lastValue != *v.counterpart.lastValue {
 			err = cmdenv.Usagef("--%s %s conflicts with --%s %s: they are two names for the same flag, so use only one",
 				v.name, *v.lastValue, v.counterpart.name, *v.counterpart.lastValue)
 		}

@@ -22,7 +22,8 @@ func (f durationFlag) Set(text string) error {
 	return f.Value.Set(d.String())
 }
 
-// AllowDaysInDurations makes every DurationVar flag of root and its subcommands accept values such as 7d.
+// AllowDaysInDurations makes every DurationVar flag of root and its subcommands accept values such
+// as 7d.
 func AllowDaysInDurations(root *cobra.Command) {
 	for _, cmd := range AllCommands(root) {
 		cmd.Flags().VisitAll(allowDaysInFlag)

@@ -188,9 +188,9 @@ func devArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error)
 
 func devNodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// readyMarkerFile is the name of an empty file that is created in the data directory once the cluster
-// has become ready. If the file exists, a later run without --nodes starts one node for each node
-// directory that it finds.
+// readyMarkerFile is the name of an empty file that is created in the data directory once the
+// cluster has become ready. If the file exists, a later run without --nodes starts one node for
+// each node directory that it finds.
 const readyMarkerFile = "ready"
 
 // nodeIndexes returns the indexes of the nodes to start. For an existing cluster, these are the

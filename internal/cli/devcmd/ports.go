@@ -33,8 +33,8 @@ func (p devPorts) addr(node, port int) string {
 	return net.JoinHostPort("127.0.0.1", strconv.Itoa(int(p)+node*devNodePortStride+port))
 }
 
-// findFreeDevPorts finds a block of unused ports. Another process may still bind one of them first, in
-// which case the node fails to start.
+// findFreeDevPorts finds a block of unused ports. Another process may still bind one of them first,
+// in which case the node fails to start.
 func findFreeDevPorts(nodes int) (devPorts, error) {
 	var last error
 	for block := range maxDevPortBlocks {

@@ -113,7 +113,8 @@ func checkOwnerHasVersion(r *client.Result, owner string, dot client.Dot) error 
 	return fmt.Errorf("the read did not query %s", owner)
 }
 
-// checkOwnersResponded checks that the given number of owners, and no fallbacks, responded to a read.
+// checkOwnersResponded checks that the given number of owners, and no fallbacks, responded to a
+// read.
 func checkOwnersResponded(r *client.Result, owners int) error {
 	if r.Answered != owners || r.Fallbacks > 0 {
 		return fmt.Errorf("%s responded, %d of them as fallbacks; expected responses from %d owners",

@@ -17,8 +17,8 @@ const tourKey = "greeting"
 type tourState struct {
 	// readContext is the causal context that the most recent read returned.
 	readContext client.Context
-	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallback is the name
-	// of the node that accepts writes on its behalf while it is down.
+	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallback is
+	// the name of the node that accepts writes on its behalf while it is down.
 	killedOwner *spawn.Server
 	fallback    string
 	// missedVersion is the version that was written while the killed server was down.

@@ -14,8 +14,8 @@ import (
 // its table.
 const maxPartitionRows = 20
 
-// showLagWarnings prints one line for each warning or alarm that the nodes report about their repair
-// lag, which is the time since anti-entropy last verified that the replicas match.
+// showLagWarnings prints one line for each warning or alarm that the nodes report about their
+// repair lag, which is the time since anti-entropy last verified that the replicas match.
 func showLagWarnings(env *cmdenv.Env, nodes []client.NodeStatus) {
 	first := true
 	for _, n := range nodes {

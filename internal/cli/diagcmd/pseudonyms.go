@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// pseudonymizer anonymizes the names and addresses in a debug bundle. Each name maps to one distinct
-// pseudonym, so references can still be correlated. addBuckets and addSettings do nothing on a nil
-// receiver.
+// pseudonymizer anonymizes the names and addresses in a debug bundle. Each name maps to one
+// distinct pseudonym, so references can still be correlated. addBuckets and addSettings do nothing
+// on a nil receiver.
 type pseudonymizer struct {
 	byName         map[string]string // maps each real name to its pseudonym
 	multiWordNames []string          // names that span several words, such as file paths; longest first
@@ -111,8 +111,8 @@ func (p *pseudonymizer) replacePath(name string) string {
 	return strings.Join(parts, "/")
 }
 
-// anonymizeFile anonymizes the contents of a file. In JSON and metrics files, it changes only quoted
-// strings, so that the syntax stays valid.
+// anonymizeFile anonymizes the contents of a file. In JSON and metrics files, it changes only
+// quoted strings, so that the syntax stays valid.
 func (p *pseudonymizer) anonymizeFile(file string, text []byte) []byte {
 	if strings.HasSuffix(file, ".json") || strings.HasSuffix(file, "metrics.txt") {
 		return quotedText.ReplaceAllFunc(text, func(in []byte) []byte { return []byte(p.replaceText(string(in))) })

@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 )
 
-// conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags and
+// conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags
+// and
 // --fence, the fencing token of a lease.
 type conditionFlags struct {
 	ifAbsent, ifPresent bool
@@ -65,7 +66,8 @@ func (c *conditionFlags) options(cmd *cobra.Command) (opts []client.CallOption, 
 	if cmdflag.Changed(cmd, "fence") {
 		token, badHLC := cmdflag.ParseHex(c.fencingToken)
 		if badHLC || token == 0 {
-			return nil, cmdenv.Usagef("invalid --fence %q: a fencing token must be 16 hex digits and not zero", c.fencingToken)
+			return nil, cmdenv.Usagef("invalid --fence %q: a fencing token must be 16 hex digits and not zero",
+				c.fencingToken)
 		}
 		opts = append(opts, client.WithFence(token))
 	}

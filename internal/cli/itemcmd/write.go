@@ -56,8 +56,8 @@ In a linearizable bucket, the --if-* flags make the command a conditional write 
 	return cmd
 }
 
-// configureWriteCommand adds the flags, argument validation and RunE that the set and put commands share.
-// store is the client method that performs the write.
+// configureWriteCommand adds the flags, argument validation and RunE that the set and put commands
+// share. store is the client method that performs the write.
 func configureWriteCommand(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 	store func(*client.Client, context.Context, string, client.Key, []byte,
 		...client.CallOption) (*client.Written, error),

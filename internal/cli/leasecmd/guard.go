@@ -59,8 +59,8 @@ type killPolicy struct {
 	termSent bool
 }
 
-// extendDeadlines replaces the deadlines after a lease renewal. It has no effect once the command has been
-// sent SIGTERM.
+// extendDeadlines replaces the deadlines after a lease renewal. It has no effect once the command
+// has been sent SIGTERM.
 func (w *killPolicy) extendDeadlines(t deadlines) {
 	if !w.termSent {
 		w.deadlines = t
@@ -119,7 +119,8 @@ func runGuard(args []string) {
 	}
 	syscall.CloseOnExec(orders)
 	syscall.CloseOnExec(reports)
-	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reports), "reports"), readLines(os.NewFile(uintptr(orders), "orders"))
+	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reports), "reports"),
+		readLines(os.NewFile(uintptr(orders), "orders"))
 	catchUnlessIgnored(make(chan os.Signal, 1)) // discard signals, so that the guard outlives the command
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
@@ -207,8 +208,8 @@ func (g *guard) wait(children <-chan os.Signal, timeout time.Duration) {
 	}
 }
 
-// handleWrapperMessage handles one message from the wrapper (the lease run process). open is false if the
-// pipe from the wrapper was closed.
+// handleWrapperMessage handles one message from the wrapper (the lease run process). open is false
+// if the pipe from the wrapper was closed.
 func (g *guard) handleWrapperMessage(order string, open bool) {
 	var t deadlines
 	if !open { // the wrapper has exited, so the lease is no longer renewed

@@ -73,7 +73,8 @@ func isStopped(pid int) bool {
 	return state == 'T'
 }
 
-// realTimeSignals returns the real-time signals, except witnessBarrierSignal and those reserved by libc.
+// realTimeSignals returns the real-time signals, except witnessBarrierSignal and those reserved by
+// libc.
 func realTimeSignals() (signals []os.Signal) {
 	for sig := syscall.Signal(35); sig < witnessBarrierSignal; sig++ {
 		signals = append(signals, sig)

@@ -45,15 +45,16 @@ func (j *job) catchSignals() {
 // be called after the guard process has started, so that the guard inherits them as ignored.
 func (j *job) catchIgnoredSignals() { signal.Notify(j.signals, forwardedSignals...) }
 
-// stopCatchingSignals undoes catchSignals, so that signals can terminate this process again. It leaves
-// SIGTTOU ignored, so that the process can print its last message even from the background.
+// stopCatchingSignals undoes catchSignals, so that signals can terminate this process again. It
+// leaves SIGTTOU ignored, so that the process can print its last message even from the background.
 func (j *job) stopCatchingSignals() {
 	signal.Stop(j.signals)
 	signal.Ignore(syscall.SIGTTOU)
 }
 
-// forwardSignal sends sig to the user's command. It does nothing if sig was originally sent to a process
-// group that includes the command, because the command has then received the signal already.
+// forwardSignal sends sig to the user's command. It does nothing if sig was originally sent to a
+// process group that includes the command, because the command has then received the signal
+// already.
 func (j *job) forwardSignal(sig syscall.Signal) {
 	target := j.commandPID
 	if j.witness.wasSentToGroup(sig) || !sharesProcessGroup {

@@ -43,9 +43,9 @@ func (j *job) setForeground(group int) bool {
 	return unix.IoctlSetPointerInt(int(j.terminal.Fd()), unix.TIOCSPGRP, group) == nil
 }
 
-// moveCommandToForeground makes the command's own process group the terminal's foreground group, if the
-// command would be in the foreground had it been run directly. That is the case if this process is
-// the leader of the foreground group. Without lease run, the command would be that leader, so a
+// moveCommandToForeground makes the command's own process group the terminal's foreground group, if
+// the command would be in the foreground had it been run directly. That is the case if this process
+// is the leader of the foreground group. Without lease run, the command would be that leader, so a
 // setpgid call to create its own group would have left it in the foreground.
 func (j *job) moveCommandToForeground() {
 	own := processGroup(0)
@@ -67,8 +67,8 @@ func (j *job) reclaimTerminal() {
 	}
 }
 
-// suspendWithCommand suspends this process after sig has stopped the command, so that the shell sees a
-// stopped job. When this process is resumed, suspendWithCommand resumes the command.
+// suspendWithCommand suspends this process after sig has stopped the command, so that the shell
+// sees a stopped job. When this process is resumed, suspendWithCommand resumes the command.
 func (j *job) suspendWithCommand(sig syscall.Signal) {
 	if sig == syscall.SIGTTIN || sig == syscall.SIGTTOU {
 		j.moveCommandToForeground()

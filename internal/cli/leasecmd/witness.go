@@ -16,9 +16,9 @@ import (
 const witnessArgument = "lease-witness"
 
 const (
-	// witnessBarrierSignal is the signal that lease run sends to its witness process as a barrier: once
-	// the witness echoes it, all earlier signals have been reported. This holds because 64 is the
-	// highest signal number on Linux, and pending signals are delivered in ascending order.
+	// witnessBarrierSignal is the signal that lease run sends to its witness process as a barrier:
+	// once the witness echoes it, all earlier signals have been reported. This holds because 64 is
+	// the highest signal number on Linux, and pending signals are delivered in ascending order.
 	witnessBarrierSignal = syscall.Signal(64)
 	// witnessTimeout bounds the wait for the witness process to respond. After a timeout, lease run
 	// continues without a witness.
@@ -90,8 +90,8 @@ func startWitness() *witness {
 	return w
 }
 
-// wasSentToGroup reports whether the witness process also got sig, which this process has just received.
-// If so, sig was sent to the whole process group.
+// wasSentToGroup reports whether the witness process also got sig, which this process has just
+// received. If so, sig was sent to the whole process group.
 func (w *witness) wasSentToGroup(sig syscall.Signal) bool {
 	if w == nil || w.cmd == nil {
 		return false
@@ -109,7 +109,8 @@ func (w *witness) wasSentToGroup(sig syscall.Signal) bool {
 	return false
 }
 
-// readUntilBarrier records the signals that the witness reports until it echoes witnessBarrierSignal.
+// readUntilBarrier records the signals that the witness reports until it echoes
+// witnessBarrierSignal.
 func (w *witness) readUntilBarrier() error {
 	if err := w.reports.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
 		return err

@@ -104,8 +104,8 @@ func CountValues(versions []client.Version) (n int) {
 	return n
 }
 
-// LatestLiveVersion returns the newest version that is not a tombstone as a one-element slice, or nil if there
-// is none. versions must be ordered oldest first.
+// LatestLiveVersion returns the newest version that is not a tombstone as a one-element slice, or
+// nil if there is none. versions must be ordered oldest first.
 func LatestLiveVersion(versions []client.Version) []client.Version {
 	for i := len(versions) - 1; i >= 0; i-- {
 		if !versions[i].Tombstone {

@@ -121,9 +121,9 @@ var hexFields = []string{"id", "token", "actor", "hlc"}
 // milliseconds. Any other value is returned unchanged, so its json tags apply.
 func JSONValue(v any) any { return jsonFieldValue("", reflect.ValueOf(v)) }
 
-// jsonFieldValue implements JSONValue for the value of the JSON field with the given name, which is ""
-// for a value that is not a field. The name affects the encoding: a duration is in microseconds if
-// the name ends in _us, and a uint64 is in hex if the name is in hexFields.
+// jsonFieldValue implements JSONValue for the value of the JSON field with the given name, which is
+// "" for a value that is not a field. The name affects the encoding: a duration is in microseconds
+// if the name ends in _us, and a uint64 is in hex if the name is in hexFields.
 func jsonFieldValue(name string, v reflect.Value) any {
 	switch x := v.Interface().(type) {
 	case time.Time:

@@ -19,7 +19,8 @@ func ConflictName(c client.Conflict) string {
 	return c.String()
 }
 
-// FormatSecond formats t as RFC 3339 in UTC with a precision of one second, which is a format that the
+// FormatSecond formats t as RFC 3339 in UTC with a precision of one second, which is a format that
+// the
 // --at flag of starling restore accepts.
 func FormatSecond(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
@@ -36,8 +37,8 @@ func versionText(d client.Dot) string {
 	return humanize.Hex(uint64(d.HLC)) + "@" + humanize.Hex(uint64(d.Actor))
 }
 
-// DescribeCurrentValue returns a sentence that describes the version that a failed conditional write found.
-// A nil v.Value means that the node omitted the value because of its size.
+// DescribeCurrentValue returns a sentence that describes the version that a failed conditional
+// write found. A nil v.Value means that the node omitted the value because of its size.
 func DescribeCurrentValue(v *client.Version) string {
 	if v.Value == nil {
 		return fmt.Sprintf("The current value is larger than 64 KiB (version %s).", versionText(v.Dot))

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or role
-// still has all or part of a revoked permission through one of the remaining grants. The error
+// checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or
+// role still has all or part of a revoked permission through one of the remaining grants. The error
 // lists the commands that revoke those grants.
 func checkFullyRevoked(name string, revoked, remaining []client.Grant) error {
 	var commands []string

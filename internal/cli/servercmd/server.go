@@ -136,8 +136,8 @@ func runNode(
 // closeGracePeriod is how long a node may take to stop beyond its drain timeout.
 const closeGracePeriod = 10 * time.Second
 
-// CloseNode stops a node gracefully, allowing it the drain timeout plus closeGracePeriod. It creates its
-// own context, because the context that the node ran under is usually canceled by now.
+// CloseNode stops a node gracefully, allowing it the drain timeout plus closeGracePeriod. It
+// creates its own context, because the context that the node ran under is usually canceled by now.
 func CloseNode(n *node.Node, drain time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain+closeGracePeriod)
 	defer cancel()

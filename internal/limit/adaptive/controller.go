@@ -93,8 +93,8 @@ const (
 	// Expired means that the request outlived its permit. It may be blocked on a hung peer rather
 	// than slowed by load, so it lowers the limit only if few other requests completed in time.
 	Expired
-	// DoneFastPath is like Done, for a kind of request that is always much faster than the rest. It does
-	// not contribute to the estimate of the unloaded latency.
+	// DoneFastPath is like Done, for a kind of request that is always much faster than the rest. It
+	// does not contribute to the estimate of the unloaded latency.
 	DoneFastPath
 )
 

@@ -139,7 +139,8 @@ func (l *Limiter) tryAcquireLocked() *Permit {
 	if inFlightAtStart == 0 {
 		return nil
 	}
-	p := &Permit{l: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL), prev: l.newest}
+	p := &Permit{l: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL),
+		prev: l.newest}
 	if l.newest == nil {
 		l.oldest = p
 	} else {

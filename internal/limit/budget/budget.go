@@ -110,7 +110,8 @@ func (r Rate) Spend(ctx context.Context, bytes int) error {
 	return ctx.Err()
 }
 
-// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically now.
+// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically
+// now.
 func (b *Budget) InRepairWindow() bool {
 	return b.settings.Window == nil || b.settings.Window(b.settings.Now())
 }

@@ -45,8 +45,8 @@ type StreamLimiter struct {
 	lastSourceClientsTime time.Time
 }
 
-// slowStart tracks how many times the initial streaming rate has been doubled. It does no I/O and reads
-// no clock.
+// slowStart tracks how many times the initial streaming rate has been doubled. It does no I/O and
+// reads no clock.
 type slowStart struct {
 	doublings     int
 	intervalStart time.Time
@@ -91,8 +91,8 @@ func (p *StreamLimiter) Begin() {
 	}
 }
 
-// WaitForRequest blocks until the next request may be sent to a source. steps is the cost of that request,
-// and cost is the size in bytes of the previous page.
+// WaitForRequest blocks until the next request may be sent to a source. steps is the cost of that
+// request, and cost is the size in bytes of the previous page.
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
 	p.Refresh()
 	if err := p.stepLimiter.WaitN(ctx, steps); err != nil || p.b.settings.Stream == 0 {

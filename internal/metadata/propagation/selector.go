@@ -35,7 +35,8 @@ func (s *peerSelector) choose(local uint64, peers []Peer, pick func(n int) int) 
 
 // markMerged records that the local document includes the document with the given fingerprint.
 func (s *peerSelector) markMerged(fingerprint uint64) {
-	if s.mergedFingerprints == nil || len(s.mergedFingerprints) >= maxFingerprints && !s.mergedFingerprints[fingerprint] {
+	if s.mergedFingerprints == nil || len(s.mergedFingerprints) >= maxFingerprints &&
+		!s.mergedFingerprints[fingerprint] {
 		s.mergedFingerprints = make(map[uint64]bool)
 	}
 	s.mergedFingerprints[fingerprint] = true

@@ -213,7 +213,8 @@ func TestRights(t *testing.T) {
 		t.Error("a right survives its bucket")
 	}
 	m.must(t, true, &pb.Grant{To: "app"})
-	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) || len(m.ListGrants()) != 5 {
+	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
+		len(m.ListGrants()) != 5 {
 		t.Errorf("left of app: %v", m.ListGrants())
 	}
 }

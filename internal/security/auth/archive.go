@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// ArchiveCopy holds the users, password hashes and grants of a cluster for its backup archive. It never
-// holds the cluster's shared keys. It is immutable, and the zero value is empty.
+// ArchiveCopy holds the users, password hashes and grants of a cluster for its backup archive. It
+// never holds the cluster's shared keys. It is immutable, and the zero value is empty.
 type ArchiveCopy struct{ doc Document }
 
 // ArchiveCopy returns this node's current users and grants.
@@ -64,8 +64,8 @@ func (e grantState) lastChange() causal.HLC {
 type Backup struct {
 	grants    []grant
 	passwords map[string]password
-	// PasswordConflicts lists the users whose password was changed on both sides of a network partition.
-	// Such a password was not in effect, so the backup omits it.
+	// PasswordConflicts lists the users whose password was changed on both sides of a network
+	// partition. Such a password was not in effect, so the backup omits it.
 	PasswordConflicts []string
 }
 
@@ -99,8 +99,8 @@ func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
 	return b
 }
 
-// FilterBucketGrants removes the grants that name a single bucket, unless keep accepts that bucket. A
-// grant on a dropped bucket must not apply to a later bucket of the same name.
+// FilterBucketGrants removes the grants that name a single bucket, unless keep accepts that bucket.
+// A grant on a dropped bucket must not apply to a later bucket of the same name.
 func (b *Backup) FilterBucketGrants(keep func(name string, id uint64) bool) {
 	b.grants = slices.DeleteFunc(b.grants, func(g grant) bool { return g.bucketID != 0 && !keep(g.bucket, g.bucketID) })
 }
@@ -142,8 +142,8 @@ type ImportResult struct {
 	// KeptRevocations lists the users and roles that do not get a grant because it was revoked in
 	// this cluster.
 	KeptRevocations []string
-	// MergedNames lists the users and roles of this cluster that gain an archived grant, password or
-	// member because the backup uses the same name.
+	// MergedNames lists the users and roles of this cluster that gain an archived grant, password
+	// or member because the backup uses the same name.
 	MergedNames []string
 }
 

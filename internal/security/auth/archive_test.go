@@ -96,7 +96,8 @@ func TestImport(t *testing.T) {
 	noError(t, m.SetPassword("ann", "local"))
 	m.must(t, true, readGrant("fired", "carts"))
 
-	want := ImportResult{GrantsAdded: 3, PasswordsAdded: 2, KeptPasswords: []string{"ann"}, KeptRevocations: []string{"fired"}}
+	want := ImportResult{GrantsAdded: 3, PasswordsAdded: 2, KeptPasswords: []string{"ann"},
+		KeptRevocations: []string{"fired"}}
 	unchanged := m.Fingerprint()
 	if got, err := m.Import(b, false); err != nil || !reflect.DeepEqual(got, want) || m.Fingerprint() != unchanged {
 		t.Fatalf("the dry run returned %+v, %v, want %+v and no change", got, err, want)
@@ -108,7 +109,8 @@ func TestImport(t *testing.T) {
 	}
 	noError(t, m.Merge(peer.Document()))
 	mayRead := func(user, bucket string) bool {
-		return m.Permissions().Allow(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket, BucketID: buckets[bucket]})
+		return m.Permissions().Allow(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket,
+			BucketID: buckets[bucket]})
 	}
 	if !mayRead("app", "carts") || mayRead("stale", "logs") || mayRead("fired", "carts") || mayRead("elsewhere", "carts") {
 		t.Errorf("the grants are %v", m.ListGrants())
@@ -117,13 +119,15 @@ func TestImport(t *testing.T) {
 		t.Errorf("the operator's token is no longer valid: %v", err)
 	}
 	passwords := m.current.Load().doc.passwords
-	if passwords["app"].hash.Reveal() != "archived" || passwords["app"].hasConflict() || passwords["ann"].hash.Reveal() != "local" {
+	if passwords["app"].hash.Reveal() != "archived" || passwords["app"].hasConflict() ||
+		passwords["ann"].hash.Reveal() != "local" {
 		t.Error("app must get the archived password, and ann must keep hers")
 	}
 
 	m.must(t, true, &pb.Grant{To: "app"})
 	unchanged = m.Fingerprint()
-	if got, err := m.Import(b, true); err != nil || got.GrantsAdded+got.PasswordsAdded != 0 || m.Fingerprint() != unchanged {
+	if got, err := m.Import(b, true); err != nil || got.GrantsAdded+got.PasswordsAdded != 0 ||
+		m.Fingerprint() != unchanged {
 		t.Errorf("a second import returned %+v, %v, and must not undo a revocation", got, err)
 	}
 }

@@ -22,7 +22,8 @@ import (
 const maxDocumentBytes = 4 << 20
 
 // ErrDocumentTooLarge is returned if a change would make the Document exceed its size limit.
-var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list is limited to %d MiB", maxDocumentBytes>>20)
+var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list is limited to %d MiB",
+	maxDocumentBytes>>20)
 
 // Document holds a node's copy of the grants, the password hashes and the cluster's shared keys. It
 // is immutable: operations return a new Document.
@@ -219,8 +220,8 @@ func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords}
 }
 
-// encodeWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the result is too
-// large. Revocations are exempt from the limit so that they always succeed.
+// encodeWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the
+// result is too large. Revocations are exempt from the limit so that they always succeed.
 func (d Document) encodeWithinLimit() (*Document, error) {
 	next, err := d.encode()
 	if err == nil && len(next.bytes) > maxDocumentBytes {

@@ -173,8 +173,8 @@ func (l *Logins) SetPassword(ctx context.Context, user string, password secret.T
 	return l.manager.SetPassword(user, text)
 }
 
-// acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrTooManyLogins if too many
-// callers are waiting.
+// acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrTooManyLogins if
+// too many callers are waiting.
 func (l *Logins) acquireHashSlot(ctx context.Context, addr string) (release func(), err error) {
 	if !l.admission.enter(addr, maxHashWaiters+cap(l.hashSem)) {
 		return nil, ErrTooManyLogins

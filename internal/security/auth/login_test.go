@@ -220,7 +220,8 @@ func TestPasswordsMerge(t *testing.T) {
 			}
 			got := managers[i].current.Load().doc.passwords["ann"]
 			if got.hasConflict() != disputed || !disputed && got.hash.Reveal() != want {
-				t.Fatalf("seed %d, step %d: node %d has %q, disputed: %v; want %q, %v", seed, step, i, got.hash.Reveal(), got.hasConflict(), want, disputed)
+				t.Fatalf("seed %d, step %d: node %d has %q, disputed: %v; want %q, %v", seed, step, i,
+					got.hash.Reveal(), got.hasConflict(), want, disputed)
 			}
 		}
 	}

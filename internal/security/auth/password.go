@@ -110,7 +110,8 @@ func (m *Manager) withPassword(d *Document, user, hash string) (*Document, error
 	revoked[m.opts.Self] = max(old.lastChangeHLC()+1, uint64(at))
 	next := d.withEntries(d.entries)
 	next.passwords = mergePasswords(d.passwords, nil)
-	next.passwords[user] = password{secret.New(hash), grantState{revoked: revoked, revokedAtGrant: revoked, grantedAt: at}}
+	next.passwords[user] = password{secret.New(hash),
+		grantState{revoked: revoked, revokedAtGrant: revoked, grantedAt: at}}
 	if hash == "" {
 		return next.encode()
 	}

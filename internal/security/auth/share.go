@@ -58,8 +58,8 @@ func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	}
 }
 
-// SharesDocument reports whether a node shared its Document when it was last observed. known is false if
-// the node was never observed.
+// SharesDocument reports whether a node shared its Document when it was last observed. known is
+// false if the node was never observed.
 func (s *Syncer) SharesDocument(id ring.NodeID) (shares, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -146,7 +146,8 @@ func TestCovers(t *testing.T) {
 		node string
 		want bool
 	}{
-		{n4, "n4", true}, {n4, "n5", false}, {n4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true}, {Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
+		{n4, "n4", true}, {n4, "n5", false}, {n4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true},
+		{Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
 	} {
 		if c.of.MatchesNode(c.node) != c.want {
 			t.Errorf("%v covers %q: %v", c.of, c.node, !c.want)

@@ -20,8 +20,8 @@ const (
 	User Kind = "user"
 )
 
-// WildcardName is the wildcard node name. A certificate with this name is valid for every node of the
-// cluster.
+// WildcardName is the wildcard node name. A certificate with this name is valid for every node of
+// the cluster.
 const WildcardName = "*"
 
 // Name is the identity in a certificate.

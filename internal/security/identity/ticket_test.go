@@ -77,7 +77,8 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	holder, err := TrustPolicy{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
+	holder, err := TrustPolicy{Roots: roots, Cluster: "shop",
+		Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
 	if err != nil || holder != n4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" || len(next[0].IPAddresses) != 1 || next[0].IsCA {
 		t.Errorf("%v, %v, %v, %v", holder, err, next[0].DNSNames, next[0].IPAddresses)
 	}

@@ -76,8 +76,8 @@ func (r Ring) RotationInProgress(now time.Time) bool {
 	return len(r) > 0 && r[0].activatesAt().After(now)
 }
 
-// AcceptedKeys returns the keys to accept from other nodes: the active key, keys that are not active yet
-// (because clocks differ), and keys that were replaced less than grace ago.
+// AcceptedKeys returns the keys to accept from other nodes: the active key, keys that are not
+// active yet (because clocks differ), and keys that were replaced less than grace ago.
 func (r Ring) AcceptedKeys(now time.Time, grace time.Duration) Ring {
 	for i, k := range r {
 		if !k.activatesAt().Add(grace).After(now) {

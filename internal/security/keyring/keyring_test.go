@@ -36,8 +36,10 @@ func TestKeyActivation(t *testing.T) {
 	} {
 		now := began.Add(c.at)
 		k, ok := c.ring.Active(now)
-		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid || c.ring.KeyRequired(now, fading) != c.alone {
-			t.Errorf("after %v, with %d keys: %d is in use, %d are valid, alone: %v", c.at, len(c.ring), k.Secret[0], len(c.ring.AcceptedKeys(now, fading)), c.ring.KeyRequired(now, fading))
+		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid ||
+			c.ring.KeyRequired(now, fading) != c.alone {
+			t.Errorf("after %v, with %d keys: %d is in use, %d are valid, alone: %v", c.at, len(c.ring),
+				k.Secret[0], len(c.ring.AcceptedKeys(now, fading)), c.ring.KeyRequired(now, fading))
 		}
 	}
 }

@@ -8,7 +8,8 @@ import (
 // carrierGradeNAT is the shared address space of RFC 6598, which the Internet cannot reach.
 var carrierGradeNAT = netip.MustParsePrefix("100.64.0.0/10")
 
-// IsPublicAddr reports whether addr is a publicly routable IP address. It returns false for host names.
+// IsPublicAddr reports whether addr is a publicly routable IP address. It returns false for host
+// names.
 func IsPublicAddr(addr string) bool {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {

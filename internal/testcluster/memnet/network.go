@@ -24,8 +24,8 @@ type Options struct {
 	Duplicate float64
 	// MinLatency and MaxLatency bound the one-way delay of all traffic. Packets may be reordered.
 	MinLatency, MaxLatency time.Duration
-	// Intercept, if set, is called for each new connection. It returns filters for the outgoing and the
-	// return direction; either may be nil.
+	// Intercept, if set, is called for each new connection. It returns filters for the outgoing and
+	// the return direction; either may be nil.
 	Intercept func(from, to string) (out, back Filter)
 }
 
@@ -149,9 +149,9 @@ func (n *Network) Kill(addr string) {
 	}
 }
 
-// WaitToDeliver blocks until the link between two IP addresses carries traffic, and then sleeps for the
-// link's delay. It returns an error if done is closed first. Callers use it to apply the simulated
-// faults to real connections.
+// WaitToDeliver blocks until the link between two IP addresses carries traffic, and then sleeps for
+// the link's delay. It returns an error if done is closed first. Callers use it to apply the
+// simulated faults to real connections.
 func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 	l := newLink(from, to)
 	if err := n.waitForLink(l, done); err != nil {

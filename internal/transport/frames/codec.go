@@ -154,9 +154,10 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	return in.Receive(buf.ReadOnlyData())
 }
 
-// WalkFields iterates over the top-level fields of the encoded message b and fails if there are more than
-// maxCount. Unknown fields count too, so that they cannot bypass the limit. If visit is non-nil, it
-// is called with the contents of each length-delimited field; an error from it stops the walk.
+// WalkFields iterates over the top-level fields of the encoded message b and fails if there are
+// more than maxCount. Unknown fields count too, so that they cannot bypass the limit. If visit is
+// non-nil, it is called with the contents of each length-delimited field; an error from it stops
+// the walk.
 func WalkFields(b []byte, maxCount int, visit func(num protowire.Number, field []byte) error) error {
 	for fields := 0; len(b) > 0; fields++ {
 		if fields >= maxCount {

@@ -44,7 +44,8 @@ type Options struct {
 	// Addr is the collector's host:port. TLS enables TLS for the connection.
 	Addr string
 	TLS  bool
-	// SampleRatio is the fraction, from 0 to 1, of requests without a trace context that are traced.
+	// SampleRatio is the fraction, from 0 to 1, of requests without a trace context that are
+	// traced.
 	SampleRatio            float64
 	Cluster, Node, Version string
 	Log                    *slog.Logger

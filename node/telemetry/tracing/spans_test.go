@@ -97,7 +97,8 @@ func TestFollow(t *testing.T) {
 
 func newExporter(t *testing.T, addr string, sample float64) *Exporter {
 	t.Helper()
-	e, err := New(Options{Addr: addr, SampleRatio: sample, Cluster: "shop", Node: "n1", Version: "1", Log: slog.New(slog.NewTextHandler(io.Discard, nil))})
+	e, err := New(Options{Addr: addr, SampleRatio: sample, Cluster: "shop", Node: "n1", Version: "1",
+		Log: slog.New(slog.NewTextHandler(io.Discard, nil))})
 	if err != nil {
 		t.Fatal(err)
 	}

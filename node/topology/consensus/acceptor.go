@@ -66,8 +66,8 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 }
 
 // Handle processes a Paxos prepare or accept request from a peer or from this node. It persists the
-// acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest, paxos.ErrSetup,
-// ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
+// acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest,
+// paxos.ErrSetup, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
 func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
@@ -171,9 +171,9 @@ func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 	return b.Counter, b.Node[:]
 }
 
-// AcceptedEpoch returns the epoch that this node has accepted but does not know to be decided, or nil.
-// Its proposer may have failed. Proposing the epoch again completes the instance, either with this
-// epoch or with a competing one.
+// AcceptedEpoch returns the epoch that this node has accepted but does not know to be decided, or
+// nil. Its proposer may have failed. Proposing the epoch again completes the instance, either with
+// this epoch or with a competing one.
 func (d *Decider) AcceptedEpoch(ctx context.Context) *ring.Epoch {
 	release, err := workers.Acquire(ctx, d.acceptorLock)
 	if err != nil {

@@ -131,7 +131,8 @@ func TestMinority(t *testing.T) {
 		}
 		// What was away learns what was decided when it proposes.
 		w.change(func() { clear(w.cut) })
-		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil && !errors.Is(err, ErrProposalLost) {
+		if _, err := w.propose(0, e, time.Minute); !equal(w.epoch(0), w.epoch(3)) || err != nil &&
+			!errors.Is(err, ErrProposalLost) {
 			t.Errorf("the one that was away: %v", err)
 		}
 	})

@@ -59,7 +59,8 @@ func TestCrashes(t *testing.T) {
 				w.change(func() { w.dead[nodeID(1)] = true }) // so that both of the others count
 				got, err := w.propose(0, mine, 20*time.Second)
 				w.change(func() { clear(w.dead) })
-				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) && !errors.Is(err, ErrAcceptorStopped) {
+				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
+					!errors.Is(err, ErrAcceptorStopped) {
 					t.Fatalf("the first: %v", err)
 				}
 				rival := 2

@@ -74,8 +74,8 @@ func outcomeUnknown(number uint64, err error) error {
 		number, ErrOutcomeUnknown, err)
 }
 
-// invalidRequestf returns an ErrInvalidRequest for a peer's message that was rejected without any state
-// change.
+// invalidRequestf returns an ErrInvalidRequest for a peer's message that was rejected without any
+// state change.
 func invalidRequestf(format string, args ...any) error {
 	return fmt.Errorf("%w: %s", ErrInvalidRequest, fmt.Sprintf(format, args...))
 }

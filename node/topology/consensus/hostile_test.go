@@ -37,7 +37,8 @@ func TestHandle(t *testing.T) {
 			"the present":   {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
 			"a stranger's":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
 		} {
-			if reply, err := d.Handle(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) && !errors.Is(err, paxos.ErrRequest) || reply != nil {
+			if reply, err := d.Handle(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
+				!errors.Is(err, paxos.ErrRequest) || reply != nil {
 				t.Errorf("%s: %v, %v", name, reply, err)
 			}
 		}
@@ -45,7 +46,8 @@ func TestHandle(t *testing.T) {
 			t.Error("something was promised")
 		}
 		for _, raw := range [][]byte{nil, []byte("garbage"), make([]byte, paxos.MaxValueBytes+1)} {
-			if _, err := d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: raw}); !errors.Is(err, ErrInvalidRequest) {
+			if _, err := d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: raw}); !errors.Is(err,
+				ErrInvalidRequest) {
 				t.Errorf("a wish of %d bytes: %v", len(raw), err)
 			}
 		}

@@ -30,8 +30,9 @@ const (
 // that abstains, forwards the proposal to an acceptor.
 //
 // Propose returns a *ProposalLostError if a different epoch was chosen, and a *MajorityError or
-// ring.ErrInvalidTransition if the proposal was rejected. On a timeout, it returns ErrOutcomeUnknown,
-// wrapping the context's error. It can also return paxos.ErrSetup, ErrAcceptorStopped or a store error.
+// ring.ErrInvalidTransition if the proposal was rejected. On a timeout, it returns
+// ErrOutcomeUnknown, wrapping the context's error. It can also return paxos.ErrSetup,
+// ErrAcceptorStopped or a store error.
 func (d *Decider) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, error) {
 	return d.propose(ctx, e, true)
 }
@@ -132,7 +133,8 @@ func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
 	return nil
 }
 
-// runBallots runs ballots, with backoff, until the instance is decided, ctx ends or a fatal error occurs.
+// runBallots runs ballots, with backoff, until the instance is decided, ctx ends or a fatal error
+// occurs.
 func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	if err := d.checkMajorityLive(prop.instance); err != nil {
 		return err
@@ -188,8 +190,8 @@ func (d *Decider) install(ctx context.Context, prop *proposal, step paxos.Step) 
 	return nil
 }
 
-// announceEpoch sends the metadata in the background to the live acceptors and the live members of the
-// new epoch.
+// announceEpoch sends the metadata in the background to the live acceptors and the live members of
+// the new epoch.
 func (d *Decider) announceEpoch(instance paxos.Instance) {
 	to := slices.Clone(instance.Acceptors())
 	for _, m := range d.opts.State.Snapshot().Members() {

@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// PlanRebalance returns the epoch that starts a rebalance for all staged changes. It is a joint epoch: it
-// holds both the current and the new layout. It returns an *Error or an error from package ring.
+// PlanRebalance returns the epoch that starts a rebalance for all staged changes. It is a joint
+// epoch: it holds both the current and the new layout. It returns an *Error or an error from
+// package ring.
 func (v *View) PlanRebalance() (*ring.Epoch, error) {
 	if len(v.Staged) == 0 {
 		return nil, refusef("no topology changes are staged; stage one first (starling cluster --help)")

@@ -157,7 +157,8 @@ func TestBegin(t *testing.T) {
 		t.Errorf("the same plan is called %s and %s, %v", PlanID(begun), PlanID(again), err)
 	}
 	v.LivenessResponders = []string{"n2"}
-	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) || !strings.Contains(err.Error(), "n5 is not yet reachable from n2") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrNotReady) ||
+		!strings.Contains(err.Error(), "n5 is not yet reachable from n2") {
 		t.Errorf("one that another member has yet to see: %v", err)
 	}
 	v.LivenessResponders, v.Nodes[4].Ready = nil, false
@@ -182,7 +183,8 @@ func TestBegin(t *testing.T) {
 		t.Errorf("a change of nothing: %v", err)
 	}
 	v.Staged = append(v.Staged, &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 32})
-	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "cannot be combined") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) ||
+		!strings.Contains(err.Error(), "cannot be combined") {
 		t.Errorf("a cut beside another change: %v", err)
 	}
 	v.Staged = v.Staged[1:]
@@ -197,7 +199,8 @@ func TestSkip(t *testing.T) {
 	v := newTestView(t)
 	want := func(name string, force bool, what string) {
 		t.Helper()
-		if _, err := v.ValidateSkip(name, force); (err == nil) != (what == "") || err != nil && !strings.Contains(err.Error(), what) {
+		if _, err := v.ValidateSkip(name, force); (err == nil) != (what == "") || err != nil &&
+			!strings.Contains(err.Error(), what) {
 			t.Errorf("skip %s: %v, want %q", name, err, what)
 		}
 	}

@@ -59,7 +59,8 @@ func (b Bucket) checkQuorums(n int) error {
 	overlaps := func(n int) bool { return ring.RequiredResponses(b.R, n)+ring.RequiredResponses(b.W, n) > n }
 	// The size of a per-datacenter quorum depends on replica placement, so its overlap cannot be
 	// checked here. A local_one read always counts as one replica.
-	countable := !ring.IsPerDatacenter(b.R) && !ring.IsPerDatacenter(b.W) || b.R == ring.LocalOne && !ring.IsPerDatacenter(b.W)
+	countable := !ring.IsPerDatacenter(b.R) && !ring.IsPerDatacenter(b.W) || b.R == ring.LocalOne &&
+		!ring.IsPerDatacenter(b.W)
 	switch {
 	case max(b.R, b.W) > n:
 		return refusef("bucket %s requires %d replicas for reads or writes, which exceeds the new N=%d; lower R or W first (starling bucket alter)",

@@ -93,7 +93,8 @@ func TestBeginReplicas(t *testing.T) {
 	}
 	v.Staged = v.Staged[:1]
 	v.Buckets[0].ID = 21
-	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "unstage bucket/levels") {
+	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) ||
+		!strings.Contains(err.Error(), "unstage bucket/levels") {
 		t.Errorf("a bucket that was dropped and made anew: %v", err)
 	}
 
@@ -105,7 +106,8 @@ func TestBeginReplicas(t *testing.T) {
 	v.Epoch, v.Staged = committed, nil
 	v.Buckets[0] = Bucket{ID: 11, Name: "levels", N: 4, Group: committed.Column(11, 3), R: ring.Majority, W: ring.Majority}
 	stage(replicas("levels", 3))
-	if e, err := v.PlanRebalance(); err != nil || e.NextReplicas(v.Buckets[0].Group) != 3 || e.Columns() != committed.Columns() {
+	if e, err := v.PlanRebalance(); err != nil || e.NextReplicas(v.Buckets[0].Group) != 3 ||
+		e.Columns() != committed.Columns() {
 		t.Errorf("back to three replicas: %v", err)
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ValidateSkip validates a request to stop waiting for the named failed node (starling cluster skip), and
-// returns the node's ID. The node must be a member that the current rebalance removes, or have a
-// pending handoff. Unless force is true, no member may consider it alive. All errors have type
-// *Error.
+// ValidateSkip validates a request to stop waiting for the named failed node (starling cluster
+// skip), and returns the node's ID. The node must be a member that the current rebalance removes,
+// or have a pending handoff. Unless force is true, no member may consider it alive. All errors have
+// type *Error.
 func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
 	n, err := v.findSkippable(name)
 	if err != nil {

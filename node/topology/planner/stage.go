@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// ValidateChange validates a requested change against the current state of the nodes, and returns it with
-// its derived fields filled in. force allows removing a node that a member considers alive. All
-// errors have type *Error.
+// ValidateChange validates a requested change against the current state of the nodes, and returns
+// it with its derived fields filled in. force allows removing a node that a member considers alive.
+// All errors have type *Error.
 func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, error) {
 	switch req.GetKind() {
 	case pb.RingChange_KIND_SPLIT:

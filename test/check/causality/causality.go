@@ -152,9 +152,9 @@ type actorWrite struct {
 	uncovered      []int
 }
 
-// requiredBefore returns the indexes of the earlier writes that a result must account for if it contains
-// the actor's dot with timestamp at. It leaves out the writes that this dot's own write supersedes,
-// which avoids repeating the search for them in every read.
+// requiredBefore returns the indexes of the earlier writes that a result must account for if it
+// contains the actor's dot with timestamp at. It leaves out the writes that this dot's own write
+// supersedes, which avoids repeating the search for them in every read.
 func (a *actorHistory) requiredBefore(at causal.HLC) []int {
 	i, found := slices.BinarySearchFunc(a.writes, at, func(m actorWrite, at causal.HLC) int {
 		return cmp.Compare(m.at, at)

@@ -66,14 +66,16 @@ func TestCheck(t *testing.T) {
 		}},
 
 		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a strict read contains a"},
-		{Name: "resurrected in the final read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},
+		{Name: "resurrected in the final read",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},
 		{Name: "resurrected on an owner", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a")
 			s.SetFinalState("d").Copies[1].Versions = s.Versions("a")
 		}, Want: "owner n2 contains a"},
 		{Name: "resurrected after a delete without a context", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.Read("a") }, Want: "was deleted by d (operation 1)"},
-		{Name: "resurrected as a sibling of the tombstone", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a", "d") }, Want: "the final read contains a"},
+		{Name: "resurrected as a sibling of the tombstone",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("a", "d") }, Want: "the final read contains a"},
 		{Name: "ancestor resurrected", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b", "a")

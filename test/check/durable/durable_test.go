@@ -37,12 +37,14 @@ func TestCheck(t *testing.T) {
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() },
 			Edit: func(run *history.Run) { run.DisksLost = 2 }},
-		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }},
+		{Name: "last write wins", Policy: history.LWW,
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }},
 		{Name: "no copies", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies = nil }},
 
 		{Name: "deleted and purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState() }, Edit: purged},
-		{Name: "lost while a sibling's tombstone is purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Delete("d", "a"); s.SetFinalState() },
-			Edit: purged, Want: "put b"},
+		{Name: "lost while a sibling's tombstone is purged",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Delete("d", "a"); s.SetFinalState() },
+			Edit:  purged, Want: "put b"},
 		{Name: "lost, not purged", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "put a"},
 		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: `(operation 0): put a ("value a") was acknowledged but is lost`},
 		{Name: "sibling lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("b") }, Want: "put a"},
@@ -65,7 +67,8 @@ func TestCheck(t *testing.T) {
 		}, Want: "put a"},
 		{Name: "tombstone lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "delete d"},
 		{Name: "memory-durability write lost without a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.SetFinalState() }, Want: "put a"},
-		{Name: "fewer disks lost than acknowledged", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: "put a",
+		{Name: "fewer disks lost than acknowledged",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: "put a",
 			Edit: func(run *history.Run) { run.DisksLost = 1 }},
 		{Name: "lost after a read returned it", Build: func(s *historytest.Builder) {
 			s.Put("a").Outcome = history.Unknown

@@ -79,8 +79,8 @@ func (s *Builder) Versions(ids ...string) (out []history.Version) {
 	return out
 }
 
-// SetFinalState sets the final state to the given writes, both in the three owners' replicas and in the final
-// read. The final read is empty if all the writes are deletes.
+// SetFinalState sets the final state to the given writes, both in the three owners' replicas and in
+// the final read. The final read is empty if all the writes are deletes.
 func (s *Builder) SetFinalState(ids ...string) *history.Final {
 	vs := s.Versions(ids...)
 	f := history.Final{Key: Key, Read: vs}

@@ -143,8 +143,8 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 	return visited, false
 }
 
-// deleteCertainlyRead reports whether write p is a delete without a causal context, and the read that the server
-// performed for it certainly returned write q or a successor.
+// deleteCertainlyRead reports whether write p is a delete without a causal context, and the read
+// that the server performed for it certainly returned write q or a successor.
 func (it *Item) deleteCertainlyRead(p, q int) bool {
 	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && Before(it.Writes[q].Op, it.Writes[p].Op)
 }
@@ -154,8 +154,8 @@ func (it *Item) readsBeforeWrite(p int) bool {
 	return it.Writes[p].Op.CoversAll && it.Writes[p].Op.Strict
 }
 
-// CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of writes. The
-// total cost of all Add calls is linear in the size of the item's causal graph.
+// CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of
+// writes. The total cost of all Add calls is linear in the size of the item's causal graph.
 type CertainCoverage struct {
 	it        *Item
 	coveredBy []int // index of the first covering write, or -1
@@ -199,28 +199,31 @@ func (m *CertainCoverage) cover(stack []int, p, e int) []int {
 		mark(q)
 	}
 	if m.it.readsBeforeWrite(p) {
-		for ; m.numRead < len(m.it.quorumWrites) && m.it.deleteCertainlyRead(p, m.it.quorumWrites[m.numRead]); m.numRead++ {
+		for ; m.numRead < len(m.it.quorumWrites) &&
+			m.it.deleteCertainlyRead(p, m.it.quorumWrites[m.numRead]); m.numRead++ {
 			mark(m.it.quorumWrites[m.numRead])
 		}
 	}
 	return stack
 }
 
-// PossibleCoverage tracks a growing set of writes and all writes that they may cover (supersede). If a state
-// contains the added writes or their successors, none of the covered writes can be reported as
-// lost. The total cost of all Add calls is linear in the size of the item's causal graph.
+// PossibleCoverage tracks a growing set of writes and all writes that they may cover (supersede).
+// If a state contains the added writes or their successors, none of the covered writes can be
+// reported as lost. The total cost of all Add calls is linear in the size of the item's causal
+// graph.
 type PossibleCoverage struct {
 	it      *Item
 	added   []bool
 	covered []bool // transitively covered by the context of an added write
-	// maxCoverLimit is the highest Item.coverLimit so far: a delete without a causal context may cover any
-	// write that started by this time.
+	// maxCoverLimit is the highest Item.coverLimit so far: a delete without a causal context may
+	// cover any write that started by this time.
 	maxCoverLimit time.Duration
 }
 
 // NewPossibleCoverage returns an empty PossibleCoverage.
 func (it *Item) NewPossibleCoverage() *PossibleCoverage {
-	return &PossibleCoverage{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)), maxCoverLimit: -1}
+	return &PossibleCoverage{it: it, added: make([]bool, len(it.Writes)), covered: make([]bool, len(it.Writes)),
+		maxCoverLimit: -1}
 }
 
 // Has reports whether p was added or may be covered by an added write.
@@ -250,8 +253,8 @@ func (m *PossibleCoverage) Add(p int) {
 	}
 }
 
-// DeleteIndex determines whether a delete can explain why a read returned nothing. Such a read does not
-// reveal tombstones, so the delete has to be inferred. For each write, the index stores the
+// DeleteIndex determines whether a delete can explain why a read returned nothing. Such a read does
+// not reveal tombstones, so the delete has to be inferred. For each write, the index stores the
 // earliest delete that may have superseded it, or the write itself if it is a delete.
 type DeleteIndex struct {
 	it          *Item
@@ -275,10 +278,10 @@ func (it *Item) NewDeleteIndex() *DeleteIndex {
 	return h
 }
 
-// markDeleted records the given delete as firstDelete of write p and of all writes that p's causal context
-// transitively covers, unless they already have one. It follows only causal contexts: if one of
-// these writes is itself a delete without a context, the writes that it may have read are already
-// marked.
+// markDeleted records the given delete as firstDelete of write p and of all writes that p's causal
+// context transitively covers, unless they already have one. It follows only causal contexts: if
+// one of these writes is itself a delete without a context, the writes that it may have read are
+// already marked.
 func (h *DeleteIndex) markDeleted(p int, by *history.Op) {
 	stack := []int{p}
 	for len(stack) > 0 {
@@ -291,8 +294,8 @@ func (h *DeleteIndex) markDeleted(p int, by *history.Op) {
 	}
 }
 
-// MayBeDeleted reports whether a delete may explain the absence of write p from an empty read. A nil
-// read denotes the final read.
+// MayBeDeleted reports whether a delete may explain the absence of write p from an empty read. A
+// nil read denotes the final read.
 func (h *DeleteIndex) MayBeDeleted(p int, read *history.Op) bool {
 	return h.firstDelete[p] != nil && (read == nil || h.firstDelete[p].Start <= read.End)
 }

@@ -12,9 +12,9 @@ const minRetainedRequestIDs = 64
 
 // dropDuplicates removes from reads and final replicas the superseded versions that are allowed to
 // reappear; see "Hot keys" in docs/concepts/conflicts.md. A write may reappear only if two
-// coordinators each created a version for it, and so many writes followed (minRetainedRequestIDs) that
-// its request ID was forgotten. A version is removed only if the same result contains a write that
-// certainly supersedes it, so the removal cannot hide a lost write.
+// coordinators each created a version for it, and so many writes followed (minRetainedRequestIDs)
+// that its request ID was forgotten. A version is removed only if the same result contains a write
+// that certainly supersedes it, so the removal cannot hide a lost write.
 func (it *Item) dropDuplicates() {
 	if it.Bucket.Policy != history.Siblings || len(it.Writes) <= minRetainedRequestIDs {
 		return

@@ -155,8 +155,8 @@ func (it *Item) addDot(p int, d causal.Dot) {
 	}
 }
 
-// resolveSaw converts the write IDs in the Saw list of write p to indexes. A causal context can refer
-// only to writes that began earlier.
+// resolveSaw converts the write IDs in the Saw list of write p to indexes. A causal context can
+// refer only to writes that began earlier.
 func (it *Item) resolveSaw(p int) {
 	w := &it.Writes[p]
 	for _, id := range w.Op.Saw {
@@ -260,7 +260,8 @@ func (it *Item) MayBePurged(p int) bool {
 			continue
 		}
 		// In a single-version bucket the higher dot wins, regardless of causality.
-		if it.Bucket.Policy.SingleVersion() && it.MayHaveDotAtLeast(d, it.highestDot(p)) || len(it.Missing([]int{d}, []int{p})) == 0 {
+		if it.Bucket.Policy.SingleVersion() && it.MayHaveDotAtLeast(d, it.highestDot(p)) ||
+			len(it.Missing([]int{d}, []int{p})) == 0 {
 			return true
 		}
 	}

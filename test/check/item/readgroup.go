@@ -26,8 +26,9 @@ type ReadGroup struct {
 	Reads []*history.Op
 
 	it *Item
-	// staleCutoff is the latest start time of an operation whose versions these reads may miss because
-	// the item changed owners (the second exception above). It is noCutoff if there is none.
+	// staleCutoff is the latest start time of an operation whose versions these reads may miss
+	// because the item changed owners (the second exception above). It is noCutoff if there is
+	// none.
 	staleCutoff time.Duration
 }
 
@@ -51,15 +52,15 @@ func (it *Item) ReadGroups() []*ReadGroup {
 	return groups
 }
 
-// MustSeeWrite reports whether the group's reads that start after write p has ended must return p or a
-// successor.
+// MustSeeWrite reports whether the group's reads that start after write p has ended must return p
+// or a successor.
 func (g *ReadGroup) MustSeeWrite(p int) bool {
 	op := g.it.Writes[p].Op
 	return g.it.intersectsReadQuorum(p, g.R) && (op.Start > g.staleCutoff || !g.it.belowDefaultW(op))
 }
 
-// MustSeeResultOf reports whether the group's reads that start after an earlier read has ended must return
-// what that read returned, or successors.
+// MustSeeResultOf reports whether the group's reads that start after an earlier read has ended must
+// return what that read returned, or successors.
 func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
 	if !earlier.Strict || g.it.minOwnersAfterRead(earlier.Quorum)+g.R <= g.it.Bucket.N {
 		return false
@@ -69,15 +70,15 @@ func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
 	return survives || earlier.Start > g.staleCutoff
 }
 
-// intersectsReadQuorum reports whether the write quorum of p intersects every strict read quorum of r replicas,
-// provided that the item's owners do not change.
+// intersectsReadQuorum reports whether the write quorum of p intersects every strict read quorum of
+// r replicas, provided that the item's owners do not change.
 func (it *Item) intersectsReadQuorum(p, r int) bool {
 	op := it.Writes[p].Op
 	return op.Outcome == history.Done && op.Strict && it.MustSurvive(p) && it.Run.DisksLost == 0 && op.Quorum+r > it.Bucket.N
 }
 
-// minOwnersAfterRead returns the minimum number of owners that hold the result of a strict read of r replicas:
-// r if their answers agreed, and N-r+1 if the coordinator had to merge them.
+// minOwnersAfterRead returns the minimum number of owners that hold the result of a strict read of
+// r replicas: r if their answers agreed, and N-r+1 if the coordinator had to merge them.
 func (it *Item) minOwnersAfterRead(r int) int { return min(r, it.Bucket.N-r+1) }
 
 func (it *Item) belowDefaultW(write *history.Op) bool {
@@ -99,8 +100,8 @@ func (it *Item) hasNoFreshnessGuarantee(read *history.Op) bool {
 	})
 }
 
-// staleCutoff returns the start time up to which an operation's versions may be missed by read because
-// the item changed owners, or noCutoff. See ReadGroup.
+// staleCutoff returns the start time up to which an operation's versions may be missed by read
+// because the item changed owners, or noCutoff. See ReadGroup.
 func (it *Item) staleCutoff(read *history.Op) time.Duration {
 	cutoff := noCutoff
 	if _, w := it.Bucket.Defaults(); read.Quorum+w-1 <= it.Bucket.N {
@@ -120,7 +121,8 @@ func (it *Item) staleCutoff(read *history.Op) time.Duration {
 // p or a successor, at any time of the run.
 func (it *Item) seenByQuorum(p int) bool {
 	r := it.Bucket.N/2 + 1
-	return it.intersectsReadQuorum(p, r) && (len(it.ownerChanges) == 0 || !it.belowDefaultR(r) && !it.belowDefaultW(it.Writes[p].Op))
+	return it.intersectsReadQuorum(p, r) && (len(it.ownerChanges) == 0 || !it.belowDefaultR(r) &&
+		!it.belowDefaultW(it.Writes[p].Op))
 }
 
 // ownerChanges returns a function that looks up the owner changes of an item.

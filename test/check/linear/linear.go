@@ -44,7 +44,9 @@ func Check(run *history.Run) []history.Violation {
 }
 
 // CheckWithTimeout is like Check, but also returns the registers for which the search gave up.
-func CheckWithTimeout(run *history.Run, timeout time.Duration) (violations []history.Violation, undecided []history.Key) {
+func CheckWithTimeout(
+	run *history.Run, timeout time.Duration,
+) (violations []history.Violation, undecided []history.Key) {
 	for _, it := range item.All(run) {
 		if it.Bucket.Policy == history.Linear {
 			found, decided := checkLinearizable(it)
@@ -72,8 +74,8 @@ func CheckWithTimeout(run *history.Run, timeout time.Duration) (violations []his
 	return violations, undecided
 }
 
-// noVersion stands for no write. It is the rank or write index of an item that was never written, and
-// of a read that returned nothing.
+// noVersion stands for no write. It is the rank or write index of an item that was never written,
+// and of a read that returned nothing.
 const noVersion = -1
 
 // step is a write or a read in the sequential model of a segment. Each write has a rank, which is
@@ -113,10 +115,10 @@ func segments(it *item.Item) (out []*segment) {
 	return out
 }
 
-// boundOpenWrites shrinks the search space without changing the result. It handles open-ended writes, which
-// may take effect at any time after their start. Those that no read observed are dropped, unless
-// they are deletes. The others get an end time: the time at which an equal or higher rank is known
-// to be present, because they can have no effect after that.
+// boundOpenWrites shrinks the search space without changing the result. It handles open-ended
+// writes, which may take effect at any time after their start. Those that no read observed are
+// dropped, unless they are deletes. The others get an end time: the time at which an equal or
+// higher rank is known to be present, because they can have no effect after that.
 func (s *segment) boundOpenWrites() {
 	shown := map[int]bool{}
 	// closed holds the steps that have an end time, sorted by descending rank. Each end is then

@@ -164,7 +164,8 @@ func TestUndecided(t *testing.T) {
 	for i := range run.Ops {
 		run.Ops[i].Key.Partition = "register"
 	}
-	if violations, undecided := linear.CheckWithTimeout(run, time.Nanosecond); len(violations) > 0 || len(undecided) != 1 {
+	if violations, undecided := linear.CheckWithTimeout(run, time.Nanosecond); len(violations) > 0 ||
+		len(undecided) != 1 {
 		t.Errorf("%v, undecided %v, want no verdict", violations, undecided)
 	}
 }

@@ -73,7 +73,8 @@ func (c *checker) checkDotOrder() {
 	}
 }
 
-// newestDurableWrite returns the index and dot of the highest write that must survive, or -1 if there is none.
+// newestDurableWrite returns the index and dot of the highest write that must survive, or -1 if
+// there is none.
 func (c *checker) newestDurableWrite() (writeIndex int, dot causal.Dot) {
 	writeIndex = -1
 	for p := range c.it.Writes {
@@ -103,7 +104,8 @@ func (c *checker) checkFinalState() {
 		if !copied.Owner {
 			continue
 		}
-		c.checkFinalVersions("owner "+copied.Node, copied.Versions, writeIndex, dot, writeIndex < 0 && len(copied.Versions) == 0)
+		c.checkFinalVersions("owner "+copied.Node, copied.Versions, writeIndex, dot, writeIndex < 0 &&
+			len(copied.Versions) == 0)
 		if first == nil {
 			first = copied
 		}
@@ -115,7 +117,9 @@ func (c *checker) checkFinalState() {
 
 // checkFinalVersions checks that the final read or one replica holds a single version whose dot is
 // at least dot. mayBeEmpty allows it to hold no version.
-func (c *checker) checkFinalVersions(where string, versions []history.Version, writeIndex int, dot causal.Dot, mayBeEmpty bool) {
+func (c *checker) checkFinalVersions(
+	where string, versions []history.Version, writeIndex int, dot causal.Dot, mayBeEmpty bool,
+) {
 	switch {
 	case len(versions) > 1:
 		c.report(-1, "%s has %d versions", where, len(versions))

@@ -85,17 +85,21 @@ func TestCheck(t *testing.T) {
 		{Name: "dot below the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50; s.SetFinalState("a") },
 			Want: "had seen a"},
 		{Name: "purged by one owner so far", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState("d").Copies[1].Versions = nil }, Edit: purged},
-		{Name: "delete without a context is purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState() }, Edit: purged},
+		{Name: "delete without a context is purged",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d"); s.SetFinalState() }, Edit: purged},
 		{Name: "a delete that is too young to be purged", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d").Dot.HLC = 1 << 40; s.SetFinalState() },
 			Edit: purged, Want: "of delete d"},
-		{Name: "lost after a delete that is purged", Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
-		{Name: "tombstone GC does not excuse a lost value", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
+		{Name: "lost after a delete that is purged",
+			Build: func(s *historytest.Builder) { s.Delete("d"); s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
+		{Name: "tombstone GC does not excuse a lost value",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: purged, Want: "of put a"},
 	}
 	for i := range cases {
 		cases[i].Policy = history.LWW
 	}
 	historytest.Expect(t, lww.Check, append(cases,
-		historytest.Case{Name: "siblings bucket may keep two versions", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},
+		historytest.Case{Name: "siblings bucket may keep two versions",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},
 		historytest.Case{Name: "dot order in a siblings bucket", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50 }, Want: "had seen a"},
 	))
 }

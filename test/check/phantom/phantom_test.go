@@ -26,7 +26,8 @@ func TestCheck(t *testing.T) {
 		}},
 
 		{Name: "unwritten version in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("x") }, Want: "(operation 1): a read contains x"},
-		{Name: "unwritten version in the final read", Build: func(s *historytest.Builder) { s.SetFinalState("x") }, Want: "which was never written"},
+		{Name: "unwritten version in the final read",
+			Build: func(s *historytest.Builder) { s.SetFinalState("x") }, Want: "which was never written"},
 		{Name: "unwritten version in a copy", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			f := s.SetFinalState("a")

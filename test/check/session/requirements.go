@@ -26,7 +26,8 @@ func (f *frontier) add(e observation) {
 		return
 	}
 	f.coverage.Add(e.writeIndex)
-	f.required = append(slices.DeleteFunc(f.required, func(o observation) bool { return f.coverage.CoveredByOther(o.writeIndex) }), e)
+	f.required = append(slices.DeleteFunc(f.required,
+		func(o observation) bool { return f.coverage.CoveredByOther(o.writeIndex) }), e)
 }
 
 func (f *frontier) firstUnmet(read *history.Op, own []observation) (observation, bool) {

@@ -43,8 +43,8 @@ func Check(run *history.Run) (out []history.Violation) {
 	return out
 }
 
-// observation is an operation that acknowledged or returned a write. After the operation has ended, all
-// reads of a group must return that write or a successor.
+// observation is an operation that acknowledged or returned a write. After the operation has ended,
+// all reads of a group must return that write or a successor.
 type observation struct {
 	writeIndex int
 	op         *history.Op // the acknowledged write, or the read that returned it

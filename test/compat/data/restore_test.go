@@ -43,7 +43,8 @@ func restoreArchive(t *testing.T, golden string) {
 		t.Fatal(err)
 	}
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, o *config.Config) { configureArchive(dir, o) },
+		Nodes: 3, IgnoreUnrelatedGoroutines: true,
+		Configure: func(_ int, o *config.Config) { configureArchive(dir, o) },
 	})
 	cl := c.Client()
 	policies := map[string]client.Conflict{
