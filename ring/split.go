@@ -10,8 +10,9 @@ import (
 // the current count and at most MaxPartitions.
 //
 // Split does not change the members, because renumbering partitions in the same plan would obscure
-// which data moves. To change members, commit the split and then plan with it as Previous. Until
-// then, the partition counts of equal nodes may differ by up to the split factor.
+// which data moves. To change members, first commit the split, and then pass the result to the
+// planner as the previous layout. Until then, nodes of equal weight may own different numbers of
+// partitions, by up to the split factor.
 //
 // Errors wrap [ErrPlan].
 func Split(l *Layout, partitions int, version uint64) (*Layout, error) {

@@ -211,7 +211,7 @@ func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 	return errors.Join(visit(value), closer.Close())
 }
 
-var errEmptyValue = errors.New("key not found")
+var errEmptyValue = errors.New("the stored value is empty or its blob file is unreadable")
 
 // readError wraps a read error and, unless it is transient, fails the store. Other replicas hold
 // the data, and a node with an unreadable file would otherwise keep failing requests. The message

@@ -114,8 +114,8 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	if l.archivedUntil = from; state != nil {
 		from = a.resumeFromSavedState(l, state, s)
 	}
-	// Observe fails if the wall clock was set far back. That is harmless, because the segment log
-	// does not end its first segment before from.
+	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
+	// the first log segment ends no earlier than the start time that is passed to Start.
 	_ = a.o.Clock.Observe(from)
 	a.o.Store.SegmentLog().SetArchived(0, nil) // hold back tombstone GC until the peers' progress is known
 	if err := a.o.Store.SegmentLog().Start(ctx, from); err != nil {

@@ -23,8 +23,8 @@ import (
 // to the number of object store requests that the check made. This bounds the request rate for an
 // archive of any size.
 
-// checkReusePolicy determines how long the result of an archive check is reused: for perRequest
-// times the number of store requests that the check made, and at least for minAge.
+// checkReusePolicy determines how long the result of an archive check is reused. The duration is
+// perRequest multiplied by the number of store requests that the check made, but at least minAge.
 type checkReusePolicy struct{ minAge, perRequest time.Duration }
 
 var (

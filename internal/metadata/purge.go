@@ -98,9 +98,9 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	return numPurged, nil
 }
 
-// drainBucketOps waits for this node's bucket operations and completes the unfinished bucket
-// creations (name reservations) that started at or before upTo. It reports whether it succeeded, in
-// which case the node will produce no further entry with a timestamp at or before upTo.
+// drainBucketOps waits for this node's bucket operations, and completes any bucket creation that
+// reserved its name at or before upTo. It reports whether it succeeded. If so, the node will never
+// again add a catalog entry with a timestamp at or before upTo.
 func (c *Catalog) drainBucketOps(ctx context.Context, upTo causal.HLC) bool {
 	if d := c.meta.current.Load().doc; !d.Bootstrapped() || d.epoch.Joint() {
 		return false

@@ -33,7 +33,8 @@ type LimitListener struct {
 	connsByAddr map[netip.Addr]int // number of open connections per public address
 }
 
-// NewLimitListener wraps l. elapsed is a monotonic clock, and r counts the closed connections.
+// NewLimitListener wraps l. elapsed is a monotonic clock, and r counts the connections that are
+// closed to enforce the limits.
 func NewLimitListener(
 	l net.Listener, maxConns, maxPerAddress int, elapsed func() time.Duration, r *RejectionCounter,
 ) *LimitListener {

@@ -27,7 +27,7 @@ type write struct {
 	idRetriesLeft int
 	// ttlUpdate is set for a touch and for a put that keeps the TTL. The coordinating node first
 	// reads the item, with the consistency settings in options, and stores the result in
-	// ttlUpdate.Read.
+	// ttlUpdate.ReadState.
 	ttlUpdate *causal.TTLUpdate
 	options   *pb.WriteOptions
 	causal.Write

@@ -80,8 +80,8 @@ func ParseAccessCopies(names []string) (out AccessCopies) {
 }
 
 // RestoreTimesUsing returns the range of target times for which a restore reads c[i]. A restore
-// reads the last copy from before its time, and the next copy for the changes that were archived
-// with a delay.
+// reads two archived copies of the users and roles: the last one before its target time, and the
+// next one, because a change is archived some time after it is made.
 func (c AccessCopies) RestoreTimesUsing(i int) Span {
 	span := Span{End: causal.MaxHLC}
 	if i > 0 {

@@ -205,7 +205,8 @@ func (p *Plan) reassertCoverage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.coverage, s.coverageNotes = current, nil // do not delete other writers' notes
+	// writeCoverage deletes the objects in coverageNotes, which a concurrent prune may have written.
+	s.coverage, s.coverageNotes = current, nil
 	return s.writeCoverage(ctx, current.Intersect(p.required.logSpans))
 }
 
