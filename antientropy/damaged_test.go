@@ -27,7 +27,7 @@ func TestDamagedItems(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i < 4 {
-			if ok, err := p.stores[on].Quarantine().Add(t.Context(), storage.AppendKey(nil, k)); err != nil || !ok {
+			if ok, err := p.stores[on].Quarantine().Isolate(t.Context(), storage.AppendKey(nil, k)); err != nil || !ok {
 				t.Fatal(ok, err)
 			}
 			aside = append(aside, k)
@@ -78,12 +78,12 @@ func TestDamagedItems(t *testing.T) {
 			t.Errorf("item %d does not differ", i)
 		}
 		s := p.stores[i%2]
-		var corrupt *storage.CorruptError
+		var corrupt *storage.CorruptRecordError
 		if _, err := s.Get(t.Context(), k); !errors.As(err, &corrupt) {
 			t.Errorf("item %d has a vote: %v", i, err)
 		}
 		// What exchanges brought is there, and needs only its vote.
-		if ok, err := s.Quarantine().Repair(t.Context(), storage.Repair{Key: k}); err != nil || !ok {
+		if ok, err := s.Quarantine().Repair(t.Context(), storage.RepairRequest{Key: k}); err != nil || !ok {
 			t.Fatal(ok, err)
 		}
 		if state, err := s.Get(t.Context(), k); err != nil || len(state.Versions) != 1 {
@@ -105,7 +105,7 @@ type corruptingStore struct {
 
 func (v corruptingStore) Get(ctx context.Context, k storage.Key) (causal.State, error) {
 	if string(storage.AppendKey(nil, k)) == string(v.key) {
-		return causal.State{}, &storage.CorruptError{Key: v.key, What: "item", Err: errors.New("torn")}
+		return causal.State{}, &storage.CorruptRecordError{Key: v.key, What: "item", Err: errors.New("torn")}
 	}
 	return v.Store.Get(ctx, k)
 }

@@ -44,7 +44,7 @@ const (
 // Store is the subset of *storage.Store that anti-entropy uses.
 type Store interface {
 	Get(ctx context.Context, k storage.Key) (causal.State, error)
-	Merge(ctx context.Context, merges []storage.Merge) []error
+	Merge(ctx context.Context, merges []storage.MergeRequest) []error
 	WatermarksFor(group int, token uint64) storage.Watermarks
 	MerkleTrees() *storage.MerkleTrees
 }
@@ -62,8 +62,8 @@ type SharedGroup struct {
 	Partitions []int
 }
 
-// Plan lists all the buckets and partitions that two nodes both own at an epoch.
-type Plan struct {
+// SyncPlan lists all the buckets and partitions that two nodes both own at an epoch.
+type SyncPlan struct {
 	Epoch uint64
 	// PartitionBits is log2 of the number of partitions. It is at most storage.LeafBits.
 	PartitionBits int
@@ -76,7 +76,7 @@ type Peer interface {
 	Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error)
 	// Push sends items to a node and returns one error per item: nil once the item is merged and
 	// fsynced, or ErrItemRejected if the node refuses that particular item.
-	Push(ctx context.Context, id ring.NodeID, items []storage.Merge) []error
+	Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error
 	// Observe advances the local clock to a peer's timestamp. If it fails, the data that carried
 	// the timestamp is rejected.
 	Observe(causal.HLC) error
@@ -89,7 +89,7 @@ var ErrItemRejected = errors.New("antientropy: the item was rejected")
 type Planner interface {
 	// Plan returns the buckets and partitions that this node and a peer both own. The plan may be
 	// empty.
-	Plan(ring.NodeID) Plan
+	Plan(ring.NodeID) SyncPlan
 	// ScheduledPeers returns the nodes with which this node initiates sessions. Only one node of
 	// each pair initiates.
 	ScheduledPeers() []ring.NodeID
@@ -99,8 +99,8 @@ type Planner interface {
 type Members interface {
 	// Name returns a node's display name for log messages.
 	Name(ring.NodeID) string
-	// Up reports whether a node is reachable.
-	Up(ring.NodeID) bool
+	// FullyHealthy reports whether a node is reachable.
+	FullyHealthy(ring.NodeID) bool
 }
 
 // StaleHandler is notified of local replicas that may have missed purged tombstones.

@@ -42,10 +42,10 @@ func (r *Rebuild) MarkSynced(id ring.NodeID, lowWatermark causal.HLC, trusted bo
 	r.syncedOwners[id] = rebuildSource{lowWatermark, trusted}
 }
 
-// Result reports whether the replica has synced with all other owners and, if so, returns its new
+// FinalWatermarks reports whether the replica has synced with all other owners and, if so, returns its new
 // watermarks. The low watermark is the highest among the trusted owners. If no owner is trusted,
 // all owners keep their combined data and restart from zero watermarks.
-func (r *Rebuild) Result(others []ring.NodeID) (lowWatermark, gcThreshold causal.HLC, finished bool) {
+func (r *Rebuild) FinalWatermarks(others []ring.NodeID) (lowWatermark, gcThreshold causal.HLC, finished bool) {
 	anyTrusted := false
 	for _, id := range others {
 		s, done := r.syncedOwners[id]

@@ -21,7 +21,7 @@ var ErrInvalidMessage = errors.New("antientropy: invalid message")
 type Responder struct {
 	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
-	Plan         Plan
+	Plan         SyncPlan
 	StaleHandler StaleHandler
 }
 
@@ -188,7 +188,7 @@ func missingHashes(hashes []uint64, found map[uint64]bool) []uint64 {
 	return out
 }
 
-func validatePage(plan Plan, req *pb.CompareItems) error {
+func validatePage(plan SyncPlan, req *pb.CompareItems) error {
 	first, count := leafRange(plan, int(req.GetPartition()))
 	from, to := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
 	switch {
@@ -205,13 +205,13 @@ func validatePage(plan Plan, req *pb.CompareItems) error {
 }
 
 // leafRange returns the first Merkle leaf of partition p and the number of its leaves.
-func leafRange(plan Plan, p int) (first, count int) {
+func leafRange(plan SyncPlan, p int) (first, count int) {
 	count = 1 << (storage.LeafBits - plan.PartitionBits)
 	return p * count, count
 }
 
 // rootHash returns the Merkle root of partition p, which is the sum of its leaf hashes.
-func rootHash(s Store, plan Plan, shared SharedGroup, p int) merkle.Hash {
+func rootHash(s Store, plan SyncPlan, shared SharedGroup, p int) merkle.Hash {
 	first, count := leafRange(plan, p)
 	var sum merkle.Hash
 	for _, l := range s.MerkleTrees().Leaves(make([]storage.Leaf, 0, count), shared.Buckets, first, first+count-1) {
@@ -221,17 +221,17 @@ func rootHash(s Store, plan Plan, shared SharedGroup, p int) merkle.Hash {
 }
 
 // buildTree builds the Merkle tree of partition p from the current leaf hashes.
-func buildTree(s Store, plan Plan, shared SharedGroup, p int) *merkle.Tree {
+func buildTree(s Store, plan SyncPlan, shared SharedGroup, p int) *merkle.Tree {
 	t := merkle.New(storage.LeafBits - plan.PartitionBits)
 	first, count := leafRange(plan, p)
 	for i, l := range s.MerkleTrees().Leaves(make([]storage.Leaf, 0, count), shared.Buckets, first, first+count-1) {
-		t.Set(i, l.Hash)
+		t.SetLeaf(i, l.Hash)
 	}
 	return t
 }
 
 // firstToken returns the lowest ring token of partition p.
-func firstToken(plan Plan, p int) uint64 { return uint64(p) << (64 - plan.PartitionBits) }
+func firstToken(plan SyncPlan, p int) uint64 { return uint64(p) << (64 - plan.PartitionBits) }
 
 // outgoingWatermarks returns an empty state that carries the replica watermarks to send to a peer.
 func outgoingWatermarks(c storage.Watermarks) causal.State {
@@ -263,13 +263,13 @@ func readState(ctx context.Context, s Store, group int, key []byte) (causal.Stat
 // isCorrupt reports whether err indicates an unreadable item. Such an item must not be treated as
 // absent, and must not prevent the repair of other items.
 func isCorrupt(err error) bool {
-	_, ok := errors.AsType[*storage.CorruptError](err)
+	_, ok := errors.AsType[*storage.CorruptRecordError](err)
 	return ok
 }
 
 // decodeKey decodes an item key and verifies that its token matches its partition key.
 func decodeKey(key []byte) (storage.Key, error) {
-	k, err := storage.DecodeItemKey(key)
+	k, err := storage.DecodeLeafItemKey(key)
 	if err != nil {
 		return storage.Key{}, err
 	}

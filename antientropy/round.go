@@ -13,9 +13,9 @@ import (
 // replication factor share a group, except that a bucket whose factor was changed has its own.
 type GroupPartition struct{ Group, Partition int }
 
-// Participants lists the nodes that take part in a partition's watermark round. Coordinators holds
+// RoundParticipants lists the nodes that take part in a partition's watermark round. Coordinators holds
 // the eligible coordinators, which include the owners.
-type Participants struct {
+type RoundParticipants struct {
 	GroupPartition
 	Owners, Coordinators []ring.NodeID
 }
@@ -31,9 +31,9 @@ type OwnerPair struct {
 // WatermarkUpdate tells one owner which low watermarks to advance. It is valid only if the owner
 // has not restarted, that is, if its process ID still equals Process.
 type WatermarkUpdate struct {
-	Node    ring.NodeID
-	Process uint64
-	Parts   []GroupPartition
+	Node      ring.NodeID
+	ProcessID uint64
+	Parts     []GroupPartition
 	// GCThresholds[i] is the new GC threshold of Parts[i]. Thresholds are never lowered.
 	GCThresholds []causal.HLC
 }
@@ -55,7 +55,7 @@ type Round struct {
 
 // partitionState is the progress of a watermark round for one partition.
 type partitionState struct {
-	Participants
+	RoundParticipants
 	failure      string // why the round failed for this partition, or empty
 	minWatermark causal.HLC
 	pendingPairs map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
@@ -63,13 +63,13 @@ type partitionState struct {
 
 // NewRound starts a round. Each partition must have at least one owner, and every owner must also
 // be listed as a coordinator.
-func NewRound(lowWatermark causal.HLC, parts []Participants) *Round {
+func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 	r := &Round{
 		LowWatermark: lowWatermark, requestedPartitions: make(map[ring.NodeID][]*partitionState),
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
-		p := &partitionState{Participants: s, minWatermark: causal.MaxHLC, pendingPairs: make(map[[2]ring.NodeID]bool)}
+		p := &partitionState{RoundParticipants: s, minWatermark: causal.MaxHLC, pendingPairs: make(map[[2]ring.NodeID]bool)}
 		for i, a := range s.Owners {
 			for _, b := range s.Owners[i+1:] {
 				p.pendingPairs[sortedPair(a, b)] = true
@@ -174,15 +174,15 @@ func toSet(list []uint32) map[int]bool {
 	return out
 }
 
-// Pairs returns the anti-entropy sessions to run. Call it after all coordinators have replied.
-func (r *Round) Pairs() []OwnerPair {
+// PairsToSync returns the anti-entropy sessions to run. Call it after all coordinators have replied.
+func (r *Round) PairsToSync() []OwnerPair {
 	type pairKey struct {
 		pair [2]ring.NodeID
 		n    int
 	}
 	byPair := make(map[pairKey][]int)
 	for _, p := range r.parts {
-		r.checkAllClosed(p)
+		r.failUnlessAllClosed(p)
 		if p.failure != "" {
 			continue
 		}
@@ -207,9 +207,9 @@ func (r *Round) Pairs() []OwnerPair {
 	return out
 }
 
-// checkAllClosed fails the partition unless all its coordinators have closed the round's timestamp
+// failUnlessAllClosed fails the partition unless all its coordinators have closed the round's timestamp
 // to new writes.
-func (r *Round) checkAllClosed(p *partitionState) {
+func (r *Round) failUnlessAllClosed(p *partitionState) {
 	for _, id := range p.Coordinators {
 		if r.processIDs[id] == 0 {
 			p.failf("a node did not take part in the anti-entropy watermark round")
@@ -236,9 +236,9 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	}
 }
 
-// OnProcessID records a coordinator's process ID after all sessions have finished. If the
+// FailIfRestarted records a coordinator's process ID after all sessions have finished. If the
 // coordinator restarted or is unreachable, its partitions fail.
-func (r *Round) OnProcessID(id ring.NodeID, name string, process uint64, err error) {
+func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err error) {
 	for _, p := range r.coordinatedBy(id) {
 		switch {
 		case err != nil:
@@ -249,12 +249,12 @@ func (r *Round) OnProcessID(id ring.NodeID, name string, process uint64, err err
 	}
 }
 
-// Updates returns the watermark updates to send to the owners. Call it after OnProcessID has been
+// WatermarkUpdates returns the watermark updates to send to the owners. Call it after FailIfRestarted has been
 // called for every coordinator.
-func (r *Round) Updates() []WatermarkUpdate {
+func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
 	for _, p := range r.parts {
-		r.checkAllClosed(p)
+		r.failUnlessAllClosed(p)
 		if p.failure == "" && len(p.pendingPairs) > 0 {
 			p.failf("anti-entropy did not compare all replicas of the partition")
 		}
@@ -263,7 +263,7 @@ func (r *Round) Updates() []WatermarkUpdate {
 		}
 		for _, id := range p.Owners {
 			if byNode[id] == nil {
-				byNode[id] = &WatermarkUpdate{Node: id, Process: r.processIDs[id]}
+				byNode[id] = &WatermarkUpdate{Node: id, ProcessID: r.processIDs[id]}
 			}
 			update := byNode[id]
 			update.Parts, update.GCThresholds = append(update.Parts, p.GroupPartition),

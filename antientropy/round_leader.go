@@ -19,11 +19,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Assignment lists the partitions whose watermark rounds a node leads at an epoch. A node leads a
+// RoundAssignment lists the partitions whose watermark rounds a node leads at an epoch. A node leads a
 // partition if it is the first reachable owner.
-type Assignment struct {
+type RoundAssignment struct {
 	Epoch uint64
-	Parts []Participants
+	Parts []RoundParticipants
 }
 
 // RoundPeer sends the requests of a watermark round to any node, including the local one. All
@@ -47,10 +47,10 @@ type RoundPeer interface {
 type RoundCluster interface {
 	// Assignment returns the partitions that this node currently leads. It is empty during a
 	// topology change.
-	Assignment() Assignment
+	Assignment() RoundAssignment
 	// ReadClock returns a new timestamp from the local clock.
 	ReadClock(context.Context) (causal.HLC, error)
-	Name(ring.NodeID) string
+	NodeName(ring.NodeID) string
 	// MayBeUp reports whether a node may be reachable. A partition with a participant that is down
 	// fails without any requests being sent for it.
 	MayBeUp(ring.NodeID) bool
@@ -108,9 +108,9 @@ func NewRoundLeader(o RoundOptions) *RoundLeader {
 	}
 }
 
-// Wake shortens the backoff of repeatedly failing partitions, because the cause may be gone. It
+// ShortenBackoff shortens the backoff of repeatedly failing partitions, because the cause may be gone. It
 // does not block.
-func (r *RoundLeader) Wake() {
+func (r *RoundLeader) ShortenBackoff() {
 	r.mu.Lock()
 	next := r.opts.Now().Add(min(maxStartDelay, r.opts.Interval))
 	for p, f := range r.failures {
@@ -155,7 +155,7 @@ func (r *RoundLeader) Failures() map[GroupPartition]RoundFailure {
 
 // Run leads rounds for partitions as they become due, until ctx is done.
 func (r *RoundLeader) Run(ctx context.Context) {
-	for r.opts.Interval > 0 && workers.Wait(ctx, pollInterval, r.wake) {
+	for r.opts.Interval > 0 && workers.SleepOrWake(ctx, pollInterval, r.wake) {
 		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Parts) > 0 && r.opts.Budget.InRepairWindow() {
 			r.runRound(ctx, due)
 		}
@@ -164,13 +164,13 @@ func (r *RoundLeader) Run(ctx context.Context) {
 
 // duePartitions returns the assigned partitions whose next round is due, and discards the state of
 // partitions that this node no longer leads.
-func (r *RoundLeader) duePartitions(all Assignment) Assignment {
+func (r *RoundLeader) duePartitions(all RoundAssignment) RoundAssignment {
 	now := r.opts.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	led := make(map[GroupPartition]bool, len(all.Parts))
 	firstDue := now.Add(time.Duration(r.opts.Rand.Float64() * float64(min(maxStartDelay, r.opts.Interval))))
-	out := Assignment{Epoch: all.Epoch}
+	out := RoundAssignment{Epoch: all.Epoch}
 	for _, s := range all.Parts {
 		led[s.GroupPartition] = true
 		dueAt, known := r.nextDue[s.GroupPartition]
@@ -192,7 +192,7 @@ func (r *RoundLeader) duePartitions(all Assignment) Assignment {
 }
 
 // runRound runs one watermark round to completion.
-func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
+func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) {
 	start := r.opts.Now()
 	now, err := r.opts.Cluster.ReadClock(ctx)
 	if err != nil {
@@ -203,7 +203,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
 	coordinators := slices.DeleteFunc(round.Coordinators(), func(id ring.NodeID) bool {
 		up := r.opts.Cluster.MayBeUp(id)
 		if !up {
-			round.OnTimestampClosed(id, r.opts.Cluster.Name(id), nil, errDown)
+			round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), nil, errDown)
 		}
 		return !up
 	})
@@ -214,23 +214,23 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment Assignment) {
 	})
 	fanOut(coordinators, func(id ring.NodeID) func() {
 		a, err := r.opts.Peer.CloseTimestamp(ctx, id, assignment.Epoch, now, round.LowWatermark, requested[id])
-		return func() { round.OnTimestampClosed(id, r.opts.Cluster.Name(id), a, err) }
+		return func() { round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), a, err) }
 	})
-	for _, pair := range round.Pairs() {
+	for _, pair := range round.PairsToSync() {
 		unresolved, err := r.opts.Peer.Sync(ctx, pair)
 		round.OnSynced(pair, unresolved, err)
 	}
 	fanOut(coordinators, func(id ring.NodeID) func() {
 		process, err := r.opts.Peer.ProcessID(ctx, id)
-		return func() { round.OnProcessID(id, r.opts.Cluster.Name(id), process, err) }
+		return func() { round.FailIfRestarted(id, r.opts.Cluster.NodeName(id), process, err) }
 	})
-	updates := round.Updates()
+	updates := round.WatermarkUpdates()
 	for _, update := range updates {
 		if err := r.opts.Peer.Advance(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
 			ctx.Err() == nil {
 			// The round remains valid for the other owners. This owner keeps its older watermarks.
 			r.opts.Logger.Warn("failed to advance the anti-entropy low watermarks on a partition owner",
-				"node", r.opts.Cluster.Name(update.Node), "error", err)
+				"node", r.opts.Cluster.NodeName(update.Node), "error", err)
 		}
 	}
 	if ctx.Err() != nil {
@@ -259,7 +259,7 @@ const maxFanOut = 16
 
 // reschedule records a round's results and sets each partition's next due time, with exponential
 // backoff after failures.
-func (r *RoundLeader) reschedule(assignment Assignment, start time.Time, failed map[GroupPartition]string) {
+func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, failed map[GroupPartition]string) {
 	now := r.opts.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -285,12 +285,12 @@ func (r *RoundLeader) reschedule(assignment Assignment, start time.Time, failed 
 	}
 	if len(failed) > 0 {
 		r.opts.Logger.Info("anti-entropy watermark round failed for some partitions",
-			"partitions", len(failed), "of", len(assignment.Parts), "why", firstReason(failed))
+			"partitions", len(failed), "of", len(assignment.Parts), "why", firstFailureReason(failed))
 	}
 }
 
-// firstReason returns the failure reason of the lowest-numbered group and partition.
-func firstReason(failed map[GroupPartition]string) string {
+// firstFailureReason returns the failure reason of the lowest-numbered group and partition.
+func firstFailureReason(failed map[GroupPartition]string) string {
 	var first GroupPartition
 	reason := ""
 	for p, w := range failed {

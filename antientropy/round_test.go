@@ -21,11 +21,11 @@ import (
 func nodeNumber(i int) ring.NodeID { return ring.NodeID{0: byte(i + 1)} }
 
 // randomParticipants draws parts of up to five nodes.
-func randomParticipants(rng *rand.Rand, n int) []Participants {
-	var out []Participants
+func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
+	var out []RoundParticipants
 	for p := range n {
 		count := 1 + rng.IntN(3)
-		s := Participants{GroupPartition: GroupPartition{Group: count, Partition: p}}
+		s := RoundParticipants{GroupPartition: GroupPartition{Group: count, Partition: p}}
 		for k, i := range rng.Perm(5)[:min(2*count, 5)] {
 			s.Coordinators = append(s.Coordinators, nodeNumber(i))
 			if k < count {
@@ -72,7 +72,7 @@ func TestRound(t *testing.T) {
 			for i, p := range r.PartitionsToClose(id) {
 				floor := causal.HLC(rng.IntN(90))
 				a.Floors = append(a.Floors, uint64(floor))
-				if s := parts[slices.IndexFunc(parts, func(s Participants) bool { return s.GroupPartition == p })]; slices.Contains(s.Owners, id) {
+				if s := parts[slices.IndexFunc(parts, func(s RoundParticipants) bool { return s.GroupPartition == p })]; slices.Contains(s.Owners, id) {
 					floors[p] = min(floors[p], floor)
 				}
 				if may(30) {
@@ -89,7 +89,7 @@ func TestRound(t *testing.T) {
 			r.OnTimestampClosed(id, id.String(), a, err)
 		}
 		before := maps.Clone(wrong)
-		for _, pair := range r.Pairs() {
+		for _, pair := range r.PairsToSync() {
 			if slices.Compare(pair.A[:], pair.B[:]) >= 0 {
 				t.Fatal("a pair is in the wrong order")
 			}
@@ -127,11 +127,11 @@ func TestRound(t *testing.T) {
 				err = errors.New("away")
 				spoil(id)
 			}
-			r.OnProcessID(id, id.String(), process, err)
+			r.FailIfRestarted(id, id.String(), process, err)
 		}
 		told := map[GroupPartition]int{}
-		for _, raise := range r.Updates() {
-			if raise.Process != uint64(raise.Node[0]) || len(raise.Parts) != len(raise.GCThresholds) {
+		for _, raise := range r.WatermarkUpdates() {
+			if raise.ProcessID != uint64(raise.Node[0]) || len(raise.Parts) != len(raise.GCThresholds) {
 				t.Fatalf("%+v", raise)
 			}
 			for i, p := range raise.Parts {
@@ -188,12 +188,12 @@ func TestRebuild(t *testing.T) {
 		if c.b != nil {
 			r.MarkSynced(b, c.b.floor, c.b.vouches)
 		}
-		floor, level, ended := r.Result(others)
+		floor, level, ended := r.FinalWatermarks(others)
 		if floor != c.floor || level != c.level || ended != c.ended || r.NeedsSync(a) != (c.a == nil) {
 			t.Errorf("%+v: %v %v %v", c, floor, level, ended)
 		}
 	}
-	if _, _, ended := NewRebuild(30).Result(nil); !ended {
+	if _, _, ended := NewRebuild(30).FinalWatermarks(nil); !ended {
 		t.Error("a single owner waits for others")
 	}
 }
@@ -203,7 +203,7 @@ type roundCluster struct {
 	t      *testing.T
 	mu     sync.Mutex
 	rng    *rand.Rand
-	parts  []Participants
+	parts  []RoundParticipants
 	away   map[ring.NodeID]bool
 	steps  []string
 	raised map[GroupPartition]int
@@ -251,9 +251,9 @@ func (c *roundCluster) ReadClock(context.Context) (causal.HLC, error) {
 	return causal.NewHLC(time.Now().UnixMilli(), 0), nil
 }
 
-func (c *roundCluster) Assignment() Assignment     { return Assignment{Epoch: 1, Parts: c.parts} }
-func (c *roundCluster) Name(id ring.NodeID) string { return id.String() }
-func (c *roundCluster) MayBeUp(ring.NodeID) bool   { return true }
+func (c *roundCluster) Assignment() RoundAssignment    { return RoundAssignment{Epoch: 1, Parts: c.parts} }
+func (c *roundCluster) NodeName(id ring.NodeID) string { return id.String() }
+func (c *roundCluster) MayBeUp(ring.NodeID) bool       { return true }
 
 // run runs rounds until the test ends.
 func (c *roundCluster) run(t *testing.T, interval time.Duration) *RoundLeader {
@@ -341,7 +341,7 @@ func TestRounds(t *testing.T) {
 		c.mu.Lock()
 		c.away[gone] = false
 		c.mu.Unlock()
-		r.Wake()
+		r.ShortenBackoff()
 		time.Sleep(time.Minute)
 		all, _ = counts()
 		for _, s := range c.parts {

@@ -56,9 +56,9 @@ func New(o Options) *Runner {
 	}
 }
 
-// Wake makes a session with a peer due immediately. Call it when the peer comes back up. It does
+// ScheduleNow makes a session with a peer due immediately. Call it when the peer comes back up. It does
 // not block.
-func (r *Runner) Wake(id ring.NodeID) {
+func (r *Runner) ScheduleNow(id ring.NodeID) {
 	r.mu.Lock()
 	if p := r.peers[id]; p != nil {
 		p.nextDue = time.Time{}
@@ -77,7 +77,7 @@ func (r *Runner) Stats() Stats {
 
 // Run syncs with each peer periodically until ctx is done.
 func (r *Runner) Run(ctx context.Context) {
-	for r.opts.Interval > 0 && workers.Wait(ctx, pollInterval, r.wake) {
+	for r.opts.Interval > 0 && workers.SleepOrWake(ctx, pollInterval, r.wake) {
 		for _, id := range r.duePeers() {
 			if ctx.Err() != nil || !r.opts.Budget.InRepairWindow() {
 				break
@@ -129,7 +129,7 @@ func (r *Runner) unsyncedSince(id ring.NodeID, shared SharedGroup, since time.Ti
 
 // markSynced records the sync time of every partition in scope, except those listed in unresolved,
 // which may still differ.
-func (r *Runner) markSynced(id ring.NodeID, plan Plan, scope Scope, start time.Time, unresolved []uint32) {
+func (r *Runner) markSynced(id ring.NodeID, plan SyncPlan, scope Scope, start time.Time, unresolved []uint32) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	isUnresolved := toSet(unresolved)
@@ -152,7 +152,7 @@ func (r *Runner) duePeers() []ring.NodeID {
 	up := make(map[ring.NodeID]bool, len(peers))
 	// Call Up without holding mu: its implementation may be calling Wake at the same time.
 	for _, id := range peers {
-		up[id] = r.opts.Members.Up(id)
+		up[id] = r.opts.Members.FullyHealthy(id)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -271,10 +271,10 @@ func (r *Runner) reschedule(id ring.NodeID, err error) {
 	p.nextDue = now.Add(r.opts.Interval - r.opts.Interval/20 + r.jitter(r.opts.Interval/10))
 }
 
-// OldestSync returns the time of the last successful session with the least recently synced peer,
+// OldestSyncTime returns the time of the last successful session with the least recently synced peer,
 // or false if there are no peers. A peer that has never been synced counts from when it was first
 // scheduled.
-func (r *Runner) OldestSync() (time.Time, bool) {
+func (r *Runner) OldestSyncTime() (time.Time, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	oldest := r.opts.Now()

@@ -49,11 +49,11 @@ func TestRunner(t *testing.T) {
 			t.Error("exchanges with a node that is down")
 		}
 		p.down.Store(false)
-		r.Wake(asked)
+		r.ScheduleNow(asked)
 		if got := pass(2 * time.Second); got.Sessions != before.Sessions+1 || r.peers[asked].lastErr != nil {
 			t.Errorf("after it came back: %+v, before %+v", got, before)
 		}
-		if oldest, ok := r.OldestSync(); !ok || time.Since(oldest) > 3*time.Second {
+		if oldest, ok := r.OldestSyncTime(); !ok || time.Since(oldest) > 3*time.Second {
 			t.Errorf("the oldest exchange is of %v", oldest)
 		}
 		cancel()
@@ -78,7 +78,7 @@ func TestRunnerOff(t *testing.T) {
 
 func TestNothingShared(t *testing.T) {
 	p := newPair(t)
-	p.plan = Plan{}
+	p.plan = SyncPlan{}
 	r := New(p.o)
 	if _, err := r.Sync(t.Context(), asked, Scope{}); !errors.Is(err, ErrNothingShared) {
 		t.Error(err)
@@ -92,7 +92,7 @@ func TestWindow(t *testing.T) {
 		var open atomic.Bool
 		var looks atomic.Int64
 		p := newPair(t, func(o *Options) {
-			o.Budget = budget.New(budget.Settings{Now: time.Now, Window: func(time.Time) bool {
+			o.Budget = budget.New(budget.Settings{Now: time.Now, InRepairWindow: func(time.Time) bool {
 				if open.Load() && looks.Add(1) == 4 {
 					open.Store(false) // in the midst of what differs
 				}
@@ -123,7 +123,7 @@ func TestWindow(t *testing.T) {
 			got.Fetched+got.Pushed == 20 {
 			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
 		}
-		if oldest, _ := r.OldestSync(); time.Since(oldest) < time.Minute || r.peers[asked].lastErr != nil {
+		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || r.peers[asked].lastErr != nil {
 			t.Errorf("%+v", r.peers[asked])
 		}
 		if again := pass(time.Hour); again.Sessions != got.Sessions {

@@ -7,7 +7,7 @@ import (
 
 // ForBucket restricts the plan to one bucket, which may leave it empty. If bucket is 0, it returns
 // the plan unchanged.
-func (p Plan) ForBucket(bucket uint64) Plan {
+func (p SyncPlan) ForBucket(bucket uint64) SyncPlan {
 	if bucket == 0 {
 		return p
 	}

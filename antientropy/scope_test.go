@@ -38,7 +38,7 @@ func TestExchangeOfOneBucket(t *testing.T) {
 }
 
 func TestForBucket(t *testing.T) {
-	plan := Plan{Epoch: 1, Groups: []SharedGroup{
+	plan := SyncPlan{Epoch: 1, Groups: []SharedGroup{
 		{Group: 2, Buckets: []uint64{1, 2}, Policies: []causal.Policy{causal.Siblings, causal.LastWriteWins}, Partitions: []int{7}},
 		{Group: 3, Buckets: []uint64{3}, Policies: []causal.Policy{causal.Siblings}, Partitions: []int{8}},
 	}}

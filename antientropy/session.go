@@ -51,7 +51,7 @@ func (s Scope) selectPartitions(shared SharedGroup) []int {
 }
 
 // exceedsPlan reports whether the scope requires a partition that is not in the plan.
-func (s Scope) exceedsPlan(plan Plan) bool {
+func (s Scope) exceedsPlan(plan SyncPlan) bool {
 	if s.Group == 0 {
 		return false
 	}
@@ -67,7 +67,7 @@ type session struct {
 	opts  *Options
 	slot  *budget.SessionSlot
 	peer  ring.NodeID
-	plan  Plan
+	plan  SyncPlan
 	scope Scope
 	// startOffset rotates the list of differing partitions, so that nodes that repair the same
 	// replica start at different partitions.
@@ -176,7 +176,7 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 	local := sess.opts.Store.MerkleTrees().Leaves(make([]storage.Leaf, 0, numLeaves), shared.Buckets, first,
 		first+numLeaves-1)
 	isEmpty := func(leaf int) bool { return local[leaf] == storage.Leaf{} }
-	for _, run := range coalesceLeaves(walk.Leaves(), isEmpty) {
+	for _, run := range coalesceLeaves(walk.DifferingLeaves(), isEmpty) {
 		sess.Leaves += uint64(run.numDiffering)
 		if err := sess.syncLeaves(ctx, shared, first+run.first, first+run.last); err != nil {
 			return fmt.Errorf("failed to repair Merkle tree leaves %d to %d: %w", run.first, run.last, err)
@@ -250,7 +250,7 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, 
 		case more:
 			after = page.Through
 		case !differed && !sess.scope.DryRun:
-			return sess.rehash(ctx, shared, first, last)
+			return sess.correctLeafHashes(ctx, shared, first, last)
 		default:
 			return nil
 		}
@@ -290,10 +290,10 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 	}
 }
 
-// rehash handles Merkle tree leaves whose hashes differed although their items match. Either one
+// correctLeafHashes handles Merkle tree leaves whose hashes differed although their items match. Either one
 // side's leaf hash is wrong or the leaf changed after the comparison. It recomputes the local
 // hashes and, if they were correct, asks the peer to recompute its own.
-func (sess *session) rehash(ctx context.Context, shared SharedGroup, first, last int) error {
+func (sess *session) correctLeafHashes(ctx context.Context, shared SharedGroup, first, last int) error {
 	numWrong, err := rehashLeaves(ctx, sess.opts.Store, shared, first, last)
 	sess.numCorrectedLeaves += numWrong
 	if err != nil || numWrong > 0 {
@@ -383,10 +383,10 @@ func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
 }
 
 // newMerge returns the merge that applies state s to the item with the given key.
-func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) storage.Merge {
+func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) storage.MergeRequest {
 	k, _ := decodeKey(key) // the key is local or was validated by fetchItems
 	policy, _ := shared.policy(k.Bucket)
-	return storage.Merge{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true, Epoch: sess.plan.Epoch}
+	return storage.MergeRequest{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true, Epoch: sess.plan.Epoch}
 }
 
 // reconcile merges the fetched items locally and pushes the items that the peer lacks.
@@ -395,7 +395,7 @@ func (sess *session) reconcile(
 	resp *pb.CompareItemsReply, items []remoteItem,
 ) error {
 	remote := make(map[string]causal.Digest, len(items))
-	var merges []storage.Merge
+	var merges []storage.MergeRequest
 	size := 0
 	for _, item := range items {
 		merges = append(merges, sess.newMerge(shared, item.key, item.state))
@@ -437,7 +437,7 @@ func (sess *session) reconcile(
 			}
 		}
 	}
-	var push []storage.Merge
+	var push []storage.MergeRequest
 	size = 0
 	for _, key := range missing {
 		state, err := readState(ctx, sess.opts.Store, shared.Group, key)
@@ -479,7 +479,7 @@ func keysMissingOnPeer(local []storage.LeafItem, resp *pb.CompareItemsReply) (ke
 	return keys
 }
 
-func (sess *session) push(ctx context.Context, items []storage.Merge, size int) error {
+func (sess *session) push(ctx context.Context, items []storage.MergeRequest, size int) error {
 	if len(items) == 0 {
 		return nil
 	}
@@ -497,8 +497,8 @@ func (sess *session) push(ctx context.Context, items []storage.Merge, size int) 
 // recordMerge counts the result of merging one item. It logs and swallows errors specific to the
 // item, so that one rejected item does not block the repair of others.
 func (sess *session) recordMerge(err error, counter *uint64, side string) error {
-	var limit *storage.LimitError
-	var corrupt *storage.CorruptError
+	var limit *storage.ItemLimitError
+	var corrupt *storage.CorruptRecordError
 	switch {
 	case err == nil:
 		*counter++
@@ -523,5 +523,5 @@ func (sess *session) markUnresolved() {
 // throttle counts transferred bytes and blocks until the repair rate limit admits them.
 func (sess *session) throttle(ctx context.Context, bytes int) error {
 	sess.Bytes += uint64(bytes)
-	return sess.opts.Budget.Repair.Spend(ctx, bytes)
+	return sess.opts.Budget.Repair.WaitBytes(ctx, bytes)
 }

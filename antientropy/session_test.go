@@ -35,7 +35,7 @@ type pair struct {
 	t      *testing.T
 	stores [2]*storage.Store
 	o      Options
-	plan   Plan
+	plan   SyncPlan
 	down   atomic.Bool
 	future []causal.HLC // timestamps that Observe rejects
 	hlc    causal.HLC
@@ -68,7 +68,7 @@ func newPair(t *testing.T, change ...func(*Options)) *pair {
 	for i := range 1 << partitionBits {
 		share.Partitions = append(share.Partitions, i)
 	}
-	p.plan = Plan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedGroup{share}}
+	p.plan = SyncPlan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedGroup{share}}
 	p.o = Options{
 		Store: p.stores[0], Peer: p, Planner: p, Members: p, StaleHandler: p, Interval: 10 * time.Minute,
 		Budget: budget.New(budget.Settings{Now: time.Now}), Now: time.Now, Rand: rand.New(rand.NewPCG(1, 1)),
@@ -80,10 +80,10 @@ func newPair(t *testing.T, change ...func(*Options)) *pair {
 	return p
 }
 
-func (p *pair) Plan(ring.NodeID) Plan              { return p.plan }
+func (p *pair) Plan(ring.NodeID) SyncPlan          { return p.plan }
 func (p *pair) ScheduledPeers() []ring.NodeID      { return []ring.NodeID{asked} }
 func (p *pair) Name(id ring.NodeID) string         { return id.String() }
-func (p *pair) Up(ring.NodeID) bool                { return !p.down.Load() }
+func (p *pair) FullyHealthy(ring.NodeID) bool      { return !p.down.Load() }
 func (p *pair) OnStale(GroupPartition, causal.HLC) {}
 
 func (p *pair) Observe(h causal.HLC) error {
@@ -121,7 +121,7 @@ func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.Pe
 	return reply, err
 }
 
-func (p *pair) Push(ctx context.Context, _ ring.NodeID, items []storage.Merge) []error {
+func (p *pair) Push(ctx context.Context, _ ring.NodeID, items []storage.MergeRequest) []error {
 	if err := p.message(0); err != nil {
 		return slices.Repeat([]error{err}, len(items))
 	}
@@ -165,7 +165,7 @@ func (p *pair) version(value string) causal.State {
 func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 	p.t.Helper()
 	for _, i := range on {
-		if err := errors.Join(p.stores[i].Merge(p.t.Context(), []storage.Merge{{Key: k, State: s, Sync: false}})...); err != nil {
+		if err := errors.Join(p.stores[i].Merge(p.t.Context(), []storage.MergeRequest{{Key: k, State: s, Sync: false}})...); err != nil {
 			p.t.Fatal(err)
 		}
 	}
@@ -223,7 +223,7 @@ func TestExchangeConverges(t *testing.T) {
 			s := p.version(fmt.Sprint(r.Uint64()))
 			on := [][]int{{0}, {1}, {0, 1}}[r.IntN(3)]
 			for _, i := range on {
-				if err := errors.Join(p.stores[i].Merge(t.Context(), []storage.Merge{{Key: k, Policy: policy, State: s}})...); err != nil {
+				if err := errors.Join(p.stores[i].Merge(t.Context(), []storage.MergeRequest{{Key: k, Policy: policy, State: s}})...); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -438,7 +438,7 @@ func corruptLeaf(t *testing.T, s *storage.Store, k storage.Key) {
 	t.Helper()
 	k.Sort = []byte("lost")
 	p := &pair{hlc: causal.NewHLC(1_600_000_000_000, 0)}
-	err := errors.Join(s.Merge(t.Context(), []storage.Merge{{Key: k, State: p.version("x")}})...)
+	err := errors.Join(s.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: p.version("x")}})...)
 	if err = errors.Join(err, s.FaultInjector().InjectLoss(t.Context(), k, true)); err != nil {
 		t.Fatal(err)
 	}

@@ -122,7 +122,7 @@ func BenchmarkSealer(b *testing.B) {
 
 func BenchmarkClock(b *testing.B) {
 	c, _ := testClock(0)
-	c.Raise(MaxHLC)
+	c.RaiseBound(MaxHLC)
 	for b.Loop() {
 		if _, err := c.Now(); err != nil {
 			b.Fatal(err)

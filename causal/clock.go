@@ -7,23 +7,23 @@ import (
 	"time"
 )
 
-// ErrBound indicates that the clock has reached its persisted upper bound. It matches a
+// ErrClockBound indicates that the clock has reached its persisted upper bound. It matches a
 // [*BoundError].
-var ErrBound = errors.New("causal: the hybrid logical clock cannot advance until a higher upper bound is saved to disk")
+var ErrClockBound = errors.New("causal: the hybrid logical clock cannot advance until a higher upper bound is saved to disk")
 
 // BoundError reports the timestamp that a clock tried to issue and the upper bound that prevented
-// it. The caller should persist a higher bound, call [Clock.Raise] and retry.
+// it. The caller should persist a higher bound, call [Clock.RaiseBound] and retry.
 type BoundError struct {
 	Wanted, Bound HLC
 }
 
 // Error implements the error interface.
 func (e *BoundError) Error() string {
-	return fmt.Sprintf("%v: timestamp %v exceeds the current upper bound %v", ErrBound, e.Wanted, e.Bound)
+	return fmt.Sprintf("%v: timestamp %v exceeds the current upper bound %v", ErrClockBound, e.Wanted, e.Bound)
 }
 
-// Is reports whether target is [ErrBound].
-func (e *BoundError) Is(target error) bool { return target == ErrBound }
+// Is reports whether target is [ErrClockBound].
+func (e *BoundError) Is(target error) bool { return target == ErrClockBound }
 
 // ErrClockOffset indicates that a timestamp is too far in the future. It matches an [*OffsetError].
 var ErrClockOffset = errors.New("causal: clock offset too large")
@@ -61,7 +61,7 @@ type Clock struct {
 // NewClock returns a clock that reads the wall time from now, which must be safe for concurrent
 // use. The clock rejects timestamps more than maxOffset ahead of the wall time. bound is the upper
 // bound persisted by the previous process, or zero for a new node. [Clock.Now] fails until
-// [Clock.Raise] sets a higher bound.
+// [Clock.RaiseBound] sets a higher bound.
 func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
 	return &Clock{now: now, maxOffset: maxOffset, last: bound, bound: bound}
 }
@@ -125,15 +125,15 @@ func (c *Clock) Latest() HLC {
 	return c.last
 }
 
-// Current returns the greater of [Clock.Latest] and the wall time without issuing a timestamp. It
+// Peek returns the greater of [Clock.Latest] and the wall time without issuing a timestamp. It
 // suits reads, because it ignores the upper bound and does not change the clock. Unlike Now, it can
 // go backward, as far as Latest, if the wall clock does.
-func (c *Clock) Current() HLC {
+func (c *Clock) Peek() HLC {
 	return max(NewHLC(c.now().UnixMilli(), 0), c.Latest())
 }
 
-// Physical returns the wall time.
-func (c *Clock) Physical() time.Time { return c.now() }
+// WallTime returns the wall time.
+func (c *Clock) WallTime() time.Time { return c.now() }
 
 // MaxOffset returns how far an observed timestamp may be ahead of the wall time.
 func (c *Clock) MaxOffset() time.Duration { return c.maxOffset }
@@ -145,18 +145,18 @@ func (c *Clock) Bound() HLC {
 	return c.bound
 }
 
-// Raise increases the upper bound, ignoring a lower value. The caller must already have persisted
+// RaiseBound increases the upper bound, ignoring a lower value. The caller must already have persisted
 // bound. The new bound should exceed both the wall time and [Clock.Latest], but by less than the
 // maximum offset, because a restarted node resumes from the bound and its peers reject timestamps
 // that are further ahead.
-func (c *Clock) Raise(bound HLC) {
+func (c *Clock) RaiseBound(bound HLC) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bound = max(c.bound, bound)
 }
 
-// Ahead returns how far [Clock.Latest] is ahead of the wall time, or zero. It is meant for
+// AheadOfWallTime returns how far [Clock.Latest] is ahead of the wall time, or zero. It is meant for
 // monitoring: a persistently positive value indicates that a peer's clock is fast.
-func (c *Clock) Ahead() time.Duration {
+func (c *Clock) AheadOfWallTime() time.Duration {
 	return max(0, c.Latest().Time().Sub(c.now()))
 }

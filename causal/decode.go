@@ -28,7 +28,7 @@ func (e *DecodeError) Is(target error) bool { return target == ErrMalformed }
 // DecodePast decodes a causal history from the start of b and returns the remaining bytes. It
 // allocates at most len(b) bytes, and p does not alias b.
 func DecodePast(b []byte) (p Past, rest []byte, err error) {
-	d := decoder{kind: "past", b: b}
+	d := decoder{errLabel: "past", b: b}
 	p = d.past()
 	if d.err != nil {
 		return Past{}, nil, d.err
@@ -40,7 +40,7 @@ func DecodePast(b []byte) (p Past, rest []byte, err error) {
 // while the state, or any state merged from it, is in use. DecodeState accepts only the output of
 // [AppendState] for a canonical state with at most [MaxVersions] versions.
 func DecodeState(b []byte) (State, error) {
-	d := decoder{kind: "state", b: b}
+	d := decoder{errLabel: "state", b: b}
 	format := d.byte()
 	if d.err == nil && format != formatState && format != formatGCThreshold {
 		d.pos = 0
@@ -67,15 +67,15 @@ func DecodeState(b []byte) (State, error) {
 // decoder reads b starting at pos. Its error is sticky: after the first failure, all reads return
 // zero values.
 type decoder struct {
-	kind string
-	b    []byte
-	pos  int
-	err  error
+	errLabel string
+	b        []byte
+	pos      int
+	err      error
 }
 
 func (d *decoder) fail(problem string) {
 	if d.err == nil {
-		d.err = &DecodeError{What: d.kind, Offset: d.pos, Problem: problem}
+		d.err = &DecodeError{What: d.errLabel, Offset: d.pos, Problem: problem}
 	}
 }
 
@@ -127,9 +127,9 @@ func (d *decoder) uvarint() uint64 {
 	return x
 }
 
-// count decodes the length of a list whose elements take at least size bytes each. It fails if the
+// listLen decodes the length of a list whose elements take at least size bytes each. It fails if the
 // remaining input is too short for the list, so the result is safe to allocate.
-func (d *decoder) count(size int) int {
+func (d *decoder) listLen(size int) int {
 	start := d.pos
 	n := d.uvarint()
 	if n > uint64((len(d.b)-d.pos)/size) {
@@ -155,7 +155,7 @@ func (d *decoder) past() Past {
 }
 
 func (d *decoder) vector() []Dot {
-	n := d.count(dotSize)
+	n := d.listLen(dotSize)
 	if n == 0 {
 		return nil
 	}
@@ -179,7 +179,7 @@ func (d *decoder) vector() []Dot {
 }
 
 func (d *decoder) requestIDs() []RequestID {
-	n := d.count(requestIDSize)
+	n := d.listLen(requestIDSize)
 	if n == 0 {
 		return nil
 	}
@@ -211,7 +211,7 @@ func (d *decoder) paxosMeta() *PaxosMeta {
 }
 
 func (d *decoder) versions() []Version {
-	n := d.count(minVersionSize)
+	n := d.listLen(minVersionSize)
 	if n > MaxVersions {
 		d.fail(fmt.Sprintf("too many versions: %d (maximum %d)", n, MaxVersions))
 	}
@@ -273,7 +273,7 @@ func (d *decoder) version(v *Version) {
 		d.fail("the flags of an item version mark a field as present, but the field is empty")
 	}
 	if !v.Tombstone {
-		v.Value = d.take(d.count(1))
+		v.Value = d.take(d.listLen(1))
 	}
 }
 

@@ -12,7 +12,7 @@ func TestTTLBounds(t *testing.T) {
 		math.MinInt64: false, -1: false, 0: false, 1: true, 600_000: true,
 		3_153_600_000_000: true, 3_153_600_000_001: false, math.MaxInt64: false,
 	} {
-		if CheckTTL(ms) != want {
+		if IsValidTTL(ms) != want {
 			t.Errorf("%d ms: %t", ms, !want)
 		}
 	}

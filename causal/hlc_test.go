@@ -67,7 +67,7 @@ func mustNow(t *testing.T, c *Clock) HLC {
 
 func TestClockIsMonotonic(t *testing.T) {
 	c, now := testClock(0)
-	c.Raise(NewHLC(5000, 0))
+	c.RaiseBound(NewHLC(5000, 0))
 	if h := mustNow(t, c); h != NewHLC(1000, 0) {
 		t.Fatal(h)
 	}
@@ -78,15 +78,15 @@ func TestClockIsMonotonic(t *testing.T) {
 	if h := mustNow(t, c); h != NewHLC(1000, 2) {
 		t.Fatal(h)
 	}
-	if c.Ahead() != 100*time.Millisecond {
-		t.Fatal(c.Ahead())
+	if c.AheadOfWallTime() != 100*time.Millisecond {
+		t.Fatal(c.AheadOfWallTime())
 	}
 	*now = time.UnixMilli(2000)
 	if h := mustNow(t, c); h != NewHLC(2000, 0) || c.Latest() != h {
 		t.Fatal(h)
 	}
-	if c.Ahead() != 0 || !c.Physical().Equal(*now) || c.MaxOffset() != 500*time.Millisecond {
-		t.Fatal(c.Ahead(), c.Physical(), c.MaxOffset())
+	if c.AheadOfWallTime() != 0 || !c.WallTime().Equal(*now) || c.MaxOffset() != 500*time.Millisecond {
+		t.Fatal(c.AheadOfWallTime(), c.WallTime(), c.MaxOffset())
 	}
 }
 
@@ -94,21 +94,21 @@ func TestClockStopsAtItsBound(t *testing.T) {
 	bound := NewHLC(1000, 5)
 	c, now := testClock(bound) // restarted within the bound of its last run
 	var e *BoundError
-	if _, err := c.Now(); !errors.Is(err, ErrBound) || !errors.As(err, &e) || e.Wanted != bound+1 || e.Bound != bound {
+	if _, err := c.Now(); !errors.Is(err, ErrClockBound) || !errors.As(err, &e) || e.Wanted != bound+1 || e.Bound != bound {
 		t.Fatal(err)
 	}
 	if c.Latest() != bound || c.Bound() != bound {
 		t.Fatal("a refusal changed the clock")
 	}
-	c.Raise(bound - 3)
+	c.RaiseBound(bound - 3)
 	if c.Bound() != bound {
 		t.Fatal("the bound was lowered")
 	}
-	c.Raise(bound + 1)
+	c.RaiseBound(bound + 1)
 	if h := mustNow(t, c); h != bound+1 {
 		t.Fatal(h)
 	}
-	if _, err := c.Now(); !errors.Is(err, ErrBound) {
+	if _, err := c.Now(); !errors.Is(err, ErrClockBound) {
 		t.Fatal(err)
 	}
 	*now = time.UnixMilli(1100)
@@ -122,15 +122,15 @@ func TestClockStopsAtItsBound(t *testing.T) {
 
 func TestClockEndsAtMaxHLC(t *testing.T) {
 	c, _ := testClock(MaxHLC)
-	c.Raise(MaxHLC)
-	if h, err := c.Now(); !errors.Is(err, ErrBound) {
+	c.RaiseBound(MaxHLC)
+	if h, err := c.Now(); !errors.Is(err, ErrClockBound) {
 		t.Fatal(h, err)
 	}
 }
 
 func TestClockObserves(t *testing.T) {
 	c, now := testClock(0)
-	c.Raise(MaxHLC)
+	c.RaiseBound(MaxHLC)
 	if err := c.Observe(NewHLC(1500, 9)); err != nil {
 		t.Fatal(err)
 	}
@@ -162,14 +162,14 @@ func TestClockObserves(t *testing.T) {
 
 func TestClockNowAfter(t *testing.T) {
 	c, _ := testClock(0)
-	c.Raise(NewHLC(1400, 0))
+	c.RaiseBound(NewHLC(1400, 0))
 	if h, err := c.NowAfter(NewHLC(1300, 4)); err != nil || h != NewHLC(1300, 5) {
 		t.Fatal(h, err)
 	}
 	if h, err := c.NowAfter(NewHLC(3, 0)); err != nil || h != NewHLC(1300, 6) {
 		t.Fatal(h, err)
 	}
-	if _, err := c.NowAfter(NewHLC(1400, 0)); !errors.Is(err, ErrBound) {
+	if _, err := c.NowAfter(NewHLC(1400, 0)); !errors.Is(err, ErrClockBound) {
 		t.Fatal(err)
 	}
 	if _, err := c.NowAfter(NewHLC(9000, 0)); !errors.Is(err, ErrClockOffset) {
@@ -182,7 +182,7 @@ func TestClockNowAfter(t *testing.T) {
 
 func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 	c := NewClock(time.Now, time.Second, 0)
-	c.Raise(MaxHLC)
+	c.RaiseBound(MaxHLC)
 	const workers, each = 8, 2000
 	var wg sync.WaitGroup
 	got := make([][]HLC, workers)
@@ -213,17 +213,17 @@ func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 // Current only looks: it is never behind the wall clock or Latest, and changes neither clock nor bound.
 func TestClockCurrent(t *testing.T) {
 	c, now := testClock(NewHLC(900, 0))
-	if got := c.Current(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {
+	if got := c.Peek(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {
 		t.Errorf("%v, latest %v: looking needs no bound, and moves nothing", got, c.Latest())
 	}
 	if err := c.Observe(NewHLC(1200, 3)); err != nil {
 		t.Fatal(err)
 	}
-	if got := c.Current(); got != NewHLC(1200, 3) {
+	if got := c.Peek(); got != NewHLC(1200, 3) {
 		t.Errorf("%v is behind what was observed", got)
 	}
 	*now = time.UnixMilli(1500)
-	if got := c.Current(); got != NewHLC(1500, 0) {
+	if got := c.Peek(); got != NewHLC(1500, 0) {
 		t.Errorf("%v is not the wall clock's", got)
 	}
 }

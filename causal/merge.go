@@ -45,9 +45,9 @@ func Merge(p Policy, a, b State) State {
 	out := State{Floor: max(a.Floor, b.Floor), PurgeLevel: max(a.PurgeLevel, b.PurgeLevel)}
 	switch p {
 	case LastWriteWins:
-		out.Versions = mergeHighest(a, b, compareDots)
+		out.Versions = mergeKeepingHighest(a, b, compareDots)
 	case Linear:
-		out.Versions = mergeHighest(a, b, compareBallots)
+		out.Versions = mergeKeepingHighest(a, b, compareBallots)
 	default:
 		out.Versions = mergeSiblings(a, b)
 	}
@@ -67,14 +67,14 @@ func mergeSiblings(a, b State) []Version {
 	for i, j := 0, 0; i < len(a.Versions) || j < len(b.Versions); {
 		switch compareFirstDots(a.Versions[i:], b.Versions[j:]) {
 		case -1:
-			if v := &a.Versions[i]; survives(v, a, b) {
+			if v := &a.Versions[i]; survivesMerge(v, a, b) {
 				survivors, equalsB = append(survivors, survivor{v: v}), false
 			} else {
 				equalsA = false
 			}
 			i++
 		case 1:
-			if v := &b.Versions[j]; survives(v, b, a) {
+			if v := &b.Versions[j]; survivesMerge(v, b, a) {
 				survivors, equalsA = append(survivors, survivor{v: v}), false
 			} else {
 				equalsB = false
@@ -122,8 +122,8 @@ func compareFirstDots(a, b []Version) int {
 	return a[0].Dot.Compare(b[0].Dot)
 }
 
-// survives reports whether the merge keeps v, a version that local has and other lacks.
-func survives(v *Version, local, other State) bool {
+// survivesMerge reports whether the merge keeps v, a version that local has and other lacks.
+func survivesMerge(v *Version, local, other State) bool {
 	if other.hasPurged(v, local) {
 		return false
 	}
@@ -158,8 +158,8 @@ func indexOf(vs []Version, d Dot) int {
 	return i
 }
 
-// mergeHighest keeps the highest version, according to compare, that neither side has purged.
-func mergeHighest(a, b State, compare func(a, b *Version) int) []Version {
+// mergeKeepingHighest keeps the highest version, according to compare, that neither side has purged.
+func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version {
 	va, vb := highestSurvivor(a, b), highestSurvivor(b, a)
 	switch c := compareNullable(va, vb, compare); {
 	case va == nil && vb == nil:

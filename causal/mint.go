@@ -15,7 +15,7 @@ type Write struct {
 	Value     []byte
 	Tombstone bool
 	// TTL is the version's lifetime, counted from its timestamp. It is 0 for no expiration, or a
-	// value accepted by [CheckTTL]. It is ignored for a tombstone.
+	// value accepted by [IsValidTTL]. It is ignored for a tombstone.
 	TTL time.Duration
 	// KeepFullHistory keeps all of Context in the version's causal history. Set it while any
 	// coordinator of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry

@@ -96,7 +96,7 @@ func ApplyRegisterWrite(s State, d Dot, w Write, fence HLC) State {
 		}
 		v.Paxos.FencingToken, v.Paxos.NewestEvictedMillis, v.Paxos.NewestRetriedMillis = max(fence,
 			order.FencingToken), order.NewestEvictedMillis, order.NewestRetriedMillis
-		v.retainRequestIDs(insertRequestID(last.Past.requestIDs, last.RequestID), order.RejectedIDs, d.HLC)
+		v.keepNewestRequestIDs(insertRequestID(last.Past.requestIDs, last.RequestID), order.RejectedIDs, d.HLC)
 	}
 	return State{Versions: []Version{v}}
 }
@@ -119,7 +119,7 @@ func RecordRejection(s State, d Dot, id RequestID) State {
 		order = *v.Paxos
 	}
 	v.Paxos = &order
-	v.retainRequestIDs(v.Past.requestIDs, insertRequestID(order.RejectedIDs, id), d.HLC)
+	v.keepNewestRequestIDs(v.Past.requestIDs, insertRequestID(order.RejectedIDs, id), d.HLC)
 	return State{Versions: []Version{v}}
 }
 
@@ -161,9 +161,9 @@ func (s State) updatePaxosMeta(update func(*PaxosMeta)) State {
 	return s
 }
 
-// retainRequestIDs stores the newest request IDs from applied and rejected in v, evicting those
+// keepNewestRequestIDs stores the newest request IDs from applied and rejected in v, evicting those
 // outside the retry window or the size limits. Both lists must be sorted.
-func (v *Version) retainRequestIDs(applied, rejected []RequestID, now HLC) {
+func (v *Version) keepNewestRequestIDs(applied, rejected []RequestID, now HLC) {
 	o := v.Paxos
 	for len(applied)+len(rejected) > 0 {
 		oldest := &applied

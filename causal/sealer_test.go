@@ -34,14 +34,14 @@ func TestSealerBindsTokensToItemAndCluster(t *testing.T) {
 		"sort key":        {Bucket: 7, Partition: []byte("ab")},
 		"moved key bytes": {Bucket: 7, Partition: []byte("a"), Sort: []byte("bc")},
 	} {
-		if _, err := testSealer.Open(item, token); !errors.Is(err, ErrContext) {
+		if _, err := testSealer.Open(item, token); !errors.Is(err, ErrInvalidContext) {
 			t.Errorf("another %s: %v", name, err)
 		}
 	}
 	if _, err := NewSealer([]byte{9}, []byte{1, 2, 3}).Open(testItem, token); err != nil {
 		t.Errorf("sealed with an earlier key: %v", err)
 	}
-	if _, err := NewSealer([]byte{9}).Open(testItem, token); !errors.Is(err, ErrContext) {
+	if _, err := NewSealer([]byte{9}).Open(testItem, token); !errors.Is(err, ErrInvalidContext) {
 		t.Errorf("another cluster: %v", err)
 	}
 }
@@ -52,15 +52,15 @@ func TestSealerRejectsCorruption(t *testing.T) {
 		for bit := range 8 {
 			bad := bytes.Clone(token)
 			bad[i] ^= 1 << bit
-			if _, err := testSealer.Open(testItem, bad); !errors.Is(err, ErrContext) {
+			if _, err := testSealer.Open(testItem, bad); !errors.Is(err, ErrInvalidContext) {
 				t.Fatalf("bit %d of byte %d: %v", bit, i, err)
 			}
 		}
-		if _, err := testSealer.Open(testItem, token[:i]); i > 0 && !errors.Is(err, ErrContext) {
+		if _, err := testSealer.Open(testItem, token[:i]); i > 0 && !errors.Is(err, ErrInvalidContext) {
 			t.Fatalf("cut to %d bytes: %v", i, err)
 		}
 	}
-	if _, err := testSealer.Open(testItem, make([]byte, MaxContextSize+1)); !errors.Is(err, ErrContext) {
+	if _, err := testSealer.Open(testItem, make([]byte, MaxContextSize+1)); !errors.Is(err, ErrInvalidContext) {
 		t.Fatal(err)
 	}
 	// Well sealed, by somebody who knows the cluster id, and wrong all the same.
@@ -73,7 +73,7 @@ func TestSealerRejectsCorruption(t *testing.T) {
 		tag := testSealer.keys[0].tag(testItem, body)
 		_, err := testSealer.Open(testItem, append(body, tag[:]...))
 		var ce *ContextError
-		if !errors.As(err, &ce) || !errors.Is(err, ErrContext) {
+		if !errors.As(err, &ce) || !errors.Is(err, ErrInvalidContext) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -88,7 +88,7 @@ func FuzzSealerOpen(f *testing.F) {
 		// As it came, and as the body of a token with a true tag, to get behind the seal.
 		if p, err := testSealer.Open(testItem, b); err == nil && !bytes.Equal(testSealer.Seal(testItem, p), b) {
 			t.Fatalf("%x opens and seals differently", b)
-		} else if err != nil && !errors.Is(err, ErrContext) {
+		} else if err != nil && !errors.Is(err, ErrInvalidContext) {
 			t.Fatal(err)
 		}
 		body := append([]byte{formatContext}, b...)
@@ -97,7 +97,7 @@ func FuzzSealerOpen(f *testing.F) {
 		p, err := testSealer.Open(testItem, token)
 		if err == nil && !bytes.Equal(testSealer.Seal(testItem, p), token) {
 			t.Fatalf("%x opens and seals differently", token)
-		} else if err != nil && !errors.Is(err, ErrContext) {
+		} else if err != nil && !errors.Is(err, ErrInvalidContext) {
 			t.Fatal(err)
 		}
 	})

@@ -88,7 +88,7 @@ func newSim(seed uint64, r rules) *sim {
 	for range 4 {
 		rep := &simReplica{skew: time.Duration(w.rng.IntN(400)) * time.Millisecond}
 		rep.clock = NewClock(func() time.Time { return w.now.Add(rep.skew) }, time.Hour, 0)
-		rep.clock.Raise(MaxHLC)
+		rep.clock.RaiseBound(MaxHLC)
 		w.replicas = append(w.replicas, rep)
 	}
 	return w

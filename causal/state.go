@@ -26,9 +26,9 @@ type Version struct {
 	Paxos *PaxosMeta
 }
 
-// supersedes is like Replaces, but does not break ties between two versions whose causal histories
+// replacesWithoutTiebreak is like Replaces, but does not break ties between two versions whose causal histories
 // each include the other.
-func (v *Version) supersedes(o *Version) bool {
+func (v *Version) replacesWithoutTiebreak(o *Version) bool {
 	if v.Past.Covers(o.Dot) {
 		return true
 	}
@@ -48,10 +48,10 @@ func (v *Version) supersedes(o *Version) bool {
 // different contexts. The higher dot then wins, because dropping both would turn a client bug into
 // data loss.
 func (v *Version) Replaces(o *Version) bool {
-	if v.Dot == o.Dot || !v.supersedes(o) {
+	if v.Dot == o.Dot || !v.replacesWithoutTiebreak(o) {
 		return false
 	}
-	return v.Dot.Compare(o.Dot) > 0 || !o.supersedes(v)
+	return v.Dot.Compare(o.Dot) > 0 || !o.replacesWithoutTiebreak(v)
 }
 
 // State is a replica's state of one item. It is canonical: the versions are sorted by dot, and none

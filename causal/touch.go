@@ -23,13 +23,13 @@ type TTLUpdate struct {
 	// If Touch is true, the write only applies its TTL to the live versions; a nonempty OnlyDots
 	// limits it to the versions with those dots. If Touch is false, the write is a put whose TTL
 	// comes from [State.RemainingTTL].
-	Touch    bool
-	OnlyDots []Dot
+	TouchOnly bool
+	OnlyDots  []Dot
 }
 
 // IsTouch reports whether r, which may be nil, describes a touch: a write that changes only the
 // expiration time.
-func (r *TTLUpdate) IsTouch() bool { return r != nil && r.Touch }
+func (r *TTLUpdate) IsTouch() bool { return r != nil && r.TouchOnly }
 
 // Touch returns s with the versions that are live at h set to expire ttl after h, or never if ttl
 // is 0. If only is not empty, it touches only the versions with these dots. It also returns the last

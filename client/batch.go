@@ -82,7 +82,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 		return c.putEachConditionally(ctx, bucket, items, &o)
 	}
 	op := call{
-		opName: "batch put", kind: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		opName: "batch put", retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
 		batchSize: len(items),
 		optionErr: o.validateWrite(),
 	}
@@ -349,13 +349,13 @@ func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 		if g.retry.mayHaveTakenEffect(a) {
 			g.maybeApplied[item.index] = true
 		}
-		verdict := g.retry.classify(a)
+		verdict := g.retry.nextAction(a)
 		if verdict == noRetry {
 			g.onItemDone(item.index, zero, g.itemError(item, a.err))
 			continue
 		}
 		retry = append(retry, item)
-		if verdict == retryOnceOnOtherNode || failed == nil || g.retry.classify(*failed) != retryOnceOnOtherNode {
+		if verdict == retryOnceOnOtherNode || failed == nil || g.retry.nextAction(*failed) != retryOnceOnOtherNode {
 			failed = &a
 		}
 	}

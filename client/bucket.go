@@ -164,7 +164,7 @@ func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption
 // the options in extra.
 func bucketCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
-	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr}
+	return call{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr}
 }
 
 func bucketFromProto(b *pb.Bucket) Bucket {

@@ -203,7 +203,7 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 		if failed.err.Is(ErrQuorum) || failed.err.Reason == reasonDiskFull {
 			s.quorumFailures++
 		}
-		if failed.classify(kindRead) == noRetry && !hasNewToken || s.quorumFailures == maxQuorumFailures {
+		if failed.retryActionFor(kindRead) == noRetry && !hasNewToken || s.quorumFailures == maxQuorumFailures {
 			return nil, failed.err
 		}
 		select {

@@ -211,7 +211,7 @@ type HintStatus struct {
 // Supported options: [Timeout], [LocalOnly] and [PartitionLags].
 func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error) {
 	o := newCallOptions(opts)
-	req := &pb.StatusRequest{Local: o.localOnly, Partitions: o.partitionLags}
+	req := &pb.StatusRequest{Local: o.localOnly, Partitions: o.includePartitionLags}
 	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocal, optPartitionLags),
 		pb.ClusterClient.Status, req)
 	if err != nil {
@@ -222,7 +222,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Node: nodeID(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
 	}
-	if o.partitionLags {
+	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)
 	}
 	return s, nil
@@ -390,7 +390,7 @@ func partitionsProto(partitions []int) []uint32 {
 // supports Timeout and the options in extra.
 func adminCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
 	o := adminOptions(extra).parse(opts)
-	return call{opName: op, kind: kind, timeout: o.timeout, optionErr: o.optionErr,
+	return call{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr,
 		target: routeTarget{seedsFirst: true}}
 }
 

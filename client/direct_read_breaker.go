@@ -17,10 +17,10 @@ const (
 	unresponsiveCooldown = 250 * time.Millisecond
 	// When failed client-coordinated reads outnumber successful ones by breakerThreshold, the
 	// Client suspends them for breakerCooldown, because a failure costs about as much as a success
-	// saves. It then allows breakerTrialFailures more failures before suspending them again.
-	breakerThreshold     = 256
-	breakerCooldown      = time.Second
-	breakerTrialFailures = 32
+	// saves. It then allows breakerHalfOpenFailures more failures before suspending them again.
+	breakerThreshold        = 256
+	breakerCooldown         = time.Second
+	breakerHalfOpenFailures = 32
 )
 
 // directReadCooldown tracks whether a node is temporarily excluded from client-coordinated reads.
@@ -64,7 +64,7 @@ func (p *directReadBreaker) onSuccess() {
 
 func (p *directReadBreaker) onFailure(now time.Time) {
 	if p.netFailures.Add(1) >= breakerThreshold {
-		p.netFailures.Store(breakerThreshold - breakerTrialFailures)
+		p.netFailures.Store(breakerThreshold - breakerHalfOpenFailures)
 		p.suspendedUntilNanos.Store(now.Add(breakerCooldown).UnixNano())
 	}
 }

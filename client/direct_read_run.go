@@ -42,7 +42,7 @@ func (r *directRead) run(ctx context.Context, start, deadline time.Time) *pb.Get
 			}
 			continue
 		}
-		direct := c.parseReply(r)
+		direct := c.replyOrStartCooldown(r)
 		if direct == nil {
 			digestsMatch = false
 			continue
@@ -119,10 +119,10 @@ func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 	return false
 }
 
-// parseReply returns the reply to a completed call. If the node could not serve the read, it
+// replyOrStartCooldown returns the reply to a completed call. If the node could not serve the read, it
 // returns nil. Depending on the error, it then also makes client-coordinated reads skip that node
 // for a while.
-func (c *directReadCall) parseReply(r *directRead) *pb.OwnReply {
+func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	reply, err := c.result()
 	direct := reply.GetOwn()
 	if err == nil && len(direct.GetDigest()) == len(causal.Digest{}) && (c.digestOnly || direct.GetItem() != nil) {
@@ -136,7 +136,7 @@ func (c *directReadCall) parseReply(r *directRead) *pb.OwnReply {
 	switch {
 	case errors.Is(err, errUseUnary):
 	case failure.Reason == reasonValueTooLarge:
-		c.endpoint.session.largeValuesUntil.Store(r.bucket, now.Add(largeValuesBypassDuration))
+		c.endpoint.session.bypassUntilByBucket.Store(r.bucket, now.Add(largeValuesBypassDuration))
 	case errors.Is(err, errRetryAsUnaryGet):
 		if failure.Code != codes.DeadlineExceeded {
 			c.endpoint.directReadCooldown.start(now, rejectionCooldown)
@@ -147,7 +147,7 @@ func (c *directReadCall) parseReply(r *directRead) *pb.OwnReply {
 	case failure.Reason == reasonOverloaded: // other owners may be less loaded
 		c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 		r.limiterOutcome = adaptive.Shed
-	case failedAttempt{err: failure, maybeSent: true}.classify(kindRead) == retryNextNode:
+	case failedAttempt{err: failure, maybeSent: true}.retryActionFor(kindRead) == retryNextNode:
 		c.endpoint.markFailed(now)
 	}
 	return nil

@@ -95,7 +95,7 @@ func (d *discovery) probeLoop(ctx context.Context) {
 func (d *discovery) probe(ctx context.Context, e *endpoint) bool {
 	for range probesToReadmit {
 		ctx, cancel := context.WithTimeout(ctx, slowThreshold(d.pool.medianLatency(time.Now())))
-		_, err := e.clusterCheck.fetchRingAndVerify(ctx, d.topology.Load().knownEpoch())
+		_, err := e.clusterVerifier.fetchRingAndVerify(ctx, d.topology.Load().knownEpoch())
 		cancel()
 		if err != nil {
 			return false
@@ -152,7 +152,7 @@ func (d *discovery) refreshRing(ctx context.Context) error {
 
 // fetchRing requests the ring from one node.
 func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, error) {
-	e, err := d.pool.get(addr)
+	e, err := d.pool.getOrCreate(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -160,7 +160,7 @@ func (d *discovery) fetchRing(ctx context.Context, addr string) (*topology, erro
 	defer cancel()
 	previous := d.topology.Load()
 	sent := time.Now()
-	reply, err := e.clusterCheck.fetchRingAndVerify(ctx, previous.knownEpoch())
+	reply, err := e.clusterVerifier.fetchRingAndVerify(ctx, previous.knownEpoch())
 	if err != nil {
 		failure := newError("open", addr, status.Convert(err))
 		if failure.fromOtherCluster() {

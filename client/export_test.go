@@ -7,7 +7,7 @@ import (
 // WithoutSessions has a Client make every call by itself.
 func (c *Client) WithoutSessions() {
 	for _, addr := range c.discovery.route(routeTarget{}) {
-		if e, err := c.pool.get(addr); err == nil {
+		if e, err := c.pool.getOrCreate(addr); err == nil {
 			e.session.unaryUntil.Store(math.MaxInt64)
 		}
 	}

@@ -115,15 +115,15 @@ func (e *endpoint) recordReadLatency(d time.Duration) {
 	e.mu.Unlock()
 }
 
-// sender sends one attempt of a call to one node.
-type sender[T any] func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (T, error)
+// attemptFunc sends one attempt of a call to one node.
+type attemptFunc[T any] func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (T, error)
 
 // sendHedged sends an attempt to e. If the call may be hedged and e does not respond within the
 // hedge delay, it also sends the attempt to the next node on the route. The first successful
 // response wins, and cancel stops the other request, since both use ctx. responder is the node
 // whose reply is returned. If no request succeeds, the error is the one from e.
 func sendHedged[T any](
-	ctx context.Context, cancel context.CancelFunc, p *retryState, e *endpoint, send sender[T],
+	ctx context.Context, cancel context.CancelFunc, p *retryState, e *endpoint, send attemptFunc[T],
 	opts ...grpc.CallOption,
 ) (reply T, responder *endpoint, err error) {
 	c := p.client
@@ -189,10 +189,10 @@ type hedgedRequest[T any] struct {
 
 // run sends the hedged request if the node is healthy and the budgets allow it. If that request
 // succeeds, run cancels the original one.
-func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send sender[T]) {
+func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send attemptFunc[T]) {
 	defer h.running.Done()
 	start := time.Now()
-	e, err := h.client.pool.get(h.addr)
+	e, err := h.client.pool.getOrCreate(h.addr)
 	if err != nil || e.shouldAvoid(start) || ctx.Err() != nil || !h.client.retryBudget.hasHeadroom() ||
 		!h.client.hedges.tryWithdraw() {
 		return

@@ -33,7 +33,7 @@ func newHedgeRig(t *testing.T) *hedgeRig {
 	c := newClient(o, []string{"a", "b", "c"})
 	t.Cleanup(c.pool.close)
 	for _, addr := range c.discovery.seeds {
-		e, err := c.pool.get(addr)
+		e, err := c.pool.getOrCreate(addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -182,7 +182,7 @@ func TestHedgeBudget(t *testing.T) {
 				}
 				// The times stay what they are where nothing is wrong.
 				for _, addr := range r.discovery.seeds {
-					e, _ := r.pool.get(addr)
+					e, _ := r.pool.getOrCreate(addr)
 					e.mu.Lock()
 					e.readLatency.value, e.outlier = 5*time.Millisecond, outlierState{}
 					e.mu.Unlock()
@@ -200,12 +200,12 @@ func TestHedgeBudget(t *testing.T) {
 			t.Errorf("%d hedges of %d reads", n, reads)
 		}
 		write, once := hedgedGet, hedgedGet
-		write.kind, write.allowHedge = kindWrite, false
-		once.kind, once.allowHedge = kindNonIdempotent, false
+		write.retrySafety, write.allowHedge = kindWrite, false
+		once.retrySafety, once.allowHedge = kindNonIdempotent, false
 		r.hedges.tokens = hedgeBurst
 		for _, op := range []call{write, once} {
 			if n := count(op, 20); n != 0 {
-				t.Errorf("%d hedges of kind %d", n, op.kind)
+				t.Errorf("%d hedges of kind %d", n, op.retrySafety)
 			}
 		}
 		r.hedges.maxHedgeFraction = 0
@@ -225,11 +225,11 @@ func TestHedgeNeedsAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeRig(t)
 		r.nodes["a"] = after(40*time.Millisecond, "of a", nil)
-		b, err := r.pool.get("b")
+		b, err := r.pool.getOrCreate("b")
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, err := r.pool.get("c")
+		c, err := r.pool.getOrCreate("c")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -72,9 +72,9 @@ func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	return &next
 }
 
-// checkRingCluster returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise
+// verifyAndUpdateIdentity returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise
 // it updates the Client's identity.
-func (d *discovery) checkRingCluster(r *pb.RingResponse) error {
+func (d *discovery) verifyAndUpdateIdentity(r *pb.RingResponse) error {
 	for {
 		known := d.identity.Load()
 		if !known.matches(r) {
@@ -98,11 +98,11 @@ func (e *Error) fromOtherCluster() bool {
 	return expected && e.Reason == reasonWrongCluster
 }
 
-// clusterCheck verifies that each connection to one address reaches the Client's cluster. It
+// clusterVerifier verifies that each connection to one address reaches the Client's cluster. It
 // implements credentials.PerRPCCredentials because gRPC calls that hook after it has picked a
 // connection and before it sends a byte. An interceptor runs earlier, and would miss the reconnect
 // that the call itself triggers.
-type clusterCheck struct {
+type clusterVerifier struct {
 	client  *Client
 	cluster pb.ClusterClient
 	// numDials counts the connection attempts to the address, and thereby numbers the connections.
@@ -118,7 +118,7 @@ type clusterCheck struct {
 type verifyCallKey struct{}
 
 // countDials wraps a dial function so that every new connection starts unverified.
-func (k *clusterCheck) countDials(dial func(context.Context, string) (net.Conn, error),
+func (k *clusterVerifier) countDials(dial func(context.Context, string) (net.Conn, error),
 ) func(context.Context, string) (net.Conn, error) {
 	return func(ctx context.Context, addr string) (net.Conn, error) {
 		k.numDials.Add(1)
@@ -127,10 +127,10 @@ func (k *clusterCheck) countDials(dial func(context.Context, string) (net.Conn, 
 }
 
 // RequireTransportSecurity implements credentials.PerRPCCredentials.
-func (*clusterCheck) RequireTransportSecurity() bool { return false }
+func (*clusterVerifier) RequireTransportSecurity() bool { return false }
 
 // GetRequestMetadata implements credentials.PerRPCCredentials. If it fails, the call is not sent.
-func (k *clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
+func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
 	if conn, probe := ctx.Value(verifyCallKey{}).(*uint64); probe {
 		*conn = k.numDials.Load()
 	} else if k.verifiedDial.Load() != k.numDials.Load() {
@@ -146,7 +146,7 @@ func (k *clusterCheck) GetRequestMetadata(ctx context.Context, _ ...string) (map
 
 // verify probes the current connection on behalf of a call, and returns an error if the call must
 // not be sent.
-func (k *clusterCheck) verify(ctx context.Context) error {
+func (k *clusterVerifier) verify(ctx context.Context) error {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	if call.Method == pb.Cluster_Login_FullMethodName {
 		return nil // verifying needs a bearer token, which this Login call has yet to fetch
@@ -192,14 +192,14 @@ func (k *clusterCheck) verify(ctx context.Context) error {
 
 // fetchRingAndVerify fetches the node's ring, and thereby verifies the connection. It never returns
 // the ring of another cluster. Its error is a gRPC status.
-func (k *clusterCheck) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
+func (k *clusterVerifier) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
 	var conn uint64
 	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallKey{}, &conn),
 		&pb.RingRequest{KnownEpoch: knownEpoch})
 	if err != nil {
 		return nil, err
 	}
-	if err := k.client.discovery.checkRingCluster(reply); err != nil {
+	if err := k.client.discovery.verifyAndUpdateIdentity(reply); err != nil {
 		return nil, err
 	}
 	k.verifiedDial.Store(conn)

@@ -54,7 +54,7 @@ func (c *Client) put(
 	op := writeCall(name, bucket, key, len(value), o)
 	op.overwritesAll = o.causalContext == overwriteAllContext
 	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
-	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) sender[*pb.PutResponse] {
+	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) attemptFunc[*pb.PutResponse] {
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
 			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,
@@ -84,7 +84,7 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 		return written, err
 	}
 	op := writeCall("delete", bucket, key, 0, &o)
-	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) sender[*pb.DeleteResponse] {
+	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.DeleteResponse] {
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
 			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter),
@@ -132,7 +132,7 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 // writes to an item are routed to the same live owner, which applies them one at a time.
 func writeCall(op, bucket string, key Key, bytes int, o *callOptions) call {
 	return call{
-		opName: op, kind: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
+		opName: op, retrySafety: kindWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
 		callerSuppliedID: !o.requestID.IsZero(),
 		target:           routeTarget{bucket: bucket, partitionKey: key.Partition},
 		optionErr:        cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),

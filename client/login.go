@@ -26,7 +26,7 @@ func (t Token) Text() string { return t.text.Reveal() }
 //
 // Supported options: [Timeout].
 func (c *Client) Login(ctx context.Context, user, password string, opts ...CallOption) (Token, error) {
-	op := c.opts.secretCall("log in", kindRead, opts)
+	op := c.opts.tlsOnlyCall("log in", kindRead, opts)
 	op.anonymous = true
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Login, &pb.LoginRequest{User: user, Password: password})
 	if err != nil {
@@ -45,7 +45,7 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 //
 // Supported options: [Timeout].
 func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration, opts ...CallOption) (Token, error) {
-	op := c.opts.secretCall("create a token", kindRead, opts)
+	op := c.opts.tlsOnlyCall("create a token", kindRead, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateToken,
 		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds()})
 	if err != nil {
@@ -69,14 +69,14 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
 // login. The present argument is the current password of the authenticated user.
 func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, c.opts.secretCall("set a password", kindNonIdempotent, opts),
+	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
 		pb.ClusterClient.SetPassword,
 		&pb.SetPasswordRequest{User: user, Password: password, Present: present})
 	return err
 }
 
-// secretCall describes a call that sends or returns a secret, and therefore requires TLS.
-func (o *options) secretCall(op string, kind retrySafety, opts []CallOption) call {
+// tlsOnlyCall describes a call that sends or returns a secret, and therefore requires TLS.
+func (o *options) tlsOnlyCall(op string, kind retrySafety, opts []CallOption) call {
 	out := adminCall(op, kind, opts)
 	if o.tls == nil && out.optionErr == nil {
 		out.optionErr = invalidOptionError(reasonInvalidArgument,

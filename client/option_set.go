@@ -66,7 +66,7 @@ var optionKinds = []struct {
 	{optR, "R", func(o *callOptions) bool { return o.r != 0 && o.w == 0 }},
 	{optW, "W", func(o *callOptions) bool { return o.w != 0 && o.r == 0 }},
 	{optConsistency, "Consistency", func(o *callOptions) bool { return o.r != 0 && o.w != 0 }},
-	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.mode != 0 }},
+	{optMode, "Sloppy, Strict", func(o *callOptions) bool { return o.quorumMode != 0 }},
 	{optDurability, "WithDurability", func(o *callOptions) bool { return o.durability != 0 }},
 	{optTTL, "TTL, NoTTL, KeepTTL", func(o *callOptions) bool { return o.ttl != nil }},
 	{optTimeout, "Timeout", func(o *callOptions) bool { return o.timeout != 0 }},
@@ -79,7 +79,7 @@ var optionKinds = []struct {
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
 	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
-	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.partitionLags }},
+	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
 }
 
 // parse applies the options of a call that supports the set s. If any other option is present, the

@@ -123,19 +123,19 @@ func RandomFrom(r io.Reader) Option {
 type CallOption func(*callOptions)
 
 type callOptions struct {
-	r, w          Level
-	mode          Mode
-	durability    Durability
-	ttl           *pb.TimeToLive
-	timeout       time.Duration
-	causalContext Context
-	requestID     RequestID
-	condition     *pb.Condition
-	fencingToken  uint64
-	explain       bool
-	localOnly     bool
-	includeUsage  bool
-	partitionLags bool
+	r, w                 Level
+	quorumMode           Mode
+	durability           Durability
+	ttl                  *pb.TimeToLive
+	timeout              time.Duration
+	causalContext        Context
+	requestID            RequestID
+	condition            *pb.Condition
+	fencingToken         uint64
+	explain              bool
+	localOnly            bool
+	includeUsage         bool
+	includePartitionLags bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
 	// Resolver, even if it is nil.
 	resolver    Resolver
@@ -175,10 +175,10 @@ func Consistency(l Level) CallOption { return func(o *callOptions) { o.r, o.w = 
 
 // Sloppy selects a sloppy quorum, in which fallback nodes substitute for unreachable owners. This
 // is the default.
-func Sloppy() CallOption { return func(o *callOptions) { o.mode = ModeSloppy } }
+func Sloppy() CallOption { return func(o *callOptions) { o.quorumMode = ModeSloppy } }
 
 // Strict selects a strict quorum, in which only the item's owners count toward R and W.
-func Strict() CallOption { return func(o *callOptions) { o.mode = ModeStrict } }
+func Strict() CallOption { return func(o *callOptions) { o.quorumMode = ModeStrict } }
 
 // WithDurability sets whether replicas fsync a write before they acknowledge it, overriding the
 // bucket's default.
@@ -229,16 +229,16 @@ func WithUsage() CallOption { return func(o *callOptions) { o.includeUsage = tru
 
 // PartitionLags makes [Client.Status] include the repair lag of each partition that the
 // responding node owns.
-func PartitionLags() CallOption { return func(o *callOptions) { o.partitionLags = true } }
+func PartitionLags() CallOption { return func(o *callOptions) { o.includePartitionLags = true } }
 
 // writeProto returns the wire options for a write sent from the given datacenter.
 func (o *callOptions) writeProto(from string) *pb.WriteOptions {
 	return &pb.WriteOptions{
-		W: o.w.proto(), Mode: o.mode.proto(), Durability: o.durability.proto(), Explain: o.explain, Datacenter: from,
+		W: o.w.proto(), Mode: o.quorumMode.proto(), Durability: o.durability.proto(), Explain: o.explain, Datacenter: from,
 		R: o.r.proto(),
 	}
 }
 
 func (o *callOptions) readProto(from string) *pb.ReadOptions {
-	return &pb.ReadOptions{R: o.r.proto(), Mode: o.mode.proto(), Explain: o.explain, Datacenter: from}
+	return &pb.ReadOptions{R: o.r.proto(), Mode: o.quorumMode.proto(), Explain: o.explain, Datacenter: from}
 }

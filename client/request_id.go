@@ -70,7 +70,7 @@ func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes 
 // needsNewID allows that. send returns the sender for a request ID. The result includes the ID of
 // the attempt that succeeded.
 func invokeWrite[T any](
-	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) sender[T],
+	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) attemptFunc[T],
 ) (reply T, id RequestID, err error) {
 	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err

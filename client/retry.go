@@ -62,8 +62,8 @@ func (a failedAttempt) exemptFromBudget() bool {
 	return !a.maybeSent && a.err.Reason == "" || a.err.fromOtherCluster()
 }
 
-// classify decides how to proceed after a failed attempt.
-func (a failedAttempt) classify(k retrySafety) retryAction {
+// retryActionFor decides how to proceed after a failed attempt.
+func (a failedAttempt) retryActionFor(k retrySafety) retryAction {
 	if k == kindNonIdempotent && !a.hadNoEffect() || a.err.Is(ErrClosed) {
 		return noRetry
 	}

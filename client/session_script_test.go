@@ -131,7 +131,7 @@ func newRig(t *testing.T, scripts ...func(*serverSide) error) *rig {
 	}
 	e.kv = pb.NewKVClient(conn)
 	e.session.goroutines = &r.all
-	e.session.openStream = func(ctx context.Context) (sessionClient, error) {
+	e.session.openStream = func(ctx context.Context) (sessionStream, error) {
 		if r.gate != nil {
 			select {
 			case <-r.gate:

@@ -136,7 +136,7 @@ func streamEndStatus(err error) *status.Status {
 }
 
 // writeLoop sends queued calls, one frame at a time, until the stream ends.
-func (s *session) writeLoop(ctx context.Context, st sessionClient) {
+func (s *session) writeLoop(ctx context.Context, st sessionStream) {
 	for ctx.Err() == nil {
 		frame := s.nextFrame()
 		if frame == nil {
@@ -185,7 +185,7 @@ func (s *session) nextFrame() *pb.SessionRequests {
 }
 
 // readLoop delivers replies to their callers until the stream ends.
-func (s *session) readLoop(st sessionClient) error {
+func (s *session) readLoop(st sessionStream) error {
 	var done []*sessionCall
 	for {
 		frame, err := st.Recv()

@@ -244,7 +244,7 @@ func TestSessionBreaks(t *testing.T) {
 func TestSessionDoesNotOpen(t *testing.T) {
 	r := newRig(t)
 	works := r.openStream
-	r.openStream = func(context.Context) (sessionClient, error) {
+	r.openStream = func(context.Context) (sessionStream, error) {
 		return nil, status.Error(codes.Unavailable, "connection refused")
 	}
 	for range 3 {
@@ -460,7 +460,7 @@ func TestSessionLargeReply(t *testing.T) {
 			t.Errorf("%v, %v; %d gets by themselves, want %d", got, err, alone, step.alone)
 		}
 	}
-	r.largeValuesUntil.Store("b", time.Now())
+	r.bypassUntilByBucket.Store("b", time.Now())
 	if _, err := r.sendGet(t.Context(), getOf("k")); err != nil || r.node.alone.Load() != 2 {
 		t.Errorf("%v; the bucket is remembered for longer than it should", err)
 	}

@@ -31,17 +31,17 @@ import (
 func (c *Client) Touch(
 	ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption,
 ) (*Updated, error) {
-	return toucher{client: c, opName: "touch", bucket: bucket, key: key}.run(ctx, TTL(ttl), opts)
+	return touchCall{client: c, opName: "touch", bucket: bucket, key: key}.run(ctx, TTL(ttl), opts)
 }
 
 // Persist removes the time to live from an item's value, so that it never expires. It otherwise
 // behaves like [Client.Touch].
 func (c *Client) Persist(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Updated, error) {
-	return toucher{client: c, opName: "persist", bucket: bucket, key: key}.run(ctx, NoTTL(), opts)
+	return touchCall{client: c, opName: "persist", bucket: bucket, key: key}.run(ctx, NoTTL(), opts)
 }
 
-// toucher performs one Touch or Persist.
-type toucher struct {
+// touchCall performs one Touch or Persist.
+type touchCall struct {
 	client *Client
 	// opName is the operation name in errors.
 	opName string
@@ -50,7 +50,7 @@ type toucher struct {
 }
 
 // run reads the item and sets its time to live, retrying after write conflicts.
-func (t toucher) run(ctx context.Context, ttl CallOption, opts []CallOption) (_ *Updated, err error) {
+func (t touchCall) run(ctx context.Context, ttl CallOption, opts []CallOption) (_ *Updated, err error) {
 	o := touchOptions.parse(opts)
 	ttl(&o)
 	if invalid := cmp.Or(o.optionErr, validateTTL(o.ttl)); invalid != nil {
@@ -117,7 +117,7 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 // send sends one touch request. It returns ErrUnsupported if the cluster has an older node, in
 // which case no attempt has taken effect, regardless of earlier errors. It sets *uncertain if a
 // failed attempt may have taken effect.
-func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, uncertain *bool) (*Written, error) {
+func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions, uncertain *bool) (*Written, error) {
 	op := writeCall(t.opName, t.bucket, t.key, 0, o)
 	id, err := t.client.requestIDs.forCall(o)
 	if err != nil {
@@ -152,7 +152,7 @@ func (t toucher) send(ctx context.Context, versions []*pb.Dot, o *callOptions, u
 
 // touchViaUpdate changes the TTL by rewriting the value with Update, for clusters with nodes that
 // do not support Touch. opts include the new TTL.
-func (t toucher) touchViaUpdate(ctx context.Context, opts []CallOption) (*Updated, error) {
+func (t touchCall) touchViaUpdate(ctx context.Context, opts []CallOption) (*Updated, error) {
 	done, err := t.client.Update(ctx, t.bucket, t.key, (*Result).Value, opts...)
 	if e, ok := errors.AsType[*Error](err); ok && e.Op == "update" {
 		err = e.withOp(t.opName)

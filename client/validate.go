@@ -79,7 +79,7 @@ func validateTTL(t *pb.TimeToLive) *Error {
 		t = &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: initial.Ms}}
 	}
 	ms, ok := t.GetKind().(*pb.TimeToLive_Ms)
-	if !ok || causal.CheckTTL(ms.Ms) {
+	if !ok || causal.IsValidTTL(ms.Ms) {
 		return nil
 	}
 	return invalidOptionError(reasonInvalidArgument, "invalid TTL of %d ms: must be from 1 ms to 36,500 days", ms.Ms)

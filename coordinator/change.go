@@ -65,7 +65,7 @@ func (c *Coordinator) StartChange(ctx context.Context, req ChangeRequest, done f
 		done(result, err)
 	}}
 	key := queueKey(req.Item)
-	l, first, ok := c.queues.enqueue(key, w)
+	l, first, ok := c.changeQueues.enqueue(key, w)
 	switch {
 	case !ok:
 		w.done(ChangeResult{}, ErrQueueFull)
@@ -77,7 +77,7 @@ func (c *Coordinator) StartChange(ctx context.Context, req ChangeRequest, done f
 // drainQueue runs Paxos rounds for an item until its queue is empty.
 func (c *Coordinator) drainQueue(key string, l *changeQueue) {
 	for {
-		batch := c.queues.nextBatch(key, l)
+		batch := c.changeQueues.nextBatch(key, l)
 		if len(batch) == 0 {
 			return
 		}

@@ -34,7 +34,7 @@ func TestQueueIsBounded(t *testing.T) {
 					switch {
 					case errors.Is(err, ErrQueueFull):
 						crowded++
-					case late && errors.Is(err, ErrRefused) && errors.Is(err, context.DeadlineExceeded):
+					case late && errors.Is(err, ErrTooFewLiveReplicas) && errors.Is(err, context.DeadlineExceeded):
 						left++
 					case err != nil || late || valueOf(res.State) != fmt.Sprint(made+1):
 						t.Errorf("change %d: %q after %d others, %v", i, valueOf(res.State), made, err)
@@ -54,7 +54,7 @@ func TestQueueIsBounded(t *testing.T) {
 		if rounds := places[0].counts(register.Accept); rounds != 1+(made-1+maxBatchChanges-1)/maxBatchChanges {
 			t.Errorf("%d rounds for %d changes", rounds, made)
 		}
-		if n := len(places[0].coord.queues.byKey); n != 0 {
+		if n := len(places[0].coord.changeQueues.byKey); n != 0 {
 			t.Errorf("%d lines are left", n)
 		}
 	})
@@ -71,7 +71,7 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 		cancel()
 		_, err := places[0].coord.Change(gone, request(item, 2, putting("b", Condition{})))
 		synctest.Wait()
-		if got := latestOf(t, places[0], item); got != "a" || !errors.Is(err, ErrRefused) || !errors.Is(err, context.Canceled) {
+		if got := latestOf(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) || !errors.Is(err, context.Canceled) {
 			t.Errorf("%q is there, and the caller heard: %v", got, err)
 		}
 	})

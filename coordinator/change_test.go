@@ -262,7 +262,7 @@ func TestRepeatedChange(t *testing.T) {
 		wantValue(t, change(t, places[0], refused), ConditionFalse, "a")
 		change(t, places[0], request(item, 3, Change{Write: causal.Write{Tombstone: true}}))
 		for _, n := range places {
-			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != RefusedBefore {
+			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != PreviouslyRefused {
 				t.Errorf("a refused change that comes once more: %+v", again)
 			}
 			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 ||
@@ -375,7 +375,7 @@ func TestChangeThatWasNotSent(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			begun := time.Now()
 			_, err := places[0].coord.Change(ctx, request(item, 1, putting("a", Condition{})))
-			if took := time.Since(begun); !errors.Is(err, ErrRefused) || known != (took == 0) {
+			if took := time.Since(begun); !errors.Is(err, ErrTooFewLiveReplicas) || known != (took == 0) {
 				t.Errorf("known %t: %v after %v", known, err, took)
 			}
 			cancel()

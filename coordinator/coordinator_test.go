@@ -109,7 +109,7 @@ func TestRefusedStrictWriteHasNoEffect(t *testing.T) {
 		c.see(places[2].id, Down)
 		_, err := places[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: write(1, "v", causal.Past{})})
 		var q *QuorumError
-		if !errors.As(err, &q) || !errors.Is(err, ErrRefused) || q.Required != 2 || q.Live != 1 {
+		if !errors.As(err, &q) || !errors.Is(err, ErrTooFewLiveReplicas) || q.Required != 2 || q.Live != 1 {
 			t.Fatalf("error %v, want a refusal of 2 with 1 live", err)
 		}
 		gone := write(2, "", causal.Past{})
@@ -296,7 +296,7 @@ func TestASloppyReadSeesWhatASloppyWriteLeftOnFallbacks(t *testing.T) {
 			}
 		}
 		_, err := places[3].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true})
-		if !errors.Is(err, ErrRefused) {
+		if !errors.Is(err, ErrTooFewLiveReplicas) {
 			t.Errorf("a strict read with no owner: %v, want refused", err)
 		}
 	})

@@ -54,7 +54,7 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 		}
 		if len(pl.dcQuorums) == numBefore {
 			return &QuorumError{
-				Op: op, Kind: ErrRefused, Count: quorum.Count{Required: 1}, Datacenter: selfDC,
+				Op: op, Kind: ErrTooFewLiveReplicas, Count: quorum.Count{Required: 1}, Datacenter: selfDC,
 				Err: noLocalOwnerError(selfDC, groups),
 			}
 		}
@@ -82,7 +82,7 @@ func (pl *placement) ownerSets(level int) (sets []quorum.OwnerSet) {
 		sets = append(sets, c.OwnerSet)
 	}
 	if pl.dcQuorums == nil {
-		for layout, set := range pl.layouts {
+		for layout, set := range pl.layoutOwnerSets {
 			set.QuorumSize = pl.requiredResponses(level)
 			if next := pl.epoch.NextReplicas(pl.group); layout == 1 && next != pl.epoch.Replicas(pl.group) {
 				set.QuorumSize = ring.RequiredResponses(level, next)
@@ -101,11 +101,11 @@ func (pl *placement) datacenter(set int) string {
 	return pl.dcQuorums[set].name
 }
 
-// totalCount returns the numbers of required, received and live replicas to report in a reply. For
+// reportedCount returns the numbers of required, received and live replicas to report in a reply. For
 // a per-datacenter level, it sums the counts of all datacenters and, during a rebalance, picks the
 // layout with fewer answers. For other levels it returns worst unchanged, which is the count of the
 // owner set farthest from its quorum.
-func (pl *placement) totalCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
+func (pl *placement) reportedCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
 	if pl.dcQuorums == nil {
 		return worst
 	}
@@ -124,11 +124,11 @@ func (pl *placement) totalCount(worst quorum.Count, countOn func(set int) quorum
 
 // quorumError returns the error for a request that did not reach its quorum.
 func (pl *placement) quorumError(op string, kind error, tally interface {
-	Count() quorum.Count
+	WorstSetProgress() quorum.Count
 	WorstSet() int
-}, causes []Cause, err error) error {
+}, causes []NodeFailure, err error) error {
 	return &QuorumError{
-		Op: op, Kind: kind, Count: tally.Count(), Datacenter: pl.datacenter(tally.WorstSet()),
+		Op: op, Kind: kind, Count: tally.WorstSetProgress(), Datacenter: pl.datacenter(tally.WorstSet()),
 		Causes: causes, Err: err,
 	}
 }
@@ -200,7 +200,7 @@ func (c *Coordinator) RouteByDatacenter(req PutRequest) (Route, error) {
 			allowed |= dc.Replicas
 		}
 	}
-	r := c.route(pl, allowed, true)
+	r := c.buildRoute(pl, allowed, true)
 	count, _ := plan.ShouldReject()
 	r.Required, r.NumLive, r.Datacenter = count.Required, count.Live, pl.datacenter(plan.WorstSet())
 	return r, nil

@@ -116,16 +116,16 @@ func TestDatacenterLevelsReportShortfall(t *testing.T) {
 		c.seeDown(c.us[0], c.us[2])
 		for _, n := range []*fakeNode{c.eu[0], c.us[1]} {
 			_, err := n.coord.Put(t.Context(), c.put(1, ring.EachQuorum))
-			wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
+			wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 			_, err = n.coord.Get(t.Context(), c.get(ring.EachQuorum))
-			wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
+			wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 			_, err = n.coord.RouteByDatacenter(PutRequest{Item: c.item, Group: 6, W: ring.EachQuorum})
-			wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
+			wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 		}
 		_, err := c.us[1].coord.Put(t.Context(), c.put(1, ring.LocalQuorum))
-		wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
+		wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 		_, err = c.us[1].coord.Range(t.Context(), PageRequest{Bucket: 1, Group: 6, R: ring.LocalQuorum, LimitItems: 1})
-		wantQuorum(t, err, ErrRefused, "us", 2, 0, 1)
+		wantQuorum(t, err, ErrTooFewLiveReplicas, "us", 2, 0, 1)
 		if got := holders(append(c.eu, c.us...), c.item, "b"); got > 0 {
 			t.Errorf("%d owners hold what was refused", got)
 		}
@@ -144,10 +144,10 @@ func TestLocalLevelsNeedLocalOwner(t *testing.T) {
 			far = c.eu[0]
 		}
 		_, err := far.coord.Get(t.Context(), GetRequest{Item: item, Group: 1, R: ring.LocalOne})
-		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "the item has no owner in datacenter") {
+		if !errors.Is(err, ErrTooFewLiveReplicas) || !strings.Contains(err.Error(), "the item has no owner in datacenter") {
 			t.Errorf("get: %v", err)
 		}
-		if _, err = far.coord.RouteByDatacenter(PutRequest{Item: item, Group: 1, W: ring.LocalQuorum}); !errors.Is(err, ErrRefused) {
+		if _, err = far.coord.RouteByDatacenter(PutRequest{Item: item, Group: 1, W: ring.LocalQuorum}); !errors.Is(err, ErrTooFewLiveReplicas) {
 			t.Errorf("route: %v", err)
 		}
 		if _, err = far.coord.Get(t.Context(), GetRequest{Item: item, Group: 1, R: ring.EachQuorum}); err != nil {
@@ -257,9 +257,9 @@ func TestLocalLevelsDuringRebalance(t *testing.T) {
 		for _, lost := range []*fakeNode{leaves, comes} {
 			c.seeDown(lost)
 			_, err := c.eu[0].coord.Put(t.Context(), c.put(3, ring.LocalQuorum))
-			wantQuorum(t, err, ErrRefused, "eu", 2, 0, 1)
+			wantQuorum(t, err, ErrTooFewLiveReplicas, "eu", 2, 0, 1)
 			_, err = c.eu[0].coord.Get(t.Context(), c.get(ring.LocalQuorum))
-			wantQuorum(t, err, ErrRefused, "eu", 2, 0, 1)
+			wantQuorum(t, err, ErrTooFewLiveReplicas, "eu", 2, 0, 1)
 			c.see(lost.id, Up)
 		}
 	})
@@ -271,13 +271,13 @@ func TestRestoreByDatacenter(t *testing.T) {
 		c := newFakeDatacenters(t)
 		put(t, c.eu[0], c.put(1, ring.LocalQuorum))
 		synctest.Wait()
-		req := RestoreRequest{W: ring.LocalQuorum, WriteRequest: WriteRequest{Item: c.item, Group: 6, State: c.eu[0].state(c.item)}}
+		req := WriteToOwnersRequest{W: ring.LocalQuorum, WriteRequest: WriteRequest{Item: c.item, Group: 6, State: c.eu[0].state(c.item)}}
 		c.seeDown(c.us[0])
-		if err := c.eu[0].coord.Restore(t.Context(), req); err != nil {
+		if err := c.eu[0].coord.WriteToOwners(t.Context(), req); err != nil {
 			t.Error(err)
 		}
 		c.seeDown(c.us[1])
-		if err := c.eu[0].coord.Restore(t.Context(), req); !errors.Is(err, ErrOutcomeUnknown) {
+		if err := c.eu[0].coord.WriteToOwners(t.Context(), req); !errors.Is(err, ErrOutcomeUnknown) {
 			t.Errorf("with one of three owners in us: %v", err)
 		}
 	})
@@ -350,7 +350,7 @@ func TestLocalLevelsWhileDatacentersAreNamed(t *testing.T) {
 		c.see(c.ids[3], Down)
 		c.see(c.ids[4], Down)
 		c.see(c.ids[5], Down)
-		if _, err := c.nodes[c.ids[0]].coord.Put(t.Context(), write); !errors.Is(err, ErrRefused) {
+		if _, err := c.nodes[c.ids[0]].coord.Put(t.Context(), write); !errors.Is(err, ErrTooFewLiveReplicas) {
 			t.Errorf("with three of the six that were together: %v", err)
 		}
 	})

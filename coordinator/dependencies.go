@@ -89,10 +89,10 @@ type Peers interface {
 
 // Clock is this node's hybrid logical clock.
 type Clock interface {
-	// Physical returns the wall time.
-	Physical() time.Time
-	// Current returns the time against which expiration is checked, without advancing the clock.
-	Current() causal.HLC
+	// WallTime returns the wall time.
+	WallTime() time.Time
+	// Peek returns the time against which expiration is checked, without advancing the clock.
+	Peek() causal.HLC
 	// NowAfter advances the clock and returns a timestamp above h and above all earlier results.
 	// The timestamp identifies a write in a linearizable bucket.
 	NowAfter(h causal.HLC) (causal.HLC, error)
@@ -116,11 +116,11 @@ type Workers interface {
 
 // Metrics counts events. Its methods must return quickly.
 type Metrics interface {
-	WriteBack()  // a state was sent to a stale replica before the reply
-	ReadRepair() // a state was sent to a stale replica after the reply
-	Hedge()      // a hedged read was sent
-	Fallback()   // a write was sent to a fallback instead of an owner
-	// PaxosRound is called when a majority has accepted a proposal. once reports whether the round
+	RecordBlockingReadRepair() // a state was sent to a stale replica before the reply
+	RecordAsyncReadRepair()    // a state was sent to a stale replica after the reply
+	RecordHedgedRead()         // a hedged read was sent
+	RecordFallbackWrite()      // a write was sent to a fallback instead of an owner
+	// RecordPaxosRound is called when a majority has accepted a proposal. once reports whether the round
 	// took a single round trip.
-	PaxosRound(once bool)
+	RecordPaxosRound(once bool)
 }

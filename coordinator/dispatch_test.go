@@ -26,8 +26,8 @@ func (f *fakeForwarder) Forward(_ context.Context, _ ring.NodeID, _ time.Duratio
 	return err
 }
 
-func (f *fakeForwarder) Classify(err error) Failure {
-	return Failure{Retryable: errors.Is(err, errDown), MayHaveApplied: errors.Is(err, ErrOutcomeUnknown)}
+func (f *fakeForwarder) Classify(err error) FailureClass {
+	return FailureClass{Retryable: errors.Is(err, errDown), MayHaveApplied: errors.Is(err, ErrOutcomeUnknown)}
 }
 
 func (f *fakeForwarder) RecordTrace(_ context.Context, t *Trace) { f.traces = append(f.traces, t) }
@@ -51,7 +51,7 @@ func (*scriptedOperation) trace(t *Trace) *Trace { return t }
 // timeoutForwarder reports every retryable failure as a timeout, which causes another pass.
 type timeoutForwarder struct{ fakeForwarder }
 
-func (f *timeoutForwarder) Classify(err error) Failure {
+func (f *timeoutForwarder) Classify(err error) FailureClass {
 	failure := f.fakeForwarder.Classify(err)
 	failure.TimedOut = failure.Retryable
 	return failure

@@ -12,8 +12,8 @@ import (
 // Kinds of quorum failure. A QuorumError matches ErrQuorum and its Kind under errors.Is.
 var (
 	ErrQuorum = errors.New("quorum not reached")
-	// ErrRefused means that too few replicas are live. Nothing was written.
-	ErrRefused = errors.New("rejected: too few replicas are live")
+	// ErrTooFewLiveReplicas means that too few replicas are live. Nothing was written.
+	ErrTooFewLiveReplicas = errors.New("rejected: too few replicas are live")
 	// ErrOutcomeUnknown means that too few replicas acknowledged a write. The write may still take
 	// effect.
 	ErrOutcomeUnknown = errors.New("outcome unknown: too few replicas acknowledged the write")
@@ -55,7 +55,7 @@ func (e *ClosedTimestampError) Error() string { return e.Err.Error() }
 // Unwrap returns the replica's error.
 func (e *ClosedTimestampError) Unwrap() error { return e.Err }
 
-// CannotAcceptError is returned by Replicas.Vote if an owner cannot accept a proposal from any
+// CannotAcceptError is returned by Replicas.SendPaxosRequest if an owner cannot accept a proposal from any
 // coordinator, for example because its disk is full.
 type CannotAcceptError struct{ Err error }
 
@@ -75,8 +75,8 @@ func (e *AbortError) Error() string { return e.Err.Error() }
 // Unwrap returns Err.
 func (e *AbortError) Unwrap() error { return e.Err }
 
-// Cause pairs a node with the error that it contributed to a failed quorum.
-type Cause struct {
+// NodeFailure pairs a node with the error that it contributed to a failed quorum.
+type NodeFailure struct {
 	Node string
 	Err  error
 }
@@ -84,11 +84,11 @@ type Cause struct {
 // QuorumError reports a failed quorum, with the counts and the replicas' errors.
 type QuorumError struct {
 	Op   string // "put", "delete", "change", "get", "range", "restore"
-	Kind error  // ErrRefused, ErrOutcomeUnknown, ErrWriteBackFailed, ErrAbsenceUnconfirmed or ErrTooFewResponses
+	Kind error  // ErrTooFewLiveReplicas, ErrOutcomeUnknown, ErrWriteBackFailed, ErrAbsenceUnconfirmed or ErrTooFewResponses
 	quorum.Count
 	// Datacenter is the datacenter that Count refers to, at per-datacenter levels.
 	Datacenter string
-	Causes     []Cause
+	Causes     []NodeFailure
 	// Err is the context's error if the deadline ended the request, or another underlying cause.
 	Err error
 }

@@ -73,10 +73,10 @@ const (
 	StaleFencingToken
 	// NotANumber means that the current value is not a decimal 64-bit integer.
 	NotANumber
-	// NumberTooLarge means that the sum overflows a 64-bit integer.
-	NumberTooLarge
-	// RefusedBefore means that an earlier attempt with the same request ID was refused.
-	RefusedBefore
+	// IncrementOverflow means that the sum overflows a 64-bit integer.
+	IncrementOverflow
+	// PreviouslyRefused means that an earlier attempt with the same request ID was refused.
+	PreviouslyRefused
 )
 
 // evaluation is the result of evaluating one change against a state.
@@ -102,7 +102,7 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 		if ch.checkCondition(last, present) == StaleFencingToken {
 			return evaluation{decision: register.AlreadyRefused, reason: StaleFencingToken, state: base}
 		}
-		return evaluation{decision: register.AlreadyRefused, reason: RefusedBefore, state: base}
+		return evaluation{decision: register.AlreadyRefused, reason: PreviouslyRefused, state: base}
 	case causal.RequestEvicted:
 		return evaluation{decision: register.Refuse, requestIDExpired: true, state: base}
 	}
@@ -182,7 +182,7 @@ func (ch *Change) incrementedValue(last *causal.Version, present bool) ([]byte, 
 	case !ok:
 		return nil, NotANumber
 	case ch.Delta > 0 && n > math.MaxInt64-ch.Delta, ch.Delta < 0 && n < math.MinInt64-ch.Delta:
-		return nil, NumberTooLarge
+		return nil, IncrementOverflow
 	}
 	return strconv.AppendInt(nil, n+ch.Delta, 10), NotRefused
 }

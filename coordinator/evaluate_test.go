@@ -82,9 +82,9 @@ func TestEvaluate(t *testing.T) {
 		{"add to nothing", none, add(3), register.Apply, 0, "3"},
 		{"add to what has expired", expired, add(3), register.Apply, 0, "3"},
 		{"add to text", made("seven", causal.Write{}, 0), add(1), register.Refuse, NotANumber, "seven"},
-		{"add too much", seven, add(math.MaxInt64 - 6), register.Refuse, NumberTooLarge, "7"},
+		{"add too much", seven, add(math.MaxInt64 - 6), register.Refuse, IncrementOverflow, "7"},
 		{"add as much as there is room for", seven, add(math.MaxInt64 - 7), register.Apply, 0, "9223372036854775807"},
-		{"subtract too much", made("-2", causal.Write{}, 0), add(math.MinInt64 + 1), register.Refuse, NumberTooLarge, "-2"},
+		{"subtract too much", made("-2", causal.Write{}, 0), add(math.MinInt64 + 1), register.Refuse, IncrementOverflow, "-2"},
 		{"enough", seven, Change{IsIncrement: true, Delta: -7, If: Condition{Kind: IfAtLeast, Min: 7}},
 			register.Apply, 0, "0"},
 		{"not enough", seven, Change{IsIncrement: true, Delta: -8, If: Condition{Kind: IfAtLeast, Min: 8}},
@@ -112,7 +112,7 @@ func TestEvaluate(t *testing.T) {
 			if noted.decision != register.RecordRefusal || noted.reason != c.why {
 				t.Fatalf("again: %+v", noted)
 			}
-			why := RefusedBefore
+			why := PreviouslyRefused
 			if c.why == StaleFencingToken { // a token stays stale
 				why = StaleFencingToken
 			}

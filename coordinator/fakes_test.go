@@ -30,7 +30,7 @@ func newTestCoordinator(o testOptions) *Coordinator {
 	}
 	if o.NowAfter == nil {
 		hlc := causal.NewClock(o.Now, time.Minute, 0)
-		hlc.Raise(causal.MaxHLC)
+		hlc.RaiseBound(causal.MaxHLC)
 		o.NowAfter = hlc.NowAfter
 	}
 	clock := &fakeClock{
@@ -146,8 +146,8 @@ type fakeClock struct {
 	nowAfter func(causal.HLC) (causal.HLC, error)
 }
 
-func (c *fakeClock) Physical() time.Time                       { return c.physical() }
-func (c *fakeClock) Current() causal.HLC                       { return c.current() }
+func (c *fakeClock) WallTime() time.Time                       { return c.physical() }
+func (c *fakeClock) Peek() causal.HLC                          { return c.current() }
 func (c *fakeClock) NowAfter(h causal.HLC) (causal.HLC, error) { return c.nowAfter(h) }
 
 type noAdmission struct{}
@@ -161,8 +161,8 @@ func (goroutines) Go(f func()) { go f() }
 
 type noMetrics struct{}
 
-func (noMetrics) WriteBack()      {}
-func (noMetrics) ReadRepair()     {}
-func (noMetrics) Hedge()          {}
-func (noMetrics) Fallback()       {}
-func (noMetrics) PaxosRound(bool) {}
+func (noMetrics) RecordBlockingReadRepair() {}
+func (noMetrics) RecordAsyncReadRepair()    {}
+func (noMetrics) RecordHedgedRead()         {}
+func (noMetrics) RecordFallbackWrite()      {}
+func (noMetrics) RecordPaxosRound(bool)     {}

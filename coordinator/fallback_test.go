@@ -25,7 +25,7 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 					c.see(places[owner].id, health)
 				}
 				pl := coord.itemPlacement(item, 3, nil)
-				pl.self = -1           // whoever coordinates a write is another thing
+				pl.selfIndex = -1      // whoever coordinates a write is another thing
 				for owner := range 3 { // its own place as well
 					if down>>owner&1 != 0 {
 						pl.health[owner] = Down

@@ -47,7 +47,7 @@ func TestProposalsAreResolved(t *testing.T) {
 	})
 }
 
-// Once GetDecided has returned an older state, a delayed proposal cannot reach a majority.
+// Once GetResolvingProposal has returned an older state, a delayed proposal cannot reach a majority.
 func TestGetDecidedFencesAProposalInFlight(t *testing.T) {
 	bubble(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -61,7 +61,7 @@ func TestGetDecidedFencesAProposalInFlight(t *testing.T) {
 		}
 		synctest.Wait()
 		delayed := first.State.Ballot().Next()
-		got, err := coord.GetDecided(t.Context(), GetRequest{Item: item, Group: 3}, delayed)
+		got, err := coord.GetResolvingProposal(t.Context(), GetRequest{Item: item, Group: 3}, delayed)
 		if err != nil || got.State.Ballot() != first.State.Ballot() {
 			t.Fatalf("read %v, %v; want the first write", got.State, err)
 		}

@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// GetLatest performs a linearizable read: the result includes every change acknowledged before the
+// GetLinearizable performs a linearizable read: the result includes every change acknowledged before the
 // read began, and no later read returns an older state. It ignores the request's quorum settings.
 // Any node may call it.
 //
@@ -20,9 +20,9 @@ import (
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
 // refuse. An expired value is replaced by a tombstone before the read returns.
 //
-// The error is ErrClosed or a *QuorumError of kind ErrRefused, ErrTooFewResponses or
+// The error is ErrClosed or a *QuorumError of kind ErrTooFewLiveReplicas, ErrTooFewResponses or
 // ErrWriteBackFailed.
-func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult, error) {
+func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetResult, error) {
 	if err := c.beginRequest(); err != nil {
 		return GetResult{}, err
 	}
@@ -36,7 +36,7 @@ func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult,
 		state, outcome, err := l.attempt(timeout.Next())
 		switch {
 		case outcome == foundChosenState:
-			return l.result(state)
+			return l.resultOrCommitExpiry(state)
 		case err != nil:
 			return GetResult{}, err
 		case outcome == ringChanged:
@@ -54,10 +54,10 @@ func (c *Coordinator) GetLatest(ctx context.Context, req GetRequest) (GetResult,
 	}
 }
 
-// result builds the reply for a state that Paxos has chosen. If the value has expired, it first
+// resultOrCommitExpiry builds the reply for a state that Paxos has chosen. If the value has expired, it first
 // commits a tombstone, so that a node with a slower clock cannot return the value later.
-func (l *linearizableRead) result(state causal.State) (GetResult, error) {
-	result := GetResult{State: state, AsOf: l.c.clock.Current(), Count: l.count()}
+func (l *linearizableRead) resultOrCommitExpiry(state causal.State) (GetResult, error) {
+	result := GetResult{State: state, AsOf: l.c.clock.Peek(), Count: l.successCount()}
 	result.Trace = l.recorder.trace(l.ctx, l.c, l.pl, result.Count, l.req.Explain)
 	if !hasExpiredValue(state, result.AsOf) {
 		return result, nil
@@ -84,10 +84,10 @@ func (l *linearizableRead) recommit() (GetResult, error) {
 	case err != nil:
 		return GetResult{}, l.quorumError(ErrWriteBackFailed, err)
 	}
-	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.count(), Trace: change.Trace}, nil
+	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.successCount(), Trace: change.Trace}, nil
 }
 
-// linearizableRead is the state of an in-flight GetLatest call.
+// linearizableRead is the state of an in-flight GetLinearizable call.
 type linearizableRead struct {
 	c     *Coordinator
 	ctx   context.Context
@@ -98,7 +98,7 @@ type linearizableRead struct {
 	votes            chan vote
 	answeredOwners   quorum.ReplicaSet
 	newerEpochOwners quorum.ReplicaSet // owners that reported a newer epoch
-	causes           []Cause
+	causes           []NodeFailure
 	recorder         voteRecorder
 }
 
@@ -116,8 +116,8 @@ const (
 // the outcome is noAgreement, state is the newest state found.
 func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, outcome attemptOutcome, err error) {
 	l.pl, l.answeredOwners, l.newerEpochOwners, l.causes = l.c.itemPlacement(l.req.Item, l.req.Group, nil), 0, 0, nil
-	if up := l.pl.usable(true); !l.pl.isMajority(func(replica int) bool { return up[replica] }) {
-		return state, noAgreement, l.quorumError(ErrRefused, nil)
+	if up := l.pl.usableReplicas(true); !l.pl.isMajority(func(replica int) bool { return up[replica] }) {
+		return state, noAgreement, l.quorumError(ErrTooFewLiveReplicas, nil)
 	}
 	l.votes = make(chan vote, 4*l.pl.numOwners) // sized for the votes of two broadcasts
 	var read register.Read[causal.State]
@@ -139,7 +139,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 		switch {
 		case err != nil:
 			return state, noAgreement, err
-		case v.newEpoch:
+		case v.epochAdvanced:
 			return state, ringChanged, nil
 		case ok && newestStaleEpochError(v.err) != nil && !l.newerEpochOwners.Has(v.replica):
 			l.newerEpochOwners = l.newerEpochOwners.With(v.replica)
@@ -155,7 +155,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 				l.answeredOwners = l.answeredOwners.With(v.replica)
 				step = read.OnAnswer(v.replica, v.answer)
 			} else {
-				l.causes = append(l.causes, Cause{l.pl.nodes[v.replica].String(), v.err})
+				l.causes = append(l.causes, NodeFailure{l.pl.nodes[v.replica].String(), v.err})
 			}
 		}
 		if !step.Done && (!ok || numPending == 0) {
@@ -199,7 +199,7 @@ func (l *linearizableRead) awaitVote(deadline time.Time) (v vote, ok bool, err e
 	}
 }
 
-func (l *linearizableRead) count() quorum.Count {
+func (l *linearizableRead) successCount() quorum.Count {
 	return quorum.Count{Required: l.pl.majoritySize(), Received: l.pl.majoritySize(), Live: l.pl.numLive(true)}
 }
 

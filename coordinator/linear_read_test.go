@@ -19,7 +19,7 @@ import (
 
 func latestOf(t *testing.T, n *fakeNode, item causal.ItemKey) string {
 	t.Helper()
-	res, err := n.coord.GetLatest(t.Context(), GetRequest{Item: item, Group: 3})
+	res, err := n.coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3})
 	if err != nil {
 		t.Fatalf("get: %v", err)
 	}
@@ -70,7 +70,7 @@ func TestGetLatestHelps(t *testing.T) {
 			ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
-		if _, err := places[0].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err,
+		if _, err := places[0].coord.GetLinearizable(ctx, GetRequest{Item: item, Group: 3}); !errors.Is(err,
 			ErrTooFewResponses) {
 			t.Errorf("without a majority: %v", err)
 		}
@@ -95,7 +95,7 @@ func TestGetLatestUsesNewBallot(t *testing.T) {
 	above := register.Ballot{Number: 7, Actor: 1}
 	for name, registers := range map[string][2]register.Register[causal.State]{
 		"promised": {{Promised: b.Next(), Accepted: b, Value: state}, {Promised: above}},
-		"repaired": {{Promised: above, Accepted: b, Value: state, Unvoted: true}, {Promised: above, Accepted: b, Value: state, Unvoted: true}},
+		"repaired": {{Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}, {Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -110,7 +110,7 @@ func TestGetLatestUsesNewBallot(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 					defer cancel()
 					begun := time.Now()
-					got, err := n.coord.GetLatest(ctx, GetRequest{Item: item, Group: 3})
+					got, err := n.coord.GetLinearizable(ctx, GetRequest{Item: item, Group: 3})
 					if took := time.Since(begun); err != nil || valueOf(got.State) != "a" || took > 100*time.Millisecond {
 						t.Errorf("%q, %v after %v", valueOf(got.State), err, took)
 					}
@@ -133,7 +133,7 @@ func TestExpiredStaysGone(t *testing.T) {
 				})
 				defer slow.Close()
 				shown := func() string {
-					got, err := slow.GetLatest(t.Context(), GetRequest{Item: item, Group: 3})
+					got, err := slow.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3})
 					if last, present := lastVersion(got.State, got.AsOf); err == nil && present {
 						return string(last.Value)
 					}
@@ -217,7 +217,7 @@ func TestTraceAcrossRebalance(t *testing.T) {
 		for _, n := range m.next { // so that the one that has left answers first, and tells of the new ring
 			n.set(10*time.Millisecond, false, false)
 		}
-		got, err := at.coord.GetLatest(t.Context(), GetRequest{Item: m.item, Group: 3, Explain: true})
+		got, err := at.coord.GetLinearizable(t.Context(), GetRequest{Item: m.item, Group: 3, Explain: true})
 		if err != nil || at.ring() != m.epoch {
 			t.Fatalf("%v at epoch %d", err, at.ring().Number)
 		}
@@ -287,10 +287,10 @@ func TestCounterUnderFaults(t *testing.T) {
 							if errors.Is(err, ErrOutcomeUnknown) {
 								unknown.Add(1)
 								req.IsRetry = true
-							} else if !errors.Is(err, ErrRefused) {
+							} else if !errors.Is(err, ErrTooFewLiveReplicas) {
 								t.Errorf("%v", err)
 							}
-							if got, err := places[own.IntN(3)].coord.GetLatest(ctx, GetRequest{Item: item, Group: 3}); err == nil && len(got.State.Versions) > 0 {
+							if got, err := places[own.IntN(3)].coord.GetLinearizable(ctx, GetRequest{Item: item, Group: 3}); err == nil && len(got.State.Versions) > 0 {
 								n, _ := parseNumber(&got.State.Versions[0], true)
 								if n < seen || n < before {
 									t.Errorf("read %d after %d, when %d were made", n, seen, before)

@@ -55,14 +55,14 @@ func decisionRank(r register.Decision) int {
 	}[r]
 }
 
-// complete reports the result to the caller of every change in the batch after a successful
+// completeWaiters reports the result to the caller of every change in the batch after a successful
 // attempt.
-func (r *paxosRound) complete(step register.Step[causal.State]) {
+func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 	accepted := r.lastMessage.Kind == register.Accept
 	if accepted {
 		r.hints.markChosen()
 		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, true)
-		r.c.metrics.PaxosRound(r.numBroadcasts == 1)
+		r.c.metrics.RecordPaxosRound(r.numBroadcasts == 1)
 	}
 	if l := step.Prepared; l != nil {
 		if accepted {
@@ -136,8 +136,8 @@ func (w *changeWaiter) result() ChangeResult {
 	return out
 }
 
-// fail answers the given waiters with an error and removes them from the round. cause may be nil.
-func (r *paxosRound) fail(waiters []*changeWaiter, cause error) {
+// failWaiters answers the given waiters with an error and removes them from the round. cause may be nil.
+func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 	for _, w := range waiters {
 		w.done(ChangeResult{}, r.errorFor(w, cause))
 	}
@@ -171,7 +171,7 @@ func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) b
 			w.numProposals = 0
 		}
 	}
-	r.fail(r.waiters, unable)
+	r.failWaiters(r.waiters, unable)
 	return true
 }
 
@@ -184,16 +184,16 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	if unable, isUnable := errors.AsType[*CannotAcceptError](cause); isUnable && w.numProposals == 0 {
 		return unable.Err
 	}
-	failed := &QuorumError{Op: "change", Kind: ErrRefused, Count: r.count(), Causes: slices.Clone(r.causes), Err: cause}
+	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.failureCount(), Causes: slices.Clone(r.causes), Err: cause}
 	if w.numProposals > 0 {
 		failed.Kind = ErrOutcomeUnknown
 	}
 	return failed
 }
 
-// count returns the vote counts of the last Paxos message, for use in errors. If a majority granted
+// failureCount returns the vote counts of the last Paxos message, for use in errors. If a majority granted
 // the message, only Live is set.
-func (r *paxosRound) count() (count quorum.Count) {
+func (r *paxosRound) failureCount() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
 	granted := r.granted
 	if granted == 0 {
@@ -226,8 +226,8 @@ func (r *paxosRound) recordVote(v vote) {
 		return
 	}
 	node := id.String()
-	r.causes = slices.DeleteFunc(r.causes, func(c Cause) bool { return c.Node == node })
+	r.causes = slices.DeleteFunc(r.causes, func(c NodeFailure) bool { return c.Node == node })
 	if v.err != nil {
-		r.causes = append(r.causes, Cause{node, v.err})
+		r.causes = append(r.causes, NodeFailure{node, v.err})
 	}
 }

@@ -31,9 +31,9 @@ type paxosRound struct {
 	key              string
 	queue            *changeQueue
 	waiters          []*changeWaiter // changes that have not been answered yet
-	change           *register.Change[causal.State]
+	proposer         *register.Change[causal.State]
 	backoff          backoff.Sequence
-	timeout          backoff.Sequence
+	attemptTimeouts  backoff.Sequence
 	timer            *time.Timer
 	nextOverdueCheck time.Time // when to next check for timed-out or canceled changes
 
@@ -47,7 +47,7 @@ type paxosRound struct {
 	// has no grants yet.
 	prevGranted        quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
-	causes             []Cause           // latest error of each owner
+	causes             []NodeFailure     // latest error of each owner
 	recorder           voteRecorder
 	numBroadcasts      int
 	cannotAcceptOwners quorum.ReplicaSet // owners that returned an CannotAcceptError
@@ -60,10 +60,10 @@ func newPaxosRound(c *Coordinator, key string, l *changeQueue, waiters []*change
 	r := &paxosRound{
 		c: c, key: key, queue: l, waiters: waiters, timer: time.NewTimer(cancelPollInterval),
 		recorder: newVoteRecorder(), highestBallot: make(map[ring.NodeID]uint64),
-		backoff: backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start(),
-		timeout: backoff.Policy{Min: initialAttemptTimeout, Max: maxAttemptTimeout}.Start(),
+		backoff:         backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start(),
+		attemptTimeouts: backoff.Policy{Min: initialAttemptTimeout, Max: maxAttemptTimeout}.Start(),
 	}
-	r.change = register.NewChange(r.evaluateBatch, false)
+	r.proposer = register.NewChange(r.evaluateBatch, false)
 	return r
 }
 
@@ -86,15 +86,15 @@ func (r *paxosRound) run() {
 // attempt runs the protocol once, until the waiters are answered or the attempt fails. It returns
 // true if the ring has changed, in which case the caller should retry without backoff.
 func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
-	if !r.prepareAttempt() {
+	if !r.beginAttempt() {
 		return false
 	}
-	deadline := time.Now().Add(r.timeout.Next())
-	step := r.change.Begin(r.pl.epoch.Number, r.pl.isMajority, prepared, r.nextBallot)
+	deadline := time.Now().Add(r.attemptTimeouts.Next())
+	step := r.proposer.Begin(r.pl.epoch.Number, r.pl.isMajority, prepared, r.nextBallot)
 	for {
 		switch {
 		case step.Done:
-			r.complete(step)
+			r.completeWaiters(step)
 			return false
 		case step.Retry:
 			return false
@@ -105,7 +105,7 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 		switch {
 		case !ok:
 			return false
-		case v.newEpoch:
+		case v.epochAdvanced:
 			return true
 		case newestStaleEpochError(v.err) != nil && !r.newerEpochOwners.Has(v.replica):
 			r.newerEpochOwners = r.newerEpochOwners.With(v.replica) // fetchEpochAndResendVote redelivers the vote when done
@@ -116,7 +116,7 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 			if r.failIfMajorityCannotAccept(v.err, deadline) {
 				return false
 			}
-			step = r.change.OnAnswer(v.replica, v.answer)
+			step = r.proposer.OnAnswer(v.replica, v.answer)
 		}
 	}
 }
@@ -140,14 +140,14 @@ func (r *paxosRound) nextBallot() register.Ballot {
 			break
 		}
 	}
-	return r.c.ballots.next(max(r.c.clock.Current(), causal.HLC(ballotNum).Next()))
+	return r.c.ballots.next(max(r.c.clock.Peek(), causal.HLC(ballotNum).Next()))
 }
 
-// prepareAttempt recomputes the placement and reports whether any waiters remain. It fails
+// beginAttempt recomputes the placement and reports whether any waiters remain. It fails
 // timed-out and canceled waiters, so that nothing is proposed for them. If this node no longer owns
 // the item, it fails the waiters that only an owner may coordinate. If too few owners are up, it
 // fails the waiters that were never proposed.
-func (r *paxosRound) prepareAttempt() bool {
+func (r *paxosRound) beginAttempt() bool {
 	item := &r.waiters[0].req
 	old := r.pl
 	r.pl, r.lastMessage = r.c.itemPlacement(item.Item, item.Group, nil), register.Message[causal.State]{}
@@ -157,13 +157,13 @@ func (r *paxosRound) prepareAttempt() bool {
 	r.failOverdue(time.Now())
 	switch {
 	case r.c.closeCtx.Err() != nil:
-		r.fail(r.waiters, ErrClosed)
+		r.failWaiters(r.waiters, ErrClosed)
 		return false
-	case r.pl.self < 0 || r.pl.self >= r.pl.numOwners:
-		r.fail(r.filterWaiters(func(w *changeWaiter) bool { return !w.req.allowNonOwner }), ErrNotCoordinator)
+	case r.pl.selfIndex < 0 || r.pl.selfIndex >= r.pl.numOwners:
+		r.failWaiters(r.filterWaiters(func(w *changeWaiter) bool { return !w.req.allowNonOwner }), ErrNotCoordinator)
 	}
-	if up := r.pl.usable(true); !r.pl.isMajority(func(replica int) bool { return up[replica] }) {
-		r.fail(r.filterWaiters(func(w *changeWaiter) bool { return w.numProposals == 0 }), nil)
+	if up := r.pl.usableReplicas(true); !r.pl.isMajority(func(replica int) bool { return up[replica] }) {
+		r.failWaiters(r.filterWaiters(func(w *changeWaiter) bool { return w.numProposals == 0 }), nil)
 	}
 	return len(r.waiters) > 0
 }
@@ -222,19 +222,19 @@ func (r *paxosRound) awaitVote(votes <-chan vote, deadline time.Time) (v vote, o
 			return v, true
 		case <-r.timer.C:
 		case <-r.c.closeCtx.Done():
-			r.fail(r.waiters, ErrClosed)
+			r.failWaiters(r.waiters, ErrClosed)
 		}
 	}
 }
 
 // failOverdue fails the waiters whose context has ended, both in this round and in the queue.
 func (r *paxosRound) failOverdue(now time.Time) {
-	waiting, next := r.c.queues.removeOverdue(r.queue, now)
+	waiting, next := r.c.changeQueues.removeOverdue(r.queue, now)
 	overdueInRound, nextWaiter := overdueWaiters(r.waiters, now)
 	if r.nextOverdueCheck = next; nextWaiter.Before(next) {
 		r.nextOverdueCheck = nextWaiter
 	}
 	for _, w := range append(overdueInRound, waiting...) {
-		r.fail([]*changeWaiter{w}, contextErr(w.ctx, now))
+		r.failWaiters([]*changeWaiter{w}, contextErr(w.ctx, now))
 	}
 }

@@ -21,14 +21,14 @@ type placement struct {
 	epoch *ring.Epoch
 	// nodes are the eligible coordinators: first the owners, then the fallbacks. During a
 	// rebalance, the list covers both the current and the next ring layout.
-	nodes     []ring.NodeID
-	numOwners int
-	layouts   []quorum.OwnerSet // the owners of each layout; nil unless rebalancing
+	nodes           []ring.NodeID
+	numOwners       int
+	layoutOwnerSets []quorum.OwnerSet // the owners of each layout; nil unless rebalancing
 	// dcQuorums holds the owner sets for a per-datacenter consistency level. If it is set, it is
 	// used instead of layouts.
 	dcQuorums []datacenterQuorum
 	health    []Health
-	self      int // index of this node in nodes, or -1
+	selfIndex int // index of this node in nodes, or -1
 }
 
 // itemPlacement computes an item's placement. Nodes in avoid are treated as down.
@@ -42,7 +42,7 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 	epoch := c.cluster.Epoch()
 	pl := &placement{
 		token: token, partition: epoch.PartitionOf(token), group: epoch.Column(bucket, group), epoch: epoch,
-		self: -1,
+		selfIndex: -1,
 	}
 	if epoch.Joint() {
 		pl.initForRebalance()
@@ -55,7 +55,7 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 	for i, id := range pl.nodes {
 		switch {
 		case id == c.self:
-			pl.self = i
+			pl.selfIndex = i
 		case slices.Contains(avoid, id):
 			pl.health[i] = Down
 		default:
@@ -65,10 +65,10 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 	return pl
 }
 
-// usable reports for each replica whether a request should use it. A strict quorum uses every
+// usableReplicas reports for each replica whether a request should use it. A strict quorum uses every
 // reachable owner, even a slow one. A sloppy quorum avoids slow nodes only while enough others can
 // replace them: if all nodes are slow, the cause is load, and rejecting the request would not help.
-func (pl *placement) usable(strict bool) []bool {
+func (pl *placement) usableReplicas(strict bool) []bool {
 	up := make([]bool, len(pl.nodes))
 	numUsable := 0
 	for i, h := range pl.health {
@@ -89,7 +89,7 @@ func (pl *placement) usable(strict bool) []bool {
 // numLive returns how many replicas could count toward a quorum. During a rebalance, it returns the
 // minimum over the current and the next ring layout.
 func (pl *placement) numLive(strict bool) int {
-	usable := pl.usable(strict)
+	usable := pl.usableReplicas(strict)
 	live := func(owner func(int) bool) int {
 		live := 0
 		for i, ok := range usable {
@@ -99,10 +99,10 @@ func (pl *placement) numLive(strict bool) int {
 		}
 		return min(live, pl.n)
 	}
-	if pl.layouts == nil {
+	if pl.layoutOwnerSets == nil {
 		return live(func(int) bool { return true })
 	}
-	return min(live(pl.layouts[0].Replicas.Has), live(pl.layouts[1].Replicas.Has))
+	return min(live(pl.layoutOwnerSets[0].Replicas.Has), live(pl.layoutOwnerSets[1].Replicas.Has))
 }
 
 // Route lists the nodes that may coordinate a write.
@@ -131,15 +131,15 @@ type Route struct {
 // a fallback only if no owner is reachable.
 func (c *Coordinator) Route(item causal.ItemKey, group int, strict bool) Route {
 	pl := c.itemPlacement(item, group, nil)
-	r := c.route(pl, ^quorum.ReplicaSet(0), strict)
+	r := c.buildRoute(pl, ^quorum.ReplicaSet(0), strict)
 	r.cachedPlacement = pl
 	return r
 }
 
-// route builds a Route from the owners in the allowed set, followed by the fallbacks.
-func (c *Coordinator) route(pl *placement, allowed quorum.ReplicaSet, strict bool) Route {
-	owner := pl.self >= 0 && pl.self < pl.numOwners
-	r := Route{IsOwner: owner, LocalFallback: pl.self >= 0 && !owner && !strict, NumLive: pl.numLive(strict)}
+// buildRoute builds a Route from the owners in the allowed set, followed by the fallbacks.
+func (c *Coordinator) buildRoute(pl *placement, allowed quorum.ReplicaSet, strict bool) Route {
+	owner := pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners
+	r := Route{IsOwner: owner, LocalFallback: pl.selfIndex >= 0 && !owner && !strict, NumLive: pl.numLive(strict)}
 	for _, id := range pl.sortSharedOwnersFirst(c.sortByLatency(pl, pl.nodes[:pl.numOwners])) {
 		switch {
 		case id == c.self, !allowed.Has(slices.Index(pl.nodes, id)):

@@ -84,7 +84,7 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	}
 	r.waiting = slices.DeleteFunc(r.waiting, func(replica int) bool { return replica == a.replica })
 	if a.err != nil {
-		r.causes = append(r.causes, Cause{r.candidates[a.replica].node.String(), a.err})
+		r.causes = append(r.causes, NodeFailure{r.candidates[a.replica].node.String(), a.err})
 		r.recorder.recordAnswer(a.traceIndex, len(r.causes))
 		if abort, ok := errors.AsType[*AbortError](a.err); ok {
 			r.abortErr = abort.Err
@@ -95,7 +95,7 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	r.recorder.recordAnswer(a.traceIndex, 0)
 	r.replies = append(r.replies, a)
 	if a.reply.Incomplete {
-		r.tally.MarkIncomplete(a.replica)
+		r.tally.MarkStillStreaming(a.replica)
 	}
 	return r.tally.RecordReply(a.replica, true, causal.Digest{})
 }
@@ -108,7 +108,7 @@ func (r *inflightRange) hedge() int {
 		replica := r.waiting[0]
 		r.waiting = r.waiting[1:]
 		if actions := r.tally.MarkSlow(replica); len(actions) > 0 {
-			r.c.metrics.Hedge()
+			r.c.metrics.RecordHedgedRead()
 			r.send(actions, true)
 			return actions[len(actions)-1].Replica
 		}

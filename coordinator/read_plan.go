@@ -7,9 +7,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// planRead returns the candidates and the quorum plan for a read, or ErrRefused if too few replicas
+// planRead returns the candidates and the quorum plan for a read, or ErrTooFewLiveReplicas if too few replicas
 // are live.
-func (c *Coordinator) planRead(op string, pl *placement, level int, strict bool) ([]candidate, quorum.GetPlan, error) {
+func (c *Coordinator) planRead(op string, pl *placement, level int, strict bool) ([]readCandidate, quorum.GetPlan, error) {
 	if err := pl.initDatacenterQuorums(op, level, c.self); err != nil {
 		return nil, quorum.GetPlan{}, err
 	}
@@ -17,30 +17,30 @@ func (c *Coordinator) planRead(op string, pl *placement, level int, strict bool)
 	plan := pl.readQuorumPlan(candidates, owners, level)
 	if count, refused := plan.ShouldReject(); refused {
 		return nil, plan, &QuorumError{
-			Op: op, Kind: ErrRefused, Count: count, Datacenter: pl.datacenter(plan.WorstSet()),
+			Op: op, Kind: ErrTooFewLiveReplicas, Count: count, Datacenter: pl.datacenter(plan.WorstSet()),
 		}
 	}
 	return candidates, plan, nil
 }
 
-// candidate is a node that a read may contact.
-type candidate struct {
-	node    ring.NodeID
-	hintFor ring.NodeID // the owner that a fallback substitutes for; zero for an owner
-	owner   int         // index in placement.nodes of this owner, or of hintFor
+// readCandidate is a node that a read may contact.
+type readCandidate struct {
+	node       ring.NodeID
+	hintFor    ring.NodeID // the owner that a fallback substitutes for; zero for an owner
+	ownerIndex int         // index in placement.nodes of this owner, or of hintFor
 }
 
-func (t candidate) isFallback() bool { return !t.hintFor.IsZero() }
+func (t readCandidate) isFallback() bool { return !t.hintFor.IsZero() }
 
 // traceFields returns the fields that describe the candidate in a trace.
-func (t candidate) traceFields() (node, hintFor ring.NodeID, fallback bool) {
+func (t readCandidate) traceFields() (node, hintFor ring.NodeID, fallback bool) {
 	return t.node, t.hintFor, t.isFallback()
 }
 
 // readCandidates lists the nodes that a read may contact, in order: healthy owners by distance and
 // latency, then slow owners, then, for a sloppy read, the fallbacks that take writes for unusable
 // owners. owners is the number of owners in the list.
-func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []candidate, owners int) {
+func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []readCandidate, owners int) {
 	var fast, slow []ring.NodeID
 	for i, id := range pl.nodes[:pl.numOwners] {
 		switch pl.health[i] {
@@ -53,16 +53,18 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []c
 	for _, id := range c.sortByLatency(pl, fast) {
 		candidates = append(candidates, pl.ownerCandidate(id))
 	}
-	usable := pl.usable(strict)
+	usable := pl.usableReplicas(strict)
 	for _, id := range slow {
-		if t := pl.ownerCandidate(id); usable[t.owner] {
+		if t := pl.ownerCandidate(id); usable[t.ownerIndex] {
 			candidates = append(candidates, t)
 		}
 	}
 	// Fallbacks cannot confirm that an item is absent, so include one owner of each layout even if
 	// it is slow.
-	for set := range max(1, len(pl.layouts)) {
-		inSet := func(t candidate) bool { return pl.layouts == nil || pl.layouts[set].Replicas.Has(t.owner) }
+	for set := range max(1, len(pl.layoutOwnerSets)) {
+		inSet := func(t readCandidate) bool {
+			return pl.layoutOwnerSets == nil || pl.layoutOwnerSets[set].Replicas.Has(t.ownerIndex)
+		}
 		if slices.ContainsFunc(candidates, inSet) {
 			continue
 		}
@@ -80,13 +82,13 @@ func (c *Coordinator) readCandidates(pl *placement, strict bool) (candidates []c
 	return candidates, owners
 }
 
-func (pl *placement) ownerCandidate(id ring.NodeID) candidate {
-	return candidate{node: id, owner: slices.Index(pl.nodes, id)}
+func (pl *placement) ownerCandidate(id ring.NodeID) readCandidate {
+	return readCandidate{node: id, ownerIndex: slices.Index(pl.nodes, id)}
 }
 
 // appendFallbacks appends, for each unusable owner, the fallback that a write would choose. It
 // skips owners that are already candidates.
-func (pl *placement) appendFallbacks(candidates []candidate, usable []bool) []candidate {
+func (pl *placement) appendFallbacks(candidates []readCandidate, usable []bool) []readCandidate {
 	if !slices.Contains(usable[:pl.numOwners], false) {
 		return candidates
 	}
@@ -106,10 +108,10 @@ func (pl *placement) appendFallbacks(candidates []candidate, usable []bool) []ca
 			break
 		}
 		at := quorum.PickFallback(remaining, datacenters, owner)
-		if !slices.ContainsFunc(candidates[:asked], func(t candidate) bool { return t.owner == owner }) {
+		if !slices.ContainsFunc(candidates[:asked], func(t readCandidate) bool { return t.ownerIndex == owner }) {
 			candidates = append(
 				candidates,
-				candidate{node: pl.nodes[remaining[at]], hintFor: pl.nodes[owner], owner: owner},
+				readCandidate{node: pl.nodes[remaining[at]], hintFor: pl.nodes[owner], ownerIndex: owner},
 			)
 		}
 		remaining = slices.Delete(remaining, at, at+1)
@@ -119,12 +121,12 @@ func (pl *placement) appendFallbacks(candidates []candidate, usable []bool) []ca
 
 // readQuorumPlan returns the quorum plan for a read. The owners argument is the number of leading
 // candidates that are owners rather than fallbacks.
-func (pl *placement) readQuorumPlan(candidates []candidate, owners, r int) quorum.GetPlan {
+func (pl *placement) readQuorumPlan(candidates []readCandidate, owners, r int) quorum.GetPlan {
 	plan := quorum.GetPlan{N: pl.n, R: pl.requiredResponses(r), NumCandidates: len(candidates), NumOwners: owners}
 	for _, set := range pl.ownerSets(r) {
 		var members quorum.ReplicaSet
 		for i, t := range candidates {
-			if set.Replicas.Has(t.owner) {
+			if set.Replicas.Has(t.ownerIndex) {
 				members = members.With(i)
 			}
 		}

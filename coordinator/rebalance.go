@@ -19,7 +19,7 @@ func (pl *placement) initForRebalance() {
 	pl.n = max(len(base), len(next))
 	pl.nodes = pl.epoch.ActiveOwners(pl.partition, pl.group)
 	pl.numOwners = len(pl.nodes)
-	pl.layouts = []quorum.OwnerSet{pl.ownerSet(base), pl.ownerSet(next)}
+	pl.layoutOwnerSets = []quorum.OwnerSet{pl.ownerSet(base), pl.ownerSet(next)}
 	pl.addNodes(pl.epoch.Guardians(pl.partition, pl.group))
 	pl.addNodes(pl.epoch.NextGuardians(pl.partition, pl.group))
 }
@@ -55,17 +55,17 @@ func (pl *placement) requiredResponses(level int) int {
 func (pl *placement) putPlan(w int, strict bool) quorum.PutPlan {
 	return quorum.PutPlan{
 		N: pl.numOwners, W: pl.requiredResponses(w), OwnerSets: pl.ownerSets(w), Strict: strict,
-		Up: pl.usable(strict), Self: pl.self, Datacenters: pl.datacenterIDs(),
+		Up: pl.usableReplicas(strict), Self: pl.selfIndex, Datacenters: pl.datacenterIDs(),
 	}
 }
 
 // sortSharedOwnersFirst stably moves the nodes that are owners in both the current and the next
 // ring layout to the front.
 func (pl *placement) sortSharedOwnersFirst(owners []ring.NodeID) []ring.NodeID {
-	if pl.layouts == nil {
+	if pl.layoutOwnerSets == nil {
 		return owners
 	}
-	both := pl.layouts[0].Replicas & pl.layouts[1].Replicas
+	both := pl.layoutOwnerSets[0].Replicas & pl.layoutOwnerSets[1].Replicas
 	slices.SortStableFunc(owners, func(a, b ring.NodeID) int {
 		return sharedOwnerRank(pl, both, a) - sharedOwnerRank(pl, both, b)
 	})

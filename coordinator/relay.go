@@ -22,7 +22,7 @@ func (r *inflightPut) planRelays(sends []quorum.Send) map[int]int {
 	var remote []int
 	for _, s := range sends {
 		id := r.pl.nodes[s.Replica]
-		if s.Owner != s.Replica || s.Replica == r.pl.self || r.pl.health[s.Replica] != Up || distance(id) == 0 {
+		if s.Owner != s.Replica || s.Replica == r.pl.selfIndex || r.pl.health[s.Replica] != Up || distance(id) == 0 {
 			continue
 		}
 		remote = append(remote, s.Replica)

@@ -38,10 +38,10 @@ func newestStaleEpochError(err error) (newest *StaleEpochError) {
 	return newest
 }
 
-// replan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long
+// runWithReplan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long
 // as shouldRetry returns true. It passes the final result to done. The caller must have called
 // beginRequest.
-func replan[Result any](
+func runWithReplan[Result any](
 	c *Coordinator, attempt func(done func(Result, error)),
 	shouldRetry func(plannedEpoch uint64, err error) bool, done func(Result, error),
 ) {
@@ -53,7 +53,7 @@ func replan[Result any](
 		}
 		c.spawn(func() { // fetching an epoch or creating a version may block
 			if shouldRetry(plannedEpoch, err) {
-				replan(c, attempt, shouldRetry, done)
+				runWithReplan(c, attempt, shouldRetry, done)
 			} else {
 				done(result, err)
 			}
@@ -61,8 +61,8 @@ func replan[Result any](
 	})
 }
 
-// replanSync is the blocking form of replan. It calls beginRequest itself.
-func replanSync[Result any](
+// runWithReplanSync is the blocking form of replan. It calls beginRequest itself.
+func runWithReplanSync[Result any](
 	ctx context.Context, c *Coordinator, attempt func() (Result, error),
 ) (result Result, err error) {
 	if err := c.beginRequest(); err != nil {
@@ -72,16 +72,16 @@ func replanSync[Result any](
 	for {
 		plannedEpoch := c.cluster.Epoch().Number
 		result, err := attempt()
-		if err == nil || !c.shouldReplan(ctx, plannedEpoch, err) {
+		if err == nil || !c.refreshEpochForReplan(ctx, plannedEpoch, err) {
 			return result, err
 		}
 	}
 }
 
-// shouldReplan reports whether a failed request should be replanned: a replica rejected its epoch
+// refreshEpochForReplan reports whether a failed request should be replanned: a replica rejected its epoch
 // as stale, and this node now has an epoch newer than plannedEpoch, fetching it if necessary. Each
 // replan requires a newer epoch, so replanning terminates.
-func (c *Coordinator) shouldReplan(ctx context.Context, plannedEpoch uint64, err error) bool {
+func (c *Coordinator) refreshEpochForReplan(ctx context.Context, plannedEpoch uint64, err error) bool {
 	stale := newestStaleEpochError(err)
 	if stale == nil || ctx.Err() != nil {
 		return false
@@ -103,25 +103,25 @@ type writeResult struct {
 // errDownOwner is the cause recorded for an owner that was skipped because it is down.
 var errDownOwner = errors.New("the owner is down")
 
-// RestoreRequest writes an existing state to the current owners of its item.
-type RestoreRequest struct {
+// WriteToOwnersRequest writes an existing state to the current owners of its item.
+type WriteToOwnersRequest struct {
 	WriteRequest // HintFor, NewVersionHLC and Epoch are ignored
 	// W is the write quorum. Any per-datacenter level requires a majority in every datacenter,
 	// because the datacenter of the original write is unknown.
 	W int
 }
 
-// Restore sends an item's state to all owners that are not down, in both layouts during a
+// WriteToOwners sends an item's state to all owners that are not down, in both layouts during a
 // rebalance, and waits for all of them. It fails unless W owners of each layout have the state on
 // disk. Fallbacks do not count, because the state comes from a hinted copy that may be deleted
 // afterward.
-func (c *Coordinator) Restore(ctx context.Context, req RestoreRequest) error {
-	_, err := replanSync(ctx, c, func() (struct{}, error) { return struct{}{}, c.restore(ctx, req) })
+func (c *Coordinator) WriteToOwners(ctx context.Context, req WriteToOwnersRequest) error {
+	_, err := runWithReplanSync(ctx, c, func() (struct{}, error) { return struct{}{}, c.writeToOwnersOnce(ctx, req) })
 	return err
 }
 
-// restore makes one attempt, planned at one epoch.
-func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
+// writeToOwnersOnce makes one attempt, planned at one epoch.
+func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRequest) error {
 	pl := c.itemPlacement(req.Item, req.Group, nil)
 	if ring.IsPerDatacenter(req.W) {
 		if err := pl.initDatacenterQuorums("restore", ring.EachQuorum, c.self); err != nil {
@@ -136,7 +136,7 @@ func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
 	sent := 0
 	for replica, id := range pl.nodes[:pl.numOwners] {
 		if pl.health[replica] == Down {
-			failed.Causes = append(failed.Causes, Cause{id.String(), errDownOwner})
+			failed.Causes = append(failed.Causes, NodeFailure{id.String(), errDownOwner})
 			continue
 		}
 		sent++
@@ -147,7 +147,7 @@ func (c *Coordinator) restore(ctx context.Context, req RestoreRequest) error {
 		select {
 		case a := <-answers:
 			if acked[a.replica] = a.err == nil; a.err != nil {
-				failed.Causes = append(failed.Causes, Cause{pl.nodes[a.replica].String(), a.err})
+				failed.Causes = append(failed.Causes, NodeFailure{pl.nodes[a.replica].String(), a.err})
 			}
 		case <-ctx.Done():
 			sent = 1 // stop waiting

@@ -144,8 +144,8 @@ func TestReplanningEnds(t *testing.T) {
 // Restore needs W owners of each layout, and no stand-in.
 func TestRestore(t *testing.T) {
 	state := createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{}))
-	request := func(m *fakeRebalance) RestoreRequest {
-		return RestoreRequest{W: 2, WriteRequest: WriteRequest{Item: m.item, Group: 3, State: state}}
+	request := func(m *fakeRebalance) WriteToOwnersRequest {
+		return WriteToOwnersRequest{W: 2, WriteRequest: WriteRequest{Item: m.item, Group: 3, State: state}}
 	}
 	for name, c := range map[string]struct {
 		lost func(m *fakeRebalance) []*fakeNode
@@ -171,7 +171,7 @@ func TestRestore(t *testing.T) {
 						}
 					}
 					holder := m.nodes[m.ids[0]]
-					err := holder.coord.Restore(t.Context(), request(m))
+					err := holder.coord.WriteToOwners(t.Context(), request(m))
 					if c.want != (err == nil) || err != nil && !errors.Is(err, ErrOutcomeUnknown) {
 						t.Errorf("%v, want success %v", err, c.want)
 					}
@@ -186,7 +186,7 @@ func TestRestore(t *testing.T) {
 	t.Run("replanned", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			m := newLateMove(t, remainingOwner)
-			if err := m.both[0].coord.Restore(t.Context(), request(m.fakeRebalance)); err != nil || holders(m.next, m.item, "v") != 3 {
+			if err := m.both[0].coord.WriteToOwners(t.Context(), request(m.fakeRebalance)); err != nil || holders(m.next, m.item, "v") != 3 {
 				t.Errorf("%v; %d next owners hold it", err, holders(m.next, m.item, "v"))
 			}
 		})
@@ -200,7 +200,7 @@ func TestRestore(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
 			begun := time.Now()
-			err := m.base[0].coord.Restore(ctx, request(m))
+			err := m.base[0].coord.WriteToOwners(ctx, request(m))
 			if took := time.Since(begun); !errors.Is(err, ErrOutcomeUnknown) || took != time.Second {
 				t.Errorf("%v, after %v", err, took)
 			}

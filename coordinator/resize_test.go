@@ -55,11 +55,11 @@ func TestLevelsGoByBothSizes(t *testing.T) {
 					}
 					// The caller may have looked at the bucket before its N was changed.
 					_, err := owners[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: test.level, Strict: true, Write: write(1, "a", causal.Past{})})
-					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrRefused) {
+					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrTooFewLiveReplicas) {
 						t.Errorf("a write at %d with %v: %v", test.level, test.up, err)
 					}
 					_, err = owners[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: test.level, Strict: true})
-					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrRefused) {
+					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrTooFewLiveReplicas) {
 						t.Errorf("a read at %d with %v: %v", test.level, test.up, err)
 					}
 				})

@@ -123,7 +123,7 @@ func (n *stageNode) start() {
 		node: n, store: store, dead: make(chan struct{}),
 		clock: causal.NewClock(time.Now, 500*time.Millisecond, store.HLCBound()),
 	}
-	p.clock.Raise(causal.MaxHLC)
+	p.clock.RaiseBound(causal.MaxHLC)
 	store.UseClock(p.clock)
 	p.coord = newTestCoordinator(testOptions{Cluster: p.cluster(), Replicas: p.replicas()})
 	n.s.mu.Lock()
@@ -305,7 +305,7 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 	if p.died() {
 		return CreatedVersion{}, errDied
 	}
-	put := storage.Put{Key: storageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync, Epoch: req.Epoch}
+	put := storage.PutRequest{Key: storageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync, Epoch: req.Epoch}
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}
@@ -336,7 +336,7 @@ func (p *process) write(ctx context.Context, req WriteRequest) error {
 	if err := p.clock.Observe(req.State.MaxHLC()); err != nil {
 		return err
 	}
-	return p.store.Merge(ctx, []storage.Merge{{
+	return p.store.Merge(ctx, []storage.MergeRequest{{
 		Key: storageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 		Sync: req.Sync, Epoch: req.Epoch,
 	}})[0]
@@ -382,11 +382,11 @@ type hintSender struct {
 	note func(target *stageNode, state causal.State, err error)
 }
 
-func (h hintSender) Up(id ring.NodeID) bool          { return !h.p.node.s.node(id).isDown() }
-func (h hintSender) Name(id ring.NodeID) string      { return id.String() }
-func (h hintSender) OwnersChanged(storage.Hint) bool { return false }
+func (h hintSender) FullyHealthy(id ring.NodeID) bool { return !h.p.node.s.node(id).isDown() }
+func (h hintSender) Name(id ring.NodeID) string       { return id.String() }
+func (h hintSender) OwnersChanged(storage.Hint) bool  { return false }
 
-func (h hintSender) Owns(storage.Key) bool {
+func (h hintSender) IsLocalOwner(storage.Key) bool {
 	n := h.p.node
 	return n.ring().Base.IsOwner(n.s.partition, n.s.n, n.id)
 }

@@ -19,11 +19,11 @@ type Trace struct {
 	Required  int
 	Received  int
 	Strict    bool
-	Messages  []Message
+	Messages  []TraceMessage
 }
 
-// Message describes one message to a replica and its outcome.
-type Message struct {
+// TraceMessage describes one message to a replica and its outcome.
+type TraceMessage struct {
 	Node          ring.NodeID
 	Fallback      bool
 	HintFor       ring.NodeID
@@ -56,16 +56,16 @@ type traceEntry struct {
 	sentMicros, answeredMicros uint32 // offsets from the start; answeredMicros is 0 until answered
 	replica                    uint8
 	owner                      uint8 // the owner that a fallback substitutes for
-	cause                      uint8 // 1-based index into the request's causes; 0 if none
-	action                     action
+	causeIndex                 uint8 // 1-based index into the request's causes; 0 if none
+	action                     traceAction
 	hedged                     bool
 	repaired                   bool
 }
 
-type action uint8
+type traceAction uint8
 
 const (
-	actionRead action = iota
+	actionRead traceAction = iota
 	actionDigest
 	actionRange
 	actionWrite
@@ -103,7 +103,7 @@ func (r *traceRecorder) recordAnswer(handle, cause int) {
 		return
 	}
 	m := &r.entries[handle]
-	m.answeredMicros, m.cause = max(r.elapsedMicros(), 1), uint8(min(cause, 255))
+	m.answeredMicros, m.causeIndex = max(r.elapsedMicros(), 1), uint8(min(cause, 255))
 }
 
 // recordVersions records the versions that a message or its answer carried.
@@ -134,7 +134,7 @@ func (r *traceRecorder) markRepaired(replica int) {
 // finish stops recording. It returns a trace if the caller or Admission.WantsExplain wants one, and
 // nil otherwise. The to callback returns the recipient of an entry.
 func (r *traceRecorder) finish(
-	ctx context.Context, c *Coordinator, pl *placement, strict bool, count quorum.Count, causes []Cause,
+	ctx context.Context, c *Coordinator, pl *placement, strict bool, count quorum.Count, causes []NodeFailure,
 	to func(traceEntry) (node, hintFor ring.NodeID, fallback bool),
 ) *Trace {
 	r.closed = true
@@ -144,7 +144,7 @@ func (r *traceRecorder) finish(
 	}
 	t := &Trace{
 		Duration: elapsed, Token: pl.token, Partition: pl.partition, Epoch: pl.epoch.Number, N: pl.n, Strict: strict,
-		Required: count.Required, Received: count.Received, Messages: make([]Message, len(r.entries)),
+		Required: count.Required, Received: count.Received, Messages: make([]TraceMessage, len(r.entries)),
 	}
 	for i, m := range r.entries {
 		out := &t.Messages[i]
@@ -153,8 +153,8 @@ func (r *traceRecorder) finish(
 		out.SentAfter, out.AnsweredAfter = time.Duration(m.sentMicros)*time.Microsecond, time.Duration(
 			m.answeredMicros,
 		)*time.Microsecond
-		if m.cause > 0 {
-			out.Err = causes[m.cause-1].Err
+		if m.causeIndex > 0 {
+			out.Err = causes[m.causeIndex-1].Err
 		}
 		if i < len(r.versions) {
 			out.Versions = r.versions[i]

@@ -12,10 +12,10 @@ import (
 // vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a
 // second time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
 type vote struct {
-	replica  int
-	answer   register.Answer[causal.State]
-	err      error
-	newEpoch bool // this node now has a newer ring epoch
+	replica       int
+	answer        register.Answer[causal.State]
+	err           error
+	epochAdvanced bool // this node now has a newer ring epoch
 }
 
 // isMajority reports whether the counted owners form a majority, in each layout during a rebalance.
@@ -71,21 +71,21 @@ func (c *Coordinator) broadcast(
 			votes <- vote{replica: replica, answer: a, err: err}
 		})
 	}
-	owner := pl.self >= 0 && pl.self < pl.numOwners
+	owner := pl.selfIndex >= 0 && pl.selfIndex < pl.numOwners
 	switch {
 	case m.Kind != register.Accept:
 	case owner:
-		send(pl.self)
+		send(pl.selfIndex)
 	default: // a non-owner has no vote, but its backup archive still needs the proposal
 		c.replicas.Vote(msgCtx, c.self, req, func(register.Answer[causal.State], error) {})
 	}
 	for replica := range pl.numOwners {
-		if replica != pl.self {
+		if replica != pl.selfIndex {
 			send(replica)
 		}
 	}
 	if owner && m.Kind != register.Accept { // sent last, so the local disk does not delay the others
-		send(pl.self)
+		send(pl.selfIndex)
 	}
 }
 
@@ -94,7 +94,7 @@ func (c *Coordinator) broadcast(
 func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {
-		stale.newEpoch = c.shouldReplan(msgCtx, pl.epoch.Number, stale.err)
+		stale.epochAdvanced = c.refreshEpochForReplan(msgCtx, pl.epoch.Number, stale.err)
 		votes <- stale
 	})
 }

@@ -14,7 +14,7 @@ import (
 type voteRecorder struct {
 	traceRecorder
 	traceIndexes [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
-	causes       []Cause
+	causes       []NodeFailure
 	// nodes lists the recipients of the messages, and traceEntry.replica is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.
 	nodes    []ring.NodeID
@@ -25,7 +25,7 @@ func newVoteRecorder() voteRecorder {
 	return voteRecorder{traceRecorder: traceRecorder{start: time.Now()}}
 }
 
-var actionByKind = map[register.Kind]action{
+var actionByKind = map[register.Kind]traceAction{
 	register.Query: actionRead, register.Prepare: actionPrepare, register.Accept: actionAccept,
 }
 
@@ -47,7 +47,7 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
 func (p *voteRecorder) recordVote(v vote) {
 	cause := 0
 	if v.err != nil {
-		p.causes = append(p.causes, Cause{Err: v.err})
+		p.causes = append(p.causes, NodeFailure{Err: v.err})
 		cause = len(p.causes)
 	}
 	p.recordAnswer(p.traceIndexes[v.replica], cause)

@@ -24,7 +24,7 @@ import (
 type Store interface {
 	Stats() []storage.HintStats
 	List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error)
-	State(ctx context.Context, h storage.Hint) (causal.State, bool, error)
+	ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error)
 	Ack(ctx context.Context, acks []storage.HintAck) (deleted []bool, errs []error)
 }
 
@@ -36,8 +36,8 @@ type Handoff struct {
 
 // Members describes the targets of hints.
 type Members interface {
-	// Up reports whether a target can be reached.
-	Up(ring.NodeID) bool
+	// FullyHealthy reports whether a target can be reached.
+	FullyHealthy(ring.NodeID) bool
 	// Name returns a node's display name, for logging.
 	Name(ring.NodeID) string
 }
@@ -51,9 +51,9 @@ type Sender interface {
 	// current owners instead. It then returns nil once a quorum of them has the state, or all of
 	// them if this node is leaving the cluster.
 	Send(ctx context.Context, target ring.NodeID, batch []Handoff) []error
-	// Owns reports whether this node owns the item. When an item's last hint is deleted, an owner
+	// IsLocalOwner reports whether this node owns the item. When an item's last hint is deleted, an owner
 	// keeps the record and a fallback drops it.
-	Owns(storage.Key) bool
+	IsLocalOwner(storage.Key) bool
 	// OwnersChanged reports whether the item's owners have changed since the epoch of the hinted
 	// write. Such hints are sent even if their target is down: the target may no longer be an owner
 	// or may never return, and the hint may have counted toward a quorum.

@@ -18,13 +18,13 @@ var errDown = errors.New("the target node is down")
 
 // passResult summarizes one pass over a target's hints.
 type passResult struct {
-	// numDelivered counts the hints that were delivered and deleted. numChanged counts those that
+	// numDelivered counts the hints that were delivered and deleted. numAckedButChanged counts those that
 	// were acknowledged but kept, because their item had changed. numFailed counts those that could
 	// not be delivered.
-	numDelivered, numChanged, numFailed int
-	numCorrupt                          int64
-	complete                            bool  // the pass ran from the oldest hint to the end
-	err                                 error // nil if the pass reached the end without failures
+	numDelivered, numAckedButChanged, numFailed int
+	numCorrupt                                  int64
+	complete                                    bool  // the pass ran from the oldest hint to the end
+	err                                         error // nil if the pass reached the end without failures
 }
 
 // progress is the state carried from one pass to the next for the same target.
@@ -56,7 +56,7 @@ func (p *pass) run(ctx context.Context) {
 			return
 		}
 		if len(hints) == 0 {
-			if !fromStart && p.numDelivered+p.numChanged+p.numFailed == 0 {
+			if !fromStart && p.numDelivered+p.numAckedButChanged+p.numFailed == 0 {
 				after, fromStart = nil, true // no hints follow the skipped batch, so start over
 				continue
 			}
@@ -106,7 +106,7 @@ func (p *pass) skipCorrupt(err error) error {
 		}
 		return nil
 	}
-	if corrupt := (*storage.CorruptError)(nil); !errors.As(err, &corrupt) {
+	if corrupt := (*storage.CorruptRecordError)(nil); !errors.As(err, &corrupt) {
 		return fmt.Errorf("failed to read hints: %w", err)
 	}
 	p.numCorrupt++
@@ -125,7 +125,7 @@ func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Han
 			last = &hints[i]
 			continue
 		}
-		state, pending, err := p.o.Store.State(ctx, hints[i])
+		state, pending, err := p.o.Store.ItemState(ctx, hints[i])
 		switch size := int64(state.Size()); {
 		case err != nil:
 			if err := p.skipCorrupt(err); err != nil {
@@ -161,10 +161,10 @@ func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 	// Acquire the quota in chunks, so that a target that goes down stops consuming the rate that
 	// all targets share.
 	for chunk := max(p.o.Budget.Hints.Burst(), 1); size > 0; size -= chunk {
-		if err := p.o.Budget.Hints.Spend(ctx, min(size, chunk)); err != nil {
+		if err := p.o.Budget.Hints.WaitBytes(ctx, min(size, chunk)); err != nil {
 			return err
 		}
-		if !p.changedOwnersOnly && !p.o.Members.Up(p.target) {
+		if !p.changedOwnersOnly && !p.o.Members.FullyHealthy(p.target) {
 			return errDown
 		}
 	}
@@ -195,7 +195,7 @@ func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err 
 func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	acks := make([]storage.HintAck, len(acked))
 	for i, h := range acked {
-		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(), Drop: !p.o.Sender.Owns(h.Hint.Key)}
+		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(h.Hint.Key)}
 	}
 	deleted, errs := p.o.Store.Ack(ctx, acks)
 	for i, h := range acked {
@@ -206,7 +206,7 @@ func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 			p.counters.delivered.Add(1)
 			p.counters.bytes.Add(uint64(h.State.Size()))
 		default:
-			p.numChanged++
+			p.numAckedButChanged++
 			p.counters.changed.Add(1)
 		}
 	}

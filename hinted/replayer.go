@@ -81,16 +81,16 @@ func (r *Replayer) Run(ctx context.Context) {
 			r.finishPass(targets[done.target], done)
 		case <-r.wake:
 			r.resetBackoffs(targets)
-		case <-time.After(r.schedule(ctx, targets, results, &passes)):
+		case <-time.After(r.startDuePasses(ctx, targets, results, &passes)):
 		}
 	}
 }
 
-// schedule starts a pass for each target that has hints and is not backing off, up to
+// startDuePasses starts a pass for each target that has hints and is not backing off, up to
 // maxConcurrentTargets. A target that is down gets passes only after a ring change, until all its
 // hints have been checked for changed owners. schedule returns the delay until it should be called
 // again.
-func (r *Replayer) schedule(
+func (r *Replayer) startDuePasses(
 	ctx context.Context, targets map[ring.NodeID]*target, results chan<- *pass, passes *sync.WaitGroup,
 ) time.Duration {
 	now, next, ringGen := r.o.Now(), pollInterval, r.ringGen.Load()
@@ -103,7 +103,7 @@ func (r *Replayer) schedule(
 			t = &target{}
 			targets[id] = t
 		}
-		up := r.o.Members.Up(id)
+		up := r.o.Members.FullyHealthy(id)
 		switch wait := t.retryAt.Sub(now); {
 		case t.passRunning || s.Items == 0 || !up && t.scannedRingGen == ringGen:
 		case wait > 0:
@@ -147,7 +147,7 @@ func (r *Replayer) finishPass(t *target, done *pass) {
 	}
 	if done.err == nil {
 		t.numFailedPasses, t.retryAt = 0, time.Time{}
-		if done.numDelivered+done.numChanged == 0 {
+		if done.numDelivered+done.numAckedButChanged == 0 {
 			t.retryAt = r.o.Now().Add(pollInterval) // nothing is deliverable, so do not spin
 		}
 		return

@@ -54,14 +54,14 @@ type rig struct {
 
 func rigOf(o *Options) *rig { return o.Sender.(*rig) }
 
-func (g *rig) Up(id ring.NodeID) bool {
+func (g *rig) FullyHealthy(id ring.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return !g.down[id]
 }
 
 func (g *rig) Name(id ring.NodeID) string        { return id.String() }
-func (g *rig) Owns(storage.Key) bool             { return g.owner }
+func (g *rig) IsLocalOwner(storage.Key) bool     { return g.owner }
 func (g *rig) OwnersChanged(h storage.Hint) bool { return g.moved != nil && g.moved(h) }
 
 func newRig(t *testing.T, tune func(*Options)) *rig {
@@ -89,7 +89,9 @@ func newRig(t *testing.T, tune func(*Options)) *rig {
 // bytesPerSecond is the rate of a rig that is tuned with slowly.
 const bytesPerSecond = 100_000
 
-func slowly(o *Options) { o.Budget = budget.New(budget.Settings{Hints: bytesPerSecond, Now: time.Now}) }
+func slowly(o *Options) {
+	o.Budget = budget.New(budget.Settings{HintsRate: bytesPerSecond, Now: time.Now})
+}
 
 func (g *rig) open() {
 	g.t.Helper()
@@ -103,7 +105,7 @@ func (g *rig) open() {
 		g.t.Fatal(err)
 	}
 	g.clock = causal.NewClock(time.Now, time.Second, 0)
-	g.clock.Raise(bound)
+	g.clock.RaiseBound(bound)
 	s.UseClock(g.clock)
 }
 
@@ -156,7 +158,7 @@ func (g *rig) hint(target ring.NodeID, sort string, size int) {
 		g.t.Fatal(err)
 	}
 	state, _ := causal.Mint(causal.LastWriteWins, causal.State{}, causal.Actor(h), h, causal.Write{Value: bytes.Repeat([]byte{'v'}, size)})
-	errs := g.store.Merge(context.Background(), []storage.Merge{{
+	errs := g.store.Merge(context.Background(), []storage.MergeRequest{{
 		Key: key(sort), Policy: causal.LastWriteWins, State: state, FallbackFor: storage.NodeID(target), Sync: true,
 	}})
 	if errs[0] != nil {
@@ -424,16 +426,16 @@ func (s torn) List(target storage.NodeID, after *storage.Hint, limit int) ([]sto
 	n := len(list)
 	list = slices.DeleteFunc(list, func(h storage.Hint) bool { return string(h.Key.Sort) == s.hint })
 	if len(list) < n {
-		err = errors.Join(err, &storage.CorruptError{What: "hint", Err: errors.New("torn")})
+		err = errors.Join(err, &storage.CorruptRecordError{What: "hint", Err: errors.New("torn")})
 	}
 	return list, err
 }
 
-func (s torn) State(ctx context.Context, h storage.Hint) (causal.State, bool, error) {
+func (s torn) ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error) {
 	if string(h.Key.Sort) == s.record {
-		return causal.State{}, false, &storage.CorruptError{What: "item", Err: errors.New("torn")}
+		return causal.State{}, false, &storage.CorruptRecordError{What: "item", Err: errors.New("torn")}
 	}
-	return s.HintStore.State(ctx, h)
+	return s.HintStore.ItemState(ctx, h)
 }
 
 func TestHintsThatCannotBeReadDoNotStopTheOthers(t *testing.T) {

@@ -56,7 +56,7 @@ func (e *Election) Resign() error {
 
 // Leader returns the current leader, or nil if there is none.
 func (e *Election) Leader(ctx context.Context) (*Info, error) {
-	s, err := newHandle(e.client, e.name, e.opts)
+	s, err := newLeaseStore(e.client, e.name, e.opts)
 	if err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (e *Election) Leader(ctx context.Context) (*Info, error) {
 // stops when ctx is done, or after yielding a permanent error.
 func (e *Election) Observe(ctx context.Context) iter.Seq2[*Info, error] {
 	return func(yield func(*Info, error) bool) {
-		s, err := newHandle(e.client, e.name, e.opts)
+		s, err := newLeaseStore(e.client, e.name, e.opts)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -82,7 +82,7 @@ func (e *Election) Observe(ctx context.Context) iter.Seq2[*Info, error] {
 
 // observe passes the current holder and each later holder to the callback, until the callback
 // returns false.
-func (s *handle) observe(ctx context.Context, notify func(*Info) bool) error {
+func (s *leaseStore) observe(ctx context.Context, notify func(*Info) bool) error {
 	var (
 		known client.Dot
 		token uint64

@@ -17,19 +17,19 @@ const (
 	retryDelay = 500 * time.Millisecond
 )
 
-// handle provides access to the item that stores a named lease, regardless of who holds the lease.
-type handle struct {
+// leaseStore provides access to the item that stores a named lease, regardless of who holds the lease.
+type leaseStore struct {
 	client *client.Client
 	name   string
 	options
 }
 
-func newHandle(c *client.Client, name string, opts []Option) (*handle, error) {
+func newLeaseStore(c *client.Client, name string, opts []Option) (*leaseStore, error) {
 	o, err := newOptions(opts)
-	return &handle{c, name, o}, err
+	return &leaseStore{c, name, o}, err
 }
 
-func (s *handle) key() client.Key { return client.NewKey(s.name, "") }
+func (s *leaseStore) key() client.Key { return client.NewKey(s.name, "") }
 
 // writeUntilOutcomeKnown performs a write and repeats it with the same request ID until its outcome
 // is known, the ID is too old, or ctx is done. sent is the local time of the first attempt. The
@@ -51,7 +51,7 @@ func writeUntilOutcomeKnown(
 // expiration times. Because clocks differ, a node may consider the lease expired before its holder
 // does, by up to twice the maximum clock offset. The stored TTL is therefore longer than i.TTL by
 // that margin.
-func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
+func (s *leaseStore) put(ctx context.Context, i Info, condition client.CallOption) (Info, error) {
 	margin := 2 * defaultMaxClockOffset
 	w, sent, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 		return s.client.Put(ctx, s.bucket, s.key(), i.encode(), opts...)
@@ -74,7 +74,7 @@ func (s *handle) put(ctx context.Context, i Info, condition client.CallOption) (
 // holderFromConflict extracts the lease's holder from the error of a conditional write. conflict is
 // true if the write's condition was not met. i is then the holder at that time, or nil if the lease
 // was free.
-func (s *handle) holderFromConflict(err error) (i *Info, conflict bool) {
+func (s *leaseStore) holderFromConflict(err error) (i *Info, conflict bool) {
 	e, ok := errors.AsType[*client.Error](err)
 	if !ok || !errors.Is(err, client.ErrPrecondition) {
 		return nil, false
@@ -87,7 +87,7 @@ func (s *handle) holderFromConflict(err error) (i *Info, conflict bool) {
 
 // createBucket creates the bucket. If it already exists with incompatible settings, the next call
 // reports the problem.
-func (s *handle) createBucket(ctx context.Context) error {
+func (s *leaseStore) createBucket(ctx context.Context) error {
 	_, _, err := s.client.CreateBucket(ctx, client.Bucket{Name: s.bucket, Conflict: client.ConflictLinear})
 	if errors.Is(err, client.ErrBucketExists) {
 		return nil

@@ -13,11 +13,11 @@ import (
 // Held is a lease that this process holds and renews in the background. Its methods are safe for
 // concurrent use.
 type Held struct {
-	handle *handle
-	token  uint64
-	ctx    context.Context
-	cancel context.CancelCauseFunc
-	wg     sync.WaitGroup
+	store        *leaseStore
+	fencingToken uint64
+	ctx          context.Context
+	cancel       context.CancelCauseFunc
+	wg           sync.WaitGroup
 
 	mu          sync.Mutex
 	info        Info        // lease state after the last successful write
@@ -31,7 +31,7 @@ type Held struct {
 //
 // Supported options: [TTL], [Label], [Bucket], [NoWait] and [OnExtended].
 func Acquire(ctx context.Context, c *client.Client, name string, opts ...Option) (*Held, error) {
-	s, err := newHandle(c, name, opts)
+	s, err := newLeaseStore(c, name, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -39,7 +39,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, opts ...Option)
 	if err != nil {
 		return nil, err
 	}
-	h := &Held{handle: s, token: info.Token, info: info}
+	h := &Held{store: s, fencingToken: info.Token, info: info}
 	h.ctx, h.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.expiryTimer = time.AfterFunc(time.Until(info.Until), h.expire)
 	h.recordRenewal(info)
@@ -49,7 +49,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, opts ...Option)
 
 // Token returns the fencing token, which is higher than those of all previous holders and does not
 // change on renewal. See [client.WithFence].
-func (h *Held) Token() uint64 { return h.token }
+func (h *Held) Token() uint64 { return h.fencingToken }
 
 // Context returns a context that is canceled when the lease ends. Its [context.Cause] then matches
 // [ErrReleased] or [ErrLost]. It carries the values of the context passed to [Acquire].
@@ -77,7 +77,7 @@ func (h *Held) Release() error {
 	}
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(h.ctx), last.Until)
 	defer cancel()
-	if err := h.handle.release(ctx, last); !errors.Is(err, ErrLost) {
+	if err := h.store.release(ctx, last); !errors.Is(err, ErrLost) {
 		return err
 	}
 	return nil
@@ -90,7 +90,7 @@ func (h *Held) recordRenewal(info Info) {
 	h.info, h.renewErr = info, nil
 	if h.ctx.Err() == nil {
 		h.expiryTimer.Reset(time.Until(info.Until))
-		h.handle.notifyExtended(info.Until)
+		h.store.notifyExtended(info.Until)
 	}
 }
 
@@ -100,7 +100,7 @@ func (h *Held) expire() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !time.Now().Before(h.info.Until) {
-		h.cancel(&LostError{Name: h.handle.name, Err: h.renewErr})
+		h.cancel(&LostError{Name: h.store.name, Err: h.renewErr})
 	}
 }
 
@@ -112,7 +112,7 @@ func (h *Held) keepAlive() {
 	next := time.Until(info.Until) - info.TTL*2/3
 	for workers.Sleep(h.ctx, next) {
 		ctx, cancel := context.WithDeadline(h.ctx, info.Until)
-		renewed, err := h.handle.renew(ctx, info)
+		renewed, err := h.store.renew(ctx, info)
 		cancel()
 		switch {
 		case err == nil:
@@ -122,7 +122,7 @@ func (h *Held) keepAlive() {
 		case errors.Is(err, ErrLost):
 			h.cancel(err)
 		case errors.Is(err, client.ErrClosed):
-			h.cancel(&LostError{Name: h.handle.name, Err: err})
+			h.cancel(&LostError{Name: h.store.name, Err: err})
 		default:
 			h.mu.Lock()
 			h.renewErr = err

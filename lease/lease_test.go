@@ -169,7 +169,7 @@ func TestHolderThatIsCutOff(t *testing.T) {
 			t.Errorf("a late release: %v", err)
 		}
 		// sent before the lease passed on, and late
-		if err := held.handle.release(t.Context(), held.info); !errors.Is(err, ErrLost) {
+		if err := held.store.release(t.Context(), held.info); !errors.Is(err, ErrLost) {
 			t.Errorf("a late release that knows its write: %v", err)
 		}
 		if _, err := Renew(t.Context(), first.Client, "job", held.Token()); !errors.Is(err, ErrLost) {

@@ -14,7 +14,7 @@ import (
 //
 // Supported options: [Bucket].
 func Get(ctx context.Context, c *client.Client, name string, opts ...Option) (*Info, error) {
-	s, err := newHandle(c, name, opts)
+	s, err := newLeaseStore(c, name, opts)
 	if err == nil {
 		err = s.rejectHolderOptions("Get")
 	}
@@ -24,7 +24,7 @@ func Get(ctx context.Context, c *client.Client, name string, opts ...Option) (*I
 	return s.get(ctx)
 }
 
-func (s *handle) get(ctx context.Context) (*Info, error) {
+func (s *leaseStore) get(ctx context.Context) (*Info, error) {
 	res, err := s.client.Get(ctx, s.bucket, s.key())
 	switch {
 	case errors.Is(err, client.ErrUnknownBucket):
@@ -48,7 +48,7 @@ func (s *handle) get(ctx context.Context) (*Info, error) {
 // leases. A failure to list the buckets is ignored. Listing the buckets can block on a paused node,
 // because it is not a hedged read, so checkBucketLinearizable is called only after finding a value
 // that is not a lease.
-func (s *handle) checkBucketLinearizable(ctx context.Context) error {
+func (s *leaseStore) checkBucketLinearizable(ctx context.Context) error {
 	buckets, _ := s.client.ListBuckets(ctx)
 	for _, b := range buckets {
 		if b.Name == s.bucket && b.Conflict != client.ConflictLinearizable {
@@ -66,7 +66,7 @@ func (s *handle) checkBucketLinearizable(ctx context.Context) error {
 //
 // Supported options: [Bucket].
 func List(ctx context.Context, c *client.Client, opts ...Option) (list []Info, err error) {
-	s, err := newHandle(c, "", opts)
+	s, err := newLeaseStore(c, "", opts)
 	if err == nil {
 		err = s.rejectHolderOptions("List")
 	}

@@ -17,7 +17,7 @@ import (
 //
 // Supported options: [TTL], [Label], [Bucket], [NoWait] and [OnExtended].
 func Take(ctx context.Context, c *client.Client, name string, opts ...Option) (Info, error) {
-	s, err := newHandle(c, name, opts)
+	s, err := newLeaseStore(c, name, opts)
 	if err != nil {
 		return Info{}, err
 	}
@@ -28,7 +28,7 @@ func Take(ctx context.Context, c *client.Client, name string, opts ...Option) (I
 	return got, err
 }
 
-func (s *handle) acquire(ctx context.Context) (Info, error) {
+func (s *leaseStore) acquire(ctx context.Context) (Info, error) {
 	id, err := s.client.NewRequestID()
 	if err != nil {
 		return Info{}, err
@@ -68,7 +68,7 @@ func (s *handle) acquire(ctx context.Context) (Info, error) {
 }
 
 // waitUntilFree blocks until the lease is free. known is the last write that the caller has seen.
-func (s *handle) waitUntilFree(ctx context.Context, known client.Dot) error {
+func (s *leaseStore) waitUntilFree(ctx context.Context, known client.Dot) error {
 	for {
 		v, err := s.client.WaitChange(ctx, s.bucket, s.key(), known)
 		if v == nil || err != nil {
@@ -84,7 +84,7 @@ func (s *handle) waitUntilFree(ctx context.Context, known client.Dot) error {
 // Supported options: [Bucket], [OnExtended], [TTL] and [Label]. The last two replace the lease's
 // current settings.
 func Renew(ctx context.Context, c *client.Client, name string, token uint64, opts ...Option) (Info, error) {
-	s, err := newHandle(c, name, opts)
+	s, err := newLeaseStore(c, name, opts)
 	if err != nil {
 		return Info{}, err
 	}
@@ -105,7 +105,7 @@ func Renew(ctx context.Context, c *client.Client, name string, token uint64, opt
 	return renewed, err
 }
 
-func (s *handle) renew(ctx context.Context, i Info) (Info, error) {
+func (s *leaseStore) renew(ctx context.Context, i Info) (Info, error) {
 	for {
 		renewed, err := s.put(ctx, i, client.IfVersion(i.dot))
 		current, conflict := s.holderFromConflict(err)
@@ -124,7 +124,7 @@ func (s *handle) renew(ctx context.Context, i Info) (Info, error) {
 //
 // Supported options: [Bucket].
 func Release(ctx context.Context, c *client.Client, name string, token uint64, opts ...Option) error {
-	s, err := newHandle(c, name, opts)
+	s, err := newLeaseStore(c, name, opts)
 	if err == nil {
 		err = s.rejectHolderOptions("Release")
 	}
@@ -138,7 +138,7 @@ func Release(ctx context.Context, c *client.Client, name string, token uint64, o
 	return s.release(ctx, *i)
 }
 
-func (s *handle) release(ctx context.Context, i Info) error {
+func (s *leaseStore) release(ctx context.Context, i Info) error {
 	for {
 		_, _, err := writeUntilOutcomeKnown(ctx, func(opts ...client.CallOption) (*client.Written, error) {
 			return s.client.Delete(ctx, s.bucket, s.key(), opts...)
@@ -156,7 +156,7 @@ func (s *handle) release(ctx context.Context, i Info) error {
 
 // getIfTokenMatches returns the lease if it is held with the given token, and a LostError
 // otherwise.
-func (s *handle) getIfTokenMatches(ctx context.Context, token uint64) (*Info, error) {
+func (s *leaseStore) getIfTokenMatches(ctx context.Context, token uint64) (*Info, error) {
 	i, err := s.get(ctx)
 	if err == nil && (i == nil || i.Token != token) {
 		err = &LostError{Name: s.name, Now: i}

@@ -10,7 +10,7 @@ import (
 
 // ChangeLocalGrant grants or revokes a permission on this node only, which does not require TLS.
 func (n *Node) ChangeLocalGrant(g *pb.Grant, revoke bool) error {
-	return n.security.Manager().GrantOrRevoke([]*pb.Grant{g}, revoke)
+	return n.accessControl.Manager().GrantOrRevoke([]*pb.Grant{g}, revoke)
 }
 
 // PlanCluster plans a restore of all buckets and users to a time, or to the latest time if it is 0.
@@ -20,8 +20,8 @@ func (n *Node) PlanCluster(ctx context.Context, atMs int64) (*backup.ClusterPlan
 
 // SetLocalPassword sets a user's password hash on this node, and returns the node's users and grants.
 func (n *Node) SetLocalPassword(user, hash string) (auth.ArchiveCopy, error) {
-	if err := n.security.Manager().SetPassword(user, hash); err != nil {
+	if err := n.accessControl.Manager().SetPassword(user, hash); err != nil {
 		return auth.ArchiveCopy{}, err
 	}
-	return n.security.Manager().ArchiveCopy()
+	return n.accessControl.Manager().ArchiveCopy()
 }

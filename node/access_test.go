@@ -209,7 +209,7 @@ func revokedWhileOpen(t *testing.T, g *guarded) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := g.security.Manager().GrantOrRevoke([]*pb.Grant{right}, true); err != nil {
+	if err := g.accessControl.Manager().GrantOrRevoke([]*pb.Grant{right}, true); err != nil {
 		t.Fatal(err)
 	}
 	if code, err := s.get("large"); code != codes.PermissionDenied || err != nil {

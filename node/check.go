@@ -21,7 +21,7 @@ func Check(ctx context.Context, o Options) error {
 	if len(entries) == 0 {
 		o.FS = vfs.NewMem()
 	}
-	undo := &cleanup{}
+	undo := &cleanupStack{}
 	n, err := newNode(o, undo)
 	if err == nil {
 		n.cfg.Name = "" // keep the name stored in the directory

@@ -116,7 +116,7 @@ func TestArchiveProxyWithS3(t *testing.T) {
 	keyFile, unlucky := filepath.Join(dir, "key"), filepath.Join(dir, "credentials")
 	must(t, os.WriteFile(keyFile, []byte(archive.Key{1}.Text()), 0o600))
 	must(t, os.WriteFile(unlucky, []byte("[default]\naws_access_key_id = unlucky\naws_secret_access_key = dummy\n"), 0o600))
-	place, err := store.Open(server.Address, store.Options{Credentials: server.Credentials})
+	place, err := store.Open(server.Address, store.Options{CredentialsFile: server.Credentials})
 	must(t, err)
 	_, err = backup.Init(t.Context(), place, archive.Key{1}, rand.Reader)
 	must(t, err)

@@ -245,7 +245,7 @@ func (w *proxyWorld) work(seconds int) (rpo time.Duration) {
 				w.write(old.bucket, old.key, "")
 			}
 		}
-		folders, err := archived.Clusters(w.Context(), w.place.Store())
+		folders, err := archived.ListClusterFolders(w.Context(), w.place.Store())
 		must(w, err)
 		h, err := archived.Read(w.Context(), w.place.Store().Sub(folders[0]), w.key)
 		must(w, err)

@@ -77,7 +77,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 		h, err := archivehistory.Read(t.Context(), place.Sub(clusters[0]), secret)
 		must(t, err)
 		end := archive.BoundaryBefore(at)
-		_, err = h.CutBetween(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
+		_, err = h.PlanLogOnlyCut(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
 		return err
 	}
 	if err := replay(); err != nil || verifyNamesLog() {

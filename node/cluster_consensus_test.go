@@ -93,7 +93,7 @@ func TestEpochsAreDecided(t *testing.T) {
 	c.WaitReady()
 	again := c.reweighted(aborted, 0)
 	c.Eventually("a proposal without a majority is refused", func() bool {
-		var m *consensus.MajorityError
+		var m *consensus.NoMajorityError
 		return errors.As(c.propose(0, again), &m) && m.Required == 3
 	})
 	if got := c.Node(0).Epoch().Number; got != 2 {

@@ -34,7 +34,7 @@ func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Mes
 	c.t.Helper()
 	k := storage.Key{Bucket: item.Bucket, Token: uint64(ring.TokenOf(item.Bucket, item.Partition)), Partition: item.Partition}
 	a, commit, err := c.Node(at).StartVote(c.t.Context(),
-		storage.Vote{Key: k, Group: 3, Message: m, SenderProcessID: from})
+		storage.VoteRequest{Key: k, Group: 3, Message: m, SenderProcessID: from})
 	must(c.t, err)
 	must(c.t, commit.Wait(c.t.Context()))
 	if !a.Granted {

@@ -212,11 +212,11 @@ func TestHintOfAnUnknownBucket(t *testing.T) {
 	c.lose(1)
 	s := c.Storage(1)
 	clock := causal.NewClock(time.Now, time.Second, s.HLCBound())
-	clock.Raise(causal.MaxHLC)
+	clock.RaiseBound(causal.MaxHLC)
 	s.UseClock(clock)
 	old := causal.NewHLC(time.Now().Add(-time.Hour).UnixMilli(), 0)
 	state, _ := causal.Mint(causal.Siblings, causal.State{}, 1, old, causal.Write{Value: []byte("x")})
-	errs := s.Merge(context.Background(), []storage.Merge{{
+	errs := s.Merge(context.Background(), []storage.MergeRequest{{
 		Key: storage.Key{Bucket: 4711, Token: 5, Partition: []byte("k")}, State: state, FallbackFor: storage.NodeID(c.ID(2)), Sync: true,
 	}})
 	if err := errors.Join(errs[0], s.Close()); err != nil {

@@ -53,7 +53,7 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 	must(t, err)
 	place, err := store.Open(settings.Archive, store.Options{})
 	must(t, err)
-	folders, err := archived.Clusters(t.Context(), place)
+	folders, err := archived.ListClusterFolders(t.Context(), place)
 	must(t, err)
 	place = place.Sub(folders[0])
 	var read, found atomic.Int64
@@ -70,9 +70,9 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 	}
 	h, err := archived.Read(t.Context(), metered.Apply(place), k)
 	must(t, err)
-	cut, err := h.Cut(t.Context(), archived.Bucket{ID: c.bucket(0, "small").GetId()}, h.Frontier, 1)
+	cut, err := h.PlanCut(t.Context(), archived.Bucket{ID: c.bucket(0, "small").GetId()}, h.Frontier, 1)
 	must(t, err)
-	must(t, cut.Items(t.Context(), func([]byte, causal.State) error { found.Add(1); return nil }))
+	must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { found.Add(1); return nil }))
 	size := int64(0)
 	for entry, err := range place.List(t.Context(), "", "") {
 		must(t, err)

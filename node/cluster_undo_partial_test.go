@@ -28,7 +28,7 @@ func TestUndoReadsAllOwners(t *testing.T) {
 		owner := c.Node(owners[i%len(owners)])
 		_, err := owner.Stamp() // raises the clock bound
 		must(t, err)
-		_, commit, err := owner.Store().Put(t.Context(), storage.Put{
+		_, commit, err := owner.Store().Put(t.Context(), storage.PutRequest{
 			Key:    replica.StorageKey(causal.ItemKey{Bucket: bucket, Partition: []byte(k)}),
 			Policy: causal.Siblings,
 			Write:  causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("partial")},

@@ -30,7 +30,7 @@ type Inside struct {
 	// Hosts lists the known host names of this machine.
 	Hosts []string
 	// History returns the node's metric samples for the last hour.
-	History func() []telemetry.Moment
+	History func() []telemetry.HistorySample
 	// Cluster and Node are the names of the cluster and of the node.
 	Cluster, Node string
 }
@@ -42,8 +42,8 @@ func (n *Node) newConsole() http.Handler {
 	}
 	n.metricsHistory = telemetry.NewHistory(n.metrics, metricSource{n})
 	return n.opts.Console(Inside{
-		History: n.metricsHistory.Moments,
-		Conn: inprocess.NewConn(n.admission.Unary,
+		History: n.metricsHistory.Samples,
+		Conn: inprocess.NewConn(n.admission.UnaryInterceptor,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
 		Private: func(ctx context.Context) bool {

@@ -62,7 +62,7 @@ func (r *eventRouter) subscribe() {
 
 // onMetadataChange is called after every change to the cluster metadata.
 func (r *eventRouter) onMetadataChange() {
-	r.membership.UpdateMeta()
+	r.membership.ScheduleMetaUpdate()
 	r.topology.OnMetadataChange() // even in the same epoch: new buckets affect streaming
 	if r.watermarkRounds.ObserveEpoch() {
 		r.wakeBlockedWork()
@@ -83,7 +83,7 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 		r.hintReplayer.Wake(peer.ID)
 	}
 	if peer.Meta.GetDocument() != r.metadataManager.Fingerprint() {
-		r.metadataFetcher.Wake()
+		r.metadataFetcher.ShortenBackoff()
 	}
 }
 
@@ -93,7 +93,7 @@ func (r *eventRouter) onHealthChange(c membership.Change) {
 	if c.BecameAlive() {
 		r.pool.ResetBackoff(transport.NodeID(c.Node))
 		r.hintReplayer.Wake(c.Node)
-		r.repairSessions.Wake(c.Node)
+		r.repairSessions.ScheduleNow(c.Node)
 		r.wakeBlockedWork()
 	} else {
 		r.archiver.OnPeerDown()
@@ -103,7 +103,7 @@ func (r *eventRouter) onHealthChange(c membership.Change) {
 // wakeBlockedWork wakes the background jobs that may have been waiting for a peer or a ring change:
 // periodic repairs, replica rebuilds and the repair of corrupt records.
 func (r *eventRouter) wakeBlockedWork() {
-	r.watermarkRounds.Wake()
+	r.watermarkRounds.ShortenBackoff()
 	r.watermarks.WakeRebuild()
 	r.scrubber.TriggerRepair()
 }

@@ -36,7 +36,7 @@ func (n *Node) Ring() *ring.Epoch { return n.metadataManager.Epoch() }
 // Hear has the node hear of a decided epoch, as gossip would tell it.
 func (n *Node) Hear(ctx context.Context, e *ring.Epoch) error {
 	doc := new(pb.ClusterDocument)
-	if err := proto.Unmarshal(n.metadataManager.Document(), doc); err != nil {
+	if err := proto.Unmarshal(n.metadataManager.EncodedDocument(), doc); err != nil {
 		return err
 	}
 	doc.Epochs[e.Number] = ring.AppendEpoch(nil, e)
@@ -63,8 +63,8 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 
 // Blocked says what a commit of the move under way waits for, as this node hears from the others.
 func (n *Node) Blocked(ctx context.Context) []ring.Block {
-	return n.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
-		n.metadataManager.Snapshot().Quorums()))
+	return n.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
+		n.metadataManager.Snapshot().DistinctQuorums()))
 }
 
 // AskPage asks another node for the first page of a partition at N=3, as one that planned at an epoch.
@@ -155,12 +155,12 @@ func (n *Node) RebuildFurther(ctx context.Context, e *ring.Epoch, p int) bool {
 
 // ProgressAtStart is what the node says of moves before it has found out what is to be pulled.
 func (n *Node) ProgressAtStart() *pb.MoveProgress {
-	return n.rangeStreamer.ProgressAt(0, 0)
+	return n.rangeStreamer.ProgressForEpochs(0, 0)
 }
 
 // TakeRoom takes all that large requests may have, until giveBack.
 func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
-	var s inflight.Quota
+	var s inflight.Reservation
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	if err := s.Grow(ctx, n.admission.MemoryPool(), math.MaxInt64); err != nil {
@@ -171,7 +171,7 @@ func (n *Node) TakeRoom(t interface{ Fatal(...any) }) (giveBack func()) {
 
 // Keys are how many secrets the node shares with others, and which of them seals its gossip: 1 is the first, 0 none.
 func (n *Node) Keys() (shared, inUse int) {
-	keys := n.security.Manager().Keys()
+	keys := n.accessControl.Manager().Keys()
 	if k, used := keys.Active(n.opts.Now()); used && n.membership.Stats().Encrypted {
 		inUse = len(keys) - slices.Index(keys, k)
 	}
@@ -185,10 +185,10 @@ func (n *Node) Change(ctx context.Context, req coordinator.ChangeRequest) (coord
 
 // GetLatest reads such an item.
 func (n *Node) GetLatest(ctx context.Context, req coordinator.GetRequest) (coordinator.GetResult, error) {
-	return n.coordinator.GetLatest(ctx, req)
+	return n.coordinator.GetLinearizable(ctx, req)
 }
 
 // StartVote asks the node's copy of such an item for its vote.
-func (n *Node) StartVote(ctx context.Context, v storage.Vote) (register.Answer[causal.State], storage.Commit, error) {
+func (n *Node) StartVote(ctx context.Context, v storage.VoteRequest) (register.Answer[causal.State], storage.Commit, error) {
 	return n.store.Acceptor().StartVote(ctx, v)
 }

@@ -72,7 +72,7 @@ func (g *guarded) kv(name string) pb.KVClient {
 
 func (g *guarded) grant(all ...*pb.Grant) {
 	g.t.Helper()
-	if err := g.security.Manager().GrantOrRevoke(all, false); err != nil {
+	if err := g.accessControl.Manager().GrantOrRevoke(all, false); err != nil {
 		g.t.Fatal(err)
 	}
 }

@@ -19,13 +19,13 @@ func (n *Node) jobs() []job {
 		func(ctx context.Context) { n.view.VerifyReadinessLoop(ctx, n.prober) },
 		n.hintReplayer.Run,
 		n.backup.Run,
-		func(ctx context.Context) { n.exposure.WarnLoop(ctx, n.status.Ready(), n.log) },
-		n.security.Run,
+		func(ctx context.Context) { n.exposurePolicy.WarnLoop(ctx, n.status.Ready(), n.log) },
+		n.accessControl.Run,
 		func(ctx context.Context) { n.sharedKeys.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.ProbeJoinersLoop(ctx, n.prober) },
 		func(ctx context.Context) {
-			if err := n.metadataManager.Run(ctx); err != nil && ctx.Err() == nil {
-				n.fail(fmt.Errorf("bootstrap: %w", err))
+			if err := n.metadataManager.Bootstrap(ctx); err != nil && ctx.Err() == nil {
+				n.reportFatalError(fmt.Errorf("bootstrap: %w", err))
 			}
 		},
 		n.becomeReady,
@@ -33,26 +33,26 @@ func (n *Node) jobs() []job {
 			select {
 			case <-ctx.Done():
 			case <-n.store.Failed():
-				n.fail(n.store.Err())
+				n.reportFatalError(n.store.Err())
 			}
 		},
 
 		// Maintenance that needs only local state.
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
-		func(ctx context.Context) { n.bucketReaper.DeleteData(ctx, n.metadataManager) },
-		func(ctx context.Context) { n.bucketReaper.PurgeMetadata(ctx, n.metadataManager, n.view) },
-		n.rollbackDetector.SaveClockBounds,
-		n.rollbackDetector.SaveLogPositions,
+		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
+		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },
+		n.rollbackDetector.RunClockBoundSaver,
+		n.rollbackDetector.RunLogPositionSaver,
 
 		// Maintenance that repairs, streams or scrubs data. It starts once the node is ready.
 		n.afterReady(n.repairSessions.Run),
 		n.afterReady(n.watermarkRounds.Run),
 		n.afterReady(n.rebuilder.Run),
-		n.afterReady(n.scrubber.RepairDamaged),
+		n.afterReady(n.scrubber.RunRepairLoop),
 		n.afterReady(func(ctx context.Context) {
 			if err := n.topology.Run(ctx); err != nil {
-				n.fail(err)
+				n.reportFatalError(err)
 			}
 		}),
 		func(ctx context.Context) {

@@ -15,11 +15,11 @@ func (n *Node) startJobs() {
 	for _, job := range n.jobs() {
 		n.backgroundWG.Go(func() { job(ctx) })
 	}
-	go n.supervise()
+	go n.shutDownOnFatalError()
 }
 
-// supervise shuts the node down after a fatal error. It returns when the node has stopped.
-func (n *Node) supervise() {
+// shutDownOnFatalError shuts the node down after a fatal error. It returns when the node has stopped.
+func (n *Node) shutDownOnFatalError() {
 	select {
 	case err := <-n.fatalErrCh:
 		level := slog.LevelError
@@ -34,8 +34,8 @@ func (n *Node) supervise() {
 	}
 }
 
-// fail triggers an asynchronous shutdown. Only the first error is kept.
-func (n *Node) fail(err error) {
+// reportFatalError triggers an asynchronous shutdown. Only the first error is kept.
+func (n *Node) reportFatalError(err error) {
 	select {
 	case n.fatalErrCh <- err:
 	default:
@@ -79,10 +79,10 @@ func (n *Node) shutDown(ctx context.Context) {
 	n.workers.Close()
 	n.backgroundWG.Wait()
 	n.flushArchive(ctx)
-	if n.wipe.eligible {
+	if n.wipeState.eligible {
 		// Record whether other nodes still need the local data, which Renew checks before it wipes
 		// the directory. All writers have stopped, so the answer cannot change.
-		n.wipe.pendingHandoff, n.wipe.handoffChecked = n.currentPendingHandoff(), true
+		n.wipeState.pendingHandoffReason, n.wipeState.handoffChecked = n.pendingHandoffReason(), true
 	}
 	n.metadataManager.Close()
 	errs = append(errs, n.membership.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())

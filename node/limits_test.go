@@ -39,7 +39,7 @@ func TestSlowHandshakesEnd(t *testing.T) {
 			t.Errorf("%s: still open after %v", o.name, time.Since(began))
 		}
 	}
-	for _, r := range []*admission.RejectionCounter{g.rejections.client, g.rejections.http} {
+	for _, r := range []*admission.RejectionCounter{g.connRejections.client, g.connRejections.http} {
 		stats := r.Stats()
 		got := stats[slices.IndexFunc(stats, func(s telemetry.RejectedConnections) bool { return s.Reason == "handshake" })]
 		if got.Connections != 3 {

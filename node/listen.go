@@ -31,7 +31,7 @@ func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 }
 
 // listen binds the ports and applies their connection limits.
-func (n *Node) listen(undo *cleanup) (*listeners, error) {
+func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 	l := &listeners{gossip: n.opts.GossipTransport}
 	for _, port := range []struct {
 		name, addr string
@@ -43,12 +43,12 @@ func (n *Node) listen(undo *cleanup) (*listeners, error) {
 	}{
 		{
 			"client", n.cfg.ClientAddr, &l.client, &n.addrs.Client, n.opts.FileLimit / 2,
-			n.cfg.ConnectionsPerAddress, &n.rejections.client,
+			n.cfg.ConnectionsPerAddress, &n.connRejections.client,
 		},
-		{"peer", n.cfg.PeerAddr, &l.peer, &n.addrs.Peer, n.opts.FileLimit / 8, 0, &n.rejections.peer},
+		{"peer", n.cfg.PeerAddr, &l.peer, &n.addrs.Peer, n.opts.FileLimit / 8, 0, &n.connRejections.peer},
 		{
 			"http", n.cfg.HTTPAddr, &l.http, &n.addrs.HTTP, min(n.opts.FileLimit/16, maxHTTPConns),
-			n.cfg.ConnectionsPerAddress, &n.rejections.http,
+			n.cfg.ConnectionsPerAddress, &n.connRejections.http,
 		},
 	} {
 		listener, err := n.opts.Listen("tcp", port.addr)

@@ -77,7 +77,7 @@ func startWithLogins(t *testing.T, changes ...func(*config.Config)) *withLogins 
 			t.Fatal(err)
 		}
 	}
-	g.until("the node has a key", func() bool { return len(g.security.Manager().Keys()) > 0 })
+	g.until("the node has a key", func() bool { return len(g.accessControl.Manager().Keys()) > 0 })
 	return g
 }
 
@@ -315,13 +315,13 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	tell(rights)
 	_, metrics := g.get("/metrics", "")
 	told.WriteString(metrics)
-	tell(g.security.Manager())
+	tell(g.accessControl.Manager())
 	told.WriteString(g.log.String())
 	if !strings.Contains(told.String(), "event=SetPassword") {
 		t.Error("the log does not tell of the password")
 	}
 	planted := map[string]string{"the password": password, "the wrong password": wrong, "the token": token.Text(), "a forged token": forged}
-	for _, key := range g.security.Manager().Keys() {
+	for _, key := range g.accessControl.Manager().Keys() {
 		for name, secret := range map[string][]byte{"the key": key.Secret[:], "the key of tokens": key.Derive("logins")} {
 			planted[name], planted[name+", in hex"] = string(secret), hex.EncodeToString(secret)
 			planted[name+", in base64"] = base64.RawStdEncoding.EncodeToString(secret)

@@ -34,8 +34,8 @@ func (m metricSource) Sample() telemetry.Sample {
 		},
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
 		Sessions: n.kv.SessionStats(),
-		RejectedConnections: slices.Concat(n.rejections.client.Stats(), n.rejections.http.Stats(),
-			n.rejections.peer.Stats()),
+		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
+			n.connRejections.peer.Stats()),
 	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()
@@ -45,7 +45,7 @@ func (m metricSource) Sample() telemetry.Sample {
 
 func (m metricSource) nodeStats() telemetry.Node {
 	out := telemetry.Node{
-		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.Ahead(),
+		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.AheadOfWallTime(),
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
 	}
 	out.AuditDropped = m.n.audit.Dropped()

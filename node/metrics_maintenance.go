@@ -19,7 +19,7 @@ func (m metricSource) RepairStats() telemetry.Repairs {
 		Fetched: t.Fetched, Pushed: t.Pushed, ItemsRefused: t.Rejected, LeavesRehashed: t.CorrectedLeaves,
 		Bytes: t.Bytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(), Rate: m.n.backgroundBudget.RepairRate(),
 	}
-	if oldest, ok := m.n.repairSessions.OldestSync(); ok {
+	if oldest, ok := m.n.repairSessions.OldestSyncTime(); ok {
 		out.MaxExchangeAge = m.n.opts.Now().Sub(oldest)
 	}
 	return out
@@ -51,7 +51,7 @@ func (m metricSource) LagStats() telemetry.Lag {
 	t := m.n.watermarkRounds.Stats()
 	out := telemetry.Lag{
 		Rounds: t.Rounds, WatermarksAdvanced: t.PartitionsAdvanced, AdvanceFailures: t.PartitionsFailed,
-		LeavesAwaitingGC: uint64(m.n.store.Purger().NumPurgeableLeaves()),
+		LeavesAwaitingGC: uint64(m.n.store.Purger().NumScheduledLeaves()),
 	}
 	for _, w := range m.Watermarks() {
 		out.MaxWatermarkAge = max(out.MaxWatermarkAge, w.Age)

@@ -26,7 +26,7 @@ const (
 // port, and then releases everything that it acquired.
 func Start(ctx context.Context, o Options) (*Node, error) {
 	o.ensureDefaults()
-	undo := &cleanup{}
+	undo := &cleanupStack{}
 	n, err := newNode(o, undo)
 	if err == nil {
 		err = n.open(ctx, undo)
@@ -39,7 +39,7 @@ func Start(ctx context.Context, o Options) (*Node, error) {
 }
 
 // newNode validates the configuration and creates a Node without opening its storage or ports.
-func newNode(o Options, undo *cleanup) (*Node, error) {
+func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	if err := o.Config.Validate(); err != nil {
 		return nil, err
 	}
@@ -68,12 +68,12 @@ func newNode(o Options, undo *cleanup) (*Node, error) {
 	return n, nil
 }
 
-// cleanup rolls back a failed startup by running its steps in reverse order.
-type cleanup struct{ steps []func() error }
+// cleanupStack rolls back a failed startup by running its steps in reverse order.
+type cleanupStack struct{ steps []func() error }
 
-func (c *cleanup) add(step func() error) { c.steps = append(c.steps, step) }
+func (c *cleanupStack) add(step func() error) { c.steps = append(c.steps, step) }
 
-func (c *cleanup) run() error {
+func (c *cleanupStack) run() error {
 	var errs []error
 	for i := len(c.steps) - 1; i >= 0; i-- {
 		errs = append(errs, c.steps[i]())
@@ -85,7 +85,7 @@ func (c *cleanup) run() error {
 // only the results of earlier steps. Where two components need each other, the cycle is broken in
 // one of two ways: a setter passes the later component to the earlier one, or the earlier one uses
 // an adapter (such as metadataPeers) that looks up the later one in the Node on each call.
-func (n *Node) open(ctx context.Context, undo *cleanup) error {
+func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	listeners, err := n.openLocal(ctx, undo)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (n *Node) open(ctx context.Context, undo *cleanup) error {
 		return err
 	}
 	// The node has not contacted any peer yet, so this uses only the metadata on disk.
-	n.wipe.eligible = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
+	n.wipeState.eligible = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
 	if err := n.openBackup(ctx); err != nil { // must precede the first write
 		return err
 	}
@@ -104,7 +104,7 @@ func (n *Node) open(ctx context.Context, undo *cleanup) error {
 	n.openScrubber()
 	n.openTopology()
 	n.openMetadataFetcher()
-	n.prober.SetPiggybackSources(n.backup.Archiver, n.security, n.rollbackDetector)
+	n.prober.SetPiggybackSources(n.backup.Archiver, n.accessControl, n.rollbackDetector)
 	if err := n.openGossip(ctx, listeners, undo); err != nil {
 		return err
 	}
@@ -114,7 +114,7 @@ func (n *Node) open(ctx context.Context, undo *cleanup) error {
 }
 
 // openLocal creates the components that do not need to contact other nodes.
-func (n *Node) openLocal(ctx context.Context, undo *cleanup) (*listeners, error) {
+func (n *Node) openLocal(ctx context.Context, undo *cleanupStack) (*listeners, error) {
 	if err := n.openStorage(undo); err != nil {
 		return nil, err
 	}
@@ -138,11 +138,11 @@ func (n *Node) openLocal(ctx context.Context, undo *cleanup) (*listeners, error)
 	if err := n.openRollbackDetector(startClockBound); err != nil {
 		return nil, err
 	}
-	n.exposure = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client)
+	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client)
 	n.openPeers(undo)
 	n.openAntiEntropy()
 	n.openRangeStreamer()
-	n.buckets = cluster.NewBuckets(n.view, n.peers)
+	n.buckets = cluster.NewBucketResolver(n.view, n.peers)
 	n.openProber()
 	if err := n.openAccessControl(); err != nil {
 		return nil, err

@@ -34,7 +34,7 @@ func (h peerHandlers) ping(_ context.Context, from ring.NodeID, m *pb.PeerReques
 
 func (h peerHandlers) pullMetadata(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 	return &pb.PeerReply{
-		Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{Document: h.n.metadataManager.Document()}},
+		Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{Document: h.n.metadataManager.EncodedDocument()}},
 	}, nil
 }
 
@@ -56,14 +56,14 @@ func (h peerHandlers) serveEpochPaxos(ctx context.Context, from ring.NodeID, m *
 
 // proposeEpoch proposes a ring epoch through Paxos on behalf of another node.
 func (h peerHandlers) proposeEpoch(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	ctx, cancel := h.n.admission.WithDeadline(ctx) // leaves time to send the reply
+	ctx, cancel := h.n.admission.WithRequestDeadline(ctx) // leaves time to send the reply
 	defer cancel()
 	reply, err := h.n.epochConsensus.HandlePropose(ctx, m.GetProposeEpoch())
 	return &pb.PeerReply{Body: &pb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, consensus.RPCError(err)
 }
 
 func (h peerHandlers) reportRebalanceProgress(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
-	return &pb.PeerReply{Body: &pb.PeerReply_TellMove{TellMove: h.n.topology.ReportProgress()}}, nil
+	return &pb.PeerReply{Body: &pb.PeerReply_TellMove{TellMove: h.n.topology.LocalProgress()}}, nil
 }
 
 func (h peerHandlers) readWatermarks(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
@@ -118,12 +118,12 @@ func (h peerHandlers) readObject(_ context.Context, from ring.NodeID, m *pb.Peer
 
 // pullAccessList returns this node's copy of the access list (users and permissions).
 func (h peerHandlers) pullAccessList(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply := &pb.PullAccessReply{Document: h.n.security.SharedDocument()}
+	reply := &pb.PullAccessReply{Document: h.n.accessControl.EncodeForPeer()}
 	return &pb.PeerReply{Body: &pb.PeerReply_PullAccess{PullAccess: reply}}, nil
 }
 
 func (h peerHandlers) listHints(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: h.n.admin.ListHints(m.GetListHints())}}, nil
+	return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: h.n.admin.LocalNodeReport(m.GetListHints())}}, nil
 }
 
 func (h peerHandlers) listTasks(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {

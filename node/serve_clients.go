@@ -59,8 +59,8 @@ func newClientServer(
 		grpc.StaticConnWindowSize(clientConnWindowBytes),
 		grpc.ReadBufferSize(clientBufferBytes),
 		grpc.WriteBufferSize(clientBufferBytes),
-		grpc.UnaryInterceptor(gate.Unary),
-		grpc.StreamInterceptor(gate.Stream),
+		grpc.UnaryInterceptor(gate.UnaryInterceptor),
+		grpc.StreamInterceptor(gate.StreamInterceptor),
 	)
 	srv.RegisterService(gate.KVServiceDesc(), items)
 	pb.RegisterClusterServer(srv, cluster)

@@ -42,7 +42,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 	}
 	n.status.SetNotServing("querying other nodes to check whether this node's disk was rolled back")
 	n.rollbackDetector.CheckWithPeers(ctx, n.repairSessions)
-	for reason := n.skew.StartupClockProblem(); reason != ""; reason = n.skew.StartupClockProblem() {
+	for reason := n.clockSkew.StartupClockProblem(); reason != ""; reason = n.clockSkew.StartupClockProblem() {
 		n.status.SetNotServing(reason)
 		if !workers.Sleep(ctx, startupPollInterval) {
 			return
@@ -53,10 +53,10 @@ func (n *Node) becomeReady(ctx context.Context) {
 		return
 	}
 	n.watermarks.MarkServing()
-	n.membership.UpdateMeta()
+	n.membership.ScheduleMetaUpdate()
 	n.prober.AwaitPeersReady(ctx, peerWaitTimeout)
-	n.security.SyncFromPeer(ctx)
-	if err := n.sharedKeys.Apply(ctx, n.membership); err != nil { // clients may hold contexts sealed with a newer key
+	n.accessControl.SyncFromPeer(ctx)
+	if err := n.sharedKeys.ActivateSharedKeys(ctx, n.membership); err != nil { // clients may hold contexts sealed with a newer key
 		n.log.Warn("failed to apply the cluster's shared keys", "error", err)
 	}
 	if !n.status.StartServingClients(func() { n.clientSrv.setServing(true) }) {

@@ -12,11 +12,11 @@ import (
 // BeforeUndoWrites makes later undos call hook between their read and each write of an item. If
 // hook returns an error, the write fails with it.
 func (n *Node) BeforeUndoWrites(hook func(partition string, w causal.Write) error) {
-	n.undoItems.Items = hookedItems{n.kv, hook}
+	n.undoKV.ItemStore = hookedItems{n.kv, hook}
 }
 
 type hookedItems struct {
-	undo.Items
+	undo.ItemStore
 	hook func(partition string, w causal.Write) error
 }
 
@@ -26,22 +26,22 @@ func (h hookedItems) Replace(
 	if err := h.hook(string(key.Partition), w); err != nil {
 		return causal.Past{}, err
 	}
-	return h.Items.Replace(ctx, b, key, read, w, fence)
+	return h.ItemStore.Replace(ctx, b, key, read, w, fence)
 }
 
 // RepeatUndoReads makes later undos get the result of their first read of an item from every read,
 // as if the replicas that have the newer writes were unreachable.
 func (n *Node) RepeatUndoReads() {
-	n.undoItems.Items = &staleItems{Items: n.kv}
+	n.undoKV.ItemStore = &staleItems{ItemStore: n.kv}
 }
 
 type staleItems struct {
-	undo.Items
+	undo.ItemStore
 	first sync.Map // causal.State by partition key
 }
 
 func (s *staleItems) ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error) {
-	live, now, err := s.Items.ReadState(ctx, b, key)
+	live, now, err := s.ItemStore.ReadState(ctx, b, key)
 	if err != nil {
 		return live, now, err
 	}

@@ -16,47 +16,47 @@ type wipeState struct {
 	// eligible is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
 	eligible bool
-	// pendingHandoff describes the local data that peers may still need, or is "" if there is none.
+	// pendingHandoffReason describes the local data that peers may still need, or is "" if there is none.
 	// It is valid only if handoffChecked is set, which happens during shutdown after all writers
 	// have stopped.
-	pendingHandoff string
-	handoffChecked bool
+	pendingHandoffReason string
+	handoffChecked       bool
 }
 
 // leftPermanently reports whether snap lists id as a former member that has handed off its data. It
 // is false for a node marked as lost, which may hold the last copy of some data.
 func leftPermanently(snap *metadata.Snapshot, id ring.NodeID) bool {
 	d, departed := snap.Departed[id]
-	return departed && d.Gone && !d.DataLost && !snap.IsMember(id)
+	return departed && d.HandedOffOrDead && !d.DataLost && !snap.IsMember(id)
 }
 
-// currentPendingHandoff describes the local data that other nodes may still need at the current
+// pendingHandoffReason describes the local data that other nodes may still need at the current
 // epoch, or returns "" if there is none. If the node has no cluster or its storage has failed, it
 // reports that the handoff could not be verified.
-func (n *Node) currentPendingHandoff() string {
+func (n *Node) pendingHandoffReason() string {
 	snap := n.metadataManager.Snapshot()
 	if !snap.Bootstrapped() || n.store.Err() != nil {
 		return "this node could not verify that other nodes have copies of the data"
 	}
-	return n.topology.PendingHandoff(snap.Epoch, snap.Quorums())
+	return n.topology.DescribePendingHandoff(snap.Epoch, snap.DistinctQuorums())
 }
 
 // Renew wipes the data of a node that stopped with ErrDeparted, provided that wipe-and-rejoin is
 // enabled and the node had left the cluster before it was started. If Renew returns true, a new
 // node can start in the directory. An error explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
-	if !n.wipe.eligible || !errors.Is(n.Err(), ErrDeparted) || !leftPermanently(n.metadataManager.Snapshot(), n.id) {
+	if !n.wipeState.eligible || !errors.Is(n.Err(), ErrDeparted) || !leftPermanently(n.metadataManager.Snapshot(), n.id) {
 		return false, nil
 	}
-	if !n.wipe.handoffChecked {
+	if !n.wipeState.handoffChecked {
 		return false, fmt.Errorf(
 			"the data in %s was not wiped because the node did not shut down gracefully; start the node again",
 			n.cfg.Dir)
 	}
-	if n.wipe.pendingHandoff != "" {
+	if n.wipeState.pendingHandoffReason != "" {
 		return false, fmt.Errorf("the data in %s was not wiped because other nodes may still need it (%s); "+
 			"start the node again to finish the handoff",
-			n.cfg.Dir, n.wipe.pendingHandoff)
+			n.cfg.Dir, n.wipeState.pendingHandoffReason)
 	}
 	if err := backup.RemoveLocalFiles(n.opts.FS, n.cfg.Dir); err != nil {
 		return false, fmt.Errorf("failed to delete the archive spool in %s: %w", n.cfg.Dir, err)

@@ -10,19 +10,19 @@ import (
 // openAdmin creates the admin service and the registry of long-running tasks. Gossip must be running.
 func (n *Node) openAdmin() {
 	n.tasks = task.New(n.cfg.Name, n.opts.Now)
-	n.undoItems.Items = n.kv
+	n.undoKV.ItemStore = n.kv
 	undoRunner := undo.New(undo.Options{
-		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoItems, Tasks: n.tasks,
-		State: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
+		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoKV, Tasks: n.tasks,
+		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stopping,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
 		SlowLog: n.slowLog, Faults: n.faults,
-		State: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership, Detector: n.failureDetector,
-		Peers: n.peers, Decider: n.epochConsensus, Topology: n.topology, Mover: n.rangeStreamer,
-		Sessions: n.repairSessions, Rounds: n.watermarkRounds, Watermarks: n.watermarks, Backup: n.backup,
+		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership, Detector: n.failureDetector,
+		Peers: n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,
+		RepairSessions: n.repairSessions, WatermarkRounds: n.watermarkRounds, Watermarks: n.watermarks, Backup: n.backup,
 		Undo:   undoRunner,
-		Access: n.security, Keys: n.sharedKeys, Exposure: n.exposure, Certs: n.tls.certs,
+		Access: n.accessControl, Keys: n.sharedKeys, ExposurePolicy: n.exposurePolicy, Certs: n.tls.certs,
 	})
 }

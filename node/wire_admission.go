@@ -9,11 +9,11 @@ import (
 // openAdmission creates the gate that admits client and peer requests.
 func (n *Node) openAdmission() {
 	n.admission = admission.New(admission.Options{
-		Node: n.cfg.Name, RequestTimeout: n.cfg.RequestTimeout, MaxInFlight: n.cfg.MaxInFlight,
+		NodeName: n.cfg.Name, RequestTimeout: n.cfg.RequestTimeout, MaxInFlight: n.cfg.MaxInFlight,
 		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes),
 		MemoryPool:       inflight.NewMemoryPool(int64(n.cfg.MaxInFlightBytes)), Now: n.opts.Now, Metrics: n.metrics,
-		Log: n.log, Audit: n.audit.Logger,
-		Cluster: n.view, Status: n.status, Access: n.security, Exposure: n.exposure, Latency: n.backgroundBudget,
+		Log: n.log, AuditLog: n.audit.Logger,
+		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy, Latency: n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),
 		Stopping: n.stopping, ReportOptions: n.reportOptions(),

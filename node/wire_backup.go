@@ -12,7 +12,7 @@ func (n *Node) openBackup(ctx context.Context) error {
 	n.backup = backup.New(backup.Options{
 		Config: backupConfig(n.cfg), Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager,
 		Log: n.log, FS: n.opts.FS, Now: n.opts.Now, Rand: n.opts.Rand,
-		Open: n.opts.OpenArchive, Access: n.security.Manager(), Budget: n.backgroundBudget,
+		Open: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober, Replicas: n.replicas,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger,
 	})

@@ -10,7 +10,7 @@ import (
 )
 
 // openConsensus creates this node's Paxos proposer and acceptor for ring epochs.
-func (n *Node) openConsensus(undo *cleanup) error {
+func (n *Node) openConsensus(undo *cleanupStack) error {
 	var err error
 	n.paxosRollbackGuard, err = consensus.OpenRollbackGuard(consensus.RollbackGuardOptions{
 		Self: n.id, Store: n.store, Gossip: n.view, Rollback: n.rollbackDetector, Ready: n.status.Ready(),
@@ -23,8 +23,8 @@ func (n *Node) openConsensus(undo *cleanup) error {
 		return fmt.Errorf("failed to generate the backoff seed: %w", err)
 	}
 	n.epochConsensus, err = consensus.New(consensus.Options{
-		ID: n.id, Store: n.store, State: n.metadataManager, Logger: n.log, Abstainer: n.paxosRollbackGuard,
-		Members: n.view, Peers: n.peers,
+		ID: n.id, Store: n.store, Metadata: n.metadataManager, Logger: n.log, Abstainer: n.paxosRollbackGuard,
+		Liveness: n.view, Peers: n.peers,
 		Rand: rand.New(rand.NewPCG(binary.BigEndian.Uint64(seed[:]), binary.BigEndian.Uint64(seed[8:]))),
 	})
 	if err != nil {

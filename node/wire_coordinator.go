@@ -5,7 +5,7 @@ import (
 )
 
 // openCoordinator creates the coordinator of quorum reads and writes.
-func (n *Node) openCoordinator(undo *cleanup) {
+func (n *Node) openCoordinator(undo *cleanupStack) {
 	n.coordinator = coordinator.New(coordinator.Options{
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
 		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,

@@ -7,11 +7,11 @@ import (
 )
 
 // openGossip starts gossip, which makes this node visible to its peers.
-func (n *Node) openGossip(ctx context.Context, l *listeners, undo *cleanup) error {
+func (n *Node) openGossip(ctx context.Context, l *listeners, undo *cleanupStack) error {
 	members, err := membership.New(ctx, membership.Options{
 		ID: n.id, Local: n.status, Cluster: n.cfg.Cluster, Advertise: l.gossipAdvertise,
 		Transport: l.gossip, TLS: n.tls.peers,
-		AwaitKeys: true, Join: n.cfg.Join, Roster: n.view,
+		DropPacketsUntilKeys: true, Seeds: n.cfg.Join, Roster: n.view,
 		Table: n.gossipTable, Detector: n.failureDetector, Logger: n.log, Now: n.opts.Now,
 	})
 	if err != nil {

@@ -12,5 +12,5 @@ func (n *Node) openHints() {
 		Store: n.store.HintStore(), Members: n.view, Sender: sender,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
 	})
-	n.replicas.SetHints(n.hintReplayer)
+	n.replicas.SetHintReplayer(n.hintReplayer)
 }

@@ -5,9 +5,9 @@ import "github.com/starling-db/starling/node/kv"
 // openKV creates the key-value service.
 func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
-		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, State: n.metadataManager, Cluster: n.view, Buckets: n.buckets,
+		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, Metadata: n.metadataManager, Cluster: n.view, Buckets: n.buckets,
 		Keys: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
-		Backup: n.backup.Feed, Workers: n.workers, Waits: &n.changeWaiters, Ready: n.status.Ready(),
+		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stopping,
 	})
 }

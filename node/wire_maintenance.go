@@ -22,9 +22,9 @@ import (
 // metadata.
 func (n *Node) prepareMaintenance() {
 	n.backgroundBudget = budget.New(budget.Settings{
-		Repair: int64(n.cfg.RepairRate), Hints: int64(n.cfg.HintRate),
-		Stream: int64(n.cfg.TransferRate), Scrub: int64(n.cfg.ScrubRate), MaxSlowdown: n.cfg.RepairMaxSlowdown,
-		Window: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
+		RepairRate: int64(n.cfg.RepairRate), HintsRate: int64(n.cfg.HintRate),
+		StreamRate: int64(n.cfg.TransferRate), ScrubRate: int64(n.cfg.ScrubRate), MaxSlowdown: n.cfg.RepairMaxSlowdown,
+		InRepairWindow: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
 	})
 	n.jitterRand = rand.New(readerSource{n.opts.Rand})
 	n.watermarkGuard = watermark.NewGuard(n.stopping, n.store)
@@ -56,7 +56,7 @@ func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 type rollbackListener struct{ n *Node }
 
 func (l rollbackListener) OnRollback() error {
-	return errors.Join(l.n.paxosRollbackGuard.OnRollback(), l.n.backup.Feed.DiskRolledBack())
+	return errors.Join(l.n.paxosRollbackGuard.OnRollback(), l.n.backup.Feed.RecordDiskRollback())
 }
 
 // openAntiEntropy creates the components that run anti-entropy sessions, periodic repairs
@@ -78,7 +78,7 @@ func (n *Node) openAntiEntropy() {
 // rebalance.
 func (n *Node) openRangeStreamer() {
 	n.rangeStreamer = transfer.NewMover(transfer.MoverOptions{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Peers: n.peers,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Members: n.view, Peers: n.peers,
 		Watermarks: n.watermarks, Budget: n.backgroundBudget, RequestTimeout: n.cfg.RequestTimeout, Rand: n.jitterRand,
 		Logger: n.log,
 	})
@@ -94,7 +94,7 @@ func (n *Node) openScrubber() {
 
 func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, View: n.view, Peers: n.peers,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, View: n.view, Peers: n.peers,
 		Decider: n.epochConsensus, Mover: n.rangeStreamer, Archive: n.backup.Archiver,
 		DisableAutomation: n.opts.ManualMoves,
 		RequestTimeout:    n.cfg.RequestTimeout, Stopping: n.stopping, Logger: n.log,

@@ -18,7 +18,7 @@ import (
 
 // openMetadata creates the failure detector, the cluster metadata manager and the view of the
 // cluster that combines them with gossip.
-func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanup) error {
+func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStack) error {
 	n.failureDetector = membership.NewDetector(membership.DetectorOptions{
 		Self: n.id, Now: n.opts.Now, SlowReplyThreshold: 4 * n.cfg.SlowReplica,
 	})
@@ -26,9 +26,9 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanup) er
 	manager, err := metadata.New(metadata.Options{
 		ID: n.id, Cluster: n.cfg.Cluster, ClusterID: n.store.Identity().ClusterID,
 		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
-		HasSeeds:      len(n.cfg.Join) > 0,
-		BootstrapNode: metadata.IsBootstrapNode(ctx, n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise, lookupHost),
-		Partitions:    n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
+		HasSeeds:        len(n.cfg.Join) > 0,
+		IsBootstrapNode: metadata.IsBootstrapNode(ctx, n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise, lookupHost),
+		Partitions:      n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
 		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},
 		CheckBootstrap: func(members []metadata.Candidate) error { return security.ValidateBootstrap(n.cfg, members) },
 	})
@@ -39,7 +39,7 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanup) er
 	n.metadataManager = manager
 	n.view = cluster.NewView(cluster.Options{
 		Self: n.id, State: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector,
-		Hedge: n.cfg.Hedge, Elapsed: n.opts.Elapsed,
+		Hedge: n.cfg.Hedge, MonotonicNow: n.opts.Elapsed,
 	})
 	return nil
 }

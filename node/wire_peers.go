@@ -7,7 +7,7 @@ import (
 )
 
 // openPeers creates the client side of the peer protocol.
-func (n *Node) openPeers(undo *cleanup) {
+func (n *Node) openPeers(undo *cleanupStack) {
 	n.peerPool = transport.NewPool(n.transportOptions())
 	undo.add(func() error { n.peerPool.Close(); return nil })
 	n.peers = peers.New(peers.Options{
@@ -21,6 +21,6 @@ func (n *Node) openPeers(undo *cleanup) {
 func (n *Node) openReplicas() {
 	n.replicas = replica.New(replica.Options{
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,
-		Workers: n.workers, Metrics: n.metrics, Completeness: n.rangeStreamer, Waiters: &n.changeWaiters,
+		Workers: n.workers, Metrics: n.metrics, StreamingTracker: n.rangeStreamer, Waiters: &n.changeWaiters,
 	})
 }

@@ -41,8 +41,8 @@ func (n *Node) openCerts(ctx context.Context, l *listeners) error {
 	}
 	if n.cfg.PortTLS() != config.TLSOff {
 		n.tls.client, n.tls.http = certManager.ClientTLS("h2", identity.Node), certManager.ClientTLS("http/1.1")
-		n.tls.client.Limiter = n.rejections.client.HandshakeLimiter()
-		n.tls.http.Limiter = n.rejections.http.HandshakeLimiter()
+		n.tls.client.HandshakeLimiter = n.connRejections.client.HandshakeLimiter()
+		n.tls.http.HandshakeLimiter = n.connRejections.http.HandshakeLimiter()
 	}
 	return nil
 }
@@ -87,15 +87,15 @@ func (n *Node) onCertsChanged(ctx context.Context) {
 
 // openAccessControl loads the access list and the shared keys, and sets up their replication.
 func (n *Node) openAccessControl() (err error) {
-	n.security, err = security.OpenAccess(security.Options{
+	n.accessControl, err = security.OpenAccess(security.Options{
 		Config: n.cfg, PeersAuthenticated: n.tls.peers != nil && !n.tls.peers.AllowPlaintext,
 		Store: n.store, ClockGuard: n.clockGuard, View: n.view, Status: n.status,
-		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, Background: &n.backgroundWG, ShutdownCtx: n.stopping,
+		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, BackgroundWG: &n.backgroundWG, ShutdownCtx: n.stopping,
 		Now: n.opts.Now, Rand: n.opts.Rand, Log: n.log,
 	})
 	if err != nil {
 		return err
 	}
-	n.sharedKeys, err = security.OpenKeys(n.security)
+	n.sharedKeys, err = security.OpenKeys(n.accessControl)
 	return err
 }

@@ -8,9 +8,9 @@ import (
 
 // openStatus creates the components that determine whether the node is ready.
 func (n *Node) openStatus() {
-	n.skew = clockguard.NewSkew(n.clock, n.view)
-	n.status = cluster.NewStatus(cluster.StatusOptions{
-		Store: n.store, State: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.skew, Stopping: n.stopping,
+	n.clockSkew = clockguard.NewSkewTracker(n.clock, n.view)
+	n.status = cluster.NewServingStatus(cluster.ServingStatusOptions{
+		Store: n.store, State: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.clockSkew, Stopping: n.stopping,
 		AutoJoin: n.cfg.AutoJoin,
 	})
 }
@@ -18,7 +18,7 @@ func (n *Node) openStatus() {
 // openProber creates the component that pings peers.
 func (n *Node) openProber() {
 	n.prober = heartbeat.New(heartbeat.Options{
-		Store: n.store, Clock: n.clock, Skew: n.skew, View: n.view, Status: n.status, Detector: n.failureDetector,
+		Store: n.store, Clock: n.clock, Skew: n.clockSkew, View: n.view, Status: n.status, Detector: n.failureDetector,
 		Pool: n.peerPool, Peers: n.peers, Log: n.log, Now: n.opts.Now,
 	})
 	n.clockGuard.SetConfirmer(n.prober)

@@ -11,7 +11,7 @@ import (
 )
 
 // openStorage opens the data directory and restores the hybrid logical clock from it.
-func (n *Node) openStorage(undo *cleanup) error {
+func (n *Node) openStorage(undo *cleanupStack) error {
 	store, err := storage.Open(storage.Options{
 		Dir: n.cfg.Dir, FS: n.opts.FS, Name: n.cfg.Name, Rand: n.opts.Rand, Logger: n.log,
 		CacheBytes: int64(n.cfg.CacheBytes), MemTableBytes: int64(n.cfg.MemTableBytes),
@@ -25,7 +25,7 @@ func (n *Node) openStorage(undo *cleanup) error {
 		return err
 	}
 	undo.add(store.Close)
-	if err := checkCluster(n.cfg, store.Identity()); err != nil {
+	if err := checkDataDirCluster(n.cfg, store.Identity()); err != nil {
 		return err
 	}
 	n.store, n.id = store, ring.NodeID(store.Identity().NodeID)
@@ -44,9 +44,9 @@ func itemCacheBytes(b config.Bytes) int64 {
 	return int64(b)
 }
 
-// checkCluster returns an error if the data directory belongs to a different cluster.
-func checkCluster(c config.Config, id storage.Identity) error {
-	if !id.Adopted() || id.Cluster == c.Cluster {
+// checkDataDirCluster returns an error if the data directory belongs to a different cluster.
+func checkDataDirCluster(c config.Config, id storage.Identity) error {
+	if !id.HasCluster() || id.Cluster == c.Cluster {
 		return nil
 	}
 	return fmt.Errorf("data directory %s belongs to cluster %q, not %q; "+

@@ -16,25 +16,25 @@ import (
 // transportOptions returns the options that both ends of the peer transport share.
 func (n *Node) transportOptions() transport.Options {
 	return transport.Options{
-		Self:         localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id, state: n.metadataManager},
-		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.skew},
+		Self:         localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id, metadataManager: n.metadataManager},
+		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.clockSkew},
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
 		ProcessID:    n.store.ProcessID(),
-		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposure,
+		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposurePolicy,
 		Rand: n.opts.Rand, Logger: n.log, Limits: transport.DefaultLimits,
 	}
 }
 
 // localIdentity implements transport.LocalNode.
 type localIdentity struct {
-	cluster, name string
-	id            ring.NodeID
-	state         *metadata.Manager
+	cluster, name   string
+	id              ring.NodeID
+	metadataManager *metadata.Manager
 }
 
 // Identity returns the identity that this node presents on peer connections.
 func (l localIdentity) Identity() transport.Identity {
-	snap := l.state.Snapshot()
+	snap := l.metadataManager.Snapshot()
 	id := transport.Identity{
 		Cluster: l.cluster, Incarnation: snap.Incarnation, NodeID: transport.NodeID(l.id), Name: l.name,
 	}
@@ -49,7 +49,7 @@ func (l localIdentity) Identity() transport.Identity {
 type peerClock struct {
 	clock *causal.Clock
 	guard *clockguard.Guard
-	skew  *clockguard.Skew
+	skew  *clockguard.SkewTracker
 }
 
 func (c peerClock) HLC() uint64 { return uint64(c.clock.Latest()) }
@@ -77,5 +77,5 @@ func (l logPositions) RecordedPeerLog(id transport.NodeID) *pb.RememberedLog {
 }
 
 func (l logPositions) OnHello(id transport.NodeID, process uint64, r *pb.RememberedLog) {
-	l.rollback.OnHello(id, process, r)
+	l.rollback.CheckLogRollback(id, process, r)
 }

@@ -54,19 +54,19 @@ func (c Change) String() string {
 	return fmt.Sprintf("%v %v", c.Kind, c.Node)
 }
 
-// ErrChange indicates that a change passed to [PlanChanges] is invalid. The wrapping error
+// ErrInvalidChange indicates that a change passed to [PlanChanges] is invalid. The wrapping error
 // identifies the change and the reason.
-var ErrChange = errors.New("cannot change the ring")
+var ErrInvalidChange = errors.New("cannot change the ring")
 
 // PlanChanges returns the layout, with the given version, that results from applying changes to l.
 // The order of the changes does not matter. Like [Plan], it minimizes data movement. The owner
 // lists are as long as the number of members allows.
 //
-// The error wraps [ErrChange] if a change conflicts with the layout or another change, or if the
-// changes have no effect. Other errors wrap [ErrPlan].
+// The error wraps [ErrInvalidChange] if a change conflicts with the layout or another change, or if the
+// changes have no effect. Other errors wrap [ErrInvalidPlanInput].
 func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 	if len(changes) == 0 {
-		return nil, fmt.Errorf("%w: no changes were requested", ErrChange)
+		return nil, fmt.Errorf("%w: no changes were requested", ErrInvalidChange)
 	}
 	s := changeSet{base: l, members: make(map[NodeID]Member), seen: make(map[NodeID]bool),
 		replacements: make(map[NodeID]Member)}
@@ -77,23 +77,23 @@ func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 		if c.Kind == SplitPartitions {
 			if len(changes) > 1 {
 				return nil, fmt.Errorf("%w: %v: a partition split cannot be combined with other changes; apply them separately",
-					ErrChange, c)
+					ErrInvalidChange, c)
 			}
 			return Split(l, c.Partitions, version)
 		}
 		if reason := s.apply(c); reason != "" {
-			return nil, fmt.Errorf("%w: %v: %s", ErrChange, c, reason)
+			return nil, fmt.Errorf("%w: %v: %s", ErrInvalidChange, c, reason)
 		}
 	}
 	if len(s.members) == 0 {
-		return nil, fmt.Errorf("%w: the cluster would have no members", ErrChange)
+		return nil, fmt.Errorf("%w: the cluster would have no members", ErrInvalidChange)
 	}
 	next, err := Plan(PlanInput{
 		Members: slices.Collect(maps.Values(s.members)), Partitions: l.Partitions(),
 		Replicas: min(MaxReplicas, len(s.members)), Previous: l.withReplacements(s.replacements), Version: version,
 	})
 	if err == nil && slices.Equal(next.members, l.members) {
-		return nil, fmt.Errorf("%w: the requested changes would have no effect", ErrChange)
+		return nil, fmt.Errorf("%w: the requested changes would have no effect", ErrInvalidChange)
 	}
 	return next, err
 }

@@ -130,14 +130,14 @@ func TestPlanChangesRejectsInvalid(t *testing.T) {
 		if test.index >= 0 {
 			about += test.changes[test.index].String() + ": "
 		}
-		if !errors.Is(err, ErrChange) || !strings.HasPrefix(err.Error(), about) {
+		if !errors.Is(err, ErrInvalidChange) || !strings.HasPrefix(err.Error(), about) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 	for name, c := range map[string]Change{
 		"no weight": {Kind: AddNode, Node: new1}, "weight 0": {Kind: SetWeight, Node: one}, "fewer partitions": {Kind: SplitPartitions, Partitions: 4},
 	} {
-		if _, err := PlanChanges(l, []Change{c}, 2); !errors.Is(err, ErrPlan) {
+		if _, err := PlanChanges(l, []Change{c}, 2); !errors.Is(err, ErrInvalidPlanInput) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -87,14 +87,14 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 			continue
 		}
 		for _, d := range e.oldOwnerRequirements(p, q) {
-			blocked = appendBlock(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.need}, d.owners,
+			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.need}, d.owners,
 				func(id NodeID) bool {
 					return facts.Epoch(id) >= e.Number
 				})
 		}
 		origin := e.NextOrigin(p, q.N)
 		for _, d := range e.streamRequirements(p, q) {
-			blocked = appendBlock(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need}, d.owners,
+			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need}, d.owners,
 				func(id NodeID) bool {
 					return facts.complete(id, p, q.N, origin)
 				})
@@ -103,8 +103,8 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 	return blocked
 }
 
-// appendBlock counts the owners that satisfy b's rule, and appends b if there are too few.
-func appendBlock(blocked []Block, b Block, owners []NodeID, satisfies func(NodeID) bool) []Block {
+// appendBlockIfUnmet counts the owners that satisfy b's rule, and appends b if there are too few.
+func appendBlockIfUnmet(blocked []Block, b Block, owners []NodeID, satisfies func(NodeID) bool) []Block {
 	for _, id := range owners {
 		if satisfies(id) {
 			b.Have++

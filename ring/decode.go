@@ -16,7 +16,7 @@ import (
 // DecodeEpoch allocates a small multiple of len(b), plus the ownership history tables. Each table
 // is proportional to the owner lists in b and takes at most 4 MiB. The epoch does not retain b.
 func DecodeEpoch(b []byte) (*Epoch, error) {
-	d := decoder{strict.Reader{B: b, Kind: ErrEncoding}}
+	d := decoder{strict.Reader{B: b, Sentinel: ErrEncoding}}
 	format := d.Byte("format")
 	if d.Err == nil && (format < epochFormat || format > datacenterReplicasFormat) {
 		d.FailAt(0,
@@ -41,7 +41,7 @@ func DecodeEpoch(b []byte) (*Epoch, error) {
 	if d.Err == nil && format != epochFormat {
 		d.dedicatedGroups(e, format)
 	}
-	if d.End(); d.Err != nil {
+	if d.ExpectEOF(); d.Err != nil {
 		return nil, d.Err
 	}
 	return e, nil

@@ -3,9 +3,9 @@ package ring
 import "errors"
 
 var (
-	// ErrPlan matches every error returned by [Plan]. The message names the invalid field of
+	// ErrInvalidPlanInput matches every error returned by [Plan]. The message names the invalid field of
 	// [PlanInput].
-	ErrPlan = errors.New("cannot plan a ring layout")
+	ErrInvalidPlanInput = errors.New("cannot plan a ring layout")
 	// ErrEncoding matches every error returned by [DecodeEpoch].
 	ErrEncoding = errors.New("malformed ring epoch encoding")
 	// ErrInvalidTransition indicates an invalid epoch transition. It matches every error returned

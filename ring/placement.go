@@ -18,7 +18,7 @@ type placement struct {
 // dcPlacement caches the owners and eligible coordinators of each partition for a placement with
 // per-datacenter replica counts. Like Layout.prefixCache, it is filled lazily.
 type dcPlacement struct {
-	quota            []int // owners per datacenter, capped at its number of nodes
+	replicasPerDC    []int // owners per datacenter, capped at its number of nodes
 	numOwningMembers int   // number of members that appear in some owner list
 	owners           []atomic.Pointer[memberList]
 	coordinators     []atomic.Pointer[memberList]
@@ -38,12 +38,12 @@ func newPlacement(l *Layout, n int, centers Centers) placement {
 		return placement{layout: l, n: n}
 	}
 	p := &dcPlacement{
-		quota:        make([]int, len(l.dcNames)),
-		owners:       make([]atomic.Pointer[memberList], l.Partitions()),
-		coordinators: make([]atomic.Pointer[memberList], l.Partitions()),
+		replicasPerDC: make([]int, len(l.dcNames)),
+		owners:        make([]atomic.Pointer[memberList], l.Partitions()),
+		coordinators:  make([]atomic.Pointer[memberList], l.Partitions()),
 	}
 	for d, name := range l.dcNames {
-		p.quota[d] = min(int(centers[name]), l.dcSize[d])
+		p.replicasPerDC[d] = min(int(centers[name]), l.dcSize[d])
 	}
 	listed := make([]bool, len(l.members))
 	for _, m := range l.owners {
@@ -77,7 +77,7 @@ func (s placement) selectOwners(p int) *memberList {
 	if cached := s.byDC.owners[p].Load(); cached != nil {
 		return cached
 	}
-	owners := s.layout.newMemberList(s.layout.firstPerDatacenter(p, s.byDC.quota, s.byDC.numOwningMembers))
+	owners := s.layout.newMemberList(s.layout.firstPerDatacenter(p, s.byDC.replicasPerDC, s.byDC.numOwningMembers))
 	s.byDC.owners[p].Store(owners)
 	return owners
 }
@@ -93,8 +93,8 @@ func (s placement) coordinators(p int) []NodeID {
 	if cached := s.byDC.coordinators[p].Load(); cached != nil {
 		return cached.ids
 	}
-	quota := make([]int, len(s.byDC.quota))
-	for d, n := range s.byDC.quota {
+	quota := make([]int, len(s.byDC.replicasPerDC))
+	for d, n := range s.byDC.replicasPerDC {
 		quota[d] = min(2*n, s.layout.dcSize[d])
 	}
 	list := slices.Clone(s.ownerIndexes(p))

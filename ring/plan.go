@@ -45,7 +45,7 @@ type PlanInput struct {
 // several datacenters, some joins must move more under any layout (see docs/internals/topology.md).
 // Planning 16,384 partitions takes at most three seconds.
 //
-// Errors wrap [ErrPlan].
+// Errors wrap [ErrInvalidPlanInput].
 func Plan(in PlanInput) (*Layout, error) {
 	members, err := validatePlanInput(in)
 	if err != nil {
@@ -65,12 +65,12 @@ func Plan(in PlanInput) (*Layout, error) {
 }
 
 func (pl *planner) plan() {
-	pl.keepStartingOwners()
+	pl.copyValidInitialCells()
 	for m := range pl.replicas {
 		pl.fillColumn(m)
 	}
 	pl.anneal()
-	pl.diversify()
+	pl.diversifyZonePairs()
 }
 
 func (pl *planner) layout(version uint64) *Layout {
@@ -84,7 +84,7 @@ func (pl *planner) layout(version uint64) *Layout {
 // validatePlanInput validates in and returns its members, sorted by ID.
 func validatePlanInput(in PlanInput) ([]Member, error) {
 	invalid := func(field, format string, args ...any) ([]Member, error) {
-		return nil, fmt.Errorf("%w: %s: %s", ErrPlan, field, fmt.Sprintf(format, args...))
+		return nil, fmt.Errorf("%w: %s: %s", ErrInvalidPlanInput, field, fmt.Sprintf(format, args...))
 	}
 	if n := len(in.Members); n < 1 || n > MaxMembers {
 		return invalid("Members", "got %d nodes, must be 1 to %d", n, MaxMembers)

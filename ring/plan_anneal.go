@@ -194,8 +194,8 @@ func (a *annealer) cellCost(p, m, node int) int {
 }
 
 func (a *annealer) setRowCost(p, cost int) {
-	a.nonzeroCostRows.set(p, cost > 0)
-	a.highCostRows.set(p, cost >= newOwnerCost[typicalReplicas-1])
+	a.nonzeroCostRows.setPresent(p, cost > 0)
+	a.highCostRows.setPresent(p, cost >= newOwnerCost[typicalReplicas-1])
 	a.totalCost += cost - a.rowCosts[p]
 	a.rowCosts[p] = cost
 }
@@ -206,16 +206,18 @@ type rowSet struct {
 	index []int // position of each row in rows, or hole if absent
 }
 
-func newRowSet(partitions int) rowSet { return rowSet{index: slices.Repeat([]int{hole}, partitions)} }
+func newRowSet(partitions int) rowSet {
+	return rowSet{index: slices.Repeat([]int{emptyCell}, partitions)}
+}
 
-func (s *rowSet) set(p int, present bool) {
+func (s *rowSet) setPresent(p int, present bool) {
 	switch idx := s.index[p]; {
-	case present && idx == hole:
+	case present && idx == emptyCell:
 		s.index[p] = len(s.rows)
 		s.rows = append(s.rows, p)
-	case !present && idx != hole:
+	case !present && idx != emptyCell:
 		last := s.rows[len(s.rows)-1]
-		s.rows[idx], s.index[last], s.index[p] = last, idx, hole
+		s.rows[idx], s.index[last], s.index[p] = last, idx, emptyCell
 		s.rows = s.rows[:len(s.rows)-1]
 	}
 }
@@ -260,7 +262,7 @@ func (a *annealer) tryRandomMove() {
 	}
 	switch a.rng.intN(4) {
 	case 0:
-		if node := a.randomPreviousOwner(p); node != hole {
+		if node := a.randomPreviousOwner(p); node != emptyCell {
 			a.tryAssign(p, m, node)
 		}
 	case 1:
@@ -280,7 +282,7 @@ func (a *annealer) randomPreviousOwner(p int) int {
 
 // trySwapForNode tries to swap column m of row p with a random row that has node in that column.
 func (a *annealer) trySwapForNode(p, m, node int) {
-	if node == hole {
+	if node == emptyCell {
 		return
 	}
 	if rows := a.rowsByNode[m*len(a.members)+node]; len(rows) > 0 {
@@ -320,7 +322,7 @@ func (a *annealer) trySwap(p, q, m int) {
 		return
 	}
 	delta := costP + costQ - a.rowCosts[p] - a.rowCosts[q]
-	if a.pairCounts != nil && (delta > 0 || !a.updatePairCounts(p0, q0, p1, q1)) || !a.acceptsMove(delta) {
+	if a.pairCounts != nil && (delta > 0 || !a.tryUpdatePairCounts(p0, q0, p1, q1)) || !a.acceptsMove(delta) {
 		return
 	}
 	for ; swapped != 0; swapped &= swapped - 1 {

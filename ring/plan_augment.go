@@ -10,7 +10,7 @@ import "slices"
 func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	steps := make([]pathStep, len(pl.members))
 	for i := range steps {
-		steps[i].row = hole
+		steps[i].row = emptyCell
 	}
 	rows := make([][]int, len(pl.zoneSize))
 	for queue := []int{node}; len(queue) > 0; queue = queue[1:] {
@@ -35,7 +35,7 @@ func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 func (pl *planner) rowsOwnedByOthers(m, node int) []int {
 	rows := make([]int, 0, pl.partitions)
 	for p := range pl.partitions {
-		if owner := pl.row(p)[m]; owner != hole && owner != node {
+		if owner := pl.row(p)[m]; owner != emptyCell && owner != node {
 			rows = append(rows, p)
 		}
 	}
@@ -50,7 +50,7 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 	remaining = rows[:0]
 	for _, p := range rows {
 		switch owner := pl.row(p)[m]; {
-		case steps[owner].row != hole:
+		case steps[owner].row != emptyCell:
 		case pl.fitsPrefix(p, m, next):
 			steps[owner] = pathStep{row: p, replacement: next}
 			queue = append(queue, owner)

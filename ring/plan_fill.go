@@ -27,7 +27,7 @@ func (pl *planner) assignOpenCells(m int) {
 // owner is above its quota.
 func (pl *planner) isReassignable(p, m int) bool {
 	node := pl.row(p)[m]
-	return node == hole || *pl.unmetQuotaAt(m, node) < 0
+	return node == emptyCell || *pl.unmetQuotaAt(m, node) < 0
 }
 
 func (pl *planner) reassignableRows(m int) []int {
@@ -56,7 +56,7 @@ func (pl *planner) nodesBelowQuota(m int) []int {
 func (pl *planner) formerRowsByNode() [][]int {
 	lost := make([][]int, len(pl.members))
 	for i, node := range pl.previousCells {
-		if p := i / pl.replicas; node != hole && !pl.rowContains(p, node) {
+		if p := i / pl.replicas; node != emptyCell && !pl.rowContains(p, node) {
 			lost[node] = append(lost[node], p)
 		}
 	}
@@ -80,7 +80,7 @@ func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 	for _, p := range rows {
 		n := 0
 		for _, node := range pl.row(p) {
-			if node != hole && pl.previousColumn(p, node) == pl.replicas {
+			if node != emptyCell && pl.previousColumn(p, node) == pl.replicas {
 				n++
 			}
 		}
@@ -148,8 +148,8 @@ func hashInts(numbers ...uint64) uint64 {
 // cells that assignOpenCells could not reassign directly.
 func (pl *planner) releaseSurplus(m int) {
 	for p := range pl.partitions {
-		if node := pl.row(p)[m]; node != hole && *pl.unmetQuotaAt(m, node) < 0 {
-			pl.setCell(p, m, hole)
+		if node := pl.row(p)[m]; node != emptyCell && *pl.unmetQuotaAt(m, node) < 0 {
+			pl.setCell(p, m, emptyCell)
 		}
 	}
 }
@@ -177,17 +177,17 @@ func (pl *planner) fillColumn(m int) {
 // later columns. The resulting quota errors carry over to the next column, if there is one.
 func (pl *planner) fillRemainingHoles(m int) {
 	for p := range pl.partitions {
-		if pl.row(p)[m] != hole {
+		if pl.row(p)[m] != emptyCell {
 			continue
 		}
-		best := hole
+		best := emptyCell
 		for _, fits := range []func(p, m, node int) bool{pl.fits, pl.fitsPrefix} {
 			for node := range pl.members {
-				if fits(p, m, node) && (best == hole || pl.deficit(m, node) > pl.deficit(m, best)) {
+				if fits(p, m, node) && (best == emptyCell || pl.deficit(m, node) > pl.deficit(m, best)) {
 					best = node
 				}
 			}
-			if best != hole {
+			if best != emptyCell {
 				break
 			}
 		}

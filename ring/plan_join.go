@@ -59,7 +59,7 @@ func (pl *planner) insertNewNodes() {
 	}
 	j.insertAll(quota)
 	pl.initialCounts = pl.countColumns(pl.initialCells)
-	if j.isBalanced() && !slices.Contains(pl.initialCells, hole) {
+	if j.isBalanced() && !slices.Contains(pl.initialCells, emptyCell) {
 		pl.unmetQuota = slices.Clone(pl.initialCounts)
 	}
 }
@@ -142,14 +142,14 @@ func (j *newNodeInserter) initialRow(p int) []int {
 func (j *newNodeInserter) insert(m, node, seed int) bool {
 	start := int(hashInts(uint64(m), uint64(node), uint64(seed)) % uint64(j.partitions))
 	for _, j.firstRelaxedColumn = range []int{j.replicas, typicalReplicas, 0} {
-		j.best.row = hole
+		j.best.row = emptyCell
 		for i, numValidRows := 0, 0; i < j.partitions && numValidRows < j.numCandidates &&
 			j.rowsExamined < maxJoinWork; i++ {
 			if j.evaluateRow((start+i)%j.partitions, m, node) {
 				numValidRows++
 			}
 		}
-		if j.best.row != hole {
+		if j.best.row != emptyCell {
 			j.applyBest(m)
 			return true
 		}
@@ -189,18 +189,18 @@ func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool)
 	t.displaced[m] = displaced
 	score += gain
 	if m+1 == j.replicas {
-		if j.best.row == hole || score > j.best.score {
+		if j.best.row == emptyCell || score > j.best.score {
 			j.best = *t
 			j.best.score = score
 		}
 		return true
 	}
 	next := t.oldRow[m+1]
-	if next != hole || displaced == hole {
+	if next != emptyCell || displaced == emptyCell {
 		t.newRow[m+1] = next
 		fits = j.extendChain(m+1, displaced, score)
 	}
-	if displaced != hole {
+	if displaced != emptyCell {
 		t.newRow[m+1] = displaced
 		fits = j.extendChain(m+1, next, score) || fits
 	}
@@ -210,7 +210,7 @@ func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool)
 // displacementScore returns the benefit of removing node from columns 0 to m of a row, and reports
 // whether that is allowed.
 func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
-	if node == hole {
+	if node == emptyCell {
 		return holeBonus, true
 	}
 	idx := m*len(j.members) + node
@@ -236,7 +236,7 @@ func (j *newNodeInserter) applyBest(m int) {
 	j.insertedPerRow[b.row]++
 	for ; m < j.replicas; m++ {
 		j.remainingSlots[m]--
-		if lost := b.displaced[m]; lost != hole {
+		if lost := b.displaced[m]; lost != emptyCell {
 			j.surplusSlots[m*len(j.members)+lost]--
 		}
 	}

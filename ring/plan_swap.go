@@ -110,7 +110,7 @@ func (pl *planner) clearConflicts(row []int, m int) {
 	for y := m + 1; y < len(row); y++ {
 		for x := range m + 1 {
 			if pl.conflicts(x, row[x], y, row[y]) {
-				row[y] = hole
+				row[y] = emptyCell
 			}
 		}
 	}

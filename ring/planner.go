@@ -2,9 +2,9 @@ package ring
 
 import "slices"
 
-// hole marks a cell of the planner's grid that has no owner yet. It also stands for a missing row
+// emptyCell marks a cell of the planner's grid that has no owner yet. It also stands for a missing row
 // or index.
-const hole = -1
+const emptyCell = -1
 
 // planner computes a layout by filling a grid with one row per partition and one column per
 // position in the owner lists. A cell holds a member index or hole. A prefix is columns 0 to m of
@@ -43,8 +43,8 @@ func newPlanner(members []Member, in PlanInput) *planner {
 		topology:      newTopology(members),
 		partitions:    in.Partitions,
 		replicas:      in.Replicas,
-		previousCells: slices.Repeat([]int{hole}, in.Partitions*in.Replicas),
-		cells:         slices.Repeat([]int{hole}, in.Partitions*in.Replicas),
+		previousCells: slices.Repeat([]int{emptyCell}, in.Partitions*in.Replicas),
+		cells:         slices.Repeat([]int{emptyCell}, in.Partitions*in.Replicas),
 	}
 	pl.dcPassByColumn = assignPasses(pl.dcSize, in.Replicas)
 	for _, zones := range pl.dcZones {
@@ -60,7 +60,7 @@ func newPlanner(members []Member, in PlanInput) *planner {
 	}
 	pl.isNew = slices.Repeat([]bool{true}, len(members))
 	for _, node := range pl.previousCells {
-		if node != hole {
+		if node != emptyCell {
 			pl.isNew[node] = false
 		}
 	}
@@ -106,7 +106,7 @@ func (pl *planner) loadPrevious(prev *Layout) {
 	for i, m := range prev.members {
 		idx, ok := slices.BinarySearchFunc(pl.members, m.ID, func(m Member, id NodeID) int { return m.ID.Compare(id) })
 		if index[i] = idx; !ok {
-			index[i] = hole
+			index[i] = emptyCell
 		}
 		pl.onlyAddsNodes = pl.onlyAddsNodes && ok && pl.members[idx] == m
 	}
@@ -122,7 +122,7 @@ func (pl *planner) loadPrevious(prev *Layout) {
 func (pl *planner) countColumns(cells []int) []int {
 	counts := make([]int, pl.replicas*len(pl.members))
 	for i, node := range cells {
-		if node != hole {
+		if node != emptyCell {
 			counts[i%pl.replicas*len(pl.members)+node]++
 		}
 	}
@@ -148,10 +148,10 @@ func (pl *planner) unmetQuotaAt(m, node int) *int { return &pl.unmetQuota[m*len(
 // may be hole.
 func (pl *planner) setCell(p, m, node int) {
 	cell := &pl.row(p)[m]
-	if *cell != hole {
+	if *cell != emptyCell {
 		*pl.unmetQuotaAt(m, *cell)++
 	}
-	if *cell = node; node != hole {
+	if *cell = node; node != emptyCell {
 		*pl.unmetQuotaAt(m, node)--
 	}
 }
@@ -160,8 +160,8 @@ func (pl *planner) setCell(p, m, node int) {
 // row may contain each node once, each datacenter once per round-robin pass over the datacenters,
 // and each zone once per pass over its datacenter's zones (see assignPasses).
 func (pl *planner) conflicts(x, a, y, b int) bool {
-	if a == hole || b == hole || a == b {
-		return a == b && a != hole
+	if a == emptyCell || b == emptyCell || a == b {
+		return a == b && a != emptyCell
 	}
 	zoneA, zoneB := pl.memberZone[a], pl.memberZone[b]
 	d := pl.zoneDC[zoneA]
@@ -176,7 +176,7 @@ func (pl *planner) conflicts(x, a, y, b int) bool {
 // m. Nodes are interchangeable if they are the same node, or if they share a datacenter or zone
 // whose current round-robin pass (see assignPasses) began before column m.
 func (pl *planner) interchangeable(m, a, b int) bool {
-	if a == hole || b == hole || a == b {
+	if a == emptyCell || b == emptyCell || a == b {
 		return a == b
 	}
 	zoneA, zoneB := pl.memberZone[a], pl.memberZone[b]
@@ -201,12 +201,12 @@ func (pl *planner) fits(p, m, node int) bool {
 	return true
 }
 
-// keepStartingOwners copies pl.initialCells into the grid, omitting cells that violate the zone
+// copyValidInitialCells copies pl.initialCells into the grid, omitting cells that violate the zone
 // constraints because zones have changed.
-func (pl *planner) keepStartingOwners() {
+func (pl *planner) copyValidInitialCells() {
 	for p := range pl.partitions {
 		for m := range pl.replicas {
-			if node := pl.initialCells[p*pl.replicas+m]; node != hole && pl.fits(p, m, node) {
+			if node := pl.initialCells[p*pl.replicas+m]; node != emptyCell && pl.fits(p, m, node) {
 				pl.setCell(p, m, node)
 			}
 		}
@@ -223,7 +223,7 @@ func (pl *planner) rowCost(p int, row []int) int {
 	cost := 0
 	for m, node := range row {
 		oldCol := pl.replicas
-		if node != hole {
+		if node != emptyCell {
 			oldCol = pl.previousColumn(p, node)
 		}
 		cost += max(0, oldCol-m)

@@ -109,7 +109,7 @@ func (e *Epoch) nodeChanges(group int) []NodeChange {
 		}
 	}
 	slices.SortFunc(nodes, func(a, b NodeChange) int { return a.ID.Compare(b.ID) })
-	e.countPartitions(nodes, group)
+	e.fillPartitionCounts(nodes, group)
 	before := float64(max(1, e.Partitions()*len(e.Owners(0, group))))
 	after := float64(max(1, e.Partitions()*len(e.NextOwners(0, group))))
 	wanted := e.nextPlacement(group).idealShares()
@@ -128,7 +128,7 @@ func (s placement) idealShares() []float64 {
 	l := s.layout
 	quota, quotaIndex := []int{min(s.n, l.replicas)}, func(int) int { return 0 }
 	if s.byDC != nil {
-		quota, quotaIndex = s.byDC.quota, func(m int) int { return int(l.zoneDC[l.memberZone[m]]) }
+		quota, quotaIndex = s.byDC.replicasPerDC, func(m int) int { return int(l.zoneDC[l.memberZone[m]]) }
 	}
 	total, out := make([]float64, len(quota)), make([]float64, len(l.members))
 	for m := range l.members {
@@ -140,9 +140,9 @@ func (s placement) idealShares() []float64 {
 	return out
 }
 
-// countPartitions sets the Before, After, Pull and New counts in nodes, which must list the members
+// fillPartitionCounts sets the Before, After, Pull and New counts in nodes, which must list the members
 // of both layouts sorted by ID.
-func (e *Epoch) countPartitions(nodes []NodeChange, group int) {
+func (e *Epoch) fillPartitionCounts(nodes []NodeChange, group int) {
 	nodeIndexes := func(l *Layout) []int {
 		indexes := make([]int, len(l.members))
 		for i, m := range l.members {

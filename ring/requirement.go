@@ -21,10 +21,10 @@ func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerR
 	return append(reqs, ownerRequirement{owners, need})
 }
 
-// requirements returns the owner sets of partition p to which a consistency level applies, each
+// quorumRequirements returns the owner sets of partition p to which a consistency level applies, each
 // with its quorum size. A datacenter-aware level has one set per datacenter. Any other level has a
 // single set of all owners.
-func (s placement) requirements(p, level int) (reqs []ownerRequirement) {
+func (s placement) quorumRequirements(p, level int) (reqs []ownerRequirement) {
 	if !IsPerDatacenter(level) {
 		return []ownerRequirement{{s.owners(p), RequiredResponses(level, s.n)}}
 	}
@@ -38,7 +38,7 @@ func (s placement) requirements(p, level int) (reqs []ownerRequirement) {
 // joint epoch) so that the remaining ones cannot form a read or write quorum.
 func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	for _, level := range []int{q.R, q.W} {
-		for _, req := range e.basePlacement(q.N).requirements(e.basePartition(p), level) {
+		for _, req := range e.basePlacement(q.N).quorumRequirements(e.basePartition(p), level) {
 			reqs = addRequirement(reqs, req.owners, len(req.owners)-req.need+1)
 		}
 	}
@@ -50,11 +50,11 @@ func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement)
 // they must also form those quorums, so that values already returned by a read remain visible.
 func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	next := e.nextPlacement(q.N)
-	for _, req := range next.requirements(p, q.W) {
+	for _, req := range next.quorumRequirements(p, q.W) {
 		reqs = addRequirement(reqs, req.owners, req.need)
 	}
 	if IsPerDatacenter(q.R) && q.R != LocalOne {
-		for _, req := range next.requirements(p, q.R) {
+		for _, req := range next.quorumRequirements(p, q.R) {
 			reqs = addRequirement(reqs, req.owners, req.need)
 		}
 	}
@@ -82,7 +82,7 @@ func (s placement) minQuorum(p, level int) int {
 		return RequiredResponses(level, s.n)
 	}
 	smallest, sum := s.n, 0
-	for _, req := range s.requirements(p, level) {
+	for _, req := range s.quorumRequirements(p, level) {
 		smallest = min(smallest, req.need)
 		sum += req.need
 	}

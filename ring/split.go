@@ -14,12 +14,12 @@ import (
 // planner as the previous layout. Until then, nodes of equal weight may own different numbers of
 // partitions, by up to the split factor.
 //
-// Errors wrap [ErrPlan].
+// Errors wrap [ErrInvalidPlanInput].
 func Split(l *Layout, partitions int, version uint64) (*Layout, error) {
 	current := l.Partitions()
 	if partitions <= current || partitions > MaxPartitions || bits.OnesCount(uint(partitions)) != 1 {
 		return nil, fmt.Errorf("%w: Partitions: got %d, must be a power of two from %d to %d (the ring now has %d partitions)",
-			ErrPlan, partitions, 2*current, MaxPartitions, current)
+			ErrInvalidPlanInput, partitions, 2*current, MaxPartitions, current)
 	}
 	owners := make([]uint16, 0, partitions*l.replicas)
 	for p := range current {

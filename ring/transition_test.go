@@ -261,7 +261,7 @@ func TestSplit(t *testing.T) {
 	}
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 2, 1), Partitions: 8, Replicas: 1})
 	for _, partitions := range []int{-8, 0, 4, 8, 12, 24, 2 * MaxPartitions} {
-		if s, err := Split(l, partitions, 1); s != nil || !errors.Is(err, ErrPlan) {
+		if s, err := Split(l, partitions, 1); s != nil || !errors.Is(err, ErrInvalidPlanInput) {
 			t.Errorf("8 partitions split into %d: %v", partitions, err)
 		}
 	}

@@ -96,7 +96,7 @@ func (e *Epoch) warnings(v PreviewN) (warnings []Warning) {
 				c.ID, c.After, c.Wanted)
 		}
 	}
-	if first, count := v.fullyReplaced(); count > 0 {
+	if first, count := v.fullyReplacedPartitions(); count > 0 {
 		warn(AllOwnersChange, NodeID{},
 			"%d partitions would have all their owners replaced (the first is partition %d): apply the changes in smaller steps so that each partition keeps at least one of its owners",
 			count, first)
@@ -127,9 +127,9 @@ func (l *Layout) densestDatacenter(n int, centers Centers) (name string, replica
 	return name, replicas, zones
 }
 
-// fullyReplaced returns the first partition that keeps none of its owners, and the number of such
+// fullyReplacedPartitions returns the first partition that keeps none of its owners, and the number of such
 // partitions.
-func (v PreviewN) fullyReplaced() (first, count int) {
+func (v PreviewN) fullyReplacedPartitions() (first, count int) {
 	for _, m := range v.Moves {
 		if slices.ContainsFunc(m.Pullers, func(id NodeID) bool { return slices.Contains(m.Sources, id) }) {
 			continue

@@ -9,7 +9,7 @@ func (e *Epoch) HoldsWriteQuorum(p int, q Quorums, in func(NodeID) bool) bool {
 	hasQuorum := func(d ownerRequirement) bool {
 		return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.need)
 	}
-	reqs := e.basePlacement(q.N).requirements(e.basePartition(p), q.W)
+	reqs := e.basePlacement(q.N).quorumRequirements(e.basePartition(p), q.W)
 	if q.W == EachQuorum {
 		return !slices.ContainsFunc(reqs, func(d ownerRequirement) bool { return !hasQuorum(d) })
 	}

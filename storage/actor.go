@@ -26,9 +26,9 @@ const (
 	durableActorStopVectorLen = 24
 )
 
-// Actors chooses the actor (version vector ID) of each new version. It also decides whether this
+// ActorAllocator chooses the actor (version vector ID) of each new version. It also decides whether this
 // process may use the directory's durable actors, which are the actors that outlive a restart.
-type Actors struct {
+type ActorAllocator struct {
 	engine *engine
 	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable
 	// actors.
@@ -39,18 +39,18 @@ type Actors struct {
 // AllowDurableActors allows this process to use durable actors, which are reused across restarts.
 // Call it once another node has confirmed that the directory was not rolled back, or if there is no
 // other node.
-func (a *Actors) AllowDurableActors() { a.durableActorsAllowed.Store(true) }
+func (a *ActorAllocator) AllowDurableActors() { a.durableActorsAllowed.Store(true) }
 
 // RetireDurableActors permanently stops the use of all existing durable actors, which are otherwise
 // reused across restarts. Call it when the directory is found to have been rolled back: its records
 // may lack versions that their actors created.
-func (a *Actors) RetireDurableActors() error {
+func (a *ActorAllocator) RetireDurableActors() error {
 	return a.engine.raiseMonotonic(context.Background(), &a.rollbackCount, a.rollbackCount.durable.Load()+1)
 }
 
 // durableProcessID returns the value that a record stores in place of a process ID if its actor is
 // reused across restarts. The value changes only when a disk rollback is detected.
-func (a *Actors) durableProcessID() uint64 {
+func (a *ActorAllocator) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
 	return max(binary.BigEndian.Uint64(id[8:])+a.rollbackCount.durable.Load(), 1)
 }
@@ -58,7 +58,7 @@ func (a *Actors) durableProcessID() uint64 {
 // assignActor sets the actor (version vector ID) under which the item's next version is created. It
 // keeps the record's actor if this process may still use it, and otherwise generates a new one. The
 // caller must hold the item's latch.
-func (a *Actors) assignActor(ctx context.Context, it *item) error {
+func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error {
 	if it.new.actorProcessID == a.engine.processID {
 		return nil
 	}
@@ -88,7 +88,7 @@ func (a *Actors) assignActor(ctx context.Context, it *item) error {
 	return nil
 }
 
-func (a *Actors) randomActor() (causal.Actor, error) {
+func (a *ActorAllocator) randomActor() (causal.Actor, error) {
 	for {
 		if n, err := a.engine.randomUint64(); err != nil || !causal.Actor(n).Reserved() {
 			return causal.Actor(n), err

@@ -9,16 +9,16 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// NoArchive is the value to pass to SetArchived when the cluster has no backup archive.
+// NoArchive is the value to pass to SetArchivedUpTo when the cluster has no backup archive.
 const NoArchive = math.MaxUint64
 
-// SetArchived records that the backup archive contains all of the cluster's changes up to h. exited
+// SetArchivedUpTo records that the backup archive contains all of the cluster's changes up to h. exited
 // lists the IDs of the processes that exited before archiving all of their own changes.
 //
 // The store purges nothing newer than h, because a tombstone must be archived before it is removed.
 // The store also rejects a new write at or below h from an exited process; a live process archives
 // its own writes. Passing NoArchive with no exited processes lifts both restrictions.
-func (sl *SegmentLog) SetArchived(h causal.HLC, exited []uint64) {
+func (sl *SegmentLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.archivedUpTo.Store(uint64(h))
 	sl.exitedProcesses.Store(&exited)
 }
@@ -33,12 +33,12 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	return causal.HLC(sl.archivedUpTo.Load())
 }
 
-// CopyItems calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each
+// ForEachItemInLeaves calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each
 // item in the Merkle leaves r, read from a snapshot. It returns an upper bound on the timestamps of
 // the visited versions, after all of them are durable. An unreadable item fails the copy with
-// *CorruptError, because the copy would be incomplete. CopyItems periodically passes the number of
+// *CorruptRecordError, because the copy would be incomplete. ForEachItemInLeaves periodically passes the number of
 // bytes read to throttle, which may block.
-func (sl *SegmentLog) CopyItems(
+func (sl *SegmentLog) ForEachItemInLeaves(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {
 	if err := sl.engine.enter(); err != nil {
@@ -56,7 +56,7 @@ func (sl *SegmentLog) CopyItems(
 			err = errors.New("the item is quarantined and awaiting repair")
 		}
 		if err != nil {
-			return false, &CorruptError{Key: slices.Clone(key), What: "item", Err: err}
+			return false, &CorruptRecordError{Key: slices.Clone(key), What: "item", Err: err}
 		}
 		if read += len(key) + len(value); read >= throttleIntervalBytes {
 			if err := errors.Join(ctx.Err(), throttle(read)); err != nil {

@@ -15,15 +15,15 @@ import (
 func TestReadMany(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	r := rand.New(rand.NewPCG(1, 2))
-	var merges []Merge
+	var merges []MergeRequest
 	for i := range 300 {
-		m := Merge{Key: key(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.foreign(t, fmt.Sprint(i))}
+		m := MergeRequest{Key: key(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.foreign(t, fmt.Sprint(i))}
 		merges = append(merges, m)
 		if r.IntN(3) == 0 {
 			s.merge(t, m)
 		}
 	}
-	slices.SortFunc(merges, func(a, b Merge) int {
+	slices.SortFunc(merges, func(a, b MergeRequest) int {
 		return cmp.Or(cmp.Compare(a.Key.Bucket, b.Key.Bucket), cmp.Compare(a.Key.Token, b.Key.Token))
 	})
 	for round := range 20 {

@@ -34,7 +34,7 @@ func BenchmarkPut(b *testing.B) {
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
 					k := key(strconv.FormatUint(n.Add(1), 10), "")
-					_, c, err := s.Put(context.Background(), Put{Key: k, Write: causal.Write{Value: value}, Sync: sync})
+					_, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: causal.Write{Value: value}, Sync: sync})
 					if err == nil {
 						err = c.Wait(context.Background())
 					}
@@ -57,10 +57,10 @@ func BenchmarkMerge(b *testing.B) {
 			b.ReportAllocs()
 			b.SetParallelism(32)
 			b.RunParallel(func(pb *testing.PB) {
-				merges := make([]Merge, size)
+				merges := make([]MergeRequest, size)
 				for pb.Next() {
 					for i := range merges {
-						merges[i] = Merge{Key: key(strconv.FormatUint(n.Add(1), 10), ""), State: state, Sync: true}
+						merges[i] = MergeRequest{Key: key(strconv.FormatUint(n.Add(1), 10), ""), State: state, Sync: true}
 					}
 					for _, err := range s.Merge(context.Background(), merges) {
 						if err != nil {
@@ -78,7 +78,7 @@ func BenchmarkGet(b *testing.B) {
 	s := onDisk(b)
 	const items = 10_000
 	for i := range items {
-		s.merge(b, Merge{Key: key(strconv.Itoa(i), ""), State: s.foreign(b, string(make([]byte, 512)))})
+		s.merge(b, MergeRequest{Key: key(strconv.Itoa(i), ""), State: s.foreign(b, string(make([]byte, 512)))})
 	}
 	must(b, s.engine.db.Flush())
 	for _, hit := range []bool{true, false} {
@@ -110,9 +110,9 @@ func BenchmarkColdKeys(b *testing.B) {
 	})
 	state := s.foreign(b, string(make([]byte, 512)))
 	for i := 0; i < items; i += 1000 {
-		merges := make([]Merge, 1000)
+		merges := make([]MergeRequest, 1000)
 		for j := range merges {
-			merges[j] = Merge{Key: key(strconv.Itoa(i+j), ""), State: state}
+			merges[j] = MergeRequest{Key: key(strconv.Itoa(i+j), ""), State: state}
 		}
 		must(b, errors.Join(s.Merge(b.Context(), merges)...))
 	}
@@ -123,7 +123,7 @@ func BenchmarkColdKeys(b *testing.B) {
 	}
 	value := make([]byte, 100)
 	put := func(i int) error {
-		_, _, err := s.Put(b.Context(), Put{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+		_, _, err := s.Put(b.Context(), PutRequest{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
 			Write: causal.Write{Value: value}})
 		return err
 	}

@@ -40,7 +40,7 @@ func withBlob(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	mem = vfs.NewCrashableMem()
 	s := open(t, mem)
 	for i := range items {
-		s.merge(t, Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	mustClose(t, s)
@@ -51,7 +51,7 @@ func withBlob(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	return mem, paths[0]
 }
 
-// A corrupt, truncated or missing blob file fails the store with a *DamagedError, either in Open or
+// A corrupt, truncated or missing blob file fails the store with a *CorruptFileError, either in Open or
 // on the first read of a lost value. All other values are correct.
 func TestDamagedBlob(t *testing.T) {
 	const items = 40
@@ -116,7 +116,7 @@ func TestDamagedBlob(t *testing.T) {
 						t.Errorf("close: %v", err)
 					}
 				}
-				var damaged *DamagedError
+				var damaged *CorruptFileError
 				if !errors.As(err, &damaged) || !strings.Contains(damaged.Path, databaseDir) {
 					t.Errorf("got %v", err)
 				}

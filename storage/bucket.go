@@ -13,10 +13,10 @@ const dropHintBatchSize = 10_000
 // all writes to the bucket. Writes to other buckets block while DropBucket scans the hints. An
 // error or a crash can leave the bucket partly removed; call DropBucket again in that case.
 func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
-	if err := s.engine.lockStripes(ctx, recountStripe); err != nil {
+	if err := s.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
 		return err
 	}
-	defer s.engine.stripes.unlock(recountStripe)
+	defer s.engine.stripes.unlock(leafMaintenanceStripe)
 	all := make([]int, stripeCount)
 	for i := range all {
 		all[i] = i

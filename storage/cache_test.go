@@ -26,8 +26,8 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 	var size int64
 	for i := range s.engine.cache.shards {
 		sh := &s.engine.cache.shards[i]
-		if sh.version%2 != 0 {
-			t.Errorf("shard %d: version %d, though nobody writes", i, sh.version)
+		if sh.seqlock%2 != 0 {
+			t.Errorf("shard %d: version %d, though nobody writes", i, sh.seqlock)
 		}
 		shown += sh.count
 		size += sh.bytes
@@ -82,9 +82,9 @@ func TestCacheShowsWhatIsStored(t *testing.T) {
 	}
 	s.overwrite(t, k, "two")
 	wantValues(t, s.get(t, k), "two")
-	s.merge(t, Merge{Key: k, State: s.foreign(t, "three"), FallbackFor: node(1), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "three"), FallbackFor: node(1), Sync: true})
 	wantValues(t, s.get(t, k), "two,three")
-	if d, _, _, err := s.Digest(k); err != nil || d != s.get(t, k).Digest() {
+	if d, _, _, err := s.StartGetDigest(k); err != nil || d != s.get(t, k).Digest() {
 		t.Errorf("digest %v, %v", d, err)
 	}
 	hints := s.hints(t, node(1))
@@ -122,23 +122,23 @@ func TestCacheOfDigests(t *testing.T) {
 	s.put(t, k, causal.Write{Value: make([]byte, 1000)})
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
 	s.engine.cache.remove(&s.engine.cache.shards[stripe], dbKey)
-	digest, _, _, err := s.Digest(k)
+	digest, _, _, err := s.StartGetDigest(k)
 	must(t, err)
 	if n := s.engine.cache.bytes.Load(); n > int64(len(dbKey))+cacheEntryOverhead {
 		t.Errorf("%d bytes for a digest", n)
 	}
-	if _, got, _, ok := s.Cached(k, true); !ok || got != digest {
+	if _, got, _, ok := s.GetCached(k, true); !ok || got != digest {
 		t.Errorf("digest %v, %v, not %v", got, ok, digest)
 	}
-	if state, _, _, ok := s.Cached(k, false); ok {
+	if state, _, _, ok := s.GetCached(k, false); ok {
 		t.Errorf("the cache shows %+v of which it has only the digest", state)
 	}
 	if state := s.get(t, k); len(state.Versions) != 1 || len(state.Versions[0].Value) != 1000 ||
 		state.Digest() != digest {
 		t.Errorf("%+v", state)
 	}
-	s.engine.cache.put(stripe, s.engine.cache.shards[stripe].version, newCacheEntry(dbKey, nil, digest)) // by a reader who looked before that
-	if _, _, _, ok := s.Cached(k, false); !ok {
+	s.engine.cache.put(stripe, s.engine.cache.shards[stripe].seqlock, newCacheEntry(dbKey, nil, digest)) // by a reader who looked before that
+	if _, _, _, ok := s.GetCached(k, false); !ok {
 		t.Error("the digest has taken the item's place")
 	}
 	s.checkCache(t)
@@ -190,7 +190,7 @@ func TestCacheUnderWriters(t *testing.T) {
 				i := r.IntN(items/2)*2 + w // its own items
 				v := uint64(n + 1)
 				value := binary.BigEndian.AppendUint64(nil, v)
-				_, c, err := s.Put(context.Background(), Put{Key: keys[i], Policy: causal.LastWriteWins,
+				_, c, err := s.Put(context.Background(), PutRequest{Key: keys[i], Policy: causal.LastWriteWins,
 					Write: causal.Write{Value: value}, Sync: n%50 == 0})
 				if err == nil {
 					err = c.Wait(context.Background())
@@ -208,7 +208,7 @@ func TestCacheUnderWriters(t *testing.T) {
 			for n := 0; !stop.Load(); n++ {
 				i := n % items
 				before := floor[i].Load()
-				state, _, _, err := s.Read(keys[i], 0)
+				state, _, _, err := s.StartGet(keys[i], 0)
 				if got := newest(state); err != nil || got < before {
 					t.Errorf("item %d: read %d after %d was there: %v", i, got, before, err)
 					return
@@ -219,7 +219,7 @@ func TestCacheUnderWriters(t *testing.T) {
 						break
 					}
 				}
-				if _, _, _, err := s.Digest(keys[i]); err != nil {
+				if _, _, _, err := s.StartGetDigest(keys[i]); err != nil {
 					t.Errorf("digest: %v", err)
 					return
 				}
@@ -272,7 +272,7 @@ func TestCacheReaderAmidWriter(t *testing.T) {
 	b.recordChanges = append(b.recordChanges, recordChange{stripe: stripe,
 		cacheEntry: newCacheEntry(dbKey, []byte("whatever"), causal.Digest{})})
 	fails := errors.New("no")
-	err := s.engine.publish(b, func() error {
+	err := s.engine.applyAndPublish(b, func() error {
 		if shown() {
 			t.Error("shown while it changes")
 		}
@@ -389,7 +389,7 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(stripeCount*room*minCapacityPerSmallEntry))
 	want := func(k Key, cached bool) {
 		t.Helper()
-		if _, _, _, is := s.Cached(k, false); is != cached {
+		if _, _, _, is := s.GetCached(k, false); is != cached {
 			t.Errorf("item %s is cached: %t, want %t", k.Sort, is, cached)
 		}
 	}
@@ -399,13 +399,13 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 		want(k, i < room)
 	}
 	put, merged, large := key("p", fmt.Sprint(room)), key("p", "merged"), key("p", "large")
-	s.merge(t, Merge{Key: merged, State: s.foreign(t, "sixteen bytes..."), Sync: true})
+	s.merge(t, MergeRequest{Key: merged, State: s.foreign(t, "sixteen bytes..."), Sync: true})
 	want(merged, false)
 	s.put(t, large, causal.Write{Value: make([]byte, 200)})
 	want(large, true)
 	s.get(t, put)
 	want(put, true)
-	s.merge(t, Merge{Key: merged, State: s.foreign(t, "again"), Sync: true})
+	s.merge(t, MergeRequest{Key: merged, State: s.foreign(t, "again"), Sync: true})
 	want(merged, true)
 	s.checkCache(t)
 }
@@ -413,12 +413,12 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 // A background merge does not cache a new item, but keeps an already cached item up to date.
 func TestBackgroundMergeIsNotCached(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(8<<20))
-	popular := Merge{Key: key("p", "popular"), State: s.foreign(t, "one"), Sync: true}
+	popular := MergeRequest{Key: key("p", "popular"), State: s.foreign(t, "one"), Sync: true}
 	s.merge(t, popular)
 	popular.State, popular.Background = s.foreign(t, "two"), true
-	merges := []Merge{popular}
+	merges := []MergeRequest{popular}
 	for i := range 2 * minItemsForIterator {
-		merges = append(merges, Merge{Key: key("p", fmt.Sprint(i)), State: s.foreign(t, "moved"), Background: true,
+		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.foreign(t, "moved"), Background: true,
 			Sync: true})
 	}
 	if err := errors.Join(s.Merge(t.Context(), merges)...); err != nil {
@@ -442,10 +442,10 @@ func TestBlockCacheBesideMemtables(t *testing.T) {
 	s := open(t, vfs.NewMem(), cacheOf(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
 	const items, popular = 10_000, 200
 	for first := 0; first < items; first += 500 {
-		var merges []Merge
+		var merges []MergeRequest
 		state := s.foreign(t, string(make([]byte, 1500)))
 		for i := range 500 {
-			merges = append(merges, Merge{Key: key(fmt.Sprint(first+i), ""), State: state})
+			merges = append(merges, MergeRequest{Key: key(fmt.Sprint(first+i), ""), State: state})
 		}
 		for _, err := range s.Merge(context.Background(), merges) {
 			must(t, err)

@@ -56,11 +56,11 @@ func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 		ctx := context.Background()
 		k := key("a", "")
 		w := s.write("x")
-		_, commit, err := s.Put(ctx, Put{Key: k, Write: w, Sync: true})
+		_, commit, err := s.Put(ctx, PutRequest{Key: k, Write: w, Sync: true})
 		must(t, err)
-		_, second, err := s.Put(ctx, Put{Key: k, Write: s.write("y"), Sync: true})
+		_, second, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("y"), Sync: true})
 		must(t, err)
-		repeated, third, err := s.Put(ctx, Put{Key: k, Write: w, Sync: true})
+		repeated, third, err := s.Put(ctx, PutRequest{Key: k, Write: w, Sync: true})
 		if err != nil || !repeated.AlreadyApplied {
 			t.Fatalf("got %+v, %v", repeated, err)
 		}
@@ -72,15 +72,15 @@ func TestNothingIsShownBeforeItIsDurable(t *testing.T) {
 			"repeated": func() error { return third.Wait(soon) },
 			"get":      func() error { _, err := s.Get(soon, k); return err },
 			"range":    func() error { _, _, err := s.Range(soon, RangeRequest{Bucket: 7}); return err },
-			"hint":     func() error { _, _, err := s.HintStore().State(soon, Hint{Key: k}); return err },
-			"merge":    func() error { return s.Merge(soon, []Merge{{Key: k, State: repeated.State, Sync: true}})[0] },
+			"hint":     func() error { _, _, err := s.HintStore().ItemState(soon, Hint{Key: k}); return err },
+			"merge":    func() error { return s.Merge(soon, []MergeRequest{{Key: k, State: repeated.State, Sync: true}})[0] },
 		} {
 			if err := wait(); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s did not wait: %v", name, err)
 			}
 		}
 		// A write that isn't to be synced waits for nothing.
-		_, memory, err := s.Put(ctx, Put{Key: key("b", ""), Write: s.write("z")})
+		_, memory, err := s.Put(ctx, PutRequest{Key: key("b", ""), Write: s.write("z")})
 		must(t, errors.Join(err, memory.Wait(ctx)))
 		wantValues(t, s.get(t, key("b", "")), "z")
 
@@ -101,7 +101,7 @@ func TestCloseWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
 		ctx := context.Background()
-		_, commit, err := s.Put(ctx, Put{Key: key("a", ""), Write: s.write("x"), Sync: true})
+		_, commit, err := s.Put(ctx, PutRequest{Key: key("a", ""), Write: s.write("x"), Sync: true})
 		must(t, err)
 		reader := make(chan error)
 		go func() { _, err := s.Get(ctx, key("a", "")); reader <- err }()
@@ -167,12 +167,12 @@ func TestConcurrency(t *testing.T) {
 func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.Dot, error) {
 	switch r.IntN(7) {
 	case 0, 1:
-		p, c, err := s.Put(ctx, Put{Key: k, Write: s.write("p"), Sync: r.IntN(2) == 0,
+		p, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("p"), Sync: r.IntN(2) == 0,
 			FallbackFor: []NodeID{node(byte(1 + r.IntN(3)))}})
 		if err == nil {
 			err = c.Wait(ctx)
 		}
-		var limit *LimitError
+		var limit *ItemLimitError
 		if errors.As(err, &limit) {
 			return causal.Dot{}, nil
 		}
@@ -185,7 +185,7 @@ func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.D
 		state, v := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(testSeeds.Add(1)), h,
 			causal.Write{Value: []byte("m")})
 		other := key(fmt.Sprint(r.IntN(5)), "")
-		errs := s.Merge(ctx, []Merge{
+		errs := s.Merge(ctx, []MergeRequest{
 			{Key: k, State: state, Sync: true, FallbackFor: node(1)},
 			{Key: other, State: s.peek(other), Sync: true},
 		})

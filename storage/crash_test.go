@@ -38,7 +38,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			}
 		},
 		"adopt": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			must(t, s.Adopt(node(3), "birds"))
+			must(t, s.BindToCluster(node(3), "birds"))
 			return func(t *testing.T, s *testStore) {
 				if id := s.Identity(); id.ClusterID != node(3) || id.Cluster != "birds" {
 					t.Errorf("got %+v", id)
@@ -56,7 +56,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 		},
 		"put again, synced": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			w := s.write("x")
-			_, _, err := s.Put(ctx, Put{Key: k, Write: w})
+			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: w})
 			must(t, err)
 			if r := s.put(t, k, w); !r.AlreadyApplied {
 				t.Fatal("not repeated")
@@ -64,17 +64,17 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"merge": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			s.merge(t, Merge{Key: k, State: s.foreign(t, "x"), Sync: true})
+			s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "x"), Sync: true})
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"merge again, synced": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			state := s.foreign(t, "x")
-			s.merge(t, Merge{Key: k, State: state})
-			s.merge(t, Merge{Key: k, State: state, Sync: true})
+			s.merge(t, MergeRequest{Key: k, State: state})
+			s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"owe": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			_, _, err := s.Put(ctx, Put{Key: k, Write: s.write("x")})
+			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("x")})
 			must(t, err)
 			must(t, s.HintStore().Add(ctx, k, node(1), 1))
 			return func(t *testing.T, s *testStore) {
@@ -152,7 +152,7 @@ func TestCrashDuringFirstOpen(t *testing.T) {
 			change()
 		}
 		tell(func() { now.id = s.Identity().NodeID })
-		must(t, s.Adopt(node(3), "birds"))
+		must(t, s.BindToCluster(node(3), "birds"))
 		tell(func() { now.adopted = true })
 		s.put(t, key("a", ""), s.write("x"))
 		mustClose(t, s)
@@ -183,7 +183,7 @@ func TestCrashUnderLoad(t *testing.T) {
 		wg.Go(func() {
 			for i := range 40 {
 				k := key(fmt.Sprint(w), fmt.Sprint(i))
-				r, c, err := s.Put(context.Background(), Put{Key: k, Write: s.write("v"), Sync: true})
+				r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write("v"), Sync: true})
 				if err == nil && i%2 == 0 {
 					err = c.Wait(context.Background())
 				} else if err == nil {

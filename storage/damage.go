@@ -47,7 +47,7 @@ func (e *engine) trackCorruption(err error) error {
 	if err == nil {
 		return nil
 	}
-	if corrupt, ok := errors.AsType[*CorruptError](err); ok && !errors.Is(err, errQuarantined) {
+	if corrupt, ok := errors.AsType[*CorruptRecordError](err); ok && !errors.Is(err, errQuarantined) {
 		e.corruptKeys.add(corrupt.Key)
 	}
 	return err
@@ -76,7 +76,7 @@ const quarantineIndexFormat = 1
 
 // stageQuarantineIndex adds the item to the index of quarantined items, or removes it, if its
 // quarantined flag changed.
-func (it *item) stageQuarantineIndex(b *batch) error {
+func (it *itemUpdate) stageQuarantineIndex(b *batch) error {
 	if it.old.quarantined == it.new.quarantined {
 		return nil
 	}
@@ -115,12 +115,12 @@ func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
 }
 
 // loadAllowQuarantined is like load, but also accepts a quarantined item.
-func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*item, error) {
+func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, error) {
 	it, err := t.load(k, read)
 	if !errors.Is(err, errQuarantined) {
 		return it, err
 	}
-	it = &item{key: k, dbKey: AppendKey(nil, k), exists: true}
+	it = &itemUpdate{key: k, dbKey: AppendKey(nil, k), exists: true}
 	if it.old, err = t.readQuarantinedRecord(it.dbKey); err != nil {
 		return nil, err
 	}
@@ -131,7 +131,7 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*item, error) {
 // loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen
 // holds the items that are already loaded, whose staged changes the database does not show yet.
 // seen is nil for a single-item batch.
-func (t *itemTable) loadForBatch(seen map[string]*item, k Key, read readFunc) (*item, error) {
+func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFunc) (*itemUpdate, error) {
 	if err := k.Validate(); err != nil {
 		return nil, err
 	}
@@ -158,13 +158,13 @@ func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
 	}
 	r, err := decodeRecord(dbKey, value)
 	if err != nil {
-		return record{}, t.engine.trackCorruption(&CorruptError{Key: dbKey, What: "item", Err: err})
+		return record{}, t.engine.trackCorruption(&CorruptRecordError{Key: dbKey, What: "item", Err: err})
 	}
 	return r, nil
 }
 
-// Repair is a request to restore a quarantined item from the other owners' replicas.
-type Repair struct {
+// RepairRequest is a request to restore a quarantined item from the other owners' replicas.
+type RepairRequest struct {
 	Key Key
 	// Policy is the bucket's conflict policy. With causal.Linear, the node may have lost its
 	// earlier Paxos promises, so it promises a ballot above all of them. Ballot numbers are
@@ -172,9 +172,9 @@ type Repair struct {
 	Policy causal.Policy
 	// State is the merge of all other owners' states, or a state that an operator has chosen.
 	State causal.State
-	// Drop removes the record unless it must still be handed off to another node. Set it if this
+	// DropIfHandedOff removes the record unless it must still be handed off to another node. Set it if this
 	// node is not an owner.
-	Drop bool
+	DropIfHandedOff bool
 }
 
 // Repair durably merges a state into a quarantined item, which then counts toward quorums again. It
@@ -183,7 +183,7 @@ type Repair struct {
 // Call Repair only after all other owners have responded, or on an operator's decision. If Repair
 // is called earlier, a write that this node acknowledged might survive only on an owner that was
 // not asked, and quorum reads that include this node would miss it.
-func (q *Quarantine) Repair(ctx context.Context, m Repair) (repaired bool, err error) {
+func (q *Quarantine) Repair(ctx context.Context, m RepairRequest) (repaired bool, err error) {
 	if err := m.Key.Validate(); err != nil {
 		return false, err
 	}
@@ -195,7 +195,7 @@ func (q *Quarantine) Repair(ctx context.Context, m Repair) (repaired bool, err e
 	return repaired, err
 }
 
-func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
+func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 	it, err := q.items.loadAllowQuarantined(m.Key, q.engine.read)
 	if err != nil || !it.old.quarantined {
 		return nil, err
@@ -211,9 +211,9 @@ func (q *Quarantine) applyRepair(m *Repair) (*commit, error) {
 		}
 	}
 	if n := len(it.new.state.Versions); n > causal.MaxVersions {
-		return nil, &LimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
+		return nil, &ItemLimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
-	remove := len(it.new.hintTargets) == 0 && (m.Drop || len(it.new.state.Versions) == 0)
+	remove := len(it.new.hintTargets) == 0 && (m.DropIfHandedOff || len(it.new.state.Versions) == 0)
 	if !remove {
 		if err := q.engine.space.admit(it.newSize()); err != nil {
 			return nil, err

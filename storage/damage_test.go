@@ -17,7 +17,7 @@ func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	t.Helper()
 	n := 0
 	for _, k := range s.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.Quarantine().Add(context.Background(), k)
+		damaged, err := s.Quarantine().Isolate(context.Background(), k)
 		must(t, err)
 		if damaged {
 			n++
@@ -42,14 +42,14 @@ func (s *testStore) wantNoVote(t testing.TB, k Key) {
 	t.Helper()
 	ctx := context.Background()
 	_, getErr := s.Get(ctx, k)
-	_, _, _, digestErr := s.Digest(k)
+	_, _, _, digestErr := s.StartGetDigest(k)
 	_, _, rangeErr := s.Range(ctx, RangeRequest{Bucket: k.Bucket})
-	_, _, putErr := s.Put(ctx, Put{Key: k, Write: s.write("z")})
+	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.write("z")})
 	for what, err := range map[string]error{
 		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "owe": s.HintStore().Add(ctx, k, node(1),
 			1),
 	} {
-		var corrupt *CorruptError
+		var corrupt *CorruptRecordError
 		if !errors.As(err, &corrupt) || string(corrupt.Key) != string(AppendKey(nil, k)) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -118,13 +118,13 @@ func TestDamagedRecord(t *testing.T) {
 	check(t, s)
 	afterCrash(t, fs, check)
 	theirs := s.foreign(t, "merged")
-	s.merge(t, Merge{Key: k, State: theirs, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: theirs, Sync: true})
 	check(t, s)
 	afterCrash(t, fs, check)
-	if again, err := s.Quarantine().Add(context.Background(), AppendKey(nil, k)); err != nil || again {
+	if again, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k)); err != nil || again {
 		t.Errorf("set aside again: %v, %v", again, err)
 	}
-	mended, err := s.Quarantine().Repair(context.Background(), Repair{Key: k, State: s.foreign(t, "fetched")})
+	mended, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.foreign(t, "fetched")})
 	if err != nil || !mended {
 		t.Fatalf("mended %v, %v", mended, err)
 	}
@@ -138,7 +138,7 @@ func TestDamagedRecord(t *testing.T) {
 	sound(t, s)
 	afterCrash(t, fs, sound)
 	if mended, err := s.Quarantine().Repair(context.Background(),
-		Repair{Key: k, State: s.foreign(t, "late")}); err != nil || mended {
+		RepairRequest{Key: k, State: s.foreign(t, "late")}); err != nil || mended {
 		t.Errorf("a sound item was mended: %v, %v", mended, err)
 	}
 	s.put(t, k, s.write("new"))
@@ -152,12 +152,12 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 	k := key("a", "")
 	s.put(t, k, s.write("x"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
-	var corrupt *CorruptError
-	if _, err := s.Quarantine().Repair(context.Background(), Repair{Key: k, State: s.foreign(t, "y")}); !errors.As(err,
+	var corrupt *CorruptRecordError
+	if _, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.foreign(t, "y")}); !errors.As(err,
 		&corrupt) {
 		t.Errorf("got %v", err)
 	}
-	if err := s.Merge(context.Background(), []Merge{{Key: k, State: s.foreign(t, "y")}})[0]; !errors.As(err, &corrupt) {
+	if err := s.Merge(context.Background(), []MergeRequest{{Key: k, State: s.foreign(t, "y")}})[0]; !errors.As(err, &corrupt) {
 		t.Errorf("got %v", err)
 	}
 	if n := s.quarantineCorrupt(t); n != 1 {
@@ -167,9 +167,11 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 
 // What nobody has is gone, and so is what this node need not keep.
 func TestRepairRemoves(t *testing.T) {
-	for name, m := range map[string]func(*testStore) Repair{
-		"nobody has it": func(*testStore) Repair { return Repair{} },
-		"not an owner":  func(s *testStore) Repair { return Repair{State: s.foreign(t, "x"), Drop: true} },
+	for name, m := range map[string]func(*testStore) RepairRequest{
+		"nobody has it": func(*testStore) RepairRequest { return RepairRequest{} },
+		"not an owner": func(s *testStore) RepairRequest {
+			return RepairRequest{State: s.foreign(t, "x"), DropIfHandedOff: true}
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, k, _ := damaged(t, vfs.NewMem())
@@ -202,16 +204,16 @@ func TestDamagedHints(t *testing.T) {
 		t.Fatal("the damage is not seen")
 	}
 	state := s.foreign(t, "merged")
-	s.merge(t, Merge{Key: k, State: state, FallbackFor: node(2), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: state, FallbackFor: node(2), Sync: true})
 	old, fresh := s.hints(t, node(1))[0], s.hints(t, node(2))[0]
-	var corrupt *CorruptError
-	if _, _, err := s.HintStore().State(ctx, old); !errors.As(err, &corrupt) {
+	var corrupt *CorruptRecordError
+	if _, _, err := s.HintStore().ItemState(ctx, old); !errors.As(err, &corrupt) {
 		t.Errorf("the hint of before: %v", err)
 	}
 	if ok, err := s.SettleHint(ctx, old, state.Digest(), true); ok || !errors.As(err, &corrupt) {
 		t.Errorf("the hint of before is settled: %v, %v", ok, err)
 	}
-	got, owed, err := s.HintStore().State(ctx, fresh)
+	got, owed, err := s.HintStore().ItemState(ctx, fresh)
 	if err != nil || !owed || got.Digest() != state.Digest() {
 		t.Fatalf("the hint of since: %v, %v, %v", got, owed, err)
 	}
@@ -220,10 +222,10 @@ func TestDamagedHints(t *testing.T) {
 	}
 	s.wantNoVote(t, k)
 	s.wantDamaged(t, k)
-	if ok, err := s.Quarantine().Repair(ctx, Repair{Key: k, Drop: true}); err != nil || !ok {
+	if ok, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, DropIfHandedOff: true}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
-	if _, owed, err := s.HintStore().State(ctx, old); owed || err != nil {
+	if _, owed, err := s.HintStore().ItemState(ctx, old); owed || err != nil {
 		t.Errorf("after it was mended: %v, %v", owed, err)
 	}
 	if ok, err := s.SettleHint(ctx, old, state.Digest(), true); !ok || err != nil {
@@ -265,7 +267,7 @@ func TestQuarantineInvalidKey(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	bad := append(AppendKey(nil, key("a", "")), 'x')
 	s.raw(t, bad, []byte("nonsense"))
-	if damaged, err := s.Quarantine().Add(context.Background(), bad); err != nil || !damaged {
+	if damaged, err := s.Quarantine().Isolate(context.Background(), bad); err != nil || !damaged {
 		t.Fatal(damaged, err)
 	}
 	s.wantDamaged(t)
@@ -273,7 +275,7 @@ func TestQuarantineInvalidKey(t *testing.T) {
 		t.Error(err)
 	}
 	for _, k := range [][]byte{nil, []byte("d"), []byte("hint"), AppendKey(nil, key("none", ""))} {
-		if damaged, err := s.Quarantine().Add(context.Background(), k); err != nil || damaged {
+		if damaged, err := s.Quarantine().Isolate(context.Background(), k); err != nil || damaged {
 			t.Errorf("%x: %v, %v", k, damaged, err)
 		}
 	}
@@ -290,7 +292,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 		k := key(name, "")
 		s.put(t, k, s.write(strings.Repeat("v", size)))
 		must(t, s.FaultInjector().InjectCorruption(ctx, k))
-		if damaged, err := s.Quarantine().Add(ctx, AppendKey(nil, k)); err != nil || !damaged {
+		if damaged, err := s.Quarantine().Isolate(ctx, AppendKey(nil, k)); err != nil || !damaged {
 			t.Fatal(damaged, err)
 		}
 	}
@@ -339,7 +341,7 @@ func TestDamagedLists(t *testing.T) {
 		k := sameLeaf("p", i)
 		s.put(t, k, s.write("x"))
 		must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
-		_, err := s.Quarantine().Add(context.Background(), AppendKey(nil, k))
+		_, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k))
 		must(t, err)
 	}
 	seen := map[string]bool{}
@@ -465,7 +467,7 @@ func (s *testStore) quarantined(visit func(Quarantined) error) error {
 		func(key, value []byte) (bool, error) {
 			q, err := decodeQuarantined(key, value)
 			if err != nil {
-				return false, &CorruptError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}
+				return false, &CorruptRecordError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}
 			}
 			return true, visit(q)
 		})

@@ -52,7 +52,7 @@ func (s *testStore) putMany(t *testing.T, items, size int) {
 	t.Helper()
 	var commits []Commit
 	for i := range items {
-		_, c, err := s.Put(t.Context(), Put{Key: key(fmt.Sprint(i), ""), Write: s.write(strings.Repeat("v", size)),
+		_, c, err := s.Put(t.Context(), PutRequest{Key: key(fmt.Sprint(i), ""), Write: s.write(strings.Repeat("v", size)),
 			Sync: true})
 		must(t, err)
 		commits = append(commits, c)
@@ -129,7 +129,7 @@ func tryDamages(t *testing.T, killed *vfs.MemFS, file string, items int) {
 				mustClose(t, s)
 				continue
 			}
-			var damaged *DamagedError
+			var damaged *CorruptFileError
 			if !errors.As(err, &damaged) || damaged.Path != file ||
 				!strings.Contains(err.Error(), "replace the old cluster member with this node") {
 				t.Errorf("%s at %d/%d: %v", name, place, places, err)
@@ -201,7 +201,7 @@ func TestMissingLog(t *testing.T) {
 	killed := keepAll(mem)
 	log := lastLog(t, killed)
 	must(t, killed.Remove(log))
-	var damaged *DamagedError
+	var damaged *CorruptFileError
 	if s, err := tryOpen(killed); !errors.As(err, &damaged) || damaged.Path != log {
 		t.Errorf("got %v", err)
 		if err == nil {
@@ -249,7 +249,7 @@ func TestSyncLogIsBounded(t *testing.T) {
 	}
 	must(t, r.close())
 	got, err := readSyncLog(fs, "/", nil)
-	var damaged *DamagedError
+	var damaged *CorruptFileError
 	if !errors.As(err, &damaged) || len(got.files) != syncLogMaxFiles || got.files[syncLogMaxFiles-1].kind != 'm' ||
 		got.files[0].number != 3*syncLogMaxFiles-syncLogMaxFiles+3 {
 		t.Errorf("got %+v, %v", got.files, err)

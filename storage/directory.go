@@ -72,27 +72,27 @@ func isLocked(err error) bool {
 
 // loadIdentity reads the identity file, or generates an identity if the directory has no database.
 func (d *directory) loadIdentity(o Options) error {
-	r, err := d.read()
+	r, err := d.readIdentity()
 	switch {
 	case err == nil && (o.Name == "" || o.Name == r.Name):
 		d.identity.Store(&r)
 		return nil
 	case err == nil:
 		r.Name = o.Name
-		return d.write(r)
+		return d.writeIdentity(r)
 	case !errors.Is(err, fs.ErrNotExist):
 		return err
 	}
 	if _, err := d.fs.Stat(d.fs.PathJoin(d.path, databaseDir)); err == nil {
 		return &IdentityError{
-			Path: d.file(), Detail: "the identity file is missing, but the directory contains a database",
+			Path: d.identityPath(), Detail: "the identity file is missing, but the directory contains a database",
 		}
 	}
 	id, err := uuid.NewRandomFromReader(o.Rand)
 	if err != nil {
 		return fmt.Errorf("storage: failed to generate a node id: %w", err)
 	}
-	return d.write(identityRecord{Identity: Identity{Format: initialDirFormat, NodeID: NodeID(id), Name: o.Name}})
+	return d.writeIdentity(identityRecord{Identity: Identity{Format: initialDirFormat, NodeID: NodeID(id), Name: o.Name}})
 }
 
 // checkExists returns an error if the database directory was deleted or moved. Open files would
@@ -107,14 +107,14 @@ func (d *directory) checkExists() error {
 			"replace the old member with this node (starling cluster replace)", db)
 }
 
-func (d *directory) file() string { return d.fs.PathJoin(d.path, identityFile) }
+func (d *directory) identityPath() string { return d.fs.PathJoin(d.path, identityFile) }
 
-func (d *directory) read() (identityRecord, error) {
-	b, err := readFile(d.fs, d.file(), maxIdentityFileBytes)
+func (d *directory) readIdentity() (identityRecord, error) {
+	b, err := readFile(d.fs, d.identityPath(), maxIdentityFileBytes)
 	if err != nil {
 		return identityRecord{}, err
 	}
-	return decodeIdentity(d.file(), b)
+	return decodeIdentity(d.identityPath(), b)
 }
 
 // readFile reads a small file. It truncates a larger file to limit+1 bytes, which no decoder
@@ -131,17 +131,17 @@ func readFile(fsys vfs.FS, path string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-// write atomically and durably replaces the identity file.
-func (d *directory) write(r identityRecord) error {
-	if err := d.replace(r.encode()); err != nil {
-		return fmt.Errorf("storage: failed to write %s: %w", d.file(), err)
+// writeIdentity atomically and durably replaces the identity file.
+func (d *directory) writeIdentity(r identityRecord) error {
+	if err := d.replaceIdentityFile(r.encode()); err != nil {
+		return fmt.Errorf("storage: failed to write %s: %w", d.identityPath(), err)
 	}
 	d.identity.Store(&r)
 	return nil
 }
 
-func (d *directory) replace(b []byte) error {
-	temporary := d.file() + ".new"
+func (d *directory) replaceIdentityFile(b []byte) error {
+	temporary := d.identityPath() + ".new"
 	f, err := d.fs.Create(temporary, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return err
@@ -152,21 +152,21 @@ func (d *directory) replace(b []byte) error {
 	if err := errors.Join(f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := d.fs.Rename(temporary, d.file()); err != nil {
+	if err := d.fs.Rename(temporary, d.identityPath()); err != nil {
 		return err
 	}
 	return syncDir(d.fs, d.path)
 }
 
-// update applies change to the identity and persists the result, unless change returns an error.
-func (d *directory) update(change func(*identityRecord) error) error {
+// updateIdentity applies change to the identity and persists the result, unless change returns an error.
+func (d *directory) updateIdentity(change func(*identityRecord) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	r := *d.identity.Load()
 	if err := change(&r); err != nil || r == *d.identity.Load() {
 		return err
 	}
-	return d.write(r)
+	return d.writeIdentity(r)
 }
 
 // syncAncestors syncs every parent directory up to the root, because an earlier start may have

@@ -73,7 +73,7 @@
 //
 // Locks are acquired in this order:
 //
-//  1. The latch of recountStripe, or Segment.readMu.
+//  1. The latch of leafMaintenanceStripe, or Segment.readMu.
 //  2. Item latches in ascending order, or the latch of metaStripe.
 //  3. SegmentLog.mu.
 //  4. The mutexes of in-memory structures, such as the hint quota totals and the shards of the

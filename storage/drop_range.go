@@ -101,7 +101,7 @@ func (s *Store) dropKeys(ctx context.Context, keys [][]byte, canDrop func() bool
 	for _, k := range itemKeys {
 		it, err := s.items.loadAllowQuarantined(k, read)
 		switch {
-		case errors.As(err, new(*CorruptError)):
+		case errors.As(err, new(*CorruptRecordError)):
 			stats.SkippedItems++
 			continue
 		case err != nil:

@@ -65,7 +65,7 @@ func openEngine(o Options) (*engine, error) {
 	e.segments, e.logPosition = newSegmentLog(e), &LogPosition{engine: e}
 	reportsDiskUsage := e.space.start()
 	err = e.openDatabase()
-	if err != nil && !dir.identity.Load().Ready {
+	if err != nil && !dir.identity.Load().DatabaseCreated {
 		err = e.recreateDatabase(err)
 	}
 	if err != nil {
@@ -92,7 +92,7 @@ func (e *engine) shutdown() error {
 		err = errors.Join(err, e.diskHealth.Close())
 	}
 	if failed := e.Err(); failed != nil {
-		// Pebble's errors are only consequences of the first failure, after which freezeFS blocked
+		// Pebble's errors are only consequences of the first failure, after which failStopFS blocked
 		// all file changes.
 		err = failed
 	}
@@ -112,13 +112,13 @@ func (e *engine) openDatabase() error {
 	if err != nil {
 		return err
 	}
-	fs, diskHealth := watchDisk(e.opts.FS, e.health)
+	fs, diskHealth := withSlowDiskLogging(e.opts.FS, e.health)
 	// On ENOSPC, delete the ballast and retry the write once. A failed fsync is never retried.
 	fs = vfs.OnDiskFull(fs, e.space.releaseBallast)
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
-	po := pebbleOptions(e.opts, newFreezeFS(fs, e.health, e.space, syncs, sep), e.health, cache)
+	po := pebbleOptions(e.opts, newFailStopFS(fs, e.health, e.space, syncs, sep), e.health, cache)
 	// If the database was fully created before, its absence is data loss rather than a first start.
-	po.ErrorIfNotExists = e.dir.identity.Load().Ready
+	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
 	db, err := pebble.Open(path, po)
 	if err == nil {
 		err = checkBlobs(e.opts.FS, path, db)
@@ -146,13 +146,13 @@ func closeDatabase(db *pebble.DB) error {
 	return db.Close()
 }
 
-// openError converts an error from opening Pebble, reporting corruption as *DamagedError.
+// openError converts an error from opening Pebble, reporting corruption as *CorruptFileError.
 func openError(path string, err error) error {
-	if damaged, ok := errors.AsType[*DamagedError](err); ok {
+	if damaged, ok := errors.AsType[*CorruptFileError](err); ok {
 		return damaged
 	}
 	if errors.Is(err, pebble.ErrCorruption) {
-		return &DamagedError{Path: path, Detail: err.Error()}
+		return &CorruptFileError{Path: path, Detail: err.Error()}
 	}
 	return fmt.Errorf("storage: failed to open the database in %s: %w", path, err)
 }
@@ -191,7 +191,7 @@ func (e *engine) upgradeFormatForLinearizable() error {
 	if e.dir.identity.Load().Format >= linearizableDirFormat {
 		return nil
 	}
-	return e.dir.update(func(r *identityRecord) error {
+	return e.dir.updateIdentity(func(r *identityRecord) error {
 		r.Format = max(r.Format, linearizableDirFormat)
 		return nil
 	})
@@ -229,7 +229,7 @@ func (e *engine) upgradeFormatForTTLUpdates(state causal.State) error {
 	if state.LastTouched() == 0 || e.dir.identity.Load().Format >= ttlUpdateDirFormat {
 		return nil
 	}
-	return e.dir.update(func(r *identityRecord) error {
+	return e.dir.updateIdentity(func(r *identityRecord) error {
 		r.Format = max(r.Format, ttlUpdateDirFormat)
 		return nil
 	})

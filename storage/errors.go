@@ -15,8 +15,8 @@ var (
 	ErrFailed = errors.New("storage: the store has failed")
 	// ErrLocked matches every *LockedError.
 	ErrLocked = errors.New("storage: the data directory is in use by another process")
-	// ErrTooOld matches every *TooOldError and ErrRequestIDEvicted.
-	ErrTooOld = errors.New("storage: the request id is too old")
+	// ErrRequestIDTooOld matches every *RequestIDTooOldError and ErrRequestIDEvicted.
+	ErrRequestIDTooOld = errors.New("storage: the request id is too old")
 	// ErrLateWrite matches every *LateWriteError.
 	ErrLateWrite = errors.New("storage: the write arrived too late")
 	// ErrDiskFull matches every *DiskFullError.
@@ -62,14 +62,14 @@ func (e *LockedError) Unwrap() error { return e.Err }
 // Is reports true for ErrLocked.
 func (e *LockedError) Is(target error) bool { return target == ErrLocked }
 
-// FormatError indicates that a directory has a newer format than this binary supports.
-type FormatError struct {
+// UnsupportedFormatError indicates that a directory has a newer format than this binary supports.
+type UnsupportedFormatError struct {
 	Path         string
 	Found        uint64 // the directory's format
 	MaxSupported uint64 // the newest format that this binary reads
 }
 
-func (e *FormatError) Error() string {
+func (e *UnsupportedFormatError) Error() string {
 	return fmt.Sprintf(
 		"storage: %s has format %d, but this version supports only formats up to %d; use the Starling version that wrote the data, or a newer version",
 		e.Path, e.Found, e.MaxSupported)
@@ -94,39 +94,39 @@ func (e *TooLargeError) Error() string {
 	return fmt.Sprintf("storage: the record is too large (%d bytes)", e.Bytes)
 }
 
-// DamagedError indicates that a required database file is corrupt or missing, so acknowledged
+// CorruptFileError indicates that a required database file is corrupt or missing, so acknowledged
 // writes would be lost.
-type DamagedError struct {
+type CorruptFileError struct {
 	Path   string
 	Detail string
 }
 
-func (e *DamagedError) Error() string {
+func (e *CorruptFileError) Error() string {
 	return fmt.Sprintf(
 		"storage: %s: %s; this node has lost acknowledged writes; restore the whole directory, or start the node with an empty directory and then replace the old cluster member with this node",
 		e.Path, e.Detail)
 }
 
-// ClusterError indicates that the directory belongs to a cluster other than the one being joined.
-type ClusterError struct {
+// ClusterMismatchError indicates that the directory belongs to a cluster other than the one being joined.
+type ClusterMismatchError struct {
 	Have, Want         [16]byte
 	HaveName, WantName string
 }
 
-func (e *ClusterError) Error() string {
+func (e *ClusterMismatchError) Error() string {
 	return fmt.Sprintf("storage: the data directory belongs to cluster %q (%x), not to %q (%x)",
 		e.HaveName, e.Have, e.WantName, e.Want)
 }
 
-// CorruptError indicates that a record cannot be decoded. The message identifies an item by token
+// CorruptRecordError indicates that a record cannot be decoded. The message identifies an item by token
 // rather than by key, because it can leave the node.
-type CorruptError struct {
+type CorruptRecordError struct {
 	Key  []byte // the database key
 	What string // the kind of record, such as "item" or "hint"
 	Err  error
 }
 
-func (e *CorruptError) Error() string {
+func (e *CorruptRecordError) Error() string {
 	return fmt.Sprintf("storage: corrupt %s%s: %v", e.What, keyLocation(e.Key), e.Err)
 }
 
@@ -140,28 +140,28 @@ func keyLocation(key []byte) string {
 }
 
 // Unwrap returns the decoding error.
-func (e *CorruptError) Unwrap() error { return e.Err }
+func (e *CorruptRecordError) Unwrap() error { return e.Err }
 
-// KeyError indicates that a key component or a name is missing or too long.
-type KeyError struct {
+// KeySizeError indicates that a key component or a name is missing or too long.
+type KeySizeError struct {
 	Part     string
 	Size     int
 	Min, Max int
 }
 
-func (e *KeyError) Error() string {
+func (e *KeySizeError) Error() string {
 	return fmt.Sprintf("storage: invalid %s length: got %d bytes, must be %d to %d", e.Part, e.Size, e.Min, e.Max)
 }
 
-// LimitError indicates that an item would exceed a limit on siblings or bytes. To recover, read the
+// ItemLimitError indicates that an item would exceed a limit on siblings or bytes. To recover, read the
 // item and write a single version with the context of that read.
-type LimitError struct {
+type ItemLimitError struct {
 	What  string // the limited quantity, such as "siblings" or "bytes"
 	Value int64  // the quantity that the write would have produced
 	Limit int64
 }
 
-func (e *LimitError) Error() string {
+func (e *ItemLimitError) Error() string {
 	return fmt.Sprintf(
 		"storage: the item would have %d %s (maximum %d); read the item and write a single merged version with the returned context",
 		e.Value, e.What, e.Limit)
@@ -172,23 +172,23 @@ func (e *LimitError) Error() string {
 // already applied.
 var ErrRequestIDEvicted = fmt.Errorf(
 	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
-	ErrTooOld)
+	ErrRequestIDTooOld)
 
-// TooOldError indicates that a request ID is older than the retry window, so the store cannot
+// RequestIDTooOldError indicates that a request ID is older than the retry window, so the store cannot
 // determine whether an earlier attempt took effect.
-type TooOldError struct {
+type RequestIDTooOldError struct {
 	Age    time.Duration // age of the request ID at the time of the write
 	Window time.Duration
 }
 
-func (e *TooOldError) Error() string {
+func (e *RequestIDTooOldError) Error() string {
 	return fmt.Sprintf(
 		"storage: the request id is %v old (maximum %v), so the node cannot determine whether an earlier attempt took effect",
 		e.Age, e.Window)
 }
 
-// Is reports true for ErrTooOld.
-func (e *TooOldError) Is(target error) bool { return target == ErrTooOld }
+// Is reports true for ErrRequestIDTooOld.
+func (e *RequestIDTooOldError) Is(target error) bool { return target == ErrRequestIDTooOld }
 
 // LateWriteError indicates that a new write was rejected because its timestamp is at or below
 // Cutoff. The cutoff is usually the replica's closed timestamp (see WatermarkStore.CloseTimestamp).

@@ -42,7 +42,7 @@ func TestFailedFsync(t *testing.T) {
 	s := open(t, errorfs.Wrap(mem, f))
 	s.put(t, key("before", ""), s.write("x"))
 	f.on.Store(true)
-	_, c, err := s.Put(context.Background(), Put{Key: key("after", ""), Write: s.write("y"), Sync: true})
+	_, c, err := s.Put(context.Background(), PutRequest{Key: key("after", ""), Write: s.write("y"), Sync: true})
 	if err == nil {
 		err = c.Wait(context.Background())
 	}
@@ -135,7 +135,7 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 		wg.Go(func() {
 			for i := range 12 {
 				k := key(fmt.Sprint(w), fmt.Sprint(i))
-				err := s.Merge(context.Background(), []Merge{{Key: k, State: s.foreign(t, value), Sync: true}})[0]
+				err := s.Merge(context.Background(), []MergeRequest{{Key: k, State: s.foreign(t, value), Sync: true}})[0]
 				if err == nil {
 					mu.Lock()
 					acknowledged[string(AppendKey(nil, k))] = true
@@ -167,8 +167,8 @@ func TestFailedFlushLetsWritersGo(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			m := Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, value), Sync: true}
-			if err := s.Merge(context.Background(), []Merge{m})[0]; err != nil && !errors.Is(err, ErrFailed) {
+			m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, value), Sync: true}
+			if err := s.Merge(context.Background(), []MergeRequest{m})[0]; err != nil && !errors.Is(err, ErrFailed) {
 				t.Errorf("got %v", err)
 			}
 		})

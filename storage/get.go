@@ -8,12 +8,12 @@ import (
 
 // Get returns an item's state, or the zero State if the item does not exist. Get waits for any
 // pending commit on the item's stripe, so a power loss cannot undo the result. An undecodable
-// record yields a *CorruptError. The caller must not modify the values.
+// record yields a *CorruptRecordError. The caller must not modify the values.
 func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 	if err := ctx.Err(); err != nil {
 		return causal.State{}, err
 	}
-	state, _, c, err := s.Read(k, 0)
+	state, _, c, err := s.StartGet(k, 0)
 	if err != nil {
 		return causal.State{}, err
 	}
@@ -23,11 +23,11 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 	return state, nil
 }
 
-// Read is like Get, but does not wait: the caller must not expose the state until c is durable.
+// StartGet is like Get, but does not wait: the caller must not expose the state until c is durable.
 // Read returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no limit.
 // In a linearizable bucket, unvoted reports that this node stored the state without accepting it in
 // Paxos, so it does not count as a vote.
-func (s *Store) Read(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
+func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return state, false, c, err
 	}
@@ -39,8 +39,8 @@ func (s *Store) Read(k Key, maxBytes int) (state causal.State, unvoted bool, c C
 	return r.state, r.unvoted, c, err
 }
 
-// Digest is like Read, but returns only the digest of the state.
-func (s *Store) Digest(k Key) (digest causal.Digest, unvoted bool, c Commit, err error) {
+// StartGetDigest is like Read, but returns only the digest of the state.
+func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return digest, false, c, err
 	}
@@ -52,10 +52,10 @@ func (s *Store) Digest(k Key) (digest causal.Digest, unvoted bool, c Commit, err
 	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
 }
 
-// Cached is like Read, but uses only the item cache and also returns the digest. With digestOnly,
+// GetCached is like Read, but uses only the item cache and also returns the digest. With digestOnly,
 // the state is empty. ok is false if the item is not cached, or if it is a linearizable item that
 // this node stored without casting a Paxos vote for it.
-func (s *Store) Cached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
+func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
 	if k.Validate() != nil || s.engine.enter() != nil {
 		return state, digest, c, false
 	}

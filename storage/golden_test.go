@@ -48,7 +48,7 @@ func TestGolden(t *testing.T) {
 		}
 	}
 	id := identityRecord{Identity: Identity{Format: 1, NodeID: node(9), Name: "n1", ClusterID: node(8), Cluster: "c"},
-		Ready: true}
+		DatabaseCreated: true}
 	const file = `starling data directory, written by the server: do not edit
 format: 1
 node-id: 09000000-0000-0000-0000-000000000009

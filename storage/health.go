@@ -38,5 +38,5 @@ func (h *health) Err() error {
 	return nil
 }
 
-// frozen reports whether the store has failed, in which case its files must not change.
-func (h *health) frozen() bool { return h.cause.Load() != nil }
+// hasFailed reports whether the store has failed, in which case its files must not change.
+func (h *health) hasFailed() bool { return h.cause.Load() != nil }

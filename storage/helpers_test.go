@@ -80,7 +80,7 @@ func tryOpen(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
 	}
 	ts := &testStore{Store: s, time: newFakeTime()}
 	ts.clock = causal.NewClock(ts.time.now, 500*time.Millisecond, s.HLCBound())
-	ts.clock.Raise(causal.MaxHLC)
+	ts.clock.RaiseBound(causal.MaxHLC)
 	s.UseClock(ts.clock)
 	return ts, nil
 }
@@ -116,7 +116,7 @@ func (s *testStore) write(value string) causal.Write {
 // put writes a value durably and returns what came of it.
 func (s *testStore) put(t testing.TB, k Key, w causal.Write, hintFor ...NodeID) PutResult {
 	t.Helper()
-	r, c, err := s.Put(context.Background(), Put{Key: k, Write: w, Sync: true, FallbackFor: hintFor, Epoch: 5})
+	r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: w, Sync: true, FallbackFor: hintFor, Epoch: 5})
 	if err != nil {
 		t.Fatalf("put: %v", err)
 	}
@@ -143,9 +143,9 @@ func (s *testStore) get(t testing.TB, k Key) causal.State {
 	return state
 }
 
-func (s *testStore) merge(t testing.TB, m Merge) {
+func (s *testStore) merge(t testing.TB, m MergeRequest) {
 	t.Helper()
-	if err := s.Merge(context.Background(), []Merge{m})[0]; err != nil {
+	if err := s.Merge(context.Background(), []MergeRequest{m})[0]; err != nil {
 		t.Fatalf("merge: %v", err)
 	}
 }
@@ -198,6 +198,6 @@ func (s *testStore) raw(t testing.TB, key, value []byte) {
 
 // SettleHint settles one hint.
 func (s *testStore) SettleHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
-	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, Drop: drop}})
+	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, DropIfHandedOff: drop}})
 	return done[0], errs[0]
 }

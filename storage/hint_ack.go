@@ -10,9 +10,9 @@ import (
 type HintAck struct {
 	Hint       Hint
 	SentDigest causal.Digest
-	// Drop removes the item once no node is left to hand it off to. Set it if this node is not an
+	// DropIfHandedOff removes the item once no node is left to hand it off to. Set it if this node is not an
 	// owner.
-	Drop bool
+	DropIfHandedOff bool
 }
 
 // Ack deletes delivered hints in one durable commit, and returns one result per ack. If an item has
@@ -28,7 +28,7 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 	indexes := sortedStripes(len(acks), func(i int) uint64 { return acks[i].Hint.Key.Token })
 	err := hs.engine.commitSync(ctx, func() (*commit, error) {
 		b := hs.engine.newBatch()
-		seen := make(map[string]*item, len(acks))
+		seen := make(map[string]*itemUpdate, len(acks))
 		for i := range acks {
 			acked[i], errs[i] = hs.ack(b, seen, &acks[i])
 		}
@@ -44,7 +44,7 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 	return acked, errs
 }
 
-func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, error) {
+func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (bool, error) {
 	h := &ack.Hint
 	it, err := hs.items.loadForBatch(seen, h.Key, hs.engine.read)
 	if err != nil {
@@ -57,7 +57,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, e
 		}
 		if it.old.quarantined {
 			// The record is quarantined, so its original hint targets are unknown. Keep the hint.
-			return false, &CorruptError{Key: it.dbKey, What: "item", Err: errQuarantined}
+			return false, &CorruptRecordError{Key: it.dbKey, What: "item", Err: errQuarantined}
 		}
 		it.dirty = true
 		return true, hs.deleteOrphan(b, h)
@@ -67,7 +67,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*item, ack *HintAck) (bool, e
 	}
 	before := it.new
 	it.removeHintTarget(h.Target)
-	drop := ack.Drop && len(it.new.hintTargets) == 0 && !it.new.quarantined
+	drop := ack.DropIfHandedOff && len(it.new.hintTargets) == 0 && !it.new.quarantined
 	if !drop { // dropping a record frees space, so skip the disk space check
 		if err := hs.engine.space.admitUsingReserve(it.newSize()); err != nil {
 			it.new = before
@@ -91,7 +91,7 @@ func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	}
 	stored, err := decodeHint(key, value)
 	if err != nil {
-		return &CorruptError{Key: key, What: "hint", Err: err}
+		return &CorruptRecordError{Key: key, What: "hint", Err: err}
 	}
 	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, items: -1, bytes: -stored.QuotaBytes})
 	return b.Delete(key, nil)

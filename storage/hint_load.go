@@ -27,7 +27,7 @@ func (hs *HintStore) restoreCorruptHint(key []byte) error {
 		return nil
 	}
 	it, err := hs.items.load(h.Key, hs.engine.read)
-	var corrupt *CorruptError
+	var corrupt *CorruptRecordError
 	if errors.As(err, &corrupt) {
 		hs.engine.logger.Error("a corrupt hint refers to an item that is also corrupt", "error", err)
 		return nil

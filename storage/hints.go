@@ -61,7 +61,7 @@ func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error)
 		key = slices.Clone(key)
 		h, err := decodeHint(key, value)
 		if err != nil {
-			corrupt = append(corrupt, &CorruptError{Key: key, What: "hint", Err: err})
+			corrupt = append(corrupt, &CorruptRecordError{Key: key, What: "hint", Err: err})
 			return len(corrupt) < maxCorruptHints, nil
 		}
 		hints = append(hints, h)
@@ -88,9 +88,9 @@ func (hs *HintStore) forEachHint(target NodeID, after *Hint, visit visitor) erro
 	return hs.engine.forEachRecord(lower, upper, visit)
 }
 
-// State returns the current state of a hint's item, and waits for durability as Store.Get does. It
+// ItemState returns the current state of a hint's item, and waits for durability as Store.Get does. It
 // returns false if the hint is obsolete: the item is gone, or no longer lists the hint's target.
-func (hs *HintStore) State(ctx context.Context, h Hint) (causal.State, bool, error) {
+func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool, error) {
 	if err := hs.engine.enter(); err != nil {
 		return causal.State{}, false, err
 	}
@@ -149,10 +149,10 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 	}, stripe)
 }
 
-// UpTo finds the hints that may hold an undelivered write with a timestamp at or below h. It calls
+// ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or below h. It calls
 // found for each hint whose item has such a version or is corrupt. It first calls want, and skips
 // reading the item if want returns false.
-func (hs *HintStore) UpTo(
+func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {
 	if err := hs.engine.enter(); err != nil {
@@ -162,14 +162,14 @@ func (hs *HintStore) UpTo(
 	return hs.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, _ []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		if err != nil {
-			return false, &CorruptError{Key: slices.Clone(key), What: "hint", Err: err}
+			return false, &CorruptRecordError{Key: slices.Clone(key), What: "hint", Err: err}
 		}
 		if !want(hint.Key.Bucket, hint.Key.Token) {
 			return true, ctx.Err()
 		}
 		r, _, _, err := hs.items.loadRecord(stripeIndex(hint.Key.Token), AppendKey(nil, hint.Key), hs.engine.read)
 		switch {
-		case errors.As(err, new(*CorruptError)):
+		case errors.As(err, new(*CorruptRecordError)):
 			found(hint.Key.Bucket, hint.Key.Token)
 		case err != nil:
 			return false, err

@@ -40,7 +40,7 @@ func TestHintLifeCycle(t *testing.T) {
 		t.Fatalf("got %+v", hints)
 	}
 	h := hints[0]
-	sent, owes, err := s.HintStore().State(context.Background(), h)
+	sent, owes, err := s.HintStore().ItemState(context.Background(), h)
 	if err != nil || !owes {
 		t.Fatalf("got %t, %v", owes, err)
 	}
@@ -59,7 +59,7 @@ func TestHintLifeCycle(t *testing.T) {
 	}
 	// Another target is still owed: the record stays although this one wanted it dropped.
 	wantValues(t, s.get(t, k), "x,y")
-	if _, owes, _ := s.HintStore().State(context.Background(), h); owes {
+	if _, owes, _ := s.HintStore().ItemState(context.Background(), h); owes {
 		t.Error("a settled hint has a state")
 	}
 	if !s.mustAck(t, h, causal.Digest{}, true) {
@@ -102,7 +102,7 @@ func TestStoreHint(t *testing.T) {
 func TestPutStoresHintsBeyondBudget(t *testing.T) {
 	s := open(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget = 1 })
 	k := key("a", "1")
-	put := Put{Key: k, Write: s.write("x"), Sync: true, HintTargets: []NodeID{node(1)}, Epoch: 5}
+	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, HintTargets: []NodeID{node(1)}, Epoch: 5}
 	_, c, err := s.Put(context.Background(), put)
 	if err != nil || c.Wait(context.Background()) != nil {
 		t.Fatalf("a debt was refused: %v", err)
@@ -151,7 +151,7 @@ func TestHintBudget(t *testing.T) {
 	ctx := context.Background()
 	value := string(make([]byte, 1000))
 	merge := func(k string, target NodeID) error {
-		return s.Merge(ctx, []Merge{{Key: key(k, ""), State: s.foreign(t, value), FallbackFor: target}})[0]
+		return s.Merge(ctx, []MergeRequest{{Key: key(k, ""), State: s.foreign(t, value), FallbackFor: target}})[0]
 	}
 	must(t, merge("1", node(1)))
 	must(t, merge("2", node(1)))
@@ -170,7 +170,7 @@ func TestHintBudget(t *testing.T) {
 	if err := merge("5", node(2)); !errors.As(err, &budget) || !budget.NodeWide {
 		t.Fatalf("got %v", err)
 	}
-	_, _, err := s.Put(ctx, Put{Key: key("6", ""), Write: s.write(value), FallbackFor: []NodeID{node(3), node(1)}})
+	_, _, err := s.Put(ctx, PutRequest{Key: key("6", ""), Write: s.write(value), FallbackFor: []NodeID{node(3), node(1)}})
 	if !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}
@@ -228,7 +228,7 @@ func TestLedgerOracle(t *testing.T) {
 		case 2:
 			s.overwrite(t, k, "short")
 		case 3:
-			s.merge(t, Merge{Key: k, State: s.foreign(t, "merged"), FallbackFor: target, Sync: r.IntN(2) == 0})
+			s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "merged"), FallbackFor: target, Sync: r.IntN(2) == 0})
 		case 4:
 			must(t, s.HintStore().Add(ctx, k, target, 1))
 		case 5, 6:
@@ -253,7 +253,7 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 	t.Helper()
 	var batch []HintAck
 	for _, h := range s.hints(t, target) {
-		st := HintAck{Hint: h, SentDigest: s.get(t, h.Key).Digest(), Drop: r.IntN(2) == 0}
+		st := HintAck{Hint: h, SentDigest: s.get(t, h.Key).Digest(), DropIfHandedOff: r.IntN(2) == 0}
 		if r.IntN(4) == 0 {
 			st.SentDigest[0]++
 		}
@@ -267,7 +267,7 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 		if errs[i] != nil {
 			t.Fatalf("settle: %v", errs[i])
 		}
-		if _, owes, err := s.HintStore().State(context.Background(), st.Hint); err != nil || owes == settled[i] {
+		if _, owes, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil || owes == settled[i] {
 			t.Fatalf("settled %t, owes %t, %v", settled[i], owes, err)
 		}
 	}
@@ -328,7 +328,7 @@ func TestCorruptHint(t *testing.T) {
 	nothing := appendHintKey(nil, node(1), 1, key("nothing", ""))
 	s.raw(t, nothing, []byte("damaged too, and of no record"))
 	hints, err := s.HintStore().List(node(1), nil, 10)
-	var corrupt *CorruptError
+	var corrupt *CorruptRecordError
 	if len(hints) != 2 || !errors.As(err, &corrupt) || corrupt.What != "hint" {
 		t.Fatalf("got %+v, %v", hints, err)
 	}
@@ -354,7 +354,7 @@ func TestTooManyTargets(t *testing.T) {
 	for i := range maxHintTargets {
 		must(t, s.HintStore().Add(context.Background(), k, node(byte(i+1)), 1))
 	}
-	var limit *LimitError
+	var limit *ItemLimitError
 	if err := s.HintStore().Add(context.Background(), k, node(200), 1); !errors.As(err, &limit) {
 		t.Fatalf("got %v", err)
 	}

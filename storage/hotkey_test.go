@@ -40,15 +40,15 @@ func TestEvictedRequestID(t *testing.T) {
 	wantEvicted := func(s *testStore, w causal.Write, when string) {
 		t.Helper()
 		before := s.get(t, k).Digest()
-		if _, _, err := s.Put(t.Context(), Put{Key: k, Write: w}); !errors.Is(err, ErrRequestIDEvicted) ||
-			!errors.Is(err, ErrTooOld) {
+		if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: w}); !errors.Is(err, ErrRequestIDEvicted) ||
+			!errors.Is(err, ErrRequestIDTooOld) {
 			t.Errorf("%s: got %v, want ErrEvicted", when, err)
 		}
 		if s.get(t, k).Digest() != before {
 			t.Errorf("%s: the item has changed", when)
 		}
 	}
-	s.merge(t, Merge{Key: k, State: s.foreign(t, "foreign")})
+	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "foreign")})
 	wantEvicted(s, other, "after a write of another coordinator")
 
 	now := s.time.ms.Load()
@@ -100,7 +100,7 @@ func TestDurableActor(t *testing.T) {
 		fs, s = crashed, open(t, crashed)
 		s.time.ms.Store(now + 1)
 		if trusted {
-			s.Actors().AllowDurableActors()
+			s.ActorAllocator().AllowDurableActors()
 		}
 	}
 	actor := func() causal.Actor { return s.overwrite(t, k, "v").Version.Dot.Actor }
@@ -113,7 +113,7 @@ func TestDurableActor(t *testing.T) {
 		t.Fatalf("the item has had %d actors, want %d", len(actors), durableActorStartVectorLen+2)
 	}
 
-	unsynced, _, err := s.Put(t.Context(), Put{Key: k, Write: s.write("unsynced")})
+	unsynced, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: s.write("unsynced")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -125,7 +125,7 @@ func TestDurableActor(t *testing.T) {
 		t.Errorf("the actor after a crash is %v, want %v", got, durable)
 	}
 
-	if err := s.Actors().RetireDurableActors(); err != nil {
+	if err := s.ActorAllocator().RetireDurableActors(); err != nil {
 		t.Fatal(err)
 	}
 	crash(true)

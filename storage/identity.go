@@ -9,9 +9,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// Format is the newest data directory format that this package supports. Open rejects a directory
+// MaxDirFormat is the newest data directory format that this package supports. Open rejects a directory
 // with a higher format.
-const Format = ttlUpdateDirFormat
+const MaxDirFormat = ttlUpdateDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -32,13 +32,13 @@ type Identity struct {
 	// Name is the most recently configured node name. It may change between starts.
 	Name string
 	// ClusterID and Cluster are the ID and name of the node's cluster. They are unset until
-	// Store.Adopt binds the directory to a cluster.
+	// Store.BindToCluster binds the directory to a cluster.
 	ClusterID [16]byte
 	Cluster   string
 }
 
-// Adopted reports whether the node belongs to a cluster.
-func (i Identity) Adopted() bool { return i.ClusterID != [16]byte{} }
+// HasCluster reports whether the node belongs to a cluster.
+func (i Identity) HasCluster() bool { return i.ClusterID != [16]byte{} }
 
 // identityFile is the name of the identity file, and maxIdentityFileBytes is its maximum size in
 // bytes.
@@ -53,7 +53,7 @@ const (
 // indicates data loss.
 type identityRecord struct {
 	Identity
-	Ready bool
+	DatabaseCreated bool
 }
 
 // identityFields are the lines of the file between its title and its checksum.
@@ -62,23 +62,23 @@ const identityFields = "format: %d\nnode-id: %s\nnode-name: %q\ncluster-id: %s\n
 // encode returns the file's content, which ends with a CRC-32C of all preceding lines.
 func (r identityRecord) encode() []byte {
 	b := fmt.Appendf([]byte(identityTitle), identityFields, r.Format, uuid.UUID(r.NodeID), r.Name,
-		uuid.UUID(r.ClusterID), r.Cluster, r.Ready)
+		uuid.UUID(r.ClusterID), r.Cluster, r.DatabaseCreated)
 	return fmt.Appendf(b, "checksum: %08x\n", crc32.Checksum(b, castagnoli))
 }
 
 // decodeIdentity accepts only the exact output of encode. It checks the format first, so that a
-// file from a newer release always yields a *FormatError.
+// file from a newer release always yields a *UnsupportedFormatError.
 func decodeIdentity(path string, b []byte) (identityRecord, error) {
 	var r identityRecord
 	fields, ok := strings.CutPrefix(string(b), identityTitle)
 	if _, err := fmt.Sscanf(fields, "format: %d\n", &r.Format); !ok || err != nil || r.Format == 0 {
 		return identityRecord{}, &IdentityError{Path: path, Detail: "not a starling identity file"}
 	}
-	if r.Format > Format {
-		return identityRecord{}, &FormatError{Path: path, Found: r.Format, MaxSupported: Format}
+	if r.Format > MaxDirFormat {
+		return identityRecord{}, &UnsupportedFormatError{Path: path, Found: r.Format, MaxSupported: MaxDirFormat}
 	}
 	var node, cluster string
-	_, err := fmt.Sscanf(fields, identityFields, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.Ready)
+	_, err := fmt.Sscanf(fields, identityFields, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
 	if err == nil {
 		r.NodeID, err = uuid.Parse(node)
 	}

@@ -12,8 +12,8 @@ import (
 
 func sampleIdentity() identityRecord {
 	return identityRecord{Identity: Identity{
-		Format: Format, NodeID: node(9), Name: "node \"1\"\n", ClusterID: node(8), Cluster: "ästhetik",
-	}, Ready: true}
+		Format: MaxDirFormat, NodeID: node(9), Name: "node \"1\"\n", ClusterID: node(8), Cluster: "ästhetik",
+	}, DatabaseCreated: true}
 }
 
 func TestIdentityRoundTrip(t *testing.T) {
@@ -45,8 +45,8 @@ func TestIdentityDamage(t *testing.T) {
 func TestIdentityNewerFormat(t *testing.T) {
 	b := []byte(identityTitle + "format: 4\nsomething: else\n")
 	_, err := decodeIdentity("file", b)
-	var format *FormatError
-	if !errors.As(err, &format) || format.Found != Format+1 || format.MaxSupported != Format {
+	var format *UnsupportedFormatError
+	if !errors.As(err, &format) || format.Found != MaxDirFormat+1 || format.MaxSupported != MaxDirFormat {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -89,7 +89,7 @@ func TestOpenRefusesNewerFormat(t *testing.T) {
 	mustClose(t, open(t, fs))
 	edit(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 4", 1) })
 	_, err := tryOpen(fs)
-	var format *FormatError
+	var format *UnsupportedFormatError
 	if !errors.As(err, &format) {
 		t.Fatalf("got %v", err)
 	}

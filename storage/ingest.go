@@ -38,7 +38,7 @@ func isIngestFile(name string) bool { return strings.HasPrefix(name, ingestFileP
 // canIngest reports whether b can be ingested: it must be large enough, and contain only items with
 // strictly ascending keys.
 func (b *batch) canIngest() bool {
-	if b.Len() < minIngestBytes || b.hasIndexEntries || int(b.Count()) != len(b.recordChanges) {
+	if b.Len() < minIngestBytes || b.hasHintsOrQuarantine || int(b.Count()) != len(b.recordChanges) {
 		return false
 	}
 	for i := 1; i < len(b.recordChanges); i++ {
@@ -52,7 +52,7 @@ func (b *batch) canIngest() bool {
 // ingest is like apply for a batch that satisfies canIngest. The batch is durable when ingest
 // returns.
 func (e *engine) ingest(b *batch) error {
-	err := e.publish(b, func() error {
+	err := e.applyAndPublish(b, func() error {
 		paths, err := e.writeTables(b)
 		if err != nil {
 			return err

@@ -21,21 +21,21 @@ import (
 )
 
 // bulkMerges are merges of new items in the order of their keys, enough for tables.
-func bulkMerges(t testing.TB, s *testStore) []Merge {
+func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
 	t.Helper()
-	var merges []Merge
+	var merges []MergeRequest
 	for i := range 160 {
-		merges = append(merges, Merge{
+		merges = append(merges, MergeRequest{
 			Key: key(fmt.Sprint(i), ""), State: s.foreign(t,
 				strings.Repeat(fmt.Sprint(i%10), 1000)), Group: 3, Background: i%2 == 0, Sync: true,
 		})
 	}
-	slices.SortFunc(merges, func(a, b Merge) int { return bytes.Compare(AppendKey(nil, a.Key), AppendKey(nil, b.Key)) })
+	slices.SortFunc(merges, func(a, b MergeRequest) int { return bytes.Compare(AppendKey(nil, a.Key), AppendKey(nil, b.Key)) })
 	return merges
 }
 
 // mergeMany merges, waits, and says whether tables were made of it.
-func (s *testStore) mergeMany(t testing.TB, merges []Merge) (tables bool) {
+func (s *testStore) mergeMany(t testing.TB, merges []MergeRequest) (tables bool) {
 	t.Helper()
 	before := s.engine.ingestWriter.numFilesCreated.Load()
 	errs, c := s.StartBulkMerge(context.Background(), merges)
@@ -61,19 +61,19 @@ func TestTablesMergeAlike(t *testing.T) {
 	ctx := context.Background()
 	theirs := open(t, vfs.NewMem())
 	for name, c := range map[string]struct {
-		before func(t *testing.T, s *testStore, merges []Merge) []Merge
+		before func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest
 		tables bool
 	}{
-		"nothing": {tables: true, before: func(_ *testing.T, _ *testStore, merges []Merge) []Merge { return merges }},
-		"some of it": {tables: true, before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
+		"nothing": {tables: true, before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges }},
+		"some of it": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			must(t, errors.Join(s.Merge(ctx, merges[10:20])...))
 			return merges
 		}},
-		"all of it": {before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
+		"all of it": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			must(t, errors.Join(s.Merge(ctx, merges)...))
 			return merges
 		}},
-		"other versions": {tables: true, before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
+		"other versions": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			for i := 0; i < len(merges); i += 3 {
 				other := merges[i]
 				other.State = merges[(i+1)%len(merges)].State
@@ -81,7 +81,7 @@ func TestTablesMergeAlike(t *testing.T) {
 			}
 			return merges
 		}},
-		"newer ones": {tables: true, before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
+		"newer ones": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			for _, m := range merges[:5] {
 				h := m.State.MaxHLC() + 1
 				m.State, _ = causal.Mint(causal.Siblings, m.State, 5, h,
@@ -90,15 +90,15 @@ func TestTablesMergeAlike(t *testing.T) {
 			}
 			return merges
 		}},
-		"a damaged one": {before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
-			s.merge(t, Merge{Key: merges[3].Key, State: merges[4].State})
+		"a damaged one": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State})
 			must(t, s.FaultInjector().InjectCorruption(ctx, merges[3].Key))
 			if _, err := s.Get(ctx, merges[3].Key); err == nil || s.quarantineCorrupt(t) != 1 {
 				t.Fatal("not set aside")
 			}
 			return merges
 		}},
-		"purge levels": {tables: true, before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
+		"purge levels": {tables: true, before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			var levels []causal.HLC
 			for _, m := range merges {
 				levels = append(levels, m.State.MaxHLC())
@@ -110,21 +110,21 @@ func TestTablesMergeAlike(t *testing.T) {
 			}
 			return merges
 		}},
-		"a hint": {before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
-			s.merge(t, Merge{Key: merges[3].Key, State: merges[4].State, FallbackFor: node(1)})
+		"a hint": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State, FallbackFor: node(1)})
 			return merges
 		}},
-		"a debt": {before: func(t *testing.T, s *testStore, merges []Merge) []Merge {
-			s.merge(t, Merge{Key: merges[3].Key, State: merges[4].State})
+		"a debt": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
+			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State})
 			must(t, s.HintStore().Add(ctx, merges[3].Key, node(1), 1))
 			return merges
 		}},
-		"nothing, one of it twice": {before: func(_ *testing.T, _ *testStore, merges []Merge) []Merge {
+		"nothing, one of it twice": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest {
 			again := merges[0]
 			again.State = merges[1].State
 			return append(merges, again)
 		}},
-		"nothing, few": {before: func(_ *testing.T, _ *testStore, merges []Merge) []Merge { return merges[:20] }},
+		"nothing, few": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges[:20] }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			merges := bulkMerges(t, theirs)
@@ -153,8 +153,8 @@ func TestTablesMergeAlike(t *testing.T) {
 func TestTablesDoNotOverlap(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	all := bulkMerges(t, s)
-	for _, part := range [][]Merge{all[:80], all[80:]} {
-		var merges []Merge
+	for _, part := range [][]MergeRequest{all[:80], all[80:]} {
+		var merges []MergeRequest
 		for bucket := range uint64(3) {
 			for _, m := range part {
 				m.Key.Bucket = bucket
@@ -182,7 +182,7 @@ func TestTablesBesideWrites(t *testing.T) {
 		writers.Go(func() {
 			for i := w; i < len(merges); i += 4 {
 				_, c, err := s.Put(context.Background(),
-					Put{Key: merges[i].Key, Write: causal.Write{Value: []byte("put")}, Sync: i%3 == 0})
+					PutRequest{Key: merges[i].Key, Write: causal.Write{Value: []byte("put")}, Sync: i%3 == 0})
 				if err == nil {
 					err = c.Wait(context.Background())
 				}
@@ -255,16 +255,16 @@ func TestCrashBesideTables(t *testing.T) {
 		// An older write in a leaf of theirs that may be lost though the tables are not.
 		before := merges[0].Key
 		before.Token, before.Partition = before.Token^1, []byte("before")
-		must(t, errors.Join(s.Merge(context.Background(), []Merge{{Key: before, State: s.foreign(t, "x")}})...))
+		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.foreign(t, "x")}})...))
 		tell(func() { on = true })
 		if !s.mergeMany(t, merges) {
 			t.Fatal("no tables were made")
 		}
 		tell(func() { acknowledged = true })
-		move := Transfer{First: 0, Last: 1<<64 - 1, Group: 3, Origin: 1}
+		move := Transfer{First: 0, Last: 1<<64 - 1, Group: 3, OriginEpoch: 1}
 		must(t, s.TransferLog().SetProgress(context.Background(),
 			TransferProgress{Transfer: move, Source: node(1), Done: true}))
-		must(t, s.TransferLog().Complete(context.Background(), CompletedTransfer{Transfer: move, NumSources: 1}))
+		must(t, s.TransferLog().MarkComplete(context.Background(), CompletedTransfer{Transfer: move, NumSources: 1}))
 		tell(func() { on = false })
 		seen := make(map[bool]int)
 		for i, m := range moments {

@@ -16,9 +16,9 @@ type itemTable struct {
 	hintUsage *hintUsage
 }
 
-// item is a record under modification: old is the stored record and new is its replacement. The
+// itemUpdate is a record under modification: old is the stored record and new is its replacement. The
 // latch of the item's stripe must be held throughout.
-type item struct {
+type itemUpdate struct {
 	key       Key
 	dbKey     []byte
 	old       record
@@ -26,16 +26,16 @@ type item struct {
 	exists    bool
 	dirty     bool // changed by the current batch
 	// skipCache keeps the new record out of the item cache.
-	skipCache     bool
-	segmentLocked bool   // the caller holds segments.mu
-	processID     uint64 // process that made the change; 0 if no version was written or received
-	new           record
-	promise       promise // used only in linearizable buckets
+	skipCache        bool
+	segmentLogLocked bool   // the caller holds segments.mu
+	processID        uint64 // process that made the change; 0 if no version was written or received
+	new              record
+	promise          promise // used only in linearizable buckets
 }
 
 // load reads an item for modification. The caller must hold its latch.
-func (t *itemTable) load(k Key, read readFunc) (*item, error) {
-	it := &item{key: k, dbKey: AppendKey(nil, k)}
+func (t *itemTable) load(k Key, read readFunc) (*itemUpdate, error) {
+	it := &itemUpdate{key: k, dbKey: AppendKey(nil, k)}
 	var err error
 	if it.old, it.oldDigest, it.exists, err = t.loadRecord(stripeIndex(k.Token), it.dbKey, read); err != nil {
 		return nil, err
@@ -47,11 +47,11 @@ func (t *itemTable) load(k Key, read readFunc) (*item, error) {
 // addHintTarget adds node to the new record's hint targets (the owners that lack its state) and
 // reports whether the record changed. An existing target keeps its creation time, and therefore its
 // handoff order, and takes the older epoch.
-func (it *item) addHintTarget(node NodeID, kind hintKind, since causal.HLC, epoch uint64) (bool, error) {
+func (it *itemUpdate) addHintTarget(node NodeID, kind hintKind, since causal.HLC, epoch uint64) (bool, error) {
 	i, found := it.new.findTarget(node)
 	if !found {
 		if len(it.new.hintTargets) == maxHintTargets {
-			return false, &LimitError{What: "hint targets", Value: maxHintTargets + 1, Limit: maxHintTargets}
+			return false, &ItemLimitError{What: "hint targets", Value: maxHintTargets + 1, Limit: maxHintTargets}
 		}
 		t := hintTarget{node: node, kind: kind, createdAt: since, epoch: epoch}
 		it.new.hintTargets = slices.Insert(slices.Clone(it.new.hintTargets), i, t)
@@ -68,10 +68,10 @@ func (it *item) addHintTarget(node NodeID, kind hintKind, since causal.HLC, epoc
 }
 
 // newSize returns the approximate size of the new record in bytes.
-func (it *item) newSize() int { return len(it.dbKey) + it.new.state.Size() }
+func (it *itemUpdate) newSize() int { return len(it.dbKey) + it.new.state.Size() }
 
 // removeHintTarget removes a hint target from the new record.
-func (it *item) removeHintTarget(node NodeID) {
+func (it *itemUpdate) removeHintTarget(node NodeID) {
 	if i, found := it.new.findTarget(node); found {
 		it.new.hintTargets = slices.Delete(slices.Clone(it.new.hintTargets), i, i+1)
 	}
@@ -80,7 +80,7 @@ func (it *item) removeHintTarget(node NodeID) {
 // stage adds the item's new record, or its removal, to the batch, along with the resulting changes
 // to hints, promises and the Merkle leaf. If storing the item on behalf of a node in quotaTargets
 // would exceed the hint quota, stage returns *HintQuotaError and leaves the batch unchanged.
-func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool) error {
+func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remove bool) error {
 	if remove {
 		it.new = record{}
 	}
@@ -123,7 +123,7 @@ func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool
 		return err
 	}
 	b.recordChanges = append(b.recordChanges, ch)
-	b.hasIndexEntries = b.hasIndexEntries || len(it.new.hintTargets) > 0 || it.new.quarantined
+	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a
 	// difference.
 	var delta Leaf
@@ -143,9 +143,9 @@ func (t *itemTable) stage(b *batch, it *item, quotaTargets []NodeID, remove bool
 
 // writeItem stages and applies a single item in its own batch. quotaTargets and remove are passed
 // to stage, and sync requests an fsync.
-func (t *itemTable) writeItem(it *item, quotaTargets []NodeID, remove, sync bool) (*commit, error) {
+func (t *itemTable) writeItem(it *itemUpdate, quotaTargets []NodeID, remove, sync bool) (*commit, error) {
 	b := t.engine.newBatch()
-	b.segmentLocked = it.segmentLocked
+	b.segmentLogLocked = it.segmentLogLocked
 	if err := t.stage(b, it, quotaTargets, remove); err != nil {
 		return nil, errors.Join(err, b.Close())
 	}
@@ -154,7 +154,7 @@ func (t *itemTable) writeItem(it *item, quotaTargets []NodeID, remove, sync bool
 
 // hintUsageDeltas returns the changes to the per-target hint totals that result from replacing
 // it.old with it.new.
-func (it *item) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
+func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	if len(it.old.hintTargets) == 0 && len(it.new.hintTargets) == 0 {
 		return nil
 	}
@@ -182,7 +182,7 @@ func (it *item) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 }
 
 // stageHints writes new and changed hints, and deletes the hints of removed targets.
-func (it *item) stageHints(b *batch) error {
+func (it *itemUpdate) stageHints(b *batch) error {
 	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
 			if err := b.Delete(appendHintKey(nil, t.node, t.createdAt, it.key), nil); err != nil {
@@ -204,7 +204,7 @@ func (it *item) stageHints(b *batch) error {
 	return nil
 }
 
-func (it *item) hintValue(key []byte, t hintTarget, s causal.State) []byte {
+func (it *itemUpdate) hintValue(key []byte, t hintTarget, s causal.State) []byte {
 	return appendHintValue(nil, key, t.kind, t.epoch, hintCharge(t.kind, it.dbKey, s.Size()))
 }
 

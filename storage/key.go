@@ -13,8 +13,8 @@ import (
 
 // Maximum key lengths, in bytes.
 const (
-	MaxPartitionKey = 64 << 10
-	MaxSortKey      = 64 << 10
+	MaxPartitionKeyBytes = 64 << 10
+	MaxSortKeyBytes      = 64 << 10
 )
 
 // Key prefixes. The first byte of a database key identifies the kind of record.
@@ -49,13 +49,13 @@ type Key struct {
 	Partition, Sort []byte
 }
 
-// Validate returns a *KeyError if a component of k is too long or the partition key is empty.
+// Validate returns a *KeySizeError if a component of k is too long or the partition key is empty.
 func (k Key) Validate() error {
-	if n := len(k.Partition); n < 1 || n > MaxPartitionKey {
-		return &KeyError{Part: "partition key", Size: n, Min: 1, Max: MaxPartitionKey}
+	if n := len(k.Partition); n < 1 || n > MaxPartitionKeyBytes {
+		return &KeySizeError{Part: "partition key", Size: n, Min: 1, Max: MaxPartitionKeyBytes}
 	}
-	if n := len(k.Sort); n > MaxSortKey {
-		return &KeyError{Part: "sort key", Size: n, Max: MaxSortKey}
+	if n := len(k.Sort); n > MaxSortKeyBytes {
+		return &KeySizeError{Part: "sort key", Size: n, Max: MaxSortKeyBytes}
 	}
 	return nil
 }
@@ -108,10 +108,10 @@ func DecodeRangeKey(bucket uint64, b []byte) (Key, error) {
 	k := Key{Bucket: bucket, Token: binary.BigEndian.Uint64(b)}
 	var err error
 	rest := b[8:]
-	if k.Partition, rest, err = decodeEscaped(rest, MaxPartitionKey); err != nil {
+	if k.Partition, rest, err = decodeEscaped(rest, MaxPartitionKeyBytes); err != nil {
 		return Key{}, fmt.Errorf("storage: invalid partition key: %w", err)
 	}
-	if k.Sort, rest, err = decodeEscaped(rest, MaxSortKey); err != nil {
+	if k.Sort, rest, err = decodeEscaped(rest, MaxSortKeyBytes); err != nil {
 		return Key{}, fmt.Errorf("storage: invalid sort key: %w", err)
 	}
 	if len(rest) > 0 {

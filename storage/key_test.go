@@ -95,14 +95,14 @@ func TestPartitionBounds(t *testing.T) {
 }
 
 func TestKeyBounds(t *testing.T) {
-	long := bytes.Repeat([]byte{0}, MaxPartitionKey)
+	long := bytes.Repeat([]byte{0}, MaxPartitionKeyBytes)
 	if err := (Key{Partition: long, Sort: long}).Validate(); err != nil {
 		t.Error(err)
 	}
 	if _, err := DecodeKey(AppendKey(nil, Key{Partition: long, Sort: long})); err != nil {
 		t.Error(err)
 	}
-	var keyErr *KeyError
+	var keyErr *KeySizeError
 	for _, k := range []Key{{}, {Partition: append(long, 1)}, {Partition: long, Sort: append(long, 1)}} {
 		if err := k.Validate(); !errors.As(err, &keyErr) {
 			t.Errorf("key of %d and %d bytes: %v", len(k.Partition), len(k.Sort), err)

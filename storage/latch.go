@@ -25,15 +25,15 @@ type stripe struct {
 	hasUnsyncedWrite bool
 }
 
-// stripes holds the item stripes, followed by metaStripe and recountStripe.
+// stripes holds the item stripes, followed by metaStripe and leafMaintenanceStripe.
 type stripes [stripeCount + 2]stripe
 
 const (
 	// metaStripe serializes changes to metadata and system records.
 	metaStripe = stripeCount
-	// recountStripe makes Merkle leaf recounts, quarantines and bucket drops mutually exclusive.
+	// leafMaintenanceStripe makes Merkle leaf recounts, quarantines and bucket drops mutually exclusive.
 	// Its latch is acquired before all others.
-	recountStripe = stripeCount + 1
+	leafMaintenanceStripe = stripeCount + 1
 )
 
 func newStripes() *stripes {

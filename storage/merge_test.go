@@ -13,19 +13,19 @@ import (
 
 func TestMergeBatch(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	var merges []Merge
+	var merges []MergeRequest
 	for i := range 100 {
-		merges = append(merges, Merge{Key: key(fmt.Sprint(i%40), ""), State: s.foreign(t, fmt.Sprint(i)),
+		merges = append(merges, MergeRequest{Key: key(fmt.Sprint(i%40), ""), State: s.foreign(t, fmt.Sprint(i)),
 			Sync: i%3 == 0})
 	}
-	merges = append(merges, Merge{State: s.foreign(t, "no key")})
+	merges = append(merges, MergeRequest{State: s.foreign(t, "no key")})
 	errs := s.Merge(context.Background(), merges)
 	for i, err := range errs[:100] {
 		if err != nil {
 			t.Errorf("merge %d: %v", i, err)
 		}
 	}
-	var keyErr *KeyError
+	var keyErr *KeySizeError
 	if !errors.As(errs[100], &keyErr) {
 		t.Errorf("got %v", errs[100])
 	}
@@ -39,14 +39,14 @@ func TestMergeBatch(t *testing.T) {
 func TestMergeIsIdempotent(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k, state := key("a", ""), s.foreign(t, "x")
-	s.merge(t, Merge{Key: k, State: state, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 	written := s.engine.db.Metrics().WAL.BytesIn
-	s.merge(t, Merge{Key: k, State: state, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 	if more := s.engine.db.Metrics().WAL.BytesIn - written; more != 0 {
 		t.Errorf("%d bytes written for nothing new", more)
 	}
 	wantValues(t, s.get(t, k), "x")
-	s.merge(t, Merge{Key: key("b", "")})
+	s.merge(t, MergeRequest{Key: key("b", "")})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 1 {
 		t.Errorf("an empty state made a record: %v, %v", items, err)
 	}
@@ -64,9 +64,9 @@ func TestMergeTooManyVersions(t *testing.T) {
 		}
 		return state
 	}
-	s.merge(t, Merge{Key: k, State: fill(1), Sync: true})
-	var limit *LimitError
-	err := s.Merge(context.Background(), []Merge{{Key: k, State: fill(2)}})[0]
+	s.merge(t, MergeRequest{Key: k, State: fill(1), Sync: true})
+	var limit *ItemLimitError
+	err := s.Merge(context.Background(), []MergeRequest{{Key: k, State: fill(2)}})[0]
 	if !errors.As(err, &limit) {
 		t.Fatalf("got %v", err)
 	}
@@ -80,16 +80,16 @@ func TestDigest(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	s.put(t, key("there", ""), s.write("x"))
 	for _, k := range []Key{key("there", ""), key("missing", "")} {
-		state, _, want, err := s.Read(k, 0)
+		state, _, want, err := s.StartGet(k, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		digest, _, commit, err := s.Digest(k)
+		digest, _, commit, err := s.StartGetDigest(k)
 		if err != nil || digest != state.Digest() || commit != want {
 			t.Errorf("%s: digest %x of %v, commit %v of %v, error %v", k.Partition, digest, state, commit, want, err)
 		}
 	}
-	if _, _, _, err := s.Digest(Key{}); err == nil {
+	if _, _, _, err := s.StartGetDigest(Key{}); err == nil {
 		t.Error("the digest of no key")
 	}
 }
@@ -98,26 +98,26 @@ func TestDigest(t *testing.T) {
 func TestThen(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	for range 100 {
-		_, c, err := s.Put(context.Background(), Put{Key: key("k", ""), Write: s.write("x"), Sync: true})
+		_, c, err := s.Put(context.Background(), PutRequest{Key: key("k", ""), Write: s.write("x"), Sync: true})
 		if err != nil {
 			t.Fatal(err)
 		}
 		told := make(chan error, 3)
 		for range 2 {
-			c.Then(func(err error) { told <- err })
+			c.OnDone(func(err error) { told <- err })
 		}
 		for range 2 {
 			if err := <-told; err != nil {
 				t.Fatal(err)
 			}
 		}
-		c.Then(func(err error) { told <- err })
+		c.OnDone(func(err error) { told <- err })
 		if len(told) != 1 {
 			t.Fatalf("%d were told of a commit that is done", len(told))
 		}
 	}
 	called := false
-	Commit{}.Then(func(err error) { called = err == nil })
+	Commit{}.OnDone(func(err error) { called = err == nil })
 	if !called {
 		t.Error("the zero Commit is done")
 	}
@@ -133,7 +133,7 @@ func TestCorruptRecord(t *testing.T) {
 	s.raw(t, AppendKey(nil, bad), []byte{recordFormat, 1, 2, 3, 4, 5})
 	check := func(what string, err error) {
 		t.Helper()
-		var corrupt *CorruptError
+		var corrupt *CorruptRecordError
 		if !errors.As(err, &corrupt) || string(corrupt.Key) != string(AppendKey(nil, bad)) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -141,11 +141,11 @@ func TestCorruptRecord(t *testing.T) {
 	ctx := context.Background()
 	_, err := s.Get(ctx, bad)
 	check("get", err)
-	_, _, _, err = s.Digest(bad)
+	_, _, _, err = s.StartGetDigest(bad)
 	check("digest", err)
-	_, _, err = s.Put(ctx, Put{Key: bad, Write: s.write("z")})
+	_, _, err = s.Put(ctx, PutRequest{Key: bad, Write: s.write("z")})
 	check("put", err)
-	errs := s.Merge(ctx, []Merge{{Key: bad, State: s.foreign(t, "f")},
+	errs := s.Merge(ctx, []MergeRequest{{Key: bad, State: s.foreign(t, "f")},
 		{Key: good, State: s.foreign(t, "f"), Sync: true}})
 	check("merge", errs[0])
 	if errs[1] != nil {
@@ -155,7 +155,7 @@ func TestCorruptRecord(t *testing.T) {
 	_, _, err = s.Range(ctx, RangeRequest{Bucket: 7})
 	check("range", err)
 	check("owe", s.HintStore().Add(ctx, bad, node(1), 1))
-	_, _, err = s.HintStore().State(ctx, Hint{Key: bad})
+	_, _, err = s.HintStore().ItemState(ctx, Hint{Key: bad})
 	check("hint", err)
 	_, err = s.SettleHint(ctx, Hint{Key: bad}, causal.Digest{}, false)
 	check("settle", err)

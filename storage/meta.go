@@ -60,10 +60,10 @@ func (e *engine) setMeta(name string, value []byte, sync bool) error {
 
 func checkMeta(name string, value []byte) error {
 	if n := len(name); n < 1 || n > maxNameLen {
-		return &KeyError{Part: "metadata record name", Size: n, Min: 1, Max: maxNameLen}
+		return &KeySizeError{Part: "metadata record name", Size: n, Min: 1, Max: maxNameLen}
 	}
 	if n := len(value); n > MaxMetaSize {
-		return &KeyError{Part: "document", Size: n, Max: MaxMetaSize}
+		return &KeySizeError{Part: "document", Size: n, Max: MaxMetaSize}
 	}
 	return nil
 }
@@ -96,7 +96,7 @@ func (s *Store) SetHLCBound(h causal.HLC) error {
 // directory assembled from two nodes. On the first start, it stores the ID and then marks the
 // directory as ready.
 func (e *engine) checkNodeID() error {
-	id, ready := e.dir.identity.Load().NodeID, e.dir.identity.Load().Ready
+	id, ready := e.dir.identity.Load().NodeID, e.dir.identity.Load().DatabaseCreated
 	owner, err := e.readMeta(nodeIDKey)
 	if err != nil {
 		return err
@@ -104,11 +104,11 @@ func (e *engine) checkNodeID() error {
 	switch {
 	case owner != nil && !bytes.Equal(owner, id[:]):
 		return &IdentityError{
-			Path:   e.dir.file(),
+			Path:   e.dir.identityPath(),
 			Detail: fmt.Sprintf("the identity file has node id %x, but the database belongs to node %x", id, owner),
 		}
 	case ready && owner == nil:
-		return &IdentityError{Path: e.dir.file(), Detail: "the database has no node id"}
+		return &IdentityError{Path: e.dir.identityPath(), Detail: "the database has no node id"}
 	case ready:
 		return nil
 	}
@@ -119,8 +119,8 @@ func (e *engine) checkNodeID() error {
 	if err := e.dir.syncAncestors(); err != nil {
 		return err
 	}
-	return e.dir.update(func(r *identityRecord) error {
-		r.Ready = true
+	return e.dir.updateIdentity(func(r *identityRecord) error {
+		r.DatabaseCreated = true
 		return nil
 	})
 }
@@ -166,7 +166,7 @@ func (e *engine) readMeta(key []byte) ([]byte, error) {
 	}
 	b, err := verifyHeader(key, value, metaFormat)
 	if err != nil {
-		return nil, &CorruptError{Key: key, What: "document", Err: err}
+		return nil, &CorruptRecordError{Key: key, What: "document", Err: err}
 	}
 	return b, nil
 }

@@ -40,7 +40,7 @@ func (e *engine) loadMonotonic(m *monotonicValue, key []byte) error {
 		return err
 	}
 	if len(b) != 8 {
-		return e.fail(&CorruptError{Key: key, What: "mark", Err: errTruncated})
+		return e.fail(&CorruptRecordError{Key: key, What: "mark", Err: errTruncated})
 	}
 	m.applied = binary.BigEndian.Uint64(b)
 	m.durable.Store(m.applied)

@@ -68,7 +68,7 @@ func (r *record) impliedPromise() causal.Ballot {
 }
 
 // load loads the item's stored promise, unless it is already loaded.
-func (pt *promiseTable) load(it *item) error {
+func (pt *promiseTable) load(it *itemUpdate) error {
 	if it.promise.loaded {
 		return nil
 	}
@@ -96,12 +96,12 @@ func (pt *promiseTable) load(it *item) error {
 // promiseAboveAllClocks promises a ballot higher than any that a node can have proposed so far.
 // Ballot numbers are timestamps, so it uses the current time plus the maximum clock offset. It is
 // called when the item's promises may have been lost.
-func (pt *promiseTable) promiseAboveAllClocks(it *item) error {
+func (pt *promiseTable) promiseAboveAllClocks(it *itemUpdate) error {
 	clock := pt.engine.clock.Load()
 	if clock == nil {
 		return ErrNoClock
 	}
-	ms := clock.Current().Millis() + clock.MaxOffset().Milliseconds() + 1
+	ms := clock.Peek().Millis() + clock.MaxOffset().Milliseconds() + 1
 	it.promise.ballot = maxBallot(it.promise.ballot, causal.Ballot{
 		Number: uint64(causal.NewHLC(ms, 0)), Actor: math.MaxUint64,
 	})
@@ -111,7 +111,7 @@ func (pt *promiseTable) promiseAboveAllClocks(it *item) error {
 // stage stages the item's promise, so that the promise survives a change or removal of the
 // record. It deletes a promise that is redundant because the new record implies it, or because the
 // node rejects all ballots up to its closed timestamp.
-func (pt *promiseTable) stage(b *batch, it *item) error {
+func (pt *promiseTable) stage(b *batch, it *itemUpdate) error {
 	if !it.promise.loaded && stateBallot(it.old.state).IsZero() && stateBallot(it.new.state).IsZero() {
 		return nil // most buckets are not linearizable
 	}
@@ -175,8 +175,8 @@ func decodePromise(key, value []byte) (causal.Ballot, error) {
 	return b, nil
 }
 
-// loadCounts builds the filter of stored promises (pt.filterCounts) during Open.
-func (pt *promiseTable) loadCounts() error {
+// loadFilter builds the filter of stored promises (pt.filterCounts) during Open.
+func (pt *promiseTable) loadFilter() error {
 	return pt.engine.forEachValueSize([]byte{promisePrefix}, []byte{promisePrefix + 1},
 		func(key []byte, _ int) (bool, error) {
 			pt.filterCounter(key).Add(1)
@@ -229,7 +229,7 @@ func (pt *promiseTable) purge(ctx context.Context) error {
 }
 
 func (pt *promiseTable) purgeKey(ctx context.Context, key []byte) error {
-	it := &item{dbKey: append([]byte{itemPrefix}, key[1:]...)}
+	it := &itemUpdate{dbKey: append([]byte{itemPrefix}, key[1:]...)}
 	var err error
 	if it.key, err = DecodeKey(it.dbKey); err != nil {
 		return nil // an invalid key is never looked up

@@ -15,7 +15,7 @@ func TestSliceRecordsOutcomesOfProposals(t *testing.T) {
 	s := openLinear(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	s.nextSegment(t)
-	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Current()) + 2*n, Actor: 1} }
+	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Peek()) + 2*n, Actor: 1} }
 	first, second := ballot(1), ballot(2)
 	for _, name := range []string{"undecided", "chosen", "overwritten", "both chosen", "discarded"} {
 		s.accept(t, key(name, ""), first, "x")

@@ -160,7 +160,7 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 	}
 	defer p.engine.stripes.unlock(stripe)
 	it, err := p.items.load(key, p.engine.read)
-	if errors.As(err, new(*CorruptError)) || err == nil && !it.exists {
+	if errors.As(err, new(*CorruptRecordError)) || err == nil && !it.exists {
 		return nil
 	}
 	if err != nil {
@@ -186,9 +186,9 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 	return nil
 }
 
-// NumPurgeableLeaves returns the number of Merkle leaves that are scheduled for a purge, now or
+// NumScheduledLeaves returns the number of Merkle leaves that are scheduled for a purge, now or
 // later.
-func (p *Purger) NumPurgeableLeaves() (n int) {
+func (p *Purger) NumScheduledLeaves() (n int) {
 	for i := range p.engine.merkleLeaves.shards {
 		sh := &p.engine.merkleLeaves.shards[i]
 		sh.mu.RLock()

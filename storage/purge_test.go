@@ -20,7 +20,7 @@ func TestWriteBesideAPurge(t *testing.T) {
 	s.engine.merkleLeaves.takeDuePurges(func(leafID, causal.HLC) bool { return true })
 	_, err = s.engine.apply(b, false, stripeIndex(k.Token))
 	must(t, err)
-	if n := s.Purger().NumPurgeableLeaves(); n != 1 {
+	if n := s.Purger().NumScheduledLeaves(); n != 1 {
 		t.Errorf("%d leaves are due, want that of the tombstone", n)
 	}
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Put is a write request on the coordinating node.
-type Put struct {
+// PutRequest is a write request on the coordinating node.
+type PutRequest struct {
 	Key    Key
 	Policy causal.Policy
 	// Write is the client's write. The result aliases its value, which must not be modified
@@ -59,10 +59,10 @@ type PutResult struct {
 // restarts (see Actors), Put returns after the fsync, even without Sync.
 //
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
-// fails with ErrTooOld or *causal.OffsetError (the request ID's time is out of bounds),
-// *causal.BoundError (the clock has reached its durable bound), *LimitError, *HintQuotaError or
+// fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
+// *causal.BoundError (the clock has reached its durable bound), *ItemLimitError, *HintQuotaError or
 // *DiskFullError.
-func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
+func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
 		// The write is already applied, so it must not appear to have been rejected by its
@@ -75,7 +75,7 @@ func (s *Store) Put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	return result, c, nil
 }
 
-func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
+func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	if err := p.Key.Validate(); err != nil {
 		return PutResult{}, Commit{}, err
 	}
@@ -107,7 +107,7 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 	// applying the write.
 	s.segments.mu.RLock()
 	defer s.segments.mu.RUnlock()
-	it.segmentLocked = true
+	it.segmentLogLocked = true
 	before := it.old.state
 	result, err := s.createVersion(clock, it, p)
 	if err != nil {
@@ -127,9 +127,9 @@ func (s *Store) put(ctx context.Context, p Put) (PutResult, Commit, error) {
 }
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.
-func (s *Store) createVersion(clock *causal.Clock, it *item, p Put) (PutResult, error) {
+func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	if p.TTLUpdate.IsTouch() {
-		return s.touch(clock, it, p)
+		return s.updateTTL(clock, it, p)
 	}
 	state := it.old.state
 	switch v, known := state.FindRequest(p.Write.RequestID); {
@@ -178,27 +178,27 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 	}
 	age := time.Duration(h.Millis()-id.Millis()) * time.Millisecond
 	if age > causal.RetryWindow {
-		return 0, &TooOldError{Age: age, Window: causal.RetryWindow}
+		return 0, &RequestIDTooOldError{Age: age, Window: causal.RetryWindow}
 	}
 	return h, nil
 }
 
-// CheckLimits returns *LimitError if the change from before to after exceeds the limits that Put
+// CheckLimits returns *ItemLimitError if the change from before to after exceeds the limits that Put
 // enforces. It lets the coordinator of a linearizable write, which bypasses Put, enforce them
 // before proposing a value. Any change that does not grow the item is allowed, so that an oversized
 // item can be fixed.
 func (s *Store) CheckLimits(before, after causal.State) error {
 	if n := len(after.Versions); n > s.engine.opts.MaxSiblings && n > len(before.Versions) {
-		return &LimitError{What: "siblings", Value: int64(n), Limit: int64(s.engine.opts.MaxSiblings)}
+		return &ItemLimitError{What: "siblings", Value: int64(n), Limit: int64(s.engine.opts.MaxSiblings)}
 	}
 	if n := int64(after.Size()); n > s.engine.opts.MaxStateBytes && n > int64(before.Size()) {
-		return &LimitError{What: "bytes", Value: n, Limit: s.engine.opts.MaxStateBytes}
+		return &ItemLimitError{What: "bytes", Value: n, Limit: s.engine.opts.MaxStateBytes}
 	}
 	return nil
 }
 
 // applyPut adds the hint targets and writes the item if it changed.
-func (s *Store) applyPut(it *item, p Put, changed bool, since causal.HLC) (*commit, error) {
+func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*commit, error) {
 	addTargets := func(nodes []NodeID, kind hintKind) error {
 		for _, node := range nodes {
 			added, err := it.addHintTarget(node, kind, since, p.Epoch)

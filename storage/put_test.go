@@ -34,7 +34,7 @@ func TestPutLastWriteWins(t *testing.T) {
 	k := key("a", "")
 	for i := range 3 {
 		_, c, err := s.Put(context.Background(),
-			Put{Key: k, Policy: causal.LastWriteWins, Write: s.write(fmt.Sprint(i)), Sync: true})
+			PutRequest{Key: k, Policy: causal.LastWriteWins, Write: s.write(fmt.Sprint(i)), Sync: true})
 		must(t, err)
 		must(t, c.Wait(context.Background()))
 	}
@@ -102,7 +102,7 @@ func TestRequestWindow(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	k := key("a", "")
 	put := func(w causal.Write) (PutResult, error) {
-		r, _, err := s.Put(context.Background(), Put{Key: k, Write: w})
+		r, _, err := s.Put(context.Background(), PutRequest{Key: k, Write: w})
 		return r, err
 	}
 	// From a client whose estimate is a little ahead: minted no earlier than that.
@@ -127,8 +127,8 @@ func TestRequestWindow(t *testing.T) {
 	}
 	s.time.advance(time.Millisecond)
 	_, err = put(old)
-	var tooOld *TooOldError
-	if !errors.Is(err, ErrTooOld) || !errors.As(err, &tooOld) || tooOld.Age <= tooOld.Window {
+	var tooOld *RequestIDTooOldError
+	if !errors.Is(err, ErrRequestIDTooOld) || !errors.As(err, &tooOld) || tooOld.Age <= tooOld.Window {
 		t.Fatalf("got %v", err)
 	}
 	// What was minted in time is known for longer than that.
@@ -142,7 +142,7 @@ func TestPutWithoutClock(t *testing.T) {
 	s, err := Open(Options{Dir: "/d", FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	must(t, err)
 	defer s.Close()
-	if _, _, err := s.Put(context.Background(), Put{Key: key("a", "")}); !errors.Is(err, ErrNoClock) {
+	if _, _, err := s.Put(context.Background(), PutRequest{Key: key("a", "")}); !errors.Is(err, ErrNoClock) {
 		t.Errorf("got %v", err)
 	}
 	if err := s.HintStore().Add(context.Background(), key("a", ""), node(1), 1); !errors.Is(err, ErrNoClock) {
@@ -155,13 +155,13 @@ func TestClockBound(t *testing.T) {
 	bounded := causal.NewClock(s.time.now, time.Second, 0)
 	s.Store.engine.clock.Store(bounded)
 	put := func() error {
-		_, _, err := s.Put(context.Background(), Put{Key: key("a", ""), Write: s.write("1")})
+		_, _, err := s.Put(context.Background(), PutRequest{Key: key("a", ""), Write: s.write("1")})
 		return err
 	}
-	if err := put(); !errors.Is(err, causal.ErrBound) {
+	if err := put(); !errors.Is(err, causal.ErrClockBound) {
 		t.Fatalf("got %v", err)
 	}
-	bounded.Raise(causal.NewHLC(start+1000, 0))
+	bounded.RaiseBound(causal.NewHLC(start+1000, 0))
 	must(t, put())
 }
 
@@ -171,14 +171,14 @@ func TestLimits(t *testing.T) {
 	for range 3 {
 		s.put(t, k, s.write("x"))
 	}
-	var limit *LimitError
-	if _, _, err := s.Put(context.Background(), Put{Key: k, Write: s.write("x")}); !errors.As(err, &limit) ||
+	var limit *ItemLimitError
+	if _, _, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write("x")}); !errors.As(err, &limit) ||
 		limit.What != "siblings" {
 		t.Fatalf("got %v", err)
 	}
 	// Merges are not refused, and what brings a too large item down is let through.
-	s.merge(t, Merge{Key: k, State: s.foreign(t, "y"), Sync: true})
-	s.merge(t, Merge{Key: k, State: s.foreign(t, "z"), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "y"), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.foreign(t, "z"), Sync: true})
 	w := s.write("four")
 	w.Context = causal.State{Versions: s.get(t, k).Versions[:2]}.Context()
 	if r := s.put(t, k, w); len(r.State.Versions) != 4 {
@@ -186,12 +186,12 @@ func TestLimits(t *testing.T) {
 	}
 	wantValues(t, s.overwrite(t, k, "one").State, "one")
 	large := s.write(string(make([]byte, 2000)))
-	if _, _, err := s.Put(context.Background(), Put{Key: k, Write: large}); !errors.As(err, &limit) ||
+	if _, _, err := s.Put(context.Background(), PutRequest{Key: k, Write: large}); !errors.As(err, &limit) ||
 		limit.What != "bytes" {
 		t.Fatalf("got %v", err)
 	}
 	wantValues(t, s.get(t, k), "one")
-	if _, _, err := s.Put(context.Background(), Put{Write: large}); err == nil {
+	if _, _, err := s.Put(context.Background(), PutRequest{Write: large}); err == nil {
 		t.Error("an empty key was taken")
 	}
 }

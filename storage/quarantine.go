@@ -19,14 +19,14 @@ const (
 )
 
 // quarantineLog tracks the saved bytes of corrupt records. An entry's key is 'q', the bucket and a
-// sequence number. The in-memory list is changed under the latch of recountStripe, while the
+// sequence number. The in-memory list is changed under the latch of leafMaintenanceStripe, while the
 // matching batch is built. It needs no rollback, because a failed batch fails the store.
 type quarantineLog struct {
-	maxBytes   int64
-	entries    []quarantineEntry // oldest first
-	nextSeqNum uint64
-	bytes      atomic.Int64
-	numDropped atomic.Int64
+	maxBytes     int64
+	entries      []quarantineEntry // oldest first
+	nextSeqNum   uint64
+	bytes        atomic.Int64
+	numDiscarded atomic.Int64
 }
 
 type quarantineEntry struct {
@@ -46,7 +46,7 @@ func (q *quarantineLog) stage(b *batch, key, value []byte) error {
 		size: int64(len(key)+len(value)) + quarantineOverhead,
 	}
 	if e.size > q.maxBytes {
-		q.numDropped.Add(1)
+		q.numDiscarded.Add(1)
 		return nil
 	}
 	q.nextSeqNum++
@@ -55,7 +55,7 @@ func (q *quarantineLog) stage(b *batch, key, value []byte) error {
 		oldest := q.entries[0]
 		q.entries = q.entries[1:]
 		q.bytes.Add(-oldest.size)
-		q.numDropped.Add(1)
+		q.numDiscarded.Add(1)
 		if err := b.Delete(q.entryKey(oldest), nil); err != nil {
 			return err
 		}
@@ -107,5 +107,5 @@ type QuarantineStats struct {
 
 // Stats returns the current quarantine statistics.
 func (q *Quarantine) Stats() QuarantineStats {
-	return QuarantineStats{q.savedRecords.bytes.Load(), q.savedRecords.numDropped.Load()}
+	return QuarantineStats{q.savedRecords.bytes.Load(), q.savedRecords.numDiscarded.Load()}
 }

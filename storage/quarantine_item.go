@@ -14,30 +14,30 @@ type Quarantine struct {
 	promises *promiseTable
 	trees    *MerkleTrees
 	// savedRecords tracks the copies of corrupt records that are kept for diagnosis. It is guarded
-	// by the latch of recountStripe.
+	// by the latch of leafMaintenanceStripe.
 	savedRecords quarantineLog
 }
 
-// Add isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
+// Isolate isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
 // durable batch, it saves the corrupt bytes and replaces the record with one marked as quarantined.
-// Until Repair, reads return *CorruptError, merges are accepted, and the Merkle leaf excludes the
+// Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes the
 // item.
 //
 // Add returns false if the record is intact, missing or already quarantined. It also returns
 // false if the cache still has a good copy, from which it restores the record.
-func (q *Quarantine) Add(ctx context.Context, key []byte) (quarantined bool, err error) {
+func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil
 	}
 	// The record's contribution to its leaf is unknown, so the Merkle leaf must be recomputed. The
-	// latch of recountStripe keeps MerkleTrees.Recount from running at the same time.
-	if err := q.engine.lockStripes(ctx, recountStripe); err != nil {
+	// latch of leafMaintenanceStripe keeps MerkleTrees.Recount from running at the same time.
+	if err := q.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
 		return false, err
 	}
-	defer q.engine.stripes.unlock(recountStripe)
+	defer q.engine.stripes.unlock(leafMaintenanceStripe)
 	stripe := stripeIndex(binary.BigEndian.Uint64(key[9:]))
 	err = q.engine.commitSync(ctx, func() (c *commit, err error) {
-		c, quarantined, err = q.applyAdd(ctx, key, stripe)
+		c, quarantined, err = q.applyIsolate(ctx, key, stripe)
 		return c, err
 	}, stripe)
 	return quarantined && err == nil, err
@@ -46,7 +46,7 @@ func (q *Quarantine) Add(ctx context.Context, key []byte) (quarantined bool, err
 // minItemKeySize is the length of an item key up to and including its token.
 const minItemKeySize = 1 + 8 + 8
 
-func (q *Quarantine) applyAdd(ctx context.Context, key []byte, stripe int) (*commit, bool, error) {
+func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (*commit, bool, error) {
 	value, err := q.engine.read(key)
 	if err != nil || value == nil {
 		return nil, false, err
@@ -59,7 +59,7 @@ func (q *Quarantine) applyAdd(ctx context.Context, key []byte, stripe int) (*com
 		return nil, false, err
 	}
 	b := q.engine.newBatch()
-	actual, err := q.trees.countLeaf(ctx, key)
+	actual, err := q.trees.recomputeLeafExcluding(ctx, key)
 	if err == nil {
 		err = q.savedRecords.stage(b, key, value)
 	}
@@ -73,7 +73,7 @@ func (q *Quarantine) applyAdd(ctx context.Context, key []byte, stripe int) (*com
 		actual = actual.plus(itemContribution(key, cached.oldDigest))
 		err = q.items.stage(b, cached, nil, false)
 	default:
-		err = q.items.stage(b, &item{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
+		err = q.items.stage(b, &itemUpdate{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
 	}
 	if err != nil {
 		return nil, false, errors.Join(err, b.Close())
@@ -88,7 +88,7 @@ func (q *Quarantine) applyAdd(ctx context.Context, key []byte, stripe int) (*com
 
 // cachedItem returns the item from the cache, or nil if the cache has no valid copy. The caller
 // holds the latch, so the cached record is current.
-func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *item {
+func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *itemUpdate {
 	k, _, found := t.engine.cache.get(stripe, key, false)
 	if !found {
 		return nil
@@ -97,12 +97,12 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *item {
 	if err != nil {
 		return nil
 	}
-	return &item{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
+	return &itemUpdate{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
 }
 
-// countLeaf recomputes the Merkle leaf that contains excludeKey, omitting that item. The caller
+// recomputeLeafExcluding recomputes the Merkle leaf that contains excludeKey, omitting that item. The caller
 // must hold the leaf's latch.
-func (mt *MerkleTrees) countLeaf(ctx context.Context, excludeKey []byte) (sum Leaf, err error) {
+func (mt *MerkleTrees) recomputeLeafExcluding(ctx context.Context, excludeKey []byte) (sum Leaf, err error) {
 	k := leafIDForItem(excludeKey)
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
 	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {

@@ -38,7 +38,7 @@ type RangeItem struct {
 
 // Range returns the requested items in order from a consistent snapshot, and reports whether it
 // reached the end of the range. Like Get, it waits until the results are durable. It never skips an
-// item: an undecodable record fails the call with *CorruptError.
+// item: an undecodable record fails the call with *CorruptRecordError.
 func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, exhausted bool, err error) {
 	if err := s.engine.enter(); err != nil {
 		return nil, false, err
@@ -53,7 +53,7 @@ func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, e
 		return nil, true, nil
 	}
 	if items, exhausted, err = s.collectRange(ctx, lower, upper, r); err == nil {
-		err = s.awaitItems(ctx, items)
+		err = s.awaitItemCommits(ctx, items)
 	}
 	if err != nil {
 		return nil, false, err
@@ -91,7 +91,7 @@ func (s *Store) collectRange(
 func rangeItem(key, value []byte) (RangeItem, error) {
 	key = slices.Clone(key)
 	if _, err := DecodeKey(key); err != nil {
-		return RangeItem{}, &CorruptError{Key: key, What: "item key", Err: err}
+		return RangeItem{}, &CorruptRecordError{Key: key, What: "item key", Err: err}
 	}
 	r, err := decodeItem(key, slices.Clone(value))
 	if err != nil {
@@ -100,9 +100,9 @@ func rangeItem(key, value []byte) (RangeItem, error) {
 	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.unvoted}, nil
 }
 
-// awaitItems waits for the pending commits on the items' stripes. It does not wait for items that
+// awaitItemCommits waits for the pending commits on the items' stripes. It does not wait for items that
 // are absent from the result, because they are beyond the limit or have been removed.
-func (s *Store) awaitItems(ctx context.Context, items []RangeItem) error {
+func (s *Store) awaitItemCommits(ctx context.Context, items []RangeItem) error {
 	last := -1
 	for i := range items {
 		stripe := stripeIndex(binary.BigEndian.Uint64(items[i].Key))

@@ -48,7 +48,7 @@ func TestRangeOracle(t *testing.T) {
 
 func mergedState(s *testStore, t *testing.T, k Key, state causal.State) causal.State {
 	t.Helper()
-	s.merge(t, Merge{Key: k, State: state})
+	s.merge(t, MergeRequest{Key: k, State: state})
 	return s.get(t, k)
 }
 
@@ -86,7 +86,7 @@ func TestRangePages(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const n = 50
 	for i := range n {
-		s.merge(t, Merge{Key: key("p", fmt.Sprintf("%03d", i)), State: s.foreign(t, "v")})
+		s.merge(t, MergeRequest{Key: key("p", fmt.Sprintf("%03d", i)), State: s.foreign(t, "v")})
 	}
 	k := key("p", "")
 	start, end := QueryBounds(k.Token, k.Partition, nil, nil)
@@ -127,7 +127,7 @@ func TestLargeRecords(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	const most, size = 1000, 10_000
 	for name, bytes := range map[string]int{"a": 1, "b": size, "c": 1} {
-		s.merge(t, Merge{Key: key("p", name), State: s.foreign(t, strings.Repeat("v", bytes))})
+		s.merge(t, MergeRequest{Key: key("p", name), State: s.foreign(t, strings.Repeat("v", bytes))})
 	}
 	isLarge := func(what string, err error) {
 		t.Helper()
@@ -135,9 +135,9 @@ func TestLargeRecords(t *testing.T) {
 			t.Errorf("%s: error %v", what, err)
 		}
 	}
-	_, _, _, err := s.Store.Read(key("p", "b"), most)
+	_, _, _, err := s.Store.StartGet(key("p", "b"), most)
 	isLarge("read", err)
-	if got, _, _, err := s.Store.Read(key("p", "b"), 0); err != nil || len(got.Versions[0].Value) != size {
+	if got, _, _, err := s.Store.StartGet(key("p", "b"), 0); err != nil || len(got.Versions[0].Value) != size {
 		t.Errorf("read without a limit: %v", err)
 	}
 	for _, reverse := range []bool{false, true} {

@@ -38,7 +38,7 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	for i := range items {
 		k := key(strconv.Itoa(i), "new")
 		s.put(t, k, s.write("v"))
-		s.merge(t, Merge{Key: key(strconv.Itoa(i), "merged"), State: s.foreign(t, "w")})
+		s.merge(t, MergeRequest{Key: key(strconv.Itoa(i), "merged"), State: s.foreign(t, "w")})
 	}
 	if n := s.engine.db.Metrics().Filter.Hits - before; n < 2*items*9/10 {
 		t.Errorf("filters have spared %d reads of %d", n, 2*items)

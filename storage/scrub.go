@@ -96,7 +96,7 @@ func (mt *MerkleTrees) SaveScrubProgress(p ScrubProgress) error {
 // is missing or corrupt.
 func (mt *MerkleTrees) ScrubProgress() (ScrubProgress, error) {
 	b, err := mt.engine.getMeta(scrubMetaName)
-	if corrupt, ok := errors.AsType[*CorruptError](err); ok {
+	if corrupt, ok := errors.AsType[*CorruptRecordError](err); ok {
 		mt.engine.logger.Warn("failed to load scrub progress; restarting the scrub from the beginning",
 			"error", corrupt)
 		return ScrubProgress{}, nil

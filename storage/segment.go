@@ -54,7 +54,7 @@ type SegmentLog struct {
 	maxUntimedLeafTime atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
-	// changes. See SetArchived.
+	// changes. See SetArchivedUpTo.
 	archivedUpTo    atomic.Uint64
 	exitedProcesses atomic.Pointer[[]uint64]
 	openSegment     *Segment   // guarded by mu
@@ -121,7 +121,7 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	addMaxOffset := func(h causal.HLC) causal.HLC {
 		return causal.NewHLC(h.Millis()+clock.MaxOffset().Milliseconds(), 0)
 	}
-	if untimed := uint64(addMaxOffset(clock.Current())); sl.maxUntimedLeafTime.CompareAndSwap(0, untimed) {
+	if untimed := uint64(addMaxOffset(clock.Peek())); sl.maxUntimedLeafTime.CompareAndSwap(0, untimed) {
 		err := sl.engine.commitMeta(ctx, true, func(b *batch) error {
 			return b.setMeta(untimedLeavesKey, binary.BigEndian.AppendUint64(nil, untimed))
 		})
@@ -154,10 +154,10 @@ func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 	}
 }
 
-// Finish ends the open segment at the next one-second boundary, even though that boundary is in the
+// FinishOpenSegment ends the open segment at the next one-second boundary, even though that boundary is in the
 // future. Call it at shutdown, after the last write. It raises the HLC bound, so that the next
 // process starts after the boundary.
-func (sl *SegmentLog) Finish() error {
+func (sl *SegmentLog) FinishOpenSegment() error {
 	if err := sl.engine.enter(); err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (sl *SegmentLog) MaybeRotate() error {
 	if sl.lastBoundary.Load() == 0 {
 		return nil
 	}
-	if now := sl.engine.clock.Load().Current(); sl.needsRotation(now) {
+	if now := sl.engine.clock.Load().Peek(); sl.needsRotation(now) {
 		sl.rotate(now)
 	}
 	return nil
@@ -278,7 +278,7 @@ func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
 	if len(b.recordChanges) == 0 {
 		return apply()
 	}
-	if !b.segmentLocked {
+	if !b.segmentLogLocked {
 		sl.mu.RLock()
 		defer sl.mu.RUnlock()
 	}
@@ -414,14 +414,14 @@ func (l *Segment) releaseRecords() {
 // errSegmentClosed is returned by reads of a closed segment.
 var errSegmentClosed = errors.New("storage: the log segment is closed")
 
-// Items calls emit, in Merkle leaf order, for each item changed by a process that satisfies match,
+// ForEachItem calls emit, in Merkle leaf order, for each item changed by a process that satisfies match,
 // or by an unknown process. emit receives the item's key (see AppendRangeKey) and the encoded state
 // as of the end of the segment, which is durable. An item that was removed and recreated may be
 // emitted more than once; the caller must merge those states.
-func (l *Segment) Items(
+func (l *Segment) ForEachItem(
 	ctx context.Context, match func(process uint64) bool, emit func(bucket uint64, key, state []byte) error,
 ) error {
-	err := l.items(ctx, match, emit)
+	err := l.forEachItem(ctx, match, emit)
 	if err == nil { // free the retained records; later readers use the snapshot
 		l.readMu.Lock()
 		l.releaseRecords()
@@ -430,7 +430,7 @@ func (l *Segment) Items(
 	return err
 }
 
-func (l *Segment) items(
+func (l *Segment) forEachItem(
 	ctx context.Context, match func(process uint64) bool, emit func(bucket uint64, key, state []byte) error,
 ) error {
 	if err := l.log.engine.enter(); err != nil {

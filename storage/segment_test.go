@@ -22,7 +22,7 @@ func (s *testStore) segmentItems(t testing.TB, l *Segment, processes ...uint64) 
 	out := map[string][]causal.State{}
 	before := -1
 	by := func(p uint64) bool { return slices.Contains(processes, p) }
-	must(t, l.Items(t.Context(), by, func(bucket uint64, key, state []byte) error {
+	must(t, l.ForEachItem(t.Context(), by, func(bucket uint64, key, state []byte) error {
 		k, err := DecodeRangeKey(bucket, slices.Clone(key))
 		if err != nil {
 			return err
@@ -78,11 +78,11 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	s.overwrite(t, key("a", ""), "3")
 	s.overwrite(t, key("b", ""), "1")
 	received := s.foreign(t, "x")
-	s.merge(t, Merge{Key: key("c", ""), State: received, SenderProcessID: 9})
+	s.merge(t, MergeRequest{Key: key("c", ""), State: received, SenderProcessID: 9})
 	second := s.nextSegment(t)
 	s.overwrite(t, key("b", ""), "2")
 	s.put(t, key("both", ""), s.write("own"))
-	s.merge(t, Merge{Key: key("both", ""), State: s.foreign(t, "theirs"), SenderProcessID: 9})
+	s.merge(t, MergeRequest{Key: key("both", ""), State: s.foreign(t, "theirs"), SenderProcessID: 9})
 	third := s.nextSegment(t)
 	for range 2 { // at first from what notes hold, then from the snapshot
 		s.wantSegmentItems(t, first, map[string]string{"before": "1", "a": "1"})
@@ -121,7 +121,7 @@ func TestSegmentKeepsRemovedItems(t *testing.T) {
 		s.put(t, key("a", ""), s.write("kept"), node(1))
 		s.overwrite(t, key("b", ""), "here")
 		h := s.hints(t, node(1))[0]
-		state, _, err := s.HintStore().State(t.Context(), h)
+		state, _, err := s.HintStore().ItemState(t.Context(), h)
 		must(t, err)
 		if !s.mustAck(t, h, state.Digest(), true) {
 			t.Fatal("the copy was not dropped")
@@ -217,7 +217,7 @@ func TestSnapshotsAreOneCut(t *testing.T) {
 				k := fmt.Sprintf("%d-%d", w, i%keys)
 				state := s.peek(key(k, ""))
 				put, c, err := s.Put(context.Background(),
-					Put{Key: key(k, ""), Write: causal.Write{Value: []byte("x"), Context: state.Context()}})
+					PutRequest{Key: key(k, ""), Write: causal.Write{Value: []byte("x"), Context: state.Context()}})
 				if err == nil {
 					err = c.Wait(context.Background())
 				}
@@ -277,7 +277,7 @@ func BenchmarkPutInSlices(b *testing.B) {
 					for range seconds {
 						must(b, s.SegmentLog().MaybeRotate())
 						for _, l := range s.SegmentLog().FinishedSegments() {
-							must(b, l.Items(context.Background(), func(uint64) bool { return true },
+							must(b, l.ForEachItem(context.Background(), func(uint64) bool { return true },
 								func(uint64, []byte, []byte) error { return nil }))
 							must(b, l.Close())
 						}
@@ -295,7 +295,7 @@ func BenchmarkPutInSlices(b *testing.B) {
 						s.time.advance(time.Second)
 						seconds <- struct{}{}
 					}
-					if _, _, err := s.Put(context.Background(), Put{Key: key(strconv.FormatUint(i, 10), ""),
+					if _, _, err := s.Put(context.Background(), PutRequest{Key: key(strconv.FormatUint(i, 10), ""),
 						Write: causal.Write{Value: value}}); err != nil {
 						b.Fatal(err)
 					}
@@ -315,9 +315,9 @@ func TestFirstSliceSpansTheDowntime(t *testing.T) {
 	s.time.advance(time.Minute)
 	old := s.foreign(t, "x")
 	s.time.advance(time.Minute)
-	must(t, s.clock.Observe(s.clock.Current())) // the sender's HLC
-	s.merge(t, Merge{Key: key("b", ""), State: old, SenderProcessID: 9})
-	if got, want := s.SegmentLog().FinishedSegments()[0].End, s.clock.Current().Boundary(); got != want {
+	must(t, s.clock.Observe(s.clock.Peek())) // the sender's HLC
+	s.merge(t, MergeRequest{Key: key("b", ""), State: old, SenderProcessID: 9})
+	if got, want := s.SegmentLog().FinishedSegments()[0].End, s.clock.Peek().Boundary(); got != want {
 		t.Errorf("the first segment ends at %v, want %v", got, want)
 	}
 }

@@ -73,11 +73,11 @@ func (s *Sorter) startFlush() error {
 	path, pairs := s.fs.PathJoin(s.dir, fmt.Sprintf("%06d", len(s.runFiles))), s.buffer
 	s.runFiles = append(s.runFiles, path)
 	s.buffer, s.bytes = nil, 0
-	s.runWriter.Go(func() error { return s.write(path, pairs) })
+	s.runWriter.Go(func() error { return s.writeRun(path, pairs) })
 	return nil
 }
 
-func (s *Sorter) write(path string, pairs []keyValue) error {
+func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 	slices.SortFunc(pairs, func(a, b keyValue) int { return bytes.Compare(a.key, b.key) })
 	file, err := s.fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -112,7 +112,7 @@ func (s *Sorter) Each(ctx context.Context, value func(b []byte) error, end func(
 	if len(s.runFiles) == 0 {
 		return nil
 	}
-	it, err := s.open(ctx)
+	it, err := s.openMergedIterator(ctx)
 	if err != nil {
 		return fmt.Errorf("storage: external sort failed: %w", err)
 	}
@@ -140,7 +140,7 @@ func (s *Sorter) Each(ctx context.Context, value func(b []byte) error, end func(
 	return end(key)
 }
 
-func (s *Sorter) open(ctx context.Context) (*pebble.Iterator, error) {
+func (s *Sorter) openMergedIterator(ctx context.Context) (*pebble.Iterator, error) {
 	files := make([][]sstable.ReadableFile, 0, len(s.runFiles))
 	for _, path := range s.runFiles {
 		file, err := s.fs.Open(path)

@@ -149,7 +149,7 @@ func (w *spaceMonitor) addWritten(n int) { w.bytesSincePoll.Add(uint64(n)) }
 // admit accounts for a write of n bytes, or rejects it with *DiskFullError. Call it before making
 // any change.
 func (w *spaceMonitor) admit(n int) error {
-	err := w.check(spaceOK, n)
+	err := w.admitUpToLevel(spaceOK, n)
 	if err != nil {
 		w.rejectedWrites.Add(1)
 	}
@@ -158,9 +158,9 @@ func (w *spaceMonitor) admit(n int) error {
 
 // admitUsingReserve is like admit, but lets the write use the disk reserve: it rejects the write
 // only at spaceCritical.
-func (w *spaceMonitor) admitUsingReserve(n int) error { return w.check(spaceFull, n) }
+func (w *spaceMonitor) admitUsingReserve(n int) error { return w.admitUpToLevel(spaceFull, n) }
 
-func (w *spaceMonitor) check(maxLevel spaceLevel, extraBytes int) error {
+func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes int) error {
 	n := uint64(extraBytes)
 	if spaceLevel(w.level.Load()) == spaceOK &&
 		w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&

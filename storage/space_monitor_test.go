@@ -31,7 +31,7 @@ func openOnDisk(t *testing.T, mem *vfs.MemFS) *testStore {
 }
 
 func (s *testStore) tryPut(k Key, value string) error {
-	_, c, err := s.Put(context.Background(), Put{Key: k, Write: s.write(value), Sync: true})
+	_, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write(value), Sync: true})
 	if err != nil {
 		return err
 	}
@@ -66,14 +66,14 @@ func TestFullDisk(t *testing.T) {
 	s.engine.space.tick()
 	wantFull(t, s.tryPut(a, "y"))
 	wantFull(t, s.tryPut(key("new", ""), "y"))
-	news := Merge{Key: key("b", ""), State: s.foreign(t, "z"), Sync: true}
-	known := Merge{Key: a, State: state, Sync: true}
-	errs := s.Merge(ctx, []Merge{news, known})
+	news := MergeRequest{Key: key("b", ""), State: s.foreign(t, "z"), Sync: true}
+	known := MergeRequest{Key: a, State: state, Sync: true}
+	errs := s.Merge(ctx, []MergeRequest{news, known})
 	wantFull(t, errs[0])
 	must(t, errs[1]) // is here already
 	hinted := known
 	hinted.FallbackFor = node(8)
-	wantFull(t, s.Merge(ctx, []Merge{hinted})[0])
+	wantFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
 	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // a retry learns that it is done
 		t.Error("not recognized")
 	}
@@ -123,7 +123,7 @@ func TestScarceDisk(t *testing.T) {
 	wantFull(t, s.HintStore().Add(ctx, a, node(7), 5))
 	digest := func(h Hint) [16]byte { return s.get(t, h.Key).Digest() }
 	settled, errs := s.HintStore().Ack(ctx, []HintAck{
-		{Hint: hints[0], SentDigest: digest(hints[0])}, {Hint: hints[1], SentDigest: digest(hints[1]), Drop: true},
+		{Hint: hints[0], SentDigest: digest(hints[0])}, {Hint: hints[1], SentDigest: digest(hints[1]), DropIfHandedOff: true},
 	})
 	wantFull(t, errs[0])
 	if settled[0] || !settled[1] || errs[1] != nil {
@@ -146,8 +146,8 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	setFree(mem, testReserve+10*value+value/2)
 	s.engine.space.poll(0)
 	write := func(i int) error {
-		m := Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, strings.Repeat("v", value))}
-		return s.Merge(context.Background(), []Merge{m})[0]
+		m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, strings.Repeat("v", value))}
+		return s.Merge(context.Background(), []MergeRequest{m})[0]
 	}
 	for i := range 5 {
 		must(t, write(i))

@@ -26,7 +26,7 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 			s := open(t, fs)
 			k := key("a", "")
 			try := func(w causal.Write) (causal.State, error) {
-				r, c, err := s.Put(t.Context(), Put{Key: k, Policy: policy, Write: w, Sync: true})
+				r, c, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: w, Sync: true})
 				if err != nil {
 					return causal.State{}, err
 				}
@@ -48,7 +48,7 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 			back := func(d time.Duration) { // a clock that knows no bound of earlier runs: the record alone must do
 				s.time.ms.Store(start - d.Milliseconds())
 				clock := causal.NewClock(s.time.now, 500*time.Millisecond, 0)
-				clock.Raise(causal.MaxHLC)
+				clock.RaiseBound(causal.MaxHLC)
 				s.Store.engine.clock.Store(clock)
 			}
 			back(24 * time.Hour)

@@ -58,13 +58,13 @@ func TestIdentityStays(t *testing.T) {
 	named := func(o *Options) { o.Name = "one" }
 	s := open(t, fs, named)
 	id := s.Identity()
-	if id.NodeID == (NodeID{}) || id.Name != "one" || id.Adopted() {
+	if id.NodeID == (NodeID{}) || id.Name != "one" || id.HasCluster() {
 		t.Fatalf("got %+v", id)
 	}
-	must(t, s.Adopt(node(4), "birds"))
-	must(t, s.Adopt(node(4), "birds"))
-	var cluster *ClusterError
-	if err := s.Adopt(node(5), "birds"); !errors.As(err, &cluster) || s.Err() != nil {
+	must(t, s.BindToCluster(node(4), "birds"))
+	must(t, s.BindToCluster(node(4), "birds"))
+	var cluster *ClusterMismatchError
+	if err := s.BindToCluster(node(5), "birds"); !errors.As(err, &cluster) || s.Err() != nil {
 		t.Fatalf("got %v", err)
 	}
 	mustClose(t, s)
@@ -94,7 +94,7 @@ func TestOptions(t *testing.T) {
 
 func TestClosed(t *testing.T) {
 	s := open(t, vfs.NewMem())
-	_, c, err := s.Put(context.Background(), Put{Key: key("a", ""), Write: s.write("1"), Sync: true})
+	_, c, err := s.Put(context.Background(), PutRequest{Key: key("a", ""), Write: s.write("1"), Sync: true})
 	must(t, err)
 	mustClose(t, s)
 	must(t, c.Wait(context.Background()))
@@ -116,21 +116,21 @@ func TestClosed(t *testing.T) {
 func (s *testStore) allOpErrors(ctx context.Context) []error {
 	k := key("a", "")
 	_, get := s.Get(ctx, k)
-	_, _, put := s.Put(ctx, Put{Key: k, Write: s.write("1"), Sync: true})
+	_, _, put := s.Put(ctx, PutRequest{Key: k, Write: s.write("1"), Sync: true})
 	_, _, rng := s.Range(ctx, RangeRequest{Bucket: 7})
 	_, hints := s.HintStore().List(node(1), nil, 10)
-	_, _, state := s.HintStore().State(ctx, Hint{Key: k})
+	_, _, state := s.HintStore().ItemState(ctx, Hint{Key: k})
 	_, settle := s.SettleHint(ctx, Hint{Key: k}, [16]byte{}, false)
 	_, meta := s.Meta("a")
-	_, aside := s.Quarantine().Add(ctx, AppendKey(nil, k))
-	_, mend := s.Quarantine().Repair(ctx, Repair{Key: k})
-	_, _, vote := s.Acceptor().StartVote(ctx, Vote{Key: k,
+	_, aside := s.Quarantine().Isolate(ctx, AppendKey(nil, k))
+	_, mend := s.Quarantine().Repair(ctx, RepairRequest{Key: k})
+	_, _, vote := s.Acceptor().StartVote(ctx, VoteRequest{Key: k,
 		Message: register.Message[causal.State]{Kind: register.Query}})
 	return []error{
 		aside, mend, vote,
 		get, put, rng, hints, state, settle, meta, s.SetMeta("a", nil), s.SetHLCBound(1 << 60),
-		s.Merge(ctx, []Merge{{Key: k}})[0], s.HintStore().Add(ctx, k, node(1), 1), s.DropBucket(ctx,
-			7), s.Adopt(node(4), "birds"),
+		s.Merge(ctx, []MergeRequest{{Key: k}})[0], s.HintStore().Add(ctx, k, node(1), 1), s.DropBucket(ctx,
+			7), s.BindToCluster(node(4), "birds"),
 	}
 }
 
@@ -151,7 +151,7 @@ func TestContext(t *testing.T) {
 	must(t, s.engine.stripes.lock(context.Background(), stripe))
 	soon, cancel := context.WithTimeout(context.Background(), 5*time.Millisecond)
 	defer cancel()
-	_, _, err := s.Put(soon, Put{Key: key("a", ""), Write: s.write("1")})
+	_, _, err := s.Put(soon, PutRequest{Key: key("a", ""), Write: s.write("1")})
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
 	}
@@ -189,7 +189,7 @@ func TestMeta(t *testing.T) {
 		t.Fatalf("got %v, %v", b, err)
 	}
 	s.raw(t, metaKey("doc"), []byte("damaged"))
-	var corrupt *CorruptError
+	var corrupt *CorruptRecordError
 	if _, err := s.Meta("doc"); !errors.As(err, &corrupt) {
 		t.Fatalf("got %v", err)
 	}

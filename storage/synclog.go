@@ -31,9 +31,9 @@ import (
 const (
 	// syncLogFile is the name of the sync log in the database directory.
 	syncLogFile = "reached"
-	// syncLogSyncBytes is the number of bytes by which the files may grow between fsyncs of the
+	// syncLogFsyncIntervalBytes is the number of bytes by which the files may grow between fsyncs of the
 	// sync log.
-	syncLogSyncBytes = 4 << 20
+	syncLogFsyncIntervalBytes = 4 << 20
 	// syncLogMaxFiles is the number of most recently synced files that the sync log tracks. Pebble
 	// uses a few logs and one MANIFEST at a time. All entries fit in one sector, which is written
 	// atomically.
@@ -157,7 +157,7 @@ func decodeSyncLog(b []byte) ([]appendOnlyFile, error) {
 	return files, nil
 }
 
-// checkNewestWALExists returns a *DamagedError if the newest write-ahead log is missing. Pebble
+// checkNewestWALExists returns a *CorruptFileError if the newest write-ahead log is missing. Pebble
 // deletes a log only after creating a newer one.
 func (r *syncLog) checkNewestWALExists(fsys vfs.FS, dir string) error {
 	var newest appendOnlyFile
@@ -178,7 +178,7 @@ func (r *syncLog) checkNewestWALExists(fsys vfs.FS, dir string) error {
 			return nil
 		}
 	}
-	return &DamagedError{
+	return &CorruptFileError{
 		Path: fsys.PathJoin(dir, fmt.Sprintf("%06d.log", newest.number)), Detail: "the write-ahead log is missing",
 	}
 }
@@ -200,12 +200,12 @@ func (r *syncLog) verifyFile(path string, logFile appendOnlyFile, f io.ReaderAt)
 	case err != nil:
 		return fmt.Errorf("storage: failed to read %s: %w", path, err)
 	case uint64(n) < logFile.size:
-		return &DamagedError{
+		return &CorruptFileError{
 			Path:   path,
 			Detail: fmt.Sprintf("the file is truncated: %d bytes were synced, but only %d remain", logFile.size, n),
 		}
 	case sum.Sum32() != logFile.crc:
-		return &DamagedError{
+		return &CorruptFileError{
 			Path:   path,
 			Detail: fmt.Sprintf("the first %d bytes of the file have changed since they were synced", logFile.size),
 		}
@@ -232,10 +232,10 @@ func (r *syncLog) record(logFile appendOnlyFile, open func() (vfs.File, error)) 
 		if err != nil {
 			return err
 		}
-		r.file, r.unsyncedBytes = f, syncLogSyncBytes
+		r.file, r.unsyncedBytes = f, syncLogFsyncIntervalBytes
 	}
 	r.buf = appendSyncLog(r.buf[:0], r.files)
-	if _, err := r.file.WriteAt(r.buf, 0); err != nil || r.unsyncedBytes < syncLogSyncBytes {
+	if _, err := r.file.WriteAt(r.buf, 0); err != nil || r.unsyncedBytes < syncLogFsyncIntervalBytes {
 		return err
 	}
 	r.unsyncedBytes = 0

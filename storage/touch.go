@@ -13,13 +13,13 @@ import (
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
 
-// touch is the counterpart of createVersion for a write that changes only the TTL. It merges the
+// updateTTL is the counterpart of createVersion for a write that changes only the TTL. It merges the
 // coordinator's read result into the item, and changes the expiration time of the live versions.
 // The caller must hold the latch and segments.mu.
-func (s *Store) touch(clock *causal.Clock, it *item, p Put) (PutResult, error) {
+func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	state := s.mergeReadState(it, p)
 	if n := len(state.Versions); n > causal.MaxVersions {
-		return PutResult{}, &LimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
+		return PutResult{}, &ItemLimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
@@ -51,7 +51,7 @@ func isStaleTouch(state causal.State, id causal.RequestID, h causal.HLC) bool {
 }
 
 // ttlAt returns the TTL for a version that p creates at h.
-func (s *Store) ttlAt(h causal.HLC, it *item, p Put) time.Duration {
+func (s *Store) ttlAt(h causal.HLC, it *itemUpdate, p PutRequest) time.Duration {
 	if p.TTLUpdate == nil {
 		return p.Write.TTL
 	}
@@ -60,12 +60,12 @@ func (s *Store) ttlAt(h causal.HLC, it *item, p Put) time.Duration {
 
 // mergeReadState returns the item merged with the state that the coordinator read from the
 // replicas.
-func (s *Store) mergeReadState(it *item, p Put) causal.State {
-	return s.mergeAndPurge(it, &Merge{Key: p.Key, Policy: p.Policy, State: p.TTLUpdate.ReadState, Group: p.Group})
+func (s *Store) mergeReadState(it *itemUpdate, p PutRequest) causal.State {
+	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: p.TTLUpdate.ReadState, Group: p.Group})
 }
 
-// hasTouch reports whether s contains v with the same or a later TTL update.
-func hasTouch(s causal.State, v *causal.Version) bool {
+// hasTTLUpdate reports whether s contains v with the same or a later TTL update.
+func hasTTLUpdate(s causal.State, v *causal.Version) bool {
 	return slices.ContainsFunc(s.Versions, func(own causal.Version) bool {
 		return own.Dot == v.Dot && own.Touched >= v.Touched
 	})

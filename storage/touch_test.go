@@ -14,7 +14,7 @@ import (
 func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
 	w := s.write("kept")
 	w.TTL = ttl
-	res, c, err := s.Put(t.Context(), Put{Key: k, Write: w, TTLUpdate: &r, Sync: true, Group: 3})
+	res, c, err := s.Put(t.Context(), PutRequest{Key: k, Write: w, TTLUpdate: &r, Sync: true, Group: 3})
 	if err == nil {
 		err = c.Wait(t.Context())
 	}
@@ -26,13 +26,13 @@ func (s *testStore) retime(t *testing.T, k Key, ttl time.Duration, r causal.TTLU
 func TestTouchIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k := open(t, fs), key("a", "")
-	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true}); !errors.Is(err, ErrNothingToTouch) {
+	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true}); !errors.Is(err, ErrNothingToTouch) {
 		t.Fatalf("touch of an absent item: %v", err)
 	}
 	if got := s.engine.dir.identity.Load().Format; got != initialDirFormat {
 		t.Fatalf("format %d before the first touch", got)
 	}
-	res, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, ReadState: s.foreign(t, "v")})
+	res, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: s.foreign(t, "v")})
 	must(t, err)
 	s = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	got := s.get(t, k)
@@ -50,10 +50,10 @@ func TestTouchIsDurable(t *testing.T) {
 func TestLateTouchIsRejected(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
 	held := s.foreign(t, "v")
-	s.merge(t, Merge{Key: k, State: held})
+	s.merge(t, MergeRequest{Key: k, State: held})
 	touchAt := func(h causal.HLC) error {
 		state, _ := causal.Touch(held, nil, h, time.Hour)
-		return s.Merge(t.Context(), []Merge{{Key: k, State: state, Group: 3, NewWrite: h}})[0]
+		return s.Merge(t.Context(), []MergeRequest{{Key: k, State: state, Group: 3, NewWriteTimestamp: h}})[0]
 	}
 	early, late, closed := s.later(t, time.Second), s.later(t, time.Second), s.later(t, time.Second)
 	must(t, touchAt(early))
@@ -71,7 +71,7 @@ func TestTouchOfAPurgedValue(t *testing.T) {
 	s.put(t, k, s.write("deleted elsewhere"))
 	level := s.later(t, time.Hour)
 	read := causal.State{Floor: level, PurgeLevel: level}
-	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{Touch: true, ReadState: read}); !errors.Is(err,
+	if _, err := s.retime(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: read}); !errors.Is(err,
 		ErrNothingToTouch) {
 		t.Errorf("got %v", err)
 	}
@@ -92,13 +92,13 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 // An attempt that a paused node runs late does not override the touches that followed its retry.
 func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
 	s, k := open(t, vfs.NewMem()), key("a", "")
-	touch := causal.TTLUpdate{Touch: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
+	touch := causal.TTLUpdate{TouchOnly: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
 	stale := s.write("")
 	stale.TTL = time.Second
 	s.time.advance(200 * time.Millisecond)
 	_, err := s.retime(t, k, 0, touch)
 	must(t, err)
-	if _, _, err := s.Put(t.Context(), Put{Key: k, Write: stale, TTLUpdate: &touch, Group: 3}); !errors.Is(err,
+	if _, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: stale, TTLUpdate: &touch, Group: 3}); !errors.Is(err,
 		ErrNothingToTouch) {
 		t.Errorf("the stale attempt: got %v, want ErrNothingToTouch", err)
 	}

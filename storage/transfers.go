@@ -23,7 +23,7 @@ type TransferLog struct {
 type Transfer struct {
 	First, Last uint64
 	Group       int
-	Origin      uint64
+	OriginEpoch uint64
 }
 
 // Validate returns an error if the token range or the replication group is invalid.
@@ -68,13 +68,13 @@ const (
 	maxCursorSize        = 8 + maxScanKeySize
 	// maxScanKeySize is the maximum number of bytes that AppendRangeKey appends, reached when every
 	// key byte is escaped.
-	maxScanKeySize = 8 + 2*MaxPartitionKey + 2 + 2*MaxSortKey + 2
+	maxScanKeySize = 8 + 2*MaxPartitionKeyBytes + 2 + 2*MaxSortKeyBytes + 2
 )
 
 // transferKey encodes 'v', kind, replication group, origin, and the first and last token. Progress
 // records append the source's node ID.
 func transferKey(kind byte, m Transfer) []byte {
-	key := binary.BigEndian.AppendUint64([]byte{transferPrefix, kind, byte(m.Group)}, m.Origin)
+	key := binary.BigEndian.AppendUint64([]byte{transferPrefix, kind, byte(m.Group)}, m.OriginEpoch)
 	key = binary.BigEndian.AppendUint64(key, m.First)
 	return binary.BigEndian.AppendUint64(key, m.Last)
 }
@@ -84,16 +84,16 @@ func decodeTransferKey(key []byte) (Transfer, error) {
 		return Transfer{}, fmt.Errorf("invalid key length: %d bytes", len(key))
 	}
 	m := Transfer{
-		Group: int(key[2]), Origin: binary.BigEndian.Uint64(key[3:]),
+		Group: int(key[2]), OriginEpoch: binary.BigEndian.Uint64(key[3:]),
 		First: binary.BigEndian.Uint64(key[11:]), Last: binary.BigEndian.Uint64(key[19:]),
 	}
 	return m, m.Validate()
 }
 
-// Complete durably marks transfers as complete and deletes their checkpoints. The completion
+// MarkComplete durably marks transfers as complete and deletes their checkpoints. The completion
 // records follow all earlier merges in the write-ahead log, so if a record survives a crash, the
 // transfer's items do too.
-func (tl *TransferLog) Complete(ctx context.Context, completed ...CompletedTransfer) error {
+func (tl *TransferLog) MarkComplete(ctx context.Context, completed ...CompletedTransfer) error {
 	return tl.engine.commitMeta(ctx, true, func(b *batch) error {
 		for _, c := range completed {
 			if err := c.Validate(); err != nil {
@@ -117,7 +117,7 @@ func (tl *TransferLog) SetProgress(ctx context.Context, p TransferProgress) erro
 		return err
 	}
 	if n := len(p.Cursor); n > maxCursorSize {
-		return &KeyError{Part: "range transfer cursor", Size: n, Max: maxCursorSize}
+		return &KeySizeError{Part: "range transfer cursor", Size: n, Max: maxCursorSize}
 	}
 	return tl.engine.commitMeta(ctx, false, func(b *batch) error {
 		key := append(transferKey(transferProgressKind, p.Transfer), p.Source[:]...)
@@ -192,8 +192,8 @@ func (tl *TransferLog) Progress(m Transfer) ([]TransferProgress, error) {
 	return out, err
 }
 
-// Started returns the transfers that have at least one checkpoint.
-func (tl *TransferLog) Started() ([]Transfer, error) {
+// InProgress returns the transfers that have at least one checkpoint.
+func (tl *TransferLog) InProgress() ([]Transfer, error) {
 	var out []Transfer
 	err := tl.forEachRecord([]byte{transferPrefix, transferProgressKind}, func(m Transfer, _, _ []byte) error {
 		if len(out) == 0 || out[len(out)-1] != m {

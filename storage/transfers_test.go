@@ -16,9 +16,9 @@ import (
 // half is the first or the second half of all tokens.
 func half(second bool, n int, origin uint64) Transfer {
 	if second {
-		return Transfer{First: 1 << 63, Last: math.MaxUint64, Group: n, Origin: origin}
+		return Transfer{First: 1 << 63, Last: math.MaxUint64, Group: n, OriginEpoch: origin}
 	}
-	return Transfer{Last: 1<<63 - 1, Group: n, Origin: origin}
+	return Transfer{Last: 1<<63 - 1, Group: n, OriginEpoch: origin}
 }
 
 // What is known of moves survives a crash, and completing one forgets how it came about, and of no other.
@@ -36,7 +36,7 @@ func TestTransfersAreDurable(t *testing.T) {
 		}
 	}
 	c := half(true, 3, 4)
-	if err := s.TransferLog().Complete(ctx, CompletedTransfer{c, 2}); err != nil { // nobody waits for what was pulled, but it is on disk before that
+	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // nobody waits for what was pulled, but it is on disk before that
 		t.Fatal(err)
 	}
 	after := open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
@@ -44,10 +44,10 @@ func TestTransfersAreDurable(t *testing.T) {
 	if err != nil || len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(of) {
 		t.Fatalf("got %+v, %v, want %+v", got, err, of)
 	}
-	if moves, err := after.TransferLog().Started(); err != nil || !slices.Equal(moves, []Transfer{a, b}) {
+	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{a, b}) {
 		t.Fatalf("moves %+v, %v", moves, err)
 	}
-	if err := s.TransferLog().Complete(ctx, CompletedTransfer{a, 2}); err != nil {
+	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2}); err != nil {
 		t.Fatal(err)
 	}
 	after = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
@@ -55,14 +55,14 @@ func TestTransfersAreDurable(t *testing.T) {
 	if err != nil || !slices.Equal(marks, []CompletedTransfer{{c, 2}, {a, 2}}) {
 		t.Fatalf("complete %+v, %v", marks, err)
 	}
-	if moves, err := after.TransferLog().Started(); err != nil || !slices.Equal(moves, []Transfer{b}) {
+	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{b}) {
 		t.Fatalf("moves %+v, %v", moves, err)
 	}
 	if err := s.TransferLog().Delete(ctx, a, b, c); err != nil {
 		t.Fatal(err)
 	}
 	marks, err = s.TransferLog().Completed()
-	moves, merr := s.TransferLog().Started()
+	moves, merr := s.TransferLog().InProgress()
 	if err := errors.Join(err, merr); err != nil || len(marks)+len(moves) > 0 {
 		t.Fatalf("%v and %v are left, %v", marks, moves, err)
 	}
@@ -73,7 +73,7 @@ func TestInvalidTransfers(t *testing.T) {
 	s := open(t, vfs.NewMem())
 	ctx := context.Background()
 	m := half(false, 3, 5)
-	if err := errors.Join(s.TransferLog().Complete(ctx, CompletedTransfer{m, 2}), s.TransferLog().SetProgress(ctx,
+	if err := errors.Join(s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 2}), s.TransferLog().SetProgress(ctx,
 		TransferProgress{Transfer: half(true, 3, 5), Source: node(1)})); err != nil {
 		t.Fatal(err)
 	}
@@ -89,7 +89,7 @@ func TestInvalidTransfers(t *testing.T) {
 		{First: 1, Last: 1<<63 - 1, Group: 3}, {Last: 1 << 63, Group: 3}, {First: 1 << 63, Last: 1<<63 - 1,
 			Group: 3}, {Last: math.MaxUint64},
 	} {
-		if s.TransferLog().Complete(ctx, CompletedTransfer{m, 1}) == nil ||
+		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1}) == nil ||
 			s.TransferLog().SetProgress(ctx, TransferProgress{Transfer: m}) == nil {
 			t.Errorf("%+v was taken", m)
 		}
@@ -160,7 +160,7 @@ func TestClaimThatArrives(t *testing.T) {
 		t.Fatal(err)
 	}
 	k := key("p", "s")
-	r, c, err := s.Put(ctx, Put{Key: k, Write: s.write("v"), Group: 3, Sync: true})
+	r, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("v"), Group: 3, Sync: true})
 	if err = errors.Join(err, c.Wait(ctx)); err != nil || r.State.Floor != 0 || r.State.PurgeLevel != 0 {
 		t.Fatalf("told floor %v and purge level %v, %v", r.State.Floor, r.State.PurgeLevel, err)
 	}
@@ -170,8 +170,8 @@ func TestClaimThatArrives(t *testing.T) {
 		want  string
 	}{{8, ""}, {9, "old"}} { // only from those who have seen as much
 		late := key(fmt.Sprint("late", c.floor), "s")
-		merge := Merge{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3, Sync: true}
-		if err := errors.Join(s.Merge(ctx, []Merge{merge})...); err != nil {
+		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3, Sync: true}
+		if err := errors.Join(s.Merge(ctx, []MergeRequest{merge})...); err != nil {
 			t.Fatal(err)
 		}
 		got, err := s.Get(ctx, late)
@@ -199,7 +199,7 @@ func TestBucketsWithDamagedItems(t *testing.T) {
 	}
 	want(only.Bucket-1, only.Bucket)
 	must(t, s.FaultInjector().InjectCorruption(ctx, only))
-	if _, err := s.Quarantine().Add(ctx, AppendKey(nil, only)); err != nil {
+	if _, err := s.Quarantine().Isolate(ctx, AppendKey(nil, only)); err != nil {
 		t.Fatal(err)
 	}
 	if s.MerkleTrees().HasItems([]uint64{only.Bucket}, 0, LeafCount-1) {

@@ -116,9 +116,9 @@ func (t *leafIndex) get(k leafID) Leaf {
 	return sh.leaves[k.bucket][uint32(k.leaf)]
 }
 
-// addTo adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves must be
+// sumLeavesInto adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves must be
 // in one block of leavesPerBlock leaves.
-func (t *leafIndex) addTo(dst []Leaf, bucket uint64, first int) {
+func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
 	sh := t.shard(leafID{bucket, uint16(first)})
 	sh.mu.RLock()
 	defer sh.mu.RUnlock()
@@ -269,7 +269,7 @@ func (mt *MerkleTrees) load() error {
 		return err
 	}
 	clean, err := mt.engine.readMeta(cleanShutdownKey)
-	var damaged *CorruptError
+	var damaged *CorruptRecordError
 	if errors.As(err, &damaged) {
 		err = nil
 	}
@@ -337,7 +337,7 @@ func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []L
 	dst = append(dst, make([]Leaf, max(last-first+1, 0))...)
 	for _, bucket := range buckets {
 		mt.engine.merkleLeaves.occupancy.eachOccupied(bucket, first, last, func(from, to int) bool {
-			mt.engine.merkleLeaves.addTo(dst[at+from-first:at+to-first+1], bucket, from)
+			mt.engine.merkleLeaves.sumLeavesInto(dst[at+from-first:at+to-first+1], bucket, from)
 			return true
 		})
 	}
@@ -444,10 +444,10 @@ func (mt *MerkleTrees) nextBucket(from uint64) (next uint64, found bool, err err
 
 // recount implements Recount for a range of one bucket's leaves.
 func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(int) error) (RecountStats, error) {
-	if err := mt.engine.lockStripes(ctx, recountStripe); err != nil {
+	if err := mt.engine.lockStripes(ctx, leafMaintenanceStripe); err != nil {
 		return RecountStats{}, err
 	}
-	defer mt.engine.stripes.unlock(recountStripe)
+	defer mt.engine.stripes.unlock(leafMaintenanceStripe)
 	stripes := r.stripes()
 	if err := mt.engine.lockStripes(ctx, stripes...); err != nil {
 		return RecountStats{}, err

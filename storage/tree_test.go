@@ -83,9 +83,9 @@ func TestTreesFollowItems(t *testing.T) {
 	s.put(t, k, w) // again
 	s.overwrite(t, k, "three")
 	s.checkTrees(t)
-	var merges []Merge
+	var merges []MergeRequest
 	for i := range 20 {
-		merges = append(merges, Merge{Key: sameLeaf("p", i%5), State: s.foreign(t, fmt.Sprint(i)),
+		merges = append(merges, MergeRequest{Key: sameLeaf("p", i%5), State: s.foreign(t, fmt.Sprint(i)),
 			FallbackFor: node(2), Sync: i%2 == 0})
 	}
 	must(t, errors.Join(s.Merge(ctx, merges)...))
@@ -121,7 +121,7 @@ func TestTreesAfterACrash(t *testing.T) {
 		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 	for i := range 50 {
-		_, c, err := s.Put(context.Background(), Put{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
+		_, c, err := s.Put(context.Background(), PutRequest{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
 		must(t, errors.Join(err, c.Wait(context.Background())))
 	}
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {

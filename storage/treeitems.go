@@ -17,8 +17,8 @@ type LeafItem struct {
 	Hash uint64
 }
 
-// DecodeItemKey decodes a LeafItem.Key. The returned key may alias b.
-func DecodeItemKey(b []byte) (Key, error) {
+// DecodeLeafItemKey decodes a LeafItem.Key. The returned key may alias b.
+func DecodeLeafItemKey(b []byte) (Key, error) {
 	if len(b) < 8 {
 		return Key{}, fmt.Errorf("storage: item key of %d bytes is too short", len(b))
 	}

@@ -65,7 +65,7 @@ func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 // onRewriteEnd pauses rewrites after one fails. A disk error has already failed the store (see
 // blobfile.go); any other error wastes space but loses no data.
 func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) {
-	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.frozen() {
+	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.hasFailed() {
 		return
 	}
 	pausedUntil := time.Now().Add(rewritePause)

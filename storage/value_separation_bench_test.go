@@ -58,9 +58,9 @@ func (s *testStore) update(b *testing.B, i int) {
 	must(b, err)
 	at := rand.N(len(noise) - 1<<10)
 	version := causal.Version{Dot: causal.Dot{Actor: 1, HLC: h}, Value: noise[at : at+1<<10]}
-	m := Merge{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+	m := MergeRequest{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
 		State: causal.State{Versions: []causal.Version{version}}}
-	must(b, errors.Join(s.Merge(b.Context(), []Merge{m})...))
+	must(b, errors.Join(s.Merge(b.Context(), []MergeRequest{m})...))
 }
 
 // BenchmarkReadsApart interleaves uncached reads from stores with and without value separation.
@@ -79,7 +79,7 @@ func BenchmarkReadsApart(b *testing.B) {
 			return err
 		}},
 		{"digest", func(s *testStore) error {
-			_, _, _, err := s.Digest(key(strconv.Itoa(rand.N(*apartItems)), ""))
+			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(rand.N(*apartItems)), ""))
 			return err
 		}},
 		{"page of 100", func(s *testStore) error {

@@ -46,7 +46,7 @@ func writeAndOverwriteHalf(t *testing.T, fs vfs.FS, items int) {
 	t.Helper()
 	s := open(t, fs, lazy)
 	for i := range items {
-		s.merge(t, Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
 	}
 	s.compact(t)
 	for i := 0; i < items; i += 2 {
@@ -101,7 +101,7 @@ func TestRewriteOfADamagedBlob(t *testing.T) {
 		<-s.Failed()
 		err = s.Close()
 	}
-	if _, ok := errors.AsType[*DamagedError](err); !ok {
+	if _, ok := errors.AsType[*CorruptFileError](err); !ok {
 		t.Fatalf("got %v", err)
 	}
 }
@@ -145,7 +145,7 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	if err := s.engine.db.Compact(ctx, []byte{0}, []byte{255}, false); err == nil {
 		t.Error("the damage is not seen")
 	}
-	if _, ok := errors.AsType[*DamagedError](s.Close()); !ok {
+	if _, ok := errors.AsType[*CorruptFileError](s.Close()); !ok {
 		t.Errorf("got %v", s.Err())
 	}
 }
@@ -258,7 +258,7 @@ func TestBlobWritesAreCounted(t *testing.T) {
 	mem := vfs.NewMem()
 	s := open(t, mem, lazy)
 	for i := range 100 {
-		s.merge(t, Merge{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.foreign(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	if m := s.Metrics(); m.BytesFlushed != diskUsage(t, mem) || m.BytesCompacted != 0 {
@@ -297,7 +297,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 			for round := range 8 { // each of them some, so that no file is without a value that lives
 				all(t, s, func(k Key, i int) {
 					if (i*31+round)%4 == 0 {
-						s.merge(t, Merge{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
+						s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
 					}
 				})
 				must(t, s.engine.db.Flush())
@@ -315,9 +315,9 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewMem()
 			s := open(t, mem, lazy)
-			s.merge(t, Merge{Key: bucketKey(1, "other", ""), State: s.foreign(t, largeValue(0))})
+			s.merge(t, MergeRequest{Key: bucketKey(1, "other", ""), State: s.foreign(t, largeValue(0))})
 			all(t, s, func(k Key, i int) {
-				s.merge(t, Merge{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
+				s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
 			})
 			s.compact(t)
 			c.do(t, s)

@@ -19,8 +19,8 @@ type Acceptor struct {
 	watermarks *WatermarkStore
 }
 
-// Vote is a CASPaxos request from the coordinator of a linearizable item to one of its owners.
-type Vote struct {
+// VoteRequest is a CASPaxos request from the coordinator of a linearizable item to one of its owners.
+type VoteRequest struct {
 	Key Key
 	// Group is the bucket's replication group.
 	Group int
@@ -37,7 +37,7 @@ type Vote struct {
 // must not send the answer until the Commit is durable. The node rejects all ballots up to its
 // closed timestamp, and the answer reports that limit as a promise. StartVote has no effect if it
 // fails with *ExcludedFromQuorumError (the node may have lost its promises) or *DiskFullError.
-func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[causal.State], Commit, error) {
+func (acc *Acceptor) StartVote(ctx context.Context, v VoteRequest) (register.Answer[causal.State], Commit, error) {
 	var none register.Answer[causal.State]
 	if err := errors.Join(v.Key.Validate(), v.validate()); err != nil {
 		return none, Commit{}, err
@@ -62,7 +62,7 @@ func (acc *Acceptor) StartVote(ctx context.Context, v Vote) (register.Answer[cau
 }
 
 // validate rejects malformed messages.
-func (v *Vote) validate() error {
+func (v *VoteRequest) validate() error {
 	switch v.Kind {
 	case register.Query:
 		return nil
@@ -80,12 +80,12 @@ func (v *Vote) validate() error {
 	return errors.New("storage: invalid Paxos request: the ballot or the operation is missing")
 }
 
-func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State], c *commit, err error) {
+func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.State], c *commit, err error) {
 	if err := acc.engine.upgradeFormatForLinearizable(); err != nil {
 		return a, nil, err
 	}
 	it, err := acc.items.load(v.Key, acc.engine.readForWrite)
-	if errors.As(err, new(*CorruptError)) {
+	if errors.As(err, new(*CorruptRecordError)) {
 		return a, nil, &ExcludedFromQuorumError{Err: err}
 	}
 	if err != nil {
@@ -124,22 +124,22 @@ func (acc *Acceptor) vote(v *Vote, stripe int) (a register.Answer[causal.State],
 }
 
 // loadRegister builds the item's Paxos register from its record and its stored promise.
-func (acc *Acceptor) loadRegister(it *item) (register.Register[causal.State], error) {
+func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.State], error) {
 	if err := acc.promises.load(it); err != nil {
 		return register.Register[causal.State]{}, err
 	}
 	return register.Register[causal.State]{
 		Promised: maxBallot(it.promise.ballot, it.old.impliedPromise()), Accepted: stateBallot(it.old.state),
-		Unvoted: it.old.unvoted, Value: it.old.state,
+		StoredWithoutVote: it.old.unvoted, Value: it.old.state,
 	}, nil
 }
 
 // storeRegister writes the changes that a vote made to r. If there are none, it still returns a
 // commit that finishes once the earlier writes to the item's stripe are durable.
-func (acc *Acceptor) storeRegister(it *item, r *register.Register[causal.State], from uint64) (*commit, error) {
+func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*commit, error) {
 	it.promise.ballot = r.Promised
-	if r.Accepted != stateBallot(it.old.state) || r.Unvoted != it.old.unvoted {
-		it.new.state, it.new.unvoted, it.processID = r.Value, r.Unvoted, from
+	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.unvoted {
+		it.new.state, it.new.unvoted, it.processID = r.Value, r.StoredWithoutVote, from
 		if err := acc.engine.space.admit(it.newSize()); err != nil {
 			return nil, err
 		}
@@ -161,9 +161,9 @@ func (acc *Acceptor) storeRegister(it *item, r *register.Register[causal.State],
 	return acc.engine.apply(b, true, stripe)
 }
 
-// learnMergedState reports whether the state that a merge produced must be stored without counting
+// isUnvotedAfterMerge reports whether the state that a merge produced must be stored without counting
 // as this node's Paxos vote (see record.unvoted).
-func (acc *Acceptor) learnMergedState(it *item, m *Merge) (unvoted bool, err error) {
+func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvoted bool, err error) {
 	r, err := acc.loadRegister(it)
 	if err != nil {
 		return false, err
@@ -177,12 +177,12 @@ func (acc *Acceptor) learnMergedState(it *item, m *Merge) (unvoted bool, err err
 		cutoff = math.MaxUint64 // promises may have been lost
 	}
 	r.Learn(next, cutoff)
-	return r.Unvoted, nil
+	return r.StoredWithoutVote, nil
 }
 
-// checkMerge validates a state for a linearizable bucket, and raises the directory format if
+// prepareLinearizableMerge validates a state for a linearizable bucket, and raises the directory format if
 // necessary.
-func (acc *Acceptor) checkMerge(m *Merge) error {
+func (acc *Acceptor) prepareLinearizableMerge(m *MergeRequest) error {
 	if m.Policy != causal.Linear {
 		return nil
 	}

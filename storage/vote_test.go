@@ -43,7 +43,7 @@ func proposed(b causal.Ballot, value string) causal.State {
 
 func (s *testStore) vote(t testing.TB, k Key, m register.Message[causal.State]) register.Answer[causal.State] {
 	t.Helper()
-	a, c, err := s.Acceptor().StartVote(context.Background(), Vote{Key: k, Group: 3, Message: m})
+	a, c, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: k, Group: 3, Message: m})
 	if err == nil {
 		err = c.Wait(context.Background())
 	}
@@ -72,15 +72,15 @@ func (s *testStore) accept(t testing.TB, k Key, b causal.Ballot, value string) b
 // mergeBallot is what repair does.
 func (s *testStore) mergeBallot(t testing.TB, k Key, b causal.Ballot, value string) {
 	t.Helper()
-	s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: proposed(b, value)})
+	s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: proposed(b, value)})
 }
 
 // wantRegister checks what the store says of an item.
 func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.Ballot, late bool, value string) {
 	t.Helper()
 	a := s.look(t, k)
-	if a.Promised != promised || a.Accepted != accepted || a.Unvoted != late || values(a.Value) != value {
-		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted, a.Unvoted,
+	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != late || values(a.Value) != value {
+		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted, a.StoredWithoutVote,
 			values(a.Value), promised, accepted, late, value)
 	}
 }
@@ -248,7 +248,7 @@ func TestVotesAreNotCompared(t *testing.T) {
 	leaf := LeafOf(k.Token)
 	ofA, ofB := a.MerkleTrees().Leaves(nil, []uint64{k.Bucket}, leaf, leaf), b.MerkleTrees().Leaves(nil,
 		[]uint64{k.Bucket}, leaf, leaf)
-	if !b.look(t, k).Unvoted || a.get(t, k).Digest() != b.get(t, k).Digest() || !slices.Equal(ofA, ofB) ||
+	if !b.look(t, k).StoredWithoutVote || a.get(t, k).Digest() != b.get(t, k).Digest() || !slices.Equal(ofA, ofB) ||
 		ofA[0].Items != 1 {
 		t.Errorf("they differ: %v, %v", ofA, ofB)
 	}
@@ -264,7 +264,7 @@ func TestClosedTimestampEndsPromises(t *testing.T) {
 	s := openLinear(t, fs)
 	ctx := context.Background()
 	for i := range 3 * dropItemBatchSize {
-		_, _, err := s.Acceptor().StartVote(ctx, Vote{Key: key("many", string(rune('a'+i))),
+		_, _, err := s.Acceptor().StartVote(ctx, VoteRequest{Key: key("many", string(rune('a'+i))),
 			Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(1, 1)}})
 		must(t, err)
 	}
@@ -351,14 +351,14 @@ func TestLateIsHealthy(t *testing.T) {
 	k := key("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	state := proposed(ballot(4, 1), "x")
-	s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: state, SenderProcessID: s.ProcessID()})
+	s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: state, SenderProcessID: s.ProcessID()})
 	leaf, buckets := LeafOf(k.Token), []uint64{k.Bucket}
 	items, _, damaged, err := s.MerkleTrees().LeafItems(ctx, buckets, leaf, leaf, nil, 10)
 	if err != nil || damaged || len(items) != 1 {
 		t.Errorf("compared: %v, %t, %v", items, damaged, err)
 	}
 	copied := 0
-	_, err = s.SegmentLog().CopyItems(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
+	_, err = s.SegmentLog().ForEachItemInLeaves(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
 		func(_, encoded []byte) error {
 			copied++
 			if !bytes.Equal(encoded, causal.AppendState(nil, state)) {
@@ -370,7 +370,7 @@ func TestLateIsHealthy(t *testing.T) {
 		t.Errorf("%d copied: %v", copied, err)
 	}
 	s.wantSegmentItems(t, s.nextSegment(t), map[string]string{"a": "x"})
-	if aside, err := s.Quarantine().Add(ctx, AppendKey(nil, k)); aside || err != nil {
+	if aside, err := s.Quarantine().Isolate(ctx, AppendKey(nil, k)); aside || err != nil {
 		t.Errorf("set aside: %t, %v", aside, err)
 	}
 	must(t, s.HintStore().Add(ctx, k, node(1), 1))
@@ -392,9 +392,9 @@ func TestVotesAreArchived(t *testing.T) {
 	must(t, s.SegmentLog().Start(context.Background(), s.clock.Latest()))
 	s.nextSegment(t) // which shows all that is new, from all nodes
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
-		b := causal.Ballot{Number: uint64(s.clock.Current()), Actor: 1}
+		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		_, c, err := s.Acceptor().StartVote(context.Background(),
-			Vote{Key: key(name, ""), Group: 3, SenderProcessID: from, Message: register.Message[causal.State]{
+			VoteRequest{Key: key(name, ""), Group: 3, SenderProcessID: from, Message: register.Message[causal.State]{
 				Kind: register.Accept, Ballot: b, Value: proposed(b, "x"),
 			}})
 		must(t, errors.Join(err, c.Wait(context.Background())))
@@ -417,7 +417,7 @@ func TestProposalsAreArchived(t *testing.T) {
 		}
 		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 		s.nextSegment(t)
-		b := causal.Ballot{Number: uint64(s.clock.Current()), Actor: 1}
+		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		s.nextSegment(t)
 		s.overwrite(t, key("other", ""), "y") // with one note too many
 		s.vote(t, key("late", ""), register.Message[causal.State]{Kind: register.Accept, Ballot: b,
@@ -441,7 +441,7 @@ func TestVotesAtOnce(t *testing.T) {
 			b := ballot(i+1, 1)
 			for _, m := range []register.Message[causal.State]{{Kind: register.Prepare, Ballot: b},
 				{Kind: register.Accept, Ballot: b, Value: proposed(b, "x")}} {
-				_, c, err := s.Acceptor().StartVote(context.Background(), Vote{Key: k, Group: 3, Message: m})
+				_, c, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: k, Group: 3, Message: m})
 				if err = errors.Join(err, c.Wait(context.Background())); err != nil {
 					t.Error(err)
 				}
@@ -481,7 +481,7 @@ func TestPurgedElsewhere(t *testing.T) {
 	s.accept(t, k, ballot(9, 1), "gone")
 	older := proposed(ballot(8, 1), "x")
 	older.Versions[0].Dot.HLC = causal.HLC(ballot(20, 0).Number)
-	s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: older.WithWatermarksFrom(causal.State{
+	s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: older.WithWatermarksFrom(causal.State{
 		Floor: causal.HLC(ballot(10, 0).Number), PurgeLevel: causal.HLC(ballot(10, 0).Number),
 	})})
 	s.wantRegister(t, k, ballot(9, 1).Next(), ballot(8, 1), true, "x")
@@ -493,7 +493,7 @@ func wantNoVote(t *testing.T, s *testStore, k Key) {
 		{Kind: register.Query}, {Kind: register.Prepare, Ballot: ballot(50, 1)}, {Kind: register.Accept,
 			Ballot: ballot(50, 1), Value: proposed(ballot(50, 1), "x")},
 	} {
-		_, _, err := s.Acceptor().StartVote(context.Background(), Vote{Key: k, Group: 3, Message: m})
+		_, _, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: k, Group: 3, Message: m})
 		if !errors.Is(err, ErrExcludedFromQuorum) || !errors.As(err, new(*ExcludedFromQuorumError)) {
 			t.Fatalf("message %d: %v", m.Kind, err)
 		}
@@ -516,13 +516,13 @@ func TestDamagedHasNoVote(t *testing.T) {
 	wantNoVote(t, s, k)
 	s.mergeBallot(t, k, ballot(3, 1), "old")
 	wantNoVote(t, s, k)
-	mended, err := s.Quarantine().Repair(ctx, Repair{Key: k, Policy: causal.Linear, State: proposed(ballot(4, 1), "y")})
+	mended, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, Policy: causal.Linear, State: proposed(ballot(4, 1), "y")})
 	if err != nil || !mended {
 		t.Fatal(mended, err)
 	}
 	mustClose(t, s)
 	s = open(t, fs)
-	if a := s.look(t, k); !a.Unvoted || a.Accepted != ballot(4, 1) || a.Promised.Compare(ballot(5, 1)) <= 0 {
+	if a := s.look(t, k); !a.StoredWithoutVote || a.Accepted != ballot(4, 1) || a.Promised.Compare(ballot(5, 1)) <= 0 {
 		t.Fatalf("%+v", a)
 	}
 	if s.accept(t, k, ballot(4, 2), "z") || s.accept(t, k, ballot(5, 1), "z") {
@@ -540,7 +540,7 @@ func TestRebuildingHasNoVote(t *testing.T) {
 	wantNoVote(t, s, k)
 	s.mergeBallot(t, k, ballot(5, 1), "x")
 	s.setWatermarks(t, k, 1, 0, false)
-	if a := s.look(t, k); !a.Unvoted || a.Accepted != ballot(5, 1) {
+	if a := s.look(t, k); !a.StoredWithoutVote || a.Accepted != ballot(5, 1) {
 		t.Fatalf("what came to a copy that had forgotten its promises is a vote: %+v", a)
 	}
 }
@@ -613,16 +613,16 @@ func TestVoteRefusesNonsense(t *testing.T) {
 		"two versions":        {Kind: register.Accept, Ballot: b, Value: two},
 		"a message of 9 kind": {Kind: 9, Ballot: b},
 	} {
-		if _, _, err := s.Acceptor().StartVote(ctx, Vote{Key: key("a", ""), Message: m}); err == nil {
+		if _, _, err := s.Acceptor().StartVote(ctx, VoteRequest{Key: key("a", ""), Message: m}); err == nil {
 			t.Errorf("%s: taken", name)
 		}
 	}
 	for _, state := range []causal.State{bare, two} {
-		if err := s.Merge(ctx, []Merge{{Key: key("a", ""), Policy: causal.Linear, State: state}})[0]; err == nil {
+		if err := s.Merge(ctx, []MergeRequest{{Key: key("a", ""), Policy: causal.Linear, State: state}})[0]; err == nil {
 			t.Error("a state without order was merged")
 		}
 	}
-	if _, _, err := s.Put(ctx, Put{Key: key("a", ""), Policy: causal.Linear, Write: s.write("x")}); err == nil {
+	if _, _, err := s.Put(ctx, PutRequest{Key: key("a", ""), Policy: causal.Linear, Write: s.write("x")}); err == nil {
 		t.Error("a put was taken that nobody has voted for")
 	}
 	s.wantRegister(t, key("a", ""), causal.Ballot{}, causal.Ballot{}, false, "")
@@ -641,12 +641,12 @@ func identityText(t *testing.T, fs vfs.FS) []byte {
 func TestLinearFormat(t *testing.T) {
 	for name, first := range map[string]func(*testStore) error{
 		"a vote": func(s *testStore) error {
-			_, _, err := s.Acceptor().StartVote(context.Background(), Vote{Key: key("b", ""),
+			_, _, err := s.Acceptor().StartVote(context.Background(), VoteRequest{Key: key("b", ""),
 				Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: ballot(5, 1)}})
 			return err
 		},
 		"a repair": func(s *testStore) error {
-			return s.Merge(context.Background(), []Merge{{Key: key("b", ""), Policy: causal.Linear,
+			return s.Merge(context.Background(), []MergeRequest{{Key: key("b", ""), Policy: causal.Linear,
 				State: proposed(ballot(5, 1), "x"), Sync: true}})[0]
 		},
 	} {
@@ -697,7 +697,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 			want.Promised = causal.Ballot{Number: attested + 1}
 		}
 		if got.Granted != want.Granted || got.Promised != want.Promised || got.Accepted != want.Accepted ||
-			got.Unvoted != want.Unvoted || values(got.Value) != values(want.Value) {
+			got.StoredWithoutVote != want.StoredWithoutVote || values(got.Value) != values(want.Value) {
 			t.Fatalf("seed %d, step %d, %s: got %+v, want %+v", seed, step, what, got, want)
 		}
 	}
@@ -723,7 +723,7 @@ func runRegisterModel(t *testing.T, seed uint64) {
 				Value: value}), register.Answer[causal.State]{Granted: done, Register: *r})
 		case p < 80:
 			r.Learn(register.Register[causal.State]{Accepted: b, Value: value}, attested)
-			s.merge(t, Merge{Key: k, Policy: causal.Linear, Group: 3, State: value, Sync: rng.IntN(2) == 0})
+			s.merge(t, MergeRequest{Key: k, Policy: causal.Linear, Group: 3, State: value, Sync: rng.IntN(2) == 0})
 		case p < 85:
 			attested += uint64(rng.IntN(4))
 			must(t, s.WatermarkStore().CloseTimestamp(context.Background(), causal.HLC(attested)))
@@ -756,15 +756,15 @@ func TestLateIsReported(t *testing.T) {
 	want := func(late bool) {
 		t.Helper()
 		for range 2 { // from the disk, and from memory
-			if _, is, _, err := s.Digest(k); err != nil || is != late {
+			if _, is, _, err := s.StartGetDigest(k); err != nil || is != late {
 				t.Errorf("the digest is late: %t, %v; want %t", is, err, late)
 			}
-			if _, is, _, err := s.Read(k, 0); err != nil || is != late {
+			if _, is, _, err := s.StartGet(k, 0); err != nil || is != late {
 				t.Errorf("the state is late: %t, %v; want %t", is, err, late)
 			}
 		}
 		for _, digestOnly := range []bool{false, true} {
-			if _, _, _, ok := s.Cached(k, digestOnly); ok == late {
+			if _, _, _, ok := s.GetCached(k, digestOnly); ok == late {
 				t.Errorf("it is told from memory: %t, and it is late: %t", ok, late)
 			}
 		}
@@ -777,7 +777,7 @@ func TestLateIsReported(t *testing.T) {
 		sh.mu.Lock()
 		sh.evictStep()
 		sh.mu.Unlock()
-		if _, _, _, ok := s.Cached(k, true); ok {
+		if _, _, _, ok := s.GetCached(k, true); ok {
 			t.Fatal("its digest is left in memory, which can't say that it is late")
 		}
 	}

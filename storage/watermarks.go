@@ -163,7 +163,7 @@ func (ws *WatermarkStore) closeTimestampAfterRebuild(
 	if clock == nil {
 		return ErrNoClock
 	}
-	return ws.CloseTimestamp(ctx, clock.Current())
+	return ws.CloseTimestamp(ctx, clock.Peek())
 }
 
 const (
@@ -263,7 +263,7 @@ func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool
 	}
 	for i := range incoming.Versions {
 		v := &incoming.Versions[i]
-		if v.Dot.HLC == writeTime && !local.Has(v.Dot) || v.Touched == writeTime && !hasTouch(local, v) {
+		if v.Dot.HLC == writeTime && !local.Has(v.Dot) || v.Touched == writeTime && !hasTTLUpdate(local, v) {
 			return true
 		}
 	}
@@ -277,12 +277,12 @@ func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC 
 }
 
 // purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. That is
-// causal.PurgeBefore, capped at the timestamp up to which the backup archive is complete. It
+// causal.PurgeCutoff, capped at the timestamp up to which the backup archive is complete. It
 // returns zero while the partition is rebuilding.
 func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	clock := ws.engine.clock.Load()
 	if clock == nil || c.Rebuilding {
 		return 0
 	}
-	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
+	return min(causal.PurgeCutoff(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
 }

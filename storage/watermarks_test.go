@@ -87,11 +87,11 @@ func TestPurgeLevelDenies(t *testing.T) {
 	old := s.foreign(t, "old")
 	level := s.later(t, time.Hour)
 	s.setWatermarks(t, k, level+1, level, false)
-	s.merge(t, Merge{Key: k, State: old, Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: old, Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, Merge{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level - 1}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level - 1}), Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, Merge{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "old")
 	if got := s.get(t, k); got.Floor != 0 || got.PurgeLevel != 0 {
 		t.Fatalf("an item keeps claims of its own: %+v", got)
@@ -99,7 +99,7 @@ func TestPurgeLevelDenies(t *testing.T) {
 	s.checkTrees(t)
 	// An owner that is rebuilding is told of what it has and others have purged.
 	s.setWatermarks(t, k, 0, level, true)
-	s.merge(t, Merge{Key: k, State: causal.State{Floor: level, PurgeLevel: level}, Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: causal.State{Floor: level, PurgeLevel: level}, Group: 3, Sync: true})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 0 {
 		t.Fatalf("%v %v", items, err)
 	}
@@ -111,15 +111,15 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	s := open(t, fs)
 	k := key("a", "")
 	held, late := s.foreign(t, "held"), s.foreign(t, "late")
-	fresh := func(state causal.State) Merge {
-		return Merge{Key: k, State: state, Group: 3, NewWrite: state.Versions[0].Dot.HLC, Sync: true}
+	fresh := func(state causal.State) MergeRequest {
+		return MergeRequest{Key: k, State: state, Group: 3, NewWriteTimestamp: state.Versions[0].Dot.HLC, Sync: true}
 	}
 	s.merge(t, fresh(held))
 	at := s.later(t, time.Second)
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	for range 2 {
 		s.merge(t, fresh(held)) // once more: it is here
-		err := s.Merge(context.Background(), []Merge{fresh(late)})[0]
+		err := s.Merge(context.Background(), []MergeRequest{fresh(late)})[0]
 		if below, ok := errors.AsType[*LateWriteError](err); !ok || below.Cutoff != at ||
 			!errors.Is(err, ErrLateWrite) {
 			t.Fatalf("got %v", err)
@@ -132,7 +132,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	s.merge(t, fresh(s.foreign(t, "new")))
 	wantValues(t, s.get(t, k), "held,new")
 	repair := fresh(late)
-	repair.NewWrite = 0
+	repair.NewWriteTimestamp = 0
 	s.merge(t, repair)
 	if got := s.get(t, k); len(got.Versions) != 3 {
 		t.Fatal(values(got))
@@ -147,7 +147,7 @@ func TestPutAboveClosedTimestamp(t *testing.T) {
 	at := s.later(t, 0) + 1000
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	s.setWatermarks(t, k, 50, 40, false)
-	put := Put{Key: k, Write: s.write("x"), Sync: true, Group: 3}
+	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, Group: 3}
 	first, c, err := s.Put(context.Background(), put)
 	must(t, errors.Join(err, c.Wait(context.Background())))
 	if first.Version.Dot.HLC <= at || first.State.Floor != 50 || first.State.PurgeLevel != 40 {
@@ -234,8 +234,8 @@ func TestPurge(t *testing.T) {
 	if got := s.purge(t); got.Items != 1 || got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
 	}
-	if s.Purger().NumPurgeableLeaves() != 0 {
-		t.Fatalf("%d leaves are due", s.Purger().NumPurgeableLeaves())
+	if s.Purger().NumScheduledLeaves() != 0 {
+		t.Fatalf("%d leaves are due", s.Purger().NumScheduledLeaves())
 	}
 	s.checkTrees(t)
 }
@@ -255,7 +255,7 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	s.put(t, k, s.write("sync"))
 	must(t, s.FaultInjector().InjectLoss(context.Background(), k, false))
 	written := s.engine.db.Metrics().WAL.BytesIn
-	s.merge(t, Merge{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
 	if len(s.get(t, k).Versions) != 0 || s.engine.db.Metrics().WAL.BytesIn != written {
 		t.Fatal("it was")
 	}
@@ -269,7 +269,7 @@ func TestHintsUpTo(t *testing.T) {
 	s.time.advance(time.Second)
 	s.put(t, late, s.write("y"), node(9))
 	found := func(h causal.HLC, want func(uint64, uint64) bool) (tokens []uint64) {
-		must(t, s.HintStore().UpTo(context.Background(), h, want,
+		must(t, s.HintStore().ForEachUndeliveredUpTo(context.Background(), h, want,
 			func(_, token uint64) { tokens = append(tokens, token) }))
 		return tokens
 	}

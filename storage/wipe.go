@@ -26,7 +26,7 @@ func Wipe(fsys vfs.FS, path string, node NodeID) error {
 }
 
 func (d *directory) wipe(node NodeID) error {
-	r, err := d.read()
+	r, err := d.readIdentity()
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (d *directory) wipe(node NodeID) error {
 		return fmt.Errorf("storage: %s belongs to node %v, expected node %v; nothing was deleted",
 			d.path, uuid.UUID(r.NodeID), uuid.UUID(node))
 	}
-	if err := errors.Join(d.fs.Rename(d.file(), d.wipeMarkerPath()), syncDir(d.fs, d.path)); err != nil {
+	if err := errors.Join(d.fs.Rename(d.identityPath(), d.wipeMarkerPath()), syncDir(d.fs, d.path)); err != nil {
 		return fmt.Errorf("storage: failed to wipe %s: %w", d.path, err)
 	}
 	return d.finishWipe()
@@ -51,7 +51,7 @@ func (d *directory) finishWipe() error {
 	case err != nil:
 		return fmt.Errorf("storage: failed to stat %s: %w", d.wipeMarkerPath(), err)
 	}
-	if _, err := d.fs.Stat(d.file()); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := d.fs.Stat(d.identityPath()); !errors.Is(err, fs.ErrNotExist) {
 		// A crash during the rename can leave both names. Nothing has been deleted yet, so cancel
 		// the wipe and let the caller decide again.
 		if err == nil {

@@ -15,7 +15,7 @@ func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
 	t.Helper()
 	s := open(t, fs)
 	s.put(t, key("cart", "1"), s.write("book"))
-	must(t, s.Adopt(node(8), "shop"))
+	must(t, s.BindToCluster(node(8), "shop"))
 	id := s.Identity().NodeID
 	mustClose(t, s)
 	f, err := fs.Create("/data/node/audit.log", vfs.WriteCategoryUnspecified)
@@ -55,7 +55,7 @@ func TestEmptyCrashes(t *testing.T) {
 		if now.NodeID == id {
 			old++
 			wantValues(t, s.get(t, key("cart", "1")), "book")
-		} else if len(s.get(t, key("cart", "1")).Versions) > 0 || now.Adopted() {
+		} else if len(s.get(t, key("cart", "1")).Versions) > 0 || now.HasCluster() {
 			t.Errorf("crash %d: the new node has data of the old one: %+v", i, now)
 		}
 		if _, err := fs.Stat("/data/node/audit.log"); err != nil {

@@ -36,7 +36,7 @@ type Leadership interface {
 }
 
 // BucketReaper deletes dropped buckets: first their local data, and then their entries in the
-// cluster metadata. DeleteData and PurgeMetadata take the metadata manager as an argument, because
+// cluster metadata. RunDataDeletion and RunMetadataPurge take the metadata manager as an argument, because
 // the manager depends on IsBucketDeleted.
 type BucketReaper struct {
 	opts ReaperOptions
@@ -44,7 +44,7 @@ type BucketReaper struct {
 	progressByBucket atomic.Pointer[map[uint64]dropProgress]
 }
 
-// NewBucketReaper returns a BucketReaper that is idle until DeleteData and PurgeMetadata are
+// NewBucketReaper returns a BucketReaper that is idle until RunDataDeletion and RunMetadataPurge are
 // called.
 func NewBucketReaper(o ReaperOptions) *BucketReaper { return &BucketReaper{opts: o} }
 
@@ -55,14 +55,14 @@ type dropProgress struct {
 	nextPassTime time.Time
 }
 
-// DeleteData deletes the local data of dropped buckets, including those dropped before a
+// RunDataDeletion deletes the local data of dropped buckets, including those dropped before a
 // restart. It runs until ctx is done.
-func (r *BucketReaper) DeleteData(ctx context.Context, state *metadata.Manager) {
+func (r *BucketReaper) RunDataDeletion(ctx context.Context, state *metadata.Manager) {
 	var previous map[uint64]dropProgress
 	var last *metadata.Snapshot
 	pending := false
 	for workers.Sleep(ctx, dropPollInterval) {
-		now, snap := r.opts.Clock.Physical(), state.Snapshot()
+		now, snap := r.opts.Clock.WallTime(), state.Snapshot()
 		if snap == last && !pending {
 			continue
 		}
@@ -88,12 +88,12 @@ func (r *BucketReaper) DeleteData(ctx context.Context, state *metadata.Manager) 
 	}
 }
 
-// PurgeMetadata purges dropped buckets from cluster metadata. Only the first live member
+// RunMetadataPurge purges dropped buckets from cluster metadata. Only the first live member
 // performs the purge. It runs until ctx is done.
-func (r *BucketReaper) PurgeMetadata(ctx context.Context, state *metadata.Manager, leader Leadership) {
+func (r *BucketReaper) RunMetadataPurge(ctx context.Context, state *metadata.Manager, leader Leadership) {
 	for workers.Sleep(ctx, metadataPurgeInterval) {
 		// Most nodes have deleted the data of buckets dropped before this cutoff.
-		upTo := causal.NewHLC(r.opts.Clock.Physical().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
+		upTo := causal.NewHLC(r.opts.Clock.WallTime().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
 		if err := state.PruneOrphanBuckets(ctx); err != nil && ctx.Err() == nil {
 			r.opts.Logger.Warn("failed to record that the local data of dropped buckets has been deleted", "error", err)
 		}

@@ -57,7 +57,7 @@ func (p *Purger) Run(ctx context.Context) {
 			return
 		case <-p.wake:
 		}
-		result, err := p.store.Purger().Purge(ctx, bucketGroup, budget.DutyCycle(ctx))
+		result, err := p.store.Purger().Purge(ctx, bucketGroup, budget.NewScanPacer(ctx))
 		p.mu.Lock()
 		p.total.Items += result.Items
 		p.total.RemovedItems += result.RemovedItems

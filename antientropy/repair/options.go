@@ -32,7 +32,7 @@ type Members interface {
 	// Health returns a node's health as used for request routing. Up reports whether that is
 	// coordinator.Up.
 	Health(ring.NodeID) coordinator.Health
-	Up(ring.NodeID) bool
+	FullyHealthy(ring.NodeID) bool
 }
 
 // Peers sends requests to other nodes and keeps the ring epochs of both sides consistent.
@@ -48,12 +48,12 @@ type Peers interface {
 
 // ClockBound raises the persisted upper bound of the hybrid logical clock.
 type ClockBound interface {
-	Raise(ctx context.Context, wanted causal.HLC) error
+	RaiseUpperBound(ctx context.Context, wanted causal.HLC) error
 }
 
 // Metrics counts the peer timestamps that the clock rejects.
 type Metrics interface {
-	PeerClockRefused()
+	RecordPeerClockRejection()
 }
 
 // Options holds the dependencies that Sessions, Rounds and Rebuilder share.

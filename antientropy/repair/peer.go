@@ -29,9 +29,9 @@ func (p sessionPeer) Call(
 	return p.opts.Peers.CallBulk(ctx, id, req)
 }
 
-func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.Merge) []error {
+func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error {
 	errs := make([]error, len(items))
-	workers.Each(len(items), func(i int) {
+	workers.ParallelFor(len(items), func(i int) {
 		m := items[i]
 		address := &pb.ItemAddress{BucketId: m.Key.Bucket, PartitionKey: m.Key.Partition, SortKey: m.Key.Sort}
 		_, err := p.Call(ctx, id, m.Epoch, &pb.PeerRequest{Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
@@ -46,7 +46,7 @@ func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.M
 func (p sessionPeer) Observe(h causal.HLC) error {
 	err := p.opts.Clock.Observe(h)
 	if err != nil {
-		p.opts.Metrics.PeerClockRefused()
+		p.opts.Metrics.RecordPeerClockRejection()
 	}
 	return err
 }

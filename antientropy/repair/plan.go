@@ -27,7 +27,7 @@ func (s *Sessions) ScheduledPeers() []ring.NodeID {
 // Plan returns the buckets and partitions to compare when this node initiates a session with a
 // peer. During a rebalance only current owners sync, because future owners stream the data and
 // would otherwise receive it twice.
-func (s *Sessions) Plan(id ring.NodeID) antientropy.Plan {
+func (s *Sessions) Plan(id ring.NodeID) antientropy.SyncPlan {
 	return s.SharedPlan(s.opts.Self, id, func(e *ring.Epoch, p, k int, a, b ring.NodeID) bool {
 		owners := e.Owners(p, k)
 		return slices.Contains(owners, a) && slices.Contains(owners, b)
@@ -35,7 +35,7 @@ func (s *Sessions) Plan(id ring.NodeID) antientropy.Plan {
 }
 
 // responderPlan returns all the buckets and partitions that this node and the given peer both own.
-func (s *Sessions) responderPlan(id ring.NodeID) antientropy.Plan {
+func (s *Sessions) responderPlan(id ring.NodeID) antientropy.SyncPlan {
 	return s.SharedPlan(s.opts.Self, id, (*ring.Epoch).Shares)
 }
 
@@ -44,13 +44,13 @@ func (s *Sessions) responderPlan(id ring.NodeID) antientropy.Plan {
 // the next one); range streaming moves data between layouts.
 func (s *Sessions) SharedPlan(
 	a, b ring.NodeID, isShared func(e *ring.Epoch, p, k int, a, b ring.NodeID) bool,
-) antientropy.Plan {
+) antientropy.SyncPlan {
 	snap := s.opts.State.Snapshot()
 	if !snap.Bootstrapped() {
-		return antientropy.Plan{}
+		return antientropy.SyncPlan{}
 	}
 	epoch := snap.Epoch
-	plan := antientropy.Plan{Epoch: epoch.Number, PartitionBits: bits.Len(uint(epoch.Partitions())) - 1}
+	plan := antientropy.SyncPlan{Epoch: epoch.Number, PartitionBits: bits.Len(uint(epoch.Partitions())) - 1}
 	byGroup := make(map[int]*antientropy.SharedGroup)
 	for _, b := range snap.Buckets() {
 		if byGroup[b.Group] == nil {

@@ -42,7 +42,7 @@ type RebuildState struct {
 func (b *Rebuilder) Run(ctx context.Context) {
 	state := new(RebuildState)
 	b.Rebuild(ctx, state)
-	for workers.Wait(ctx, rebuildRetryInterval, b.opts.Watermarks.RebuildNeeded()) {
+	for workers.SleepOrWake(ctx, rebuildRetryInterval, b.opts.Watermarks.RebuildNeeded()) {
 		b.Rebuild(ctx, state)
 	}
 }
@@ -98,7 +98,7 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 			groupParts := slices.DeleteFunc(slices.Clone(parts),
 				func(p antientropy.GroupPartition) bool { return p.Group != group })
 			for batch := range slices.Chunk(groupParts, rebuildBatchSize) {
-				if !b.opts.Members.Up(id) {
+				if !b.opts.Members.FullyHealthy(id) {
 					break
 				}
 				if err := b.rebuildFromOwner(ctx, id, group, batch, r); err != nil && ctx.Err() == nil {
@@ -190,7 +190,7 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 	lowWatermarks := make(map[antientropy.GroupPartition][2]causal.HLC)
 	var finished []antientropy.GroupPartition
 	for p, r := range state.ByPartition {
-		if lowWatermark, gcThreshold, ok := r.Result(rebuildSources(epoch, p, b.opts.Self, lost)); ok {
+		if lowWatermark, gcThreshold, ok := r.FinalWatermarks(rebuildSources(epoch, p, b.opts.Self, lost)); ok {
 			lowWatermarks[p] = [2]causal.HLC{lowWatermark, gcThreshold}
 			finished = append(finished, p)
 		}

@@ -109,7 +109,7 @@ func (r *Rounds) partitionsWithHints(
 		_, requested := parts[part]
 		return !known || requested && !hinted[part]
 	}
-	err := r.opts.Store.HintStore().UpTo(ctx, h, want, func(bucket, token uint64) {
+	err := r.opts.Store.HintStore().ForEachUndeliveredUpTo(ctx, h, want, func(bucket, token uint64) {
 		part, known := partOf(bucket, token)
 		if known {
 			hinted[part] = true

@@ -40,7 +40,7 @@ func (p roundPeer) CloseTimestamp(
 	})
 	// The round treats a malformed reply as a failure, so do not record one.
 	if err == nil && reply.GetProcess() != 0 && len(reply.GetFloors()) == len(parts) {
-		r.hintClearance.recordReply(epoch, id, parts, reply.GetHinted())
+		r.noHintConfirmations.recordReply(epoch, id, parts, reply.GetHinted())
 	}
 	return reply, err
 }
@@ -78,7 +78,7 @@ func (p roundPeer) Advance(
 ) error {
 	r := p.rounds
 	m := &pb.RaiseFloors{
-		Process: update.Process, Floor: uint64(lowWatermark), Parts: antientropy.PartsToProto(update.Parts),
+		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartsToProto(update.Parts),
 	}
 	for _, l := range update.GCThresholds {
 		m.PurgeLevels = append(m.PurgeLevels, uint64(l))

@@ -16,11 +16,11 @@ import (
 // Rounds leads the watermark rounds of the partitions whose first reachable owner is this node, and
 // takes part in the rounds that other nodes lead.
 type Rounds struct {
-	opts          *Options
-	sessions      *Sessions
-	leader        *antientropy.RoundLeader
-	hintClearance noHintConfirmations
-	lastEpoch     atomic.Pointer[observedEpoch]
+	opts                *Options
+	sessions            *Sessions
+	leader              *antientropy.RoundLeader
+	noHintConfirmations noHintConfirmations
+	lastEpoch           atomic.Pointer[observedEpoch]
 }
 
 // NewRounds returns a Rounds that syncs through s and shares its options. It leads no rounds until
@@ -31,7 +31,7 @@ func NewRounds(s *Sessions) *Rounds {
 	r.ObserveEpoch()
 	r.leader = antientropy.NewRoundLeader(antientropy.RoundOptions{
 		Peer: roundPeer{r}, Cluster: r, MaxWriteDuration: r.maxWriteDuration(), Interval: o.Interval,
-		Budget: o.Budget, Now: o.Clock.Physical, Rand: o.Rand, Logger: o.Logger,
+		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return r
 }
@@ -39,8 +39,8 @@ func NewRounds(s *Sessions) *Rounds {
 // Run leads rounds as they become due, until ctx is done.
 func (r *Rounds) Run(ctx context.Context) { r.leader.Run(ctx) }
 
-// Wake shortens the backoff of partitions whose rounds keep failing. It does not block.
-func (r *Rounds) Wake() { r.leader.Wake() }
+// ShortenBackoff shortens the backoff of partitions whose rounds keep failing. It does not block.
+func (r *Rounds) ShortenBackoff() { r.leader.ShortenBackoff() }
 
 // Stats returns the cumulative counters of the rounds that this node led.
 func (r *Rounds) Stats() antientropy.RoundStats { return r.leader.Stats() }
@@ -53,7 +53,7 @@ func (r *Rounds) Failures() map[antientropy.GroupPartition]antientropy.RoundFail
 // ExpediteRounds schedules watermark rounds for the earliest time at which their new low watermark
 // will be above all writes made so far.
 func (r *Rounds) ExpediteRounds() {
-	r.leader.ScheduleAllAt(r.opts.Clock.Physical().Add(r.maxWriteDuration() + time.Second))
+	r.leader.ScheduleAllAt(r.opts.Clock.WallTime().Add(r.maxWriteDuration() + time.Second))
 }
 
 // LedPartitions returns the partitions, across all replication groups, whose first reachable owner
@@ -70,8 +70,8 @@ const writeGracePeriod = 5 * time.Second
 
 func (r *Rounds) maxWriteDuration() time.Duration { return r.opts.RequestTimeout + writeGracePeriod }
 
-// Name implements antientropy.RoundCluster.
-func (r *Rounds) Name(id ring.NodeID) string { return r.opts.Members.Name(id) }
+// NodeName implements antientropy.RoundCluster.
+func (r *Rounds) NodeName(id ring.NodeID) string { return r.opts.Members.Name(id) }
 
 // MayBeUp implements antientropy.RoundCluster.
 func (r *Rounds) MayBeUp(id ring.NodeID) bool {
@@ -86,7 +86,7 @@ func (r *Rounds) ReadClock(ctx context.Context) (causal.HLC, error) {
 		if !ok {
 			return h, err
 		}
-		if err := r.opts.ClockBound.Raise(ctx, bound.Wanted); err != nil {
+		if err := r.opts.ClockBound.RaiseUpperBound(ctx, bound.Wanted); err != nil {
 			return 0, err
 		}
 	}
@@ -100,7 +100,7 @@ type observedEpoch struct {
 
 // ObserveEpoch records the current epoch and reports whether it is newer than the last one seen.
 func (r *Rounds) ObserveEpoch() bool {
-	current := &observedEpoch{r.opts.Peers.EpochNumber(), r.opts.Clock.Current()}
+	current := &observedEpoch{r.opts.Peers.EpochNumber(), r.opts.Clock.Peek()}
 	for {
 		old := r.lastEpoch.Load()
 		if old != nil && old.epoch >= current.epoch {
@@ -122,21 +122,21 @@ func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 
 // Assignment returns the partitions whose first reachable owner is this node. It is empty
 // during a restore, and during and shortly after a topology change.
-func (r *Rounds) Assignment() antientropy.Assignment {
+func (r *Rounds) Assignment() antientropy.RoundAssignment {
 	snap := r.opts.State.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 {
-		return antientropy.Assignment{}
+		return antientropy.RoundAssignment{}
 	}
 	epoch := snap.Epoch
-	if now := r.opts.Clock.Current().Millis(); !r.knewEpochBefore(
+	if now := r.opts.Clock.Peek().Millis(); !r.knewEpochBefore(
 		causal.NewHLC(now-r.maxWriteDuration().Milliseconds(), 0), epoch.Number,
 	) {
-		return antientropy.Assignment{}
+		return antientropy.RoundAssignment{}
 	}
-	out := antientropy.Assignment{Epoch: epoch.Number}
+	out := antientropy.RoundAssignment{Epoch: epoch.Number}
 	up, holders := make(map[ring.NodeID]bool), snap.DataHolders()
 	for _, m := range snap.Members() {
-		up[m.ID] = m.ID == r.opts.Self || r.opts.Members.Up(m.ID)
+		up[m.ID] = m.ID == r.opts.Self || r.opts.Members.FullyHealthy(m.ID)
 	}
 	for _, group := range r.opts.State.Snapshot().Groups() {
 		for p := range epoch.Partitions() {
@@ -146,8 +146,8 @@ func (r *Rounds) Assignment() antientropy.Assignment {
 				continue
 			}
 			part := antientropy.GroupPartition{Group: group, Partition: p}
-			out.Parts = append(out.Parts, antientropy.Participants{
-				GroupPartition: part, Owners: owners, Coordinators: r.hintClearance.participants(epoch, part, holders),
+			out.Parts = append(out.Parts, antientropy.RoundParticipants{
+				GroupPartition: part, Owners: owners, Coordinators: r.noHintConfirmations.participants(epoch, part, holders),
 			})
 		}
 	}

@@ -31,20 +31,20 @@ func NewSessions(o Options) *Sessions {
 	s := &Sessions{opts: &o, peer: sessionPeer{&o}}
 	s.runner = antientropy.New(antientropy.Options{
 		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, StaleHandler: o.Watermarks, Interval: o.Interval,
-		Budget: o.Budget, Now: o.Clock.Physical, Rand: o.Rand, Logger: o.Logger,
+		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return s
 }
 
-// Wake makes a session with a peer due immediately. It does not block.
-func (s *Sessions) Wake(id ring.NodeID) { s.runner.Wake(id) }
+// ScheduleNow makes a session with a peer due immediately. It does not block.
+func (s *Sessions) ScheduleNow(id ring.NodeID) { s.runner.ScheduleNow(id) }
 
 // Stats returns the cumulative counters of the sessions that this node initiated.
 func (s *Sessions) Stats() antientropy.Stats { return s.runner.Stats() }
 
-// OldestSync returns the time of the last successful session with the least recently synced peer,
+// OldestSyncTime returns the time of the last successful session with the least recently synced peer,
 // or false if there are no peers.
-func (s *Sessions) OldestSync() (time.Time, bool) { return s.runner.OldestSync() }
+func (s *Sessions) OldestSyncTime() (time.Time, bool) { return s.runner.OldestSyncTime() }
 
 // Run verifies the Merkle trees if necessary, and then runs scheduled sessions until ctx is done.
 func (s *Sessions) Run(ctx context.Context) {
@@ -73,7 +73,7 @@ func (s *Sessions) verifyTrees(ctx context.Context) {
 	if !s.opts.Store.MerkleTrees().NeedsRecount() {
 		return
 	}
-	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{All: true}, budget.DutyCycle(ctx))
+	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{All: true}, budget.NewScanPacer(ctx))
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:

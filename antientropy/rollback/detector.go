@@ -155,20 +155,20 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	return true
 }
 
-// OnHello checks a peer's record of this node's write-ahead log position, received in the
+// CheckLogRollback checks a peer's record of this node's write-ahead log position, received in the
 // connection handshake. If it reveals a disk rollback and the node knows which partitions it owns,
-// OnHello blocks until the local replicas are durably excluded from quorums. The connection carries
-// no other traffic until OnHello returns.
-func (d *Detector) OnHello(id ring.NodeID, process uint64, r *pb.RememberedLog) {
+// CheckLogRollback blocks until the local replicas are durably excluded from quorums. The connection carries
+// no other traffic until CheckLogRollback returns.
+func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // older releases do not report log positions
 	}
 	d.peerLogPositions.record(id, process, 0, d.isMember)
-	lostPosition := d.peerLogPositions.checkRollback(id, r, d.opts.Store.ProcessID(),
+	lostPosition := d.peerLogPositions.confirmOrDetectRollback(id, r, d.opts.Store.ProcessID(),
 		d.opts.Store.LogPosition().AtOpen())
 	if lostPosition == 0 {
 		if max(r.GetEarlier(), r.GetAcknowledged()) > 0 {
-			d.opts.Store.Actors().AllowDurableActors()
+			d.opts.Store.ActorAllocator().AllowDurableActors()
 		}
 		d.saveConfirmations()
 		return
@@ -200,7 +200,7 @@ func (d *Detector) HandleRollback() {
 			"disk rollback detected: the data directory is older than the state that peers last saw; rebuilding all replicas from other nodes",
 			"clock_on_disk", d.startClockBound, "clock_remembered", reported.clock,
 			"log_on_disk", d.opts.Store.LogPosition().AtOpen(), "log_remembered", reported.log)
-		err = errors.Join(d.opts.Store.Actors().RetireDurableActors(), d.markAllRebuilding())
+		err = errors.Join(d.opts.Store.ActorAllocator().RetireDurableActors(), d.markAllRebuilding())
 	}
 	if err == nil {
 		err = errors.Join(d.opts.Store.SetHLCBound(reported.clock), d.opts.Store.LogPosition().AdvanceTo(reported.log))
@@ -209,7 +209,7 @@ func (d *Detector) HandleRollback() {
 		d.opts.Logger.Error("failed to mark this node's replicas as needing a rebuild", "error", err)
 		return
 	}
-	d.opts.Clock.Raise(reported.clock)
+	d.opts.Clock.RaiseBound(reported.clock)
 	d.mu.Lock()
 	d.handledPosition = reported
 	d.mu.Unlock()

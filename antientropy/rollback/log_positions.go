@@ -24,10 +24,10 @@ func newLogPositions() *logPositions {
 	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockFields+1)}
 }
 
-// start records that every member has yet to confirm startPosition, this node's log position at
+// markAllUnconfirmed records that every member has yet to confirm startPosition, this node's log position at
 // startup. If a member never confirmed an earlier startup, that earlier position is kept instead.
 // start also discards the entries of former members.
-func (l *logPositions) start(startPosition uint64, members []ring.NodeID) {
+func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	previous := l.byNode
@@ -49,12 +49,12 @@ func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxPrevious}
 }
 
-// checkRollback compares a member's record of this node's log position with the position at
+// confirmOrDetectRollback compares a member's record of this node's log position with the position at
 // startup. If the member has not confirmed an earlier startup, the lower of the two startup
 // positions applies. If the member recorded a later position before this process started, the disk
-// was rolled back and checkRollback returns the recorded position. Otherwise it marks the member as
+// was rolled back and confirmOrDetectRollback returns the recorded position. Otherwise it marks the member as
 // confirmed and returns 0.
-func (l *logPositions) checkRollback(id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64) uint64 {
+func (l *logPositions) confirmOrDetectRollback(id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64) uint64 {
 	recorded := r.GetEarlier()
 	if r.GetProcess() != process {
 		recorded = max(recorded, r.GetAcknowledged())
@@ -116,9 +116,9 @@ func (d *Detector) initLogPositions() {
 		}
 	}
 	if len(members) == 0 {
-		d.opts.Store.Actors().AllowDurableActors() // no other node can hold a write that this disk has lost
+		d.opts.Store.ActorAllocator().AllowDurableActors() // no other node can hold a write that this disk has lost
 	}
-	d.peerLogPositions.start(d.opts.Store.LogPosition().AtOpen(), members)
+	d.peerLogPositions.markAllUnconfirmed(d.opts.Store.LogPosition().AtOpen(), members)
 }
 
 func (d *Detector) isMember(id ring.NodeID) bool { return d.opts.State.Snapshot().IsMember(id) }
@@ -131,9 +131,9 @@ const (
 	logSyncDelay = 50 * time.Millisecond
 )
 
-// SaveLogPositions persists log positions, piggybacking on the fsyncs of item writes when there
+// RunLogPositionSaver persists log positions, piggybacking on the fsyncs of item writes when there
 // are any. It runs until ctx is done.
-func (d *Detector) SaveLogPositions(ctx context.Context) {
+func (d *Detector) RunLogPositionSaver(ctx context.Context) {
 	l := d.peerLogPositions
 	save := d.newSaver(l.peerPositions)
 	var syncDue <-chan time.Time // nil if everything is durable

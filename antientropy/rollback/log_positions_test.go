@@ -13,7 +13,7 @@ import (
 
 func logsOf(members ...ring.NodeID) *logPositions {
 	l := newLogPositions()
-	l.start(0, members)
+	l.markAllUnconfirmed(0, members)
 	return l
 }
 
@@ -48,11 +48,11 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 			own := logsOf()
 			own.byNode = by
 			opened := now.log
-			own.start(opened, []ring.NodeID{peer})
+			own.markAllUnconfirmed(opened, []ring.NodeID{peer})
 			met := rng.IntN(3) > 0
 			if met {
 				at.record(self, process, 0, allMembers)
-				lost := own.checkRollback(peer, at.recordedPosition(self), process, opened)
+				lost := own.confirmOrDetectRollback(peer, at.recordedPosition(self), process, opened)
 				if lost > 0 != now.lacks {
 					t.Fatalf("process %d opens its log at %d, and the peer has heard of %d: found %d, want %v", process, opened, highest, lost, now.lacks)
 				}
@@ -94,7 +94,7 @@ func TestLogPositionsEncoding(t *testing.T) {
 	for range 1000 {
 		id := ring.NodeID{byte(1 + rng.IntN(9))}
 		l.record(id, rng.Uint64N(9), rng.Uint64N(1000), nobody)
-		l.checkRollback(id, &pb.RememberedLog{Earlier: rng.Uint64N(10)}, 1, rng.Uint64N(10))
+		l.confirmOrDetectRollback(id, &pb.RememberedLog{Earlier: rng.Uint64N(10)}, 1, rng.Uint64N(10))
 		if again, err := newLogPositions().decode(encoded(l)); err != nil || !maps.Equal(again, l.byNode) {
 			t.Fatalf("%v became %v, %v", l.byNode, again, err)
 		}
@@ -108,7 +108,7 @@ func TestLogPositionsEncoding(t *testing.T) {
 			t.Errorf("%d bytes: %v", len(bad), got)
 		}
 	}
-	l.start(7, []ring.NodeID{{2}})
+	l.markAllUnconfirmed(7, []ring.NodeID{{2}})
 	if got, err := newLogPositions().decode(encoded(l)); err != nil || len(got) != 1 ||
 		got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encoded(l)) {
 		t.Error(got, err)

@@ -22,9 +22,9 @@ import (
 // position. A member whose disk was rolled back restarts below the recorded value. The values are
 // persisted so that they survive a cluster-wide power loss.
 type peerPositions struct {
-	metaKey   string // key of the storage metadata record
-	numFields int    // number of leading peerPosition fields that are persisted
-	changedCh chan struct{}
+	metaKey            string // key of the storage metadata record
+	numPersistedFields int    // number of leading peerPosition fields that are persisted
+	changedCh          chan struct{}
 	// saveSem serializes saves, so that an older state never overwrites a newer one. Only its
 	// holder writes durableVersion, the latest version known to be on disk.
 	saveSem        chan struct{}
@@ -37,7 +37,7 @@ type peerPositions struct {
 
 func newPeerPositions(metaKey string, numFields int) *peerPositions {
 	return &peerPositions{
-		metaKey: metaKey, numFields: numFields, byNode: make(map[ring.NodeID]peerPosition),
+		metaKey: metaKey, numPersistedFields: numFields, byNode: make(map[ring.NodeID]peerPosition),
 		changedCh: make(chan struct{}, 1), saveSem: make(chan struct{}, 1),
 	}
 }
@@ -122,7 +122,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 		fields := [8]uint64{0: pos.processID, 5: pos.current, 6: pos.maxPrevious, 7: pos.unconfirmedStartPosition}
 		copy(fields[1:], pos.supersededProcesses[:])
 		b = append(b, id[:]...)
-		for _, n := range fields[:p.numFields] {
+		for _, n := range fields[:p.numPersistedFields] {
 			b = binary.BigEndian.AppendUint64(b, n)
 		}
 	}
@@ -130,7 +130,7 @@ func (p *peerPositions) encode() ([]byte, uint64) {
 }
 
 // entrySize returns the encoded size of one member's entry.
-func (p *peerPositions) entrySize() int { return len(ring.NodeID{}) + 8*p.numFields }
+func (p *peerPositions) entrySize() int { return len(ring.NodeID{}) + 8*p.numPersistedFields }
 
 // decode is the inverse of encode.
 func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
@@ -147,7 +147,7 @@ func (p *peerPositions) decode(b []byte) (map[ring.NodeID]peerPosition, error) {
 		}
 		last = id
 		var n [8]uint64
-		for i := range p.numFields {
+		for i := range p.numPersistedFields {
 			n[i] = binary.BigEndian.Uint64(b[len(id)+8*i:])
 		}
 		out[id] = peerPosition{
@@ -195,7 +195,7 @@ func (d *Detector) newSaver(p *peerPositions) func(sync bool) (bytes int) {
 func (d *Detector) loadPeerPositions() error {
 	for _, p := range []*peerPositions{d.peerClockBounds, d.peerLogPositions.peerPositions} {
 		b, err := d.opts.Store.Meta(p.metaKey)
-		if corruptErr, ok := errors.AsType[*storage.CorruptError](err); ok {
+		if corruptErr, ok := errors.AsType[*storage.CorruptRecordError](err); ok {
 			d.opts.Logger.Warn("failed to load the saved clock readings or log positions of peers; starting without them",
 				"document", p.metaKey, "error", corruptErr)
 			continue
@@ -213,8 +213,8 @@ func (d *Detector) loadPeerPositions() error {
 // clockSaveInterval bounds how long a peer's clock bound remains unsaved.
 const clockSaveInterval = 10 * time.Second
 
-// SaveClockBounds periodically persists the clock bounds that peers reported, until ctx is done.
-func (d *Detector) SaveClockBounds(ctx context.Context) {
+// RunClockBoundSaver periodically persists the clock bounds that peers reported, until ctx is done.
+func (d *Detector) RunClockBoundSaver(ctx context.Context) {
 	clocks := d.peerClockBounds
 	save := d.newSaver(clocks)
 	for more := true; more; {

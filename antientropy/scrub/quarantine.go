@@ -31,13 +31,13 @@ var (
 	errUnknownBucket = errors.New("the item belongs to a bucket that is unknown to this node")
 )
 
-// RepairDamaged quarantines corrupt records and repairs their items from the other owners,
+// RunRepairLoop quarantines corrupt records and repairs their items from the other owners,
 // until ctx is done.
-func (s *Scrubber) RepairDamaged(ctx context.Context) {
-	backoff, next := minRepairBackoff, s.opts.Clock.Physical()
+func (s *Scrubber) RunRepairLoop(ctx context.Context) {
+	backoff, next := minRepairBackoff, s.opts.Clock.WallTime()
 	lastLogged := 0
 	for {
-		if s.quarantineCorrupt(ctx) > 0 || !s.opts.Clock.Physical().Before(next) {
+		if s.quarantineCorrupt(ctx) > 0 || !s.opts.Clock.WallTime().Before(next) {
 			remaining, err := s.repairAllDamaged(ctx)
 			if ctx.Err() != nil {
 				return
@@ -50,7 +50,7 @@ func (s *Scrubber) RepairDamaged(ctx context.Context) {
 			if lastLogged = remaining; remaining == 0 {
 				backoff = minRepairBackoff
 			}
-			next = s.opts.Clock.Physical().Add(backoff)
+			next = s.opts.Clock.WallTime().Add(backoff)
 			backoff = min(2*backoff, maxRepairBackoff)
 		}
 		if !s.waitForRepairWork(ctx, &backoff, &next) {
@@ -67,7 +67,7 @@ func (s *Scrubber) waitForRepairWork(ctx context.Context, backoff *time.Duration
 	}
 	var retryCh <-chan time.Time
 	if s.awaitingRepair.Load() > 0 {
-		timer := time.NewTimer(max(next.Sub(s.opts.Clock.Physical()), 0))
+		timer := time.NewTimer(max(next.Sub(s.opts.Clock.WallTime()), 0))
 		defer timer.Stop()
 		retryCh = timer.C
 	}
@@ -87,7 +87,7 @@ func (s *Scrubber) waitForRepairWork(ctx context.Context, backoff *time.Duration
 // number.
 func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 	for _, key := range s.opts.Store.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.opts.Store.Quarantine().Add(ctx, key)
+		damaged, err := s.opts.Store.Quarantine().Isolate(ctx, key)
 		switch {
 		case ctx.Err() != nil:
 			return numQuarantined
@@ -141,16 +141,16 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 	if !ok || !snap.Bootstrapped() {
 		return false, errUnknownBucket // dropping a bucket also deletes its damaged items
 	}
-	m := storage.Repair{Key: key, Policy: b.Policy}
+	m := storage.RepairRequest{Key: key, Policy: b.Policy}
 	item := causal.ItemKey{Bucket: key.Bucket, Partition: key.Partition, Sort: key.Sort}
 	if uint64(ring.TokenOf(key.Bucket, key.Partition)) != key.Token {
-		m.Drop = true // the key itself is corrupt, so no request can address this record
+		m.DropIfHandedOff = true // the key itself is corrupt, so no request can address this record
 		return s.opts.Store.Quarantine().Repair(ctx, m)
 	}
 	// During a rebalance, use both the current and the future owners.
 	owners := snap.Epoch.ActiveOwners(snap.Epoch.PartitionOf(ring.Token(key.Token)), b.Group)
 	others := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return id == s.opts.Self })
-	m.Drop = len(others) == len(owners)
+	m.DropIfHandedOff = len(others) == len(owners)
 	if len(others) == 0 {
 		return false, errNoOtherOwner
 	}
@@ -169,7 +169,7 @@ func (s *Scrubber) convergeOwners(
 	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID,
 ) (causal.State, error) {
 	for _, id := range owners {
-		if !s.opts.Members.Up(id) {
+		if !s.opts.Members.FullyHealthy(id) {
 			return causal.State{}, fmt.Errorf("node %s is not up", s.opts.Members.Name(id))
 		}
 	}

@@ -33,7 +33,7 @@ const (
 // Members describes the other nodes.
 type Members interface {
 	Name(ring.NodeID) string
-	Up(ring.NodeID) bool
+	FullyHealthy(ring.NodeID) bool
 }
 
 // Replicas reads and writes an item on other owners. Each method calls done exactly once, no later
@@ -80,7 +80,7 @@ type Scrubber struct {
 	repairWake chan struct{}
 }
 
-// New returns a Scrubber that is idle until Run and RepairDamaged are called.
+// New returns a Scrubber that is idle until Run and RunRepairLoop are called.
 func New(o Options) *Scrubber { return &Scrubber{opts: o, repairWake: make(chan struct{}, 1)} }
 
 // TriggerRepair wakes the loop that repairs damaged items. It does not block.
@@ -101,7 +101,7 @@ func (s *Scrubber) Run(ctx context.Context, p storage.ScrubProgress) {
 	if s.opts.Disabled {
 		return
 	}
-	for workers.Sleep(ctx, nextPassDelay(p, s.opts.Interval, s.opts.Clock.Physical())) && ctx.Err() == nil {
+	for workers.Sleep(ctx, nextPassDelay(p, s.opts.Interval, s.opts.Clock.WallTime())) && ctx.Err() == nil {
 		var err error
 		if p, err = s.scrubPass(ctx, p); err != nil && ctx.Err() == nil {
 			s.opts.Logger.Warn("scrub was interrupted; will resume shortly", "error", err)
@@ -125,15 +125,15 @@ func nextPassDelay(p storage.ScrubProgress, interval time.Duration, now time.Tim
 // scrubPass starts or resumes a pass and returns its progress.
 func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (storage.ScrubProgress, error) {
 	if p.CurrentStartMillis == 0 {
-		p.CurrentStartMillis, p.Position = s.opts.Clock.Physical().UnixMilli(), storage.ScrubPosition{}
+		p.CurrentStartMillis, p.Position = s.opts.Clock.WallTime().UnixMilli(), storage.ScrubPosition{}
 		s.lastPassMillis.CompareAndSwap(0, p.CurrentStartMillis)
 	}
 	throttle := func(bytes int) error {
 		s.verifiedBytes.Add(uint64(bytes))
-		return s.opts.Budget.Scrub.Spend(ctx, bytes)
+		return s.opts.Budget.Scrub.WaitBytes(ctx, bytes)
 	}
 	var total storage.RecountStats
-	lastSaved := s.opts.Clock.Physical()
+	lastSaved := s.opts.Clock.WallTime()
 	for {
 		result, next, more, err := s.opts.Store.MerkleTrees().Scrub(ctx, p.Position, throttle)
 		s.verifiedRecords.Add(uint64(result.Items))
@@ -150,7 +150,7 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 		if err == nil && !more {
 			break
 		}
-		if now := s.opts.Clock.Physical(); err != nil || now.Sub(lastSaved) >= scrubCheckpointInterval {
+		if now := s.opts.Clock.WallTime(); err != nil || now.Sub(lastSaved) >= scrubCheckpointInterval {
 			lastSaved = now
 			if serr := s.opts.Store.MerkleTrees().SaveScrubProgress(p); err == nil {
 				err = serr
@@ -160,7 +160,7 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 			return p, err
 		}
 	}
-	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.Physical().UnixMilli()}
+	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.WallTime().UnixMilli()}
 	s.lastPassMillis.Store(p.LastEndMillis)
 	s.opts.Logger.Info("scrub finished",
 		"records", total.Items, "corrupt", total.CorruptItems, "leaves_mended", total.CorrectedLeaves,
@@ -191,7 +191,7 @@ func (s *Scrubber) Stats() Stats {
 		QuarantineDropped: uint64(stats.QuarantineDropped),
 	}
 	if from := s.lastPassMillis.Load(); from != 0 {
-		out.TimeSinceLastPass = max(s.opts.Clock.Physical().Sub(time.UnixMilli(from)), 0)
+		out.TimeSinceLastPass = max(s.opts.Clock.WallTime().Sub(time.UnixMilli(from)), 0)
 	}
 	return out
 }

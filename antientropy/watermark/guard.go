@@ -11,7 +11,7 @@ import (
 )
 
 // Guard is the lock on a node's watermarks. It is separate from Table because the cluster metadata
-// manager, on which Table depends, calls EnterEpoch.
+// manager, on which Table depends, calls PrepareEpochChange.
 type Guard struct {
 	store    *storage.Store
 	stopping context.Context
@@ -31,14 +31,14 @@ func (g *Guard) Lock() (release func()) {
 	return func() { <-g.sem }
 }
 
-// EnterEpoch initializes the replication groups that the new epoch creates for buckets whose
+// PrepareEpochChange initializes the replication groups that the new epoch creates for buckets whose
 // replication factor changes. Each new group inherits the watermarks and the completed range
 // transfers of the group that its bucket leaves. Without the watermarks, purged data could
 // reappear, and a rebuilding replica would count toward quorums.
 //
 // Call it before storing the epoch, and call done once the epoch is in effect. Watermarks are
 // locked until then.
-func (g *Guard) EnterEpoch(from, to *ring.Epoch) (done func(), err error) {
+func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error) {
 	newGroups := make(map[int][]int) // keyed by the group that the buckets leave
 	for c := from.Columns() + 1; c <= to.Columns(); c++ {
 		resized, _ := to.Resized(c)
@@ -94,5 +94,5 @@ func (g *Guard) inheritGroupState(from *ring.Epoch, newGroups map[int][]int) err
 	if err := g.store.TransferLog().Delete(g.stopping, stale...); err != nil || len(markers) == 0 {
 		return err
 	}
-	return g.store.TransferLog().Complete(g.stopping, markers...)
+	return g.store.TransferLog().MarkComplete(g.stopping, markers...)
 }

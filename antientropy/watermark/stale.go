@@ -27,7 +27,7 @@ func (t *Table) OnStale(part antientropy.GroupPartition, gcThreshold causal.HLC)
 			"purge_level", gcThreshold, "error", err)
 		return
 	}
-	if incoming, err := t.isIncoming(part); err != nil || incoming {
+	if incoming, err := t.isBeingStreamed(part); err != nil || incoming {
 		if err == nil {
 			err = t.raiseGCThreshold(t.opts.Stopping,
 				func(int) []antientropy.GroupPartition { return []antientropy.GroupPartition{part} },
@@ -60,9 +60,9 @@ func (t *Table) mayBeNewOwner(p antientropy.GroupPartition) bool {
 	return epoch.Origin(p.Partition, p.Group) > 0 || !slices.Contains(epoch.Owners(p.Partition, p.Group), t.opts.Self)
 }
 
-// isIncoming reports whether the local replica is still being streamed. Other owners' GC thresholds
+// isBeingStreamed reports whether the local replica is still being streamed. Other owners' GC thresholds
 // may then legitimately exceed its low watermark.
-func (t *Table) isIncoming(part antientropy.GroupPartition) (bool, error) {
+func (t *Table) isBeingStreamed(part antientropy.GroupPartition) (bool, error) {
 	snap := t.opts.State.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 || part.Partition >= snap.Epoch.Partitions() {
 		return false, nil
@@ -72,7 +72,7 @@ func (t *Table) isIncoming(part antientropy.GroupPartition) (bool, error) {
 		return false, err
 	}
 	return transfer.ReplicaStateOf(
-		snap.Epoch, t.opts.Self, part.Partition, part.Group, snap.Quorums(), markers,
+		snap.Epoch, t.opts.Self, part.Partition, part.Group, snap.DistinctQuorums(), markers,
 	) == transfer.ReplicaIncoming, nil
 }
 

@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// AcceptGCThreshold implements transfer.Watermarks. It handles a streaming source whose tombstone
+// HandleSourceGCThreshold implements transfer.Watermarks. It handles a streaming source whose tombstone
 // GC threshold is above the local watermarks. A complete replica may have lost data and is passed
 // to OnStale. A replica that is still being streamed only raises its own threshold.
-func (t *Table) AcceptGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
+func (t *Table) HandleSourceGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
 	if err := t.opts.Clock.Observe(gcThreshold); err != nil {
 		return err
 	}

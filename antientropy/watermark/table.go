@@ -153,7 +153,7 @@ func (t *Table) updateSelected(
 
 // MarkServing records the time at which this node started serving.
 func (t *Table) MarkServing() {
-	now := t.opts.Clock.Physical()
+	now := t.opts.Clock.WallTime()
 	t.servingSince.Store(&now)
 }
 
@@ -169,5 +169,5 @@ func (t *Table) Lag(p antientropy.GroupPartition) time.Duration {
 		}
 		since = *start
 	}
-	return max(t.opts.Clock.Physical().Sub(since), 0)
+	return max(t.opts.Clock.WallTime().Sub(since), 0)
 }

@@ -42,9 +42,9 @@ func (o *Options) validate() error {
 type Cluster struct {
 	t     testing.TB
 	inner *testcluster.Cluster
-	// sideByNode holds, by node number, the side of the current network partition that the node is
+	// partitionSideByNode holds, by node number, the side of the current network partition that the node is
 	// on. Nodes with equal values can reach each other.
-	sideByNode []int
+	partitionSideByNode []int
 	// standalone is set if the cluster was created by Open.
 	standalone *standaloneTB
 }
@@ -62,7 +62,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	if o.Archive {
 		inner.Configure = withArchive(t)
 	}
-	c := &Cluster{t: t, sideByNode: make([]int, o.Nodes), inner: testcluster.New(t, inner)}
+	c := &Cluster{t: t, partitionSideByNode: make([]int, o.Nodes), inner: testcluster.New(t, inner)}
 	if o.Archive {
 		c.enableArchiving()
 	}

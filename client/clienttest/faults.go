@@ -40,18 +40,18 @@ func (c *Cluster) Restart(node int) {
 // when the link is restored. Clients can still reach all nodes.
 func (c *Cluster) Partition(groups ...[]int) {
 	c.t.Helper()
-	clear(c.sideByNode)
+	clear(c.partitionSideByNode)
 	for g, group := range groups {
 		c.checkNodes(group...)
 		for _, node := range group {
-			if c.sideByNode[node] != 0 {
+			if c.partitionSideByNode[node] != 0 {
 				c.t.Fatalf("clienttest: node %d is listed more than once", node)
 			}
-			c.sideByNode[node] = g + 1
+			c.partitionSideByNode[node] = g + 1
 		}
 	}
-	for a, sideOfA := range c.sideByNode {
-		for b, sideOfB := range c.sideByNode {
+	for a, sideOfA := range c.partitionSideByNode {
+		for b, sideOfB := range c.partitionSideByNode {
 			switch {
 			case a == b:
 			case sideOfA != sideOfB:
@@ -79,7 +79,7 @@ func (c *Cluster) Delay(node int, d time.Duration) {
 
 // Heal removes all network partitions and delays. It does not restart nodes that are down.
 func (c *Cluster) Heal() {
-	clear(c.sideByNode)
+	clear(c.partitionSideByNode)
 	c.inner.Heal()
 }
 
@@ -118,7 +118,7 @@ func (c *Cluster) unsettledReason() string {
 				continue
 			}
 			known++
-			reachable := c.inner.Node(subject) != nil && c.sideByNode[subject] == c.sideByNode[observer]
+			reachable := c.inner.Node(subject) != nil && c.partitionSideByNode[subject] == c.partitionSideByNode[observer]
 			alive := n.GetLiveness() == pb.Liveness_LIVENESS_ALIVE && n.GetReady()
 			gone := n.GetLiveness() == pb.Liveness_LIVENESS_DEAD || n.GetLiveness() == pb.Liveness_LIVENESS_LEFT
 			if reachable && !alive || !reachable && !gone {

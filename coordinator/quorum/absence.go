@@ -5,21 +5,21 @@ import "github.com/starling-db/starling/causal"
 // emptyDigest is the digest of a state without versions.
 var emptyDigest causal.Digest
 
-// MarkIncomplete marks a replica as an owner that is still receiving its data and may lack any
+// MarkStillStreaming marks a replica as an owner that is still receiving its data and may lack any
 // item, however old. It must be called before RecordReply.
-func (g *Get) MarkIncomplete(replica int) {
+func (g *Get) MarkStillStreaming(replica int) {
 	if p := g.replica(replica); p != nil {
-		p.incomplete = true
+		p.stillStreaming = true
 	}
 }
 
 // AbsenceUnconfirmed reports whether the get has no result because R replicas answered without the
 // item, but too few owners confirmed its absence.
-func (g *Get) AbsenceUnconfirmed() bool { return g.emptyUnconfirmed() && g.verdict != Agreed }
+func (g *Get) AbsenceUnconfirmed() bool { return g.hasUnconfirmedEmptyQuorum() && g.verdict != Agreed }
 
-// emptyUnconfirmed reports whether at least R replicas have answered, none has the item, and the
+// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered, none has the item, and the
 // absence is not confirmed.
-func (g *Get) emptyUnconfirmed() bool {
+func (g *Get) hasUnconfirmedEmptyQuorum() bool {
 	if g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
 		return false
 	}
@@ -53,7 +53,7 @@ func (g *Get) absenceConfirmedBy(set *OwnerSet) bool {
 		case !set.Replicas.Has(i) || p.failed:
 		case !p.answered || p.digest != emptyDigest:
 			others++
-		case p.incomplete:
+		case p.stillStreaming:
 			incomplete++
 		default:
 			return true

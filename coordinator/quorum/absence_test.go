@@ -10,7 +10,7 @@ import (
 
 func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	lacks := func(g *Get, place int, full bool) []Action {
-		g.MarkIncomplete(place)
+		g.MarkStillStreaming(place)
 		return g.RecordReply(place, full, emptyDigest)
 	}
 	start := func() *Get {
@@ -27,7 +27,7 @@ func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 2, Live: 3})
 
 	g = startGet(t, 3, 1, 3)
-	g.MarkIncomplete(0)
+	g.MarkStillStreaming(0)
 	wantActions(t, "an item at an incomplete owner", g.RecordReply(0, true, old))
 	wantGet(t, g, Agreed, Count{Required: 1, Received: 1, Live: 3})
 
@@ -98,12 +98,12 @@ func (w incompleteWalk) visit(g *Get, story string) {
 		then("answers", func(g *Get) {
 			held := w.held
 			if w.incomplete.Has(place) {
-				g.MarkIncomplete(place)
+				g.MarkStillStreaming(place)
 			}
 			if w.incomplete.Has(place) || place >= g.plan.NumOwners {
 				held = emptyDigest
 			}
-			g.RecordReply(place, p.kind == ReadFull, held)
+			g.RecordReply(place, p.lastReadKind == ReadFull, held)
 		})
 	}
 }

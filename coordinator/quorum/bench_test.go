@@ -22,8 +22,8 @@ func benchmarkPut(b *testing.B, name string, plan PutPlan) {
 				p.Ack(s.Replica)
 				p.Verdict()
 			}
-			if p.Verdict() != PutSucceeded || p.Count().Received != 3 {
-				b.Fatal(p.Count())
+			if p.Verdict() != PutSucceeded || p.WorstSetProgress().Received != 3 {
+				b.Fatal(p.WorstSetProgress())
 			}
 		}
 	})
@@ -46,8 +46,8 @@ func benchmarkGet(b *testing.B, name string, plan GetPlan) {
 				g.RecordReply(a.Replica, a.Kind == ReadFull, newer)
 				g.Verdict()
 			}
-			if g.Verdict() != Agreed || g.Count().Received != 2 {
-				b.Fatal(g.Count())
+			if g.Verdict() != Agreed || g.WorstSetProgress().Received != 2 {
+				b.Fatal(g.WorstSetProgress())
 			}
 		}
 	})

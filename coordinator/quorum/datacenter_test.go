@@ -85,7 +85,7 @@ func checkPutIn(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet)
 			worst = i + 1
 		}
 	}
-	if p.Verdict() != want || worst > 0 || p.Count().Required != sides[p.WorstSet()].QuorumSize {
+	if p.Verdict() != want || worst > 0 || p.WorstSetProgress().Required != sides[p.WorstSet()].QuorumSize {
 		t.Fatalf("%v, acknowledged %b, failed %b: %v, lacking %d; want %v", sides, acked, failed, p.Verdict(), p.WorstSet(), want)
 	}
 }

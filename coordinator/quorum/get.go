@@ -85,7 +85,7 @@ type Get struct {
 type getReplica struct {
 	asked           bool // a read was sent at some point
 	reading         bool // a read is in flight
-	kind            Kind // kind of the last read
+	lastReadKind    Kind // kind of the last read
 	slow            bool // the read in flight is overdue
 	replaced        bool // another candidate was contacted because this one was slow or failed
 	answered        bool
@@ -95,7 +95,7 @@ type getReplica struct {
 	hasResult       bool          // the replica is known to hold the result
 	writeBackStatus writeStatus
 
-	incomplete bool // the replica is an owner that is still receiving its data
+	stillStreaming bool // the replica is an owner that is still receiving its data
 }
 
 // countsTowardQuorum reports whether the replica's answer counts toward the quorum.
@@ -133,7 +133,7 @@ func (g *Get) initialReplicas() (chosen ReplicaSet) {
 			return chosen
 		}
 		chosen = chosen.With(replica)
-		g.sets.add(&have, replica)
+		g.sets.countReplica(&have, replica)
 	}
 }
 
@@ -168,7 +168,7 @@ func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action
 	if p == nil || p.asked && !p.reading {
 		return nil
 	}
-	if p.reading && p.kind == ReadFull && !full {
+	if p.reading && p.lastReadKind == ReadFull && !full {
 		return g.MarkReadFailed(replica)
 	}
 	p.asked, p.reading, p.slow = true, false, false
@@ -179,7 +179,7 @@ func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action
 		return nil
 	}
 	g.updateVerdict()
-	return append(g.fetchStates(), g.confirmAbsence()...)
+	return append(g.fetchStates(), g.requestAbsenceConfirmation()...)
 }
 
 // MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a
@@ -195,8 +195,8 @@ func (g *Get) MarkReadFailed(replica int) []Action {
 	}
 	p.failed = true
 	g.updateVerdict()
-	actions := append(g.fetchStates(), g.replace(replica, p.kind)...)
-	return append(actions, g.confirmAbsence()...)
+	actions := append(g.fetchStates(), g.contactSubstitute(replica, p.lastReadKind)...)
+	return append(actions, g.requestAbsenceConfirmation()...)
 }
 
 // MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged
@@ -212,14 +212,14 @@ func (g *Get) MarkSlow(replica int) []Action {
 	if actions := g.fetchStates(); len(actions) > 0 {
 		return actions
 	}
-	return append(g.replace(replica, ReadFull), g.confirmAbsence()...)
+	return append(g.contactSubstitute(replica, ReadFull), g.requestAbsenceConfirmation()...)
 }
 
-// replace contacts a substitute for a slow or failed replica, at most once per replica. It contacts
+// contactSubstitute contacts a substitute for a slow or failed replica, at most once per replica. It contacts
 // a second substitute if the first does not belong to all of the replica's owner sets. If some
 // state has already arrived, a digest read is enough. The exception is a replica that had already
 // returned a digest: its state is still needed, so the substitute gets a full read.
-func (g *Get) replace(replica int, kind Kind) []Action {
+func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	p := &g.replicas[replica]
 	wanted := g.sets.containing(replica)
 	next := g.nextCandidate(wanted, 0)
@@ -240,11 +240,11 @@ func (g *Get) replace(replica int, kind Kind) []Action {
 	return actions
 }
 
-// confirmAbsence sends a full read to the next candidate if R replicas lack the item, the absence
+// requestAbsenceConfirmation sends a full read to the next candidate if R replicas lack the item, the absence
 // is unconfirmed, and every read in flight is overdue.
-func (g *Get) confirmAbsence() []Action {
+func (g *Get) requestAbsenceConfirmation() []Action {
 	next := slices.IndexFunc(g.replicas, func(p getReplica) bool { return !p.asked })
-	if g.verdict != ReadPending || next < 0 || !g.emptyUnconfirmed() ||
+	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedEmptyQuorum() ||
 		g.anyReplica(func(p *getReplica) bool { return p.reading && !p.slow }) {
 		return nil
 	}
@@ -253,7 +253,7 @@ func (g *Get) confirmAbsence() []Action {
 
 func (g *Get) read(replica int, kind Kind) Action {
 	p := &g.replicas[replica]
-	p.asked, p.reading, p.slow, p.kind = true, true, false, kind
+	p.asked, p.reading, p.slow, p.lastReadKind = true, true, false, kind
 	return Action{Kind: kind, Replica: replica}
 }
 
@@ -303,12 +303,12 @@ func (g *Get) updateVerdict() {
 		if !p.countsTowardQuorum() || !g.haveState(p.digest) {
 			continue
 		}
-		g.sets.add(&usable, i)
+		g.sets.countReplica(&usable, i)
 		found = found || p.digest != emptyDigest
 		matching := g.countPerSet(func(q *getReplica) bool { return q.countsTowardQuorum() && q.digest == p.digest })
 		if g.sets.satisfied(matching) && g.isResultConfirmed(p.digest) {
 			g.verdict, g.resultDigest = Agreed, p.digest
-			g.markHolders()
+			g.markResultHolders()
 			return
 		}
 	}
@@ -317,7 +317,7 @@ func (g *Get) updateVerdict() {
 		g.verdict = Conflict
 	case !g.sets.satisfied(g.countPerSet(func(p *getReplica) bool { return !p.failed })):
 		g.verdict = ReadFailed
-	case g.emptyUnconfirmed() && !g.anyReplica(func(p *getReplica) bool { return p.reading || !p.asked }):
+	case g.hasUnconfirmedEmptyQuorum() && !g.anyReplica(func(p *getReplica) bool { return p.reading || !p.asked }):
 		g.verdict = ReadFailed
 	}
 }
@@ -325,8 +325,8 @@ func (g *Get) updateVerdict() {
 // hasResultDigest reports whether there is a result to compare digests with.
 func (g *Get) hasResultDigest() bool { return g.verdict == Agreed || g.writeBackStarted }
 
-// markHolders records which replicas answered with the digest of the result.
-func (g *Get) markHolders() {
+// markResultHolders records which replicas answered with the digest of the result.
+func (g *Get) markResultHolders() {
 	for i := range g.replicas {
 		p := &g.replicas[i]
 		p.hasResult = p.countsTowardQuorum() && p.digest == g.resultDigest
@@ -349,22 +349,22 @@ func (g *Get) IsPartOfResult(replica int) bool {
 // Verdict returns the current verdict.
 func (g *Get) Verdict() GetVerdict { return g.verdict }
 
-// Count returns the progress of the owner set that is farthest from its quorum, like Put.Count. It
+// WorstSetProgress returns the progress of the owner set that is farthest from its quorum, like Put.WorstSetProgress. It
 // counts answers before StartWriteBack is called, and the replicas that hold the merged state
 // afterward.
-func (g *Get) Count() Count {
-	_, count := g.sets.farthestFromQuorum(g.CountForSet)
+func (g *Get) WorstSetProgress() Count {
+	_, count := g.sets.farthestFromQuorum(g.ProgressForSet)
 	return count
 }
 
 // WorstSet returns the index of the owner set that Count describes.
 func (g *Get) WorstSet() int {
-	set, _ := g.sets.farthestFromQuorum(g.CountForSet)
+	set, _ := g.sets.farthestFromQuorum(g.ProgressForSet)
 	return set
 }
 
-// CountForSet returns the progress of one owner set.
-func (g *Get) CountForSet(set int) Count {
+// ProgressForSet returns the progress of one owner set.
+func (g *Get) ProgressForSet(set int) Count {
 	count := Count{Required: g.sets[set].QuorumSize}
 	if g.writeBackStarted {
 		count.Required = g.sets[set].minHolders()
@@ -424,7 +424,7 @@ func (g *Get) anyReplica(f func(*getReplica) bool) bool {
 func (g *Get) countPerSet(f func(*getReplica) bool) (n setCounts) {
 	for i := range g.replicas {
 		if f(&g.replicas[i]) {
-			g.sets.add(&n, i)
+			g.sets.countReplica(&n, i)
 		}
 	}
 	return n

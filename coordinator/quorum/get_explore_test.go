@@ -167,7 +167,7 @@ func keyOfGet(g *Get, state specState, facts []placeFacts) getKey {
 	for i := range facts {
 		p, f := &k.places[i], &k.facts[i]
 		if !f.reading {
-			p.kind, f.kind = 0, 0
+			p.lastReadKind, f.kind = 0, 0
 		}
 		if f.out || state.verdict != ReadPending {
 			p.replaced, f.replaced = false, false
@@ -305,8 +305,8 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []placeFacts) {
 	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.joined {
 		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.WriteBackStarted(), h.state)
 	}
-	if count := h.count(facts); g.Count() != count {
-		e.t.Fatalf("%v: %+v, want %+v", h, g.Count(), count)
+	if count := h.count(facts); g.WorstSetProgress() != count {
+		e.t.Fatalf("%v: %+v, want %+v", h, g.WorstSetProgress(), count)
 	}
 	if behind := h.behind(facts); !slices.Equal(g.StaleReplicas(), behind) {
 		e.t.Fatalf("%v: behind %v, want %v", h, g.StaleReplicas(), behind)

@@ -40,7 +40,7 @@ func (g *Get) StartWriteBack(digest causal.Digest) []Action {
 		return nil
 	}
 	g.writeBackStarted, g.resultDigest = true, digest
-	g.markHolders()
+	g.markResultHolders()
 	var actions []Action
 	for replica := range g.replicas {
 		if p := &g.replicas[replica]; p.countsTowardQuorum() && !p.hasResult {
@@ -97,7 +97,7 @@ func (g *Get) advanceWriteBack() []Action {
 	for mask := g.sets.unsatisfied(expected, need); mask != 0; mask = g.sets.unsatisfied(expected, need) {
 		replica := g.nextWriteBackTarget(mask)
 		actions = append(actions, g.writeBack(replica))
-		g.sets.add(&expected, replica)
+		g.sets.countReplica(&expected, replica)
 	}
 	return actions
 }

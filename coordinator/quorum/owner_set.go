@@ -71,8 +71,8 @@ func newOwnerSets(plan []OwnerSet, single OwnerSet) ownerSets {
 	return ownerSets{single}
 }
 
-// add increments the counter of each set that contains the replica.
-func (s ownerSets) add(t *setCounts, replica int) {
+// countReplica increments the counter of each set that contains the replica.
+func (s ownerSets) countReplica(t *setCounts, replica int) {
 	for i := range s {
 		if s[i].Replicas.Has(replica) {
 			t[i]++

@@ -34,7 +34,7 @@ func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() 
 
 // ShouldReject is like PutPlan.ShouldReject. It is valid only before any event is reported.
 func (p *Put) ShouldReject() (Count, bool) {
-	count := p.Count()
+	count := p.WorstSetProgress()
 	return count, count.Live < count.Required || !p.isInFlight(p.self)
 }
 
@@ -65,13 +65,13 @@ type Send struct {
 
 // Put is the state machine of one quorum write.
 type Put struct {
-	sets         ownerSets
-	numOwners    int
-	copies       []replicaWrite // per replica
-	self         int
-	datacenters  []int // PutPlan.Datacenters
-	fallbacks    []int // unused fallbacks, in order of preference
-	initialSends []Send
+	sets            ownerSets
+	numOwners       int
+	writes          []replicaWrite // per replica
+	self            int
+	datacenters     []int // PutPlan.Datacenters
+	unusedFallbacks []int // unused fallbacks, in order of preference
+	initialSends    []Send
 }
 
 // replicaWrite is the state of the write to one replica.
@@ -98,7 +98,7 @@ func NewPut(plan PutPlan) *Put {
 	owners := max(0, min(plan.N, len(plan.Up)))
 	p := &Put{
 		numOwners: owners, self: plan.Self, datacenters: plan.Datacenters,
-		copies: make([]replicaWrite, len(plan.Up)), fallbacks: plan.fallbacks(owners),
+		writes: make([]replicaWrite, len(plan.Up)), unusedFallbacks: plan.fallbacks(owners),
 		initialSends: make([]Send, 0, owners),
 	}
 	p.sets = newOwnerSets(plan.OwnerSets, OwnerSet{N: plan.N, QuorumSize: plan.W, Replicas: firstNReplicas(owners)})
@@ -107,7 +107,7 @@ func NewPut(plan PutPlan) *Put {
 			p.initialSends = append(p.initialSends, p.send(owner, owner))
 		}
 	}
-	for owner := p.nextUncoveredOwner(); owner >= 0 && len(p.fallbacks) > 0; owner = p.nextUncoveredOwner() {
+	for owner := p.nextUncoveredOwner(); owner >= 0 && len(p.unusedFallbacks) > 0; owner = p.nextUncoveredOwner() {
 		p.initialSends = append(p.initialSends, p.assignFallback(owner)...)
 	}
 	return p
@@ -120,7 +120,7 @@ func (p *Put) nextUncoveredOwner() int {
 	var live setCounts
 	for owner := range p.numOwners {
 		if p.ownerHasStatus(owner, writeInFlight) {
-			p.sets.add(&live, owner)
+			p.sets.countReplica(&live, owner)
 		}
 	}
 	unsatisfied := p.sets.unsatisfied(live, p.sets.quorumSizes())
@@ -144,7 +144,7 @@ func (p *Put) Start() []Send { return p.initialSends }
 // counts: Ack, MarkFailed and MarkSlow ignore replicas with no write in flight.
 func (p *Put) Ack(replica int) []Send {
 	if p.isInFlight(replica) {
-		p.copies[replica].status = writeAcked
+		p.writes[replica].status = writeAcked
 	}
 	return nil
 }
@@ -155,8 +155,8 @@ func (p *Put) MarkFailed(replica int) []Send {
 	if !p.isInFlight(replica) {
 		return nil
 	}
-	p.copies[replica].status = writeFailed
-	return p.replace(replica)
+	p.writes[replica].status = writeFailed
+	return p.replaceWithFallback(replica)
 }
 
 // MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback
@@ -166,12 +166,12 @@ func (p *Put) MarkSlow(replica int) []Send {
 	if !p.isInFlight(replica) || p.Verdict() == PutSucceeded {
 		return nil
 	}
-	return p.replace(replica)
+	return p.replaceWithFallback(replica)
 }
 
-// replace assigns a fallback to the owner whose copy on the replica is slow or has failed.
-func (p *Put) replace(replica int) []Send {
-	c := &p.copies[replica]
+// replaceWithFallback assigns a fallback to the owner whose copy on the replica is slow or has failed.
+func (p *Put) replaceWithFallback(replica int) []Send {
+	c := &p.writes[replica]
 	if c.replaced || p.ownerHasStatus(c.owner, writeAcked) {
 		return nil
 	}
@@ -182,18 +182,18 @@ func (p *Put) replace(replica int) []Send {
 // assignFallback assigns the next fallback, if any, to an owner. A fallback substitutes for only
 // one owner, because its hint names the owner that handoff delivers it to.
 func (p *Put) assignFallback(owner int) []Send {
-	if len(p.fallbacks) == 0 {
+	if len(p.unusedFallbacks) == 0 {
 		return nil
 	}
 	at := 0
-	if p.fallbacks[0] != p.self { // the coordinator's own copy must count for some owner
-		at = PickFallback(p.fallbacks, p.datacenters, owner)
+	if p.unusedFallbacks[0] != p.self { // the coordinator's own copy must count for some owner
+		at = PickFallback(p.unusedFallbacks, p.datacenters, owner)
 	}
-	replica := p.fallbacks[at]
+	replica := p.unusedFallbacks[at]
 	if at == 0 {
-		p.fallbacks = p.fallbacks[1:]
+		p.unusedFallbacks = p.unusedFallbacks[1:]
 	} else {
-		p.fallbacks = slices.Concat(p.fallbacks[:at], p.fallbacks[at+1:])
+		p.unusedFallbacks = slices.Concat(p.unusedFallbacks[:at], p.unusedFallbacks[at+1:])
 	}
 	return []Send{p.send(replica, owner)}
 }
@@ -212,24 +212,24 @@ func PickFallback(remaining, datacenters []int, owner int) (at int) {
 }
 
 func (p *Put) send(replica, owner int) Send {
-	p.copies[replica] = replicaWrite{status: writeInFlight, owner: owner}
+	p.writes[replica] = replicaWrite{status: writeInFlight, owner: owner}
 	return Send{Replica: replica, Owner: owner}
 }
 
 func (p *Put) isInFlight(replica int) bool {
-	return replica >= 0 && replica < len(p.copies) && p.copies[replica].status == writeInFlight
+	return replica >= 0 && replica < len(p.writes) && p.writes[replica].status == writeInFlight
 }
 
 // ownerHasStatus reports whether the write to the owner, or to any of its fallbacks, has the given
 // status.
 func (p *Put) ownerHasStatus(owner int, status writeStatus) bool {
-	return slices.ContainsFunc(p.copies, func(c replicaWrite) bool { return c.status == status && c.owner == owner })
+	return slices.ContainsFunc(p.writes, func(c replicaWrite) bool { return c.status == status && c.owner == owner })
 }
 
 // Verdict returns the current verdict. PutSucceeded and PutFailed are final, because
 // acknowledgments are never revoked and a fallback only replaces a copy that was in flight.
 func (p *Put) Verdict() Verdict {
-	switch count := p.Count(); {
+	switch count := p.WorstSetProgress(); {
 	case count.Received >= count.Required:
 		return PutSucceeded
 	case count.Live < count.Required:
@@ -239,23 +239,23 @@ func (p *Put) Verdict() Verdict {
 	}
 }
 
-// Count returns the progress of the put. An owner and its fallback together count as one replica. A
+// WorstSetProgress returns the progress of the put. An owner and its fallback together count as one replica. A
 // fallback's acknowledgment is included in Count.Fallbacks only until the owner itself
 // acknowledges. With several owner sets, Count describes the one farthest from its W: a set that
 // cannot reach W, then the set that lacks the most acknowledgments, then the first.
-func (p *Put) Count() Count {
-	_, count := p.sets.farthestFromQuorum(p.CountForSet)
+func (p *Put) WorstSetProgress() Count {
+	_, count := p.sets.farthestFromQuorum(p.ProgressForSet)
 	return count
 }
 
 // WorstSet returns the index of the owner set that Count describes.
 func (p *Put) WorstSet() int {
-	set, _ := p.sets.farthestFromQuorum(p.CountForSet)
+	set, _ := p.sets.farthestFromQuorum(p.ProgressForSet)
 	return set
 }
 
-// CountForSet returns the progress of one owner set. A fallback counts in the sets of its owner.
-func (p *Put) CountForSet(set int) Count {
+// ProgressForSet returns the progress of one owner set. A fallback counts in the sets of its owner.
+func (p *Put) ProgressForSet(set int) Count {
 	s := &p.sets[set]
 	count := Count{Required: s.QuorumSize}
 	for owner := range p.numOwners {
@@ -263,7 +263,7 @@ func (p *Put) CountForSet(set int) Count {
 			continue
 		}
 		switch {
-		case p.copies[owner].status == writeAcked:
+		case p.writes[owner].status == writeAcked:
 			count.Received++
 		case p.ownerHasStatus(owner, writeAcked):
 			count.Received++

@@ -133,8 +133,8 @@ type putKey struct {
 }
 
 func keyOf(p *Put, h putHistory) putKey {
-	k := putKey{spares: len(p.fallbacks)}
-	for i, c := range p.copies {
+	k := putKey{spares: len(p.unusedFallbacks)}
+	for i, c := range p.writes {
 		k.machine[i] = uint16(c.status)<<8 | uint16(c.owner)<<1
 		if c.replaced && c.status == writeInFlight {
 			k.machine[i] |= 1
@@ -193,7 +193,7 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 }
 
 func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
-	next := &Put{sets: p.sets, numOwners: p.numOwners, copies: slices.Clone(p.copies), fallbacks: p.fallbacks}
+	next := &Put{sets: p.sets, numOwners: p.numOwners, writes: slices.Clone(p.writes), unusedFallbacks: p.unusedFallbacks}
 	sends := apply(next, ev)
 	if want := h.specSends(ev); !slices.Equal(sends, want) {
 		e.t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.place, sends, want)
@@ -223,8 +223,8 @@ func apply(p *Put, ev putEvent) []Send {
 // check holds everything a put says of itself against the history.
 func (e *putExplorer) check(p *Put, h putHistory) {
 	count, verdict, owed := h.spec()
-	if p.Count() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-		e.t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.Count(), p.Verdict(), p.HintTargets(), count, verdict, owed)
+	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
+		e.t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(), p.HintTargets(), count, verdict, owed)
 	}
 	before := keyOf(p, h)
 	for place := -1; place <= len(e.plan.Up); place++ {

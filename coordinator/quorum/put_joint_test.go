@@ -139,7 +139,7 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 		}
 	}
 	idle := p.Self >= p.N && served == 0
-	count := NewPut(p).Count() // its sides are held against specJoint
+	count := NewPut(p).WorstSetProgress() // its sides are held against specJoint
 	return count, !can || idle
 }
 
@@ -227,8 +227,8 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 			}
 		}
 		count, verdict, owed := h.spec()
-		if p.Count() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-			t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.Count(), p.Verdict(), p.HintTargets(), count, verdict, owed)
+		if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
+			t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(), p.HintTargets(), count, verdict, owed)
 		}
 		if len(events) == 0 {
 			return verdict

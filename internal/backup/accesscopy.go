@@ -30,14 +30,14 @@ const (
 // accessCopier keeps a current copy of the users and permissions in the archive.
 type accessCopier struct {
 	o        *Options
-	conn     *connection
+	conn     *archiveConn
 	archiver *Archiver
 }
 
 // run polls the users and permissions, and archives them when they change.
 func (ac *accessCopier) run(ctx context.Context) {
 	var seen uint64   // fingerprint of the permissions at the last poll
-	var marked uint64 // see markOutdated
+	var marked uint64 // see markArchivedCopyOutdated
 	var due time.Time // when to compare them with the archive
 	for workers.Sleep(ctx, accessPollInterval) {
 		if !ac.o.State.Snapshot().Archiving.On {
@@ -55,14 +55,14 @@ func (ac *accessCopier) run(ctx context.Context) {
 			seen = fingerprint
 		}
 		// The member that marked the copy as outdated may be unable to replace it.
-		if _, outdated := ac.o.State.AccessCopy(); outdated && due.Sub(ac.o.Now()) > accessStandbyDelay {
+		if _, outdated := ac.o.State.UsersBackup(); outdated && due.Sub(ac.o.Now()) > accessStandbyDelay {
 			due = ac.o.Now().Add(accessStandbyDelay)
 		}
 		if ac.o.Now().Before(due) {
 			continue
 		}
-		switch err := errors.Join(ac.markOutdated(ctx, &marked), ac.archiveAccess(ctx)); {
-		case errors.Is(err, errSameSecond):
+		switch err := errors.Join(ac.markArchivedCopyOutdated(ctx, &marked), ac.archiveAccess(ctx)); {
+		case errors.Is(err, errAccessCopyTooSoon):
 		case err != nil:
 			ac.archiver.setAccessProblem(err)
 			due = ac.o.Now().Add(accessStandbyDelay)
@@ -87,22 +87,22 @@ func (a *Archiver) setAccessProblem(err error) {
 	}
 }
 
-// markOutdated records in the cluster metadata that this node's permissions differ from the
+// markArchivedCopyOutdated records in the cluster metadata that this node's permissions differ from the
 // archived copy that the metadata names. If no newer copy is ever written, a restore can then warn
 // that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the last
 // call. A node marks each state of its permissions only once, because the archive can hold changes
 // that the node never receives.
-func (ac *accessCopier) markOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
+func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
 	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
 		!ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return err
 	}
-	recorded, _ := ac.o.State.AccessCopy()
+	recorded, _ := ac.o.State.UsersBackup()
 	name, _ := archive.ParseAccessName(recorded)
 	// A node without the key cannot compare, so it assumes that the copy lacks a change.
 	if key, err := ac.conn.key(); err != nil || name.Fingerprint != key.AccessFingerprint(local.Bytes()) {
-		if err := ac.o.State.MarkAccessCopyOutdated(ctx, recorded); err != nil {
+		if err := ac.o.State.MarkUsersBackupOutdated(ctx, recorded); err != nil {
 			return err
 		}
 	}
@@ -110,16 +110,16 @@ func (ac *accessCopier) markOutdated(ctx context.Context, lastMarkedFingerprint 
 	return nil
 }
 
-// errSameSecond postpones archiving the users and permissions, because the new copy's name, which
+// errAccessCopyTooSoon postpones archiving the users and permissions, because the new copy's name, which
 // has one-second resolution, would not sort after that of the newest copy.
-var errSameSecond = errors.New("an access copy was written in this second")
+var errAccessCopyTooSoon = errors.New("an access copy was written in this second")
 
 // archiveAccess archives a copy of the users and permissions, unless the newest copy already
 // contains this node's state and is not marked as outdated. The new copy is merged with the newest
 // one, so a node that has missed a revocation cannot undo it in the archive. A cluster without
 // users writes nothing.
 func (ac *accessCopier) archiveAccess(ctx context.Context) error {
-	name := archive.AccessName{At: ac.o.Clock.Current().Boundary()}
+	name := archive.AccessName{At: ac.o.Clock.Peek().Boundary()}
 	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 {
 		return err
@@ -142,12 +142,12 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 		if local, err = local.Merge(newest); err != nil {
 			return err
 		}
-		recorded, outdated := ac.o.State.AccessCopy()
+		recorded, outdated := ac.o.State.UsersBackup()
 		if local.Fingerprint() == newest.Fingerprint() && (!outdated || copies.names[last].String() > recorded) {
-			return ac.recordAccess(ctx, copies.names[last])
+			return ac.recordCopyInMetadata(ctx, copies.names[last])
 		}
 		if name.At <= copies.names[last].At {
-			return errSameSecond
+			return errAccessCopyTooSoon
 		}
 	}
 	name.Fingerprint = key.AccessFingerprint(local.Bytes())
@@ -159,16 +159,16 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	if err := copies.store.Create(ctx, name.String(), object, size); err != nil && !errors.Is(err, store.ErrExists) {
 		return err
 	}
-	return ac.recordAccess(ctx, name)
+	return ac.recordCopyInMetadata(ctx, name)
 }
 
-// recordAccess stores the name of an archived copy of the users and permissions in the cluster
+// recordCopyInMetadata stores the name of an archived copy of the users and permissions in the cluster
 // metadata. It does nothing until all members support that feature.
-func (ac *accessCopier) recordAccess(ctx context.Context, name archive.AccessName) error {
+func (ac *accessCopier) recordCopyInMetadata(ctx context.Context, name archive.AccessName) error {
 	if !ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
 	}
-	return ac.o.State.RecordAccessCopy(ctx, name.String())
+	return ac.o.State.RecordUsersBackup(ctx, name.String())
 }
 
 // accessCopies reads a cluster's access copies, the archived snapshots of its users and

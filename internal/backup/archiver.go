@@ -25,7 +25,7 @@ import (
 // which all members' writes are archived) by exchanging reports with the other members.
 type Archiver struct {
 	o        *Options
-	conn     *connection
+	conn     *archiveConn
 	uploader *Uploader
 	peers    *peerReports // modified only under mu, together with the ledger
 	restores *restoreTable
@@ -73,7 +73,7 @@ type Archiver struct {
 	metadataUpload metadataUpload // accessed only by uploadLoop
 }
 
-func newArchiver(o *Options, conn *connection, u *Uploader, peers *peerReports, restores *restoreTable) *Archiver {
+func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports, restores *restoreTable) *Archiver {
 	return &Archiver{
 		o: o, conn: conn, uploader: u, peers: peers, restores: restores,
 		ledger: newProgressLedger(o.Self, o.Store.ProcessID()), takeoverRequests: make(map[uint64]causal.HLC),
@@ -117,11 +117,11 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
 	// the first log segment ends no earlier than the start time that is passed to Start.
 	_ = a.o.Clock.Observe(from)
-	a.o.Store.SegmentLog().SetArchived(0, nil) // hold back tombstone GC until the peers' progress is known
+	a.o.Store.SegmentLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
 	if err := a.o.Store.SegmentLog().Start(ctx, from); err != nil {
 		return err
 	}
-	s.SetPriorEnd(from)
+	s.SetMaxPriorDeletedEnd(from)
 	a.mu.Lock()
 	a.spool, a.ledger, a.started, a.spooledUntil = s, l, true, from
 	a.mu.Unlock()
@@ -161,7 +161,7 @@ func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemo
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.conn.restoreIdentity(archiveIdentity{string(state.GetArchiveId()), string(state.GetArchiveAddress())})
+	a.conn.adoptSavedIdentity(archiveIdentity{string(state.GetArchiveId()), string(state.GetArchiveAddress())})
 	for _, process := range l.takenOver {
 		a.takeovers = append(a.takeovers, takeover{process: process})
 	}
@@ -171,7 +171,7 @@ func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemo
 // archiveStartTime returns the time from which a node must archive its changes: when backups were
 // enabled or when the node joined, whichever is later. Other members archived the older data.
 func archiveStartTime(snap *metadata.Snapshot, id ring.NodeID) causal.HLC {
-	from := snap.Archiving.From
+	from := snap.Archiving.LogStart
 	for _, c := range snap.History {
 		if slices.Contains(c.Added, id) {
 			from = max(from, causal.HLC(c.InstalledAt).Boundary())
@@ -237,7 +237,7 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.started, a.lastUploadTime = false, time.Time{}
 	clear(a.problems)
 	a.mu.Unlock()
-	a.o.Store.SegmentLog().SetArchived(storage.NoArchive, nil)
+	a.o.Store.SegmentLog().SetArchivedUpTo(storage.NoArchive, nil)
 	a.o.Purger.TriggerPurge()
 	return errors.Join(a.o.Store.SegmentLog().Disable(ctx), a.o.Store.SetMeta(stateKey, nil),
 		a.o.Store.SetMeta(fullBackupsKey, nil),
@@ -248,8 +248,8 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 func (a *Archiver) tickLoop(ctx context.Context) {
 	for {
 		// Wake just after each second boundary, so that the finished segment is spooled promptly.
-		wait := time.Second - time.Duration(a.o.Clock.Physical().UnixMilli()%1000)*time.Millisecond
-		if !workers.Wait(ctx, wait+5*time.Millisecond, a.tickCh) {
+		wait := time.Second - time.Duration(a.o.Clock.WallTime().UnixMilli()%1000)*time.Millisecond
+		if !workers.SleepOrWake(ctx, wait+5*time.Millisecond, a.tickCh) {
 			return
 		}
 		a.setProblem("failed to write changes to the archive spool", a.tick(ctx))
@@ -268,7 +268,7 @@ func (a *Archiver) reportLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-a.reportCh:
-			a.o.Prober.ExchangeReports(ctx)
+			a.o.Prober.BroadcastBackupProgress(ctx)
 		}
 	}
 }
@@ -305,7 +305,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		a.uploadNow.Store(true)
 	}
 	workers.Notify(a.spooledCh)
-	a.o.Store.SegmentLog().SetArchived(frontier, a.takenOverProcesses())
+	a.o.Store.SegmentLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }
 
@@ -316,7 +316,7 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	members := snap.DataHolders()
-	a.ledger.update(members, func(id ring.NodeID) peerHealth {
+	a.ledger.updateLiveness(members, func(id ring.NodeID) peerHealth {
 		return peerHealth{responsive: a.o.Members.Responsive(id), gossipDead: a.o.Members.GossipDead(id)}
 	}, a.o.Now(), a.o.Status.HasStartedServing())
 	frontier, _ = a.ledger.frontier(members)
@@ -324,13 +324,13 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 		return c.until <= a.spooledUntil && !slices.Contains(a.ledger.takenOver, c.process)
 	}
 	healthy := len(a.problems) == 0 || len(a.problems) == 1 && a.problems[problemViaProxy] != nil
-	return frontier, healthy && (a.uploadedHeadersLag(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
+	return frontier, healthy && (a.uploadedHeadersAreStale(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// uploadedHeadersLag reports whether the uploaded log headers are out of date: both the archive
+// uploadedHeadersAreStale reports whether the uploaded log headers are out of date: both the archive
 // frontier and the newest write are later than the time that they show as restorable. The caller
 // holds mu.
-func (a *Archiver) uploadedHeadersLag(frontier causal.HLC) bool {
+func (a *Archiver) uploadedHeadersAreStale(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable
 }
@@ -437,12 +437,12 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 	if !a.started {
 		return
 	}
-	err := a.o.Store.SegmentLog().Finish()
+	err := a.o.Store.SegmentLog().FinishOpenSegment()
 	if err == nil {
 		err = a.spoolPending(ctx)
 	}
 	if err == nil && len(a.unspooledSegments()) == 0 {
-		err = a.upload(ctx, true)
+		err = a.uploadDueBatches(ctx, true)
 		err = errors.Join(err, a.saveState(true, a.o.Store.SetMeta))
 	}
 	if err != nil {
@@ -456,8 +456,8 @@ func (a *Archiver) unspooledSegments() []*storage.Segment {
 		func(s *storage.Segment) bool { return s.End <= a.spooledUntil })
 }
 
-// currentSpool returns the spool, which is valid only if archiving has started.
-func (a *Archiver) currentSpool() (s *spool.Spool, started bool) {
+// spoolIfStarted returns the spool, which is valid only if archiving has started.
+func (a *Archiver) spoolIfStarted() (s *spool.Spool, started bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.spool, a.started

@@ -42,7 +42,7 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 				}
 			}
 			o := &Options{Self: id(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
-			a := &Archiver{o: o, conn: &connection{o: o}}
+			a := &Archiver{o: o, conn: &archiveConn{o: o}}
 			l := newProgressLedger(id(1), 8)
 			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete,
 				Archived: uint64(second(c.archived))}, s)

@@ -11,5 +11,5 @@ func boundaryAfter(ms int64) causal.HLC { return causal.NewHLC(ms+1000, 0).Bound
 
 // boundaryAge returns the time that has passed since a segment boundary (the end of a second).
 func boundaryAge(clock *causal.Clock, boundary causal.HLC) time.Duration {
-	return max(clock.Physical().Sub(boundary.Next().Time()), 0)
+	return max(clock.WallTime().Sub(boundary.Next().Time()), 0)
 }

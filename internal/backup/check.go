@@ -57,12 +57,12 @@ type checkResult struct {
 // currentBackupState is the backup state under which an archive check ran. Any change makes the
 // result obsolete.
 type checkedBackupState struct {
-	archiving    metadata.Archiving
-	fullBackedUp bool
+	archiving      metadata.Archiving
+	fullBackupDone bool
 }
 
-// checker lets concurrent callers share one archive check, and caches its result.
-type checker struct {
+// checkCache lets concurrent callers share one archive check, and caches its result.
+type checkCache struct {
 	mu         sync.Mutex
 	lastResult *checkResult
 	doneCh     chan struct{} // nil unless a caller waits; closed when the next check ends
@@ -83,7 +83,7 @@ func (mon *Monitor) currentBackupState() checkedBackupState {
 // new check if there is none. If ctx ends first, the check continues and Check returns the previous
 // result, which is empty if there is none. The caller must not modify the result.
 func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
-	subject, c := mon.currentBackupState(), &mon.checker
+	subject, c := mon.currentBackupState(), &mon.checkCache
 	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
 		if c.lastResult.reusable(onDemandReusePolicy, subject, mon.o.Now()) {
@@ -101,22 +101,22 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 		case <-ctx.Done():
 		}
 	}
-	if last := mon.lastCheck(); last != nil && last.backupState.archiving.From == subject.archiving.From {
+	if last := mon.lastCheck(); last != nil && last.backupState.archiving.LogStart == subject.archiving.LogStart {
 		return last.ArchiveCheck
 	}
 	return new(pb.ArchiveCheck)
 }
 
 func (mon *Monitor) lastCheck() *checkResult {
-	mon.checker.mu.Lock()
-	defer mon.checker.mu.Unlock()
-	return mon.checker.lastResult
+	mon.checkCache.mu.Lock()
+	defer mon.checkCache.mu.Unlock()
+	return mon.checkCache.lastResult
 }
 
 // checkLoop runs the archive checks that clients request. On the first live member, it also runs
 // periodic checks.
 func (mon *Monitor) checkLoop(ctx context.Context) {
-	for c := &mon.checker; workers.Wait(ctx, time.Minute, mon.checkCh); {
+	for c := &mon.checkCache; workers.SleepOrWake(ctx, time.Minute, mon.checkCh); {
 		subject := mon.currentBackupState()
 		c.mu.Lock()
 		requested, fresh := c.doneCh != nil, c.lastResult.reusable(backgroundReusePolicy, subject, mon.o.Now())
@@ -144,8 +144,8 @@ func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *chec
 	defer cancel()
 	started := mon.o.Now()
 	uploaded := min(mon.archiver.latestRestorable(), archive.BoundaryBefore(started))
-	enabledFor := boundaryAge(mon.o.Clock, subject.archiving.From)
-	starting := !subject.fullBackedUp && subject.archiving.FullBackup == 0 && enabledFor < mon.o.Config.BaseInterval
+	enabledFor := boundaryAge(mon.o.Clock, subject.archiving.LogStart)
+	starting := !subject.fullBackupDone && subject.archiving.FullBackupRequestedAt == 0 && enabledFor < mon.o.Config.BaseInterval
 
 	var requests atomic.Int64
 	result := &checkResult{backupState: subject}
@@ -194,7 +194,7 @@ func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool
 		if len(out.Missing) < maxMissingInCheck {
 			out.Missing = append(out.Missing, p.Description)
 		}
-		if cause == "" && p.Lost.End() > latest {
+		if cause == "" && p.UnrestorableTimes.End() > latest {
 			cause = p.Description
 		}
 	}
@@ -244,9 +244,9 @@ func (c requestCounter) List(ctx context.Context, prefix, after string) iter.Seq
 	}
 }
 
-// checkStats returns the metrics of the last check. Only the first live member reports them,
+// lastCheckStats returns the metrics of the last check. Only the first live member reports them,
 // because the results of the other members are not kept up to date.
-func (mon *Monitor) checkStats() (unrestorable, failed bool) {
+func (mon *Monitor) lastCheckStats() (unrestorable, failed bool) {
 	last := mon.lastCheck()
 	if last == nil || !mon.o.Members.IsFirstLiveMember() {
 		return false, false

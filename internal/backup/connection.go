@@ -17,9 +17,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// connection opens this node's archive on first use, and counts the uploads to it. It is safe for
+// archiveConn opens this node's archive on first use, and counts the uploads to it. It is safe for
 // concurrent use.
-type connection struct {
+type archiveConn struct {
 	o             *Options
 	cachedArchive atomic.Pointer[openedArchive]
 	// numUploads counts the objects written to the archive, and numFailures counts the failed
@@ -43,11 +43,11 @@ type openedArchive struct {
 
 // open returns the archive and its key. The first successful call opens the archive and
 // checks the key.
-func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error) {
+func (c *archiveConn) open(ctx context.Context) (*store.Store, archive.Key, error) {
 	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.Store, opened.key, nil
 	}
-	st, key, err := c.openStore(store.FailFast(ctx))
+	st, key, err := c.openStore(store.WithFailFast(ctx))
 	if err == nil {
 		if st = st.WithBackend(uploadCounter{st.Backend, c}); !c.cachedArchive.CompareAndSwap(nil,
 			&openedArchive{st, key}) {
@@ -64,7 +64,7 @@ func (c *connection) open(ctx context.Context) (*store.Store, archive.Key, error
 }
 
 // key returns the archive key without contacting the archive.
-func (c *connection) key() (archive.Key, error) {
+func (c *archiveConn) key() (archive.Key, error) {
 	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.key, nil
 	}
@@ -81,7 +81,7 @@ func (c *connection) key() (archive.Key, error) {
 
 // openStore opens the configured store and verifies the key. The store may be non-nil even if
 // there is an error, in which case the caller must close its connections.
-func (c *connection) openStore(ctx context.Context) (*store.Store, archive.Key, error) {
+func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key, error) {
 	if c.o.Config.Archive == "" {
 		return nil, archive.Key{}, errNotConfigured
 	}
@@ -91,8 +91,8 @@ func (c *connection) openStore(ctx context.Context) (*store.Store, archive.Key, 
 	}
 	st, err := c.o.Open(c.o.Config.Archive, store.Options{
 		CredentialsSource: c.o.Config.ArchiveCredentialsSource,
-		Credentials:       c.o.Config.ArchiveCredentials, CA: c.o.Config.ArchiveCA,
-		Lock: c.o.Config.ArchiveLock, Now: c.o.Now,
+		CredentialsFile:   c.o.Config.ArchiveCredentials, CAFile: c.o.Config.ArchiveCA,
+		ObjectLockDuration: c.o.Config.ArchiveLock, Now: c.o.Now,
 	})
 	if err != nil {
 		return nil, key, err
@@ -111,27 +111,27 @@ func (c *connection) openStore(ctx context.Context) (*store.Store, archive.Key, 
 }
 
 // check returns an error if this node cannot open the archive.
-func (c *connection) check(ctx context.Context) error {
+func (c *archiveConn) check(ctx context.Context) error {
 	_, _, err := c.open(ctx)
 	return err
 }
 
 // closeIdle closes the idle network connections to the archive.
-func (c *connection) closeIdle() {
+func (c *archiveConn) closeIdle() {
 	if opened := c.cachedArchive.Load(); opened != nil {
 		opened.CloseIdle()
 	}
 }
 
-func (c *connection) currentIdentity() archiveIdentity {
+func (c *archiveConn) currentIdentity() archiveIdentity {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.identity
 }
 
-// restoreIdentity adopts the identity that an earlier process saved, unless this process has
+// adoptSavedIdentity adopts the identity that an earlier process saved, unless this process has
 // already opened the archive.
-func (c *connection) restoreIdentity(saved archiveIdentity) {
+func (c *archiveConn) adoptSavedIdentity(saved archiveIdentity) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.identity.id == "" {
@@ -144,8 +144,8 @@ func ClusterFolder(cluster [16]byte) string { return hex.EncodeToString(cluster[
 
 // findFolder returns the archive folder of the cluster with the given hexadecimal ID. If the ID is
 // empty, it returns this cluster's folder or, failing that, the only folder in the archive.
-func (c *connection) findFolder(ctx context.Context, st *store.Store, cluster string) (string, error) {
-	folders, err := history.Clusters(ctx, st)
+func (c *archiveConn) findFolder(ctx context.Context, st *store.Store, cluster string) (string, error) {
+	folders, err := history.ListClusterFolders(ctx, st)
 	if err != nil {
 		return "", err
 	}
@@ -167,7 +167,7 @@ func (c *connection) findFolder(ctx context.Context, st *store.Store, cluster st
 // uploadCounter is a store.Backend that counts successful and failed uploads.
 type uploadCounter struct {
 	store.Backend
-	conn *connection
+	conn *archiveConn
 }
 
 func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader, size int64) error {
@@ -179,7 +179,7 @@ func (u uploadCounter) Create(ctx context.Context, name string, object io.Reader
 	return err
 }
 
-func (c *connection) countFailure(err error) {
+func (c *archiveConn) countFailure(err error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		c.numFailures.Add(1)
 	}

@@ -22,7 +22,7 @@ const MaxDrillBytes = 64 << 10
 // them to assess the buckets' recovery objectives. It is safe for concurrent use.
 type Drills struct {
 	o     *Options
-	conn  *connection
+	conn  *archiveConn
 	cache drillCache
 }
 
@@ -104,9 +104,9 @@ func (ds *Drills) read(
 	return drills, nil
 }
 
-// restoreDrills filters out failover drills, which do not test backups. A damaged report is kept,
+// filterRestoreDrills filters out failover drills, which do not test backups. A damaged report is kept,
 // because it may belong to a restore drill.
-func restoreDrills(all []namedDrill) []namedDrill {
+func filterRestoreDrills(all []namedDrill) []namedDrill {
 	return slices.DeleteFunc(slices.Clone(all), func(d namedDrill) bool { return d.GetFailover() != nil })
 }
 
@@ -116,7 +116,7 @@ func readDrill(ctx context.Context, st *store.Store, key archive.Key, name strin
 	o, err := history.Open(ctx, st, key, name)
 	d := new(pb.Drill)
 	if err == nil {
-		if proto.Unmarshal(o.Payload, d) == nil {
+		if proto.Unmarshal(o.HeaderPayload, d) == nil {
 			return d, nil
 		}
 		err = &archive.DamagedError{Name: name, Err: errors.New("invalid drill report")}

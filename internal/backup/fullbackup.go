@@ -38,9 +38,9 @@ const (
 	leavesPerRange = storage.LeafCount / archive.NumSections
 )
 
-// fullBackups writes the full backups of the partitions that this node leads, and those of restored
+// fullBackupRunner writes the full backups of the partitions that this node leads, and those of restored
 // buckets.
-type fullBackups struct {
+type fullBackupRunner struct {
 	o               *Options
 	archiver        *Archiver
 	uploader        *Uploader
@@ -50,7 +50,7 @@ type fullBackups struct {
 }
 
 // run writes full backups as they become due.
-func (f *fullBackups) run(ctx context.Context) {
+func (f *fullBackupRunner) run(ctx context.Context) {
 	var (
 		records      backupRecords
 		requested    causal.HLC
@@ -59,13 +59,13 @@ func (f *fullBackups) run(ctx context.Context) {
 	)
 	failed := make(map[antientropy.GroupPartition]time.Time) // bounded by the partitions
 	pause := fullBackupPollInterval
-	for number := uint64(0); workers.Wait(ctx, pause, f.archiver.fullBackupCh); {
-		if pause = fullBackupPollInterval; !f.archiver.isUploading() {
+	for number := uint64(0); workers.SleepOrWake(ctx, pause, f.archiver.fullBackupCh); {
+		if pause = fullBackupPollInterval; !f.archiver.hasUploadedLog() {
 			records = nil
 			continue
 		}
 		f.archiver.requestBackupAfterOverflow(ctx)
-		if latest := f.o.State.Snapshot().Archiving.FullBackup; latest != requested {
+		if latest := f.o.State.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
 			requested, minWatermark, failure = latest, causal.MaxHLC, nil
 			clear(failed)
 		}
@@ -105,20 +105,20 @@ func (f *fullBackups) run(ctx context.Context) {
 // duePartitions returns partitions that need a full backup, in ascending order. All belong to one
 // replication group, the one with the oldest backup. For a backup that an operator requested, a
 // partition is not due until its low watermark exceeds minWatermark.
-func (f *fullBackups) duePartitions(records backupRecords, minWatermark causal.HLC) (due []antientropy.GroupPartition) {
+func (f *fullBackupRunner) duePartitions(records backupRecords, minWatermark causal.HLC) (due []antientropy.GroupPartition) {
 	archiving := f.o.State.Snapshot().Archiving
 	overflowEnd := f.archiver.lastOverflowEnd()
-	from := max(archiving.From, overflowEnd)
-	before := max(causal.NewHLC(f.o.Clock.Physical().Add(-f.o.Config.BaseInterval).UnixMilli(), 0), from)
+	from := max(archiving.LogStart, overflowEnd)
+	before := max(causal.NewHLC(f.o.Clock.WallTime().Add(-f.o.Config.BaseInterval).UnixMilli(), 0), from)
 	for _, p := range f.o.Rounds.LedPartitions() {
 		last := records[p]
-		if last.end > before && last.lowWatermark >= overflowEnd && last.meetsRequirement(archiving) {
+		if last.end > before && last.lowWatermark >= overflowEnd && last.isUpToDate(archiving) {
 			continue
 		}
 		// A restore replays the log from the low watermark, so the log must be complete from there
 		// on.
-		lowWatermark := max(from, last.end, archiving.FullBackup)
-		if !last.meetsRequirement(archiving) {
+		lowWatermark := max(from, last.end, archiving.FullBackupRequestedAt)
+		if !last.isUpToDate(archiving) {
 			lowWatermark = max(lowWatermark, minWatermark)
 		}
 		if c := f.watermarks(p); c.LowWatermark > lowWatermark && !c.Rebuilding {
@@ -136,14 +136,14 @@ func (f *fullBackups) duePartitions(records backupRecords, minWatermark causal.H
 	return due
 }
 
-func (f *fullBackups) watermarks(p antientropy.GroupPartition) storage.Watermarks {
+func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Watermarks {
 	first, _ := f.o.State.Snapshot().Epoch.PartitionRange(p.Partition)
 	return f.o.Store.WatermarksFor(p.Group, uint64(first))
 }
 
 // write uploads one full backup object with as many of the due partitions as fit, and updates their
 // entries in records.
-func (f *fullBackups) write(
+func (f *fullBackupRunner) write(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {
 	snap := f.o.State.Snapshot()
@@ -175,7 +175,7 @@ func (f *fullBackups) write(
 
 // copyPartition copies the local replica of a partition, which has every write up to the low
 // watermark in marks.
-func (f *fullBackups) copyPartition(
+func (f *fullBackupRunner) copyPartition(
 	ctx context.Context, w *fullBackupWriter, snap *metadata.Snapshot, p antientropy.GroupPartition,
 	marks storage.Watermarks,
 ) error {
@@ -192,8 +192,8 @@ func (f *fullBackups) copyPartition(
 // backUpRestoredBucket writes a full backup of a restored bucket, for the partitions whose first
 // live owner is this node. The bucket has no version older than the start of the restore, so that
 // time serves as the low watermark. It does nothing unless the node is uploading its log.
-func (f *fullBackups) backUpRestoredBucket(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
-	if !f.archiver.isUploading() {
+func (f *fullBackupRunner) backUpRestoredBucket(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
+	if !f.archiver.hasUploadedLog() {
 		return nil
 	}
 	alive := func(id ring.NodeID) bool { return id == f.o.Self || f.o.Members.Responsive(id) }
@@ -212,7 +212,7 @@ func (f *fullBackups) backUpRestoredBucket(ctx context.Context, snap *metadata.S
 }
 
 // backUpRestoredPartitions writes a full backup of the given partitions of a restored bucket.
-func (f *fullBackups) backUpRestoredPartitions(
+func (f *fullBackupRunner) backUpRestoredPartitions(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, partitions []int,
 ) error {
 	for len(partitions) > 0 {
@@ -236,7 +236,7 @@ func (f *fullBackups) backUpRestoredPartitions(
 
 // upload calls fill to copy partitions, uploads them as one object, and returns the
 // object's end time. It uploads nothing if fill copies nothing.
-func (f *fullBackups) upload(
+func (f *fullBackupRunner) upload(
 	ctx context.Context, number uint64, buckets []uint64, fill func(*fullBackupWriter) error,
 ) (end causal.HLC, err error) {
 	if err := f.uploader.checkRoutable(ctx); err != nil {
@@ -266,11 +266,11 @@ func (f *fullBackups) upload(
 	name.From = name.From.Next().Boundary()
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
-		archive.ObjectBody{Sizes: w.packer.Sizes, Contents: w.packer.Contents, Blocks: fileReader{f.o.FS, path}})
+		archive.ObjectBody{Sizes: w.packer.BlockSizes, BlockContents: w.packer.Contents, Blocks: fileReader{f.o.FS, path}})
 	if err := f.uploader.put(ctx, o, bulkStallTimeout); err != nil {
 		return 0, err
 	}
-	f.archiver.recordWrite(name.End)
+	f.archiver.advanceLastWrite(name.End)
 	return name.End, nil
 }
 
@@ -286,14 +286,14 @@ type fullBackupWriter struct {
 // throttle returns the function that rate-limits the reads of one range.
 func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 	if w.restoreThrottle == nil {
-		return budget.DutyCycle(ctx)
+		return budget.NewScanPacer(ctx)
 	}
 	return func(read int) error { return w.restoreThrottle.wait(ctx, read) }
 }
 
 func (w *fullBackupWriter) isFull() bool {
 	size := 0
-	for _, n := range w.packer.Sizes {
+	for _, n := range w.packer.BlockSizes {
 		size += n
 	}
 	return size >= maxObjectBytes
@@ -323,9 +323,9 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark,
 		End: lowWatermark.Next().Boundary(),
 	}
-	before := len(w.packer.Sizes)
+	before := len(w.packer.BlockSizes)
 	for _, r.Bucket = range w.header.Buckets {
-		until, err := w.store.SegmentLog().CopyItems(ctx, r, w.throttle(ctx), func(key, state []byte) error {
+		until, err := w.store.SegmentLog().ForEachItemInLeaves(ctx, r, w.throttle(ctx), func(key, state []byte) error {
 			return w.packer.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
 		})
 		if err != nil {
@@ -334,7 +334,7 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 		out.End = max(out.End, boundaryAfter(until.Millis()))
 	}
 	err := w.packer.End()
-	out.NumBlocks = len(w.packer.Sizes) - before
+	out.NumBlocks = len(w.packer.BlockSizes) - before
 	w.header.Ranges = append(w.header.Ranges, out)
 	return err
 }
@@ -348,7 +348,7 @@ type partitionError struct {
 func (e *partitionError) Error() string { return fmt.Sprintf("partition %d: %v", e.Partition, e.err) }
 func (e *partitionError) Unwrap() error { return e.err }
 
-func (f *fullBackups) loadRecords() (backupRecords, error) {
+func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	records := make(backupRecords)
 	b, err := f.o.Store.Meta(fullBackupsKey)
 	if err != nil {
@@ -365,7 +365,7 @@ func (f *fullBackups) loadRecords() (backupRecords, error) {
 	return records, nil
 }
 
-func (f *fullBackups) saveRecords(records backupRecords) error {
+func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	var m pb.ArchiveBases
 	for p, r := range records {
 		m.Bases = append(m.Bases, &pb.ArchiveBase{

@@ -21,26 +21,26 @@ type backupRecord struct{ lowWatermark, end causal.HLC }
 // backupRecords holds the zero record for a partition that this node has never backed up.
 type backupRecords map[antientropy.GroupPartition]backupRecord
 
-// meetsRequirement reports whether the full backup ended after backups were enabled, and also
+// isUpToDate reports whether the full backup ended after backups were enabled, and also
 // fulfills the latest request for a full backup, if any. A requested backup must not depend on the
 // log from before the request, because the archive may have lost that part of the log.
-func (r backupRecord) meetsRequirement(archiving metadata.Archiving) bool {
-	return r.end > archiving.From && (archiving.FullBackup == 0 || r.lowWatermark > archiving.FullBackup)
+func (r backupRecord) isUpToDate(archiving metadata.Archiving) bool {
+	return r.end > archiving.LogStart && (archiving.FullBackupRequestedAt == 0 || r.lowWatermark > archiving.FullBackupRequestedAt)
 }
 
 // fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last
 // requested, whichever is later.
 func fullBackupRequiredAt(archiving metadata.Archiving) causal.HLC {
-	return max(archiving.From, archiving.FullBackup)
+	return max(archiving.LogStart, archiving.FullBackupRequestedAt)
 }
 
 // handleBackupRequest starts work on a newly requested full backup. Only tick calls it.
 func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
-	if archiving.FullBackup > a.lastBackupRequest {
-		a.lastBackupRequest = archiving.FullBackup
+	if archiving.FullBackupRequestedAt > a.lastBackupRequest {
+		a.lastBackupRequest = archiving.FullBackupRequestedAt
 		a.o.Rounds.ExpediteRounds()
 	}
-	if r := a.fullBackupReport.Load(); archiving.FullBackup > 0 && r.GetRequiredHlc() != uint64(archiving.FullBackup) {
+	if r := a.fullBackupReport.Load(); archiving.FullBackupRequestedAt > 0 && r.GetRequiredHlc() != uint64(archiving.FullBackupRequestedAt) {
 		workers.Notify(a.fullBackupCh)
 	}
 }
@@ -50,24 +50,24 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 // until all members have archived the time of the request. The time of the request itself is not
 // enough: if the archive has lost log objects, restores treat a node's log as incomplete up to the
 // end of its next object, which can be after the request.
-func (f *fullBackups) requiredLowWatermark(requested causal.HLC) causal.HLC {
+func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0
 	}
-	if !f.archiver.ensureArchivedUntil(boundaryAfter(requested.Millis())) {
+	if !f.archiver.checkArchivedOrPromptUpload(boundaryAfter(requested.Millis())) {
 		return causal.MaxHLC
 	}
 	defer f.o.Rounds.ExpediteRounds()
-	return f.o.Clock.Current()
+	return f.o.Clock.Peek()
 }
 
 // publishProgress updates the full backup progress that this node reports to its peers. failure is
 // the error of the last attempt, or nil.
-func (f *fullBackups) publishProgress(records backupRecords, failure error) *pb.FullBackupReport {
+func (f *fullBackupRunner) publishProgress(records backupRecords, failure error) *pb.FullBackupReport {
 	archiving := f.o.State.Snapshot().Archiving
 	r := &pb.FullBackupReport{RequiredHlc: uint64(fullBackupRequiredAt(archiving))}
 	for _, p := range f.o.Rounds.LedPartitions() {
-		if record := records[p]; record.meetsRequirement(archiving) {
+		if record := records[p]; record.isUpToDate(archiving) {
 			r.Written++
 			r.EndHlc = max(r.EndHlc, uint64(record.end))
 		} else {
@@ -82,7 +82,7 @@ func (f *fullBackups) publishProgress(records backupRecords, failure error) *pb.
 		r.Problem = fmt.Sprintf(
 			"anti-entropy must verify the replicas first, and runs only during --repair-window %s", window)
 	}
-	f.archiver.setFullBackupReport(r, archiving.FullBackup > 0)
+	f.archiver.setFullBackupReport(r, archiving.FullBackupRequestedAt > 0)
 	return r
 }
 
@@ -144,7 +144,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 
 // oldestBackupAge returns the age of the oldest full backup among the partitions that this node
 // leads. For a partition without a full backup, the age is the time since backups were enabled.
-func (f *fullBackups) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
+func (f *fullBackupRunner) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	records, err := f.loadRecords()
 	parts := f.o.Rounds.LedPartitions()
 	if err != nil || len(parts) == 0 {
@@ -152,7 +152,7 @@ func (f *fullBackups) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	}
 	oldest := causal.MaxHLC
 	for _, p := range parts {
-		oldest = min(oldest, max(records[p].end, snap.Archiving.From))
+		oldest = min(oldest, max(records[p].end, snap.Archiving.LogStart))
 	}
 	return boundaryAge(f.o.Clock, oldest)
 }

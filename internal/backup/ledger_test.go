@@ -39,7 +39,7 @@ func (k *ledgerCluster) tick() {
 			}
 		}
 		for _, l := range k.ledgers {
-			l.update(k.all, k.health, k.now, true)
+			l.updateLiveness(k.all, k.health, k.now, true)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 		third.archivedUntil = 70
 		third.markTakenOver(1)
 		third.markTakenOver(2)
-		third.update(k.all, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
+		third.updateLiveness(k.all, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
 	}
 	k.checkFrontier(1, 90, 0)
 	if len(k.ledgers[id(1)].progressByNode(k.all)) != 2 {
@@ -208,7 +208,7 @@ func TestASlowMemberMustCover(t *testing.T) {
 	}
 	delete(k.ledgers, id(2))
 	look := func() {
-		k.ledgers[id(1)].update(k.all, func(other ring.NodeID) peerHealth {
+		k.ledgers[id(1)].updateLiveness(k.all, func(other ring.NodeID) peerHealth {
 			return peerHealth{responsive: k.ledgers[other] != nil, gossipDead: other == id(3)}
 		}, k.now, true)
 	}
@@ -236,9 +236,9 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 	of := func(other ring.NodeID) peerHealth {
 		return peerHealth{responsive: other == id(2), gossipDead: other == id(3)}
 	}
-	first.update(k.all, of, k.now, false)
+	first.updateLiveness(k.all, of, k.now, false)
 	k.checkFrontier(1, 30, 3)
-	first.update(k.all, of, k.now, true)
+	first.updateLiveness(k.all, of, k.now, true)
 	k.checkFrontier(1, 80, 2)
 }
 

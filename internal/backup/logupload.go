@@ -28,9 +28,9 @@ const (
 	// An upload's timeout is baseRequestTimeout plus one second per minBytesPerSecond bytes.
 	baseRequestTimeout = time.Minute
 	minBytesPerSecond  = 256 << 10
-	// readyCheckInterval is how often a node checks its access to the archive while backups are
+	// archiveAccessCheckInterval is how often a node checks its access to the archive while backups are
 	// disabled.
-	readyCheckInterval = 5 * time.Second
+	archiveAccessCheckInterval = 5 * time.Second
 	// segmentDuration is the time span of a log segment.
 	segmentDuration = time.Second
 	// maxUploadBackoff caps the delay after a failed upload, unless the upload interval is longer.
@@ -57,7 +57,7 @@ func (a *Archiver) uploadLoop(ctx context.Context) {
 				}
 			}
 			a.setProblem(problemUnreachable, err)
-			pause = readyCheckInterval
+			pause = archiveAccessCheckInterval
 			continue
 		}
 		a.setProblem(problemUnreachable, nil)
@@ -73,7 +73,7 @@ func (a *Archiver) uploadLoop(ctx context.Context) {
 // uploadChanges uploads the cluster metadata and the log. The metadata goes first, so that the log
 // headers name it and a restore notices if it is missing.
 func (a *Archiver) uploadChanges(ctx context.Context) error {
-	return cmp.Or(a.uploadMetadata(ctx), a.upload(ctx, false))
+	return cmp.Or(a.uploadMetadata(ctx), a.uploadDueBatches(ctx, false))
 }
 
 // logBatch is the content of one log object.
@@ -120,7 +120,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	members := a.o.State.Snapshot().DataHolders()
 	frontier, _ := a.ledger.frontier(members)
 	advancesFrontier := a.ledger.newestWrite() > a.ledger.archivedUntil && b.upTo > a.ledger.archivedUntil ||
-		a.uploadedHeadersLag(frontier)
+		a.uploadedHeadersAreStale(frontier)
 	idle := idleUploadInterval
 	if a.problems[problemViaProxy] != nil { // detect soon when direct uploads work again
 		idle = probeInterval
@@ -138,7 +138,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 		b.name.From, b.name.End = min(b.name.From, f.From), max(b.name.End, f.End)
 	}
 	b.name.From = b.name.From.Next().Boundary()
-	if b.name.From == a.lastObjectEnd && slices.ContainsFunc(b.files, spool.File.Overflowed) {
+	if b.name.From == a.lastObjectEnd && slices.ContainsFunc(b.files, spool.File.IsOverflow) {
 		// Restore planning reads the header of any object that does not start where the previous
 		// one ends. Overlap by a second, so that it notices the spool overflow.
 		b.name.From = a.lastObjectEnd.Boundary()
@@ -148,8 +148,8 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	return b
 }
 
-// upload uploads batches until none is due. stopping is set during shutdown.
-func (a *Archiver) upload(ctx context.Context, stopping bool) error {
+// uploadDueBatches uploads batches until none is due. stopping is set during shutdown.
+func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 	for b := a.nextBatch(stopping); b != nil; b = a.nextBatch(true) {
 		if err := a.uploadLog(ctx, logObject(b.spool, b.name, b.header, b.files)); err != nil {
 			if errors.Is(err, history.ErrNameTaken) { // the changes stay in the spool for the next number
@@ -255,8 +255,8 @@ const (
 // uploadMetadata archives the cluster metadata if it has changed, or if the archive has lost it.
 // Normally the first live member does this.
 func (a *Archiver) uploadMetadata(ctx context.Context) error {
-	document := a.o.State.Document()
-	name := archive.MetadataName{At: a.o.Clock.Current().Boundary(), Fingerprint: a.o.State.Fingerprint()}
+	document := a.o.State.EncodedDocument()
+	name := archive.MetadataName{At: a.o.Clock.Peek().Boundary(), Fingerprint: a.o.State.Fingerprint()}
 	if name.Fingerprint != a.metadataUpload.fingerprint {
 		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.o.Now()}
 	}
@@ -300,7 +300,7 @@ func hasMetadata(ctx context.Context, st *store.Store, key archive.Key, fingerpr
 // spooled, so that the upload includes it. An urgent upload ends the wait early. It returns false
 // if ctx is done.
 func (a *Archiver) awaitSegment(ctx context.Context, pause time.Duration) bool {
-	for from := a.o.Now(); workers.Wait(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
+	for from := a.o.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
 		if a.uploadNow.Swap(false) || a.o.Now().Sub(from) >= pause-segmentDuration/2 {
 			return true
 		}
@@ -314,8 +314,8 @@ func (a *Archiver) isStarted() bool {
 	return a.started
 }
 
-// isUploading reports whether archiving has started and has uploaded at least one log object.
-func (a *Archiver) isUploading() bool {
+// hasUploadedLog reports whether archiving has started and has uploaded at least one log object.
+func (a *Archiver) hasUploadedLog() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.started && !a.lastUploadTime.IsZero()

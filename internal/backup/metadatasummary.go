@@ -12,9 +12,9 @@ func SummarizeMetadata(document []byte) (t maintenance.Metadata, err error) {
 		return t, err
 	}
 	t = maintenance.Metadata{
-		Cluster: d.Cluster, Archiving: d.Archiving.On, Changed: d.Archiving.Changed, From: d.Archiving.From,
+		Cluster: d.Cluster, Archiving: d.Archiving.On, ArchivingChangedAt: d.Archiving.ChangedAt, LogStart: d.Archiving.LogStart,
 	}
-	t.AccessCopy, _ = d.AccessCopy()
+	t.AccessCopy, _ = d.UsersBackup()
 	for _, b := range d.Buckets() {
 		t.Buckets = append(t.Buckets, maintenance.Bucket(b))
 	}

@@ -16,15 +16,15 @@ import (
 // for concurrent use.
 type Monitor struct {
 	o           *Options
-	conn        *connection
+	conn        *archiveConn
 	peers       *peerReports
 	restores    *restoreTable
 	archiver    *Archiver
-	fullBackups *fullBackups
+	fullBackups *fullBackupRunner
 	drills      *Drills
 
-	checker checker
-	checkCh chan struct{} // wakes checkLoop
+	checkCache checkCache
+	checkCh    chan struct{} // wakes checkLoop
 }
 
 // CheckAllReady returns an error that names the live members that cannot use the archive, if any.
@@ -76,16 +76,16 @@ func (mon *Monitor) Describe() *pb.DescribeArchiveResponse {
 		return out
 	}
 	boundaryMillis := func(h causal.HLC) int64 { return h.Next().Millis() }
-	out.FromMs = snap.Archiving.From.Millis()
+	out.FromMs = snap.Archiving.LogStart.Millis()
 	progress := mon.archiver.archiveProgress(snap)
-	if progress.restorable > snap.Archiving.From {
-		out.UntilMs = boundaryMillis(progress.restorable)
+	if progress.latestRestorable > snap.Archiving.LogStart {
+		out.UntilMs = boundaryMillis(progress.latestRestorable)
 	}
 	if !progress.slowestPeer.IsZero() {
 		out.HeldBackBy = mon.o.Members.Name(progress.slowestPeer)
 	}
 	out.LossMs = progress.lossWindow.Milliseconds()
-	out.FullBackup = mon.fullBackupProgress(snap, progress.restorable)
+	out.FullBackup = mon.fullBackupProgress(snap, progress.latestRestorable)
 	for _, m := range snap.Members() {
 		report := mon.peers.report(m.ID)
 		if m.ID == mon.o.Self {

@@ -18,13 +18,13 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 	s := serviceWithoutArchive(t, &now)
 	a, state, ctx := s.Archiver, s.Archiver.o.State, t.Context()
 	self := metadata.NodeAttributes{ID: id(1), Name: "n1", FeatureLevel: metadata.FeatureLevel}
-	if err := errors.Join(state.SetSelf(ctx, self), state.Run(ctx), state.SetArchiving(ctx, true)); err != nil {
+	if err := errors.Join(state.SetSelf(ctx, self), state.Bootstrap(ctx), state.SetArchiving(ctx, true)); err != nil {
 		t.Fatal(err)
 	}
 	before, end := boundaryAfter(now.UnixMilli()-1000), boundaryAfter(now.UnixMilli())
 	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.ArchivedUntil, a.ledger.lastHeader.Frontier = h, h }
 	uploadLog(before)
-	a.recordWrite(end)
+	a.advanceLastWrite(end)
 	a.fullBackupReport.Store(&pb.FullBackupReport{
 		RequiredHlc: uint64(fullBackupRequiredAt(state.Snapshot().Archiving)), Written: math.MaxUint32,
 		EndHlc: uint64(end),

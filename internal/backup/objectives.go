@@ -69,10 +69,10 @@ func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 	if !due {
 		return
 	}
-	enough := func(read []namedDrill) bool { return len(restoreDrills(read)) >= maxCachedDrills }
+	enough := func(read []namedDrill) bool { return len(filterRestoreDrills(read)) >= maxCachedDrills }
 	if read, err := ds.read(ctx, ClusterFolder(ds.o.State.Snapshot().ClusterID), known, enough); err == nil {
 		ds.cache.mu.Lock()
-		ds.cache.all, ds.cache.restoreDrills = read, restoreDrills(read)
+		ds.cache.all, ds.cache.restoreDrills = read, filterRestoreDrills(read)
 		ds.cache.mu.Unlock()
 	}
 }
@@ -149,7 +149,7 @@ func (ds *Drills) estimateBucketBytes(snap *metadata.Snapshot, b *metadata.Bucke
 func (ds *Drills) stats(snap *metadata.Snapshot) (age time.Duration, failed bool, rtoMissed int) {
 	ds.cache.mu.Lock()
 	defer ds.cache.mu.Unlock()
-	began := snap.Archiving.From.Time()
+	began := snap.Archiving.LogStart.Time()
 	if len(ds.cache.restoreDrills) > 0 {
 		last := ds.cache.restoreDrills[0]
 		failed = len(last.GetProblems()) > 0
@@ -157,7 +157,7 @@ func (ds *Drills) stats(snap *metadata.Snapshot) (age time.Duration, failed bool
 			began = time.UnixMilli(last.GetBegunMs())
 		}
 	}
-	return max(ds.o.Clock.Physical().Sub(began), 0), failed, ds.cache.numRTOMissed
+	return max(ds.o.Clock.WallTime().Sub(began), 0), failed, ds.cache.numRTOMissed
 }
 
 // countRPOMissed counts the buckets whose RPO is shorter than the data loss window.

@@ -73,14 +73,14 @@ type Peers interface {
 
 // Prober pings other nodes. Each ping carries an archive report in both directions.
 type Prober interface {
-	// ExchangeReports pings all live members, unless there are too many.
-	ExchangeReports(context.Context)
+	// BroadcastBackupProgress pings all live members, unless there are too many.
+	BroadcastBackupProgress(context.Context)
 }
 
 // Replicas reports the write load on this node's replicas.
 type Replicas interface {
-	// HasWriters reports whether the replicas have received foreground writes recently.
-	HasWriters() bool
+	// HasRecentWrites reports whether the replicas have received foreground writes recently.
+	HasRecentWrites() bool
 }
 
 // Rounds runs the watermark rounds, which advance the partitions' low watermarks.

@@ -24,8 +24,8 @@ const (
 	backupRequestTimeout = 10 * time.Second
 )
 
-// extendOverflow durably records that a spool overflow lasts at least until the given time.
-func (a *Archiver) extendOverflow(until causal.HLC) error {
+// persistOverflowEnd durably records that a spool overflow lasts at least until the given time.
+func (a *Archiver) persistOverflowEnd(until causal.HLC) error {
 	a.mu.Lock()
 	a.overflowEnd = max(a.overflowEnd, until)
 	until = a.overflowEnd
@@ -72,7 +72,7 @@ func (a *Archiver) requestBackupAfterOverflow(ctx context.Context) {
 	switch _, err := a.o.State.RequestFullBackup(attempt); {
 	case err == nil:
 		a.o.Log.Info("requested a full backup because the archive spool overflowed")
-	case ctx.Err() == nil && !errors.As(err, new(*metadata.TooOldError)):
+	case ctx.Err() == nil && !errors.As(err, new(*metadata.UnsupportedFeatureError)):
 		a.o.Log.Warn("failed to request a full backup after a spool overflow; will retry", "error", err)
 	}
 }

@@ -51,7 +51,7 @@ func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool)
 // hasUnarchivedChanges reports whether some changes to users and permissions were never archived:
 // the metadata marks an archived copy of them as outdated, and no later copy exists.
 func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
-	name, outdated := metadata.AccessCopy()
+	name, outdated := metadata.UsersBackup()
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)
 }
 

@@ -21,7 +21,7 @@ import (
 // plan for reading them. It is safe for concurrent use.
 type Planner struct {
 	o        *Options
-	conn     *connection
+	conn     *archiveConn
 	archiver *Archiver
 }
 
@@ -34,8 +34,8 @@ type Plan struct {
 	// NextExactTime is the next time for which it can; otherwise it is 0.
 	At, NextExactTime causal.HLC
 	Cluster           string
-	// Missing names the parts of the archive that a partial restore lacks.
-	Missing []string
+	// MissingParts names the parts of the archive that a partial restore lacks.
+	MissingParts []string
 	// Warnings holds notices for the operator, such as damage that does not make the restore
 	// incomplete, or the reason for an earlier restore time.
 	Warnings []string
@@ -43,7 +43,7 @@ type Plan struct {
 
 // Plan checks that the archive has the data that a request needs, and describes the restore.
 func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Plan, error) {
-	return withHistory(ctx, pl, req.GetCluster(), req.GetAtMs(),
+	return planWithHistory(ctx, pl, req.GetCluster(), req.GetAtMs(),
 		func(h *history.History, folder string) (*Plan, error) {
 			return pl.planBucket(ctx, h, folder, req)
 		})
@@ -52,11 +52,11 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 // maxLiveLag is how far the archive of a running cluster may lag behind the current time.
 const maxLiveLag = 2 * idleUploadInterval
 
-// withHistory calls plan with the history and the archive folder of a cluster, which findFolder
+// planWithHistory calls plan with the history and the archive folder of a cluster, which findFolder
 // selects. If the archive does not cover atMs, it calls plan again and includes the objects that S3
 // delete markers hide. It skips that retry if the cluster is running and has simply not archived
 // that time yet.
-func withHistory[T any](
+func planWithHistory[T any](
 	ctx context.Context, pl *Planner, cluster string, atMs int64, plan func(*history.History, string) (T, error),
 ) (out T, err error) {
 	st, key, err := pl.conn.open(ctx)
@@ -69,7 +69,7 @@ func withHistory[T any](
 	}
 	var tooEarly error
 	out, err = history.RetryWithHiddenObjects(ctx, st.Sub(folder), func(s *store.Store) (out T, err error) {
-		h, err := readRestorable(ctx, s, key)
+		h, err := readRestorableHistory(ctx, s, key)
 		if err != nil {
 			return out, err
 		}
@@ -83,8 +83,8 @@ func withHistory[T any](
 	return out, cmp.Or(err, tooEarly)
 }
 
-// readRestorable reads the history of a cluster that has archived at least one point in time.
-func readRestorable(ctx context.Context, s *store.Store, key archive.Key) (*history.History, error) {
+// readRestorableHistory reads the history of a cluster that has archived at least one point in time.
+func readRestorableHistory(ctx context.Context, s *store.Store, key archive.Key) (*history.History, error) {
 	h, err := history.Read(ctx, s, key)
 	if err != nil {
 		return nil, err
@@ -185,9 +185,9 @@ func (pl *Planner) planAt(
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{At: at, Cluster: versions[0].Cluster, Missing: skipped}
+	p := &Plan{At: at, Cluster: versions[0].Cluster, MissingParts: skipped}
 	if p.Bucket, p.Restore, err = sourceBucketAt(versions, req.GetBucket(), at); err != nil {
-		gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return !g.Metadata || !g.Affects(0, at) })
+		gaps := slices.DeleteFunc(h.Gaps(), func(g history.Gap) bool { return !g.IsMetadata || !g.Affects(0, at) })
 		if len(gaps) > 0 {
 			err = &history.IncompleteError{At: at, Gaps: gaps}
 		}
@@ -197,11 +197,11 @@ func (pl *Planner) planAt(
 		return nil, err
 	}
 	p.Restore.Prefix, p.Restore.AllowPartial = req.GetPrefix(), req.GetAllowPartial()
-	cut, err := restoreSourceCut(ctx, h, p.Restore, false)
+	cut, err := planSourceCut(ctx, h, p.Restore, false)
 	if err != nil {
 		return nil, err
 	}
-	if p.Missing = append(p.Missing, history.DescribeGaps(cut.Missing())...); len(p.Missing) == 0 {
+	if p.MissingParts = append(p.MissingParts, history.DescribeGaps(cut.MissingParts())...); len(p.MissingParts) == 0 {
 		for _, damaged := range cut.Damaged() {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v; the restore does not depend on this object", damaged))
 		}
@@ -249,12 +249,12 @@ func sourceBucketAt(
 ) (bucket *pb.Bucket, r *pb.Restore, err error) {
 	archiving := versions[0].Archiving
 	for _, t := range versions {
-		if archiving.Changed > at {
+		if archiving.ChangedAt > at {
 			archiving = t.Archiving
 		}
 	}
 	switch bucket = bucketsAt(versions, at)[name]; {
-	case !archiving.On || archiving.From >= at:
+	case !archiving.On || archiving.LogStart >= at:
 		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at),
 			history.ErrNotRestorable)
 	case bucket == nil:
@@ -263,27 +263,27 @@ func sourceBucketAt(
 	}
 	r = &pb.Restore{
 		BucketId: bucket.GetId(), CreatedHlc: bucket.GetCreatedHlc(), AtHlc: uint64(at),
-		FromHlc: uint64(archiving.From),
+		FromHlc: uint64(archiving.LogStart),
 	}
 	for _, t := range versions {
 		for _, b := range t.Buckets() {
-			if b.ID == bucket.GetId() && b.Restored <= at {
-				r.SourceRestoredHlc = max(r.GetSourceRestoredHlc(), uint64(b.Restored))
+			if b.ID == bucket.GetId() && b.RestoreStartedAt <= at {
+				r.SourceRestoredHlc = max(r.GetSourceRestoredHlc(), uint64(b.RestoreStartedAt))
 			}
 		}
 	}
 	return bucket, r, nil
 }
 
-// restoreSourceCut checks that the archive has the data that r needs, and returns the cut to read,
+// planSourceCut checks that the archive has the data that r needs, and returns the cut to read,
 // which is the source bucket's archived state at the restore time.
-func restoreSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.Cut, error) {
+func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.Cut, error) {
 	b := history.Bucket{
-		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), RestoredAt: causal.HLC(r.GetSourceRestoredHlc()),
+		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), RestoreStartedAt: causal.HLC(r.GetSourceRestoredHlc()),
 		Linearizable: linear,
 	}
 	if r.GetAllowPartial() {
-		return h.PartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
+		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 	}
 	// The metadata is no longer required once the restore has been planned.
 	versions, _, err := readMetadata(ctx, h, causal.HLC(r.GetAtHlc()), false)
@@ -293,7 +293,7 @@ func restoreSourceCut(ctx context.Context, h *history.History, r *pb.Restore, li
 	for _, t := range versions {
 		b.SuccessorID = max(b.SuccessorID, t.NextBucketID(b.ID))
 	}
-	return h.Cut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
+	return h.PlanCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 }
 
 // readMetadata returns the cluster metadata that describes the time at: the first version written

@@ -58,7 +58,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 		return r.Dropped || r.Canceled()
 	})
 	atMs := clusterRestoreTime(localRestores, folder, req.GetAtMs())
-	p, err := withHistory(ctx, pl, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
+	p, err := planWithHistory(ctx, pl, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
 		p := &ClusterPlan{ClusterID: folder, Users: new(auth.Backup)}
 		versions, err := pl.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
 		if err != nil || req.GetSkipUsers() {
@@ -66,7 +66,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 		}
 		var recorded []string
 		for _, t := range versions {
-			name, _ := t.AccessCopy()
+			name, _ := t.UsersBackup()
 			recorded = append(recorded, name)
 		}
 		copies, err := listAccessCopies(ctx, h.Store(), key, recorded...)
@@ -84,7 +84,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	if err != nil {
 		return nil, err
 	}
-	if allStarted := p.markStarted(localRestores); guessed && !allStarted {
+	if allStarted := p.markStartedBuckets(localRestores); guessed && !allStarted {
 		return nil, fmt.Errorf(
 			"%s contains backups of this cluster (%s) and of cluster %s; specify one of them (--cluster): %w",
 			st.Location, ClusterFolder(pl.o.State.Snapshot().ClusterID), folder, history.ErrNotRestorable)
@@ -92,9 +92,9 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	return p, nil
 }
 
-// markStarted marks the buckets whose restore is among this cluster's restores, and reports whether
+// markStartedBuckets marks the buckets whose restore is among this cluster's restores, and reports whether
 // all of them are.
-func (p *ClusterPlan) markStarted(localRestores []metadata.RestoreRecord) (all bool) {
+func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
 		p.Buckets[i].Started = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {
 			return r.Name == b.Bucket.GetName() && SameSource(r.Restore, b.Restore)
@@ -113,7 +113,7 @@ func (pl *Planner) sourceFolder(
 	if folder, err = pl.conn.findFolder(ctx, st, cluster); err != nil || cluster != "" {
 		return folder, false, err
 	}
-	folders, err := history.Clusters(ctx, st)
+	folders, err := history.ListClusterFolders(ctx, st)
 	others := slices.DeleteFunc(folders, func(f string) bool { return f == folder })
 	switch {
 	case err != nil || len(others) == 0:
@@ -242,7 +242,7 @@ func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 	for _, r := range records {
 		if start := r.Restore.GetBegunHlc(); causal.HLC(start) <= at {
 			begun = max(begun, start)
-			if r.Ended != 0 && r.Ended <= at {
+			if r.EndedAt != 0 && r.EndedAt <= at {
 				ended = max(ended, start)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 
 func TestRestoringAt(t *testing.T) {
 	record := func(begun uint64, ended causal.HLC) metadata.RestoreRecord {
-		return metadata.RestoreRecord{ID: 1, Restore: &pb.Restore{BegunHlc: begun}, Ended: ended}
+		return metadata.RestoreRecord{ID: 1, Restore: &pb.Restore{BegunHlc: begun}, EndedAt: ended}
 	}
 	for name, c := range map[string]struct {
 		records []metadata.RestoreRecord

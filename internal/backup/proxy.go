@@ -73,7 +73,7 @@ func (t *proxyTransfers) find(id transferID) (plaintextObject, bool) {
 func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o plaintextObject) error {
 	number, remove := u.transfers.add(proxy, u.o.Store.ProcessID(), o)
 	defer remove()
-	req := &pb.UploadObject{Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchive())}
+	req := &pb.UploadObject{Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchiveID())}
 	for _, n := range o.blockSizes {
 		req.BlockSizes = append(req.BlockSizes, uint32(n))
 	}
@@ -114,11 +114,11 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 		return err
 	}
 	var healthy bool
-	u.routing.update(func() { healthy = u.routing.healthy })
+	u.routing.update(func() { healthy = u.routing.directUploadHealthy })
 	if !healthy {
 		return rpcerr.NotReady("node %s cannot upload to the archive either", u.o.Config.Name)
 	}
-	if string(req.GetArchiveId()) != u.expectedArchive() { // a healthy node has opened its archive
+	if string(req.GetArchiveId()) != u.expectedArchiveID() { // a healthy node has opened its archive
 		return rpcerr.NotReady("node %s cannot confirm that it uses the same archive as node %s",
 			u.o.Config.Name, u.o.Members.Name(from))
 	}

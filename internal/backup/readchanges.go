@@ -27,7 +27,7 @@ const (
 // reads the files in write order, which is not always time order: files that hold the writes of
 // ended processes can end before their predecessors.
 func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
-	s, started := f.archiver.currentSpool()
+	s, started := f.archiver.spoolIfStarted()
 	if !started {
 		return nil, rpcerr.NotReady("node %s has not started recording changes yet", f.o.Config.Name)
 	}
@@ -83,7 +83,7 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.Spo
 		if from != nil && from.GetFile() == pos.File {
 			pos.Block, pos.Item = from.GetBlock(), from.GetItem()
 		}
-		for ; int(pos.Block) < len(f.Sizes); pos.Block, pos.Item = pos.Block+1, 0 {
+		for ; int(pos.Block) < len(f.BlockSizes); pos.Block, pos.Item = pos.Block+1, 0 {
 			if r.numBlocks == maxReplyBlocks {
 				r.reply.More = true
 				return nil

@@ -31,10 +31,10 @@ import (
 // restorer performs this node's share of all running restores.
 type restorer struct {
 	o           *Options
-	conn        *connection
+	conn        *archiveConn
 	peers       *peerReports
 	restores    *restoreTable
-	fullBackups *fullBackups
+	fullBackups *fullBackupRunner
 	throttle    *restoreThrottle
 }
 
@@ -60,7 +60,7 @@ func (rs *restorer) run(ctx context.Context) {
 		if pause = restorePollInterval; len(buckets) > 0 {
 			pause = restoreStepInterval
 		}
-		rs.restores.sync(buckets)
+		rs.restores.reconcile(buckets)
 		for _, b := range buckets {
 			snap := rs.o.State.Snapshot() // the previous bucket may have taken hours
 			current, ok := snap.BucketByID(b.ID)
@@ -69,7 +69,7 @@ func (rs *restorer) run(ctx context.Context) {
 				continue
 			}
 			err := rs.step(ctx, snap, current)
-			if errors.Is(err, errRestoreAborted) || errors.Is(err, metadata.ErrCanceling) {
+			if errors.Is(err, errRestoreAborted) || errors.Is(err, metadata.ErrRestoreCanceling) {
 				continue
 			}
 			if err != nil && ctx.Err() == nil {
@@ -90,7 +90,7 @@ func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metada
 		if !rs.o.Members.IsFirstLiveMember() {
 			return nil
 		}
-		return rs.o.State.Catalog().DropRestoring(ctx, b)
+		return rs.o.State.Catalog().DropIfRestoring(ctx, b)
 	}
 	state := rs.restores.progress(b)
 	if !state.restored || state.epoch != snap.Epoch.Number {
@@ -98,18 +98,18 @@ func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metada
 			return err
 		}
 		rs.restores.updateProgress(b, func(r *restoreState) {
-			r.epoch, r.restored, r.verified = snap.Epoch.Number, true, false
+			r.epoch, r.restored, r.verifiedAndBackedUp = snap.Epoch.Number, true, false
 		})
 		return nil
 	}
 	isRestored := func(r *pb.RestoreReport) bool { return r.Epoch != nil && r.GetEpoch() == snap.Epoch.Number }
 	switch {
 	case !rs.phaseComplete(snap, b, isRestored):
-	case !state.verified:
+	case !state.verifiedAndBackedUp:
 		if err := rs.verifyAndBackUp(ctx, snap, b); err != nil {
 			return err
 		}
-		rs.restores.updateProgress(b, func(r *restoreState) { r.verified = true })
+		rs.restores.updateProgress(b, func(r *restoreState) { r.verifiedAndBackedUp = true })
 	case rs.o.Members.IsFirstLiveMember() &&
 		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
 		if err := rs.o.State.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
@@ -176,19 +176,19 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 		if err != nil {
 			return nil, err
 		}
-		return restoreSourceCut(ctx, h, b.Restore, b.Policy == causal.Linear)
+		return planSourceCut(ctx, h, b.Restore, b.Policy == causal.Linear)
 	})
 	if err != nil {
 		return err
 	}
-	cut, err = cut.WithFallback(ctx, func(cut *history.Cut) error { return rs.restoreCut(ctx, snap, b, cut) })
+	cut, err = cut.ReadWithFallback(ctx, func(cut *history.Cut) error { return rs.sortAndWriteCut(ctx, snap, b, cut) })
 	if err != nil {
 		return err
 	}
 	for _, damaged := range cut.Damaged() {
 		rs.o.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
-	missing := history.DescribeGaps(cut.Missing())
+	missing := history.DescribeGaps(cut.MissingParts())
 	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = missing })
 	if len(missing) > 0 {
 		rs.o.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
@@ -196,9 +196,9 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	return nil
 }
 
-// restoreCut sorts the items that this node owns in a cut (a bucket's archived state at one time),
+// sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one time),
 // and then writes them.
-func (rs *restorer) restoreCut(
+func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
 ) (err error) {
 	r := b.Restore
@@ -207,7 +207,7 @@ func (rs *restorer) restoreCut(
 		return err
 	}
 	defer func() { err = errors.Join(err, sorter.Close()) }()
-	err = cut.Items(ctx, func(key []byte, s causal.State) error {
+	err = cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 		k, err := storage.DecodeRangeKey(r.GetBucketId(), key)
 		if err != nil || !bytes.HasPrefix(k.Partition, r.GetPrefix()) {
 			return err
@@ -241,7 +241,7 @@ type bucketWriter struct {
 	// writers commits batches while the next items are read.
 	writers     *errgroup.Group
 	stateMerger history.Merger // merges the archived states of the current item
-	merges      []storage.Merge
+	merges      []storage.MergeRequest
 	batchBytes  int
 }
 
@@ -268,12 +268,12 @@ func (w *bucketWriter) add(key []byte) error {
 	// already deleted. Giving the state the same watermarks prevents that.
 	claim := w.rs.o.Store.WatermarksFor(w.b.Group, k.Token)
 	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
-	w.merges = append(w.merges, storage.Merge{
+	w.merges = append(w.merges, storage.MergeRequest{
 		Key: k, Policy: w.b.Policy, State: s, Group: w.b.Group, Background: true, Sync: true,
 		Epoch: w.snap.Epoch.Number,
 	})
 	factor := 1
-	if !w.rs.throttle.hasClients() {
+	if !w.rs.throttle.hasForegroundTraffic() {
 		factor = idleBatchFactor
 	}
 	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes &&
@@ -320,7 +320,7 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 		}
 		next := causal.Version{Tombstone: v.Tombstone, Value: v.Value}
 		next.Dot, next.RequestID = RestoredVersionID(v.Dot, key, b.ID, begun)
-		next.Paxos = restoredOrder(v.Paxos, next.Dot)
+		next.Paxos = restoredPaxosMeta(v.Paxos, next.Dot)
 		if v.ExpiresAt != 0 {
 			next.ExpiresAt = causal.MaxHLC
 			if v.ExpiresAt != causal.MaxHLC {
@@ -333,11 +333,11 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 	return causal.State{Versions: out}
 }
 
-// restoredOrder returns the Paxos state of a restored version, which starts a new register. It
+// restoredPaxosMeta returns the Paxos state of a restored version, which starts a new register. It
 // returns nil unless the bucket is linearizable. The fencing token is kept, since later leases have
 // higher tokens. The outcomes of older request IDs are marked as forgotten, so that a retried
 // request is not applied twice.
-func restoredOrder(old *causal.PaxosMeta, dot causal.Dot) *causal.PaxosMeta {
+func restoredPaxosMeta(old *causal.PaxosMeta, dot causal.Dot) *causal.PaxosMeta {
 	if old == nil {
 		return nil
 	}

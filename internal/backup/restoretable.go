@@ -25,10 +25,10 @@ func newRestoreTable() *restoreTable { return &restoreTable{states: make(map[res
 type restoreState struct {
 	epoch    uint64 // the epoch whose partitions were restored
 	restored bool
-	// verified is set once anti-entropy and the full backup of the restored bucket have finished.
-	verified bool
-	items    uint64
-	problem  string
+	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have finished.
+	verifiedAndBackedUp bool
+	items               uint64
+	problem             string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
 	archiveIncomplete bool
 	missingParts      []string  // the parts of the archive that the restored data lacks
@@ -50,14 +50,16 @@ func (r *restoreState) recordResult(err error, now time.Time) {
 // restoreID identifies a restore by its destination bucket and start time.
 type restoreID struct{ bucket, startHLC uint64 }
 
-func bucketRestoreID(b *metadata.Bucket) restoreID { return restoreID{b.ID, uint64(b.RestoredAt())} }
+func bucketRestoreID(b *metadata.Bucket) restoreID {
+	return restoreID{b.ID, uint64(b.RestoreStartedAt())}
+}
 
 func reportRestoreID(r *pb.RestoreReport) restoreID {
 	return restoreID{r.GetBucketId(), r.GetBegunHlc()}
 }
 
-// sync drops the state of finished restores and creates that of new ones.
-func (t *restoreTable) sync(buckets []*metadata.Bucket) {
+// reconcile drops the state of finished restores and creates that of new ones.
+func (t *restoreTable) reconcile(buckets []*metadata.Bucket) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id := range t.states {
@@ -77,7 +79,7 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	defer t.mu.Unlock()
 	for id, r := range t.states {
 		report := &pb.RestoreReport{
-			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verified, Items: r.items, Problem: r.problem,
+			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.items, Problem: r.problem,
 		}
 		report.Incomplete, report.Missing = r.archiveIncomplete, r.missingParts
 		if r.restored {

@@ -10,10 +10,10 @@ import (
 // rollback.
 const rollbackKey = "node/archive-rollback"
 
-// DiskRolledBack durably records that the data directory is an older copy. Its spool lacks the
+// RecordDiskRollback durably records that the data directory is an older copy. Its spool lacks the
 // segments written after the copy was made, so change feeds must read those from the archive.
-func (f *Feed) DiskRolledBack() error {
-	return f.o.Store.SetMeta(rollbackKey, binary.BigEndian.AppendUint64(nil, uint64(f.o.Clock.Current())))
+func (f *Feed) RecordDiskRollback() error {
+	return f.o.Store.SetMeta(rollbackKey, binary.BigEndian.AppendUint64(nil, uint64(f.o.Clock.Peek())))
 }
 
 // rolledBackAfter reports whether a disk rollback may have removed segments after since.

@@ -59,7 +59,7 @@ func (a *Archiver) handleOverflow(err error) error {
 	for _, segment := range segments {
 		err = errors.Join(err, segment.Close())
 	}
-	return errors.Join(err, a.extendOverflow(a.o.Clock.Latest()))
+	return errors.Join(err, a.persistOverflowEnd(a.o.Clock.Latest()))
 }
 
 // writeSegment spools a segment's changes by this process and by any ended processes whose writes
@@ -79,7 +79,7 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 		process := a.o.Store.ProcessID()
 		if overflowed {
 			process = archive.OverflowProcess
-			if err := a.extendOverflow(segment.End); err != nil {
+			if err := a.persistOverflowEnd(segment.End); err != nil {
 				return err
 			}
 		}
@@ -114,7 +114,7 @@ func (a *Archiver) spoolSegment(
 	}
 	_, err = a.spool.Write(archive.Segment{From: segment.From, End: segment.End, Process: process},
 		func(add func(archive.Item) error) error {
-			return segment.Items(ctx, include, func(bucket uint64, key, state []byte) error {
+			return segment.ForEachItem(ctx, include, func(bucket uint64, key, state []byte) error {
 				if remaining -= int64(len(key) + len(state)); remaining < 0 {
 					return full
 				}

@@ -17,7 +17,7 @@ type Service struct {
 	Monitor  *Monitor
 	Drills   *Drills
 
-	fullBackups  *fullBackups
+	fullBackups  *fullBackupRunner
 	restorer     *restorer
 	accessCopier *accessCopier
 }
@@ -25,11 +25,11 @@ type Service struct {
 // New returns an idle Service. The caller must call Archiver.Start and then Run.
 func New(options Options) *Service {
 	o := &options
-	conn, peers, restores := &connection{o: o}, newPeerReports(), newRestoreTable()
+	conn, peers, restores := &archiveConn{o: o}, newPeerReports(), newRestoreTable()
 	uploader := &Uploader{o: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
 	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}
-	full := &fullBackups{o: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
+	full := &fullBackupRunner{o: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
 	drills := &Drills{o: o, conn: conn}
 	return &Service{
 		Archiver: archiver,
@@ -55,7 +55,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer running.Wait()
 	a := s.Archiver
 	for _, loop := range []func(context.Context){
-		a.uploadLoop, a.packLoop, a.reportLoop, a.metadataLoop,
+		a.uploadLoop, a.packLoop, a.reportLoop, a.metadataFrontierLoop,
 		s.fullBackups.run, s.restorer.run, s.Drills.run, s.Monitor.checkLoop, s.accessCopier.run,
 	} {
 		running.Go(func() { loop(ctx) })

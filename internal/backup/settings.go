@@ -37,7 +37,7 @@ func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []st
 	b.Id, b.CreatedHlc, b.AlteredHlc, b.NextN, b.Datacenters, b.NextDatacenters = 0, 0, 0, 0, nil, nil
 	b.N = min(archived.GetN(), uint32(members))
 	if existing != nil {
-		if err := checkExisting(b, existing); err != nil {
+		if err := checkDestinationSettings(b, existing); err != nil {
 			return nil, nil, err
 		}
 		b.N, b.Datacenters = existing.GetN(), existing.GetDatacenters()
@@ -61,9 +61,9 @@ func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []st
 	return b, append(notes, adaptQuorums(b, int(archived.GetN()))...), nil
 }
 
-// checkExisting returns an *DestinationOccupiedError if the settings of an existing bucket prevent
+// checkDestinationSettings returns an *DestinationOccupiedError if the settings of an existing bucket prevent
 // a restore into it.
-func checkExisting(want, existing *pb.Bucket) error {
+func checkDestinationSettings(want, existing *pb.Bucket) error {
 	var differences []string
 	if have, want := existing.GetConflict(), want.GetConflict(); have != want {
 		differences = append(differences,

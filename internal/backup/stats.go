@@ -28,7 +28,7 @@ func (mon *Monitor) Stats() Stats {
 	}
 	out.SpoolBytes = mon.archiver.Report().GetWaitingBytes()
 	out.FullBackupAge = mon.fullBackups.oldestBackupAge(snap)
-	out.Unrestorable, out.CheckFailed = mon.checkStats()
+	out.Unrestorable, out.CheckFailed = mon.lastCheckStats()
 	out.DrillAge, out.DrillFailed, out.RTOMissed = mon.drills.stats(snap)
 	out.DataLossWindow = mon.archiver.archiveProgress(snap).lossWindow
 	out.RPOMissed = countRPOMissed(snap, out.DataLossWindow)

@@ -13,16 +13,16 @@ type restoreThrottle struct {
 	replicas Replicas
 }
 
-// hasClients reports whether there is foreground traffic that background work could delay.
-func (t *restoreThrottle) hasClients() bool {
+// hasForegroundTraffic reports whether there is foreground traffic that background work could delay.
+func (t *restoreThrottle) hasForegroundTraffic() bool {
 	active, _ := t.budget.ClientLoad()
-	return active || t.replicas.HasWriters()
+	return active || t.replicas.HasRecentWrites()
 }
 
 // wait blocks until the client load permits work of the given size in bytes.
 func (t *restoreThrottle) wait(ctx context.Context, size int) error {
-	if t.hasClients() {
-		return t.budget.Wait(ctx, size)
+	if t.hasForegroundTraffic() {
+		return t.budget.WaitForThrottle(ctx, size)
 	}
 	return ctx.Err()
 }

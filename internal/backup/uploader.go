@@ -77,7 +77,7 @@ func (o plaintextObject) blockBytes() (total int64) {
 // other members. It is safe for concurrent use.
 type Uploader struct {
 	o     *Options
-	conn  *connection
+	conn  *archiveConn
 	peers *peerReports
 
 	routing   uploadRouting
@@ -88,9 +88,9 @@ type Uploader struct {
 // uploadRouting is the state that chooses between direct uploads and proxies.
 type uploadRouting struct {
 	mu sync.Mutex
-	// healthy is set if the last log object was uploaded directly and the current one has not
+	// directUploadHealthy is set if the last log object was uploaded directly and the current one has not
 	// stalled. Only a healthy node acts as a proxy.
-	healthy bool
+	directUploadHealthy bool
 	// latency is the duration of the last successful attempt to upload a log object.
 	latency time.Duration
 	// directStalledAt is when a proxy last finished uploading a log object while the direct upload
@@ -131,7 +131,7 @@ func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 	result := u.putHedged(ctx, objectUpload{u: u, object: o, isLog: true}, h)
 	direct := result.err == nil && result.winningRoute == u.o.Self
 	r.update(func() {
-		r.healthy, r.latency = direct, cmp.Or(result.duration, r.latency)
+		r.directUploadHealthy, r.latency = direct, cmp.Or(result.duration, r.latency)
 		if h.overdueAfter > 0 && result.duration > h.overdueAfter {
 			r.hedgeIneffectiveAt = u.o.Now()
 		}
@@ -157,7 +157,7 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h request
 		baseRequestTimeout+time.Duration(upload.object.blockBytes()/minBytesPerSecond)*time.Second)
 	defer cancel()
 	if h.stallTimeout < bulkStallTimeout { // the recovery point depends on this object
-		ctx = store.FailFast(ctx)
+		ctx = store.WithFailFast(ctx)
 	}
 	h.self = u.o.Self
 	result := h.run(ctx, upload)
@@ -191,7 +191,7 @@ func (up objectUpload) attempt(ctx context.Context, via ring.NodeID, progressed 
 
 func (up objectUpload) onStall() {
 	if r := &up.u.routing; up.isLog {
-		r.update(func() { r.healthy = false })
+		r.update(func() { r.directUploadHealthy = false })
 	}
 }
 
@@ -267,8 +267,8 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 		return err
 	}
 	if err = st.Create(ctx, o.name,
-		store.Reopenable{Reader: sealed, Reopen: seal}, size); errors.Is(err, store.ErrExists) {
-		return history.CheckExisting(ctx, st, key, o.name, o.header, o.blockSizes)
+		store.ReopenableReader{Reader: sealed, Reopen: seal}, size); errors.Is(err, store.ErrExists) {
+		return history.CheckExistingMatches(ctx, st, key, o.name, o.header, o.blockSizes)
 	}
 	return err
 }

@@ -23,7 +23,7 @@ const maxConcurrentPolls = 4
 // safe for concurrent use.
 type Feed struct {
 	o        *Options
-	conn     *connection
+	conn     *archiveConn
 	archiver *Archiver
 
 	spoolReadSem chan struct{} // semaphore for reads of the spool
@@ -63,7 +63,7 @@ func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([
 func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 	for _, departures := range []map[ring.NodeID]metadata.Departure{snap.Departed, snap.AbortedJoins} {
 		for id, d := range departures {
-			if !d.Gone || w.departureEpochs[id] == d.Epoch {
+			if !d.HandedOffOrDead || w.departureEpochs[id] == d.Epoch {
 				continue
 			}
 			w.departureEpochs[id] = d.Epoch
@@ -96,14 +96,14 @@ func (w *Watch) Poll(ctx context.Context) error {
 	if !snap.Archiving.On {
 		return notArchivingError()
 	}
-	if w.checkpoint < snap.Archiving.From { // backups were disabled and enabled again
+	if w.checkpoint < snap.Archiving.LogStart { // backups were disabled and enabled again
 		return checkRetained(snap.Archiving, w.checkpoint, w.feed.o.Now())
 	}
 	if err := w.feed.archiver.checkConnected(snap); err != nil {
 		return err
 	}
 	w.addDepartedSources(snap)
-	frontier := w.feed.archiver.watchFrontier(snap)
+	frontier := w.feed.archiver.changeFeedFrontier(snap)
 	members := make(map[ring.NodeID]bool)
 	for _, id := range snap.DataHolders() {
 		if members[id] = true; w.sources[id] == nil {

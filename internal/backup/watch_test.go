@@ -17,7 +17,7 @@ import (
 func TestWatchStart(t *testing.T) {
 	day := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	on := func(begun time.Time) metadata.Archiving {
-		return metadata.Archiving{On: true, From: causal.NewHLC(begun.UnixMilli(), 7)}
+		return metadata.Archiving{On: true, LogStart: causal.NewHLC(begun.UnixMilli(), 7)}
 	}
 	now := day.Add(3500 * time.Millisecond)
 	for what, c := range map[string]struct {
@@ -43,7 +43,7 @@ func TestWatchStart(t *testing.T) {
 		"nearly a day ago":   {archiving: on(day.AddDate(0, 0, -9)), from: day.Add(4*time.Second - 24*time.Hour), want: day.Add(4*time.Second - 24*time.Hour)},
 		"without an archive": {from: day, reason: pb.Reason_REASON_ARCHIVE, says: "starling backup enable"},
 	} {
-		since, err := watchStart(c.archiving, c.from, causal.NewHLC(now.UnixMilli(), 3), 500*time.Millisecond, c.early)
+		since, err := resolveWatchStart(c.archiving, c.from, causal.NewHLC(now.UnixMilli(), 3), 500*time.Millisecond, c.early)
 		if c.reason != 0 {
 			if f := rpcerr.From(err); err == nil || f.Reason != c.reason || !strings.Contains(f.Message, c.says) {
 				t.Errorf("%s: %v", what, err)

@@ -20,7 +20,7 @@ import (
 func (a *Archiver) checkConnected(snap *metadata.Snapshot) error {
 	var members []ring.NodeID
 	for _, m := range snap.Epoch.Base.Members() {
-		if !snap.Departed[m.ID].Gone {
+		if !snap.Departed[m.ID].HandedOffOrDead {
 			members = append(members, m.ID)
 		}
 	}

@@ -24,9 +24,9 @@ const (
 	// silenceTimeout is how long a member must be silent before its changes are read from the
 	// archive.
 	silenceTimeout = 5 * time.Second
-	// maxFailureDuration is how long the reads of one node's changes may fail without progress
+	// maxSourceFailureDuration is how long the reads of one node's changes may fail without progress
 	// before the watch ends.
-	maxFailureDuration = 30 * time.Second
+	maxSourceFailureDuration = 30 * time.Second
 )
 
 // watchSource is the read position and health of one node in a change feed.
@@ -48,12 +48,12 @@ type watchSource struct {
 }
 
 // recordFailure records a failed read and reports whether the source has been failing for
-// maxFailureDuration.
+// maxSourceFailureDuration.
 func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 	if s.failingSince.IsZero() {
 		s.failingSince = now
 	}
-	return now.Sub(s.failingSince) >= maxFailureDuration
+	return now.Sub(s.failingSince) >= maxSourceFailureDuration
 }
 
 // emitError wraps an error from emit, to distinguish it from a read error.
@@ -92,16 +92,16 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member
 		s.failingSince = time.Time{}
 		return true, nil
 	}
-	if complete, err = w.readFallback(ctx, id, s); complete {
+	if complete, err = w.fallBackToArchive(ctx, id, s); complete {
 		s.spoolHasGap, s.archivedAtLastRead, s.failingSince = false, &reported, time.Time{}
 	}
 	return complete, err
 }
 
-// readFallback reads from the archive the changes that a node does not return. A failure ends the
-// watch at once if the node's spool no longer has them, and otherwise after maxFailureDuration.
+// fallBackToArchive reads from the archive the changes that a node does not return. A failure ends the
+// watch at once if the node's spool no longer has them, and otherwise after maxSourceFailureDuration.
 // Until then, the events of other nodes continue.
-func (w *Watch) readFallback(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
+func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {
 	case errors.Is(err, errArchiveUnreadable) && (s.spoolHasGap || s.recordFailure(w.feed.o.Now())):
@@ -184,7 +184,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 		page, size = nil, 0
 		return err
 	}
-	err = history.Changes(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.since,
+	err = history.ForEachChange(ctx, st.Sub(ClusterFolder(snap.ClusterID)), key, id, w.bucket, s.since,
 		func(i archive.Item) error {
 			if !w.matches(i) {
 				return nil
@@ -225,5 +225,5 @@ func (w *Watch) wrapArchiveError(id ring.NodeID, err error) error {
 func (w *Watch) timeoutError(id ring.NodeID) error {
 	return &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
 		Message: fmt.Sprintf("change feed requests to node %s have been timing out for %v",
-			w.feed.o.Members.Name(id), maxFailureDuration)}
+			w.feed.o.Members.Name(id), maxSourceFailureDuration)}
 }

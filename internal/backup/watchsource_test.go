@@ -45,7 +45,7 @@ func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	}
 	t.Cleanup(func() { _ = store.Close() })
 	manager, err := metadata.New(metadata.Options{
-		ID: id(1), Cluster: "test", ExpectedMembers: 1, BootstrapNode: true, Store: store, Rand: rand.Reader,
+		ID: id(1), Cluster: "test", ExpectedMembers: 1, IsBootstrapNode: true, Store: store, Rand: rand.Reader,
 		Clock: metadatatest.Clock{}, Peers: metadatatest.Offline{},
 	})
 	if err != nil {

@@ -19,14 +19,14 @@ import (
 // log.
 const watchRetention = 24 * time.Hour
 
-// WatchStart returns the segment boundary after which a change feed from the given time starts. A
+// ResolveWatchStart returns the segment boundary after which a change feed from the given time starts. A
 // zero from means now, and the feed then starts up to lookback earlier, as far as the archive
 // reaches. Errors are suitable for clients.
-func (f *Feed) WatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
+func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
 	for {
 		snap := f.o.State.Snapshot()
-		now := f.o.Clock.Current()
-		since, err := watchStart(snap.Archiving, from, now, f.o.Clock.MaxOffset(), lookback)
+		now := f.o.Clock.Peek()
+		since, err := resolveWatchStart(snap.Archiving, from, now, f.o.Clock.MaxOffset(), lookback)
 		if err != nil {
 			return 0, err
 		}
@@ -40,12 +40,12 @@ func (f *Feed) WatchStart(ctx context.Context, from time.Time, lookback time.Dur
 	}
 }
 
-// watchStart implements WatchStart. For a zero from, it returns 0 until the second in which backups
+// resolveWatchStart implements ResolveWatchStart. For a zero from, it returns 0 until the second in which backups
 // were enabled has ended.
-func watchStart(
+func resolveWatchStart(
 	archiving metadata.Archiving, from time.Time, now causal.HLC, offset, lookback time.Duration,
 ) (causal.HLC, error) {
-	first := boundaryAfter(archiving.From.Millis()) // the log is complete after this boundary
+	first := boundaryAfter(archiving.LogStart.Millis()) // the log is complete after this boundary
 	last := now.Boundary()
 	switch {
 	case !archiving.On:
@@ -70,8 +70,8 @@ func notArchivingError() error {
 
 // checkRetained returns an error if the changes after the boundary since are no longer retained.
 func checkRetained(archiving metadata.Archiving, since causal.HLC, now time.Time) error {
-	first, oldest := archiving.From.Time(), now.Add(-watchRetention)
-	if since >= archiving.From && !since.Next().Time().Before(oldest) {
+	first, oldest := archiving.LogStart.Time(), now.Add(-watchRetention)
+	if since >= archiving.LogStart && !since.Next().Time().Before(oldest) {
 		return nil
 	}
 	if oldest.After(first) {

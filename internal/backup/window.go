@@ -14,42 +14,42 @@ import (
 )
 
 const (
-	// windowArchiveTimeout is how long OpenWindow waits for the end of a window to be archived.
+	// windowArchiveTimeout is how long OpenUndoWindow waits for the end of a window to be archived.
 	windowArchiveTimeout = 30 * time.Second
-	// windowPollInterval is how often OpenWindow checks the archive's progress while it waits.
+	// windowPollInterval is how often OpenUndoWindow checks the archive's progress while it waits.
 	windowPollInterval = 100 * time.Millisecond
 )
 
 // UndoDir is the directory, within the data directory, for the temporary files of undo tasks.
 const UndoDir = "undo"
 
-// Window holds archived views (cuts) of a live bucket before, during and after the period that an
+// UndoWindow holds archived views (cuts) of a live bucket before, during and after the period that an
 // undo reverts. The caller must close it.
-type Window struct {
+type UndoWindow struct {
 	// From is the boundary before the period, and To is the period's last timestamp.
 	From, To causal.HLC
 	// Start is the bucket at From. End is the bucket at the first segment boundary at or after To.
 	Start, End *history.Cut
 	// During holds the writes between Start and End, and Since has the archived writes after End.
-	During, Since *history.Cut
+	During, AfterEnd *history.Cut
 
 	cancel context.CancelFunc // cancels the context with which the cuts read
 }
 
 // Close aborts all reads of the cuts. It may be called more than once.
-func (w *Window) Close() { w.cancel() }
+func (w *UndoWindow) Close() { w.cancel() }
 
-// OpenWindow checks that the archive has an exact and complete record of a bucket from the
+// OpenUndoWindow checks that the archive has an exact and complete record of a bucket from the
 // boundary from until now. It waits briefly for the time to, or for the current time in a
 // last-write-wins bucket, to be archived. The window remains usable after ctx is done.
-func (pl *Planner) OpenWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*Window, error) {
+func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*UndoWindow, error) {
 	archiving := pl.o.State.Snapshot().Archiving
 	switch {
 	case !archiving.On:
 		return nil, errors.New("backups are not enabled, so the archive has no record of the changes")
-	case archiving.From >= from:
+	case archiving.LogStart >= from:
 		return nil, fmt.Errorf("the window must start after %s, when backups were enabled: %w",
-			archive.FormatBoundary(archiving.From.Boundary()), history.ErrNotRestorable)
+			archive.FormatBoundary(archiving.LogStart.Boundary()), history.ErrNotRestorable)
 	case b.Created > from:
 		return nil, fmt.Errorf(
 			"bucket %q was created after the start of the window; "+
@@ -59,8 +59,8 @@ func (pl *Planner) OpenWindow(ctx context.Context, b *metadata.Bucket, from, to 
 	// A history.Cut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
-	w := &Window{From: from, To: to, cancel: cancel}
-	err := pl.findCuts(readCtx, w, b, archiving.From)
+	w := &UndoWindow{From: from, To: to, cancel: cancel}
+	err := pl.findCuts(readCtx, w, b, archiving.LogStart)
 	if !stop() {
 		err = ctx.Err()
 	}
@@ -71,7 +71,7 @@ func (pl *Planner) OpenWindow(ctx context.Context, b *metadata.Bucket, from, to 
 	return w, nil
 }
 
-func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, archiveStart causal.HLC) error {
+func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
 	if b.Policy == causal.LastWriteWins {
@@ -87,7 +87,7 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 		return err
 	}
 	bucket := history.Bucket{
-		ID: b.ID, Created: b.Created, RestoredAt: b.RestoredAt(), Linearizable: b.Policy == causal.Linear,
+		ID: b.ID, Created: b.Created, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
 	}
 	if w.Start, err = exactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
 		return err
@@ -95,14 +95,14 @@ func (pl *Planner) findCuts(ctx context.Context, w *Window, b *metadata.Bucket, 
 	if w.End, err = exactCut(ctx, h, bucket, end, archiveStart); err != nil {
 		return err
 	}
-	if w.During, err = h.CutBetween(ctx, bucket, w.From, end); err != nil {
+	if w.During, err = h.PlanLogOnlyCut(ctx, bucket, w.From, end); err != nil {
 		return err
 	}
-	w.Since, err = h.CutBetween(ctx, bucket, end, h.Frontier)
+	w.AfterEnd, err = h.PlanLogOnlyCut(ctx, bucket, end, h.Frontier)
 	return err
 }
 
-// exactCut is History.Cut for callers that cannot accept an older value of any item.
+// exactCut is History.PlanCut for callers that cannot accept an older value of any item.
 func exactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {
@@ -114,14 +114,14 @@ func exactCut(
 		return nil, fmt.Errorf("the archive has no exact state for %s; choose an earlier time, or %s or later: %w",
 			archive.FormatBoundary(at), archive.FormatBoundary(until), history.ErrNotRestorable)
 	}
-	return h.Cut(ctx, b, at, archiveStart)
+	return h.PlanCut(ctx, b, at, archiveStart)
 }
 
 // checkNotRestoredSince returns an error unless the latest restore into b, if any, had ended by the
 // boundary at. Restored items are not in the log, so the archived state at an earlier time would
 // lack them.
 func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.Bucket, at causal.HLC) error {
-	if b.RestoredAt() == 0 || causal.HLC(b.Proto().GetAlteredHlc()) <= at { // ending a restore alters the bucket
+	if b.RestoreStartedAt() == 0 || causal.HLC(b.Proto().GetAlteredHlc()) <= at { // ending a restore alters the bucket
 		return nil
 	}
 	names, err := h.MetadataNames(ctx, at)
@@ -152,7 +152,7 @@ func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.H
 	if err != nil {
 		return nil, err
 	}
-	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.ensureArchivedUntil(at) &&
+	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.checkArchivedOrPromptUpload(at) &&
 		pl.o.Now().Before(deadline); {
 		if !workers.Sleep(ctx, windowPollInterval) {
 			return nil, ctx.Err()

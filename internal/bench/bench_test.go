@@ -9,7 +9,7 @@ import (
 // BenchmarkRunner measures the overhead of the load generator: generating, timing and counting an
 // operation.
 func BenchmarkRunner(b *testing.B) {
-	items, err := NewItems(100_000, false, 0)
+	items, err := NewKeySpace(100_000, false, 0)
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -17,7 +17,7 @@ func BenchmarkRunner(b *testing.B) {
 	defer cancel()
 	n := 0
 	r, err := NewRunner(Options{
-		Workload: Workloads()[0], Items: items, Values: NewValues(1024, 1), Workers: 1,
+		Workload: Workloads()[0], Items: items, Values: NewValueGenerator(1024, 1), Workers: 1,
 		Do: func(context.Context, int, Op) error {
 			if n++; n == b.N {
 				cancel()

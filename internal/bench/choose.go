@@ -42,7 +42,7 @@ type itemChooser func(rng *rand.Rand) uint64
 
 // newChooser returns a chooser over the preloaded items. Latest also covers items inserted during
 // the run.
-func (d Distribution) newChooser(items *Items) itemChooser {
+func (d Distribution) newChooser(items *KeySpace) itemChooser {
 	n := items.numPreloaded
 	switch d {
 	case Uniform:

@@ -6,12 +6,12 @@ import (
 )
 
 // itemsPerPartitionKey is the approximate number of items per partition key in a workload that uses
-// sort keys (see Workload.Grouped).
+// sort keys (see Workload.UsesSortKeys).
 const itemsPerPartitionKey = 1000
 
-// Items is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
+// KeySpace is the key space of a benchmark run. It identifies items by numbers, starting at 0, and
 // maps those numbers to keys. It is safe for concurrent use.
-type Items struct {
+type KeySpace struct {
 	numPreloaded uint64
 	useSortKeys  bool
 	runSuffix    []byte
@@ -23,32 +23,32 @@ type Items struct {
 	ackedOutOfOrder     map[uint64]bool
 }
 
-// NewItems returns a key space with the given number of preloaded items, at least 1. If grouped is
+// NewKeySpace returns a key space with the given number of preloaded items, at least 1. If grouped is
 // set, about itemsPerPartitionKey items share each partition key and have sort keys. run is
 // appended to the keys of inserted items, so that different runs insert different keys.
-func NewItems(loaded uint64, grouped bool, run uint64) (*Items, error) {
+func NewKeySpace(loaded uint64, grouped bool, run uint64) (*KeySpace, error) {
 	if loaded == 0 {
 		return nil, fmt.Errorf("a benchmark needs at least one item")
 	}
-	return &Items{
+	return &KeySpace{
 		numPreloaded: loaded, useSortKeys: grouped, runSuffix: fmt.Appendf(nil, "-%016x", run),
 		nextItem: loaded, numStored: loaded, ackedOutOfOrder: make(map[uint64]bool),
 	}, nil
 }
 
 // NumPreloaded returns the number of preloaded items.
-func (s *Items) NumPreloaded() uint64 { return s.numPreloaded }
+func (s *KeySpace) NumPreloaded() uint64 { return s.numPreloaded }
 
 // NumStored returns the largest n such that every item numbered below n was preloaded or its insert
 // has ended.
-func (s *Items) NumStored() uint64 {
+func (s *KeySpace) NumStored() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.numStored
 }
 
-// nextInsert allocates an item number. The caller must call ackInsert when the insert ends.
-func (s *Items) nextInsert() uint64 {
+// allocateInsert allocates an item number. The caller must call ackInsert when the insert ends.
+func (s *KeySpace) allocateInsert() uint64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.nextItem++
@@ -58,7 +58,7 @@ func (s *Items) nextInsert() uint64 {
 // ackInsert records that an insert has ended. A failed insert counts as well, although reads of its
 // item will miss. Otherwise numStored would never advance past that item, and no later item would
 // be read, which would change the workload.
-func (s *Items) ackInsert(item uint64) {
+func (s *KeySpace) ackInsert(item uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ackedOutOfOrder[item] = true
@@ -75,7 +75,7 @@ type Key struct {
 }
 
 // Key returns the key of an item. The caller owns the bytes.
-func (s *Items) Key(item uint64) Key {
+func (s *KeySpace) Key(item uint64) Key {
 	name := fmt.Appendf(nil, "item%016x", fnvHash(item))
 	if item >= s.numPreloaded {
 		name = append(name, s.runSuffix...)

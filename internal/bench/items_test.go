@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-func newItems(t *testing.T, n uint64, grouped bool) *Items {
+func newItems(t *testing.T, n uint64, grouped bool) *KeySpace {
 	t.Helper()
-	items, err := NewItems(n, grouped, 7)
+	items, err := NewKeySpace(n, grouped, 7)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -17,7 +17,7 @@ func newItems(t *testing.T, n uint64, grouped bool) *Items {
 }
 
 // counts samples a distribution and counts the hits of each item.
-func counts(t *testing.T, d Distribution, items *Items, draws int) []int {
+func counts(t *testing.T, d Distribution, items *KeySpace, draws int) []int {
 	t.Helper()
 	choose, rng := d.newChooser(items), rand.New(rand.NewPCG(3, 4))
 	out := make([]int, items.NumStored())
@@ -58,7 +58,7 @@ func TestZipfian(t *testing.T) {
 func TestLatest(t *testing.T) {
 	items := newItems(t, 500, false)
 	for range 500 {
-		items.ackInsert(items.nextInsert())
+		items.ackInsert(items.allocateInsert())
 	}
 	drawn := counts(t, Latest, items, 100_000)
 	share := float64(drawn[999]) / 100_000
@@ -92,7 +92,7 @@ func TestParseDistribution(t *testing.T) {
 // TestInsertsInAnyOrder: an item counts as stored once all before it do.
 func TestInsertsInAnyOrder(t *testing.T) {
 	items := newItems(t, 10, false)
-	a, b, c := items.nextInsert(), items.nextInsert(), items.nextInsert()
+	a, b, c := items.allocateInsert(), items.allocateInsert(), items.allocateInsert()
 	for _, step := range []struct{ settle, stored uint64 }{{c, 10}, {a, 11}, {b, 13}} {
 		if items.ackInsert(step.settle); items.NumStored() != step.stored {
 			t.Errorf("after item %d: %d stored, want %d", step.settle, items.NumStored(), step.stored)
@@ -112,7 +112,7 @@ func TestKeys(t *testing.T) {
 		}
 		seen[string(k.Partition)] = true
 	}
-	other, err := NewItems(5000, false, 8)
+	other, err := NewKeySpace(5000, false, 8)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -122,7 +122,7 @@ func TestKeys(t *testing.T) {
 	if string(other.Key(5001).Partition) == string(flat.Key(5001).Partition) {
 		t.Error("items that are inserted have the same keys in another run")
 	}
-	if _, err := NewItems(0, false, 0); err == nil {
+	if _, err := NewKeySpace(0, false, 0); err == nil {
 		t.Error("no items at all were taken")
 	}
 }

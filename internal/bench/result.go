@@ -38,7 +38,7 @@ type OpStats struct {
 	Latency Latency `json:"latency"`
 	// Histogram holds the same latencies in buckets whose edges follow the series 1, 2, 5, 10, ...,
 	// without leading or trailing empty buckets.
-	Histogram []Bar `json:"histogram"`
+	Histogram []HistogramBucket `json:"histogram"`
 }
 
 // Latency summarizes latencies in milliseconds. All fields are 0 if there were no operations.
@@ -51,8 +51,8 @@ type Latency struct {
 	Max  float64 `json:"max_ms"`
 }
 
-// Bar is a histogram bucket that counts latencies in (From, To].
-type Bar struct {
+// HistogramBucket is a histogram bucket that counts latencies in (From, To].
+type HistogramBucket struct {
 	From  float64 `json:"from_ms"`
 	To    float64 `json:"to_ms"`
 	Count uint64  `json:"count"`
@@ -99,7 +99,7 @@ func newLatency(h *hdrhistogram.Histogram) Latency {
 func nanosToMillis(ns float64) float64 { return math.Round(ns/1e3) / 1e3 }
 
 // histogramBars regroups a histogram into buckets with edges at 1, 2, 5, 10, ... microseconds.
-func histogramBars(h *hdrhistogram.Histogram) (out []Bar) {
+func histogramBars(h *hdrhistogram.Histogram) (out []HistogramBucket) {
 	edges := barEdges()
 	at := 0
 	for _, b := range h.Distribution() {
@@ -111,11 +111,11 @@ func histogramBars(h *hdrhistogram.Histogram) (out []Bar) {
 		for at+1 < len(edges)-1 && middle > edges[at+1] {
 			at++
 			if len(out) > 0 {
-				out = append(out, Bar{From: edges[at], To: edges[at+1]})
+				out = append(out, HistogramBucket{From: edges[at], To: edges[at+1]})
 			}
 		}
 		if len(out) == 0 {
-			out = append(out, Bar{From: edges[at], To: edges[at+1]})
+			out = append(out, HistogramBucket{From: edges[at], To: edges[at+1]})
 		}
 		out[len(out)-1].Count += uint64(b.Count)
 	}

@@ -13,7 +13,7 @@ func TestBars(t *testing.T) {
 	} {
 		recordLatency(h, d)
 	}
-	want := []Bar{
+	want := []HistogramBucket{
 		{0.2, 0.5, 2}, {0.5, 1, 0}, {1, 2, 1}, {2, 5, 0}, {5, 10, 0}, {10, 20, 1},
 	}
 	if got := histogramBars(h); !reflect.DeepEqual(got, want) {

@@ -10,17 +10,17 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// Target executes one operation on behalf of a worker. Workers are numbered from 0. A Target must
+// ExecuteFunc executes one operation on behalf of a worker. Workers are numbered from 0. A Target must
 // honor ctx and apply its own timeout.
-type Target func(ctx context.Context, worker int, op Op) error
+type ExecuteFunc func(ctx context.Context, worker int, op Op) error
 
 // Options configure a Runner.
 type Options struct {
 	Workload Workload
 	// Distribution defaults to the distribution of the workload.
 	Distribution Distribution
-	Items        *Items
-	Values       *Values
+	Items        *KeySpace
+	Values       *ValueGenerator
 	// Workers is the maximum number of operations in flight.
 	Workers int
 	// Rate is the number of operations to start per second, regardless of completions (open loop).
@@ -32,7 +32,7 @@ type Options struct {
 	Seed uint64
 	// Do executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
 	// the result counts failures.
-	Do        Target
+	Do        ExecuteFunc
 	ErrorKind func(error) string
 }
 

@@ -20,7 +20,7 @@ func timedIn(
 	t *testing.T, ctx context.Context, o Options, duration time.Duration, do func(ctx context.Context) error,
 ) *Result {
 	t.Helper()
-	o.Workload, o.Items, o.Values = Workloads()[2], newItems(t, 10, false), NewValues(1, 1)
+	o.Workload, o.Items, o.Values = Workloads()[2], newItems(t, 10, false), NewValueGenerator(1, 1)
 	o.Do = func(ctx context.Context, _ int, _ Op) error { return do(ctx) }
 	o.ErrorKind = func(err error) string { return err.Error() }
 	r, err := NewRunner(o)
@@ -213,7 +213,7 @@ func TestInterrupted(t *testing.T) {
 
 func TestOptionsAreChecked(t *testing.T) {
 	good := Options{
-		Workload: Workloads()[0], Items: newItems(t, 1, false), Values: NewValues(1, 1), Workers: 1,
+		Workload: Workloads()[0], Items: newItems(t, 1, false), Values: NewValueGenerator(1, 1), Workers: 1,
 		Do: func(context.Context, int, Op) error { return nil }, ErrorKind: func(error) string { return "" },
 	}
 	if _, err := NewRunner(good); err != nil {
@@ -239,7 +239,7 @@ func TestInsertsOfARun(t *testing.T) {
 		items, fail := newItems(t, 100, false), rand.New(rand.NewPCG(1, 1))
 		inserts := uint64(0)
 		r, err := NewRunner(Options{
-			Workload: Workloads()[3], Items: items, Values: NewValues(1, 1), Workers: 1,
+			Workload: Workloads()[3], Items: items, Values: NewValueGenerator(1, 1), Workers: 1,
 			Do: func(_ context.Context, _ int, op Op) error {
 				time.Sleep(time.Millisecond)
 				if op.Kind == Insert {

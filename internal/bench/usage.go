@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// Sample holds two consecutive scrapes of a node's metrics. All nodes are scraped in order, and
+// NodeSample holds two consecutive scrapes of a node's metrics. All nodes are scraped in order, and
 // then again in the same order, so that nodes that share a process can be detected.
-type Sample struct {
+type NodeSample struct {
 	// Node is the node's name, and Host is the host of its metrics endpoint.
 	Node, Host    string
 	First, Second Metrics
@@ -18,7 +18,7 @@ type Sample struct {
 
 // Usage is the resource usage of a cluster's processes during a run.
 type Usage struct {
-	Processes []Process `json:"processes"`
+	Processes []ProcessUsage `json:"processes"`
 	// Notes describe missing metrics and other caveats.
 	Notes []string `json:"notes"`
 	// CPU is the total CPU time in seconds. Complete reports whether it covers every node.
@@ -29,8 +29,8 @@ type Usage struct {
 	Deltas Metrics `json:"-"`
 }
 
-// Process is the resource usage of one process. A field is 0 if its metric is missing.
-type Process struct {
+// ProcessUsage is the resource usage of one process. A field is 0 if its metric is missing.
+type ProcessUsage struct {
 	// Nodes names the nodes that run in the process.
 	Nodes []string `json:"nodes"`
 	CPU   float64  `json:"cpu_seconds"`
@@ -50,7 +50,7 @@ type Process struct {
 }
 
 // NewUsage compares samples of the same nodes, in the same order, from before and after a load.
-func NewUsage(before, after []Sample) *Usage {
+func NewUsage(before, after []NodeSample) *Usage {
 	u := &Usage{Complete: len(before) > 0 && len(before) == len(after), Deltas: make(Metrics)}
 	counted := make([]bool, len(after))
 	for i := range min(len(before), len(after)) {
@@ -62,7 +62,7 @@ func NewUsage(before, after []Sample) *Usage {
 			u.Notes = append(u.Notes, fmt.Sprintf("Metrics of %s are unavailable: %v.", after[i].Node, err))
 			continue
 		}
-		p := newProcess(before[i].Second, after[i].First)
+		p := newProcessUsage(before[i].Second, after[i].First)
 		u.addDeltas(processCostMetrics, before[i], after[i])
 		for j := i; j < min(len(before), len(after)); j++ {
 			if j == i || !counted[j] && after[j].Err == nil && before[j].Err == nil &&
@@ -93,7 +93,7 @@ var (
 
 // addDeltas adds the increase of the named counters between two samples. A missing counter yields
 // NaN, which propagates through later additions.
-func (u *Usage) addDeltas(names []string, before, after Sample) {
+func (u *Usage) addDeltas(names []string, before, after NodeSample) {
 	for _, name := range names {
 		prev, hasPrev := before.Second[name]
 		now, known := after.First[name]
@@ -120,9 +120,9 @@ type Cost struct {
 	Compacted *float64 `json:"compacted_bytes"`
 }
 
-// Cost divides the usage by the number of operations. All fields of the result are nil if any
+// CostPerOp divides the usage by the number of operations. All fields of the result are nil if any
 // node's metrics are missing.
-func (u *Usage) Cost(operations uint64) Cost {
+func (u *Usage) CostPerOp(operations uint64) Cost {
 	perOp := func(name string) *float64 {
 		total, known := u.Deltas[name]
 		if !known || math.IsNaN(total) || !u.Complete || operations == 0 {
@@ -139,7 +139,7 @@ func (u *Usage) Cost(operations uint64) Cost {
 }
 
 // checkComparable returns an error if a node's usage cannot be derived from the two samples.
-func checkComparable(before, after Sample) error {
+func checkComparable(before, after NodeSample) error {
 	switch {
 	case before.Err != nil:
 		return before.Err
@@ -158,7 +158,7 @@ func checkComparable(before, after Sample) error {
 // both passes. Equal start times are not sufficient, because processes started together can share a
 // clock tick. So sameProcess also checks the allocated-bytes counter: if x and y read the same
 // counter, its four readings cannot decrease in the order in which they were scraped.
-func sameProcess(x, y Sample) bool {
+func sameProcess(x, y NodeSample) bool {
 	if x.Host != y.Host || x.First[metricStartTime] == 0 || x.First[metricStartTime] != y.First[metricStartTime] {
 		return false
 	}
@@ -169,15 +169,15 @@ func sameProcess(x, y Sample) bool {
 	return readings[0] > 0 && slices.IsSorted(readings)
 }
 
-func newProcess(before, after Metrics) Process {
-	return Process{
+func newProcessUsage(before, after Metrics) ProcessUsage {
+	return ProcessUsage{
 		CPU: counterDelta(metricCPU, before, after), Memory: uint64(after[metricMemory]),
 		Allocated: counterDelta(metricAllocatedBytes, before, after),
 	}
 }
 
 // addNode adds the counters of one node that runs in the process.
-func (p *Process) addNode(node string, before, after Metrics) {
+func (p *ProcessUsage) addNode(node string, before, after Metrics) {
 	p.Nodes = append(p.Nodes, node)
 	p.Fsyncs += counterDelta(metricFsyncs, before, after)
 	p.FsyncSeconds += counterDelta(metricFsyncSeconds, before, after)
@@ -191,8 +191,8 @@ func counterDelta(name string, before, after Metrics) float64 {
 	return max(after[name]-before[name], 0)
 }
 
-// PerMillion scales a total to one million operations. It returns 0 if there were no operations.
-func PerMillion(total float64, operations uint64) float64 {
+// PerMillionOps scales a total to one million operations. It returns 0 if there were no operations.
+func PerMillionOps(total float64, operations uint64) float64 {
 	if operations == 0 {
 		return 0
 	}

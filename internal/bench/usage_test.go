@@ -55,24 +55,24 @@ func TestSelfMetrics(t *testing.T) {
 
 // newSample returns a node's sample with the given CPU time, and the bytes allocated at its two
 // scrapes.
-func newSample(node string, start, cpu, first, again float64) Sample {
+func newSample(node string, start, cpu, first, again float64) NodeSample {
 	at := func(allocated float64) Metrics {
 		return Metrics{
 			metricStartTime: start, metricCPU: cpu, metricAllocatedBytes: allocated, metricMemory: 1000,
 			metricFsyncs: 2 * cpu, metricPeerRequests: 30 * cpu, metricPeerFrames: 10 * cpu,
 		}
 	}
-	return Sample{Node: node, Host: "127.0.0.1", First: at(first), Second: at(again)}
+	return NodeSample{Node: node, Host: "127.0.0.1", First: at(first), Second: at(again)}
 }
 
 func TestUsageOfProcesses(t *testing.T) {
 	// Two that were started within the same tick of the clock, as scripts do, and one later.
 	u := NewUsage(
-		[]Sample{
+		[]NodeSample{
 			newSample("n1", 100, 10, 500, 501), newSample("n2", 100, 11, 700, 701),
 			newSample("n3", 101, 12, 500.5, 502),
 		},
-		[]Sample{
+		[]NodeSample{
 			newSample("n1", 100, 13, 900, 901), newSample("n2", 100, 15, 800, 801),
 			newSample("n3", 101, 17, 900.5, 902),
 		},
@@ -88,17 +88,17 @@ func TestUsageOfProcesses(t *testing.T) {
 
 func TestNodesOfOneProcessCountOnce(t *testing.T) {
 	u := NewUsage(
-		[]Sample{
+		[]NodeSample{
 			newSample("n1", 100, 10, 500, 503), newSample("n2", 100, 10, 501, 504), newSample("n3", 100, 10, 502, 505),
 		},
-		[]Sample{
+		[]NodeSample{
 			newSample("n1", 100, 16, 900, 903), newSample("n2", 100, 16, 901, 904), newSample("n3", 100, 16, 902, 905),
 		},
 	)
 	if !u.Complete || len(u.Processes) != 1 || u.CPU != 6 {
 		t.Fatalf("%+v", u)
 	}
-	if c := u.Cost(1); u.Processes[0].Fsyncs != 3*12 || *c.Fsyncs != 3*12 || *c.Allocated != 900-503 {
+	if c := u.CostPerOp(1); u.Processes[0].Fsyncs != 3*12 || *c.Fsyncs != 3*12 || *c.Allocated != 900-503 {
 		t.Errorf("what three nodes did: %+v, %+v", u.Processes[0], c)
 	}
 	if !slices.Equal(u.Processes[0].Nodes, []string{"n1", "n2", "n3"}) || len(u.Notes) != 1 ||
@@ -108,18 +108,18 @@ func TestNodesOfOneProcessCountOnce(t *testing.T) {
 }
 
 func TestIncompleteUsage(t *testing.T) {
-	failed := Sample{Node: "n2", Err: errors.New("connection refused")}
+	failed := NodeSample{Node: "n2", Err: errors.New("connection refused")}
 	for name, c := range map[string]struct {
-		before, after []Sample
+		before, after []NodeSample
 		note          string
 	}{
 		"unreachable": {
-			[]Sample{newSample("n1", 100, 10, 1, 2), failed},
-			[]Sample{newSample("n1", 100, 12, 3, 4), failed}, "Metrics of n2 are unavailable: connection refused.",
+			[]NodeSample{newSample("n1", 100, 10, 1, 2), failed},
+			[]NodeSample{newSample("n1", 100, 12, 3, 4), failed}, "Metrics of n2 are unavailable: connection refused.",
 		},
 		"restarted": {
-			[]Sample{newSample("n1", 100, 10, 1, 2), newSample("n2", 101, 10, 1, 2)},
-			[]Sample{newSample("n1", 100, 12, 3, 4), newSample("n2", 200, 1, 1, 2)},
+			[]NodeSample{newSample("n1", 100, 10, 1, 2), newSample("n2", 101, 10, 1, 2)},
+			[]NodeSample{newSample("n1", 100, 12, 3, 4), newSample("n2", 200, 1, 1, 2)},
 			"Metrics of n2 are unavailable: the node restarted during the run.",
 		},
 	} {
@@ -134,10 +134,10 @@ func TestIncompleteUsage(t *testing.T) {
 }
 
 func TestPerMillion(t *testing.T) {
-	if got := PerMillion(3, 20_000); math.Abs(got-150) > 1e-9 {
+	if got := PerMillionOps(3, 20_000); math.Abs(got-150) > 1e-9 {
 		t.Error(got)
 	}
-	if got := PerMillion(3, 0); got != 0 {
+	if got := PerMillionOps(3, 0); got != 0 {
 		t.Error(got)
 	}
 	for k := range numKinds {
@@ -148,10 +148,10 @@ func TestPerMillion(t *testing.T) {
 }
 
 func TestCost(t *testing.T) {
-	samples := func(counters ...Metrics) (out []Sample) {
+	samples := func(counters ...Metrics) (out []NodeSample) {
 		for i, m := range counters {
 			m[metricStartTime], m[metricCPU] = float64(i+1), 10+m[metricFsyncs]
-			out = append(out, Sample{Node: fmt.Sprint("n", i), Host: "127.0.0.1", First: m, Second: m})
+			out = append(out, NodeSample{Node: fmt.Sprint("n", i), Host: "127.0.0.1", First: m, Second: m})
 		}
 		return out
 	}
@@ -163,18 +163,18 @@ func TestCost(t *testing.T) {
 		samples(Metrics{metricFsyncs: 9, metricFlushedBytes: 9, metricWALBytes: 0},
 			Metrics{metricFsyncs: 7, metricWALBytes: 0}, Metrics{metricFsyncs: 5, metricWALBytes: 0}),
 	)
-	c := u.Cost(20)
+	c := u.CostPerOp(20)
 	if !is(c.Fsyncs, 0.5) || !is(c.Log, 0) {
 		t.Errorf("%+v", c)
 	}
 	if c.Flushed != nil || c.Compacted != nil {
 		t.Error("a figure of nodes that don't have it")
 	}
-	if c := u.Cost(0); c != (Cost{}) {
+	if c := u.CostPerOp(0); c != (Cost{}) {
 		t.Errorf("without operations: %+v", c)
 	}
 	u.Complete = false
-	if c := u.Cost(20); c != (Cost{}) {
+	if c := u.CostPerOp(20); c != (Cost{}) {
 		t.Errorf("without a node: %+v", c)
 	}
 }

@@ -8,30 +8,30 @@ import (
 // numValueOffsets is the number of distinct offsets at which a value can start in Values.block.
 const numValueOffsets = 1 << 20
 
-// Values generates incompressible values of a fixed size. Each is a slice of one shared block of
+// ValueGenerator generates incompressible values of a fixed size. Each is a slice of one shared block of
 // random bytes, so generating it adds no cost to the operation. It is safe for concurrent use.
-type Values struct {
+type ValueGenerator struct {
 	block []byte
 	size  int
 }
 
-// NewValues returns a generator of values of size bytes. size must not be negative.
-func NewValues(size int, seed uint64) *Values {
+// NewValueGenerator returns a generator of values of size bytes. size must not be negative.
+func NewValueGenerator(size int, seed uint64) *ValueGenerator {
 	rng := rand.NewPCG(seed, valueStream)
 	block := make([]byte, 0, size+numValueOffsets+8)
 	for len(block) < size+numValueOffsets {
 		block = binary.LittleEndian.AppendUint64(block, rng.Uint64())
 	}
-	return &Values{block: block[:size+numValueOffsets], size: size}
+	return &ValueGenerator{block: block[:size+numValueOffsets], size: size}
 }
 
-func (v *Values) random(rng *rand.Rand) []byte {
+func (v *ValueGenerator) random(rng *rand.Rand) []byte {
 	at := rng.IntN(numValueOffsets)
 	return v.block[at : at+v.size : at+v.size]
 }
 
 // InitialValue returns the initial value of an item. The caller must not modify it.
-func (v *Values) InitialValue(item uint64) []byte {
+func (v *ValueGenerator) InitialValue(item uint64) []byte {
 	at := fnvHash(item) % numValueOffsets
 	return v.block[at : at+uint64(v.size) : at+uint64(v.size)]
 }

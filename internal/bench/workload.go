@@ -38,8 +38,8 @@ type Workload struct {
 	Mix [numKinds]int
 	// Distribution is the workload's default key distribution, which Options may override.
 	Distribution Distribution
-	// Grouped is set if items share partition keys and have sort keys.
-	Grouped bool
+	// UsesSortKeys is set if items share partition keys and have sort keys.
+	UsesSortKeys bool
 }
 
 // Workloads returns the YCSB core workloads and the additional update-only workload w.
@@ -60,7 +60,7 @@ func Workloads() []Workload {
 		},
 		{
 			Name: "e", Description: "95% scans, 5% inserts", Mix: [numKinds]int{Scan: 95, Insert: 5},
-			Distribution: Zipfian, Grouped: true,
+			Distribution: Zipfian, UsesSortKeys: true,
 		},
 		{
 			Name: "f", Description: "50% reads, 50% read-modify-writes",
@@ -112,8 +112,8 @@ type opGenerator struct {
 	rng    *rand.Rand
 	mix    [numKinds]int
 	choose itemChooser
-	items  *Items
-	values *Values
+	items  *KeySpace
+	values *ValueGenerator
 }
 
 // next generates an operation.
@@ -121,7 +121,7 @@ func (s *opGenerator) next() Op {
 	op := Op{Kind: s.randomKind()}
 	switch op.Kind {
 	case Insert:
-		op.item = s.items.nextInsert()
+		op.item = s.items.allocateInsert()
 		op.Key = s.items.Key(op.item)
 	default:
 		op.Key = s.items.Key(s.choose(s.rng))

@@ -8,10 +8,10 @@ import (
 )
 
 func newSource(t *testing.T, w Workload, seed uint64) *opGenerator {
-	items := newItems(t, 1000, w.Grouped)
+	items := newItems(t, 1000, w.UsesSortKeys)
 	return &opGenerator{
 		rng: rand.New(rand.NewPCG(seed, 0)), mix: w.Mix, choose: w.Distribution.newChooser(items),
-		items: items, values: NewValues(100, seed),
+		items: items, values: NewValueGenerator(100, seed),
 	}
 }
 
@@ -55,7 +55,7 @@ func checkOp(t *testing.T, op Op, w Workload) {
 	if stores != (len(op.Value) == 100) || (op.Kind == Scan) != (op.Limit > 0) || op.Limit > maxScanItems {
 		t.Fatalf("workload %s: %s with %d bytes and limit %d", w.Name, op.Kind, len(op.Value), op.Limit)
 	}
-	if (len(op.Key.Sort) > 0) != w.Grouped {
+	if (len(op.Key.Sort) > 0) != w.UsesSortKeys {
 		t.Fatalf("workload %s: key %q", w.Name, op.Key)
 	}
 }
@@ -81,15 +81,15 @@ func TestSeedDeterminesOperations(t *testing.T) {
 }
 
 func TestValues(t *testing.T) {
-	v := NewValues(1024, 1)
+	v := NewValueGenerator(1024, 1)
 	if got := v.InitialValue(5); len(got) != 1024 || cap(got) != 1024 ||
-		!bytes.Equal(got, NewValues(1024, 1).InitialValue(5)) {
+		!bytes.Equal(got, NewValueGenerator(1024, 1).InitialValue(5)) {
 		t.Errorf("%d bytes, or not the same ones for one seed", len(got))
 	}
 	if bytes.Equal(v.InitialValue(5), v.InitialValue(6)) {
 		t.Error("two items have one value")
 	}
-	if got := NewValues(0, 1).InitialValue(5); len(got) != 0 {
+	if got := NewValueGenerator(0, 1).InitialValue(5); len(got) != 0 {
 		t.Errorf("%d bytes, want none", len(got))
 	}
 }

@@ -28,7 +28,7 @@ func (c backedUp) list(t *testing.T) listedCluster {
 				t.Fatal(err)
 			}
 			for at, want := range map[string]bool{
-				render.FormatSecond(from.Add(-time.Second)): false, times.From: true, times.To: true,
+				render.FormatTimeSeconds(from.Add(-time.Second)): false, times.From: true, times.To: true,
 			} {
 				if r := c.run(t, "restore", b.Name, "--at", at, "--to", "copy"); (r.code == cmdenv.ExitOK) != want {
 					t.Errorf("%s is listed as %v, but a restore to %s exits with %d: %s",

@@ -73,7 +73,7 @@ func (c backedUp) restorable(t *testing.T) (ranges []struct{ From, Until time.Ti
 	}
 	for _, times := range out.Check.Restorable {
 		for _, at := range []time.Time{times.From, times.Until} {
-			if r := c.run(t, "restore", "default", "--at", render.FormatSecond(at), "--to",
+			if r := c.run(t, "restore", "default", "--at", render.FormatTimeSeconds(at), "--to",
 				"copy"); r.code != cmdenv.ExitOK {
 				t.Errorf("status reports %v as restorable, but: %s", at, r.stderr)
 			}

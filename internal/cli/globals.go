@@ -16,9 +16,9 @@ import (
 // command line are rejected. An environment variable such as STARLING_ADDR is set for a whole shell
 // session, so it never causes an error.
 
-// localCommands maps each command that does not open a cluster client to the global flags that it
+// globalFlagsByLocalCommand maps each command that does not open a cluster client to the global flags that it
 // supports besides --output. An entry also applies to subcommands that have no entry of their own.
-var localCommands = map[string][]string{
+var globalFlagsByLocalCommand = map[string][]string{
 	"backup copy":   nil,
 	"backup init":   {"timeout"},
 	"backup keep":   nil,
@@ -91,7 +91,7 @@ func lookupCommandEntry[T any](entries map[string]T, cmd *cobra.Command) (entry 
 // splitGlobalFlags divides the global flags into those that cmd supports and those that it rejects.
 func splitGlobalFlags(cmd *cobra.Command) (supported *pflag.FlagSet, rejected []*pflag.Flag) {
 	supported = pflag.NewFlagSet("", pflag.ContinueOnError)
-	names, local := lookupCommandEntry(localCommands, cmd)
+	names, local := lookupCommandEntry(globalFlagsByLocalCommand, cmd)
 	cmd.InheritedFlags().VisitAll(func(f *pflag.Flag) {
 		if !local || f.Name == "output" || slices.Contains(names, f.Name) {
 			supported.AddFlag(f)

@@ -18,7 +18,7 @@ import (
 // handler, a signal that arrived just after the command had finished would kill the process and
 // change its exit code.
 func Main(args []string) int {
-	if leasecmd.RunHelper(args) {
+	if leasecmd.MaybeRunHelper(args) {
 		return cmdenv.ExitOK
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

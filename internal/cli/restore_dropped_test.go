@@ -18,10 +18,10 @@ func TestRestoreOfDroppedBucket(t *testing.T) {
 		}
 		dropped := time.Now()
 		time.Sleep(70 * time.Second)
-		last := render.FormatSecond(dropped.Truncate(time.Second))
+		last := render.FormatTimeSeconds(dropped.Truncate(time.Second))
 
 		for _, after := range []time.Duration{time.Second, 2 * time.Second, 30 * time.Second} {
-			r := c.run(t, "restore", "old", "--at", render.FormatSecond(dropped.Add(after)), "--to", "copy")
+			r := c.run(t, "restore", "old", "--at", render.FormatTimeSeconds(dropped.Add(after)), "--to", "copy")
 			if r.code == cmdenv.ExitOK || !strings.Contains(r.stderr, "did not exist") {
 				t.Errorf("restore to %v after the drop: exit %d:\n%s%s", after, r.code, r.out, r.stderr)
 			}

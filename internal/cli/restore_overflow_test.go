@@ -36,7 +36,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		first := make(map[string]bool)
 		c.each(t, "base/*/*/*", func(path string) error { first[path] = true; return nil })
-		before := render.FormatSecond(time.Now().Add(-5 * time.Second))
+		before := render.FormatTimeSeconds(time.Now().Add(-5 * time.Second))
 
 		if err := os.Rename(c.archive, c.archive+".away"); err != nil {
 			t.Fatal(err)
@@ -45,7 +45,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 			c.must(t, "set", fmt.Sprint("filler", i), incompressible(i, 400_000))
 			time.Sleep(time.Second)
 		}
-		during := render.FormatSecond(time.Now())
+		during := render.FormatTimeSeconds(time.Now())
 		if err := os.Rename(c.archive+".away", c.archive); err != nil {
 			t.Fatal(err)
 		}
@@ -66,7 +66,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 
 		// All nodes take full backups without an operator's request.
 		time.Sleep(90 * time.Second)
-		after := render.FormatSecond(time.Now().Add(-10 * time.Second))
+		after := render.FormatTimeSeconds(time.Now().Add(-10 * time.Second))
 		c.must(t, "set", "late", "1")
 		time.Sleep(10 * time.Second)
 		if ranges, code := c.restorable(t); len(ranges) != 2 || code != cmdenv.ExitOK {

@@ -63,7 +63,7 @@ func startTour(t testing.TB, args ...string) *tourRun {
 	t.Cleanup(func() {
 		g.Kill()
 		if t.Failed() {
-			t.Logf("the tour said:\n%s", g.Log())
+			t.Logf("the tour said:\n%s", g.ReadLog())
 		}
 	})
 	return g
@@ -76,7 +76,7 @@ func (g *tourRun) awaitOutput(pattern string) []string {
 	expression := regexp.MustCompile(pattern)
 	for start := time.Now(); time.Since(start) < proctest.WaitTimeout; time.Sleep(10 * time.Millisecond) {
 		ended := !g.Running()
-		if found := expression.FindStringSubmatch(g.Log()); found != nil {
+		if found := expression.FindStringSubmatch(g.ReadLog()); found != nil {
 			return found
 		}
 		if ended {
@@ -101,7 +101,7 @@ var nodeRow = regexp.MustCompile(`(?m)^(n\d) +(\d+)  127\.0\.0\.1:\d+ +http:`)
 func (g *tourRun) processes() map[string]int {
 	g.t.Helper()
 	ids := map[string]int{}
-	for _, row := range nodeRow.FindAllStringSubmatch(g.Log(), -1) {
+	for _, row := range nodeRow.FindAllStringSubmatch(g.ReadLog(), -1) {
 		pid, err := strconv.Atoi(row[2])
 		if err != nil {
 			g.t.Fatal(err)
@@ -147,10 +147,10 @@ func TestTour(t *testing.T) {
 	long.Test(t)
 	g := startTour(t)
 	g.wait(cmdenv.ExitOK)
-	if n := strings.Count(g.Log(), "\nverified: "); n != 8 {
+	if n := strings.Count(g.ReadLog(), "\nverified: "); n != 8 {
 		t.Errorf("%d claims", n)
 	}
-	if strings.Contains(g.Log(), "\x1b") {
+	if strings.Contains(g.ReadLog(), "\x1b") {
 		t.Error("colours, where there is no terminal")
 	}
 	g.awaitOutput(`All 8 steps passed`)

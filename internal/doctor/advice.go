@@ -7,13 +7,13 @@ import (
 	"strings"
 )
 
-// restartHelp returns the advice for a member that is down.
-func restartHelp(name string) string {
+// downNodeAdvice returns the advice for a member that is down.
+func downNodeAdvice(name string) string {
 	return "restart the node (if it fails to start, run starling doctor node on its machine); " +
 		"if the node's data is lost, run starling cluster replace " + name
 }
 
-// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. helpFor
+// adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. adviceFor
 // uses the first entry that has a fragment that is a substring of the reason. The fragments include
 // the wording of both current and older releases, because the command may run against either.
 var adviceByReason = []struct {
@@ -66,16 +66,16 @@ var adviceByReason = []struct {
 	},
 }
 
-// defaultHelp is the advice for a reason that matches no entry in remedies.
-const defaultHelp = "see the node's log for details"
+// defaultAdvice is the advice for a reason that matches no entry in remedies.
+const defaultAdvice = "see the node's log for details"
 
-func helpFor(reason string) string {
+func adviceFor(reason string) string {
 	for _, r := range adviceByReason {
 		if slices.ContainsFunc(r.fragments, func(fragment string) bool { return strings.Contains(reason, fragment) }) {
 			return r.help
 		}
 	}
-	return defaultHelp
+	return defaultAdvice
 }
 
 // StartupFinding interprets the result of the startup checks of a node whose data directory is dir.
@@ -89,8 +89,8 @@ func StartupFinding(dir string, err error) Finding {
 			"change the owner of " + dir + " and of the certificates to the user that runs the node",
 		}
 	}
-	help := helpFor(err.Error())
-	if help == defaultHelp {
+	help := adviceFor(err.Error())
+	if help == defaultAdvice {
 		help = "" // the error already includes advice
 	}
 	return Finding{"start", StateFail, err.Error(), help}

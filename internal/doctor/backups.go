@@ -11,9 +11,9 @@ import (
 // problem and an alert should fire.
 const MaxBackupLag = 30 * time.Second
 
-// UncheckedReason explains why the check of the backup archive has no result, so that the
+// ArchiveUncheckedReason explains why the check of the backup archive has no result, so that the
 // restorable times are unknown. It returns "" if the check has completed.
-func UncheckedReason(check *client.ArchiveCheck) string {
+func ArchiveUncheckedReason(check *client.ArchiveCheck) string {
 	switch {
 	case check == nil:
 		return "the connected node runs an older version that cannot check the archive"
@@ -28,7 +28,7 @@ func UncheckedReason(check *client.ArchiveCheck) string {
 // checkRestorable returns a finding if the archive check is unavailable, or shows that the backups
 // are incomplete or cannot be restored.
 func checkRestorable(check *client.ArchiveCheck) []Finding {
-	switch reason := UncheckedReason(check); {
+	switch reason := ArchiveUncheckedReason(check); {
 	case reason != "":
 		return []Finding{
 			{

@@ -28,7 +28,7 @@ func bootstrapFindings(s *clusterState) (findings []Finding) {
 		if n.Reason != "" {
 			findings = append(findings, Finding{
 				"cluster", StateFail, "the cluster is not bootstrapped yet; " + n.Name + " reports: " + n.Reason,
-				helpFor(n.Reason),
+				adviceFor(n.Reason),
 			})
 		}
 	}
@@ -61,12 +61,12 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			}
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + state + "; other nodes are storing hints for it",
-				Help: restartHelp(n.Name),
+				Help: downNodeAdvice(n.Name),
 			})
 		case n.Liveness == client.Left:
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " has stopped; other nodes are storing hints for it",
-				Help: restartHelp(n.Name),
+				Help: downNodeAdvice(n.Name),
 			})
 		case n.Liveness != client.Alive:
 			findings = append(findings, Finding{
@@ -75,7 +75,7 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			})
 		case !n.Ready || n.Reason != "":
 			findings = append(findings, Finding{
-				State: StateFail, Message: n.Name + " is " + humanize.NodeState(n), Help: helpFor(n.Reason),
+				State: StateFail, Message: n.Name + " is " + humanize.NodeState(n), Help: adviceFor(n.Reason),
 			})
 		}
 	}

@@ -191,8 +191,8 @@ func TestHelpForOlderReleases(t *testing.T) {
 		"not in a cluster yet: finds no node of its cluster":  "not in a cluster yet: found no node of this cluster",
 		"waits until it finds another member of that cluster": "waiting to reach another member",
 	} {
-		if help := helpFor(old); help == defaultHelp || help != helpFor(current) {
-			t.Errorf("%q: got %q, want %q", old, help, helpFor(current))
+		if help := adviceFor(old); help == defaultAdvice || help != adviceFor(current) {
+			t.Errorf("%q: got %q, want %q", old, help, adviceFor(current))
 		}
 	}
 }

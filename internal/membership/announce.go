@@ -11,9 +11,9 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// UpdateMeta schedules a call to GossipMeta and a broadcast of the result. It never blocks and
+// ScheduleMetaUpdate schedules a call to GossipMeta and a broadcast of the result. It never blocks and
 // may be called from any goroutine.
-func (m *Membership) UpdateMeta() {
+func (m *Membership) ScheduleMetaUpdate() {
 	workers.Notify(m.metaUpdateCh) // coalesces with a pending update
 }
 
@@ -86,7 +86,7 @@ func (m *Membership) announceLoop(ctx context.Context) {
 				continue
 			}
 			if !m.publishMeta() {
-				m.UpdateMeta()
+				m.ScheduleMetaUpdate()
 			}
 		}
 	}

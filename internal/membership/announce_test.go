@@ -30,7 +30,7 @@ func TestDroppedUpdateIsRetried(t *testing.T) {
 			sender.ownAliveHook.Store(&drop)
 			ready := !sender.ready.Load()
 			sender.ready.Store(ready)
-			sender.UpdateMeta()
+			sender.ScheduleMetaUpdate()
 			eventually(t, time.Minute, "the peer sees the new metadata", func() bool {
 				n, _ := receiver.Node(sender.id)
 				return n.Meta.GetReady() == ready

@@ -64,7 +64,7 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 		Local:     p,
 		Cluster:   o.cluster,
 		Transport: transport,
-		Join:      o.join,
+		Seeds:     o.join,
 		Roster:    testRoster{p, o.stored},
 		Detector:  p.detector,
 		Logger:    slog.New(slog.DiscardHandler),
@@ -107,7 +107,7 @@ type testRoster struct {
 	stored []string
 }
 
-func (r testRoster) StoredPeers() []string { return r.stored }
+func (r testRoster) StoredGossipAddrs() []string { return r.stored }
 
 func (p *peer) ValidatePeer(meta *pb.GossipMeta) error {
 	ours, theirs := *p.clusterID.Load(), meta.GetClusterId()

@@ -145,10 +145,10 @@ func (d *Detector) setState(id ring.NodeID, h *nodeHealth, to State, reason stri
 	d.pendingChanges = append(d.pendingChanges, Change{Node: id, From: from, To: to, Reason: reason})
 }
 
-// update runs f with d.mu held and then delivers the queued changes. Only one goroutine delivers at
+// updateAndNotify runs f with d.mu held and then delivers the queued changes. Only one goroutine delivers at
 // a time and it drains the queue, so subscribers see changes in order although they run without the
 // lock.
-func (d *Detector) update(f func()) {
+func (d *Detector) updateAndNotify(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f()

@@ -15,7 +15,7 @@ func (d *Detector) Run(ctx context.Context, ping func(context.Context, ring.Node
 	const tick, probeTimeout = 100 * time.Millisecond, time.Second
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
-	var probes sync.WaitGroup // at most one probe per node; see DueProbes
+	var probes sync.WaitGroup // at most one probe per node; see ClaimDueProbes
 	defer probes.Wait()
 	d.Tick()
 	for {
@@ -25,7 +25,7 @@ func (d *Detector) Run(ctx context.Context, ping func(context.Context, ring.Node
 		case <-ticker.C:
 		}
 		d.Tick()
-		for _, id := range d.DueProbes() {
+		for _, id := range d.ClaimDueProbes() {
 			probes.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 				defer cancel()
@@ -46,7 +46,7 @@ func (d *Detector) Tick() {
 	if stalled {
 		return
 	}
-	d.update(func() {
+	d.updateAndNotify(func() {
 		for id, h := range *d.nodes.Load() {
 			if h.deathDeferred {
 				h.deathDeferred = false
@@ -74,13 +74,13 @@ func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	return at < d.graceUntil.Load()
 }
 
-// GossipAlive records that gossip considers a node alive. It clears Dead and Left but not Suspect,
+// OnGossipAlive records that gossip considers a node alive. It clears Dead and Left but not Suspect,
 // because a third node reaching the peer does not show that this node can.
-func (d *Detector) GossipAlive(id ring.NodeID) {
+func (d *Detector) OnGossipAlive(id ring.NodeID) {
 	if id == d.opts.Self {
 		return
 	}
-	d.update(func() {
+	d.updateAndNotify(func() {
 		h := d.getOrCreate(id)
 		h.deathDeferred = false
 		if h.gossipState == Alive {
@@ -92,12 +92,12 @@ func (d *Detector) GossipAlive(id ring.NodeID) {
 	})
 }
 
-// GossipDead records that gossip declared a node dead. After a stall of this process, the change is
+// OnGossipDead records that gossip declared a node dead. After a stall of this process, the change is
 // deferred until the grace period ends, and dropped if gossip reports the node alive by then.
-func (d *Detector) GossipDead(id ring.NodeID) {
+func (d *Detector) OnGossipDead(id ring.NodeID) {
 	now := d.opts.Now()
 	inGrace := d.inStallGracePeriod(now)
-	d.update(func() {
+	d.updateAndNotify(func() {
 		h := (*d.nodes.Load())[id]
 		if h == nil {
 			return
@@ -110,9 +110,9 @@ func (d *Detector) GossipDead(id ring.NodeID) {
 	})
 }
 
-// GossipLeft records that a node announced its departure.
-func (d *Detector) GossipLeft(id ring.NodeID) {
-	d.update(func() {
+// OnGossipLeft records that a node announced its departure.
+func (d *Detector) OnGossipLeft(id ring.NodeID) {
+	d.updateAndNotify(func() {
 		if h := (*d.nodes.Load())[id]; h != nil {
 			d.markGone(id, h, Left, "announced that it is leaving")
 		}

@@ -24,7 +24,7 @@ func (d *Detector) Report(id ring.NodeID, outcome Outcome, latency time.Duration
 	} else if d.inStallGracePeriod(now) {
 		outcome = Ignored // the failure may be due to this process's stall
 	}
-	d.update(func() { d.report(id, h, outcome, latency, now) })
+	d.updateAndNotify(func() { d.report(id, h, outcome, latency, now) })
 }
 
 func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latency time.Duration, now time.Time) {
@@ -87,10 +87,10 @@ func (d *Detector) jitter(pause time.Duration) time.Duration {
 	return pause*3/4 + time.Duration(d.opts.Rand.Int64N(int64(pause/2)+1))
 }
 
-// DueProbes returns the suspects that are due for a probe and marks them as being probed. The
+// ClaimDueProbes returns the suspects that are due for a probe and marks them as being probed. The
 // caller must ping each one and Report the outcome. A node is not returned again until then and,
 // after a failure, until its backoff has elapsed.
-func (d *Detector) DueProbes() []ring.NodeID {
+func (d *Detector) ClaimDueProbes() []ring.NodeID {
 	now := d.opts.Now()
 	d.mu.Lock()
 	defer d.mu.Unlock()

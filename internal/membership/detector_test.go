@@ -57,19 +57,19 @@ func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
 	id := nodeID(1)
 	var seen []Change
 	d.Subscribe(func(c Change) { seen = append(seen, c) })
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
 	want(t, d, id, Suspect, "after a refused connection")
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	want(t, d, id, Suspect, "gossip's word does not mend our own link")
-	if len(d.DueProbes()) != 0 {
+	if len(d.ClaimDueProbes()) != 0 {
 		t.Error("tried again at once")
 	}
 	clock.tick(d, 250*time.Millisecond)
-	if got := d.DueProbes(); !slices.Equal(got, []ring.NodeID{id}) {
+	if got := d.ClaimDueProbes(); !slices.Equal(got, []ring.NodeID{id}) {
 		t.Fatalf("trials after the backoff: %v", got)
 	}
-	if len(d.DueProbes()) != 0 {
+	if len(d.ClaimDueProbes()) != 0 {
 		t.Error("two trials at a time")
 	}
 	d.Report(id, OK, time.Millisecond)
@@ -82,7 +82,7 @@ func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
 func TestSecondTimeoutRaisesSuspicion(t *testing.T) {
 	d, _ := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	d.Report(id, Timeout, 0)
 	d.Report(id, OK, 0)
 	d.Report(id, Timeout, 0)
@@ -94,12 +94,12 @@ func TestSecondTimeoutRaisesSuspicion(t *testing.T) {
 func TestProbesBackOff(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
 	last := clock.now()
 	for i, base := range []time.Duration{200, 400, 800, 1600, 2000, 2000} {
 		base *= time.Millisecond
-		for len(d.DueProbes()) == 0 {
+		for len(d.ClaimDueProbes()) == 0 {
 			clock.tick(d, 10*time.Millisecond)
 		}
 		if pause := clock.now().Sub(last); pause < base*3/4 || pause > base*5/4+10*time.Millisecond {
@@ -113,61 +113,61 @@ func TestProbesBackOff(t *testing.T) {
 func TestGossipsVerdictStands(t *testing.T) {
 	d, _ := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
-	d.GossipDead(id)
+	d.OnGossipAlive(id)
+	d.OnGossipDead(id)
 	want(t, d, id, Dead, "lost by gossip")
 	d.Report(id, OK, 0)
 	want(t, d, id, Dead, "a late answer")
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	want(t, d, id, Alive, "found again")
 	d.Report(id, Unreachable, 0)
-	d.GossipDead(id)
+	d.OnGossipDead(id)
 	want(t, d, id, Dead, "a suspect that died")
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	want(t, d, id, Alive, "a restart clears the suspicion")
-	d.GossipLeft(id)
+	d.OnGossipLeft(id)
 	want(t, d, id, Left, "after a goodbye")
 }
 
 func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	d, clock := newDetector()
 	heard, silent := nodeID(1), nodeID(2)
-	d.GossipAlive(heard)
-	d.GossipAlive(silent)
+	d.OnGossipAlive(heard)
+	d.OnGossipAlive(silent)
 	clock.advance(30 * time.Second) // SIGSTOP; no tick comes
 	for range 3 {
 		d.Report(heard, Timeout, 0)
 		d.Report(heard, Unreachable, 0)
 	}
-	d.GossipDead(heard)
-	d.GossipDead(silent)
+	d.OnGossipDead(heard)
+	d.OnGossipDead(silent)
 	want(t, d, heard, Alive, "right after the stall")
 	want(t, d, silent, Alive, "right after the stall")
 	if d.NumStalls() != 1 {
 		t.Errorf("%d stalls counted", d.NumStalls())
 	}
 	clock.tick(d, time.Second)
-	d.GossipAlive(heard)
+	d.OnGossipAlive(heard)
 	clock.tick(d, 5*time.Second)
 	want(t, d, heard, Alive, "heard of in the grace period")
 	want(t, d, silent, Dead, "not heard of in the grace period")
-	d.GossipDead(heard)
+	d.OnGossipDead(heard)
 	want(t, d, heard, Dead, "a verdict after the grace period")
 }
 
 func TestTrialDuringGraceIsRepeated(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
 	clock.advance(10 * time.Second)
 	d.Tick()
-	if len(d.DueProbes()) != 1 {
+	if len(d.ClaimDueProbes()) != 1 {
 		t.Fatal("no trial")
 	}
 	d.Report(id, Timeout, 0)
 	clock.tick(d, time.Second)
-	if len(d.DueProbes()) != 1 {
+	if len(d.ClaimDueProbes()) != 1 {
 		t.Error("a trial that failed in the grace period was the last")
 	}
 }
@@ -217,7 +217,7 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 		d.Subscribe(func(c Change) { changes = append(changes, c) })
 		models := make([]model, 4)
 		for i := range models {
-			d.GossipAlive(nodeID(i + 1))
+			d.OnGossipAlive(nodeID(i + 1))
 			models[i].swim = Alive
 		}
 		for step := range 300 {
@@ -228,9 +228,9 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 			id := nodeID(i + 1)
 			models[i].step(event)
 			[]func(){
-				func() { d.GossipAlive(id) },
-				func() { d.GossipDead(id) },
-				func() { d.GossipLeft(id) },
+				func() { d.OnGossipAlive(id) },
+				func() { d.OnGossipDead(id) },
+				func() { d.OnGossipLeft(id) },
 				func() { d.Report(id, OK, time.Millisecond) },
 				func() { d.Report(id, Unreachable, 0) },
 				func() { d.Report(id, Timeout, 0) },
@@ -241,7 +241,7 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 				}
 			}
 			clock.tick(d, time.Duration(rnd.IntN(300))*time.Millisecond)
-			d.DueProbes()
+			d.ClaimDueProbes()
 		}
 		checkChain(t, changes)
 	}
@@ -268,7 +268,7 @@ func TestChangesAreDeliveredInOrder(t *testing.T) {
 		d.State(id)
 		d.Report(id, OK, 0) // a subscriber may come back
 	})
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	var wg sync.WaitGroup
 	for range 8 {
 		wg.Go(func() {
@@ -287,7 +287,7 @@ func TestChangesAreDeliveredInOrder(t *testing.T) {
 func TestLatencies(t *testing.T) {
 	d, _ := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	if d.Latency(id) != 0 || d.LatencyP95(id) != 0 || d.Latency(nodeID(7)) != 0 || d.LatencyP95(nodeID(7)) != 0 {
 		t.Error("latency of nothing")
 	}
@@ -314,7 +314,7 @@ func TestRunTriesSuspects(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := NewDetector(DetectorOptions{Rand: rand.New(rand.NewPCG(1, 1))})
 		id := nodeID(1)
-		d.GossipAlive(id)
+		d.OnGossipAlive(id)
 		var pings atomic.Int32
 		var dead atomic.Bool
 		dead.Store(true)
@@ -351,7 +351,7 @@ func TestRunTriesSuspects(t *testing.T) {
 func BenchmarkState(b *testing.B) {
 	d, _ := newDetector()
 	for i := range 100 {
-		d.GossipAlive(nodeID(i + 1))
+		d.OnGossipAlive(nodeID(i + 1))
 	}
 	b.RunParallel(func(pb *testing.PB) {
 		for i := 0; pb.Next(); i++ {
@@ -363,7 +363,7 @@ func BenchmarkState(b *testing.B) {
 func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	late := func() {
 		d.Report(id, Timeout, 0)
 		clock.tick(d, 200*time.Millisecond)
@@ -377,7 +377,7 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 	}
 	var avoided, used time.Duration
 	for range 600 { // a minute of pings that go well and writes that are late
-		for _, due := range d.DueProbes() {
+		for _, due := range d.ClaimDueProbes() {
 			d.Report(due, OK, time.Millisecond)
 		}
 		if d.State(id) == Alive {
@@ -397,10 +397,10 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 func TestFarNodeComesBack(t *testing.T) {
 	d, clock := newDetector()
 	id := nodeID(1)
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
 	clock.tick(d, time.Second)
-	for _, due := range d.DueProbes() {
+	for _, due := range d.ClaimDueProbes() {
 		d.Report(due, OK, 250*time.Millisecond)
 	}
 	want(t, d, id, Alive, "after a trial that took its time")
@@ -412,7 +412,7 @@ func TestAnswering(t *testing.T) {
 	if d.Responsive(id) || !d.Responsive(nodeID(0)) {
 		t.Error("a stranger answers, or self does not")
 	}
-	d.GossipAlive(id)
+	d.OnGossipAlive(id)
 	if d.Responsive(id) {
 		t.Error("answering before it was asked")
 	}
@@ -426,9 +426,9 @@ func TestAnswering(t *testing.T) {
 	}
 	for _, end := range []func(){
 		func() { d.Report(id, Unreachable, 0) },
-		func() { d.GossipDead(id) },
+		func() { d.OnGossipDead(id) },
 	} {
-		d.GossipAlive(id)
+		d.OnGossipAlive(id)
 		d.Report(id, OK, time.Millisecond)
 		end()
 		if d.Responsive(id) {

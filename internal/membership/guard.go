@@ -72,7 +72,7 @@ func newFilteringTransport(inner memberlist.Transport, o Options) *filteringTran
 		closed:                   make(chan struct{}),
 		conns:                    map[*inboundStream]struct{}{},
 	}
-	if !o.AwaitKeys {
+	if !o.DropPacketsUntilKeys {
 		g.keys.setKeys(nil, KeyPolicy{})
 	}
 	g.wg.Go(g.packetLoop)
@@ -121,14 +121,14 @@ func (g *filteringTransport) streamLoop() {
 				_ = c.Close()
 				continue
 			}
-			g.wg.Go(func() { g.checkStream(gc) })
+			g.wg.Go(func() { g.admitStream(gc) })
 		}
 	}
 }
 
-// checkStream passes an inbound stream to memberlist after verifying its label. It blocks, so it
+// admitStream passes an inbound stream to memberlist after verifying its label. It blocks, so it
 // runs on its own goroutine.
-func (g *filteringTransport) checkStream(c *inboundStream) {
+func (g *filteringTransport) admitStream(c *inboundStream) {
 	_ = c.SetDeadline(time.Now().Add(labelTimeout)) // memberlist later sets its own deadline
 	conn, err := g.tlsLayer.Accept(c)
 	if err != nil {

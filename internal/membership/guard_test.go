@@ -36,7 +36,7 @@ func socketNode(t *testing.T, i int, cluster string, join ...string) *Membership
 	m, err := New(t.Context(), Options{
 		ID:      id,
 		Cluster: cluster,
-		Join:    join, Transport: listenAt(t, "localhost:0"),
+		Seeds:   join, Transport: listenAt(t, "localhost:0"),
 		Local: fixedMeta{&pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: "n"}}},
 	})
 	if err != nil {

@@ -19,14 +19,14 @@ const (
 
 // latencyTracker tracks a node's recent round-trip times. Reads are lock-free.
 type latencyTracker struct {
-	mean, percentile atomic.Int64 // nanoseconds; 0: unknown
+	ewma, percentile atomic.Int64 // nanoseconds; 0: unknown
 
 	mu         sync.Mutex
 	recent     [latencyWindowSize]time.Duration
 	numSamples int
 }
 
-func (l *latencyTracker) smoothed() time.Duration { return time.Duration(l.mean.Load()) }
+func (l *latencyTracker) smoothed() time.Duration { return time.Duration(l.ewma.Load()) }
 func (l *latencyTracker) p95() time.Duration      { return time.Duration(l.percentile.Load()) }
 
 // add records a round-trip time. Non-positive values, as after a clock step, count as 1 ns.
@@ -34,10 +34,10 @@ func (l *latencyTracker) add(d time.Duration) {
 	d = max(d, 1)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if mean := l.mean.Load(); mean == 0 {
-		l.mean.Store(int64(d))
+	if mean := l.ewma.Load(); mean == 0 {
+		l.ewma.Store(int64(d))
 	} else {
-		l.mean.Store(max(mean+(int64(d)-mean)/ewmaDivisor, 1))
+		l.ewma.Store(max(mean+(int64(d)-mean)/ewmaDivisor, 1))
 	}
 	l.recent[l.numSamples%latencyWindowSize] = d
 	if l.numSamples++; l.numSamples%percentileInterval == 0 {

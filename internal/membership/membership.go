@@ -42,7 +42,7 @@ type Membership struct {
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
 
-	inbox inbox
+	inbox eventQueue
 	*Table
 
 	cancel        context.CancelFunc
@@ -71,7 +71,7 @@ func New(ctx context.Context, o Options) (*Membership, error) {
 		conflictCh:    make(chan struct{}, 1),
 		rejoinTrigger: make(chan struct{}, 1),
 		announcerDone: make(chan struct{}),
-		inbox:         inbox{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)},
+		inbox:         eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)},
 		Table:         o.Table,
 	}
 	if err := m.start(ip, port); err != nil {

@@ -33,7 +33,7 @@ func TestFiveNodesMeet(t *testing.T) {
 		t.Logf("met after %s", took)
 
 		peers[3].ready.Store(true)
-		peers[3].UpdateMeta()
+		peers[3].ScheduleMetaUpdate()
 		eventually(t, time.Minute, "news spread", func() bool {
 			for _, p := range peers {
 				if n, _ := p.Node(peers[3].id); p != peers[3] && !n.Meta.GetReady() {
@@ -86,7 +86,7 @@ func TestLeaveIsNotDeath(t *testing.T) {
 			}
 			return left >= 3
 		})
-		peers[4].UpdateMeta() // must do nothing: memberlist would panic once it has reaped this node
+		peers[4].ScheduleMetaUpdate() // must do nothing: memberlist would panic once it has reaped this node
 		time.Sleep(2 * time.Minute)
 		if err := peers[4].Leave(t.Context()); err != nil {
 			t.Fatalf("leaving twice: %v", err)
@@ -182,7 +182,7 @@ func TestNodeMovesToAnotherAddress(t *testing.T) {
 }
 
 func TestSubscribersSeeDeathBetweenLives(t *testing.T) {
-	b := inbox{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)}
+	b := eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)}
 	id := nodeID(1)
 	for _, here := range []bool{true, false, true, true} {
 		b.put(event{id: id, alive: here})

@@ -33,15 +33,15 @@ const (
 
 // LocalNode supplies the metadata that this node gossips.
 type LocalNode interface {
-	// GossipMeta is called at startup and after UpdateMeta. The result must contain the node's ID
+	// GossipMeta is called at startup and after ScheduleMetaUpdate. The result must contain the node's ID
 	// and encode to at most 512 bytes.
 	GossipMeta() *pb.GossipMeta
 }
 
 // Roster is the local node's record of its cluster's members.
 type Roster interface {
-	// StoredPeers returns the addresses of previously known peers.
-	StoredPeers() []string
+	// StoredGossipAddrs returns the addresses of previously known peers.
+	StoredGossipAddrs() []string
 	// ValidatePeer returns an error if a node must be rejected, for example for a foreign cluster
 	// ID or a known name with a different ID. It runs under memberlist's lock, so it must not block
 	// or call Membership.
@@ -51,7 +51,7 @@ type Roster interface {
 // openRoster knows no peers and accepts all nodes.
 type openRoster struct{}
 
-func (openRoster) StoredPeers() []string             { return nil }
+func (openRoster) StoredGossipAddrs() []string       { return nil }
 func (openRoster) ValidatePeer(*pb.GossipMeta) error { return nil }
 
 // Options configure a Membership.
@@ -73,12 +73,12 @@ type Options struct {
 	// TLS provides TLS for streams; if nil, they use plaintext. Packets are encrypted with the
 	// keys passed to UseKeys.
 	TLS *tlsconn.Layer
-	// AwaitKeys drops all packets until the first call to UseKeys.
-	AwaitKeys bool
+	// DropPacketsUntilKeys drops all packets until the first call to UseKeys.
+	DropPacketsUntilKeys bool
 
-	// Join lists seed addresses as host:port; names are resolved on every attempt. Membership
+	// Seeds lists seed addresses as host:port; names are resolved on every attempt. Membership
 	// retries missing seeds and stored peers indefinitely.
-	Join []string
+	Seeds []string
 	// Roster lists stored peers and validates nodes. If nil, all nodes are accepted.
 	Roster Roster
 

@@ -126,7 +126,7 @@ func (m *Membership) missingPeerAddrs(ctx context.Context) []string {
 			found = append(found, addr)
 		}
 	}
-	for _, list := range [][]string{m.opts.Join, m.opts.Roster.StoredPeers()} {
+	for _, list := range [][]string{m.opts.Seeds, m.opts.Roster.StoredGossipAddrs()} {
 		for _, addr := range list {
 			for _, resolved := range m.resolve(ctx, addr) {
 				add(resolved)

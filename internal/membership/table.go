@@ -39,16 +39,16 @@ type event struct {
 	wasDown bool
 }
 
-// inbox queues the latest unprocessed event of each node. Coalescing bounds it by the number of
+// eventQueue queues the latest unprocessed event of each node. Coalescing bounds it by the number of
 // nodes, so put never blocks.
-type inbox struct {
+type eventQueue struct {
 	mu     sync.Mutex
 	events map[ring.NodeID]event
 	order  []ring.NodeID
 	wake   chan struct{}
 }
 
-func (b *inbox) put(e event) {
+func (b *eventQueue) put(e event) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if last, waiting := b.events[e.id]; waiting {
@@ -60,7 +60,7 @@ func (b *inbox) put(e event) {
 	workers.Notify(b.wake)
 }
 
-func (b *inbox) take() []event {
+func (b *eventQueue) take() []event {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	batch := make([]event, len(b.order))
@@ -117,11 +117,11 @@ func (m *Membership) apply(e event) {
 	if d := m.opts.Detector; d != nil {
 		switch n.State {
 		case Alive:
-			d.GossipAlive(n.ID)
+			d.OnGossipAlive(n.ID)
 		case Left:
-			d.GossipLeft(n.ID)
+			d.OnGossipLeft(n.ID)
 		default:
-			d.GossipDead(n.ID)
+			d.OnGossipDead(n.ID)
 		}
 	}
 	m.Table.notify(n)

@@ -30,7 +30,7 @@ func sumOf(key, digest string) Hash {
 // set gives an item a digest; an empty one removes it.
 func (r *replica) set(key, digest string) {
 	leaf := leafOf(key, r.tree.height)
-	r.tree.Set(leaf, r.tree.leaves[leaf].Sub(sumOf(key, r.items[key])).Add(sumOf(key, digest)))
+	r.tree.SetLeaf(leaf, r.tree.leaves[leaf].Sub(sumOf(key, r.items[key])).Add(sumOf(key, digest)))
 	if r.items[key] = digest; digest == "" {
 		delete(r.items, key)
 	}
@@ -41,7 +41,7 @@ func (r *replica) counted() *Tree {
 	t := New(r.tree.height)
 	for key, digest := range r.items {
 		i := leafOf(key, t.height)
-		t.Set(i, t.leaves[i].Add(sumOf(key, digest)))
+		t.SetLeaf(i, t.leaves[i].Add(sumOf(key, digest)))
 	}
 	return t
 }
@@ -53,9 +53,9 @@ func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
 	for {
 		depth, nodes := w.Pending()
 		if len(nodes) == 0 {
-			return w.Leaves(), sums
+			return w.DifferingLeaves(), sums
 		}
-		if w.Leaves() != nil && depth < a.height {
+		if w.DifferingLeaves() != nil && depth < a.height {
 			t.Fatal("leaves before the end")
 		}
 		theirs, err := DescendantHashes(b, depth, nodes)
@@ -100,7 +100,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 				differ[leafOf(key, bits)] = true
 			}
 		}
-		if same := a.tree.Node(0, 0) == b.tree.Node(0, 0); same != (len(differ) == 0) {
+		if same := a.tree.NodeHash(0, 0) == b.tree.NodeHash(0, 0); same != (len(differ) == 0) {
 			t.Fatalf("seed %d: roots equal: %v; leaves that differ: %d", seed, same, len(differ))
 		}
 		if len(differ) == 0 {
@@ -165,8 +165,8 @@ func TestWalkUnderChange(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if len(w.Leaves()) > 8 {
-			t.Errorf("%d leaves", len(w.Leaves()))
+		if len(w.DifferingLeaves()) > 8 {
+			t.Errorf("%d leaves", len(w.DifferingLeaves()))
 		}
 	}
 }
@@ -187,7 +187,7 @@ func TestSums(t *testing.T) {
 			for _, s := range a.tree.Descendants(depth, i, 1) {
 				below = below.Add(s)
 			}
-			if below != a.tree.Node(depth, i) {
+			if below != a.tree.NodeHash(depth, i) {
 				t.Errorf("node %d at depth %d is not the sum of its children", i, depth)
 			}
 		}

@@ -20,12 +20,12 @@ func New(bits int) *Tree {
 	return &Tree{height: bits, leaves: make([]Hash, 1<<bits)}
 }
 
-// Set sets the hash of leaf i.
-func (t *Tree) Set(i int, s Hash) { t.leaves[i] = s }
+// SetLeaf sets the hash of leaf i.
+func (t *Tree) SetLeaf(i int, s Hash) { t.leaves[i] = s }
 
-// Node returns the hash of node i of the 2^depth nodes at a depth. The root is at depth 0, and the
+// NodeHash returns the hash of node i of the 2^depth nodes at a depth. The root is at depth 0, and the
 // leaves are at the tree's height.
-func (t *Tree) Node(depth, i int) Hash {
+func (t *Tree) NodeHash(depth, i int) Hash {
 	width := 1 << (t.height - depth)
 	var s Hash
 	for _, leaf := range t.leaves[i*width : (i+1)*width] {
@@ -39,7 +39,7 @@ func (t *Tree) Node(depth, i int) Hash {
 func (t *Tree) Descendants(depth, i, levels int) []Hash {
 	hashes := make([]Hash, 1<<levels)
 	for c := range hashes {
-		hashes[c] = t.Node(depth+levels, i<<levels+c)
+		hashes[c] = t.NodeHash(depth+levels, i<<levels+c)
 	}
 	return hashes
 }

@@ -13,10 +13,10 @@ import (
 // newer copy is recorded.
 const outdatedSuffix = " outdated"
 
-// RecordAccessCopy stores the name of the newest archived copy of the users and permissions in the
+// RecordUsersBackup stores the name of the newest archived copy of the users and permissions in the
 // cluster metadata. The metadata is archived too, so a restore can use the name to detect that this
 // copy is missing from the archive. The call has no effect if a newer copy is recorded.
-func (m *Manager) RecordAccessCopy(ctx context.Context, name string) error {
+func (m *Manager) RecordUsersBackup(ctx context.Context, name string) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if name <= cur.wire.GetAccessCopy() {
 			return cur, nil
@@ -26,21 +26,21 @@ func (m *Manager) RecordAccessCopy(ctx context.Context, name string) error {
 	return err
 }
 
-// MarkAccessCopyOutdated records that the named archived copy of the users and permissions lacks a
+// MarkUsersBackupOutdated records that the named archived copy of the users and permissions lacks a
 // later change to them. The name is "" if there is no copy yet. The call has no effect if a newer
 // copy is recorded.
-func (m *Manager) MarkAccessCopyOutdated(ctx context.Context, name string) error {
-	return m.RecordAccessCopy(ctx, name+outdatedSuffix)
+func (m *Manager) MarkUsersBackupOutdated(ctx context.Context, name string) error {
+	return m.RecordUsersBackup(ctx, name+outdatedSuffix)
 }
 
-// AccessCopy returns the recorded name of the newest archived copy of the users and permissions, or
+// UsersBackup returns the recorded name of the newest archived copy of the users and permissions, or
 // "" if there is none, and whether it is marked as outdated.
-func (m *Manager) AccessCopy() (name string, outdated bool) {
+func (m *Manager) UsersBackup() (name string, outdated bool) {
 	return strings.CutSuffix(m.current.Load().doc.wire.GetAccessCopy(), outdatedSuffix)
 }
 
-// AccessCopy is like Manager.AccessCopy for archived metadata.
-func (a *Archived) AccessCopy() (name string, outdated bool) {
+// UsersBackup is like Manager.UsersBackup for archived metadata.
+func (a *Archived) UsersBackup() (name string, outdated bool) {
 	return strings.CutSuffix(a.wire.GetAccessCopy(), outdatedSuffix)
 }
 

@@ -46,10 +46,10 @@ type ArchivedBucket struct {
 	// Created and Dropped bound the bucket's lifetime. Dropped is causal.MaxHLC if the bucket has
 	// not been dropped.
 	Created, Dropped causal.HLC
-	// Restored is when the last restore into the bucket started, or 0. Restoring is set until that
+	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set until that
 	// restore ends.
-	Restored  causal.HLC
-	Restoring bool
+	RestoreStartedAt causal.HLC
+	Restoring        bool
 }
 
 // Buckets returns all live buckets, and the dropped buckets whose entries have not been purged.
@@ -58,7 +58,7 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 		bucket := ArchivedBucket{
 			ID: b.entry.GetBucket().GetId(), Created: causal.HLC(b.entry.GetBucket().GetCreatedHlc()),
 			Dropped: causal.MaxHLC,
-			Name:    b.name, Restored: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
+			Name:    b.name, RestoreStartedAt: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
 			Restoring: activeRestore(b.entry) != nil,
 		}
 		if b.entry.GetDropped() {
@@ -88,7 +88,7 @@ func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 func (a *Archived) RestoreEnded(b *Bucket) bool {
 	for _, archived := range a.buckets {
 		if r := archived.entry.GetRestore(); archived.entry.GetBucket().GetId() == b.ID {
-			return r.GetDone() && r.GetBegunHlc() == uint64(b.RestoredAt())
+			return r.GetDone() && r.GetBegunHlc() == uint64(b.RestoreStartedAt())
 		}
 	}
 	return false

@@ -13,25 +13,25 @@ import (
 // Archiving is the cluster's continuous backup setting.
 type Archiving struct {
 	On bool
-	// From is the start of the archived log, which covers all writes after this time.
-	From causal.HLC
-	// Changed is when the setting last changed.
-	Changed causal.HLC
-	// FullBackup is when a full backup was last requested, or 0 if none has been requested since
+	// LogStart is the start of the archived log, which covers all writes after this time.
+	LogStart causal.HLC
+	// ChangedAt is when the setting last changed.
+	ChangedAt causal.HLC
+	// FullBackupRequestedAt is when a full backup was last requested, or 0 if none has been requested since
 	// the setting last changed.
-	FullBackup causal.HLC
+	FullBackupRequestedAt causal.HLC
 }
 
 func archivingFromProto(a *pb.Archiving) Archiving {
 	return Archiving{
-		On: a.GetOn(), From: causal.HLC(a.GetFromHlc()), Changed: causal.HLC(a.GetChangedHlc()),
-		FullBackup: causal.HLC(a.GetFullBackupHlc()),
+		On: a.GetOn(), LogStart: causal.HLC(a.GetFromHlc()), ChangedAt: causal.HLC(a.GetChangedHlc()),
+		FullBackupRequestedAt: causal.HLC(a.GetFullBackupHlc()),
 	}
 }
 
 // SetArchiving enables or disables continuous backup from now on. The setting is durable on this
 // node when the call returns, and reaches other nodes through gossip. The call is idempotent. It
-// returns ErrNotBootstrapped, *TooOldError, or an error from the clock or the store.
+// returns ErrNotBootstrapped, *UnsupportedFeatureError, or an error from the clock or the store.
 func (m *Manager) SetArchiving(ctx context.Context, on bool) error {
 	if on {
 		if err := m.Snapshot().CheckFeature(FeatureArchive); err != nil {
@@ -77,7 +77,7 @@ var ErrNotArchiving = errors.New("continuous backup is disabled; run starling ba
 
 // RequestFullBackup asks all nodes for a full backup that contains every write up to now, and returns
 // that time. The request is part of the cluster metadata, so it survives restarts and also reaches
-// nodes that are down. It returns a *TooOldError if a member would ignore the request.
+// nodes that are down. It returns a *UnsupportedFeatureError if a member would ignore the request.
 func (m *Manager) RequestFullBackup(ctx context.Context) (at causal.HLC, err error) {
 	_, err = m.update(ctx, func(cur *Document) (*Document, error) {
 		existing := cur.wire.GetArchiving()

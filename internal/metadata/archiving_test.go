@@ -24,17 +24,17 @@ func TestRequestFullBackup(t *testing.T) {
 	if err := c.node(0).SetArchiving(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.node(0).RequestFullBackup(t.Context()); !errors.As(err, new(*TooOldError)) {
+	if _, err := c.node(0).RequestFullBackup(t.Context()); !errors.As(err, new(*UnsupportedFeatureError)) {
 		t.Fatalf("with an older member: %v", err)
 	}
 	announce(FeatureCheckedRestore)
 	want := c.node(0).Snapshot().Archiving
 	var err error
-	if want.FullBackup, err = c.node(0).RequestFullBackup(t.Context()); err != nil {
+	if want.FullBackupRequestedAt, err = c.node(0).RequestFullBackup(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	if got := c.node(2).Snapshot().Archiving; got != want || got.FullBackup <= got.From {
+	if got := c.node(2).Snapshot().Archiving; got != want || got.FullBackupRequestedAt <= got.LogStart {
 		t.Errorf("another member has %+v, want %+v", got, want)
 	}
 }

@@ -14,15 +14,15 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxDecideAttempts limits how often the bootstrap node sends the committed bootstrap proposal to
+// maxSendDecisionAttempts limits how often the bootstrap node sends the committed bootstrap proposal to
 // unresponsive members. They also learn of it through gossip.
-const maxDecideAttempts = 40
+const maxSendDecisionAttempts = 40
 
-// Run bootstraps the cluster, or waits until MergeRemote receives an existing cluster's metadata.
+// Bootstrap bootstraps the cluster, or waits until MergeRemote receives an existing cluster's metadata.
 // It returns nil once this node belongs to a cluster and, on the bootstrap node, has sent the
 // committed proposal to the other members. It returns ctx.Err() if ctx ends first. Any other error,
-// such as a store failure, is fatal. Run must be called only once.
-func (m *Manager) Run(ctx context.Context) error {
+// such as a store failure, is fatal. Bootstrap must be called only once.
+func (m *Manager) Bootstrap(ctx context.Context) error {
 	ticker := time.NewTicker(m.opts.BootstrapInterval)
 	defer ticker.Stop()
 	for attempts := 0; ; {
@@ -37,7 +37,7 @@ func (m *Manager) Run(ctx context.Context) error {
 			}
 		}
 		if m.Snapshot().Bootstrapped() { // recheck, so that a new decision is sent immediately
-			if attempts++; m.bootstrap.sendDecision(ctx) || attempts >= maxDecideAttempts {
+			if attempts++; m.bootstrap.sendDecision(ctx) || attempts >= maxSendDecisionAttempts {
 				return nil
 			}
 		}
@@ -67,7 +67,7 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 func (b *bootstrapper) bootstrapView() bootstrapView {
 	o := &b.meta.opts
 	s := bootstrapView{
-		self: o.ID, isBootstrapNode: o.BootstrapNode, expectedMembers: o.ExpectedMembers,
+		self: o.ID, isBootstrapNode: o.IsBootstrapNode, expectedMembers: o.ExpectedMembers,
 		autoJoin: o.AutoJoin, hasSeeds: o.HasSeeds, hasClusterID: o.ClusterID != [16]byte{},
 		declinedNodes: b.declinedNodes, proposedMembers: b.proposedMembers(),
 	}

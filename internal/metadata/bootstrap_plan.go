@@ -87,18 +87,18 @@ func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status s
 		return stepAbandon, nil, "this node is no longer the bootstrap node"
 	case s.nameTaken():
 		return stepWait, nil, fmt.Sprintf(
-			"another node of the cluster has the name %q; start this node with a different --name", s.name())
+			"another node of the cluster has the name %q; start this node with a different --name", s.selfName())
 	case s.expectedMembers == 0 && s.autoJoin:
 		return stepWait, nil, "waiting to find a cluster to join"
 	case slices.ContainsFunc(s.candidates, func(c Candidate) bool { return c.Bootstrapped }):
 		return stepWait, nil, fmt.Sprintf("not in the existing cluster yet; add it with `starling cluster join %s`, "+
-			"or with `starling cluster replace %[1]s` if it was a member and has lost its data", s.name())
+			"or with `starling cluster replace %[1]s` if it was a member and has lost its data", s.selfName())
 	case s.expectedMembers == 0 && s.hasSeeds && len(s.candidates) <= 1:
 		return stepWait, nil,
 			"not in a cluster yet: found no node of this cluster at the --join addresses; check --join and --cluster"
 	case s.expectedMembers == 0:
 		return stepWait, nil, fmt.Sprintf("not in a cluster yet; add it with `starling cluster join %s`, "+
-			"or start it with --bootstrap-expect 1 to bootstrap a single-node cluster", s.name())
+			"or start it with --bootstrap-expect 1 to bootstrap a single-node cluster", s.selfName())
 	case !s.isBootstrapNode:
 		return stepWait, nil, "waiting for the bootstrap node (the first address in --join)"
 	}
@@ -109,7 +109,7 @@ func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status s
 		}
 		return stepPropose, members, "proposing the initial cluster membership"
 	}
-	if missing := s.checkProposedMembers(); missing != "" {
+	if missing := s.proposedMemberProblem(); missing != "" {
 		if members == nil {
 			return stepWait, nil, "cannot bootstrap the cluster yet: " + missing
 		}
@@ -118,8 +118,8 @@ func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status s
 	return stepCollectVotes, nil, "collecting bootstrap votes"
 }
 
-// name returns this node's name, or a placeholder if it is unknown.
-func (s bootstrapView) name() string {
+// selfName returns this node's name, or a placeholder if it is unknown.
+func (s bootstrapView) selfName() string {
 	for _, c := range s.candidates {
 		if c.ID == s.self {
 			return c.Name
@@ -131,7 +131,7 @@ func (s bootstrapView) name() string {
 // nameTaken reports whether another node that already belongs to the cluster has this node's name.
 // The cluster admits only one node per name.
 func (s bootstrapView) nameTaken() bool {
-	name := s.name()
+	name := s.selfName()
 	return slices.ContainsFunc(s.candidates, func(c Candidate) bool {
 		return c.Bootstrapped && c.ID != s.self && c.Name == name
 	})
@@ -170,9 +170,9 @@ func (s bootstrapView) selectMembers() (members []Candidate, status string) {
 	return members, ""
 }
 
-// checkProposedMembers describes the first proposed member that is unreachable, has declined or has
+// proposedMemberProblem describes the first proposed member that is unreachable, has declined or has
 // been reconfigured. It returns "" if there is none.
-func (s bootstrapView) checkProposedMembers() string {
+func (s bootstrapView) proposedMemberProblem() string {
 	for _, n := range s.proposedMembers {
 		i := slices.IndexFunc(s.candidates, func(c Candidate) bool { return c.ID == n.ID })
 		switch {

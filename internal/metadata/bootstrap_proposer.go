@@ -21,7 +21,7 @@ const maxAbandonedProposals = 1024
 // durable write abandons it. Only after that write does the proposer tell voters that they may vote
 // for another proposal. An abandoned proposal is never committed.
 //
-// Only Manager.Run accesses the fields, except for status.
+// Only Manager.Bootstrap accesses the fields, except for status.
 type bootstrapper struct {
 	meta   *Manager
 	status atomic.Pointer[string] // see Manager.BootstrapStatus
@@ -108,7 +108,7 @@ func (b *bootstrapper) releaseVotes(ctx context.Context, candidates []Candidate)
 	b.forEachNode(ctx, to, func(ctx context.Context, i int) {
 		done[i] = true
 		for _, id := range b.abandonedIDs {
-			reply, err := b.sendProposal(ctx, to[i],
+			reply, err := b.sendBootstrapRequest(ctx, to[i],
 				&pb.Propose{Step: pb.Propose_STEP_CANCEL, ProposalId: id, FounderId: b.meta.opts.ID[:]})
 			done[i] = done[i] && err == nil && reply.GetGranted()
 		}

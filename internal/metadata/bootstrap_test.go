@@ -52,7 +52,7 @@ func TestBootstrapSurvivesRestart(t *testing.T) {
 	if s := m.Snapshot(); s.ClusterID != before.ClusterID || s.Epoch == nil || m.BootstrapStatus() != "" {
 		t.Fatalf("after the restart: %+v", s)
 	}
-	if err := m.Run(t.Context()); err != nil {
+	if err := m.Bootstrap(t.Context()); err != nil {
 		t.Fatalf("Run of a founded node: %v", err)
 	}
 }
@@ -81,7 +81,7 @@ func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.NodeID) bool, must bool) int {
 	t.Helper()
 	r := rand.New(rand.NewPCG(seed, 2))
-	c := newCluster(t, n, func(o *Options) { o.ExpectedMembers, o.BootstrapNode = n, founder(o.ID) })
+	c := newCluster(t, n, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = n, founder(o.ID) })
 	var mu sync.Mutex
 	loss := 0.3
 	c.setDeliver(func(_, _ ring.NodeID) bool {
@@ -136,7 +136,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 }
 
 func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
-	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0) })
+	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0) })
 	ctx := t.Context()
 	lost := nodeID(2)
 	c.setDeliver(func(from, to ring.NodeID) bool { return to != lost })
@@ -168,7 +168,7 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 	rival := true
 	c := newCluster(t, 3, func(o *Options) {
-		o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0) || rival && o.ID == nodeID(1)
+		o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0) || rival && o.ID == nodeID(1)
 	})
 	c.setDeliver(func(from, to ring.NodeID) bool { return from != nodeID(2) && to != nodeID(2) })
 	takeStep(t, c, 1) // the rival votes for itself, and has node 0's vote too
@@ -191,7 +191,7 @@ func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 func TestBootstrapExcludesMismatchedExpect(t *testing.T) {
 	c := newCluster(t, 4, func(o *Options) {
 		if o.ID != nodeID(1) { // n1 was started without --bootstrap-expect
-			o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
+			o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0)
 		}
 	})
 	for range 4 {
@@ -231,7 +231,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, 4, func(o *Options) {
 				if o.ID != nodeID(1) {
-					o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
+					o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0)
 				}
 				o.AutoJoin = test.auto && o.ID == nodeID(1)
 			})
@@ -239,7 +239,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 				takeStep(t, c, 0)
 			}
 			if test.staged != nil {
-				if err := c.node(0).Stage(t.Context(), nil, []*pb.RingChange{test.staged}); err != nil {
+				if err := c.node(0).UpdateStagedChanges(t.Context(), nil, []*pb.RingChange{test.staged}); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -260,7 +260,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	c.node(0).opts.BootstrapInterval = time.Millisecond
-	if err := c.node(0).Run(ctx); !errors.Is(err, context.DeadlineExceeded) {
+	if err := c.node(0).Bootstrap(ctx); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("Run returned %v", err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 // proposalIDLen is the length of a bootstrap proposal ID in bytes.
 const proposalIDLen = 16
 
-// ErrBootstrap means that a bootstrap request is malformed or not permitted.
-var ErrBootstrap = errors.New("bootstrap request rejected")
+// ErrBootstrapRejected means that a bootstrap request is malformed or not permitted.
+var ErrBootstrapRejected = errors.New("bootstrap request rejected")
 
 // bootstrapVoter holds the state that determines a node's reply to a bootstrap request. Its methods
 // are pure: handle computes the result, and the caller persists it.
@@ -46,12 +46,12 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 	result := voteResult{vote: v.vote}
 	if len(p.GetProposalId()) != proposalIDLen {
 		return result, fmt.Errorf("%w: the proposal id is %d bytes long, but must be %d bytes",
-			ErrBootstrap, len(p.GetProposalId()), proposalIDLen)
+			ErrBootstrapRejected, len(p.GetProposalId()), proposalIDLen)
 	}
 	if !bytes.Equal(p.GetFounderId(), from[:]) {
 		return result, fmt.Errorf(
 			"%w: the proposal names node %x as the bootstrap node, but was sent by a different node",
-			ErrBootstrap, p.GetFounderId())
+			ErrBootstrapRejected, p.GetFounderId())
 	}
 	hasOurVote := v.vote != nil && bytes.Equal(v.vote.GetProposalId(), p.GetProposalId()) &&
 		bytes.Equal(v.vote.GetFounderId(), from[:])
@@ -64,7 +64,7 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 		return result, nil
 	case pb.Propose_STEP_VOTE, pb.Propose_STEP_DECIDE:
 	default:
-		return result, fmt.Errorf("%w: unknown step %d", ErrBootstrap, p.GetStep())
+		return result, fmt.Errorf("%w: unknown step %d", ErrBootstrapRejected, p.GetStep())
 	}
 	d, err := v.decodeProposal(p)
 	switch {
@@ -73,7 +73,7 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 	case v.doc.Bootstrapped():
 		if !bytes.Equal(v.doc.wire.GetClusterId(), d.wire.GetClusterId()) {
 			return result, fmt.Errorf("%w: this node already belongs to cluster %x",
-				ErrBootstrap, v.doc.wire.GetClusterId())
+				ErrBootstrapRejected, v.doc.wire.GetClusterId())
 		}
 		result.granted = true
 		return result, nil
@@ -86,10 +86,10 @@ func (v bootstrapVoter) handle(from ring.NodeID, p *pb.Propose) (voteResult, err
 func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case v.hasClusterID:
-		return result, fmt.Errorf("%w: this node's data directory already belongs to a cluster", ErrBootstrap)
+		return result, fmt.Errorf("%w: this node's data directory already belongs to a cluster", ErrBootstrapRejected)
 	case hasOurVote && !bytes.Equal(p.GetDocument(), v.vote.GetDocument()):
 		return result, fmt.Errorf("%w: this node has already received a different bootstrap proposal with the same id",
-			ErrBootstrap)
+			ErrBootstrapRejected)
 	case hasOurVote:
 		result.granted = true
 	case v.vote != nil:
@@ -104,10 +104,10 @@ func (v bootstrapVoter) onVote(result voteResult, hasOurVote bool, p *pb.Propose
 func (v bootstrapVoter) onDecide(result voteResult, hasOurVote bool, p *pb.Propose, d *Document) (voteResult, error) {
 	switch {
 	case !hasOurVote:
-		return result, fmt.Errorf("%w: this node did not vote for the committed proposal", ErrBootstrap)
+		return result, fmt.Errorf("%w: this node did not vote for the committed proposal", ErrBootstrapRejected)
 	case !bytes.Equal(p.GetDocument(), v.vote.GetDocument()):
 		return result, fmt.Errorf("%w: the committed proposal differs from the one that this node voted for",
-			ErrBootstrap)
+			ErrBootstrapRejected)
 	}
 	result.granted, result.docToAdopt = true, d
 	return result, nil
@@ -123,9 +123,9 @@ func (v bootstrapVoter) decodeProposal(p *pb.Propose) (*Document, error) {
 	case d.wire.GetName() != v.cluster:
 		return nil, &ConflictError{"cluster name", fmt.Sprintf("%q", v.cluster), fmt.Sprintf("%q", d.wire.GetName())}
 	case !d.Bootstrapped() || d.epoch.Number != 0 || d.epoch.Joint():
-		return nil, fmt.Errorf("%w: the metadata does not describe a new cluster", ErrBootstrap)
+		return nil, fmt.Errorf("%w: the metadata does not describe a new cluster", ErrBootstrapRejected)
 	case !d.HasMember(v.self):
-		return nil, fmt.Errorf("%w: %w", ErrBootstrap, ErrNotMember)
+		return nil, fmt.Errorf("%w: %w", ErrBootstrapRejected, ErrNotMember)
 	}
 	return d, nil
 }

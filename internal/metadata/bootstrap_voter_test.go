@@ -71,7 +71,7 @@ func TestAVoterVotesOnce(t *testing.T) {
 		t.Errorf("the rival cancels its own: %+v, %v", r, err)
 	}
 	rival.Step = pb.Propose_STEP_DECIDE
-	if r, err := v.handle(id, rival); !errors.Is(err, ErrBootstrap) || r.docToAdopt != nil {
+	if r, err := v.handle(id, rival); !errors.Is(err, ErrBootstrapRejected) || r.docToAdopt != nil {
 		t.Errorf("the rival says that it has won: %+v, %v", r, err)
 	}
 	p.Step = pb.Propose_STEP_DECIDE
@@ -89,9 +89,9 @@ func TestVoterValidatesProposal(t *testing.T) {
 		spoil func(t *testing.T, v *bootstrapVoter, p *pb.Propose)
 		want  error // nil: no error and no grant
 	}{
-		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrap},
-		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrap},
-		"no step":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = 0 }, ErrBootstrap},
+		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrapRejected},
+		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrapRejected},
+		"no step":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = 0 }, ErrBootstrapRejected},
 		"garbage":             {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = []byte("garbage") }, ErrMalformed},
 		"no document":         {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Document = nil }, ErrMalformed},
 		"another cluster's": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
@@ -99,25 +99,25 @@ func TestVoterValidatesProposal(t *testing.T) {
 		}, ErrConflict},
 		"of no cluster": {func(t *testing.T, _ *bootstrapVoter, p *pb.Propose) {
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId, d.Epochs, d.Buckets = nil, nil, nil })
-		}, ErrBootstrap},
+		}, ErrBootstrapRejected},
 		"without this node": {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.self = ring.NodeID{77} }, ErrNotMember},
-		"to a founded node": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrap},
-		"to one with data":  {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrap},
+		"to a founded node": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) { v.doc = bootstrappedDocument(t) }, ErrBootstrapRejected},
+		"to one with data":  {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.hasClusterID = true }, ErrBootstrapRejected},
 		"of another size":   {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 5 }, nil},
 		"to a late node":    {func(_ *testing.T, v *bootstrapVoter, _ *pb.Propose) { v.expectedMembers = 0 }, nil},
 		"changed under its id": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
-		}, ErrBootstrap},
-		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrap},
+		}, ErrBootstrapRejected},
+		"decided, not voted for": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.Step = pb.Propose_STEP_DECIDE }, ErrBootstrapRejected},
 		"decided, but changed": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.vote = &pb.Vote{ProposalId: p.GetProposalId(), FounderId: p.GetFounderId(), Document: p.GetDocument()}
 			p.Step = pb.Propose_STEP_DECIDE
 			change(t, p, func(d *pb.ClusterDocument) { d.ClusterId[0]++ })
-		}, ErrBootstrap},
+		}, ErrBootstrapRejected},
 		"decided for another cluster": {func(t *testing.T, v *bootstrapVoter, p *pb.Propose) {
 			v.doc, p.Step = bootstrappedDocument(t), pb.Propose_STEP_DECIDE
-		}, ErrBootstrap},
+		}, ErrBootstrapRejected},
 	} {
 		v, p := newTestVoter(t)
 		c.spoil(t, &v, p)
@@ -138,10 +138,10 @@ func bootstrappedDocument(t *testing.T) *Document {
 
 func TestErrorMessages(t *testing.T) {
 	for want, err := range map[string]error{
-		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", Required: 2, Live: 1, Members: 3, Refused: true},
+		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", Required: 2, Live: 1, Members: 3, NotAttempted: true},
 		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", Required: 2, Received: 1, Live: 3, Members: 3, Causes: []MemberError{{"n1", errLost}}},
 		`bucket "b": unknown bucket`:                   fmt.Errorf("bucket %q: %w", "b", ErrUnknownBucket),
-		`bucket "b": n must be`:                        &InvalidError{"b", "n", "must be 1 to 7"},
+		`bucket "b": n must be`:                        &InvalidSettingError{"b", "n", "must be 1 to 7"},
 		"epoch 4 is x on this node and y on the other": &ConflictError{"epoch 4", "x", "y"},
 		"malformed cluster metadata: torn":             malformed("torn"),
 		"torn: the message was lost":                   malformed("torn: %w", errLost),

@@ -21,7 +21,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 			to = append(to, n.ID)
 		}
 	}
-	replies, errs := b.proposeToAll(ctx, to, pb.Propose_STEP_VOTE)
+	replies, errs := b.broadcastStep(ctx, to, pb.Propose_STEP_VOTE)
 	for i, id := range to {
 		b.recordVote(ctx, id, replies[i], errs[i])
 	}
@@ -86,7 +86,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 			to = append(to, n.ID)
 		}
 	}
-	replies, errs := b.proposeToAll(ctx, to, pb.Propose_STEP_DECIDE)
+	replies, errs := b.broadcastStep(ctx, to, pb.Propose_STEP_DECIDE)
 	remaining := len(to)
 	for i, id := range to {
 		if errs[i] == nil && replies[i].GetGranted() {
@@ -97,9 +97,9 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	return remaining == 0
 }
 
-// proposeToAll sends one protocol step for the current proposal to each node and waits for all
+// broadcastStep sends one protocol step for the current proposal to each node and waits for all
 // replies.
-func (b *bootstrapper) proposeToAll(
+func (b *bootstrapper) broadcastStep(
 	ctx context.Context, to []ring.NodeID, step pb.Propose_Step,
 ) ([]*pb.ProposeReply, []error) {
 	p := b.proposal
@@ -108,7 +108,7 @@ func (b *bootstrapper) proposeToAll(
 	}
 	replies, errs := make([]*pb.ProposeReply, len(to)), make([]error, len(to))
 	b.forEachNode(ctx, to, func(ctx context.Context, i int) {
-		replies[i], errs[i] = b.sendProposal(ctx, to[i], req)
+		replies[i], errs[i] = b.sendBootstrapRequest(ctx, to[i], req)
 	})
 	return replies, errs
 }
@@ -125,8 +125,8 @@ func (b *bootstrapper) forEachNode(ctx context.Context, to []ring.NodeID, f func
 	wg.Wait()
 }
 
-// sendProposal sends req to a peer, or handles it locally if the target is this node.
-func (b *bootstrapper) sendProposal(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
+// sendBootstrapRequest sends req to a peer, or handles it locally if the target is this node.
+func (b *bootstrapper) sendBootstrapRequest(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
 	if to == b.meta.opts.ID {
 		return b.meta.HandleBootstrapRequest(ctx, to, req)
 	}

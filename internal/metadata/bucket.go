@@ -131,8 +131,8 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 	return b
 }
 
-// policies maps the API's conflict policies to causal policies.
-var policies = [...]causal.Policy{
+// policiesByProto maps the API's conflict policies to causal policies.
+var policiesByProto = [...]causal.Policy{
 	pb.ConflictPolicy_CONFLICT_POLICY_UNSPECIFIED: causal.Siblings,
 	pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS:    causal.Siblings,
 	pb.ConflictPolicy_CONFLICT_POLICY_LWW:         causal.LastWriteWins,
@@ -142,15 +142,15 @@ var policies = [...]causal.Policy{
 // PolicyFromProto converts a conflict policy from its API form. An unknown value maps to
 // causal.Siblings, which never discards a write.
 func PolicyFromProto(p pb.ConflictPolicy) causal.Policy {
-	if p < 0 || int(p) >= len(policies) {
+	if p < 0 || int(p) >= len(policiesByProto) {
 		return causal.Siblings
 	}
-	return policies[p]
+	return policiesByProto[p]
 }
 
 // PolicyToProto converts a conflict policy to its API form.
 func PolicyToProto(p causal.Policy) pb.ConflictPolicy {
-	return pb.ConflictPolicy(slices.Index(policies[1:], p) + 1)
+	return pb.ConflictPolicy(slices.Index(policiesByProto[1:], p) + 1)
 }
 
 // ResolveConsistency converts a consistency setting to a replica count or a level such as
@@ -194,7 +194,7 @@ func ResolveTTL(t *pb.TimeToLive, def time.Duration) (ttl time.Duration, ok bool
 	}
 	switch k := t.GetKind().(type) {
 	case *pb.TimeToLive_Ms:
-		if !causal.CheckTTL(k.Ms) {
+		if !causal.IsValidTTL(k.Ms) {
 			return 0, false
 		}
 		return durationFromMillis(k.Ms), true
@@ -206,7 +206,7 @@ func ResolveTTL(t *pb.TimeToLive, def time.Duration) (ttl time.Duration, ok bool
 }
 
 // durationFromMillis converts milliseconds to a duration. The caller has validated ms with
-// causal.CheckTTL.
+// causal.IsValidTTL.
 func durationFromMillis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // ttlRangeMessage describes the valid range of a TTL in error messages.
@@ -231,11 +231,11 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		out.Durability = pb.Durability_DURABILITY_SYNC
 	}
 	if len(in.GetDatacenters()) > 0 {
-		return nil, &InvalidError{out.Name, "datacenters",
+		return nil, &InvalidSettingError{out.Name, "datacenters",
 			"cannot be set on a new bucket; create the bucket first, then set its replicas per datacenter (starling cluster replicas)"}
 	}
 	if int64(out.N) > int64(members) {
-		return nil, &InvalidError{out.Name, "n",
+		return nil, &InvalidSettingError{out.Name, "n",
 			fmt.Sprintf("is %d, which exceeds the number of cluster members (%d)", out.N, members)}
 	}
 	return out, checkSettings(out, int(min(out.GetN(), MaxReplicas)))
@@ -260,7 +260,7 @@ func checkSettings(b *pb.Bucket, n int) error {
 	if err := checkName(b.GetName()); err != nil {
 		return err
 	}
-	invalid := func(setting, reason string) error { return &InvalidError{b.GetName(), setting, reason} }
+	invalid := func(setting, reason string) error { return &InvalidSettingError{b.GetName(), setting, reason} }
 	if b.GetN() < 1 || b.GetN() > MaxReplicas {
 		return invalid("n", fmt.Sprintf("must be 1 to %d, got %d", MaxReplicas, b.GetN()))
 	}
@@ -285,7 +285,7 @@ func checkSettings(b *pb.Bucket, n int) error {
 	default:
 		return invalid("durability", "must be \"sync\" or \"memory\"")
 	}
-	if ms := b.GetTtlMs(); ms != 0 && !causal.CheckTTL(ms) {
+	if ms := b.GetTtlMs(); ms != 0 && !causal.IsValidTTL(ms) {
 		return invalid("ttl", ttlRangeMessage)
 	}
 	return checkObjectives(b)
@@ -307,16 +307,16 @@ func invalidLinearizableSetting(b *pb.Bucket) string {
 	return ""
 }
 
-// checkName returns an *InvalidError if name is not a valid bucket name.
+// checkName returns an *InvalidSettingError if name is not a valid bucket name.
 func checkName(name string) error {
 	if name == "" || len(name) > MaxBucketName {
-		return &InvalidError{name, "name", "must be 1 to 255 bytes long"}
+		return &InvalidSettingError{name, "name", "must be 1 to 255 bytes long"}
 	}
 	if !utf8.ValidString(name) {
-		return &InvalidError{name, "name", "must be valid UTF-8"}
+		return &InvalidSettingError{name, "name", "must be valid UTF-8"}
 	}
 	if strings.ContainsFunc(name, unicode.IsControl) {
-		return &InvalidError{name, "name", "must not contain control characters"}
+		return &InvalidSettingError{name, "name", "must not contain control characters"}
 	}
 	return nil
 }

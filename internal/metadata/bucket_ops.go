@@ -34,9 +34,9 @@ const (
 
 // Create creates a bucket and returns once a majority of members have persisted it. If the bucket
 // already exists with the same settings, Create succeeds and created is false. Errors include
-// ErrNotBootstrapped, *InvalidError, ErrBucketExists, ErrContended and *MajorityError.
+// ErrNotBootstrapped, *InvalidSettingError, ErrBucketExists, ErrContended and *MajorityError.
 func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created bool, err error) {
-	if err := c.requireObjectiveSupport(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
+	if err := c.enableObjectivesFeature(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
 		return nil, false, err
 	}
 	return c.create(ctx, in, nil)
@@ -52,7 +52,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	defer release()
 	want, err := normalizeBucket(in, len(c.meta.Snapshot().Epoch.Base.Members()))
 	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
-		err = c.meta.requireFeature(ctx, FeatureLinearizable)
+		err = c.meta.enableFeature(ctx, FeatureLinearizable)
 	}
 	if err != nil {
 		return nil, false, err
@@ -84,7 +84,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 		case err != nil:
 			return nil, false, err
 		case result == reserveWon:
-			b, err := c.commitAt(ctx, opCreate, toCommitted(requested), epoch)
+			b, err := c.commitAtEpoch(ctx, opCreate, toCommitted(requested), epoch)
 			if errors.Is(err, errSuperseded) {
 				if c.entry(want.GetName()).GetGeneration() != requested.GetGeneration() {
 					continue
@@ -125,9 +125,9 @@ func backOff(ctx context.Context, attempt int) error {
 
 // Alter changes a bucket's default R and W, durability, TTL and recovery objectives. Settings that
 // the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
-// *InvalidError and *MajorityError.
+// *InvalidSettingError and *MajorityError.
 func (c *Catalog) Alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {
-	if err := c.requireObjectiveSupport(ctx, req.GetRpoMs(), req.GetRtoMs()); err != nil {
+	if err := c.enableObjectivesFeature(ctx, req.GetRpoMs(), req.GetRtoMs()); err != nil {
 		return nil, err
 	}
 	release, err := c.beginBucketOp(ctx, opAlter, req.GetName())
@@ -166,7 +166,7 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	}
 	ttl, ok := ResolveTTL(req.GetTtl(), durationFromMillis(next.GetBucket().GetTtlMs()))
 	if !ok {
-		return nil, &InvalidError{req.GetName(), "ttl", ttlRangeMessage}
+		return nil, &InvalidSettingError{req.GetName(), "ttl", ttlRangeMessage}
 	}
 	next.Bucket.TtlMs = ttl.Milliseconds()
 	alterObjectives(next.GetBucket(), req)
@@ -196,7 +196,7 @@ func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *p
 }
 
 // Drop drops a bucket. Its ID is never reused; see Snapshot.DroppedBuckets. Errors include
-// ErrNotBootstrapped, ErrUnknownBucket, *MajorityError, and *InvalidError for the default bucket.
+// ErrNotBootstrapped, ErrUnknownBucket, *MajorityError, and *InvalidSettingError for the default bucket.
 func (c *Catalog) Drop(ctx context.Context, name string) error {
 	release, err := c.beginBucketOp(ctx, opDrop, name)
 	if err != nil {
@@ -204,7 +204,7 @@ func (c *Catalog) Drop(ctx context.Context, name string) error {
 	}
 	defer release()
 	if name == DefaultBucket {
-		return &InvalidError{name, "name", "refers to the default bucket, which cannot be dropped"}
+		return &InvalidSettingError{name, "name", "refers to the default bucket, which cannot be dropped"}
 	}
 	_, err = retryIfSuperseded(func() (*Bucket, error) { return c.drop(ctx, name) })
 	return err
@@ -251,7 +251,7 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	name := want.GetName()
 	snap := state.snap
 	if len(snap.Buckets()) >= MaxBuckets {
-		return nil, &InvalidError{name, "name",
+		return nil, &InvalidSettingError{name, "name",
 			fmt.Sprintf("cannot be registered because the cluster has reached its limit of %d buckets", MaxBuckets)}
 	}
 	limit, first := uint64(legacyMaxGeneration), state.entry(name).GetFirstGeneration()
@@ -260,7 +260,7 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	}
 	if state.entry(name) == nil {
 		if state.doc.bucketBytes() > maxBucketEntriesBytes {
-			return nil, &InvalidError{name, "name", fmt.Sprintf("cannot be registered because the names of %d buckets (%d of them dropped) together exceed the size limit of the cluster metadata. Dropped "+
+			return nil, &InvalidSettingError{name, "name", fmt.Sprintf("cannot be registered because the names of %d buckets (%d of them dropped) together exceed the size limit of the cluster metadata. Dropped "+
 				"buckets are purged within a minute once all nodes are up; start any nodes that are down, or remove them (starling cluster remove)",
 				len(state.doc.buckets), len(snap.dropTimes))}
 		}
@@ -282,7 +282,7 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 		b.Id, b.CreatedHlc = id, uint64(h)
 		return &pb.BucketEntry{Bucket: b, Generation: generation, FirstGeneration: first}, nil
 	}
-	return nil, &InvalidError{name, "name", "has been reused too many times; use a different name"}
+	return nil, &InvalidSettingError{name, "name", "has been reused too many times; use a different name"}
 }
 
 // toCommitted converts a bucket name reservation to a committed bucket entry, by setting the

@@ -81,7 +81,7 @@ func TestImpossibleSettingsAreRefused(t *testing.T) {
 		"ttl beyond":      {Name: "b", TtlMs: causal.MaxTTL.Milliseconds() + 1},
 		"huge ttl":        {Name: "b", TtlMs: 1<<63 - 1},
 	} {
-		if _, err := normalizeBucket(in, 5); !errors.Is(err, ErrInvalid) {
+		if _, err := normalizeBucket(in, 5); !errors.Is(err, ErrInvalidBucketSettings) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}

@@ -9,7 +9,7 @@ import "github.com/starling-db/starling/ring"
 func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 	dead := make(map[ring.NodeID]bool)
 	for id, d := range s.Departed {
-		if d.Gone && isMember(e.Base, id) {
+		if d.HandedOffOrDead && isMember(e.Base, id) {
 			dead[id] = true
 		}
 	}

@@ -20,10 +20,10 @@ type Departure struct {
 	// Epoch is the first epoch that excludes the node. If the node was declared dead while it was
 	// still a member, Epoch can instead be the epoch of that declaration.
 	Epoch uint64
-	// Gone is true once the cluster no longer waits for the node, because it has handed off its
+	// HandedOffOrDead is true once the cluster no longer waits for the node, because it has handed off its
 	// data or was declared dead. Until then, the node may hold acknowledged writes that it must
 	// hand off.
-	Gone bool
+	HandedOffOrDead bool
 	// DataLost is true if an operator has accepted the loss of the node's data.
 	DataLost bool
 }
@@ -174,7 +174,7 @@ func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 		if departure.GetCandidate() == candidates {
 			id, _ := hex.DecodeString(key) // validated by checkDepartures
 			out[ring.NodeID(id)] = Departure{
-				Name: departure.GetName(), Epoch: departure.GetEpoch(), Gone: departure.GetGone(),
+				Name: departure.GetName(), Epoch: departure.GetEpoch(), HandedOffOrDead: departure.GetGone(),
 				DataLost: departure.GetLost(),
 			}
 		}

@@ -87,8 +87,8 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 func TestConcurrentRecoveries(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx, left := t.Context(), []ring.NodeID{nodeID(0), nodeID(1)}
-	one, err := c.node(0).Recover(ctx, left)
-	two, err2 := c.node(1).Recover(ctx, left)
+	one, err := c.node(0).UnsafeRecover(ctx, left)
+	two, err2 := c.node(1).UnsafeRecover(ctx, left)
 	if err = errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -110,10 +110,10 @@ func TestConcurrentRecoveries(t *testing.T) {
 	if a.Incarnation != b.Incarnation || a.Incarnation>>32 != 1 || !slices.Equal(a.Voters(), left) || !slices.Equal(b.Voters(), left) {
 		t.Errorf("incarnations %x and %x, voters %v and %v", a.Incarnation, b.Incarnation, a.Voters(), b.Voters())
 	}
-	if again, err := c.node(0).Recover(ctx, left); err != nil || c.node(0).Snapshot().Incarnation != a.Incarnation || len(again) == 0 {
+	if again, err := c.node(0).UnsafeRecover(ctx, left); err != nil || c.node(0).Snapshot().Incarnation != a.Incarnation || len(again) == 0 {
 		t.Errorf("recovered again: %v", err)
 	}
-	if _, err := c.node(2).AdoptRecovery(ctx, one); !errors.Is(err, ErrRecovery) {
+	if _, err := c.node(2).AdoptRecovery(ctx, one); !errors.Is(err, ErrRecoveryRejected) {
 		t.Errorf("one that was given up follows: %v", err)
 	}
 }

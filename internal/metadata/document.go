@@ -88,12 +88,12 @@ func newDocument(wire *pb.ClusterDocument) (*Document, error) {
 	if err := checkDocument(wire, nil); err != nil {
 		return nil, err
 	}
-	return d, d.finalize(nil)
+	return d, d.computeEncoding(nil)
 }
 
-// finalize computes the encoding and the fingerprint once wire and epoch are set. If prev is not
+// computeEncoding computes the encoding and the fingerprint once wire and epoch are set. If prev is not
 // nil, finalize reuses its encodings of unchanged buckets.
-func (d *Document) finalize(prev *Document) error {
+func (d *Document) computeEncoding(prev *Document) error {
 	var err error
 	if d.buckets, err = encodeBuckets(d.wire.GetBuckets(), prev); err == nil {
 		d.encoded, err = encode(d.wire, d.buckets)

@@ -15,21 +15,21 @@ import (
 var (
 	// ErrCancelBlocked means that not all members could confirm that a restore is still running.
 	ErrCancelBlocked = errors.New("canceling a restore requires all members and no running rebalance")
-	// ErrCanceling means that a restore cannot end because its bucket is about to be dropped.
-	ErrCanceling = errors.New("the restore is being canceled, and its bucket will be dropped")
+	// ErrRestoreCanceling means that a restore cannot end because its bucket is about to be dropped.
+	ErrRestoreCanceling = errors.New("the restore is being canceled, and its bucket will be dropped")
 )
 
-// DropRestoring drops a bucket if it is still being filled by the same restore as b. It has no
+// DropIfRestoring drops a bucket if it is still being filled by the same restore as b. It has no
 // effect on a bucket that any member has opened to clients. If it fails, the bucket may remain marked
 // as canceled, and a call on any node completes the drop. Errors are those of Drop, ErrCancelBlocked
-// and *TooOldError.
+// and *UnsupportedFeatureError.
 //
 // Asking a majority is not enough to establish that the restore is still running, because a member
 // opens a bucket to clients before it notifies the others. A drop would then delete the open
 // bucket, since it wins over any concurrent change in a metadata merge. The drop is therefore a
 // two-phase commit. First, all members store a canceled flag that keeps them from opening the
 // bucket. Then the bucket is dropped, but only if no member has a later entry for it.
-func (c *Catalog) DropRestoring(ctx context.Context, b *Bucket) error {
+func (c *Catalog) DropIfRestoring(ctx context.Context, b *Bucket) error {
 	if b.Name == DefaultBucket {
 		return c.Drop(ctx, b.Name) // returns the usual error
 	}
@@ -76,7 +76,7 @@ func (c *Catalog) markCanceled(ctx context.Context, b *Bucket) (*pb.BucketEntry,
 			return nil, fmt.Errorf("node %s is down: %w", snap.NodeName(id), ErrCancelBlocked)
 		}
 	}
-	if err := c.meta.requireFeature(ctx, FeatureCheckedRestore); err != nil { // old releases ignore Canceled
+	if err := c.meta.enableFeature(ctx, FeatureCheckedRestore); err != nil { // old releases ignore Canceled
 		return nil, err
 	}
 	marked := proto.CloneOf(existing)
@@ -90,7 +90,7 @@ func (c *Catalog) syncMembers(ctx context.Context) error {
 	epoch := c.meta.Snapshot().Epoch.Number
 	var failed error
 	err := c.broadcast(ctx, c.otherMembers(),
-		c.pushRequest(&pb.PushState{Document: c.meta.Document(), SettleHlc: 1}), func(a pushResult) bool {
+		c.newRequestPusher(&pb.PushState{Document: c.meta.EncodedDocument(), SettleHlc: 1}), func(a pushResult) bool {
 			if a.err == nil {
 				_, a.err = c.meta.MergeRemote(ctx, a.reply.GetDocument())
 			}

@@ -73,7 +73,7 @@ func (d *Document) withEpoch(e *ring.Epoch, at uint64) (*Document, error) {
 	}
 	out.wire.Departed = mergeDepartures(d.wire.GetDeparted(), d.departuresAt(e))
 	out.wire.Staged = dropObsoleteStaged(d.wire.GetStaged(), e.Base.Version())
-	return out, out.finalize(d)
+	return out, out.computeEncoding(d)
 }
 
 // mergeEpochs stores the newer of a's and b's epochs in out. It returns a *ConflictError if two
@@ -93,17 +93,17 @@ func mergeEpochs(out, a, b *Document) error {
 		return &ConflictError{fmt.Sprintf("epoch %d", n),
 			fmt.Sprintf("one value (%d bytes)", have), fmt.Sprintf("a different value (%d bytes)", got)}
 	}
-	if reason := checkSuccession(older.epoch, newer.epoch); reason != "" {
+	if reason := epochSuccessionProblem(older.epoch, newer.epoch); reason != "" {
 		return &ConflictError{"the ring history", fmt.Sprintf("at epoch %d", a.epoch.Number),
 			fmt.Sprintf("at the incompatible epoch %d (%s)", b.epoch.Number, reason)}
 	}
 	return nil
 }
 
-// checkSuccession returns the reason why newer cannot descend from older, or "" if it can. It
+// epochSuccessionProblem returns the reason why newer cannot descend from older, or "" if it can. It
 // requires older.Number <= newer.Number. If the epochs are not consecutive, it checks only that the
 // base layout has not regressed or been redefined; layout versions always increase.
-func checkSuccession(older, newer *ring.Epoch) string {
+func epochSuccessionProblem(older, newer *ring.Epoch) string {
 	switch {
 	case newer.Number == older.Number:
 		return ""
@@ -135,7 +135,7 @@ func newEpochChange(prev, e *ring.Epoch, at uint64) *pb.EpochChange {
 	c := &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, FromVersion: prev.Base.Version(), AtHlc: at}
 	if e.Joint() {
 		c.ToVersion = e.Next.Version()
-		describeRebalance(c, e)
+		fillRebalanceDiff(c, e)
 		return c
 	}
 	c.ToVersion = prev.Next.Version()
@@ -145,9 +145,9 @@ func newEpochChange(prev, e *ring.Epoch, at uint64) *pb.EpochChange {
 	return c
 }
 
-// describeRebalance records in c the node, partition and bucket changes of the rebalance that epoch
+// fillRebalanceDiff records in c the node, partition and bucket changes of the rebalance that epoch
 // e begins.
-func describeRebalance(c *pb.EpochChange, e *ring.Epoch) {
+func fillRebalanceDiff(c *pb.EpochChange, e *ring.Epoch) {
 	for _, m := range e.Next.Members() {
 		switch old, ok := e.Base.Member(m.ID); {
 		case !ok:

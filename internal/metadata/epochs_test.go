@@ -76,7 +76,7 @@ func TestInstall(t *testing.T) {
 		}
 	}
 	var conflict *ConflictError
-	if _, err := m.MergeRemote(t.Context(), c.node(1).Document()); !errors.As(err, &conflict) || conflict.Field != "epoch 2" {
+	if _, err := m.MergeRemote(t.Context(), c.node(1).EncodedDocument()); !errors.As(err, &conflict) || conflict.Field != "epoch 2" {
 		t.Errorf("another epoch 2: %v", err)
 	}
 	again := c.start(nodeID(0))
@@ -95,7 +95,7 @@ func TestInstall(t *testing.T) {
 	if snap.Epoch.Number != 2 || !reflect.DeepEqual(snap.History, want) || len(again.current.Load().doc.wire.GetEpochs()) != 1 {
 		t.Errorf("after a restart: epoch %d, %+v", snap.Epoch.Number, snap.History)
 	}
-	_, err := c.node(2).MergeRemote(t.Context(), again.Document())
+	_, err := c.node(2).MergeRemote(t.Context(), again.EncodedDocument())
 	if snap := c.node(2).Snapshot(); err != nil || snap.Epoch.Number != 2 || len(snap.History) != 2 {
 		t.Errorf("offered to another: %v", err)
 	}
@@ -140,7 +140,7 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 		"can't be next":    {numbered(testLayout(t, 5, 7), 3), false},
 		"the same content": {second, true},
 	} {
-		if why := checkSuccession(second, c.late); (why == "") != c.ok {
+		if why := epochSuccessionProblem(second, c.late); (why == "") != c.ok {
 			t.Errorf("%s: %q", name, why)
 		}
 	}
@@ -218,7 +218,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	var open *ReservationsError
+	var open *PendingReservationsError
 	if err := c.node(0).Catalog().BlockBucketChanges(ctx, commit, false); !errors.As(err, &open) ||
 		!slices.Equal(open.Buckets, []string{"open"}) {
 		t.Fatalf("an open claim: %v", err)
@@ -251,7 +251,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	} {
 		err := tried.act()
 		var m *MajorityError
-		if !errors.Is(err, ErrEpochPending) && !(errors.As(err, &m) && !m.Refused && len(m.Causes) == 3) {
+		if !errors.Is(err, ErrEpochPending) && !(errors.As(err, &m) && !m.NotAttempted && len(m.Causes) == 3) {
 			t.Errorf("%s: %v", tried.name, err)
 		}
 	}

@@ -16,8 +16,8 @@ var (
 	ErrConflict = errors.New("conflicting cluster metadata")
 	// ErrMalformed means that a document cannot be decoded or is invalid.
 	ErrMalformed = errors.New("malformed cluster metadata")
-	// ErrInvalid means that a request contains invalid bucket settings.
-	ErrInvalid = errors.New("invalid bucket settings")
+	// ErrInvalidBucketSettings means that a request contains invalid bucket settings.
+	ErrInvalidBucketSettings = errors.New("invalid bucket settings")
 	// ErrUnknownBucket means that no bucket has the given name.
 	ErrUnknownBucket = errors.New("unknown bucket")
 	// ErrBucketExists means that the bucket already exists with different settings.
@@ -27,8 +27,8 @@ var (
 	ErrContended = errors.New("the request repeatedly conflicted with concurrent requests for the bucket; try again")
 	// ErrEpochPending means that the next epoch is being chosen or has not reached all nodes yet.
 	ErrEpochPending = errors.New("a topology change is being committed; try again")
-	// ErrMajority means that too few members persisted a change.
-	ErrMajority = errors.New("a majority of members is not available")
+	// ErrNoMajority means that too few members persisted a change.
+	ErrNoMajority = errors.New("a majority of members is not available")
 
 	// errSuperseded means that another member had a newer entry for the bucket. This node has
 	// merged that entry, so the operation can be retried.
@@ -55,17 +55,17 @@ func malformed(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrMalformed, fmt.Errorf(format, args...))
 }
 
-// InvalidError reports an invalid bucket setting.
-type InvalidError struct {
+// InvalidSettingError reports an invalid bucket setting.
+type InvalidSettingError struct {
 	Bucket, Setting, Reason string
 }
 
-func (e *InvalidError) Error() string {
+func (e *InvalidSettingError) Error() string {
 	return fmt.Sprintf("bucket %q: %s %s", e.Bucket, e.Setting, e.Reason)
 }
 
-// Is makes errors.Is(err, ErrInvalid) true.
-func (e *InvalidError) Is(target error) bool { return target == ErrInvalid }
+// Is makes errors.Is(err, ErrInvalidBucketSettings) true.
+func (e *InvalidSettingError) Is(target error) bool { return target == ErrInvalidBucketSettings }
 
 // MemberError records why a member did not count toward a majority. Node is the member's name.
 type MemberError struct {
@@ -81,10 +81,10 @@ type MajorityError struct {
 	// Required is the size of a majority of Members. Received counts the members that persisted the
 	// change, and Live counts the members that were alive.
 	Required, Received, Live, Members int
-	// Refused is true if the change was not attempted because too few members were alive. Otherwise
+	// NotAttempted is true if the change was not attempted because too few members were alive. Otherwise
 	// the outcome is unknown, because the change may still spread from the members that stored it.
-	Refused bool
-	Causes  []MemberError
+	NotAttempted bool
+	Causes       []MemberError
 
 	numReplies int // replies to a reservation request, whether or not they granted it
 }
@@ -92,7 +92,7 @@ type MajorityError struct {
 func (e *MajorityError) Error() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s %q: ", e.Op, e.Bucket)
-	if e.Refused {
+	if e.NotAttempted {
 		fmt.Fprintf(&b, "%d of %d members must be alive, but only %d are alive; nothing was changed",
 			e.Required, e.Members, e.Live)
 		return b.String()
@@ -105,18 +105,18 @@ func (e *MajorityError) Error() string {
 	return b.String()
 }
 
-// Is makes errors.Is(err, ErrMajority) true.
-func (e *MajorityError) Is(target error) bool { return target == ErrMajority }
+// Is makes errors.Is(err, ErrNoMajority) true.
+func (e *MajorityError) Is(target error) bool { return target == ErrNoMajority }
 
-// ReservationsError reports that an epoch should not be accepted yet, because the listed buckets
+// PendingReservationsError reports that an epoch should not be accepted yet, because the listed buckets
 // are still being created: their names are reserved, but their entries are not committed.
-type ReservationsError struct {
+type PendingReservationsError struct {
 	Buckets []string
 	// Reservations holds the encoded reservations, to be passed to Catalog.ResolveReservations.
 	Reservations []byte
 }
 
-func (e *ReservationsError) Error() string {
+func (e *PendingReservationsError) Error() string {
 	return fmt.Sprintf("the topology cannot change yet because %d buckets are still being created: %q",
 		len(e.Buckets), e.Buckets)
 }

@@ -44,24 +44,24 @@ const (
 	FeatureLevel = FeatureCheckedRestore
 )
 
-// TooOldError lists the nodes whose release does not support a required feature.
-type TooOldError struct {
+// UnsupportedFeatureError lists the nodes whose release does not support a required feature.
+type UnsupportedFeatureError struct {
 	Nodes []string
-	// InUse is true if the cluster already uses the feature, so the nodes cannot join. Otherwise,
+	// FeatureInUse is true if the cluster already uses the feature, so the nodes cannot join. Otherwise,
 	// the feature is unavailable until the nodes are upgraded.
-	InUse bool
+	FeatureInUse bool
 }
 
-func (e *TooOldError) Error() string {
+func (e *UnsupportedFeatureError) Error() string {
 	nodes := strings.Join(e.Nodes, ", ")
-	if e.InUse {
+	if e.FeatureInUse {
 		return fmt.Sprintf(
 			"node %s runs an old Starling version that lacks features used by the cluster; upgrade the node", nodes)
 	}
 	return fmt.Sprintf("this feature requires a newer Starling version; upgrade the following nodes first: %s", nodes)
 }
 
-// CheckFeature returns a *TooOldError unless every node that may hold the cluster metadata supports
+// CheckFeature returns a *UnsupportedFeatureError unless every node that may hold the cluster metadata supports
 // the feature.
 func (s *Snapshot) CheckFeature(feature uint32) error {
 	var old []string
@@ -74,16 +74,16 @@ func (s *Snapshot) CheckFeature(feature uint32) error {
 		return nil
 	}
 	slices.Sort(old)
-	return &TooOldError{Nodes: old}
+	return &UnsupportedFeatureError{Nodes: old}
 }
 
 // MembersSupport reports whether all members support the feature. It is cheap enough to call for
 // every request.
 func (s *Snapshot) MembersSupport(feature uint32) bool { return s.minMemberFeatureLevel >= feature }
 
-// requireFeature checks that all nodes support the feature, and then raises the cluster's required
+// enableFeature checks that all nodes support the feature, and then raises the cluster's required
 // level so that older nodes can no longer join.
-func (m *Manager) requireFeature(ctx context.Context, feature uint32) error {
+func (m *Manager) enableFeature(ctx context.Context, feature uint32) error {
 	if err := m.Snapshot().CheckFeature(feature); err != nil {
 		return err
 	}
@@ -96,21 +96,21 @@ func (m *Manager) requireFeature(ctx context.Context, feature uint32) error {
 	return err
 }
 
-// RequireTouch returns a *TooOldError unless all members can store versions whose expiry time was
+// EnableTouchFeature returns a *UnsupportedFeatureError unless all members can store versions whose expiry time was
 // changed by KV.Touch. After it has succeeded once, older nodes can no longer join.
-func (m *Manager) RequireTouch(ctx context.Context) error {
+func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 	if m.Snapshot().requiredFeatureLevel >= FeatureTouch {
 		return nil
 	}
-	return m.requireFeature(ctx, FeatureTouch)
+	return m.enableFeature(ctx, FeatureTouch)
 }
 
-// CheckCompatible returns a *TooOldError if the node lacks a feature that the cluster uses.
+// CheckCompatible returns a *UnsupportedFeatureError if the node lacks a feature that the cluster uses.
 func (s *Snapshot) CheckCompatible(n NodeAttributes) error {
 	if n.FeatureLevel >= s.requiredFeatureLevel {
 		return nil
 	}
-	return &TooOldError{Nodes: []string{cmp.Or(n.Name, n.ID.String())}, InUse: true}
+	return &UnsupportedFeatureError{Nodes: []string{cmp.Or(n.Name, n.ID.String())}, FeatureInUse: true}
 }
 
 // checkFeatureLevel returns an error if d requires a feature that this release lacks.
@@ -119,5 +119,5 @@ func (m *Manager) checkFeatureLevel(d *Document) error {
 		return nil
 	}
 	return fmt.Errorf("the cluster uses features of a newer version of Starling; start this node with the same version as the other nodes (%w)",
-		&TooOldError{Nodes: []string{cmp.Or(m.self.Name, m.opts.ID.String())}, InUse: true})
+		&UnsupportedFeatureError{Nodes: []string{cmp.Or(m.self.Name, m.opts.ID.String())}, FeatureInUse: true})
 }

@@ -47,7 +47,7 @@ func TestFieldsOfLaterVersionsAreKept(t *testing.T) {
 	}
 	m = c.start(nodeID(0))
 	for _, field := range []string{"of the document", "of the entry", "of the bucket", "of the node"} {
-		if !bytes.Contains(m.Document(), laterField(field)) {
+		if !bytes.Contains(m.EncodedDocument(), laterField(field)) {
 			t.Errorf("the field %s is lost", field)
 		}
 	}
@@ -97,7 +97,7 @@ func TestObjectivesRequireFeatureLevel(t *testing.T) {
 	if b, err := c.node(0).Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(60_000)}); err != nil || b.RPO != 5*time.Second || b.RTO != time.Minute {
 		t.Fatalf("altered to %+v, %v", b, err)
 	}
-	if _, err := c.node(0).Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(-1)}); !errors.As(err, new(*InvalidError)) {
+	if _, err := c.node(0).Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(-1)}); !errors.As(err, new(*InvalidSettingError)) {
 		t.Errorf("a negative time: %v", err)
 	}
 	if needs := c.node(0).current.Load().doc.wire.GetNeeds(); needs < FeatureArchive {

@@ -69,7 +69,7 @@ func (c *Catalog) epochState() (epoch uint64, changing bool) {
 
 // BlockBucketChanges must be called before this node accepts epoch e in Paxos. It stops the node
 // from granting bucket name reservations, and thus from helping to create buckets, until an epoch
-// with e's number is decided. If reservations are pending, it returns a *ReservationsError unless
+// with e's number is decided. If reservations are pending, it returns a *PendingReservationsError unless
 // force is true. The block is not durable: after a restart, the acceptor must call
 // BlockBucketChanges again before the node serves reservation requests.
 func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force bool) error {
@@ -94,7 +94,7 @@ func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force b
 	if err != nil {
 		return err
 	}
-	return &ReservationsError{Buckets: slices.Sorted(maps.Keys(pending)), Reservations: raw}
+	return &PendingReservationsError{Buckets: slices.Sorted(maps.Keys(pending)), Reservations: raw}
 }
 
 // PendingReservations returns this node's unfinished bucket creations (name reservations), which
@@ -215,7 +215,7 @@ func (c *Catalog) tryResolveReservation(
 			return c.newReservation(state, requested.GetBucket(), requested.GetGeneration()+1)
 		}
 	}
-	if _, err := c.commitAt(ctx, opCreate, existing, epoch); !errors.Is(err, errSuperseded) {
+	if _, err := c.commitAtEpoch(ctx, opCreate, existing, epoch); !errors.Is(err, errSuperseded) {
 		return nil, err
 	}
 	return requested, nil // retry with the newer entry that this node has merged

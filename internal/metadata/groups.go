@@ -20,10 +20,10 @@ func (s *Snapshot) Groups() []int {
 	return slices.Compact(out)
 }
 
-// Quorums returns the distinct combinations of replication group, R and W among all buckets,
+// DistinctQuorums returns the distinct combinations of replication group, R and W among all buckets,
 // sorted. In each result, the N field holds the replication group rather than the replication
 // factor.
-func (s *Snapshot) Quorums() []ring.Quorums {
+func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	var out []ring.Quorums
 	for _, b := range s.Buckets() {
 		out = append(out, ring.Quorums{N: b.Group, R: b.R, W: b.W})
@@ -34,10 +34,10 @@ func (s *Snapshot) Quorums() []ring.Quorums {
 	return slices.Compact(out)
 }
 
-// DedicatedBucket returns the name of the bucket that has the replication group to itself because
+// DedicatedBucketName returns the name of the bucket that has the replication group to itself because
 // its replication factor was changed, or the bucket's ID if it was dropped. It returns "" for a
 // shared group.
-func (s *Snapshot) DedicatedBucket(group int) string {
+func (s *Snapshot) DedicatedBucketName(group int) string {
 	resized, ok := s.Epoch.Resized(group)
 	if !ok {
 		return ""
@@ -49,10 +49,10 @@ func (s *Snapshot) DedicatedBucket(group int) string {
 }
 
 // GroupName returns a replication group's display name: its replication factor, followed by the
-// bucket name if only that bucket uses the group (see DedicatedBucket).
+// bucket name if only that bucket uses the group (see DedicatedBucketName).
 func (s *Snapshot) GroupName(group int) string {
 	count := strconv.Itoa(s.Epoch.Replicas(group))
-	if bucket := s.DedicatedBucket(group); bucket != "" {
+	if bucket := s.DedicatedBucketName(group); bucket != "" {
 		return count + " (" + bucket + ")"
 	}
 	return count

@@ -85,7 +85,7 @@ func (d *disk) Meta(name string) ([]byte, error) {
 	return d.meta[name], nil
 }
 
-func (d *disk) Adopt(id [16]byte, _ string) error {
+func (d *disk) BindToCluster(id [16]byte, _ string) error {
 	d.mu.Lock()
 	other := d.adopted != [16]byte{} && d.adopted != id
 	same := d.adopted == id
@@ -278,7 +278,7 @@ func call[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID,
 func bootstrapCluster(t testing.TB, n int) *cluster {
 	t.Helper()
 	c := newCluster(t, n, func(o *Options) {
-		o.ExpectedMembers, o.BootstrapNode, o.BootstrapInterval = n, o.ID == nodeID(0), time.Millisecond
+		o.ExpectedMembers, o.IsBootstrapNode, o.BootstrapInterval = n, o.ID == nodeID(0), time.Millisecond
 	})
 	c.run(t)
 	return c
@@ -290,7 +290,7 @@ func (c *cluster) run(t testing.TB) {
 	var all sync.WaitGroup
 	for _, id := range c.ids() {
 		all.Go(func() {
-			if err := c.get(id).Run(t.Context()); err != nil {
+			if err := c.get(id).Bootstrap(t.Context()); err != nil {
 				t.Errorf("found the cluster: %v", err)
 			}
 		})

@@ -102,7 +102,7 @@ func (m *Manager) load() error {
 	if doc.Bootstrapped() {
 		// The process may have crashed after persisting the metadata but before binding the data
 		// directory to the cluster.
-		if err := m.opts.Store.Adopt([16]byte(doc.wire.GetClusterId()), m.opts.Cluster); err != nil {
+		if err := m.opts.Store.BindToCluster([16]byte(doc.wire.GetClusterId()), m.opts.Cluster); err != nil {
 			return err
 		}
 	}
@@ -155,9 +155,9 @@ func (m *Manager) Epoch() *ring.Epoch { return m.Snapshot().Epoch }
 // Catalog returns the bucket catalog, which creates, alters and drops buckets.
 func (m *Manager) Catalog() *Catalog { return m.catalog }
 
-// Document returns the encoded cluster metadata, for sending to peers. The caller must not modify
+// EncodedDocument returns the encoded cluster metadata, for sending to peers. The caller must not modify
 // it.
-func (m *Manager) Document() []byte { return m.current.Load().doc.Bytes() }
+func (m *Manager) EncodedDocument() []byte { return m.current.Load().doc.Bytes() }
 
 // Fingerprint returns a hash of the current cluster metadata. Nodes with equal metadata have equal
 // fingerprints.

@@ -72,7 +72,7 @@ func TestMergeRemoteRejectsForeignMetadata(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	m := c.node(0)
 	before := m.Fingerprint()
-	if changed, err := m.MergeRemote(t.Context(), m.Document()); changed || err != nil {
+	if changed, err := m.MergeRemote(t.Context(), m.EncodedDocument()); changed || err != nil {
 		t.Errorf("its own document: %v, %v", changed, err)
 	}
 	if _, err := m.MergeRemote(t.Context(), []byte("garbage")); !errors.Is(err, ErrMalformed) {
@@ -91,7 +91,7 @@ func TestMergeRemoteRejectsForeignMetadata(t *testing.T) {
 }
 
 func TestNodeWithDataDoesNotBootstrap(t *testing.T) {
-	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers, o.BootstrapNode, o.ClusterID = 1, true, [16]byte{5} })
+	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode, o.ClusterID = 1, true, [16]byte{5} })
 	for range 3 {
 		takeStep(t, c, 0)
 	}
@@ -245,7 +245,7 @@ func TestPlan(t *testing.T) {
 
 func TestMergeRemote(t *testing.T) {
 	c := bootstrapCluster(t, 2)
-	if _, err := c.node(1).MergeRemote(t.Context(), c.node(0).Document()); err != nil {
+	if _, err := c.node(1).MergeRemote(t.Context(), c.node(0).EncodedDocument()); err != nil {
 		t.Fatal(err)
 	}
 	if c.node(0).Fingerprint() != c.node(1).Fingerprint() {

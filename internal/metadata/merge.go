@@ -46,7 +46,7 @@ func Merge(a, b *Document) (*Document, error) {
 		out.wire.Staged = dropObsoleteStaged(mergeMaps(a.wire.GetStaged(), b.wire.GetStaged(), compareStaged),
 			out.epoch.Base.Version())
 	}
-	if err := out.finalize(a); err != nil {
+	if err := out.computeEncoding(a); err != nil {
 		return nil, err
 	}
 	if bytes.Equal(out.encoded, a.encoded) {

@@ -10,13 +10,13 @@ import (
 // Recovery objectives (RPO and RTO) are stored with a bucket's settings. They are informational and
 // do not change the bucket's behavior.
 
-// requireObjectiveSupport requires FeatureArchive if a recovery objective (rpo or rto, in
+// enableObjectivesFeature requires FeatureArchive if a recovery objective (rpo or rto, in
 // milliseconds) is set, because older members would drop the fields.
-func (c *Catalog) requireObjectiveSupport(ctx context.Context, rpo, rto int64) error {
+func (c *Catalog) enableObjectivesFeature(ctx context.Context, rpo, rto int64) error {
 	if rpo == 0 && rto == 0 {
 		return nil
 	}
-	return c.meta.requireFeature(ctx, FeatureArchive)
+	return c.meta.enableFeature(ctx, FeatureArchive)
 }
 
 func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
@@ -30,8 +30,8 @@ func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
 
 func checkObjectives(b *pb.Bucket) error {
 	for setting, ms := range map[string]int64{"rpo": b.GetRpoMs(), "rto": b.GetRtoMs()} {
-		if ms != 0 && !causal.CheckTTL(ms) {
-			return &InvalidError{b.GetName(), setting, ttlRangeMessage}
+		if ms != 0 && !causal.IsValidTTL(ms) {
+			return &InvalidSettingError{b.GetName(), setting, ttlRangeMessage}
 		}
 	}
 	return nil

@@ -18,8 +18,8 @@ type Store interface {
 	SetMeta(name string, value []byte) error
 	// Meta returns the named record, or nil if it does not exist.
 	Meta(name string) ([]byte, error)
-	// Adopt binds the data directory to a cluster. It is idempotent.
-	Adopt(clusterID [16]byte, cluster string) error
+	// BindToCluster binds the data directory to a cluster. It is idempotent.
+	BindToCluster(clusterID [16]byte, cluster string) error
 }
 
 // Clock is the node's hybrid logical clock.
@@ -43,10 +43,10 @@ type Peers interface {
 // LocalData is the bucket data that the node stores. Its methods are called with the Manager's
 // state lock held.
 type LocalData interface {
-	// EnterEpoch prepares the node for a newer epoch. It is called before the epoch is persisted,
+	// PrepareEpochChange prepares the node for a newer epoch. It is called before the epoch is persisted,
 	// and may be called again after a failure. The Manager calls done once the epoch is installed
 	// or installation has failed.
-	EnterEpoch(from, to *ring.Epoch) (done func(), err error)
+	PrepareEpochChange(from, to *ring.Epoch) (done func(), err error)
 	// IsBucketDeleted reports whether the node has deleted a dropped bucket's data.
 	IsBucketDeleted(bucket uint64) bool
 }
@@ -71,8 +71,8 @@ type Options struct {
 	AutoJoin bool
 	// HasSeeds is true if the node was started with --join addresses.
 	HasSeeds bool
-	// BootstrapNode is true if this node proposes the bootstrap; see IsBootstrapNode.
-	BootstrapNode bool
+	// IsBootstrapNode is true if this node proposes the bootstrap; see IsBootstrapNode.
+	IsBootstrapNode bool
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
 	// BootstrapInterval is the time between bootstrap steps. The default is 250 ms.

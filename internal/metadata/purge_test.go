@@ -42,7 +42,7 @@ func TestDroppedBucketsArePurged(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	before := c.node(2).Document() // of a node that has not heard of all drops
+	before := c.node(2).EncodedDocument() // of a node that has not heard of all drops
 	c.converge(t)
 	if n, err := c.node(1).Catalog().PurgeDropped(ctx, c.now()); err != nil || n != 4 {
 		t.Fatalf("forgot %d names: %v", n, err)
@@ -105,7 +105,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		if n != 0 || err == nil {
 			t.Errorf("%s: forgot %d names: %v", step.what, n, err)
 		}
-		if old, ok := errors.AsType[*TooOldError](err); ok != tooOld || ok && !slices.Equal(old.Nodes, []string{"n1"}) {
+		if old, ok := errors.AsType[*UnsupportedFeatureError](err); ok != tooOld || ok && !slices.Equal(old.Nodes, []string{"n1"}) {
 			t.Errorf("%s: %v", step.what, err)
 		}
 		step.end()
@@ -118,15 +118,15 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 // fakeData reports the data of all dropped buckets as deleted while *deleted is true.
 type fakeData struct{ deleted *bool }
 
-func (fakeData) EnterEpoch(_, _ *ring.Epoch) (func(), error) { return func() {}, nil }
-func (d fakeData) IsBucketDeleted(uint64) bool               { return *d.deleted }
+func (fakeData) PrepareEpochChange(_, _ *ring.Epoch) (func(), error) { return func() {}, nil }
+func (d fakeData) IsBucketDeleted(uint64) bool                       { return *d.deleted }
 
 // A node that was down while a bucket was dropped and purged still has the bucket's data. It lists
 // the bucket as dropped until the data is deleted.
 func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	removed := false
 	c := newCluster(t, 3, func(o *Options) {
-		o.ExpectedMembers, o.BootstrapNode = 3, o.ID == nodeID(0)
+		o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0)
 		if o.ID == nodeID(2) {
 			o.Data = fakeData{&removed}
 		}

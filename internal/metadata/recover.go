@@ -27,11 +27,11 @@ import (
 // never merges into this cluster. Two recoveries of the same survivors converge on the higher
 // incarnation.
 
-// ErrRecovery means that a recovery request was rejected.
-var ErrRecovery = errors.New("cannot recover the cluster")
+// ErrRecoveryRejected means that a recovery request was rejected.
+var ErrRecoveryRejected = errors.New("cannot recover the cluster")
 
 // voters returns the members of e's base layout, sorted by ID, excluding those that lost their vote
-// in an unsafe recovery (see Manager.Recover).
+// in an unsafe recovery (see Manager.UnsafeRecover).
 func (d *Document) voters(e *ring.Epoch) (out []ring.NodeID) {
 	if e == nil {
 		return nil
@@ -44,15 +44,15 @@ func (d *Document) voters(e *ring.Epoch) (out []ring.NodeID) {
 	return out
 }
 
-// Recover forces the cluster to continue with only the given survivors, which must include this
+// UnsafeRecover forces the cluster to continue with only the given survivors, which must include this
 // node. It declares the other members' data lost and stages their removal. It returns the new
 // document, which the other survivors must pass to AdoptRecovery. Repeating the call with the same
-// survivors has no effect. Errors include ErrNotBootstrapped, ErrRecovery and store errors.
-func (m *Manager) Recover(ctx context.Context, survivors []ring.NodeID) ([]byte, error) {
+// survivors has no effect. Errors include ErrNotBootstrapped, ErrRecoveryRejected and store errors.
+func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([]byte, error) {
 	if !slices.Contains(survivors, m.opts.ID) {
 		return nil, fmt.Errorf(
 			"%w: this node is not one of the surviving nodes named in the request; send the request to one of them",
-			ErrRecovery)
+			ErrRecoveryRejected)
 	}
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		if !cur.Bootstrapped() {
@@ -60,7 +60,7 @@ func (m *Manager) Recover(ctx context.Context, survivors []ring.NodeID) ([]byte,
 		}
 		for _, id := range survivors {
 			if !cur.HasMember(id) {
-				return nil, fmt.Errorf("%w: node %s is not a member", ErrRecovery, m.Snapshot().NodeName(id))
+				return nil, fmt.Errorf("%w: node %s is not a member", ErrRecoveryRejected, m.Snapshot().NodeName(id))
 			}
 		}
 		var lost []ring.NodeID
@@ -77,7 +77,7 @@ func (m *Manager) Recover(ctx context.Context, survivors []ring.NodeID) ([]byte,
 	if err != nil {
 		return nil, err
 	}
-	return m.Document(), nil
+	return m.EncodedDocument(), nil
 }
 
 // newIncarnation returns a copy of cur with a new incarnation number, in which the lost members
@@ -100,7 +100,7 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 				Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:],
 				Node: w.GetNodes()[hex.EncodeToString(id[:])].GetName(), Gone: true, Forced: true,
 			}
-			w.Staged[StageKey(c)] = &pb.StagedChange{
+			w.Staged[StagedChangeKey(c)] = &pb.StagedChange{
 				Change: c, BaseVersion: cur.epoch.Base.Version(), StagedHlc: uint64(at),
 			}
 		}
@@ -108,7 +108,7 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 }
 
 // AdoptRecovery merges a document that Recover or AdoptRecovery returned on another survivor, and
-// returns this node's resulting document. Errors include ErrRecovery, ErrMalformed, *ConflictError
+// returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed, *ConflictError
 // and store errors.
 func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error) {
 	d, err := DecodeDocument(doc)
@@ -119,12 +119,12 @@ func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error)
 		key := hex.EncodeToString(m.opts.ID[:])
 		switch {
 		case !cur.Bootstrapped() || !bytes.Equal(cur.wire.GetClusterId(), d.wire.GetClusterId()):
-			return nil, fmt.Errorf("%w: this node belongs to another cluster", ErrRecovery)
+			return nil, fmt.Errorf("%w: this node belongs to another cluster", ErrRecoveryRejected)
 		case !d.HasMember(m.opts.ID) || d.wire.GetDeparted()[key].GetVoteless():
-			return nil, fmt.Errorf("%w: this node is not one of the surviving nodes named in the request", ErrRecovery)
+			return nil, fmt.Errorf("%w: this node is not one of the surviving nodes named in the request", ErrRecoveryRejected)
 		case cur.epoch.Number > d.epoch.Number:
 			return nil, fmt.Errorf("%w: this node is at ring epoch %d, but the recovery was started on a node at the older epoch %d; start the recovery on this node instead",
-				ErrRecovery, cur.epoch.Number, d.epoch.Number)
+				ErrRecoveryRejected, cur.epoch.Number, d.epoch.Number)
 		}
 		incarnation := max(cur.wire.GetIncarnation(), d.wire.GetIncarnation())
 		local, err := cur.withIncarnation(incarnation)
@@ -140,7 +140,7 @@ func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error)
 	if err != nil {
 		return nil, err
 	}
-	return m.Document(), nil
+	return m.EncodedDocument(), nil
 }
 
 // withIncarnation returns d with the given incarnation number, copying it if necessary.

@@ -53,7 +53,7 @@ func (t *ackTally) hasMajority() bool { return t.Received >= t.Required }
 // cannot succeed fails before it changes anything.
 func (c *Catalog) checkMajorityLive(op, bucket string) error {
 	if t := c.newTally(op, bucket); t.Live < t.Required {
-		t.Refused = true
+		t.NotAttempted = true
 		return &t.MajorityError
 	}
 	return nil
@@ -69,8 +69,8 @@ type pushResult struct {
 // pushFunc sends a PushState request to one node.
 type pushFunc func(ctx context.Context, to ring.NodeID) (*pb.PushStateReply, error)
 
-// pushRequest returns a pushFunc that sends the same request to every node.
-func (c *Catalog) pushRequest(req *pb.PushState) pushFunc {
+// newRequestPusher returns a pushFunc that sends the same request to every node.
+func (c *Catalog) newRequestPusher(req *pb.PushState) pushFunc {
 	return func(ctx context.Context, to ring.NodeID) (*pb.PushStateReply, error) {
 		return c.meta.opts.Peers.PushState(ctx, to, req)
 	}
@@ -128,7 +128,7 @@ func (c *Catalog) reserveBucketName(
 	if err != nil {
 		return reserveUndecided, nil, fmt.Errorf("failed to encode the reservation for bucket %q: %w", name, err)
 	}
-	push := c.pushRequest(&pb.PushState{Document: raw, CreateBucket: name, Epoch: epoch.Number,
+	push := c.newRequestPusher(&pb.PushState{Document: raw, CreateBucket: name, Epoch: epoch.Number,
 		GoneGeneration: &droppedGen})
 	err = c.broadcast(ctx, t.liveOtherVoters, push, func(a pushResult) bool {
 		if a.err == nil {
@@ -137,7 +137,7 @@ func (c *Catalog) reserveBucketName(
 			switch {
 			case a.err != nil:
 			case a.reply.GetKnows() < doc.wire.GetNeeds(): // ignore a node that lacks a required feature
-				a.err = &TooOldError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)}, InUse: true}
+				a.err = &UnsupportedFeatureError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)}, FeatureInUse: true}
 			case !isReservation(e) && doc.wire.GetBuckets()[name] == nil && isPurged(doc.wire, e):
 				a.err = errors.New("the node has not yet purged a dropped bucket with the same name")
 			default:
@@ -169,12 +169,12 @@ func (c *Catalog) reserveBucketName(
 // current epoch. A member that may have accepted a later epoch before it received the entry does
 // not count; see fence.go.
 func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bucket, error) {
-	return c.commitAt(ctx, op, e, c.meta.Snapshot().Epoch)
+	return c.commitAtEpoch(ctx, op, e, c.meta.Snapshot().Epoch)
 }
 
-// commitAt is like commit but takes an explicit epoch, such as the one in which a majority granted
+// commitAtEpoch is like commit but takes an explicit epoch, such as the one in which a majority granted
 // the entry's reservation.
-func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
+func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, ep
 		return nil, fmt.Errorf("%s %q: the outcome is unknown: %w", op, e.GetBucket().GetName(), ErrEpochPending)
 	}
 	var newer *pb.BucketEntry
-	err := c.broadcast(ctx, t.liveOtherVoters, c.pushEntry(e, epoch.Number), func(a pushResult) bool {
+	err := c.broadcast(ctx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
 		}
@@ -211,11 +211,11 @@ func (c *Catalog) commitAt(ctx context.Context, op string, e *pb.BucketEntry, ep
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
 }
 
-// pushEntry returns a pushFunc that sends a changed bucket entry to a member. It sends only the
+// newEntryPusher returns a pushFunc that sends a changed bucket entry to a member. It sends only the
 // entry if the member's release supports that and the member is at the given epoch. Otherwise it
 // sends the whole cluster metadata, because a node must never learn an epoch without all earlier
 // bucket changes; see fence.go.
-func (c *Catalog) pushEntry(e *pb.BucketEntry, epoch uint64) pushFunc {
+func (c *Catalog) newEntryPusher(e *pb.BucketEntry, epoch uint64) pushFunc {
 	return func(ctx context.Context, to ring.NodeID) (*pb.PushStateReply, error) {
 		if c.meta.Snapshot().Nodes[to].FeatureLevel >= FeatureBucketPurge {
 			reply, err := c.meta.opts.Peers.PushState(ctx, to, &pb.PushState{Entry: e, Epoch: epoch})
@@ -223,7 +223,7 @@ func (c *Catalog) pushEntry(e *pb.BucketEntry, epoch uint64) pushFunc {
 				return reply, err
 			}
 		}
-		return c.meta.opts.Peers.PushState(ctx, to, &pb.PushState{Document: c.meta.Document()})
+		return c.meta.opts.Peers.PushState(ctx, to, &pb.PushState{Document: c.meta.EncodedDocument()})
 	}
 }
 
@@ -265,7 +265,7 @@ func (c *Catalog) mergeEntry(ctx context.Context, e *pb.BucketEntry) error {
 func (m *Manager) SyncWith(ctx context.Context, peer ring.NodeID) (changed bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	reply, err := m.opts.Peers.PushState(ctx, peer, &pb.PushState{Document: m.Document()})
+	reply, err := m.opts.Peers.PushState(ctx, peer, &pb.PushState{Document: m.EncodedDocument()})
 	if err != nil {
 		return false, fmt.Errorf("failed to exchange cluster metadata with node %s: %w",
 			m.Snapshot().NodeName(peer), err)
@@ -290,6 +290,6 @@ func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.Pu
 		reply.Settled = m.catalog.drainBucketOps(ctx, causal.HLC(upTo))
 	}
 	reply.Epoch, reply.RingChanges = m.catalog.epochState() // must be read after the merge; see fence.go
-	reply.Document = m.Document()
+	reply.Document = m.EncodedDocument()
 	return reply, nil
 }

@@ -136,7 +136,7 @@ func (c *Catalog) grantReservation(
 	// Discard reservations whose outcome the cluster metadata already determines.
 	maps.DeleteFunc(next, doc.resolvesReservation)
 	if len(next) >= MaxBuckets {
-		return nil, &InvalidError{name, "name",
+		return nil, &InvalidSettingError{name, "name",
 			"cannot be reserved right now: too many buckets are being created concurrently"}
 	}
 	next[name] = requested

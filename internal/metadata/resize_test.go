@@ -57,7 +57,7 @@ func TestResizedBucket(t *testing.T) {
 	}
 	c.change(t, resize(2))
 	want(5, 2)
-	if err := three(4); !errors.Is(err, ErrInvalid) {
+	if err := three(4); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("more acknowledgements than there will be replicas: %v", err)
 	}
 	c.change(t, mustEpoch(c.node(0).Snapshot().Epoch.Abort()))
@@ -70,8 +70,8 @@ func TestResizedBucket(t *testing.T) {
 
 func TestStagedReplicas(t *testing.T) {
 	ok := &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "b", BucketId: 5, N: 3}
-	if why := checkChange(ok); why != "" || StageKey(ok) != "bucket/b" {
-		t.Errorf("%s: %s", StageKey(ok), why)
+	if why := ringChangeProblem(ok); why != "" || StagedChangeKey(ok) != "bucket/b" {
+		t.Errorf("%s: %s", StagedChangeKey(ok), why)
 	}
 	for name, c := range map[string]*pb.RingChange{
 		"no id":       {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "b", N: 3},
@@ -79,7 +79,7 @@ func TestStagedReplicas(t *testing.T) {
 		"no replicas": {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "b", BucketId: 5},
 		"too many":    {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "b", BucketId: 5, N: 8},
 	} {
-		if checkChange(c) == "" {
+		if ringChangeProblem(c) == "" {
 			t.Errorf("%s: it may be staged", name)
 		}
 	}
@@ -93,7 +93,7 @@ func TestBucketByDatacenter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "c", N: 1, Datacenters: map[string]uint32{"eu": 1}}); !errors.Is(err, ErrInvalid) {
+	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "c", N: 1, Datacenters: map[string]uint32{"eu": 1}}); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("created with replicas by datacenter: %v", err)
 	}
 	e := c.node(0).Snapshot().Epoch

@@ -18,13 +18,13 @@ type RestoreRecord struct {
 	ID   uint64
 	// Restore must not be modified.
 	Restore *pb.Restore
-	// Created is true if the restore created the bucket, and false if it filled an existing one.
-	Created bool
+	// CreatedBucket is true if the restore created the bucket, and false if it filled an existing one.
+	CreatedBucket bool
 	// Dropped is true if the bucket has been dropped.
 	Dropped bool
-	// Ended is when the restore ended, or 0 while it runs. If an older release ended the restore,
+	// EndedAt is when the restore ended, or 0 while it runs. If an older release ended the restore,
 	// Ended is the time of the bucket's last change, which can be later.
-	Ended causal.HLC
+	EndedAt causal.HLC
 }
 
 // Canceled reports whether the restore ended before the bucket had all of its data.
@@ -47,25 +47,25 @@ func restoreRecords(buckets []encodedBucket) (out []RestoreRecord) {
 		}
 		record := RestoreRecord{
 			Name: b.name, ID: e.GetBucket().GetId(), Restore: r, Dropped: e.GetDropped(),
-			Created: r.GetBegunHlc() == e.GetBucket().GetCreatedHlc(),
+			CreatedBucket: r.GetBegunHlc() == e.GetBucket().GetCreatedHlc(),
 		}
 		switch {
 		case r.GetEndedHlc() != 0:
-			record.Ended = causal.HLC(r.GetEndedHlc())
+			record.EndedAt = causal.HLC(r.GetEndedHlc())
 		case r.GetDone():
-			record.Ended = causal.HLC(e.GetBucket().GetAlteredHlc())
+			record.EndedAt = causal.HLC(e.GetBucket().GetAlteredHlc())
 		case e.GetDropped():
-			record.Ended = causal.HLC(e.GetDroppedHlc())
+			record.EndedAt = causal.HLC(e.GetDroppedHlc())
 		}
 		out = append(out, record)
 	}
 	return out
 }
 
-// CreateRestored creates a bucket that will be filled from an archive. The bucket is closed to
+// CreateForRestore creates a bucket that will be filled from an archive. The bucket is closed to
 // clients until FinishRestore. Repeating the call for the same restore succeeds.
-func (c *Catalog) CreateRestored(ctx context.Context, in *pb.Bucket, restore *pb.Restore) (*Bucket, error) {
-	if err := c.meta.requireFeature(ctx, restoreFeatureLevel(restore)); err != nil {
+func (c *Catalog) CreateForRestore(ctx context.Context, in *pb.Bucket, restore *pb.Restore) (*Bucket, error) {
+	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
 	b, _, err := c.create(ctx, in, restore)
@@ -83,16 +83,16 @@ func restoreFeatureLevel(r *pb.Restore) uint32 {
 // ErrOtherRestore means that a different restore into the bucket has already started.
 var ErrOtherRestore = errors.New("another restore into this bucket has already started")
 
-// RestoreInto is like CreateRestored for an existing bucket, which the caller has checked for being
+// BeginRestoreInto is like CreateForRestore for an existing bucket, which the caller has checked for being
 // empty and having the right conflict policy. In one atomic update, it closes the bucket to clients
 // and copies the alterable settings (see Alter) from the settings argument.
-func (c *Catalog) RestoreInto(
+func (c *Catalog) BeginRestoreInto(
 	ctx context.Context, target *Bucket, settings *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
 	if err := checkSettings(settings, target.N); err != nil {
 		return nil, err
 	}
-	if err := c.meta.requireFeature(ctx, restoreFeatureLevel(restore)); err != nil {
+	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
 	conflict := false
@@ -125,7 +125,7 @@ func sameRestore(a, b *pb.Restore) bool {
 
 // FinishRestore opens a restored bucket to clients, and records the parts of the archive that the
 // restore lacked. It has no effect if the bucket is open or dropped, or if another restore into it
-// has started. It returns ErrCanceling if DropRestoring has marked the restore as canceled.
+// has started. It returns ErrRestoreCanceling if DropIfRestoring has marked the restore as canceled.
 func (c *Catalog) FinishRestore(ctx context.Context, b *Bucket, missing ...string) error {
 	return c.endRestore(ctx, b, false, missing...)
 }
@@ -148,7 +148,7 @@ func (c *Catalog) endRestore(ctx context.Context, b *Bucket, canceled bool, miss
 	case errors.Is(err, ErrUnknownBucket):
 		return nil
 	case err == nil && marked:
-		return fmt.Errorf("bucket %q: %w", b.Name, ErrCanceling)
+		return fmt.Errorf("bucket %q: %w", b.Name, ErrRestoreCanceling)
 	}
 	return err
 }
@@ -209,9 +209,9 @@ func (c *Catalog) CancelRestore(ctx context.Context, b *Bucket) error {
 }
 
 // AllowPartialRestore lets the running restore into b continue although the archive is incomplete.
-// It has no effect if that restore has ended. Errors are those of Alter, and *TooOldError.
+// It has no effect if that restore has ended. Errors are those of Alter, and *UnsupportedFeatureError.
 func (c *Catalog) AllowPartialRestore(ctx context.Context, b *Bucket) (*Bucket, error) {
-	if err := c.meta.requireFeature(ctx, FeatureCheckedRestore); err != nil {
+	if err := c.meta.enableFeature(ctx, FeatureCheckedRestore); err != nil {
 		return nil, err
 	}
 	return c.updateEntry(ctx, opRestore, b.Name, func(e *pb.BucketEntry, _ causal.HLC) bool {
@@ -227,7 +227,7 @@ func (c *Catalog) AllowPartialRestore(ctx context.Context, b *Bucket) (*Bucket, 
 // restore is still running.
 func (b *Bucket) stillRestoring(e *pb.BucketEntry) bool {
 	r := activeRestore(e)
-	return r != nil && !e.GetDropped() && e.GetBucket().GetId() == b.ID && causal.HLC(r.GetBegunHlc()) == b.RestoredAt()
+	return r != nil && !e.GetDropped() && e.GetBucket().GetId() == b.ID && causal.HLC(r.GetBegunHlc()) == b.RestoreStartedAt()
 }
 
 // SettingsChangedAfter reports whether an archived bucket was altered after the timestamp at, in
@@ -242,6 +242,6 @@ func copyAlterableSettings(to, from *pb.Bucket) {
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
 }
 
-// RestoredAt returns the start time of the last restore into the bucket, or 0 if there was none.
+// RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was none.
 // Restored items carry this timestamp.
-func (b *Bucket) RestoredAt() causal.HLC { return causal.HLC(b.entry.GetRestore().GetBegunHlc()) }
+func (b *Bucket) RestoreStartedAt() causal.HLC { return causal.HLC(b.entry.GetRestore().GetBegunHlc()) }

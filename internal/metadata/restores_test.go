@@ -26,7 +26,7 @@ func TestDropRestoringOnAStaleNode(t *testing.T) {
 	if stale, _ := c.node(2).Snapshot().Bucket("carts"); stale.Restore == nil {
 		t.Fatal("node 2 has not missed the end of the restore")
 	}
-	if err := c.node(2).Catalog().DropRestoring(ctx, b); err != nil {
+	if err := c.node(2).Catalog().DropIfRestoring(ctx, b); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
@@ -53,12 +53,12 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 				}
 				return !lossy || !only(0, 2)(from, to)
 			})
-			if err := c.node(2).Catalog().DropRestoring(t.Context(), b); err != nil && !lossy {
+			if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err != nil && !lossy {
 				t.Fatal(err)
 			}
 			want := opened()
 			c.setDeliver(nil)
-			if err := c.node(2).Catalog().DropRestoring(t.Context(), b); err != nil {
+			if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
 			c.converge(t)
@@ -76,7 +76,7 @@ func TestDropRestoringNeedsAllMembers(t *testing.T) {
 	if err := c.node(0).Catalog().FinishRestore(t.Context(), b); err == nil {
 		t.Fatal("node 0 reached a majority")
 	}
-	if err := c.node(2).Catalog().DropRestoring(t.Context(), b); err == nil {
+	if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err == nil {
 		t.Error("the cancellation succeeded without node 0")
 	}
 	c.setDeliver(nil)
@@ -89,7 +89,7 @@ func TestDropRestoringNeedsAllMembers(t *testing.T) {
 func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 	c, b := restoringCluster(t)
 	c.setDeliver(only(1, 2))
-	if err := c.node(2).Catalog().DropRestoring(t.Context(), b); err == nil {
+	if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err == nil {
 		t.Fatal("the cancellation succeeded without node 0")
 	}
 	c.setDeliver(nil)
@@ -97,7 +97,7 @@ func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 	if c.node(0).Catalog().FinishRestore(t.Context(), b) == nil || c.node(0).Catalog().CancelRestore(t.Context(), b) == nil {
 		t.Error("the bucket was opened during a cancellation")
 	}
-	if err := c.node(1).Catalog().DropRestoring(t.Context(), b); err != nil {
+	if err := c.node(1).Catalog().DropIfRestoring(t.Context(), b); err != nil {
 		t.Fatal(err)
 	}
 	if _, exists := c.node(1).Snapshot().Bucket("carts"); exists {

@@ -62,7 +62,7 @@ type Snapshot struct {
 	ClusterID [16]byte
 	// RequiresTLS is true if nodes must use TLS to serve on public addresses.
 	RequiresTLS bool
-	// Incarnation changes with each unsafe recovery; see Manager.Recover.
+	// Incarnation changes with each unsafe recovery; see Manager.UnsafeRecover.
 	Incarnation uint64
 	Epoch       *ring.Epoch
 	// History lists recent epoch changes, oldest first. It may have gaps.
@@ -70,7 +70,7 @@ type Snapshot struct {
 	// Nodes holds the attributes of all known nodes, including non-members. Only Epoch determines
 	// membership.
 	Nodes map[ring.NodeID]NodeAttributes
-	// Staged lists the topology changes staged for the next rebalance, sorted by StageKey.
+	// Staged lists the topology changes staged for the next rebalance, sorted by StagedChangeKey.
 	Staged []*pb.RingChange
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
 	// were joining in an aborted rebalance, which may try again.
@@ -227,7 +227,7 @@ func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
 
 // Voters returns the members that decide epochs and bucket changes, sorted by ID. These are the
 // members of the base layout, excluding those that lost their vote in an unsafe recovery (see
-// Manager.Recover). The caller must not modify the slice.
+// Manager.UnsafeRecover). The caller must not modify the slice.
 func (s *Snapshot) Voters() []ring.NodeID { return s.voters }
 
 // DataHolders returns all nodes that may hold acknowledged writes: the members and the nodes in
@@ -245,7 +245,7 @@ func (s *Snapshot) PendingHandoffs() map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for _, departures := range []map[ring.NodeID]Departure{s.Departed, s.AbortedJoins} {
 		for id, d := range departures {
-			if !d.Gone && !s.IsMember(id) {
+			if !d.HandedOffOrDead && !s.IsMember(id) {
 				out[id] = d
 			}
 		}

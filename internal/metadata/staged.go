@@ -22,19 +22,19 @@ import (
 // rebalance replaces that layout, which makes the applied changes obsolete. Aborting a rebalance
 // keeps the layout, so the changes remain staged and can be retried.
 
-// partitionsKey is the StageKey of a change to the partition count.
+// partitionsKey is the StagedChangeKey of a change to the partition count.
 const partitionsKey = "partitions"
 
-// bucketKeyPrefix precedes the bucket name in the StageKey of a replication factor change.
+// bucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor change.
 const bucketKeyPrefix = "bucket/"
 
 // ErrRebalancing means that changes cannot be staged because a rebalance is in progress.
 var ErrRebalancing = errors.New(
 	"a rebalance is in progress; wait for it to finish (starling cluster status), or abort it (starling cluster abort)")
 
-// StageKey identifies the subject of a change: a node, a bucket or the partition count. At most one
+// StagedChangeKey identifies the subject of a change: a node, a bucket or the partition count. At most one
 // change is staged per key.
-func StageKey(c *pb.RingChange) string {
+func StagedChangeKey(c *pb.RingChange) string {
 	switch c.GetKind() {
 	case pb.RingChange_KIND_SPLIT:
 		return partitionsKey
@@ -44,11 +44,11 @@ func StageKey(c *pb.RingChange) string {
 	return hex.EncodeToString(c.GetNodeId())
 }
 
-// Stage unstages the changes whose keys are in withdraw and then stages the given changes. The
+// UpdateStagedChanges unstages the changes whose keys are in withdraw and then stages the given changes. The
 // result is durable on this node when Stage returns, and reaches other nodes through gossip. Errors
 // include ErrNotBootstrapped, ErrRebalancing, ErrMalformed for an invalid change, and clock or
 // store errors.
-func (m *Manager) Stage(ctx context.Context, withdraw []string, changes []*pb.RingChange) error {
+func (m *Manager) UpdateStagedChanges(ctx context.Context, withdraw []string, changes []*pb.RingChange) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		switch {
 		case !cur.Bootstrapped():
@@ -58,7 +58,7 @@ func (m *Manager) Stage(ctx context.Context, withdraw []string, changes []*pb.Ri
 		}
 		staged := cloneMap(cur.wire.GetStaged())
 		put := func(c *pb.RingChange, withdrawn bool) error {
-			key := StageKey(c)
+			key := StagedChangeKey(c)
 			at, err := m.opts.Clock.NowAfter(causal.HLC(staged[key].GetStagedHlc()))
 			staged[key] = &pb.StagedChange{
 				Change: c, BaseVersion: cur.epoch.Base.Version(), StagedHlc: uint64(at), Withdrawn: withdrawn,
@@ -129,17 +129,17 @@ func checkStaged(d *pb.ClusterDocument) error {
 		return malformed("too many staged changes: %d (maximum %d)", n, maxNodes+1+MaxBuckets)
 	}
 	for key, s := range d.GetStaged() {
-		if reason := checkChange(s.GetChange()); reason != "" || s.GetStagedHlc() == 0 ||
-			StageKey(s.GetChange()) != key {
+		if reason := ringChangeProblem(s.GetChange()); reason != "" || s.GetStagedHlc() == 0 ||
+			StagedChangeKey(s.GetChange()) != key {
 			return malformed("invalid staged change %q: %s", key, reason)
 		}
 	}
 	return nil
 }
 
-// checkChange performs the checks of a staged topology change that do not depend on the current
+// ringChangeProblem performs the checks of a staged topology change that do not depend on the current
 // ring. It returns a description of the problem, or "" if the change is valid.
-func checkChange(c *pb.RingChange) string {
+func ringChangeProblem(c *pb.RingChange) string {
 	split := c.GetKind() == pb.RingChange_KIND_SPLIT
 	switch {
 	case c.GetKind() < pb.RingChange_KIND_ADD || c.GetKind() > pb.RingChange_KIND_REPLICAS:

@@ -26,7 +26,7 @@ func TestStaged(t *testing.T) {
 	ctx := t.Context()
 	stage := func(at int, withdraw []string, changes ...*pb.RingChange) {
 		t.Helper()
-		if err := c.node(at).Stage(ctx, withdraw, changes); err != nil {
+		if err := c.node(at).UpdateStagedChanges(ctx, withdraw, changes); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,12 +41,12 @@ func TestStaged(t *testing.T) {
 	stage(0, nil, heavy, removal(1, false))
 	c.converge(t)
 	want(3, heavy, removal(1, false))
-	stage(3, []string{StageKey(heavy), "nobody"}, removal(1, true))
+	stage(3, []string{StagedChangeKey(heavy), "nobody"}, removal(1, true))
 	c.converge(t)
 	for i := range 4 {
 		want(i, removal(1, true))
 	}
-	if err := c.node(0).Stage(ctx, nil, []*pb.RingChange{{Kind: pb.RingChange_KIND_LEAVE}}); !errors.Is(err, ErrMalformed) {
+	if err := c.node(0).UpdateStagedChanges(ctx, nil, []*pb.RingChange{{Kind: pb.RingChange_KIND_LEAVE}}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a change that names no node: %v", err)
 	}
 	c.start(nodeID(2))
@@ -54,7 +54,7 @@ func TestStaged(t *testing.T) {
 
 	begun := moveTo(t, c.node(0).Snapshot().Epoch, 0, 2, 3)
 	c.change(t, begun)
-	if err := c.node(0).Stage(ctx, nil, nil); !errors.Is(err, ErrRebalancing) {
+	if err := c.node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrRebalancing) {
 		t.Errorf("staged while the ring moves: %v", err)
 	}
 	aborted := mustEpoch(begun.Abort())
@@ -69,7 +69,7 @@ func TestStaged(t *testing.T) {
 	for i := range 4 {
 		got := c.node(i).Snapshot().Departed
 		one, three := got[nodeID(1)], got[nodeID(3)]
-		if len(got) != 2 || one.Epoch != 4 || !one.Gone || three.Gone || three.Epoch != 4 || three.Name == "" {
+		if len(got) != 2 || one.Epoch != 4 || !one.HandedOffOrDead || three.HandedOffOrDead || three.Epoch != 4 || three.Name == "" {
 			t.Errorf("node %d knows as departed: %+v", i, got)
 		}
 	}
@@ -77,10 +77,10 @@ func TestStaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	if snap := c.node(2).Snapshot(); !snap.Departed[nodeID(3)].Gone || len(snap.Departed) != 2 || len(snap.Nodes) != 2 {
+	if snap := c.node(2).Snapshot(); !snap.Departed[nodeID(3)].HandedOffOrDead || len(snap.Departed) != 2 || len(snap.Nodes) != 2 {
 		t.Errorf("once it is given up: %+v, %d nodes", snap.Departed, len(snap.Nodes))
 	}
-	if err := newCluster(t, 1, nil).node(0).Stage(ctx, nil, nil); !errors.Is(err, ErrNotBootstrapped) {
+	if err := newCluster(t, 1, nil).node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrNotBootstrapped) {
 		t.Errorf("without a cluster: %v", err)
 	}
 }
@@ -144,11 +144,13 @@ func TestInvalidStagedChanges(t *testing.T) {
 	base := c.node(0).current.Load().doc
 	good := removal(0, false)
 	for what, change := range map[string]func(*pb.ClusterDocument){
-		"another key":      func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"x": {Change: good, StagedHlc: 1}} },
-		"no time":          func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{StageKey(good): {Change: good}} },
+		"another key": func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"x": {Change: good, StagedHlc: 1}} },
+		"no time": func(w *pb.ClusterDocument) {
+			w.Staged = map[string]*pb.StagedChange{StagedChangeKey(good): {Change: good}}
+		},
 		"an unknown kind":  func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"": {StagedHlc: 1}} },
 		"a departed name":  func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
-		"gone before time": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StageKey(good): {}} },
+		"gone before time": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
 		"too many partitions": func(w *pb.ClusterDocument) {
 			w.Staged = map[string]*pb.StagedChange{partitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
 		},

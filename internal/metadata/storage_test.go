@@ -21,7 +21,7 @@ func TestBootstrapOnStorage(t *testing.T) {
 	}
 	s := open()
 	c := newCluster(t, 1, func(o *Options) {
-		o.ExpectedMembers, o.BootstrapNode, o.Store, o.ClusterID = 1, true, s, s.Identity().ClusterID
+		o.ExpectedMembers, o.IsBootstrapNode, o.Store, o.ClusterID = 1, true, s, s.Identity().ClusterID
 	})
 	takeStep(t, c, 0)
 	before := c.node(0).Snapshot()

@@ -17,11 +17,11 @@ func TestTouchNeedsAllNodes(t *testing.T) {
 		return a
 	}
 	old := announce(FeatureLinearizable)
-	if err := c.node(0).RequireTouch(t.Context()); !errors.As(err, new(*TooOldError)) {
+	if err := c.node(0).EnableTouchFeature(t.Context()); !errors.As(err, new(*UnsupportedFeatureError)) {
 		t.Fatalf("with an older member: %v", err)
 	}
 	announce(FeatureTouch)
-	if err := c.node(0).RequireTouch(t.Context()); err != nil {
+	if err := c.node(0).EnableTouchFeature(t.Context()); err != nil {
 		t.Fatalf("after the upgrade: %v", err)
 	}
 	if c.node(0).Snapshot().CheckCompatible(old) == nil {

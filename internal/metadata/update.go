@@ -21,7 +21,7 @@ import (
 // or if Options.AutoJoin is set. In all other cases, MergeRemote returns ErrNotMember. Other errors
 // include ErrMalformed, *ConflictError and store errors.
 func (m *Manager) MergeRemote(ctx context.Context, doc []byte) (changed bool, err error) {
-	if slices.Equal(doc, m.Document()) {
+	if slices.Equal(doc, m.EncodedDocument()) {
 		return false, nil
 	}
 	d, err := DecodeDocument(doc)
@@ -93,7 +93,7 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 		return false, nil
 	}
 	if m.opts.Data != nil && cur.epoch != nil && next.epoch.Number > cur.epoch.Number {
-		finish, err := m.opts.Data.EnterEpoch(cur.epoch, next.epoch)
+		finish, err := m.opts.Data.PrepareEpochChange(cur.epoch, next.epoch)
 		if err != nil {
 			return false, fmt.Errorf("failed to switch to ring epoch %d: %w", next.epoch.Number, err)
 		}
@@ -108,7 +108,7 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	// Bind the data directory to the cluster only after the metadata is saved, so that load can
 	// finish the binding after a crash.
 	if next.Bootstrapped() && !cur.Bootstrapped() {
-		if err := m.opts.Store.Adopt([16]byte(next.wire.GetClusterId()), m.opts.Cluster); err != nil {
+		if err := m.opts.Store.BindToCluster([16]byte(next.wire.GetClusterId()), m.opts.Cluster); err != nil {
 			return false, fmt.Errorf("failed to assign the data directory to cluster %x: %w",
 				next.wire.GetClusterId(), err)
 		}
@@ -149,7 +149,7 @@ func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, erro
 		return nil, err
 	}
 	next := &Document{wire: w, epoch: d.epoch}
-	return next, next.finalize(d)
+	return next, next.computeEncoding(d)
 }
 
 // withEntry returns a copy of d with e merged in.

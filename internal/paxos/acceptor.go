@@ -112,7 +112,7 @@ func (a *Acceptor) checkRequest(instance uint64, b Ballot) (reply Reply, done bo
 	case instance < open:
 		return Reply{Kind: Obsolete, Instance: instance, OpenInstance: open}, true, nil
 	case instance > open:
-		return Reply{Kind: Behind, Instance: instance, OpenInstance: open}, true, nil
+		return Reply{Kind: AcceptorBehind, Instance: instance, OpenInstance: open}, true, nil
 	case b.Counter == 0 || b.Counter > maxCounter:
 		return invalid("the ballot counter must be between 1 and %d", uint64(maxCounter))
 	case !a.openInstance.HasAcceptor(b.Node):

@@ -23,8 +23,8 @@ func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 		2: {Kind: Obsolete, Instance: 2, OpenInstance: 4},
 		3: {Kind: Decided, Instance: 3, OpenInstance: 4, Value: []byte("three")},
 		4: {Kind: Promised, Instance: 4, Ballot: b},
-		5: {Kind: Behind, Instance: 5, OpenInstance: 4},
-		9: {Kind: Behind, Instance: 9, OpenInstance: 4},
+		5: {Kind: AcceptorBehind, Instance: 5, OpenInstance: 4},
+		9: {Kind: AcceptorBehind, Instance: 9, OpenInstance: 4},
 	} {
 		for _, do := range []Action{Prepare, Accept} {
 			reply, record, err := allRules().ask(testAcceptor(t, 4, "three", Record{}), request{do: do, instance: instance, ballot: b, value: "v"})
@@ -60,7 +60,7 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	} {
 		a := testAcceptor(t, 4, "three", accepted)
 		reply, record, err := allRules().ask(a, m)
-		if !errors.Is(err, ErrRequest) || record != nil || reply.Kind != 0 {
+		if !errors.Is(err, ErrInvalidRequest) || record != nil || reply.Kind != 0 {
 			t.Errorf("%s: %+v, %v, %v", name, reply, record, err)
 		}
 		if a.record.Promised != accepted.Promised || string(a.record.Value) != "v" {
@@ -71,7 +71,7 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := a.Prepare(4, Ballot{1, testNode(0)}); !errors.Is(err, ErrRequest) {
+	if _, _, err := a.Prepare(4, Ballot{1, testNode(0)}); !errors.Is(err, ErrInvalidRequest) {
 		t.Errorf("a node that is no acceptor: %v", err)
 	}
 	if reply, _, err := a.Prepare(3, Ballot{1, testNode(0)}); err != nil || reply.Kind != Decided {
@@ -126,14 +126,14 @@ func TestRecordIsDiscardedAfterDecision(t *testing.T) {
 			t.Errorf("%s: open is %d", name, a.OpenInstance().Number())
 		}
 	}
-	if _, err := NewAcceptor(testNode(0), testInstance(t, 3, 3), nil, old); !errors.Is(err, ErrSetup) {
+	if _, err := NewAcceptor(testNode(0), testInstance(t, 3, 3), nil, old); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("a record of the future: %v", err)
 	}
 }
 
 func TestInstancesNeedDistinctAcceptors(t *testing.T) {
 	ids := testInstance(t, 1, 3).Acceptors()
-	if _, err := NewInstance(0, ids); !errors.Is(err, ErrSetup) {
+	if _, err := NewInstance(0, ids); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("instance 0: %v", err)
 	}
 	for name, in := range map[string][]int{"none": nil, "zero": {-1, 0}, "twice": {0, 1, 0}} {
@@ -141,7 +141,7 @@ func TestInstancesNeedDistinctAcceptors(t *testing.T) {
 		for _, i := range in {
 			list = append(list, testNode(i))
 		}
-		if _, err := NewInstance(1, list); !errors.Is(err, ErrSetup) {
+		if _, err := NewInstance(1, list); !errors.Is(err, ErrInvalidConfig) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -210,7 +210,7 @@ func (e *explorer) finish(w world, who, alive int) string {
 				}
 			}
 		}
-		p.Timeout()
+		p.OnTimeout()
 	}
 	return "-"
 }

@@ -353,7 +353,7 @@ func (e *explorer) restartProposer(w world, who int, a asker) {
 		r, ok := e.told[key]
 		if !ok {
 			again := a.clone()
-			again.p.Timeout()
+			again.p.OnTimeout()
 			r = e.react(again, e.rules.start(again.p))
 			e.told[key] = r
 		}

@@ -101,8 +101,8 @@ func (p *Proposer) Start() Step {
 	return Step{Action: Prepare, To: []ring.NodeID{p.self}, Ballot: p.ballot}
 }
 
-// Timeout abandons the current attempt, if any, and returns a [BackOff] step.
-func (p *Proposer) Timeout() Step {
+// OnTimeout abandons the current attempt, if any, and returns a [BackOff] step.
+func (p *Proposer) OnTimeout() Step {
 	if p.phase == phaseIdle || p.phase == phaseDone {
 		return Step{}
 	}
@@ -136,7 +136,7 @@ func (p *Proposer) Handle(from ring.NodeID, r Reply) Step {
 	case Obsolete:
 		p.phase = phaseDone
 		return Step{Action: Outdated}
-	case Behind:
+	case AcceptorBehind:
 		return Step{Action: SendDecision, To: []ring.NodeID{from}}
 	}
 	return Step{}

@@ -54,7 +54,7 @@ func TestProposerDecides(t *testing.T) {
 	want(t, p.Handle(testNode(1), accepted(1)), waits)
 	want(t, p.Handle(testNode(0), accepted(1)), `chosen to "" at 0: "mine", own true`)
 	want(t, p.Handle(testNode(2), accepted(1)), waits)
-	want(t, p.Timeout(), waits)
+	want(t, p.OnTimeout(), waits)
 	want(t, p.Start(), waits)
 }
 
@@ -89,7 +89,7 @@ func TestProposerIsPreempted(t *testing.T) {
 	p.Handle(testNode(1), promised(1, Ballot{}, ""))
 	want(t, p.Handle(testNode(2), refused(Ballot{5, testNode(1)})), `back off to "" at 5: "", own false`)
 	want(t, p.Handle(testNode(1), refused(Ballot{4, testNode(1)})), waits)
-	want(t, p.Timeout(), waits)
+	want(t, p.OnTimeout(), waits)
 	late := *p
 	late.acceptVotes = newTally(p.instance)
 	late.Handle(testNode(0), accepted(1))
@@ -97,7 +97,7 @@ func TestProposerIsPreempted(t *testing.T) {
 	want(t, p.Start(), `prepare to "0" at 6: "", own false`)
 	want(t, p.Handle(testNode(0), accepted(1)), waits)
 	want(t, p.Handle(testNode(1), accepted(1)), waits)
-	want(t, p.Timeout(), `back off to "" at 0: "", own false`)
+	want(t, p.OnTimeout(), `back off to "" at 0: "", own false`)
 	want(t, p.Start(), `prepare to "0" at 7: "", own false`)
 }
 
@@ -113,7 +113,7 @@ func TestProposerReservesItsBallot(t *testing.T) {
 func TestProposerLearns(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	want(t, p.Handle(testNode(2), Reply{Kind: Behind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
+	want(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
 	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waits)
 	past := *p
 	want(t, past.Handle(testNode(1), Reply{Kind: Obsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
@@ -130,11 +130,11 @@ func TestProposerAlone(t *testing.T) {
 
 func TestProposerNeedsAnAcceptorAndAValue(t *testing.T) {
 	in := testInstance(t, 3, 3)
-	if _, err := NewProposer(testNode(3), in, []byte("v")); !errors.Is(err, ErrSetup) {
+	if _, err := NewProposer(testNode(3), in, []byte("v")); !errors.Is(err, ErrInvalidConfig) {
 		t.Errorf("no acceptor: %v", err)
 	}
 	for _, size := range []int{0, MaxValueBytes + 1} {
-		if _, err := NewProposer(testNode(0), in, make([]byte, size)); !errors.Is(err, ErrSetup) {
+		if _, err := NewProposer(testNode(0), in, make([]byte, size)); !errors.Is(err, ErrInvalidConfig) {
 			t.Errorf("a value of %d bytes: %v", size, err)
 		}
 	}

@@ -195,7 +195,7 @@ func (w *run) ask(m runMessage) {
 		w.stats.Decided++
 	case Obsolete:
 		w.stats.Past++
-	case Behind:
+	case AcceptorBehind:
 		w.stats.Behind++
 	}
 	if record != nil {
@@ -279,7 +279,7 @@ func (w *run) propose(i int) {
 			w.t.Fatal(err)
 		}
 	}
-	w.act(i, n.p.Timeout())
+	w.act(i, n.p.OnTimeout())
 	w.act(i, w.rules.start(n.p))
 }
 

@@ -57,9 +57,9 @@ func appendBallot(dst []byte, b Ballot) []byte {
 }
 
 // DecodeRecord decodes the output of [AppendRecord]. Any other input yields an error that wraps
-// [ErrRecord] and gives the offset. The record's Value aliases b.
+// [ErrMalformedRecord] and gives the offset. The record's Value aliases b.
 func DecodeRecord(b []byte) (Record, error) {
-	d := strict.Reader{B: b, Kind: ErrRecord}
+	d := strict.Reader{B: b, Sentinel: ErrMalformedRecord}
 	if f := d.Byte("format"); f != recordFormat {
 		d.FailAt(0,
 			"unsupported record format %d (expected %d); use the Starling version that wrote the record, or a newer one",
@@ -74,7 +74,7 @@ func DecodeRecord(b []byte) (Record, error) {
 	if !r.Accepted.IsZero() {
 		r.Value = d.Bytes("value", int(d.Uvarint("value length", 1, MaxValueBytes)))
 	}
-	if d.End(); d.Err != nil {
+	if d.ExpectEOF(); d.Err != nil {
 		return Record{}, d.Err
 	}
 	return r, nil

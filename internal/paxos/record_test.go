@@ -50,7 +50,7 @@ func TestDecodeRecordRejectsCorruption(t *testing.T) {
 	for _, r := range testRecords() {
 		b := AppendRecord(nil, r)
 		for i := range b {
-			if _, err := DecodeRecord(b[:i]); !errors.Is(err, ErrRecord) {
+			if _, err := DecodeRecord(b[:i]); !errors.Is(err, ErrMalformedRecord) {
 				t.Fatalf("the first %d of %d bytes: %v", i, len(b), err)
 			}
 			for _, flip := range []byte{1, 0x80, 0xff} {
@@ -95,7 +95,7 @@ func TestDecodeRecordRejectsInvalidFields(t *testing.T) {
 			if err != nil {
 				t.Errorf("the one to spoil: %v", err)
 			}
-		case !errors.As(err, &re) || re.Offset != offset || !errors.Is(err, ErrRecord) || !reflect.DeepEqual(r, Record{}):
+		case !errors.As(err, &re) || re.Offset != offset || !errors.Is(err, ErrMalformedRecord) || !reflect.DeepEqual(r, Record{}):
 			t.Errorf("%s: got %+v, %v, want an error at byte %d", text, r, err, offset)
 		}
 	}
@@ -109,7 +109,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := DecodeRecord(b)
 		if err != nil {
-			if !errors.Is(err, ErrRecord) {
+			if !errors.Is(err, ErrMalformedRecord) {
 				t.Fatalf("not a record error: %v", err)
 			}
 			return

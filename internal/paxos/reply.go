@@ -17,9 +17,9 @@ const (
 	Decided
 	// Obsolete means that the instance was decided, but the acceptor no longer has its value.
 	Obsolete
-	// Behind means that the acceptor is still at OpenInstance, and must learn the decisions before
+	// AcceptorBehind means that the acceptor is still at OpenInstance, and must learn the decisions before
 	// the requested instance.
-	Behind
+	AcceptorBehind
 )
 
 func (k Kind) String() string {

@@ -25,9 +25,9 @@ const (
 // false condition must yield RecordRefusal instead of Refuse.
 type Evaluator[V any] func(base V, empty, isRetry bool) (Decision, V)
 
-// Quorum reports whether the owners for which counted returns true form a majority. During a
+// QuorumFunc reports whether the owners for which counted returns true form a majority. During a
 // rebalance, they must form a majority of both the old and the new owners.
-type Quorum func(counted func(replica int) bool) bool
+type QuorumFunc func(counted func(replica int) bool) bool
 
 // Message is a request that the coordinator broadcasts to all owners.
 type Message[V any] struct {
@@ -87,7 +87,7 @@ type Step[V any] struct {
 // writes if the Evaluator applies them in sequence.
 type Change[V any] struct {
 	evaluate Evaluator[V]
-	quorum   Quorum
+	quorum   QuorumFunc
 	// isRetry reports that an earlier attempt, by any coordinator, may still take effect.
 	isRetry bool
 
@@ -106,7 +106,7 @@ func NewChange[V any](evaluate Evaluator[V], isRetry bool) *Change[V] {
 
 // Begin starts an attempt at a ring epoch. If prepared is not nil, it must be reserved for this
 // change. newBallot must return a ballot above any that this coordinator has generated or observed.
-func (c *Change[V]) Begin(epoch uint64, quorum Quorum, prepared *PreparedBallot[V], newBallot func() Ballot) Step[V] {
+func (c *Change[V]) Begin(epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot) Step[V] {
 	c.epoch, c.quorum = epoch, quorum
 	if prepared != nil && prepared.Epoch == epoch {
 		// prepared.Value may be stale. Proposing a value derived from it is safe, because a quorum
@@ -115,7 +115,7 @@ func (c *Change[V]) Begin(epoch uint64, quorum Quorum, prepared *PreparedBallot[
 		if decision, value := c.evaluate(prepared.Value, prepared.Empty, c.isRetry); decision != Refuse &&
 			decision != RecordRefusal {
 			c.ballot = prepared.Ballot
-			return c.applyDecision(decision, value, prepared.Value, prepared.Empty, true)
+			return c.stepForDecision(decision, value, prepared.Value, prepared.Empty, true)
 		}
 	}
 	c.ballot = newBallot()
@@ -147,7 +147,7 @@ func (c *Change[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
 	}
 	best, agreed := newest(c.answers, granted, c.quorum)
 	decision, value := c.evaluate(best.Value, best.Accepted.IsZero(), c.isRetry)
-	return c.applyDecision(decision, value, best.Value, best.Accepted.IsZero(), agreed)
+	return c.stepForDecision(decision, value, best.Value, best.Accepted.IsZero(), agreed)
 }
 
 // quorumPossible reports whether the owners that have not rejected the message can form a quorum.
@@ -158,9 +158,9 @@ func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
 	})
 }
 
-// applyDecision returns the step that follows the Evaluator's decision. base is the value that was
+// stepForDecision returns the step that follows the Evaluator's decision. base is the value that was
 // evaluated, and agreed reports that a quorum has voted for base.
-func (c *Change[V]) applyDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
+func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
 	if c.decision = decision; decision == Apply || decision == RecordRefusal {
 		c.isRetry = true // an owner may store the proposal, and another coordinator may complete it
 		return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: value})
@@ -178,16 +178,16 @@ func (c *Change[V]) applyDecision(decision Decision, value, base V, empty, agree
 
 // newest returns the answer with the highest accepted ballot among the owners for which counted
 // returns true, and whether a quorum has voted for exactly that ballot. A value whose tombstone was
-// purged counts as no value (see dropObsolete).
-func newest[V any](answers map[int]Answer[V], counted func(int) bool, quorum Quorum) (best Answer[V], agreed bool) {
+// purged counts as no value (see withoutPurgedValue).
+func newest[V any](answers map[int]Answer[V], counted func(int) bool, quorum QuorumFunc) (best Answer[V], agreed bool) {
 	for replica, a := range answers {
-		if a = dropObsolete(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {
+		if a = withoutPurgedValue(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {
 			best = a
 		}
 	}
 	return best, quorum(func(replica int) bool {
 		a, answered := answers[replica]
-		a = dropObsolete(a, answers)
-		return answered && counted(replica) && !a.Unvoted && a.Accepted == best.Accepted
+		a = withoutPurgedValue(a, answers)
+		return answered && counted(replica) && !a.StoredWithoutVote && a.Accepted == best.Accepted
 	})
 }

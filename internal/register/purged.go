@@ -1,6 +1,6 @@
 package register
 
-// dropObsolete returns answer a with its value removed if the other owners' answers show that the
+// withoutPurgedValue returns answer a with its value removed if the other owners' answers show that the
 // value was deleted and its tombstone purged.
 //
 // An owner that has purged a tombstone reports no ballot, so ballots alone would rank the deleted
@@ -11,7 +11,7 @@ package register
 //
 // Every quorum includes an owner that has finished streaming the range. That owner has either the
 // tombstone or a GC threshold that covers it.
-func dropObsolete[V any](a Answer[V], answers map[int]Answer[V]) Answer[V] {
+func withoutPurgedValue[V any](a Answer[V], answers map[int]Answer[V]) Answer[V] {
 	for _, other := range answers {
 		lacks := other.Accepted.Compare(a.Accepted) < 0
 		if lacks && a.Accepted.Number <= uint64(other.GCThreshold) && a.LowWatermark < other.GCThreshold {

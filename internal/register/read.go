@@ -3,13 +3,13 @@ package register
 // Read is the state machine of one linearizable read. It never prepares a ballot, so it does not
 // disrupt concurrent changes.
 type Read[V any] struct {
-	quorum        Quorum
+	quorum        QuorumFunc
 	answers       map[int]Answer[V]
 	writeBackSent bool
 }
 
 // Begin starts a read attempt and returns the step that queries the owners.
-func (r *Read[V]) Begin(quorum Quorum) Step[V] {
+func (r *Read[V]) Begin(quorum QuorumFunc) Step[V] {
 	*r = Read[V]{quorum: quorum, answers: make(map[int]Answer[V])}
 	return Step[V]{Send: Message[V]{Kind: Query}}
 }

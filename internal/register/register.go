@@ -12,10 +12,10 @@ type Register[V any] struct {
 	Promised Ballot
 	// Accepted is the ballot of Value, or zero if there is no value.
 	Accepted Ballot
-	// Unvoted reports that Value arrived after a higher ballot was, or may have been, promised. The
+	// StoredWithoutVote reports that Value arrived after a higher ballot was, or may have been, promised. The
 	// owner stores the value, but it does not count as a vote.
-	Unvoted bool
-	Value   V
+	StoredWithoutVote bool
+	Value             V
 }
 
 // Prepare tries to promise ballot b and reports whether it did. Ballots whose number is at or below
@@ -32,7 +32,7 @@ func (r *Register[V]) Prepare(b Ballot, closedTS uint64) bool {
 // Accept tries to accept a value at ballot b and reports whether the owner has voted for it. It is
 // idempotent.
 func (r *Register[V]) Accept(b Ballot, value V, closedTS uint64) bool {
-	if b == r.Accepted && !r.Unvoted {
+	if b == r.Accepted && !r.StoredWithoutVote {
 		return true
 	}
 	if b.Number <= closedTS || b.Compare(r.Promised) < 0 {
@@ -50,8 +50,8 @@ func (r *Register[V]) Learn(from Register[V], closedTS uint64) bool {
 		return false
 	}
 	r.Accepted, r.Value = from.Accepted, from.Value
-	r.Unvoted = from.Accepted.Number <= closedTS || from.Accepted.Compare(r.Promised) < 0
-	if !r.Unvoted {
+	r.StoredWithoutVote = from.Accepted.Number <= closedTS || from.Accepted.Compare(r.Promised) < 0
+	if !r.StoredWithoutVote {
 		r.Promised = from.Accepted.Next()
 	}
 	return true

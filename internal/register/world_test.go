@@ -244,7 +244,7 @@ func (w *world) mend(to *copies, from copies) {
 		return
 	}
 	if to.Learn(from.Register, to.attested) && w.flaw == repairVotes {
-		to.Unvoted = false
+		to.StoredWithoutVote = false
 	}
 }
 
@@ -354,7 +354,7 @@ func (w *world) learn(i, e int) {
 }
 
 // quorum is a majority of each layout.
-func (w *world) quorum(e int) Quorum {
+func (w *world) quorum(e int) QuorumFunc {
 	at := w.epochs[e]
 	sides := []int{at.base}
 	if at.next >= 0 {

@@ -163,7 +163,7 @@ func (t *tableReader) readHeader() error {
 	if r.malformed {
 		return fmt.Errorf("failed to read the header: %w", errMalformedQuotes)
 	}
-	t.input.consume(r.end, r.lines)
+	t.input.consume(r.end, r.numLines)
 	t.columns, err = newColumns(r.fields)
 	return err
 }

@@ -76,7 +76,7 @@ func (l *lineReader) nextRow() (Row, error) {
 	if err == nil && !utf8.Valid(line) {
 		err = errNotUTF8
 	}
-	return Row{Number: l.lineNumber, Line: l.skippedLines + l.lineNumber, End: l.offset, Value: trimLine(line),
+	return Row{Number: l.lineNumber, Line: l.skippedLines + l.lineNumber, EndOffset: l.offset, Value: trimLine(line),
 		Err: err}, nil
 }
 

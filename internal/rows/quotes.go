@@ -8,21 +8,21 @@ import (
 	"io"
 )
 
-// Quotes specifies how quotation marks are interpreted in a CSV or TSV file.
-type Quotes string
+// QuoteMode specifies how quotation marks are interpreted in a CSV or TSV file.
+type QuoteMode string
 
 const (
 	// QuotesAuto is QuotesCSV for CSV, and is detected from the content for TSV.
-	QuotesAuto Quotes = ""
+	QuotesAuto QuoteMode = ""
 	// QuotesCSV is the quoting of RFC 4180, which spreadsheets also use for TSV.
-	QuotesCSV Quotes = "csv"
+	QuotesCSV QuoteMode = "csv"
 	// QuotesNone treats quotation marks as ordinary text.
-	QuotesNone Quotes = "none"
+	QuotesNone QuoteMode = "none"
 )
 
-// ParseQuotes parses the value of --quotes.
-func ParseQuotes(s string) (Quotes, error) {
-	if q := Quotes(s); q == QuotesAuto || q == QuotesCSV || q == QuotesNone {
+// ParseQuoteMode parses the value of --quotes.
+func ParseQuoteMode(s string) (QuoteMode, error) {
+	if q := QuoteMode(s); q == QuotesAuto || q == QuotesCSV || q == QuotesNone {
 		return q, nil
 	}
 	return QuotesAuto, fmt.Errorf("invalid quoting style %q: must be csv or none", s)
@@ -71,7 +71,7 @@ func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvide
 			}
 		}
 		complete := countCompleteLines(w, off, r.end, columns)
-		fits, fitsAsText := len(r.fields) == columns, complete == r.lines
+		fits, fitsAsText := len(r.fields) == columns, complete == r.numLines
 		observe(&e.brokenByQuotingLine, r.malformed || !fits && fitsAsText)
 		if !r.malformed {
 			observe(&e.quotedFieldLine, r.hasQuotedField)
@@ -80,7 +80,7 @@ func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvide
 			observe(&e.escapedQuoteLine, r.hasEscapedQuote && complete <= 1)
 			observe(&e.needsQuotingLine, fits && !fitsAsText && complete <= 1)
 		}
-		off, line = r.end, line+r.lines
+		off, line = r.end, line+r.numLines
 	}
 	return e, nil
 }

@@ -82,7 +82,7 @@ type dialect struct {
 type record struct {
 	fields []string
 	// end is the offset after the record, and lines the number of lines that it spans.
-	end, lines int
+	end, numLines int
 	// malformed is set if a quoted field is not closed, or if text follows its closing quote. The
 	// record then ends with the line on which that became apparent.
 	malformed bool
@@ -98,7 +98,7 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 	if err != nil {
 		return record{}, err
 	}
-	r := record{end: end, lines: 1}
+	r := record{end: end, numLines: 1}
 	for delimiter, more := []byte(d.delimiter), true; more; {
 		if d.trimLeadingSpaces {
 			rest = bytes.TrimLeft(rest, " ")
@@ -145,6 +145,6 @@ func (w *lookaheadBuffer) readQuotedField(r *record, text []byte, off, limit int
 		} else if err != nil {
 			return nil, nil, err
 		}
-		lineStart, r.end, r.lines = r.end, next, r.lines+1
+		lineStart, r.end, r.numLines = r.end, next, r.numLines+1
 	}
 }

@@ -22,14 +22,14 @@ type Format string
 
 // The supported formats. Auto detects the format from the content.
 const (
-	Auto  Format = ""
-	Lines Format = "jsonl" // a JSON object on each line
-	JSON  Format = "json"  // an array or a sequence of objects, which may span lines
-	CSV   Format = "csv"   // delimited by commas, semicolons, tabs or pipes, as in the header
-	TSV   Format = "tsv"   // tab-delimited, with a header
+	Auto      Format = ""
+	JSONLines Format = "jsonl" // a JSON object on each line
+	JSON      Format = "json"  // an array or a sequence of objects, which may span lines
+	CSV       Format = "csv"   // delimited by commas, semicolons, tabs or pipes, as in the header
+	TSV       Format = "tsv"   // tab-delimited, with a header
 )
 
-var formats = []Format{Lines, JSON, CSV, TSV}
+var formats = []Format{JSONLines, JSON, CSV, TSV}
 
 // ParseFormat parses a format name. The empty string means Auto.
 func ParseFormat(s string) (Format, error) {
@@ -45,8 +45,8 @@ type Row struct {
 	Number int
 	// Line is the line on which the row begins, or 0 if unknown.
 	Line int
-	// End is the byte offset of the end of the row, or 0 if the Reader is not Seekable.
-	End int64
+	// EndOffset is the byte offset of the end of the row, or 0 if the Reader is not Seekable.
+	EndOffset int64
 	// Value is the row as JSON, and is empty for an empty row. A JSON Lines row is returned
 	// verbatim and may not be a valid object. The caller owns the bytes.
 	Value []byte
@@ -62,7 +62,7 @@ type Reader struct {
 	// Format is the specified or detected format.
 	Format Format
 	// Seekable is true if each row is a line of the file as stored, without decompression or
-	// conversion. Row.End is then a file offset from which Resume can continue.
+	// conversion. Row.EndOffset is then a file offset from which Resume can continue.
 	Seekable bool
 	next     func() (Row, error)
 }
@@ -71,7 +71,7 @@ type Reader struct {
 func (r *Reader) Next() (Row, error) {
 	row, err := r.next()
 	if !r.Seekable {
-		row.End = 0
+		row.EndOffset = 0
 	}
 	return row, err
 }
@@ -81,7 +81,7 @@ func (r *Reader) Next() (Row, error) {
 type Options struct {
 	Format Format
 	// Quotes applies to CSV and TSV. Open rejects it for JSON.
-	Quotes Quotes
+	Quotes QuoteMode
 	// SkipLines is the number of lines to ignore at the start of the file.
 	SkipLines int
 	// KeyFields are fields that every row should have. Open uses them to recognize the header line
@@ -104,7 +104,7 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 		format = detectJSON(text)
 	}
 	switch {
-	case format != Lines && format != JSON:
+	case format != JSONLines && format != JSON:
 		return openTable(&lookaheadBuffer{r: text, crEndsLine: bareCR, consumedLines: o.SkipLines}, o)
 	case o.Quotes != QuotesAuto && len(peekHead(text)) > 0:
 		return nil, errors.New("--quotes applies only to CSV and TSV, but the file is JSON")
@@ -115,14 +115,14 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	}
 	l := newLineReader(text, 0, 0)
 	l.skippedLines = o.SkipLines
-	return &Reader{Format: Lines, Seekable: !changed && !bareCR && o.SkipLines == 0, next: l.nextRow}, nil
+	return &Reader{Format: JSONLines, Seekable: !changed && !bareCR && o.SkipLines == 0, next: l.nextRow}, nil
 }
 
 // Resume continues reading a JSON Lines file at a position that a Seekable Reader reached. The file
 // must be positioned at offset, the end of the given line.
 func Resume(file io.Reader, line int, offset int64) *Reader {
 	return &Reader{
-		Format: Lines, Seekable: true,
+		Format: JSONLines, Seekable: true,
 		next: newLineReader(bufio.NewReaderSize(file, detectionBytes), line, offset).nextRow,
 	}
 }
@@ -154,20 +154,20 @@ func detectJSON(text *bufio.Reader) Format {
 	}
 	switch {
 	case len(head) == 0:
-		return Lines
+		return JSONLines
 	case head[0] == '[':
 		return JSON
 	case head[0] != '{':
 		return Auto
 	case json.Valid(first):
-		return Lines
+		return JSONLines
 	}
 	// The first line is either malformed or the start of an object that spans lines.
 	head, _ = text.Peek(detectionBytes) // a read error recurs when the rows are read
 	if json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == nil {
 		return JSON
 	}
-	return Lines
+	return JSONLines
 }
 
 // ExplainTrailingComma adds an explanation to an encoding/json syntax error that a trailing comma

@@ -99,9 +99,9 @@ func TestFormats(t *testing.T) {
 		rows   []string
 		err    string
 	}{
-		"nothing":               {"", Auto, Lines, nil, ""},
-		"lines":                 {"{\"a\": 1}\r\n\n{\"a\": 2}", Auto, Lines, []string{`{"a": 1}`, "", `{"a": 2}`}, ""},
-		"a first line is wrong": {"{\"a\": 1\n{\"a\": 2}\n", Auto, Lines, []string{`{"a": 1`, `{"a": 2}`}, ""},
+		"nothing":               {"", Auto, JSONLines, nil, ""},
+		"lines":                 {"{\"a\": 1}\r\n\n{\"a\": 2}", Auto, JSONLines, []string{`{"a": 1}`, "", `{"a": 2}`}, ""},
+		"a first line is wrong": {"{\"a\": 1\n{\"a\": 2}\n", Auto, JSONLines, []string{`{"a": 1`, `{"a": 2}`}, ""},
 		"an array": {
 			"[\n {\"a\": 1},\n {\"a\": [1, 2]}\n]\n", Auto, JSON, []string{`{"a":1}`, `{"a":[1,2]}`}, "",
 		},
@@ -113,7 +113,7 @@ func TestFormats(t *testing.T) {
 			"a|b\n1|2\n|\n3|4\n", Auto, CSV, []string{`{"a":"1","b":"2"}`, "", `{"a":"3","b":"4"}`}, "",
 		},
 		"an old page of lines": {
-			"{\"a\": \"\xeb\"}\n{\"a\": 2}\n", Auto, Lines, []string{"! " + errNotUTF8.Error(), `{"a": 2}`}, "",
+			"{\"a\": \"\xeb\"}\n{\"a\": 2}\n", Auto, JSONLines, []string{"! " + errNotUTF8.Error(), `{"a": 2}`}, "",
 		},
 		"lines of spaces": {"a,b\n  \n1,2\n", Auto, CSV, []string{"", `{"a":"1","b":"2"}`}, ""},
 		"one column":      {"a\n1\n", CSV, CSV, []string{`{"a":"1"}`}, ""},
@@ -162,9 +162,9 @@ func TestResume(t *testing.T) {
 	if err != nil || !r.Seekable {
 		t.Fatalf("%+v, %v, seekable %t", first, err, r.Seekable)
 	}
-	again := Resume(strings.NewReader(file[first.End:]), first.Number, first.End)
+	again := Resume(strings.NewReader(file[first.EndOffset:]), first.Number, first.EndOffset)
 	for _, r := range []*Reader{r, again} {
-		if row, err := r.Next(); err != nil || row.Number != 2 || row.End != 18 || string(row.Value) != `{"a": 2}` {
+		if row, err := r.Next(); err != nil || row.Number != 2 || row.EndOffset != 18 || string(row.Value) != `{"a": 2}` {
 			t.Errorf("%+v, %v", row, err)
 		}
 	}
@@ -172,7 +172,7 @@ func TestResume(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if row, err := marked.Next(); err != nil || marked.Seekable || row.End != 0 {
+	if row, err := marked.Next(); err != nil || marked.Seekable || row.EndOffset != 0 {
 		t.Errorf("behind a byte order mark: %+v, %v, seekable %t", row, err, marked.Seekable)
 	}
 }

@@ -77,12 +77,12 @@ func (t *tableReader) nextRow() (Row, error) {
 	if err != nil {
 		return Row{}, err
 	}
-	if r.lines > 1 {
+	if r.numLines > 1 {
 		if err := t.checkMultiline(r, &row); err != nil {
 			return Row{}, err
 		}
 	}
-	t.input.consume(r.end, r.lines)
+	t.input.consume(r.end, r.numLines)
 	row.Value, row.Err = t.toJSONObject(r)
 	return row, nil
 }
@@ -100,7 +100,7 @@ func (t *tableReader) decideQuotes() (warning string, err error) {
 // checkMultiline returns an error if a record that spans lines may really be several rows that a
 // stray quotation mark has merged. If the file is known to use quoting, it only sets a warning.
 func (t *tableReader) checkMultiline(r record, row *Row) error {
-	last := row.Line + r.lines - 1
+	last := row.Line + r.numLines - 1
 	if r.malformed {
 		return fmt.Errorf("line %d: a quoted field is not properly closed (read up to line %d): %w",
 			row.Line, last, errMalformedQuotes)

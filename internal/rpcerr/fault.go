@@ -124,16 +124,16 @@ func From(err error) *Fault {
 			}}
 	}
 	f := &Fault{Code: codes.Internal, Reason: pb.Reason_REASON_INTERNAL, Message: err.Error()}
-	_, limit := errors.AsType[*storage.LimitError](err)
+	_, limit := errors.AsType[*storage.ItemLimitError](err)
 	_, budget := errors.AsType[*storage.HintQuotaError](err)
 	switch {
-	case errors.Is(err, causal.ErrContext):
+	case errors.Is(err, causal.ErrInvalidContext):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT
 		f.Message = TrimPackagePrefix(err) + "; use a causal context that was returned for this item"
 	case errors.Is(err, storage.ErrRequestIDEvicted):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 		f.Metadata = map[string]string{evictedKey: "true"}
-	case errors.Is(err, storage.ErrTooOld):
+	case errors.Is(err, storage.ErrRequestIDTooOld):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrRequestIDExpired):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
@@ -145,7 +145,7 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.ResourceExhausted, pb.Reason_REASON_HINT_BUDGET
 	case errors.Is(err, causal.ErrClockOffset):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET
-	case errors.Is(err, ErrClockJumped), errors.Is(err, causal.ErrBound),
+	case errors.Is(err, ErrClockJumped), errors.Is(err, causal.ErrClockBound),
 		errors.Is(err, coordinator.ErrClosed), errors.Is(err, coordinator.ErrNotCoordinator),
 		errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrClosed):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
@@ -216,14 +216,14 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 		f.Metadata[failureKeyPrefix+c.Node] = Truncate(c.Err.Error(), maxFailureBytes)
 	}
 	switch q.Kind {
-	case coordinator.ErrRefused:
+	case coordinator.ErrTooFewLiveReplicas:
 		f.Reason = pb.Reason_REASON_QUORUM_UNAVAILABLE
 	case coordinator.ErrOutcomeUnknown:
 		f.Reason = pb.Reason_REASON_OUTCOME_UNKNOWN
 	default:
 		f.Reason = pb.Reason_REASON_QUORUM_NOT_REACHED
 	}
-	if q.Kind != coordinator.ErrRefused && errors.Is(q.Err, context.DeadlineExceeded) {
+	if q.Kind != coordinator.ErrTooFewLiveReplicas && errors.Is(q.Err, context.DeadlineExceeded) {
 		f.Code = codes.DeadlineExceeded
 	}
 	return f
@@ -301,11 +301,11 @@ var bucketOpPrefix = regexp.MustCompile(`^(failed to )?(create|alter|drop|restor
 func FromBucketError(err error) *Fault {
 	f := &Fault{Message: bucketOpPrefix.ReplaceAllLiteralString(err.Error(), `bucket "`)}
 	majority, _ := errors.AsType[*metadata.MajorityError](err)
-	_, tooOld := errors.AsType[*metadata.TooOldError](err)
+	_, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err)
 	switch {
 	case tooOld: // some nodes must be upgraded first
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
-	case errors.Is(err, metadata.ErrInvalid):
+	case errors.Is(err, metadata.ErrInvalidBucketSettings):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT
 	case errors.Is(err, metadata.ErrUnknownBucket):
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET
@@ -317,7 +317,7 @@ func FromBucketError(err error) *Fault {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 	case majority != nil:
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
-		if majority.Refused {
+		if majority.NotAttempted {
 			f.Reason = pb.Reason_REASON_QUORUM_UNAVAILABLE
 		}
 		f.Metadata = map[string]string{
@@ -332,13 +332,13 @@ func FromBucketError(err error) *Fault {
 
 // ClassifyCoordinatorError classifies the error from an attempt to coordinate a write, so that the
 // node that received the write can decide whether to try another coordinator.
-func ClassifyCoordinatorError(err error) coordinator.Failure {
+func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 	f := From(err)
 	retryable, mayHaveStarted := classifyFailure(err, f.Reason)
 	_, late := errors.AsType[*transport.ExpiredError](err)
-	_, corrupt := errors.AsType[*storage.CorruptError](err)
+	_, corrupt := errors.AsType[*storage.CorruptRecordError](err)
 	received, _ := strconv.Atoi(f.Metadata["received"])
-	return coordinator.Failure{
+	return coordinator.FailureClass{
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late,
 		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull), NumAcks: received,
 		DiskFull:       f.Reason == pb.Reason_REASON_DISK_FULL,
@@ -355,7 +355,7 @@ func classifyFailure(err error, reason pb.Reason) (retryable, mayHaveStarted boo
 	if _, ok := errors.AsType[*transport.OverloadError](err); ok {
 		return true, false
 	}
-	if _, ok := errors.AsType[*transport.RefusedError](err); ok {
+	if _, ok := errors.AsType[*transport.HelloRefusedError](err); ok {
 		return true, false
 	}
 	if expired, ok := errors.AsType[*transport.ExpiredError](err); ok {
@@ -364,7 +364,7 @@ func classifyFailure(err error, reason pb.Reason) (retryable, mayHaveStarted boo
 	if _, ok := errors.AsType[*transport.ClockError](err); ok {
 		return true, true // the request was delivered, but its reply was dropped
 	}
-	if _, corrupt := errors.AsType[*storage.CorruptError](err); corrupt {
+	if _, corrupt := errors.AsType[*storage.CorruptRecordError](err); corrupt {
 		return true, false // the local replica is corrupt, so no version was created
 	}
 	switch reason {

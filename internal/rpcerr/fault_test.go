@@ -25,14 +25,14 @@ func TestFaults(t *testing.T) {
 		code   codes.Code
 		reason pb.Reason
 	}{
-		{&storage.TooOldError{}, codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD},
-		{&storage.LimitError{}, codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS},
+		{&storage.RequestIDTooOldError{}, codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD},
+		{&storage.ItemLimitError{}, codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS},
 		{&storage.HintQuotaError{}, codes.ResourceExhausted, pb.Reason_REASON_HINT_BUDGET},
 		{&storage.DiskFullError{Free: 1, Reserve: 2}, codes.Unavailable, pb.Reason_REASON_DISK_FULL},
 		{&storage.FailedError{Cause: errors.New("io")}, codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{&causal.OffsetError{}, codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET},
 		{&causal.ContextError{Problem: "x"}, codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT},
-		{&coordinator.QuorumError{Kind: coordinator.ErrRefused}, codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE},
+		{&coordinator.QuorumError{Kind: coordinator.ErrTooFewLiveReplicas}, codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE},
 		{&coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
 			Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
 		{&coordinator.QuorumError{Kind: coordinator.ErrWriteBackFailed}, codes.Unavailable,
@@ -61,7 +61,7 @@ func TestInvalidContextFault(t *testing.T) {
 // A client learns which replicas failed, and why, also when it asked another node.
 func TestFailuresOfReplicas(t *testing.T) {
 	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
-		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.Cause{
+		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.NodeFailure{
 			{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxFailureBytes))},
 		}}
 	got := FromPeer(ToPeer(err)).Metadata
@@ -73,7 +73,7 @@ func TestFailuresOfReplicas(t *testing.T) {
 // People read the names of replicas, programs their ids.
 func TestFailuresByName(t *testing.T) {
 	id := ring.NodeID{1, 15: 2}
-	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown, Causes: []coordinator.Cause{
+	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown, Causes: []coordinator.NodeFailure{
 		{Node: id.String(), Err: &transport.UnreachableError{Peer: transport.Peer{ID: transport.NodeID(id), Addr: "h:1"}, Err: errors.New("gone")}},
 	}})
 	named := WithNodeNames(f, func(of ring.NodeID) string { return fmt.Sprint("n", of[0]) })
@@ -97,7 +97,7 @@ func TestForwardFailure(t *testing.T) {
 		{&transport.ExpiredError{}, true, false},
 		{&transport.ExpiredError{Sent: true}, true, true},
 		{&transport.OverloadError{}, true, false},
-		{&transport.RefusedError{}, true, false},
+		{&transport.HelloRefusedError{}, true, false},
 		{&transport.ClockError{Err: &causal.OffsetError{}}, true, true},
 		{refusal("OVERLOADED", codes.ResourceExhausted), true, false},
 		{refusal("NOT_READY", codes.Unavailable), true, false},
@@ -117,7 +117,7 @@ func TestForwardFailure(t *testing.T) {
 
 // Who makes a bucket that some nodes don't know is told that nothing was done, and which nodes to upgrade.
 func TestTooOldNodeFault(t *testing.T) {
-	f := FromBucketError(&metadata.TooOldError{Nodes: []string{"n3"}})
+	f := FromBucketError(&metadata.UnsupportedFeatureError{Nodes: []string{"n3"}})
 	if f.Code != codes.FailedPrecondition || f.Reason != pb.Reason_REASON_RING_CHANGE || !strings.Contains(f.Message, "upgrade the following nodes first: n3") {
 		t.Errorf("%+v", f)
 	}
@@ -125,8 +125,8 @@ func TestTooOldNodeFault(t *testing.T) {
 
 // Clients prefix every message with their operation, so the message must not start with it again.
 func TestMessageOmitsOperation(t *testing.T) {
-	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrRefused, Count: quorum.Count{Required: 3, Live: 2}}
-	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", Required: 3, Members: 5, Live: 2, Refused: true}
+	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrTooFewLiveReplicas, Count: quorum.Count{Required: 3, Live: 2}}
+	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", Required: 3, Members: 5, Live: 2, NotAttempted: true}
 	alter := fmt.Errorf("failed to alter bucket %q: %w", "b", metadata.ErrNotBootstrapped)
 	for want, f := range map[string]*Fault{
 		"rejected: too few replicas are live (required 3, received 0, live 2)":                From(put),

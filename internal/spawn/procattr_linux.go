@@ -2,10 +2,12 @@ package spawn
 
 import "syscall"
 
-// dieWithParent returns attributes that make the kernel kill the child when this process exits.
-func dieWithParent() *syscall.SysProcAttr { return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }
+// dieWithParentAttr returns attributes that make the kernel kill the child when this process exits.
+func dieWithParentAttr() *syscall.SysProcAttr {
+	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+}
 
-// newProcessGroup is like dieWithParent, and also shields the child from the terminal's Ctrl-C.
-func newProcessGroup() *syscall.SysProcAttr {
+// newProcessGroupAttr is like dieWithParentAttr, and also shields the child from the terminal's Ctrl-C.
+func newProcessGroupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

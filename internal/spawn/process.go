@@ -24,8 +24,8 @@ type Process struct {
 	LogFile string
 	// OwnProcessGroup shields the process from the terminal's Ctrl-C.
 	OwnProcessGroup bool
-	// Prepare, if set, may change each run's command before it starts.
-	Prepare func(*exec.Cmd) error
+	// BeforeStart, if set, may change each run's command before it starts.
+	BeforeStart func(*exec.Cmd) error
 	// OnUnexpectedExit, if set, is called when the process exits without having been signaled to
 	// stop. It runs before the Exited channel is closed.
 	OnUnexpectedExit func(how *os.ProcessState)
@@ -48,8 +48,8 @@ func (p *Process) Start() error {
 	defer func() { _ = log.Close() }() // the child has its own descriptor
 	cmd := exec.Command(p.Binary, p.Args...)
 	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, p.Env
-	if p.Prepare != nil {
-		if err := p.Prepare(cmd); err != nil {
+	if p.BeforeStart != nil {
+		if err := p.BeforeStart(cmd); err != nil {
 			return err
 		}
 	}
@@ -88,7 +88,7 @@ func ServerEnviron() []string {
 	return env
 }
 
-func (p *Process) current() (*exec.Cmd, chan struct{}) {
+func (p *Process) currentRun() (*exec.Cmd, chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.cmd, p.done
@@ -96,7 +96,7 @@ func (p *Process) current() (*exec.Cmd, chan struct{}) {
 
 // Running reports whether the process has been started and has not exited.
 func (p *Process) Running() bool {
-	_, done := p.current()
+	_, done := p.currentRun()
 	if done == nil {
 		return false
 	}
@@ -110,7 +110,7 @@ func (p *Process) Running() bool {
 
 // PID returns the process ID of the current or last run, or 0 before the first Start.
 func (p *Process) PID() int {
-	cmd, _ := p.current()
+	cmd, _ := p.currentRun()
 	if cmd == nil {
 		return 0
 	}
@@ -120,7 +120,7 @@ func (p *Process) PID() int {
 // Exited returns a channel that is closed when the current run exits, or nil before the first
 // Start.
 func (p *Process) Exited() <-chan struct{} {
-	_, done := p.current()
+	_, done := p.currentRun()
 	return done
 }
 
@@ -138,7 +138,7 @@ func (p *Process) Signal(s os.Signal) error {
 // Wait waits up to timeout for the process to exit. It returns the exit code, which is -1 if a
 // signal terminated the process.
 func (p *Process) Wait(timeout time.Duration) (int, error) {
-	cmd, done := p.current()
+	cmd, done := p.currentRun()
 	if cmd == nil {
 		return 0, fmt.Errorf("%s was not started", p.Name)
 	}
@@ -176,8 +176,8 @@ func (p *Process) Stop(timeout time.Duration) error {
 	return err
 }
 
-// Log returns the output of all runs so far.
-func (p *Process) Log() string {
+// ReadLog returns the output of all runs so far.
+func (p *Process) ReadLog() string {
 	b, err := os.ReadFile(p.LogFile)
 	if err != nil {
 		return err.Error()
@@ -190,6 +190,6 @@ const tailLines = 15
 
 // Tail returns the last lines of the log.
 func (p *Process) Tail(lines int) string {
-	all := bytes.Split(bytes.TrimSpace([]byte(p.Log())), []byte("\n"))
+	all := bytes.Split(bytes.TrimSpace([]byte(p.ReadLog())), []byte("\n"))
 	return string(bytes.Join(all[max(0, len(all)-lines):], []byte("\n")))
 }

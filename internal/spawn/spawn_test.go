@@ -132,7 +132,7 @@ func TestProcess(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(p.Kill)
-		within(t, "it has written", func() bool { return strings.Count(p.Log(), "here\n") == run })
+		within(t, "it has written", func() bool { return strings.Count(p.ReadLog(), "here\n") == run })
 		if err := p.Start(); err == nil || !p.Running() || gone(p.PID()) {
 			t.Errorf("started twice: %v", err)
 		}
@@ -210,7 +210,7 @@ func TestStopAll(t *testing.T) {
 		if err := s.Start(); err != nil {
 			t.Fatal(err)
 		}
-		within(t, "it is ready", func() bool { return s.Log() == "ready\n" })
+		within(t, "it is ready", func() bool { return s.ReadLog() == "ready\n" })
 	}
 	c.Servers[2].Kill()
 	err := fmt.Sprint(StopAll(c.Servers, patience))

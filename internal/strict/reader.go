@@ -9,27 +9,29 @@ import (
 
 // Error reports where and why decoding failed.
 type Error struct {
-	// Kind is the sentinel error for the format being decoded. It can be matched with errors.Is.
-	Kind error
+	// Sentinel is the sentinel error for the format being decoded. It can be matched with errors.Is.
+	Sentinel error
 	// Offset is the position of the first invalid byte.
 	Offset int
 	// Reason describes the problem.
 	Reason string
 }
 
-func (e *Error) Error() string { return fmt.Sprintf("%v: at byte %d: %s", e.Kind, e.Offset, e.Reason) }
+func (e *Error) Error() string {
+	return fmt.Sprintf("%v: at byte %d: %s", e.Sentinel, e.Offset, e.Reason)
+}
 
 // Unwrap returns e.Kind.
-func (e *Error) Unwrap() error { return e.Kind }
+func (e *Error) Unwrap() error { return e.Sentinel }
 
 // Reader decodes B starting at offset Off. Its error is sticky: the first failure sets Err to an
 // [*Error] with the reader's Kind, and later reads return zero values. The field argument of each
 // method names the value in error messages.
 type Reader struct {
-	B    []byte
-	Off  int
-	Kind error
-	Err  error
+	B        []byte
+	Off      int
+	Sentinel error
+	Err      error
 }
 
 // Fail records an error at the current offset, unless one is already recorded.
@@ -38,7 +40,7 @@ func (r *Reader) Fail(format string, args ...any) { r.FailAt(r.Off, format, args
 // FailAt is like [Reader.Fail] for the given offset.
 func (r *Reader) FailAt(off int, format string, args ...any) {
 	if r.Err == nil {
-		r.Err = &Error{Kind: r.Kind, Offset: off, Reason: fmt.Sprintf(format, args...)}
+		r.Err = &Error{Sentinel: r.Sentinel, Offset: off, Reason: fmt.Sprintf(format, args...)}
 	}
 }
 
@@ -82,8 +84,8 @@ func (r *Reader) Uvarint(field string, minValue, maxValue uint64) uint64 {
 	return 0
 }
 
-// End records an error if any bytes remain unread.
-func (r *Reader) End() {
+// ExpectEOF records an error if any bytes remain unread.
+func (r *Reader) ExpectEOF() {
 	if remaining := len(r.B) - r.Off; remaining > 0 {
 		r.Fail("%d unexpected trailing bytes", remaining)
 	}

@@ -19,10 +19,10 @@ func TestReaderKeepsItsFirstError(t *testing.T) {
 		"too few bytes":   {[]byte{1, 3, 7}, 2},
 		"more behind":     {[]byte{1, 2, 7, 7, 7}, 4},
 	} {
-		r := Reader{B: c.b, Kind: errKind}
+		r := Reader{B: c.b, Sentinel: errKind}
 		r.Byte("first")
 		r.Bytes("rest", int(r.Uvarint("length", 2, 8)))
-		r.End()
+		r.ExpectEOF()
 		r.Fail("something else")
 		e, ok := errors.AsType[*Error](r.Err)
 		if !ok || !errors.Is(r.Err, errKind) || e.Offset != c.offset {

@@ -10,20 +10,20 @@ type Progress struct {
 
 // SetTotal sets the expected total of the named counter.
 func (p *Progress) SetTotal(name string, total int64) {
-	p.update(func(t *Task) { t.counter(name).Total = total })
+	p.update(func(t *Task) { t.getOrCreateCounter(name).Total = total })
 }
 
 // Add adds each argument's Done value to the counter of the same name.
 func (p *Progress) Add(done ...Counter) {
 	p.update(func(t *Task) {
 		for _, c := range done {
-			t.counter(c.Name).Done += c.Done
+			t.getOrCreateCounter(c.Name).Done += c.Done
 		}
 	})
 }
 
 // AddPart records a finished part of the work. The registry takes ownership of the part's slices.
-func (p *Progress) AddPart(part Part) {
+func (p *Progress) AddPart(part PartResult) {
 	part.Nodes, part.Counters = slices.Clip(part.Nodes), slices.Clip(part.Counters)
 	p.update(func(t *Task) {
 		if len(t.Parts) >= maxParts {
@@ -38,5 +38,5 @@ func (p *Progress) update(f func(*Task)) {
 	p.registry.mu.Lock()
 	defer p.registry.mu.Unlock()
 	f(&p.entry.task)
-	p.entry.notify()
+	p.entry.bumpVersionAndNotify()
 }

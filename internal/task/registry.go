@@ -119,7 +119,7 @@ func (r *Registry) finish(e *entry, err error) {
 	default:
 		t.State, t.Error, t.Cause = Failed, err.Error(), err
 	}
-	e.notify()
+	e.bumpVersionAndNotify()
 	ended := 0
 	for _, old := range newestFirst(r.tasks) {
 		if old.task.State == Running {
@@ -131,8 +131,8 @@ func (r *Registry) finish(e *entry, err error) {
 	}
 }
 
-// notify increments the task's version and wakes all waiters. Registry.mu must be held.
-func (e *entry) notify() {
+// bumpVersionAndNotify increments the task's version and wakes all waiters. Registry.mu must be held.
+func (e *entry) bumpVersionAndNotify() {
 	e.task.Version++
 	if e.changed != nil {
 		close(e.changed)

@@ -43,8 +43,8 @@ type Counter struct {
 	Done, Total int64
 }
 
-// Part is a finished unit of work, such as an anti-entropy session between two nodes.
-type Part struct {
+// PartResult is a finished unit of work, such as an anti-entropy session between two nodes.
+type PartResult struct {
 	// Nodes are the names of the nodes involved.
 	Nodes []string
 	// Counters measure the completed work.
@@ -67,7 +67,7 @@ type Task struct {
 	Counters []Counter
 	// Parts are the finished parts in order of completion. PartsOmitted counts further parts that
 	// exceeded the retention limit.
-	Parts        []Part
+	Parts        []PartResult
 	PartsOmitted int
 	// Error is the failure reason of a failed task.
 	Error string
@@ -84,8 +84,8 @@ func (t *Task) clone() Task {
 	return c
 }
 
-// counter returns the named counter, creating it if necessary.
-func (t *Task) counter(name string) *Counter {
+// getOrCreateCounter returns the named counter, creating it if necessary.
+func (t *Task) getOrCreateCounter(name string) *Counter {
 	i := slices.IndexFunc(t.Counters, func(c Counter) bool { return c.Name == name })
 	if i < 0 {
 		i = len(t.Counters)

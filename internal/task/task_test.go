@@ -60,10 +60,10 @@ func TestLifecycle(t *testing.T) {
 			p.SetTotal("pairs", 2)
 			<-step
 			p.Add(Counter{Name: "pairs", Done: 1}, Counter{Name: "items", Done: 7})
-			p.AddPart(Part{Nodes: []string{"n1", "n2"}, Counters: []Counter{{Name: "items", Done: 7}}})
+			p.AddPart(PartResult{Nodes: []string{"n1", "n2"}, Counters: []Counter{{Name: "items", Done: 7}}})
 			<-step
 			p.Add(Counter{Name: "pairs", Done: 1})
-			p.AddPart(Part{Nodes: []string{"n1", "n3"}, Error: "away"})
+			p.AddPart(PartResult{Nodes: []string{"n1", "n3"}, Error: "away"})
 			time.Sleep(time.Minute)
 			return errors.New("1 of 2 failed")
 		})
@@ -162,7 +162,7 @@ func TestBounds(t *testing.T) {
 	var ids []string
 	for range maxFinishedTasks + 5 {
 		got := ended(t, r, start(t, r, func(_ context.Context, p *Progress) error {
-			p.AddPart(Part{Nodes: []string{"n2"}})
+			p.AddPart(PartResult{Nodes: []string{"n2"}})
 			return nil
 		}).ID)
 		ids = append(ids, got.ID)
@@ -178,7 +178,7 @@ func TestBounds(t *testing.T) {
 	}
 	large := ended(t, r, start(t, r, func(_ context.Context, p *Progress) error {
 		for range maxParts + 3 {
-			p.AddPart(Part{})
+			p.AddPart(PartResult{})
 		}
 		return nil
 	}).ID)

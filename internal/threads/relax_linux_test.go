@@ -28,7 +28,7 @@ func TestRelax(t *testing.T) {
 			t.Skip("a binary with cgo can't set the slack of all threads")
 		}
 		relaxed := make(chan error)
-		go func() { relaxed <- Relax() }()
+		go func() { relaxed <- RaiseTimerSlack() }()
 		if err := <-relaxed; err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}

@@ -29,9 +29,9 @@ const (
 	zoneNameSuffix = `(?: [A-Z]{3,5}| ` + offset + `| \([A-Z ]+\)|\[[A-Z_/]+\])?`
 	zone           = `(?: ?(?:(?:GMT|UTC)?(?P<offset>` + offset + `)` + zoneNameSuffix +
 		`|(?P<zone>Z|[A-Z]{2,5})))?`
-	// suffix matches two endings that are ignored: the monotonic clock reading that Go prints after
+	// ignoredSuffix matches two endings that are ignored: the monotonic clock reading that Go prints after
 	// a time, and the logical counter that Starling prints after a hybrid logical clock timestamp.
-	suffix = `(?: M=[+-][\d.]+|/\d+)?`
+	ignoredSuffix = `(?: M=[+-][\d.]+|/\d+)?`
 )
 
 func compileFormat(pattern string) *regexp.Regexp { return regexp.MustCompile(`^` + pattern + `$`) }
@@ -39,7 +39,7 @@ func compileFormat(pattern string) *regexp.Regexp { return regexp.MustCompile(`^
 var (
 	formats = []*regexp.Regexp{
 		// RFC 3339, SQL, Go, Python, Log4j, systemd and nginx
-		compileFormat(weekday + year + `[-/](?P<month>\d\d)[-/](?P<day>\d\d)[T ]` + timeOfDay + zone + suffix),
+		compileFormat(weekday + year + `[-/](?P<month>\d\d)[-/](?P<day>\d\d)[T ]` + timeOfDay + zone + ignoredSuffix),
 		// ISO 8601 basic format
 		compileFormat(year + `(?P<month>\d\d)(?P<day>\d\d)T(?P<hour>\d\d)(?P<minute>\d\d)` +
 			`(?:(?P<second>\d\d)` + fraction + `)?` + zone),

@@ -23,11 +23,11 @@ func BenchmarkPull(b *testing.B) {
 	const ranges, items = 64, 100_000
 	value := make([]byte, 1<<10)
 	for from := 0; from < items; from += 500 {
-		var merges []storage.Merge
+		var merges []storage.MergeRequest
 		for i := range 500 {
 			r.hlc++
 			s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
-			merges = append(merges, storage.Merge{Key: itemOf(bucket, fmt.Sprint(from+i)), State: s, Group: 3})
+			merges = append(merges, storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint(from+i)), State: s, Group: 3})
 		}
 		for _, s := range r.sources {
 			if err := errors.Join(s.Merge(context.Background(), merges)...); err != nil {
@@ -36,12 +36,12 @@ func BenchmarkPull(b *testing.B) {
 		}
 	}
 	r.o.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
-		source := Source{Store: r.sources[id], Catalog: r}
+		source := PageServer{Store: r.sources[id], Catalog: r}
 		part, err := ParseRange(ask)
 		if err != nil {
 			return nil, err
 		}
-		return source.Page(ctx, part, ask)
+		return source.ReadPage(ctx, part, ask)
 	})
 	b.SetBytes(items << 10)
 	for b.Loop() {

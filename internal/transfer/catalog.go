@@ -9,11 +9,11 @@ import (
 )
 
 // metadataCatalog implements Catalog with the current cluster metadata.
-type metadataCatalog struct{ state *metadata.Manager }
+type metadataCatalog struct{ meta *metadata.Manager }
 
 func (c metadataCatalog) GroupBuckets(group int) []uint64 {
 	var out []uint64
-	for _, b := range c.state.Snapshot().Buckets() {
+	for _, b := range c.meta.Snapshot().Buckets() {
 		if b.Group == group {
 			out = append(out, b.ID)
 		}
@@ -23,13 +23,13 @@ func (c metadataCatalog) GroupBuckets(group int) []uint64 {
 }
 
 func (c metadataCatalog) IsKnownBucket(id uint64) bool {
-	snap := c.state.Snapshot()
+	snap := c.meta.Snapshot()
 	_, exists := snap.BucketByID(id)
 	return exists || snap.IsBucketDropped(id)
 }
 
 func (c metadataCatalog) Policy(bucket uint64, group int) (causal.Policy, bool, error) {
-	snap := c.state.Snapshot()
+	snap := c.meta.Snapshot()
 	b, exists := snap.BucketByID(bucket)
 	switch {
 	case !exists && snap.IsBucketDropped(bucket):

@@ -32,7 +32,7 @@ func (mv *Mover) HasData(r Range) bool {
 func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := NewTracker(e, quorums)
 	maxPause := maxCleanupInterval
-	if !mv.opts.State.Snapshot().IsMember(mv.opts.Self) {
+	if !mv.opts.Metadata.Snapshot().IsMember(mv.opts.Self) {
 		maxPause = departedCleanupInterval
 	}
 	pauses := backoff.Policy{Min: minCleanupInterval, Max: maxPause}.Start()
@@ -57,7 +57,7 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 // A node that has left the ring does neither and deletes at full speed, because its removal waits
 // for the cleanup.
 func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
-	throttle := budget.DutyCycle(ctx)
+	throttle := budget.NewScanPacer(ctx)
 	return func(read int) error {
 		if clients, _ := mv.opts.Budget.ClientLoad(); clients || mv.isServingStream() {
 			return throttle(read)
@@ -68,7 +68,7 @@ func (mv *Mover) cleanupThrottle(ctx context.Context) func(int) error {
 
 // isServingStream reports whether a peer requested a page within the last second.
 func (mv *Mover) isServingStream() bool {
-	return mv.opts.Clock.Physical().Sub(time.Unix(0, mv.lastServedNanos.Load())) < time.Second
+	return mv.opts.Clock.WallTime().Sub(time.Unix(0, mv.lastServedNanos.Load())) < time.Second
 }
 
 // DropRange deletes a range that this node no longer owns. It deletes the range's watermarks first,
@@ -85,7 +85,7 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) error {
 		return err
 	}
 	first, last := r.Leaves()
-	epochUnchanged := func() bool { return mv.opts.State.Epoch().Number == e.Number }
+	epochUnchanged := func() bool { return mv.opts.Metadata.Epoch().Number == e.Number }
 	result, err := mv.opts.Store.DropRange(ctx, mv.catalog.GroupBuckets(r.Group), first, last, epochUnchanged,
 		mv.cleanupThrottle(ctx))
 	if result.DroppedItems > 0 {
@@ -101,7 +101,7 @@ func (mv *Mover) deleteStreamMarkers(ctx context.Context, r Range) error {
 	if err != nil {
 		return err
 	}
-	ranges, err := mv.opts.Store.TransferLog().Started()
+	ranges, err := mv.opts.Store.TransferLog().InProgress()
 	if err != nil {
 		return err
 	}

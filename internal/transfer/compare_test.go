@@ -98,24 +98,24 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 			t.Errorf("it claims %+v: that a source is like it counts as if it were read", c)
 		}
 		r.requireItemsFrom(1, 2, 3)
-		r.work.Origin, r.work.SelfIsSource, r.work.Sources, r.asked = 6, true, []ring.NodeID{id(3)}, nil
+		r.work.OriginEpoch, r.work.SelfIsSource, r.work.Sources, r.asked = 6, true, []ring.NodeID{id(3)}, nil
 		if r.streamToEnd(); len(r.asked) != 1 || !r.asked[0].Compare {
 			t.Errorf("an owner that stays asked %+v", r.asked)
 		}
-		r.work.Origin, r.asked = 7, nil
+		r.work.OriginEpoch, r.asked = 7, nil
 		r.put("one more", 10, 3)
 		if r.streamToEnd(); items(r.asked) != 1 || r.isFullRange(r.asked[1]) || len(r.asked[1].Have) > 5 {
 			t.Errorf("for one item it asked %+v", r.asked)
 		}
 		r.requireItemsFrom(3)
 		r.crash()
-		r.work.Origin, r.asked = 8, nil
+		r.work.OriginEpoch, r.asked = 8, nil
 		if r.streamToEnd(); items(r.asked) != 1 || len(r.asked) != 1 || !r.isFullRange(r.asked[0]) {
 			t.Errorf("after a crash it asked %+v", r.asked)
 		}
 		verifyTrees(t, r.store)
 		r.meddle = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil } // as of a source after a crash
-		r.work.Origin, r.asked = 9, nil
+		r.work.OriginEpoch, r.asked = 9, nil
 		if r.streamToEnd(); items(r.asked) != 1 || !r.isFullRange(r.asked[1]) {
 			t.Errorf("of a source that is not sure of its sums it asked %+v", r.asked)
 		}

@@ -17,12 +17,12 @@ const (
 	maxRangesPerQuery = 4096
 )
 
-// CommitBlockers queries the other nodes' progress, updates tracker, and returns the obstacles to
+// PollCommitBlockers queries the other nodes' progress, updates tracker, and returns the obstacles to
 // committing the rebalance. It does not wait for permanently removed members.
-func (mv *Mover) CommitBlockers(ctx context.Context, tracker *Tracker) []ring.Block {
+func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *Tracker) []ring.Block {
 	mv.queryCompletion(ctx, tracker, nil)
-	for id, d := range mv.opts.State.Snapshot().Departed {
-		if d.Gone {
+	for id, d := range mv.opts.Metadata.Snapshot().Departed {
+		if d.HandedOffOrDead {
 			tracker.StopWaitingForEpoch(id)
 		}
 	}
@@ -76,7 +76,7 @@ func (mv *Mover) queryCompletedRanges(
 	ctx, cancel := context.WithTimeout(ctx, mv.opts.RequestTimeout)
 	defer cancel()
 	reply, err := mv.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
-		Epoch: mv.opts.State.Epoch().Number, Body: &pb.PeerRequest_ReadMoves{ReadMoves: req},
+		Epoch: mv.opts.Metadata.Epoch().Number, Body: &pb.PeerRequest_ReadMoves{ReadMoves: req},
 	})
 	return reply.GetReadMoves(), err
 }
@@ -85,7 +85,7 @@ func rangesToProto(moves []storage.CompletedTransfer) []*pb.RangeMove {
 	out := make([]*pb.RangeMove, len(moves))
 	for i, c := range moves {
 		out[i] = &pb.RangeMove{
-			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.Origin, Sources: uint32(c.NumSources),
+			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.OriginEpoch, Sources: uint32(c.NumSources),
 		}
 	}
 	return out
@@ -100,7 +100,7 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	queried := make([]storage.CompletedTransfer, len(req.GetMoves()))
 	for i, r := range req.GetMoves() {
 		queried[i] = storage.CompletedTransfer{NumSources: int(r.GetSources()), Transfer: storage.Transfer{
-			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)), Origin: r.GetOrigin(),
+			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)), OriginEpoch: r.GetOrigin(),
 		}}
 		if err := queried[i].Validate(); err != nil {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
@@ -108,7 +108,7 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	}
 	// Read the epoch first, so that the list of completed ranges is at least as recent as the
 	// reported epoch.
-	epoch := mv.opts.State.Epoch().Number
+	epoch := mv.opts.Metadata.Epoch().Number
 	markers, err := mv.opts.Store.TransferLog().Completed()
 	if err != nil {
 		return nil, err

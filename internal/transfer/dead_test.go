@@ -44,7 +44,7 @@ func TestOptionalSource(t *testing.T) {
 			r.put("a", 10, 1)
 			r.put("b", 10, 2)
 			r.put("c", 10, 3)
-			r.work.RequiredSources, r.work.OptionalSources, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
+			r.work.NumRequiredSources, r.work.OptionalSources, r.down[id(3)] = 3, []ring.NodeID{id(3)}, down
 			r.streamToEnd()
 			if !r.isVisible("a") || !r.isVisible("b") || r.isVisible("c") == down {
 				t.Errorf("down %v: a %v, b %v, c %v", down, r.isVisible("a"), r.isVisible("b"), r.isVisible("c"))

@@ -46,7 +46,7 @@ func (mv *Mover) FetchPage(
 		Epoch: epoch, Body: &pb.PeerRequest_PullRange{PullRange: req},
 	})
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok {
-		err = mv.opts.Peers.ConvertStaleError(id, err)
+		err = mv.opts.Peers.ConvertStaleEpochError(id, err)
 		if sentinel := refusalReasons[f.Metadata[refusalMetadataKey]]; sentinel != nil {
 			return nil, fmt.Errorf("%w: %w", sentinel, err)
 		}
@@ -67,9 +67,9 @@ func (mv *Mover) HandlePullRange(
 	if err := mv.validatePageRequest(from, epoch, r); err != nil {
 		return nil, err
 	}
-	mv.lastServedNanos.Store(mv.opts.Clock.Physical().UnixNano())
-	source := Source{Store: mv.opts.Store, Catalog: mv.catalog}
-	reply, err := source.Page(ctx, r, req)
+	mv.lastServedNanos.Store(mv.opts.Clock.WallTime().UnixNano())
+	source := PageServer{Store: mv.opts.Store, Catalog: mv.catalog}
+	reply, err := source.ReadPage(ctx, r, req)
 	if err == nil {
 		// Check again: if ownership changed during the read, the data may be partly deleted.
 		err = mv.validatePageRequest(from, epoch, r)
@@ -84,7 +84,7 @@ func (mv *Mover) HandlePullRange(
 // validatePageRequest checks the request's epoch, and verifies that this node is a current owner of
 // the range and that the requester is a current or future owner.
 func (mv *Mover) validatePageRequest(from ring.NodeID, epoch uint64, r storage.Transfer) error {
-	e := mv.opts.State.Epoch()
+	e := mv.opts.Metadata.Epoch()
 	first, last := ring.Token(r.First), ring.Token(r.Last)
 	switch e.FenceRange(epoch, first, last, r.Group) {
 	case ring.Stale:

@@ -27,11 +27,11 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 	return set
 }
 
-// Incomplete reports whether this node may be missing items of a partition that it owns in the
+// MayBeIncomplete reports whether this node may be missing items of a partition that it owns in the
 // current layout. Every read calls it, so it does no I/O. It is conservative: it may return true
 // before the streaming tasks of a new epoch have been computed, and for ranges that have finished
 // streaming since the tasks were computed.
-func (mv *Mover) Incomplete(e *ring.Epoch, partition, group int) bool {
+func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	if set := mv.incomplete.Load(); set != nil && set.epoch == e.Number {
 		return set.partitions[groupPartition{group, partition}]
 	}

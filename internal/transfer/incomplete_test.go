@@ -26,7 +26,7 @@ func TestIncomplete(t *testing.T) {
 			t.Helper()
 			for p := range e.Partitions() {
 				want := unpulled && joint.Moves(p, 3) && slices.Contains(committed.Owners(p, 3), m.ID)
-				if got := mv.Incomplete(e, p, 3); got != want {
+				if got := mv.MayBeIncomplete(e, p, 3); got != want {
 					t.Errorf("%s, node %v is incomplete for partition %d: %t, want %t", when, m.ID, p, got, want)
 				}
 			}
@@ -36,7 +36,7 @@ func TestIncomplete(t *testing.T) {
 		want("after the commit, before a plan", committed, true)
 		var marks []storage.CompletedTransfer
 		for _, w := range plan(committed, nil) {
-			marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.RequiredSources})
+			marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.NumRequiredSources})
 		}
 		want("after the commit", committed, true)
 		plan(again, nil)

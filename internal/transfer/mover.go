@@ -22,19 +22,19 @@ const streamRetryDelay = 5 * time.Second
 // Peers sends requests to other nodes and reports epoch mismatches.
 type Peers interface {
 	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
-	// ConvertStaleError converts a peer's stale-epoch error, and returns other errors unchanged.
-	ConvertStaleError(id ring.NodeID, err error) error
+	// ConvertStaleEpochError converts a peer's stale-epoch error, and returns other errors unchanged.
+	ConvertStaleEpochError(id ring.NodeID, err error) error
 	// RejectStaleEpoch returns the error for a request that was planned at an outdated epoch.
 	RejectStaleEpoch(reqEpoch uint64, current *ring.Epoch) error
 }
 
 // MoverOptions holds the dependencies of a Mover.
 type MoverOptions struct {
-	Self    ring.NodeID
-	Store   *storage.Store
-	Clock   *causal.Clock
-	State   *metadata.Manager
-	Members interface {
+	Self     ring.NodeID
+	Store    *storage.Store
+	Clock    *causal.Clock
+	Metadata *metadata.Manager
+	Members  interface {
 		Members
 		Alive(ring.NodeID) bool
 	}
@@ -69,7 +69,7 @@ type Mover struct {
 
 // NewMover returns an idle Mover.
 func NewMover(o MoverOptions) *Mover {
-	mv := &Mover{opts: o, catalog: metadataCatalog{o.State}}
+	mv := &Mover{opts: o, catalog: metadataCatalog{o.Metadata}}
 	mv.streamer = New(Options{
 		Store: o.Store, Fetcher: mv, Members: o.Members, Catalog: mv.catalog, Watermarks: o.Watermarks,
 		Clock: o.Clock, Budget: o.Budget, Logger: o.Logger,
@@ -108,7 +108,7 @@ func (mv *Mover) pendingTasks(
 		return nil, err
 	}
 	tasks := Plan(e, mv.opts.Self, quorums, markers, func(id ring.NodeID) bool { return lost[id] }, rotation)
-	dead := mv.opts.State.Snapshot().DeclaredDead(e)
+	dead := mv.opts.Metadata.Snapshot().DeclaredDead(e)
 	MarkOptionalSources(tasks, e, quorums, func(id ring.NodeID) bool { return dead[id] })
 	return tasks, nil
 }
@@ -118,13 +118,13 @@ func (mv *Mover) StreamProgress() Progress { return mv.streamer.Progress() }
 
 // Progress returns this node's progress on the current epoch.
 func (mv *Mover) Progress() *pb.MoveProgress {
-	return mv.ProgressAt(mv.plannedEpoch.Load(), mv.streamingEpoch.Load())
+	return mv.ProgressForEpochs(mv.plannedEpoch.Load(), mv.streamingEpoch.Load())
 }
 
-// ProgressAt is Progress with explicit values for the last planned epoch and the last
+// ProgressForEpochs is Progress with explicit values for the last planned epoch and the last
 // streamed epoch.
-func (mv *Mover) ProgressAt(planned, streaming uint64) *pb.MoveProgress {
-	snap := mv.opts.State.Snapshot()
+func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
+	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() {
 		return &pb.MoveProgress{}
 	}
@@ -132,18 +132,18 @@ func (mv *Mover) ProgressAt(planned, streaming uint64) *pb.MoveProgress {
 	out := &pb.MoveProgress{
 		Epoch: snap.Epoch.Number, Bytes: p.FetchedBytes, Error: p.LastError,
 		DataBytes: mv.opts.Store.Metrics().DiskBytes,
-		Leftovers: uint32(len(LeftoverRanges(snap.Epoch, mv.opts.Self, snap.Quorums(), mv.HasData))),
+		Leftovers: uint32(len(LeftoverRanges(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), mv.HasData))),
 	}
 	switch epoch := snap.Epoch.Number; {
 	case epoch > 0 && planned != epoch: // the epoch is new or the node just started
-		tasks, err := mv.pendingTasks(snap.Epoch, snap.Quorums(), snap.LostNodes(), 0)
+		tasks, err := mv.pendingTasks(snap.Epoch, snap.DistinctQuorums(), snap.LostNodes(), 0)
 		if out.Ranges = uint32(len(tasks)); err != nil {
 			out.Error = err.Error()
 		}
 	case streaming == epoch:
 		out.Ranges, out.RangesDone, out.BytesLeft = uint32(p.Ranges), uint32(p.Done), uint64(max(p.BytesLeft, 0))
 	}
-	if elapsed := mv.opts.Clock.Physical().Sub(p.StartTime); p.FetchedBytes > 0 && out.BytesLeft > 0 {
+	if elapsed := mv.opts.Clock.WallTime().Sub(p.StartTime); p.FetchedBytes > 0 && out.BytesLeft > 0 {
 		out.TimeLeftMs = int64(float64(elapsed.Milliseconds()) * float64(out.BytesLeft) / float64(p.FetchedBytes))
 	}
 	for _, h := range mv.opts.Store.HintStore().Stats() {

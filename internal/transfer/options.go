@@ -25,8 +25,8 @@ import (
 
 // Store is the subset of *storage.Store that range streaming uses.
 type Store interface {
-	StartMerge(ctx context.Context, merges []storage.Merge) ([]error, storage.Commit)
-	StartBulkMerge(ctx context.Context, merges []storage.Merge) ([]error, storage.Commit)
+	StartMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
+	StartBulkMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit)
 	Range(ctx context.Context, r storage.RangeRequest) (items []storage.RangeItem, exhausted bool, err error)
 	Buckets() ([]uint64, error)
 	WatermarksFor(group int, token uint64) storage.Watermarks
@@ -52,8 +52,8 @@ type Fetcher interface {
 type Members interface {
 	// Name returns a node's display name for messages.
 	Name(ring.NodeID) string
-	// Up reports whether a node is reachable.
-	Up(ring.NodeID) bool
+	// FullyHealthy reports whether a node is reachable.
+	FullyHealthy(ring.NodeID) bool
 }
 
 // Catalog describes the buckets that this node knows.
@@ -69,11 +69,11 @@ type Catalog interface {
 
 // Watermarks updates the watermarks of the replicas that are being streamed.
 type Watermarks interface {
-	// AcceptGCThreshold is called when a source's tombstone GC threshold exceeds both the local GC
+	// HandleSourceGCThreshold is called when a source's tombstone GC threshold exceeds both the local GC
 	// threshold and the local low watermark. It must durably record the threshold before returning.
 	// A replica in state ReplicaIncoming only raises its threshold. One in state ReplicaComplete
 	// has evidently lost data and must be rebuilt.
-	AcceptGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
+	HandleSourceGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
 	// AdvanceStreamedWatermarks durably raises the low watermarks of fully streamed incoming
 	// replicas.
 	AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error

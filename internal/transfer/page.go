@@ -59,7 +59,7 @@ var ErrInvalidPage = errors.New("transfer: invalid page")
 // subrange, and have the token that its key hashes to.
 func (sr *sourceReader) decodePage(
 	page *pb.PullRangeReply, watermarks causal.State, localKeys map[string]bool,
-) ([]storage.Merge, error) {
+) ([]storage.MergeRequest, error) {
 	items, size := page.GetItems(), totalItemBytes(page.GetItems())
 	switch {
 	case len(items) > MaxPageItems, len(items) > 1 && size > MaxPageBytes:
@@ -71,13 +71,13 @@ func (sr *sourceReader) decodePage(
 		return nil, fmt.Errorf("%w: checksum mismatch", ErrInvalidPage)
 	}
 	last := sr.cursor
-	merges := make([]storage.Merge, 0, len(items))
+	merges := make([]storage.MergeRequest, 0, len(items))
 	for _, item := range items {
 		if last != nil && bytes.Compare(item.GetKey(), last) <= 0 {
 			return nil, fmt.Errorf("%w: keys are not sorted", ErrInvalidPage)
 		}
 		last = item.GetKey()
-		key, err := storage.DecodeItemKey(item.GetKey())
+		key, err := storage.DecodeLeafItemKey(item.GetKey())
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 		}
@@ -103,7 +103,7 @@ func (sr *sourceReader) decodePage(
 		}
 		if keep {
 			state.Floor, state.PurgeLevel = watermarks.Floor, watermarks.PurgeLevel
-			merges = append(merges, storage.Merge{
+			merges = append(merges, storage.MergeRequest{
 				Key: key, Policy: policy, State: state, Group: sr.task.Group, Background: true,
 				Sync: true, Epoch: sr.epoch,
 			})

@@ -26,10 +26,10 @@ const (
 // Task is one range that this node must stream.
 type Task struct {
 	storage.Transfer
-	// RequiredSources is the number of distinct sources to read in full, counting this node if
+	// NumRequiredSources is the number of distinct sources to read in full, counting this node if
 	// SelfIsSource is set. If fewer sources remain because operators have declared replicas lost,
 	// reading all remaining ones is enough.
-	RequiredSources int
+	NumRequiredSources int
 	// Sources lists the other nodes that can be read, in order of preference.
 	Sources []ring.NodeID
 	// NumLeavingSources is the number of leading Sources that are giving up the range. While they
@@ -67,7 +67,7 @@ func Plan(
 			if markers.covers(rng, req.Need) {
 				continue
 			}
-			task := Task{Transfer: rng, RequiredSources: req.Need, OwnersChangedEpoch: e.Changed(p, group)}
+			task := Task{Transfer: rng, NumRequiredSources: req.Need, OwnersChangedEpoch: e.Changed(p, group)}
 			for _, id := range req.Sources {
 				switch {
 				case id == self:
@@ -159,7 +159,7 @@ func distinctGroups(quorums []ring.Quorums) []int {
 
 func partitionRange(e *ring.Epoch, p, group int, origin uint64) storage.Transfer {
 	first, last := e.PartitionRange(p)
-	return storage.Transfer{First: uint64(first), Last: uint64(last), Group: group, Origin: origin}
+	return storage.Transfer{First: uint64(first), Last: uint64(last), Group: group, OriginEpoch: origin}
 }
 
 // rotate rotates s in place so that the element at rotation modulo len(s) comes first.
@@ -184,7 +184,7 @@ type markerKey struct {
 func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 	out := make(markerIndex)
 	for _, c := range complete {
-		k := markerKey{c.Group, c.Origin}
+		k := markerKey{c.Group, c.OriginEpoch}
 		out[k] = append(out[k], c)
 	}
 	for _, list := range out {
@@ -198,7 +198,7 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 // cover several ranges and several markers can cover one.
 func (m markerIndex) covers(rng storage.Transfer, need int) bool {
 	next := rng.First
-	for _, c := range m[markerKey{rng.Group, rng.Origin}] {
+	for _, c := range m[markerKey{rng.Group, rng.OriginEpoch}] {
 		if c.NumSources < need || c.Last < next {
 			continue
 		}

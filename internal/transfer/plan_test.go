@@ -46,7 +46,7 @@ var majority = []ring.Quorums{{N: 3, R: 2, W: 2}}
 // done marks all works as complete.
 func done(works []Task) (marks []storage.CompletedTransfer) {
 	for _, w := range works {
-		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.RequiredSources})
+		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.NumRequiredSources})
 	}
 	return marks
 }
@@ -95,7 +95,7 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: %d works, want %d", name, len(works), c.works)
 		}
 		for _, w := range works {
-			if c.need > 0 && w.RequiredSources != c.need || w.SelfIsSource != c.self2 || len(w.Sources) != c.sources || w.State != c.standing ||
+			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.self2 || len(w.Sources) != c.sources || w.State != c.standing ||
 				w.OwnersChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, id(c.self)) {
 				t.Errorf("%s: %+v", name, w)
 			}
@@ -121,7 +121,7 @@ func TestPlan(t *testing.T) {
 func TestMarkersAcrossSplits(t *testing.T) {
 	part := func(i, of uint64) storage.Transfer {
 		size := uint64(1) << 63 / of * 2
-		return storage.Transfer{First: i * size, Last: i*size + size - 1, Group: 3, Origin: 5}
+		return storage.Transfer{First: i * size, Last: i*size + size - 1, Group: 3, OriginEpoch: 5}
 	}
 	marks := func(moves ...storage.Transfer) (out []storage.CompletedTransfer) {
 		for _, m := range moves {
@@ -130,7 +130,7 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		return out
 	}
 	other := part(0, 2)
-	other.Origin = 6
+	other.OriginEpoch = 6
 	for name, c := range map[string]struct {
 		marks []storage.CompletedTransfer
 		move  storage.Transfer
@@ -139,8 +139,8 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		"itself":             {marks(part(1, 2)), part(1, 2), true},
 		"a part":             {marks(part(1, 2)), part(3, 4), true},
 		"the other half":     {marks(part(0, 2)), part(3, 4), false},
-		"all parts":          {marks(part(3, 4), part(0, 2), part(2, 4)), storage.Transfer{Last: 1<<64 - 1, Group: 3, Origin: 5}, true},
-		"a hole":             {marks(part(3, 4), part(0, 2)), storage.Transfer{Last: 1<<64 - 1, Group: 3, Origin: 5}, false},
+		"all parts":          {marks(part(3, 4), part(0, 2), part(2, 4)), storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, true},
+		"a hole":             {marks(part(3, 4), part(0, 2)), storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, false},
 		"the end is missing": {marks(part(0, 4), part(1, 4), part(2, 4)), part(1, 2), false},
 		"another origin":     {marks(other), part(0, 2), false},
 	} {
@@ -205,7 +205,7 @@ func TestPick(t *testing.T) {
 	now := time.Unix(1000, 0)
 	at := func(s int) time.Time { return now.Add(time.Duration(s) * time.Second) }
 	fresh := func(change func(*job)) *job {
-		j := &job{Task: Task{RequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}},
+		j := &job{Task: Task{NumRequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}},
 			sourcesRead: map[ring.NodeID]bool{}, sourceRetryTimes: map[ring.NodeID]time.Time{}}
 		change(j)
 		return j

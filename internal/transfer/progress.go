@@ -51,7 +51,7 @@ func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.progress.LastError = ""
 	t.sources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))
 	for _, task := range tasks {
-		reads := task.RequiredSources
+		reads := task.NumRequiredSources
 		if task.SelfIsSource {
 			reads--
 		}

@@ -187,7 +187,7 @@ func TestThrottle(t *testing.T) {
 		bubble(t, func(t *testing.T, r *rig) {
 			r.fillWith(max(2<<20/size, 12), size)
 			const most = 100 << 10
-			r.o.Budget = budget.New(budget.Settings{Stream: most, Now: time.Now})
+			r.o.Budget = budget.New(budget.Settings{StreamRate: most, Now: time.Now})
 			began := time.Now()
 			p := r.streamToEnd()
 			took, bytes := time.Since(began).Seconds(), float64(p.Progress().Bytes)

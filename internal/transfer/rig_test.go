@@ -87,7 +87,7 @@ func newRig(t testing.TB) *rig {
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, saveBytes: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, Origin: 5}, RequiredSources: 2,
+	r.work = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
 		OwnersChangedEpoch: 5}
 	for i := 1; i <= 3; i++ {
 		r.sources[id(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
@@ -100,10 +100,10 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-func (r *rig) Name(id ring.NodeID) string  { return id.String() }
-func (r *rig) Up(id ring.NodeID) bool      { return !r.down[id] }
-func (r *rig) GroupBuckets(int) []uint64   { return []uint64{bucket} }
-func (r *rig) IsKnownBucket(b uint64) bool { return b == bucket }
+func (r *rig) Name(id ring.NodeID) string       { return id.String() }
+func (r *rig) FullyHealthy(id ring.NodeID) bool { return !r.down[id] }
+func (r *rig) GroupBuckets(int) []uint64        { return []uint64{bucket} }
+func (r *rig) IsKnownBucket(b uint64) bool      { return b == bucket }
 
 func (r *rig) Policy(b uint64, _ int) (causal.Policy, bool, error) {
 	if b != bucket {
@@ -112,7 +112,7 @@ func (r *rig) Policy(b uint64, _ int) (causal.Policy, bool, error) {
 	return causal.Siblings, true, nil
 }
 
-func (r *rig) AcceptGCThreshold(ctx context.Context, w Task, level causal.HLC) error {
+func (r *rig) HandleSourceGCThreshold(ctx context.Context, w Task, level causal.HLC) error {
 	r.heard = append(r.heard, level)
 	c := r.store.WatermarksFor(3, 0)
 	c.GCThreshold, c.Rebuilding = level, w.State == ReplicaComplete
@@ -146,12 +146,12 @@ func (h advanceHook) AdvanceStreamedWatermarks(ctx context.Context, updates []Wa
 
 func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
 	r.asked, r.of = append(r.asked, ask), append(r.of, id)
-	source := Source{Store: r.sources[id], Catalog: r}
+	source := PageServer{Store: r.sources[id], Catalog: r}
 	part, err := ParseRange(ask)
 	if err != nil {
 		r.t.Errorf("asked %v: %v", ask, err)
 	}
-	page, err := source.Page(ctx, part, ask)
+	page, err := source.ReadPage(ctx, part, ask)
 	if page == nil {
 		page = new(pb.PullRangeReply)
 	}
@@ -183,7 +183,7 @@ func (r *rig) put(partition string, size int, on ...int) causal.State {
 
 func (r *rig) merge(on *storage.Store, partition string, s causal.State) {
 	r.t.Helper()
-	merges := []storage.Merge{{Key: itemOf(bucket, partition), State: s, Group: 3, Sync: true}}
+	merges := []storage.MergeRequest{{Key: itemOf(bucket, partition), State: s, Group: 3, Sync: true}}
 	if err := errors.Join(on.Merge(context.Background(), merges)...); err != nil {
 		r.t.Fatal(err)
 	}
@@ -194,13 +194,13 @@ func (r *rig) fill() { r.fillWith(900, 2<<10) }
 
 func (r *rig) fillWith(items, size int) {
 	r.t.Helper()
-	merges := make(map[ring.NodeID][]storage.Merge)
+	merges := make(map[ring.NodeID][]storage.MergeRequest)
 	value := []byte(strings.Repeat("v", size))
 	for i := range items {
 		r.hlc++
 		s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
 		for _, on := range []ring.NodeID{id(1 + i%3), id(1 + (i+1)%3)} {
-			merges[on] = append(merges[on], storage.Merge{Key: itemOf(bucket, fmt.Sprint("p", i)), State: s, Group: 3})
+			merges[on] = append(merges[on], storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint("p", i)), State: s, Group: 3})
 		}
 	}
 	for on, list := range merges {
@@ -266,7 +266,7 @@ func (r *rig) complete() bool {
 		r.t.Fatal(err)
 	}
 	return len(CompletedRangeIndexes(marks, []storage.CompletedTransfer{{Transfer: r.work.Transfer,
-		NumSources: r.work.RequiredSources}})) == 1
+		NumSources: r.work.NumRequiredSources}})) == 1
 }
 
 // crash reopens the new owner as after a loss of power. It is not sure of its sums then.

@@ -19,16 +19,16 @@ type job struct {
 	numFailures int
 	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
 	sourceRetryTimes map[ring.NodeID]time.Time
-	// extraSources is the number of sources needed beyond RequiredSources. See
+	// extraSources is the number of sources needed beyond NumRequiredSources. See
 	// requireAnotherSource.
 	extraSources int
 	// numOptionalDown is the number of optional sources that were down and not yet read when
-	// countOptionalDown last ran.
+	// updateNumOptionalDown last ran.
 	numOptionalDown int
 }
 
-// countOptionalDown recounts the optional sources that are down and have not been read.
-func (j *job) countOptionalDown(isUp func(ring.NodeID) bool) {
+// updateNumOptionalDown recounts the optional sources that are down and have not been read.
+func (j *job) updateNumOptionalDown(isUp func(ring.NodeID) bool) {
 	j.numOptionalDown = 0
 	for _, id := range j.OptionalSources {
 		if !j.sourcesRead[id] && !isUp(id) {
@@ -44,7 +44,7 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 	if selfUsable {
 		have++
 	}
-	need := min(j.RequiredSources, j.numAvailableSources())
+	need := min(j.NumRequiredSources, j.numAvailableSources())
 	return have >= need && (have >= need+j.extraSources || !j.hasUnreadSource())
 }
 
@@ -63,7 +63,7 @@ func (j *job) wouldHaveEnoughSources(extra int) bool {
 	if j.SelfIsSource {
 		extra++
 	}
-	return len(j.sourcesRead)+extra >= j.RequiredSources+j.extraSources
+	return len(j.sourcesRead)+extra >= j.NumRequiredSources+j.extraSources
 }
 
 // hasUnreadSource reports whether an available source has not been read yet.

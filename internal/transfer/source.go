@@ -24,17 +24,17 @@ var (
 	ErrUnknownBucket = errors.New("transfer: the token range contains items of a bucket that is not yet known to this node")
 )
 
-// Source serves pages of a range. The caller must first check the request's epoch and verify that
+// PageServer serves pages of a range. The caller must first check the request's epoch and verify that
 // this node owns the range in the current layout.
-type Source struct {
+type PageServer struct {
 	Store   Store
 	Catalog Catalog
 }
 
-// Page returns the next page of range r, which must come from ParseRange(req). It fails rather than
+// ReadPage returns the next page of range r, which must come from ParseRange(req). It fails rather than
 // omit an item, because a node that reads to the end must receive every write that this owner
 // acknowledged.
-func (s Source) Page(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
+func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
 	first, last := storage.LeafOf(r.First), storage.LeafOf(r.Last)
 	buckets := s.Catalog.GroupBuckets(r.Group)
 	// Checking for unknown buckets on the first page suffices: from then on, this node rejects
@@ -59,7 +59,7 @@ func (s Source) Page(ctx context.Context, r storage.Transfer, req *pb.PullRange)
 	} else {
 		page, err = s.fillPage(ctx, r, req, buckets)
 	}
-	if errors.As(err, new(*storage.CorruptError)) {
+	if errors.As(err, new(*storage.CorruptRecordError)) {
 		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
 	}
 	if err != nil {
@@ -82,7 +82,7 @@ func (s Source) Page(ctx context.Context, r storage.Transfer, req *pb.PullRange)
 
 // checkUnknownBuckets fails if the range has items of a bucket whose replication group this node
 // does not know yet.
-func (s Source) checkUnknownBuckets(ctx context.Context, r storage.Transfer) error {
+func (s PageServer) checkUnknownBuckets(ctx context.Context, r storage.Transfer) error {
 	all, err := s.Store.Buckets()
 	if err != nil {
 		return err
@@ -93,7 +93,7 @@ func (s Source) checkUnknownBuckets(ctx context.Context, r storage.Transfer) err
 		}
 		start, end := storage.TokenRangeBounds(r.First, r.Last)
 		items, _, err := s.Store.Range(ctx, storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 1})
-		if err != nil && !errors.As(err, new(*storage.CorruptError)) {
+		if err != nil && !errors.As(err, new(*storage.CorruptRecordError)) {
 			return err
 		}
 		if err != nil || len(items) > 0 {
@@ -104,7 +104,7 @@ func (s Source) checkUnknownBuckets(ctx context.Context, r storage.Transfer) err
 }
 
 // fillPage scans the buckets in order until the page is full.
-func (s Source) fillPage(
+func (s PageServer) fillPage(
 	ctx context.Context, r storage.Transfer, req *pb.PullRange, buckets []uint64,
 ) (*pb.PullRangeReply, error) {
 	page := new(pb.PullRangeReply)
@@ -166,7 +166,7 @@ func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
 	if req.After == nil {
 		return r, nil
 	}
-	key, err := storage.DecodeItemKey(req.After)
+	key, err := storage.DecodeLeafItemKey(req.After)
 	if err != nil || key.Token < r.First || key.Token > r.Last {
 		return r, errors.Join(fmt.Errorf("%w: the cursor is outside the requested token range", ErrInvalidPage), err)
 	}

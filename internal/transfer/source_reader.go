@@ -31,7 +31,7 @@ type sourceReader struct {
 	subrange storage.Transfer
 	cursor   []byte
 	// buffered holds fetched items that are not merged yet, and bufferedBytes is their wire size.
-	buffered      []storage.Merge
+	buffered      []storage.MergeRequest
 	bufferedBytes int64
 	// lastCommit is the most recent merge, which may not be durable yet.
 	lastCommit storage.Commit
@@ -64,7 +64,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 	}
 	subranges := []storage.Transfer{task.Transfer}
 	if !started {
-		if err := sr.throttle(ctx, budget.CompareSteps, 0); err != nil {
+		if err := sr.throttle(ctx, budget.CompareRequestCost, 0); err != nil {
 			return err
 		}
 		if subranges, started, err = sr.compareHashes(ctx); err != nil {
@@ -91,7 +91,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 // Merkle hashes match, so a restarted transfer skips them.
 func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	for more, cost := true, int64(0); more; {
-		if err := sr.throttle(ctx, budget.PageSteps, int(cost)); err != nil {
+		if err := sr.throttle(ctx, budget.PageRequestCost, int(cost)); err != nil {
 			return err
 		}
 		var n int64
@@ -132,7 +132,7 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 		return 0, false, err
 	}
 	size = int64(totalItemBytes(page.GetItems()))
-	if err := opts.Budget.Stream.Spend(ctx, int(size)); err != nil {
+	if err := opts.Budget.Stream.WaitBytes(ctx, int(size)); err != nil {
 		return 0, false, err
 	}
 	merges, err := sr.decodePage(page, watermarks, localKeys)
@@ -205,7 +205,7 @@ func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, h
 			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems - len(hashes),
 			LimitBytes: 4 * MaxPageBytes,
 		})
-		if errors.As(err, new(*storage.CorruptError)) {
+		if errors.As(err, new(*storage.CorruptRecordError)) {
 			continue // the source sends the full states, which repair the item
 		}
 		if err != nil {
@@ -262,7 +262,7 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 	}
 	if sr.task.State != ReplicaUnaligned &&
 		remote.PurgeLevel > max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) {
-		if err := opts.Watermarks.AcceptGCThreshold(ctx, sr.task, remote.PurgeLevel); err != nil {
+		if err := opts.Watermarks.HandleSourceGCThreshold(ctx, sr.task, remote.PurgeLevel); err != nil {
 			return fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		if localWatermarks = opts.Store.WatermarksFor(sr.task.Group, sr.task.First); localWatermarks.Rebuilding ||
@@ -280,7 +280,7 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 // source.
 func (sr *sourceReader) mergesForPurgedItems(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
-) ([]storage.Merge, error) {
+) ([]storage.MergeRequest, error) {
 	opts := sr.streamer.opts
 	if watermarks.PurgeLevel <= opts.Store.WatermarksFor(sr.task.Group, sr.task.First).LowWatermark {
 		return nil, nil
@@ -294,7 +294,7 @@ func (sr *sourceReader) mergesForPurgedItems(
 	if page.GetMore() {
 		through = items[len(items)-1].GetKey()
 	}
-	var out []storage.Merge
+	var out []storage.MergeRequest
 	for _, bucket := range opts.Catalog.GroupBuckets(sr.task.Group) {
 		policy, keep, err := opts.Catalog.Policy(bucket, sr.task.Group)
 		if err != nil || !keep {
@@ -308,11 +308,11 @@ func (sr *sourceReader) mergesForPurgedItems(
 			if sent[string(key)] {
 				continue
 			}
-			k, err := storage.DecodeItemKey(key)
+			k, err := storage.DecodeLeafItemKey(key)
 			if err != nil {
 				return nil, err
 			}
-			out = append(out, storage.Merge{
+			out = append(out, storage.MergeRequest{
 				Key: k, Policy: policy, State: watermarks, Group: sr.task.Group, Sync: true, Epoch: sr.epoch,
 			})
 		}
@@ -328,7 +328,7 @@ func (sr *sourceReader) localKeys(ctx context.Context, bucket uint64, through []
 		items, exhausted, err := sr.streamer.opts.Store.Range(ctx, storage.RangeRequest{
 			Bucket: bucket, Start: start, End: end, LimitItems: MaxPageItems, LimitBytes: 4 * MaxPageBytes,
 		})
-		if errors.As(err, new(*storage.CorruptError)) {
+		if errors.As(err, new(*storage.CorruptRecordError)) {
 			return nil, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		if err != nil {

@@ -56,7 +56,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 			Task: task, sourcesRead: make(map[ring.NodeID]bool), sourceRetryTimes: make(map[ring.NodeID]time.Time),
 		})
 	}
-	s.stats.begin(tasks, s.opts.Clock.Physical())
+	s.stats.begin(tasks, s.opts.Clock.WallTime())
 	s.opts.Budget.Stream.Begin()
 	return r.loop(ctx)
 }
@@ -83,7 +83,7 @@ const pollInterval = time.Second
 
 func (r *streamRun) loop(ctx context.Context) error {
 	for _, j := range r.jobs { // recover the progress made before a restart
-		if err := r.resume(j); err != nil {
+		if err := r.loadCheckpoints(j); err != nil {
 			return err
 		}
 		if err := r.enqueueIfReady(j); err != nil {
@@ -94,11 +94,11 @@ func (r *streamRun) loop(ctx context.Context) error {
 		return err
 	}
 	for {
-		r.streamer.opts.Budget.Stream.Refresh()
+		r.streamer.opts.Budget.Stream.UpdateRates()
 		wait := pollInterval
 		for r.numActiveReads < maxConcurrentReads {
-			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs, r.streamer.opts.Members.Up,
-				r.streamer.opts.Clock.Physical())
+			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs, r.streamer.opts.Members.FullyHealthy,
+				r.streamer.opts.Clock.WallTime())
 			if j == nil {
 				if until > 0 {
 					wait = min(wait, until)
@@ -135,9 +135,9 @@ func (r *streamRun) allDone() bool {
 	return true
 }
 
-// resume marks the sources that a previous process or epoch read in full, if their checkpoints are
+// loadCheckpoints marks the sources that a previous process or epoch read in full, if their checkpoints are
 // still valid.
-func (r *streamRun) resume(j *job) error {
+func (r *streamRun) loadCheckpoints(j *job) error {
 	checkpoints, err := r.streamer.opts.Store.TransferLog().Progress(j.Transfer)
 	if err != nil {
 		return err
@@ -202,18 +202,18 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	switch {
 	case errors.Is(result.err, errLocalFailure): // another source would not help
 		j.numFailures++
-		j.retryAt = opts.Clock.Physical().Add(retryBackoff.Delay(j.numFailures - 1))
+		j.retryAt = opts.Clock.WallTime().Add(retryBackoff.Delay(j.numFailures - 1))
 		if errors.Is(result.err, errGCThresholdReset) {
 			clear(j.sourcesRead)
 			return opts.Store.TransferLog().Reset(ctx, j.Transfer)
 		}
 	case errors.Is(result.err, ErrDamaged), errors.Is(result.err, ErrRebuilding),
 		errors.Is(result.err, ErrUnknownBucket):
-		j.sourceRetryTimes[result.source] = opts.Clock.Physical().Add(maxBackoff)
+		j.sourceRetryTimes[result.source] = opts.Clock.WallTime().Add(maxBackoff)
 	default:
 		state := r.sourceBackoffs[result.source]
 		state.numFailures++
-		state.until = opts.Clock.Physical().Add(retryBackoff.Delay(state.numFailures - 1))
+		state.until = opts.Clock.WallTime().Add(retryBackoff.Delay(state.numFailures - 1))
 		r.sourceBackoffs[result.source] = state
 	}
 	return nil
@@ -222,10 +222,10 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 // recheckJobs finalizes idle jobs whose backoff has expired and that have read enough sources.
 func (r *streamRun) recheckJobs(ctx context.Context) error {
 	for _, j := range r.jobs {
-		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.Physical()) {
+		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.WallTime()) {
 			continue
 		}
-		if j.countOptionalDown(r.streamer.opts.Members.Up); j.hasEnoughSources(j.SelfIsSource) {
+		if j.updateNumOptionalDown(r.streamer.opts.Members.FullyHealthy); j.hasEnoughSources(j.SelfIsSource) {
 			if err := r.enqueueIfReady(j); err != nil {
 				return err
 			}
@@ -236,7 +236,7 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 
 // enqueueIfReady queues a job for finalization if it has read enough sources.
 func (r *streamRun) enqueueIfReady(j *job) error {
-	j.countOptionalDown(r.streamer.opts.Members.Up)
+	j.updateNumOptionalDown(r.streamer.opts.Members.FullyHealthy)
 	self, err := r.isLocalReplicaUsable(j.Task)
 	if err != nil || !j.hasEnoughSources(self) {
 		return err
@@ -265,7 +265,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 			break // retry a failed job alone, so that it cannot fail the others
 		}
 		r.jobsToFinalize = r.jobsToFinalize[1:]
-		lowWatermark, ok, err := r.canFinalize(ctx, j)
+		lowWatermark, ok, err := r.checkFinalizeOrReschedule(ctx, j)
 		if err != nil {
 			return err
 		}
@@ -278,7 +278,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark})
 		}
 		jobs, markers = append(jobs, j),
-			append(markers, storage.CompletedTransfer{Transfer: j.Transfer, NumSources: j.RequiredSources})
+			append(markers, storage.CompletedTransfer{Transfer: j.Transfer, NumSources: j.NumRequiredSources})
 		if j.numFailures > 0 {
 			break
 		}
@@ -294,16 +294,16 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 			err = r.streamer.opts.Watermarks.AdvanceStreamedWatermarks(ctx, updates)
 		}
 		if err == nil {
-			err = r.streamer.opts.Store.TransferLog().Complete(ctx, markers...)
+			err = r.streamer.opts.Store.TransferLog().MarkComplete(ctx, markers...)
 		}
 		r.results <- jobResult{finalized: jobs, err: err}
 	}()
 	return nil
 }
 
-// canFinalize reports whether a job can be marked complete now, and returns its low watermark. If
-// it cannot, canFinalize schedules a retry or requires another source.
-func (r *streamRun) canFinalize(ctx context.Context, j *job) (lowWatermark causal.HLC, ok bool, err error) {
+// checkFinalizeOrReschedule reports whether a job can be marked complete now, and returns its low watermark. If
+// it cannot, checkFinalizeOrReschedule schedules a retry or requires another source.
+func (r *streamRun) checkFinalizeOrReschedule(ctx context.Context, j *job) (lowWatermark causal.HLC, ok bool, err error) {
 	localWatermarks := r.streamer.opts.Store.WatermarksFor(j.Group, j.First)
 	if localWatermarks.Rebuilding {
 		return 0, false, r.retryLater(ctx, j, ErrRebuilding)
@@ -312,7 +312,7 @@ func (r *streamRun) canFinalize(ctx context.Context, j *job) (lowWatermark causa
 		return 0, false, err
 	}
 	if max(lowWatermark, localWatermarks.LowWatermark) < localWatermarks.GCThreshold {
-		if j.hasUnreadSource() || j.numAvailableSources() >= j.RequiredSources {
+		if j.hasUnreadSource() || j.numAvailableSources() >= j.NumRequiredSources {
 			return 0, false, r.requireAnotherSource(ctx, j)
 		}
 		// All sources whose low watermark had reached the GC threshold are lost, along with any
@@ -345,12 +345,12 @@ func (r *streamRun) retryLater(ctx context.Context, j *job, err error) error {
 	}
 	r.streamer.stats.recordError(err)
 	j.numFailures++
-	j.retryAt = r.streamer.opts.Clock.Physical().Add(retryBackoff.Delay(j.numFailures - 1))
+	j.retryAt = r.streamer.opts.Clock.WallTime().Add(retryBackoff.Delay(j.numFailures - 1))
 	return nil
 }
 
 // isLocalReplicaUsable reports whether the local replica is a source and has no corrupt items. A
-// rebuilding replica needs no check here, because canFinalize rejects it.
+// rebuilding replica needs no check here, because checkFinalizeOrReschedule rejects it.
 func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
 		return false, nil

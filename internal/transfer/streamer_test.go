@@ -63,7 +63,7 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 		items, _, err := r.sources[id(1)].Range(t.Context(), storage.RangeRequest{Bucket: bucket})
 		for _, item := range items {
 			k, bad := storage.DecodeRangeKey(bucket, item.Key)
-			err = errors.Join(err, bad, errors.Join(r.store.Merge(t.Context(), []storage.Merge{{Key: k, State: item.State, Group: 3}})...))
+			err = errors.Join(err, bad, errors.Join(r.store.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: item.State, Group: 3}})...))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -161,12 +161,12 @@ type mergeRecorder struct {
 	one, many []int
 }
 
-func (m *mergeRecorder) StartMerge(ctx context.Context, merges []storage.Merge) ([]error, storage.Commit) {
+func (m *mergeRecorder) StartMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit) {
 	m.one = append(m.one, len(merges))
 	return m.Store.StartMerge(ctx, merges)
 }
 
-func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.Merge) ([]error, storage.Commit) {
+func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.MergeRequest) ([]error, storage.Commit) {
 	m.many = append(m.many, len(merges))
 	return m.Store.StartBulkMerge(ctx, merges)
 }
@@ -292,7 +292,7 @@ func TestTwoOrigins(t *testing.T) {
 	bubble(t, func(t *testing.T, r *rig) {
 		r.fill()
 		r.streamToEnd()
-		r.work.Origin, r.work.OwnersChangedEpoch = 7, 7
+		r.work.OriginEpoch, r.work.OwnersChangedEpoch = 7, 7
 		if r.complete() {
 			t.Fatal("complete for an owner set that nothing was pulled for")
 		}
@@ -381,14 +381,14 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 			func(r *rig, s *storage.Store) error {
 				ctx := context.Background()
 				for _, key := range s.Quarantine().TakeCorruptKeys() {
-					if _, err := s.Quarantine().Add(ctx, key); err != nil {
+					if _, err := s.Quarantine().Isolate(ctx, key); err != nil {
 						return err
 					}
 				}
 				r.requireStuck(ErrDamaged) // a mark in its place is no better
 				state, err := r.sources[id(2)].Get(ctx, itemOf(bucket, "p3"))
 				if err == nil {
-					_, err = s.Quarantine().Repair(ctx, storage.Repair{Key: itemOf(bucket, "p3"), State: state})
+					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{Key: itemOf(bucket, "p3"), State: state})
 				}
 				return err
 			},
@@ -404,7 +404,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 		"unknown bucket": {
 			func(r *rig, s *storage.Store) error {
 				state := r.put("x", 1, 3)
-				return errors.Join(s.Merge(context.Background(), []storage.Merge{{Key: itemOf(8, "x"), State: state}})...)
+				return errors.Join(s.Merge(context.Background(), []storage.MergeRequest{{Key: itemOf(8, "x"), State: state}})...)
 			}, ErrUnknownBucket,
 			func(_ *rig, s *storage.Store) error { return s.DropBucket(context.Background(), 8) },
 		},
@@ -421,7 +421,7 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 				r.down[id(3)] = false
 				r.streamToEnd() // from the two others
 				r.requireItemsFrom(2, 3)
-				r.work.Origin, r.down[id(3)] = 9, true
+				r.work.OriginEpoch, r.down[id(3)] = 9, true
 				r.requireStuck(c.why)
 				if err := c.heal(r, first); err != nil {
 					t.Fatal(err)
@@ -447,12 +447,12 @@ func TestSelfCounts(t *testing.T) {
 			t.Fatal("the record is sound")
 		}
 		for _, key := range r.store.Quarantine().TakeCorruptKeys() {
-			if _, err := r.store.Quarantine().Add(t.Context(), key); err != nil {
+			if _, err := r.store.Quarantine().Isolate(t.Context(), key); err != nil {
 				t.Fatal(err)
 			}
 		}
 		r.requireStuck(nil)
-		if _, err := r.store.Quarantine().Repair(t.Context(), storage.Repair{Key: itemOf(bucket, "own")}); err != nil {
+		if _, err := r.store.Quarantine().Repair(t.Context(), storage.RepairRequest{Key: itemOf(bucket, "own")}); err != nil {
 			t.Fatal(err)
 		}
 		if err := r.store.WatermarkStore().Set(t.Context(), 0, []storage.Watermarks{{Group: 3, Rebuilding: true}}); err != nil {
@@ -480,7 +480,7 @@ func TestLostReplicas(t *testing.T) {
 	}
 	joint := must[*ring.Epoch](t)(ring.Genesis(layout(t, 1, 4, nil, 1, 2, 3)).Begin(layout(t, 2, 4, layout(t, 1, 4, nil, 1, 2, 3), 2, 3, 4)))
 	works := Plan(joint, id(4), majority, nil, func(of ring.NodeID) bool { return of == id(1) }, 0)
-	if len(works) != 4 || len(works[0].Sources) != 2 || works[0].RequiredSources != 2 {
+	if len(works) != 4 || len(works[0].Sources) != 2 || works[0].NumRequiredSources != 2 {
 		t.Errorf("%+v", works)
 	}
 }

@@ -15,14 +15,14 @@ func TestPagesAreCounted(t *testing.T) {
 		for _, clients := range []bool{false, true} {
 			bubble(t, func(t *testing.T, r *rig) {
 				r.fillWith(3*MaxPageItems, 10)
-				r.o.Budget = budget.New(budget.Settings{Stream: rate, Now: time.Now})
+				r.o.Budget = budget.New(budget.Settings{StreamRate: rate, Now: time.Now})
 				r.meddle = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = clients }
 				began := time.Now()
 				p := r.streamToEnd()
 				took, pages := time.Since(began), float64(p.Progress().Pages)
 				want := time.Duration(0)
 				if clients && rate > 0 {
-					want = time.Duration(budget.PageSteps * (pages - 1) / 8 * float64(time.Second))
+					want = time.Duration(budget.PageRequestCost * (pages - 1) / 8 * float64(time.Second))
 				}
 				if took < want || took > want+time.Second/2 {
 					t.Errorf("rate %d, clients %t: %.0f pages took %v, want %v", rate, clients, pages, took, want)

@@ -38,7 +38,7 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 	out := make(map[ring.NodeID][]storage.CompletedTransfer)
 	addQueries := func(owners []ring.NodeID, sources int, m storage.Transfer) {
 		for _, id := range owners {
-			if m.Origin != 0 && !t.completedRanges[id][m] {
+			if m.OriginEpoch != 0 && !t.completedRanges[id][m] {
 				out[id] = append(out[id], storage.CompletedTransfer{Transfer: m, NumSources: sources})
 			}
 		}

@@ -88,15 +88,15 @@ func (e *SizeError) Error() string {
 	return fmt.Sprintf("a request of %d bytes exceeds the internode limit of %d bytes", e.Size, e.Limit)
 }
 
-// RefusedError indicates that one side rejected the other's Hello. The request was not sent.
-type RefusedError struct {
+// HelloRefusedError indicates that one side rejected the other's Hello. The request was not sent.
+type HelloRefusedError struct {
 	Peer Peer
 	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL or BAD_HELLO.
 	Reason  string
 	Message string
 }
 
-func (e *RefusedError) Error() string {
+func (e *HelloRefusedError) Error() string {
 	return fmt.Sprintf("connection to node %s was rejected: %s (%s)", e.Peer, e.Message, e.Reason)
 }
 
@@ -130,7 +130,7 @@ func (p Peer) String() string { return fmt.Sprintf("%x (%s)", p.ID, p.Addr) }
 func reasonName(r pb.Reason) string { return strings.TrimPrefix(r.String(), "REASON_") }
 
 // toStatus converts e to the gRPC status with which the stream is ended.
-func (e *RefusedError) toStatus() error {
+func (e *HelloRefusedError) toStatus() error {
 	st := status.New(codes.PermissionDenied, e.Message)
 	if full, err := st.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain}); err == nil {
 		st = full
@@ -138,16 +138,16 @@ func (e *RefusedError) toStatus() error {
 	return st.Err()
 }
 
-// parseRefusedError extracts the peer's rejection of this node's Hello from a stream error. It
+// parseHelloRefusedError extracts the peer's rejection of this node's Hello from a stream error. It
 // returns nil if err is not such a rejection.
-func parseRefusedError(err error, peer Peer) *RefusedError {
+func parseHelloRefusedError(err error, peer Peer) *HelloRefusedError {
 	st, ok := status.FromError(err)
 	if !ok {
 		return nil
 	}
 	for _, d := range st.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == errorDomain {
-			return &RefusedError{Peer: peer, Reason: info.GetReason(), Message: st.Message()}
+			return &HelloRefusedError{Peer: peer, Reason: info.GetReason(), Message: st.Message()}
 		}
 	}
 	return nil

@@ -60,9 +60,9 @@ func (id Identity) sameCluster(o Identity) bool {
 
 // validateHello checks a peer's Hello against this identity. bootstrapping is true if either side
 // has no cluster ID yet, in which case only bootstrap requests are allowed.
-func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *RefusedError) {
-	refuse := func(reason, format string, args ...any) (bool, *RefusedError) {
-		return false, &RefusedError{Reason: reason, Message: fmt.Sprintf(format, args...)}
+func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *HelloRefusedError) {
+	refuse := func(reason, format string, args ...any) (bool, *HelloRefusedError) {
+		return false, &HelloRefusedError{Reason: reason, Message: fmt.Sprintf(format, args...)}
 	}
 	wrongCluster := reasonName(pb.Reason_REASON_WRONG_CLUSTER)
 	switch {
@@ -101,7 +101,7 @@ func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *Refu
 
 // verifyCertificate rejects a peer whose name does not match its certificate, or that uses
 // plaintext where TLS is required.
-func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *RefusedError {
+func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *HelloRefusedError {
 	c := tlsconn.FromContext(ctx)
 	if c == nil || c.UsesTLS && c.Identity.MatchesNode(h.GetName()) {
 		return nil
@@ -110,12 +110,12 @@ func (o *Options) verifyCertificate(ctx context.Context, h *pb.Hello) *RefusedEr
 		if !c.FromPublicAddr || o.TLSPolicy == nil || !o.TLSPolicy.RequiresTLS() {
 			return nil
 		}
-		return &RefusedError{
+		return &HelloRefusedError{
 			Reason:  reasonBadHello,
 			Message: "nodes with public addresses must use TLS; start all nodes with --certs, or with --insecure on",
 		}
 	}
-	return &RefusedError{
+	return &HelloRefusedError{
 		Reason: reasonBadHello,
 		Message: fmt.Sprintf("the node identifies itself as %q, but its certificate was issued to %q",
 			h.GetName(), c.Identity.Name),

@@ -64,7 +64,7 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 			change(&id)
 			_, p, s := pair(t, handled, func(_, s *Options) { fakeOf(s).self = func() Identity { return id } })
 			_, err := p.Call(t.Context(), peerTwo, ping())
-			var re *RefusedError
+			var re *HelloRefusedError
 			if !errors.As(err, &re) || re.Peer != peerTwo {
 				t.Fatalf("got %v", err)
 			}
@@ -87,7 +87,7 @@ func TestAddressTakenByAnotherNode(t *testing.T) {
 	defer usurper.stop()
 	for {
 		_, err := p.Call(t.Context(), peerTwo, ping())
-		var re *RefusedError
+		var re *HelloRefusedError
 		if errors.As(err, &re) && re.Reason == reasonWrongNode {
 			return
 		}
@@ -131,7 +131,7 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 		expect("a candidate calls", "WRONG_CLUSTER")
 
 		become(&client, 1, []byte("fedcba9876543210"))
-		var re *RefusedError
+		var re *HelloRefusedError
 		if _, err := p.Call(t.Context(), peerTwo, pull); !errors.As(err, &re) {
 			t.Errorf("another cluster: %v", err)
 		}
@@ -150,7 +150,7 @@ func TestServerThatChangesItsCluster(t *testing.T) {
 	incarnation.Store(1)
 	for range 2 { // on the old stream, and on a new one
 		_, err := p.Call(t.Context(), peerTwo, ping())
-		var re *RefusedError
+		var re *HelloRefusedError
 		if !errors.As(err, &re) || re.Reason != "WRONG_CLUSTER" {
 			t.Errorf("got %v", err)
 		}

@@ -57,7 +57,7 @@ func (l *link) getOrStartStream(peer Peer, self Identity) (*stream, error) {
 
 // connectError wraps a connection failure for a call that was never sent.
 func connectError(peer Peer, err error) error {
-	if refused := (*RefusedError)(nil); errors.As(err, &refused) {
+	if refused := (*HelloRefusedError)(nil); errors.As(err, &refused) {
 		return refused
 	}
 	return &UnreachableError{Peer: peer, Err: err}

@@ -41,7 +41,7 @@ func bareStream(t *testing.T, change func(*Limits)) *stream {
 }
 
 func TestFramesAreBounded(t *testing.T) {
-	s := bareStream(t, func(l *Limits) { l.FrameBytes, l.FrameRequests, l.InFlight = 1000, 4, 10 })
+	s := bareStream(t, func(l *Limits) { l.FrameBytes, l.FrameRequests, l.StreamInFlight = 1000, 4, 10 })
 	later := time.Now().Add(time.Hour)
 	for _, size := range []int{300, 300, 300, 300, 5000, 1, 1, 1, 1, 1, 1, 1} {
 		if err := s.submit(sized(size, later)); err != nil {

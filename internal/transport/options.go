@@ -105,21 +105,21 @@ type Limits struct {
 	// QueueLength limits the requests queued on one connection to a peer. QueueBytes limits the
 	// total size of its queued and in-flight requests.
 	QueueLength, QueueBytes int
-	// InFlight limits the in-flight requests per stream, on both the client and the server side.
-	InFlight int
+	// StreamInFlight limits the in-flight requests per stream, on both the client and the server side.
+	StreamInFlight int
 	// ServerInFlight and ServerBytes limit the number and total size of a Server's in-flight
 	// requests across all streams.
 	ServerInFlight, ServerBytes int
-	// ReplyBytes limits the queued replies per stream. Beyond it, large replies are replaced with
+	// QueuedReplyBytes limits the queued replies per stream. Beyond it, large replies are replaced with
 	// an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
-	ReplyBytes int
+	QueuedReplyBytes int
 }
 
 // DefaultLimits are the limits that nodes use.
 var DefaultLimits = Limits{
 	FrameBytes: 1 << 20, FrameRequests: 1024,
-	QueueLength: 4096, QueueBytes: 128 << 20, InFlight: 4096,
-	ServerInFlight: 16384, ServerBytes: 512 << 20, ReplyBytes: 128 << 20,
+	QueueLength: 4096, QueueBytes: 128 << 20, StreamInFlight: 4096,
+	ServerInFlight: 16384, ServerBytes: 512 << 20, QueuedReplyBytes: 128 << 20,
 }
 
 const (

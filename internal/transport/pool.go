@@ -43,7 +43,7 @@ func NewPool(o Options) *Pool {
 // of req afterwards, even after Call returns, because it may still be being sent.
 //
 // The body of a successful reply matches the request type. The error is an *UnreachableError,
-// *ExpiredError, *OverloadError, *RefusedError, *SizeError, *ClockError or *PeerError.
+// *ExpiredError, *OverloadError, *HelloRefusedError, *SizeError, *ClockError or *PeerError.
 func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := p.call(ctx, peer, req, false)
 	if needsBulkRetry(err) && isReadOnly(req) {
@@ -89,7 +89,7 @@ func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
 		return nil, &SizeError{Size: c.size, Limit: maxRequestOrReplyBytes}
 	}
 	for mayRetry := true; ; mayRetry = false {
-		s, err := p.stream(peer, bulk || c.size >= bulkThresholdBytes)
+		s, err := p.getOrStartStream(peer, bulk || c.size >= bulkThresholdBytes)
 		if err == nil {
 			err = s.submit(c)
 		}
@@ -99,24 +99,24 @@ func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
 	}
 }
 
-// Start is the asynchronous form of Call. It calls done exactly once, from any goroutine and
+// CallAsync is the asynchronous form of Call. It calls done exactly once, from any goroutine and
 // possibly before returning; done must not block. The deadline is required, and its expiry is
 // detected up to expiryGranularity late.
-func (p *Pool) Start(deadline time.Time, peer Peer, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
+func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
 	callback := done
 	if isReadOnly(req) {
 		callback = func(reply *pb.PeerReply, err error) {
 			if needsBulkRetry(err) {
-				p.start(deadline, peer, req, true, done)
+				p.callAsync(deadline, peer, req, true, done)
 				return
 			}
 			done(reply, err)
 		}
 	}
-	p.start(deadline, peer, req, false, callback)
+	p.callAsync(deadline, peer, req, false, callback)
 }
 
-func (p *Pool) start(deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bool, done func(*pb.PeerReply, error)) {
+func (p *Pool) callAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bool, done func(*pb.PeerReply, error)) {
 	if !time.Now().Before(deadline) {
 		done(nil, &ExpiredError{Peer: peer, Err: context.DeadlineExceeded})
 	} else if _, err := p.submit(peer, bulk, newCall(req, deadline, done)); err != nil {
@@ -124,8 +124,8 @@ func (p *Pool) start(deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bo
 	}
 }
 
-// stream returns the current stream to a peer, or starts one if the link's backoff allows it.
-func (p *Pool) stream(peer Peer, bulk bool) (*stream, error) {
+// getOrStartStream returns the current stream to a peer, or starts one if the link's backoff allows it.
+func (p *Pool) getOrStartStream(peer Peer, bulk bool) (*stream, error) {
 	if peer.ID == (NodeID{}) || peer.Addr == "" {
 		return nil, &UnreachableError{Peer: peer, Err: errors.New("a peer must have a node id and an address")}
 	}

@@ -103,7 +103,7 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 
 func TestStoppedPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, _ := pair(t, echo, func(c, _ *Options) { c.QueueLength, c.InFlight = 16, 8 })
+		n, p, _ := pair(t, echo, func(c, _ *Options) { c.QueueLength, c.StreamInFlight = 16, 8 })
 		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
 			t.Fatal(err)
 		}

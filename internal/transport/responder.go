@@ -82,8 +82,8 @@ func (rs *responder) run() error {
 		err := rs.handshake()
 		timer.Stop()
 		if err == nil {
-			rs.server.wg.Go(func() { ended <- rs.write() })
-			err = rs.read()
+			rs.server.wg.Go(func() { ended <- rs.writeLoop() })
+			err = rs.readLoop()
 		}
 		ended <- err
 	})
@@ -100,8 +100,8 @@ var errStopping = status.Error(codes.Unavailable, stoppingMessage)
 // stoppingMessage is the error message that a node sends during graceful shutdown.
 const stoppingMessage = "the node is stopping"
 
-// read receives and dispatches frames until the stream ends.
-func (rs *responder) read() error {
+// readLoop receives and dispatches frames until the stream ends.
+func (rs *responder) readLoop() error {
 	for frames.WaitWhileFull(rs.ctx, rs.dequeued, rs.replyQueueFull) {
 		in := incomingFrame{maxBytes: MaxMessageBytes}
 		if err := rs.stream.RecvMsg(&in); err != nil {
@@ -125,7 +125,7 @@ func (rs *responder) handshake() error {
 	}
 	h := in.frame.Hello
 	if len(in.frame.Requests)+len(in.frame.Replies) > 0 {
-		return rs.refuse(&RefusedError{
+		return rs.refuse(&HelloRefusedError{
 			Reason:  reasonBadHello,
 			Message: "the first frame must contain only a handshake message",
 		})
@@ -143,7 +143,7 @@ func (rs *responder) handshake() error {
 	return nil
 }
 
-func (rs *responder) refuse(refused *RefusedError) error {
+func (rs *responder) refuse(refused *HelloRefusedError) error {
 	rs.server.counters.hellosRefused.Add(1)
 	rs.opts.Logger.Warn("rejected a peer connection",
 		"addr", rs.from.Addr, "reason", refused.Reason, "error", refused.Message)
@@ -154,7 +154,7 @@ func (rs *responder) refuse(refused *RefusedError) error {
 func (rs *responder) replyQueueFull() bool {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
-	return len(rs.replyQueue) > rs.opts.InFlight
+	return len(rs.replyQueue) > rs.opts.StreamInFlight
 }
 
 // discardReplies discards the unsent replies and releases their in-flight slots.

@@ -105,7 +105,7 @@ func TestSlowHandlerDoesNotBlockOthers(t *testing.T) {
 
 func TestServerShedsBeyondItsBounds(t *testing.T) {
 	for name, change := range map[string]func(c, s *Options){
-		"of one stream": func(_, s *Options) { s.InFlight = 4 },
+		"of one stream": func(_, s *Options) { s.StreamInFlight = 4 },
 		"in all":        func(_, s *Options) { s.ServerInFlight = 4 },
 		"in bytes":      func(_, s *Options) { s.ServerBytes = 1024 },
 	} {
@@ -320,7 +320,7 @@ func TestCallerThatDoesNotRead(t *testing.T) {
 				r.Reply(reply)
 			}
 		})
-		n, _, s := pair(t, h, func(_, s *Options) { s.InFlight, s.ReplyBytes = 64, 1<<20 })
+		n, _, s := pair(t, h, func(_, s *Options) { s.StreamInFlight, s.QueuedReplyBytes = 64, 1<<20 })
 		raw := rawStream(t, n, "two")
 		for id := range uint64(500) {
 			m := read("x")

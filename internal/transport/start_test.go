@@ -32,7 +32,7 @@ func TestStart(t *testing.T) {
 		var mu sync.Mutex
 		ends := map[string][]end{}
 		start := func(name string, peer Peer, key string, patience time.Duration) {
-			p.Start(begin.Add(patience), peer, read(key), func(reply *pb.PeerReply, err error) {
+			p.CallAsync(begin.Add(patience), peer, read(key), func(reply *pb.PeerReply, err error) {
 				mu.Lock()
 				defer mu.Unlock()
 				ends[name] = append(ends[name], end{err, string(reply.GetRead().GetState()), time.Since(begin)})
@@ -90,9 +90,9 @@ func TestStartFromWithinDone(t *testing.T) {
 			done <- err
 			return
 		}
-		p.Start(deadline, peerTwo, ping(), again)
+		p.CallAsync(deadline, peerTwo, ping(), again)
 	}
-	p.Start(deadline, peerTwo, ping(), again)
+	p.CallAsync(deadline, peerTwo, ping(), again)
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
@@ -107,7 +107,7 @@ func TestStartAsksForLargeRepliesOnBulk(t *testing.T) {
 	})
 	_, p, _ := pair(t, large, nil)
 	done := make(chan error, 1)
-	p.Start(time.Now().Add(time.Minute), peerTwo, read("x"), func(reply *pb.PeerReply, err error) {
+	p.CallAsync(time.Now().Add(time.Minute), peerTwo, read("x"), func(reply *pb.PeerReply, err error) {
 		if err == nil && len(reply.GetRead().GetState()) != 300<<10 {
 			err = errors.New("cut short")
 		}

@@ -151,7 +151,7 @@ func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 	if err == nil {
 		return st, nil
 	}
-	if refused := parseRefusedError(err, s.peer); refused != nil {
+	if refused := parseHelloRefusedError(err, s.peer); refused != nil {
 		return nil, refused
 	}
 	if cause := context.Cause(s.ctx); cause != nil {
@@ -190,7 +190,7 @@ func (s *stream) handshake(conn *grpc.ClientConn) (clientStream, error) {
 		return nil, refused
 	}
 	if NodeID(h.NodeId) != s.peer.ID {
-		return nil, &RefusedError{
+		return nil, &HelloRefusedError{
 			Peer:    s.peer,
 			Reason:  reasonWrongNode,
 			Message: fmt.Sprintf("the peer's address now belongs to a different node (%x)", h.NodeId),
@@ -207,24 +207,24 @@ func (s *stream) runReadWriteLoops(st clientStream) error {
 	read := make(chan struct{})
 	go func() {
 		defer close(read)
-		s.cancel(s.read(st)) // only the first cancellation cause is kept
+		s.cancel(s.readLoop(st)) // only the first cancellation cause is kept
 	}()
-	if err := s.write(st); !errors.Is(err, io.EOF) {
+	if err := s.writeLoop(st); !errors.Is(err, io.EOF) {
 		s.cancel(err)
 	}
 	<-read
 	return context.Cause(s.ctx)
 }
 
-// read receives reply frames and completes their calls until the stream ends.
-func (s *stream) read(st clientStream) error {
+// readLoop receives reply frames and completes their calls until the stream ends.
+func (s *stream) readLoop(st clientStream) error {
 	for {
 		in := incomingFrame{maxBytes: MaxMessageBytes}
 		if err := st.RecvMsg(&in); err != nil {
 			if errors.Is(err, io.EOF) {
 				return errors.New("the peer closed the stream")
 			}
-			if refused := parseRefusedError(err, s.peer); refused != nil {
+			if refused := parseHelloRefusedError(err, s.peer); refused != nil {
 				return refused // one side's cluster has changed since the Hello
 			}
 			return err
@@ -245,7 +245,7 @@ func (s *stream) handleReplyFrame(f *pb.Frame) {
 	defer completed.runCallbacks()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.queue) > 0 && len(s.inFlightCalls) >= s.opts.InFlight {
+	if len(s.queue) > 0 && len(s.inFlightCalls) >= s.opts.StreamInFlight {
 		workers.Notify(s.wake)
 	}
 	for _, r := range f.Replies {

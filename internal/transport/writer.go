@@ -13,9 +13,9 @@ import (
 // maxTimeout caps the timeout propagated to a peer.
 const maxTimeout = time.Hour
 
-// write sends queued requests in frames until the stream ends.
-func (s *stream) write(st clientStream) error {
-	idle := time.NewTimer(time.Hour) // fires logReportDelay after the last write request
+// writeLoop sends queued requests in frames until the stream ends.
+func (s *stream) writeLoop(st clientStream) error {
+	idle := time.NewTimer(time.Hour) // fires logPositionReportDelay after the last write request
 	defer idle.Stop()
 	for {
 		batch := s.nextBatch(idle.C)
@@ -33,14 +33,14 @@ func (s *stream) write(st clientStream) error {
 		}
 		s.counters.bytesSent.Add(uint64(out.Size))
 		if slices.ContainsFunc(batch, isWrite) {
-			idle.Reset(logReportDelay)
+			idle.Reset(logPositionReportDelay)
 		}
 	}
 }
 
-// logReportDelay is the time after sending a write request at which an idle stream reports this
+// logPositionReportDelay is the time after sending a write request at which an idle stream reports this
 // node's write-ahead log position with a ping. Usually the next frame carries the position sooner.
-const logReportDelay = 50 * time.Millisecond
+const logPositionReportDelay = 50 * time.Millisecond
 
 // isWrite reports whether r asks the peer for a write that this node also records in its own
 // write-ahead log. That includes CASPaxos votes, except those with an unspecified kind, which only
@@ -93,7 +93,7 @@ func (s *stream) takeBatch() []*pb.PeerRequest {
 	batch := make([]*pb.PeerRequest, 0, min(len(s.queue), s.opts.FrameRequests))
 	for _, c := range s.queue {
 		full := len(batch) == s.opts.FrameRequests || len(batch) > 0 && bytes+c.size > s.opts.FrameBytes
-		if full || len(s.inFlightCalls) >= s.opts.InFlight {
+		if full || len(s.inFlightCalls) >= s.opts.StreamInFlight {
 			break
 		}
 		consumed++

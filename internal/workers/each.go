@@ -5,15 +5,15 @@ import (
 	"sync/atomic"
 )
 
-// eachConcurrency is the maximum number of concurrent calls made by Each.
-const eachConcurrency = 64
+// parallelForConcurrency is the maximum number of concurrent calls made by Each.
+const parallelForConcurrency = 64
 
-// Each calls f(i) for each i in [0, n) with bounded concurrency and waits for all calls to return.
-func Each(n int, f func(int)) { New(0, 0).Each(n, f) }
+// ParallelFor calls f(i) for each i in [0, n) with bounded concurrency and waits for all calls to return.
+func ParallelFor(n int, f func(int)) { New(0, 0).ParallelFor(n, f) }
 
-// Each is like the package-level Each but runs on the pool's workers, whose stacks have already
+// ParallelFor is like the package-level Each but runs on the pool's workers, whose stacks have already
 // grown.
-func (p *Pool) Each(n int, f func(int)) {
+func (p *Pool) ParallelFor(n int, f func(int)) {
 	var next atomic.Int64
 	var running sync.WaitGroup
 	work := func() {
@@ -22,7 +22,7 @@ func (p *Pool) Each(n int, f func(int)) {
 			f(i)
 		}
 	}
-	for range min(n, eachConcurrency) {
+	for range min(n, parallelForConcurrency) {
 		running.Add(1)
 		p.Go(work)
 	}

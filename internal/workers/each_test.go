@@ -9,13 +9,13 @@ import (
 
 // Each makes every call once, as many at a time as it may, and leaves its goroutines to the pool.
 func TestEach(t *testing.T) {
-	for _, n := range []int{0, 1, eachConcurrency, 3*eachConcurrency + 1} {
+	for _, n := range []int{0, 1, parallelForConcurrency, 3*parallelForConcurrency + 1} {
 		synctest.Test(t, func(t *testing.T) {
 			p := New(1000, time.Hour)
 			defer p.Close()
 			calls := make([]atomic.Int32, n)
 			began := time.Now()
-			p.Each(n, func(i int) {
+			p.ParallelFor(n, func(i int) {
 				time.Sleep(time.Second)
 				calls[i].Add(1)
 			})
@@ -24,11 +24,11 @@ func TestEach(t *testing.T) {
 					t.Errorf("call %d of %d was made %d times", i, n, got)
 				}
 			}
-			if took, want := time.Since(began), time.Duration((n+eachConcurrency-1)/eachConcurrency)*time.Second; took != want {
+			if took, want := time.Since(began), time.Duration((n+parallelForConcurrency-1)/parallelForConcurrency)*time.Second; took != want {
 				t.Errorf("%d calls of a second took %v, want %v", n, took, want)
 			}
 			synctest.Wait()
-			wantSizes(t, p, min(n, eachConcurrency), min(n, eachConcurrency))
+			wantSizes(t, p, min(n, parallelForConcurrency), min(n, parallelForConcurrency))
 		})
 	}
 }

@@ -22,10 +22,10 @@ type Pool struct {
 	// idleWorkers is a stack of idle workers. LIFO order leaves surplus workers idle, so that sweep
 	// can stop them.
 	idleWorkers []worker
-	// minIdle is the minimum of len(idleWorkers) since the last sweep.
-	minIdle    int
-	sweepTimer *time.Timer // nil unless a sweep is scheduled
-	closed     bool
+	// minIdleSinceSweep is the minimum of len(idleWorkers) since the last sweep.
+	minIdleSinceSweep int
+	sweepTimer        *time.Timer // nil unless a sweep is scheduled
+	closed            bool
 
 	running sync.WaitGroup // tracks workers, temporary goroutines and the sweep timer
 }
@@ -53,7 +53,7 @@ func (p *Pool) Go(f func()) {
 		w := p.idleWorkers[last]
 		p.idleWorkers[last] = nil
 		p.idleWorkers = p.idleWorkers[:last]
-		p.minIdle = min(p.minIdle, last)
+		p.minIdleSinceSweep = min(p.minIdleSinceSweep, last)
 		p.mu.Unlock()
 		w <- f
 		return
@@ -111,7 +111,7 @@ func (p *Pool) park(w worker) bool {
 	}
 	p.idleWorkers = append(p.idleWorkers, w)
 	if p.sweepTimer == nil {
-		p.minIdle = 0
+		p.minIdleSinceSweep = 0
 		p.scheduleSweep()
 	}
 	return true
@@ -133,9 +133,9 @@ func (p *Pool) sweep() {
 	if p.closed {
 		return
 	}
-	p.stopIdle(p.minIdle)
-	p.minIdle = len(p.idleWorkers)
-	if p.minIdle > 0 {
+	p.stopIdle(p.minIdleSinceSweep)
+	p.minIdleSinceSweep = len(p.idleWorkers)
+	if p.minIdleSinceSweep > 0 {
 		p.scheduleSweep()
 	}
 }

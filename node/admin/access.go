@@ -35,7 +35,7 @@ func (s *securityHandler) ChangeRights(
 ) (*pb.ChangeRightsResponse, error) {
 	// Authorize the caller even if permissions are not enforced, because the grants take effect
 	// once they are.
-	if _, err := s.access.Logins(); err == nil {
+	if _, err := s.access.PasswordAuthenticator(); err == nil {
 		if _, _, err := s.authorizeCredentialChange(ctx, pb.Cluster_ChangeRights_FullMethodName, req); err != nil {
 			return nil, err
 		}

@@ -25,7 +25,7 @@ type backupHandler struct {
 	cfg     config.Config
 	log     *slog.Logger
 	state   *metadata.Manager
-	buckets *cluster.Buckets
+	buckets *cluster.BucketResolver
 	backup  *backup.Service
 	access  *security.Access
 
@@ -64,7 +64,7 @@ func (s *backupHandler) DescribeArchive(
 ) (*pb.DescribeArchiveResponse, error) {
 	var check *pb.ArchiveCheck
 	if req.GetCheck() && s.state.Snapshot().Archiving.On {
-		check = s.checkArchive(ctx)
+		check = s.recentArchiveCheck(ctx)
 	}
 	out := s.backup.Monitor.Describe()
 	addArchiveCheck(out, check)
@@ -90,10 +90,10 @@ func archiveRPCError(err error) error {
 	return f
 }
 
-// checkArchive returns the result of a recent check of which time ranges can be restored from the
+// recentArchiveCheck returns the result of a recent check of which time ranges can be restored from the
 // backup archive. It waits for at most half of the time that the request has left, so that the
 // client receives a reply even if the archive hangs.
-func (s *backupHandler) checkArchive(ctx context.Context) *pb.ArchiveCheck {
+func (s *backupHandler) recentArchiveCheck(ctx context.Context) *pb.ArchiveCheck {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)

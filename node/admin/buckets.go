@@ -16,7 +16,7 @@ import (
 // bucketHandler creates, alters, lists and drops buckets.
 type bucketHandler struct {
 	self      ring.NodeID
-	readiness *cluster.Status
+	readiness *cluster.ServingStatus
 	log       *slog.Logger
 	store     *storage.Store
 	state     *metadata.Manager
@@ -55,7 +55,7 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 		resp.Buckets = append(resp.Buckets, b.Proto())
 	}
 	if req.GetUsage() {
-		s.addUsage(ctx, resp.GetBuckets())
+		s.fillUsageEstimates(ctx, resp.GetBuckets())
 	}
 	return resp, nil
 }

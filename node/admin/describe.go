@@ -105,7 +105,7 @@ func (s *topologyHandler) DescribeRing(
 		out.Waiting = s.describeBlockers(ctx, snap)
 	}
 	for _, m := range snap.Members() {
-		out.Members = append(out.Members, s.ringMember(e, m, progress[m.ID]))
+		out.Members = append(out.Members, s.ringMemberProto(e, m, progress[m.ID]))
 	}
 	for id, d := range snap.PendingHandoffs() {
 		out.Members = append(out.Members, &pb.RingMember{
@@ -114,12 +114,12 @@ func (s *topologyHandler) DescribeRing(
 	}
 	slices.SortFunc(out.Members, func(a, b *pb.RingMember) int { return cmp.Compare(a.Name, b.Name) })
 	for _, c := range snap.History {
-		out.History = append(out.History, s.ringEvent(snap, c))
+		out.History = append(out.History, s.ringEventProto(snap, c))
 	}
 	return out, nil
 }
 
-func (s *topologyHandler) ringMember(e *ring.Epoch, m ring.Member, progress *pb.MoveProgress) *pb.RingMember {
+func (s *topologyHandler) ringMemberProto(e *ring.Epoch, m ring.Member, progress *pb.MoveProgress) *pb.RingMember {
 	out := &pb.RingMember{Id: m.ID[:], Name: s.view.Name(m.ID), Zone: m.Zone, Weight: m.Weight, Progress: progress}
 	layouts := []*ring.Layout{e.Base, e.Next}
 	for i, count := range []*uint32{&out.Partitions, &out.NextPartitions} {
@@ -136,8 +136,8 @@ func (s *topologyHandler) ringMember(e *ring.Epoch, m ring.Member, progress *pb.
 	return out
 }
 
-// ringEvent converts an entry of the ring's change history to its protobuf form.
-func (s *topologyHandler) ringEvent(snap *metadata.Snapshot, c metadata.EpochChange) *pb.RingEvent {
+// ringEventProto converts an entry of the ring's change history to its protobuf form.
+func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.EpochChange) *pb.RingEvent {
 	names := func(ids []ring.NodeID) (out []string) {
 		for _, id := range ids {
 			name := snap.Nodes[id].Name
@@ -171,8 +171,8 @@ func (s *topologyHandler) ringEvent(snap *metadata.Snapshot, c metadata.EpochCha
 // describeBlockers lists the conditions that keep a rebalance from finishing. Lines that tell the
 // operator what to do come first.
 func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.Snapshot) (out []string) {
-	quorums := snap.Quorums()
-	blocked := s.rangeStreamer.CommitBlockers(ctx, transfer.NewTracker(snap.Epoch, quorums))
+	quorums := snap.DistinctQuorums()
+	blocked := s.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(snap.Epoch, quorums))
 	out = s.adviceForBlockers(snap, snap.Epoch, quorums, blocked)
 	for _, b := range blocked[:min(len(blocked), maxBlockerLines)] {
 		names := make([]string, len(b.Missing))

@@ -21,7 +21,7 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	logins, err := s.access.Logins()
+	logins, err := s.access.PasswordAuthenticator()
 	if err != nil {
 		return nil, err
 	}
@@ -42,12 +42,12 @@ func (s *securityHandler) CreateToken(
 	}
 	// Clamp the TTL so that the conversion cannot overflow.
 	ttl := time.Duration(min(max(req.GetTtlMs(), 0), 2*auth.MaxTokenTTL.Milliseconds())) * time.Millisecond
-	if until := caller.Expires; !until.IsZero() && ttl <= auth.MaxTokenTTL && s.clock.Physical().Add(ttl).After(until) {
+	if until := caller.Expires; !until.IsZero() && ttl <= auth.MaxTokenTTL && s.clock.WallTime().Add(ttl).After(until) {
 		return nil, errForbidden("the new token must not outlive the token used to request it "+
 			"(the current token expires at %s); request a shorter lifetime, or connect with a certificate",
 			until.UTC().Format(time.RFC3339))
 	}
-	token, err := s.access.Manager().NewToken(req.GetUser(), s.clock.Physical(), ttl)
+	token, err := s.access.Manager().NewToken(req.GetUser(), s.clock.WallTime(), ttl)
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
@@ -83,7 +83,7 @@ func (s *securityHandler) SetPassword(
 // after enforcement is enabled.
 func (s *securityHandler) authorizeCredentialChange(
 	ctx context.Context, method string, req any,
-) (admission.Caller, *auth.Logins, error) {
+) (admission.Caller, *auth.Authenticator, error) {
 	caller, err := s.admission.RequireUser(ctx)
 	if err != nil {
 		return caller, nil, err
@@ -91,7 +91,7 @@ func (s *securityHandler) authorizeCredentialChange(
 	if err := s.access.Manager().Permissions().Authorize(caller.Name, method, req, nil); err != nil {
 		return caller, nil, errForbidden("%v", err)
 	}
-	logins, err := s.access.Logins()
+	logins, err := s.access.PasswordAuthenticator()
 	return caller, logins, err
 }
 

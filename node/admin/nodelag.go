@@ -29,7 +29,7 @@ func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.Partit
 	shift := 64 - s.watermarks.PartitionBits()
 	var out []*pb.PartitionLag
 	for _, group := range s.state.Snapshot().Groups() {
-		bucket := s.state.Snapshot().DedicatedBucket(group)
+		bucket := s.state.Snapshot().DedicatedBucketName(group)
 		for i := range snap.Epoch.Partitions() {
 			if !slices.Contains(snap.Epoch.Owners(i, group), s.self) {
 				// Skip partitions that this node no longer owns, or will own only after a
@@ -71,8 +71,8 @@ func (s *statusHandler) nodeLag() *pb.NodeLag {
 		out.Hints += h.Items
 		out.OldestHintMs = max(out.OldestHintMs, h.OldestMs)
 	}
-	if oldest, ok := s.repairSessions.OldestSync(); ok {
-		ms := max(s.clock.Physical().Sub(oldest), 0).Milliseconds()
+	if oldest, ok := s.repairSessions.OldestSyncTime(); ok {
+		ms := max(s.clock.WallTime().Sub(oldest), 0).Milliseconds()
 		out.ExchangeMs = &ms
 	}
 	if all := groupFailureReasons(reasons); len(all) > 0 {
@@ -146,8 +146,8 @@ func (s *statusHandler) LagWarnings() (out []string) {
 	return out
 }
 
-// ListHints returns this node's hint statistics and, on request, its lag and bucket usage.
-func (s *statusHandler) ListHints(m *pb.ListHints) *pb.ListHintsReply {
+// LocalNodeReport returns this node's hint statistics and, on request, its lag and bucket usage.
+func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 	out := &pb.ListHintsReply{Hints: s.LocalHints()}
 	if m.GetLag() {
 		out.Reason, out.Troubles = s.unavailableReason(), s.healthCounters()

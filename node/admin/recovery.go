@@ -49,7 +49,7 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 		doc, err = s.startRecovery(ctx, req.GetSurvivors())
 	}
 	if err != nil {
-		if errors.Is(err, metadata.ErrRecovery) || errors.Is(err, metadata.ErrConflict) {
+		if errors.Is(err, metadata.ErrRecoveryRejected) || errors.Is(err, metadata.ErrConflict) {
 			err = errRecoveryRefused("%v", err)
 		}
 		return nil, topologyRPCError(err)
@@ -77,7 +77,7 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	}
 	isSurvivor := func(id ring.NodeID) bool { return slices.Contains(survivors, id) }
 	if !slices.ContainsFunc(snap.Voters(), func(id ring.NodeID) bool { return !isSurvivor(id) }) {
-		return s.state.Recover(ctx, survivors) // already recovered
+		return s.state.UnsafeRecover(ctx, survivors) // already recovered
 	}
 	for _, id := range survivors {
 		if id == s.self {
@@ -92,7 +92,7 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	if err := s.validateRecovery(s.state.Snapshot().Voters(), isSurvivor, s.topology.CollectLiveness(ctx)); err != nil {
 		return nil, err
 	}
-	return s.state.Recover(ctx, survivors)
+	return s.state.UnsafeRecover(ctx, survivors)
 }
 
 // validateRecovery returns an error if an unlisted voter may be alive, or if a quorum still exists.

@@ -35,12 +35,12 @@ const (
 // repairTask runs anti-entropy between all pairs of members on the partitions that they share.
 type repairTask struct {
 	handler *taskHandler
-	// bucket, partitions (sorted) and node restrict the repair to one bucket, to those partitions,
+	// bucketFilter, partitions (sorted) and node restrict the repair to one bucket, to those partitions,
 	// and to the pairs that include that node. A zero value means no restriction.
-	bucket     uint64
-	partitions []int
-	node       ring.NodeID
-	progress   *task.Progress
+	bucketFilter    uint64
+	partitionFilter []int
+	nodeFilter      ring.NodeID
+	progress        *task.Progress
 }
 
 // StartRepair starts a repair task on this node.
@@ -72,7 +72,7 @@ func (r *repairTask) parseRequest(
 		if err != nil {
 			return nil, err
 		}
-		r.bucket = b.ID
+		r.bucketFilter = b.ID
 		arguments = append(arguments, task.Argument{Name: "bucket", Value: name})
 	}
 	if numPartitions := r.handler.view.Epoch().Partitions(); len(req.GetPartitions()) > 0 {
@@ -80,13 +80,13 @@ func (r *repairTask) parseRequest(
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"the request lists %d partitions, but the ring has only %d", len(req.GetPartitions()), numPartitions)
 		}
-		r.partitions = slices.Compact(slices.Sorted(slices.Values(antientropy.Ints(req.GetPartitions()))))
-		if last := r.partitions[len(r.partitions)-1]; last >= numPartitions {
+		r.partitionFilter = slices.Compact(slices.Sorted(slices.Values(antientropy.Ints(req.GetPartitions()))))
+		if last := r.partitionFilter[len(r.partitionFilter)-1]; last >= numPartitions {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"invalid partition %d: must be 0 to %d", last, numPartitions-1)
 		}
-		texts := make([]string, len(r.partitions))
-		for i, p := range r.partitions {
+		texts := make([]string, len(r.partitionFilter))
+		for i, p := range r.partitionFilter {
 			texts[i] = strconv.Itoa(p)
 		}
 		arguments = append(arguments, task.Argument{
@@ -94,10 +94,10 @@ func (r *repairTask) parseRequest(
 		})
 	}
 	if len(req.GetNodeId()) > 0 {
-		if r.node, err = r.handler.repairSessions.ParseMemberID(req.GetNodeId()); err != nil {
+		if r.nodeFilter, err = r.handler.repairSessions.ParseMemberID(req.GetNodeId()); err != nil {
 			return nil, err
 		}
-		arguments = append(arguments, task.Argument{Name: "node", Value: r.handler.view.Name(r.node)})
+		arguments = append(arguments, task.Argument{Name: "node", Value: r.handler.view.Name(r.nodeFilter)})
 	}
 	return arguments, nil
 }
@@ -109,7 +109,7 @@ func (r *repairTask) run(ctx context.Context) error {
 	for _, m := range r.handler.state.Snapshot().Members() {
 		members = append(members, m.ID)
 	}
-	rounds := roundRobinPairs(members, r.node)
+	rounds := roundRobinPairs(members, r.nodeFilter)
 	pairs := slices.Concat(rounds...)
 	ranges := 0
 	for _, pair := range pairs {
@@ -146,9 +146,9 @@ func (r *repairTask) run(ctx context.Context) error {
 // reporting, in which a partition counts once per replication group.
 func (r *repairTask) sharedPartitions(pair nodePair) (partitions []int, count int) {
 	plan := r.handler.repairSessions.SharedPlan(pair[0], pair[1], (*ring.Epoch).Shares)
-	for _, share := range plan.ForBucket(r.bucket).Groups {
+	for _, share := range plan.ForBucket(r.bucketFilter).Groups {
 		for _, p := range share.Partitions {
-			if _, wanted := slices.BinarySearch(r.partitions, p); r.partitions == nil || wanted {
+			if _, wanted := slices.BinarySearch(r.partitionFilter, p); r.partitionFilter == nil || wanted {
 				partitions = append(partitions, p)
 				count++
 			}
@@ -178,7 +178,7 @@ func (r *repairTask) repairPair(ctx context.Context, pair nodePair) error {
 		differed += resp.GetPartitionsDiffered()
 		r.progress.Add(done...)
 	}
-	part := task.Part{
+	part := task.PartResult{
 		Nodes:    []string{r.handler.view.Name(pair[0]), r.handler.view.Name(pair[1])},
 		Counters: append(counters, task.Counter{Name: "differed", Done: int64(differed)}),
 	}
@@ -198,7 +198,7 @@ func (r *repairTask) repairBatch(ctx context.Context, pair nodePair, partitions 
 	ctx, cancel := context.WithTimeout(ctx, repairBatchTimeout)
 	defer cancel()
 	return r.handler.repairSessions.CompareOnNode(ctx, pair[0], &pb.CompareRequest{
-		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.Uint32s(partitions), BucketId: r.bucket,
+		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.Uint32s(partitions), BucketId: r.bucketFilter,
 	})
 }
 

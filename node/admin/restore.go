@@ -26,7 +26,7 @@ func (s *backupHandler) RestoreBucket(
 			return nil, rpcerr.FromBucketError(fmt.Errorf("bucket %q: %w", req.GetTo(), metadata.ErrUnknownBucket))
 		}
 		switch err := s.state.Catalog().CancelRestore(ctx, target); {
-		case errors.Is(err, metadata.ErrCanceling):
+		case errors.Is(err, metadata.ErrRestoreCanceling):
 			return nil, archiveRPCError(err)
 		case err != nil:
 			return nil, rpcerr.FromBucketError(err)
@@ -73,7 +73,7 @@ func (s *backupHandler) previewRestore(
 	out := &pb.RestoreBucketResponse{
 		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments,
 	}
-	out.Missing, out.Warnings, out.AllowPartial = p.Missing, p.Warnings, p.Restore.GetAllowPartial()
+	out.Missing, out.Warnings, out.AllowPartial = p.MissingParts, p.Warnings, p.Restore.GetAllowPartial()
 	if p.NextExactTime > 0 {
 		out.ExactMs = p.NextExactTime.Next().Millis()
 	}
@@ -96,9 +96,9 @@ func (s *backupHandler) startRestore(
 		backup.SameSource(target.Restore, p.Restore):
 		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
-		b, err = s.state.Catalog().CreateRestored(ctx, settings, p.Restore)
+		b, err = s.state.Catalog().CreateForRestore(ctx, settings, p.Restore)
 	case s.isBucketEmpty(ctx, target): // checked again, because planning may have taken minutes
-		b, err = s.state.Catalog().RestoreInto(ctx, target, settings, p.Restore)
+		b, err = s.state.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
 	default:
 		return nil, bucketOccupiedRPCError(errNotEmpty(target))
 	}
@@ -115,7 +115,7 @@ func (s *backupHandler) startRestore(
 // isBucketEmpty reports whether a bucket has no items, like the default bucket of a new cluster.
 func (s *backupHandler) isBucketEmpty(ctx context.Context, b *metadata.Bucket) bool {
 	usage := b.Proto()
-	s.bucketHandler.addUsage(ctx, []*pb.Bucket{usage})
+	s.bucketHandler.fillUsageEstimates(ctx, []*pb.Bucket{usage})
 	return usage.Items != nil && usage.GetItems() == 0
 }
 

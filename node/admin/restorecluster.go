@@ -115,7 +115,7 @@ func (s *backupHandler) previewUsers(
 	if out.Users = p.Users.Names(); len(out.GetUsers()) == 0 {
 		return nil
 	}
-	if _, err := s.access.Logins(); err != nil {
+	if _, err := s.access.PasswordAuthenticator(); err != nil {
 		return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_ARCHIVE,
 			Message: "the backup has users and permissions, which require TLS between all nodes; " +
 				"start the nodes with --certs, " +

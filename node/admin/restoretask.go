@@ -38,8 +38,8 @@ func restoreTaskID(r *metadata.RestoreRecord) string {
 	return restoreTaskKind + ":" + strconv.FormatUint(r.ID^r.Restore.GetBegunHlc(), 36)
 }
 
-// restoreTasks returns the running restores and the most recent finished ones, newest first.
-func (s *taskHandler) restoreTasks() (out []*pb.Task) {
+// listRestoreTasks returns the running restores and the most recent finished ones, newest first.
+func (s *taskHandler) listRestoreTasks() (out []*pb.Task) {
 	records := s.state.Restores()
 	if len(records) == 0 {
 		return nil
@@ -49,12 +49,12 @@ func (s *taskHandler) restoreTasks() (out []*pb.Task) {
 	})
 	progress, ended := s.backup.Monitor.Describe().GetRestores(), 0
 	for i := range records {
-		if records[i].Ended != 0 {
+		if records[i].EndedAt != 0 {
 			if ended++; ended > maxEndedRestores {
 				continue
 			}
 		}
-		t := restoreTask(&records[i], progress)
+		t := restoreToTaskProto(&records[i], progress)
 		t.Parts = nil
 		out = append(out, t)
 	}
@@ -74,8 +74,8 @@ func (s *taskHandler) findRestore(id string) *metadata.RestoreRecord {
 	return nil
 }
 
-// restoreTask presents a restore as a task.
-func restoreTask(r *metadata.RestoreRecord, progress []*pb.RestoreProgress) *pb.Task {
+// restoreToTaskProto presents a restore as a task.
+func restoreToTaskProto(r *metadata.RestoreRecord, progress []*pb.RestoreProgress) *pb.Task {
 	t := &pb.Task{
 		Id: restoreTaskID(r), Kind: restoreTaskKind, State: pb.TaskState_TASK_STATE_RUNNING, Version: 1,
 		StartedMs: causal.HLC(r.Restore.GetBegunHlc()).Millis(),
@@ -87,8 +87,8 @@ func restoreTask(r *metadata.RestoreRecord, progress []*pb.RestoreProgress) *pb.
 	if id := r.Restore.GetClusterId(); r.Restore.GetWholeCluster() && len(id) == 16 {
 		t.Arguments = append(t.Arguments, &pb.TaskArgument{Name: "cluster", Value: backup.ClusterFolder([16]byte(id))})
 	}
-	if r.Ended != 0 {
-		t.State, t.EndedMs, t.Version = pb.TaskState_TASK_STATE_DONE, r.Ended.Millis(), math.MaxInt64
+	if r.EndedAt != 0 {
+		t.State, t.EndedMs, t.Version = pb.TaskState_TASK_STATE_DONE, r.EndedAt.Millis(), math.MaxInt64
 		if r.Canceled() {
 			t.State = pb.TaskState_TASK_STATE_CANCELLED
 		}
@@ -121,8 +121,8 @@ func (s *taskHandler) awaitRestoreTask(ctx context.Context, req *pb.GetTaskReque
 			return nil, errUnknownTask("restore task " + rpcerr.QuoteTruncated(req.GetId()) +
 				" no longer exists because its destination bucket was dropped or a newer restore replaced the task")
 		}
-		t := restoreTask(r, s.backup.Monitor.Describe().GetRestores())
-		if t.GetVersion() != req.GetKnownVersion() || r.Ended != 0 || !workers.Sleep(ctx, restorePollInterval) {
+		t := restoreToTaskProto(r, s.backup.Monitor.Describe().GetRestores())
+		if t.GetVersion() != req.GetKnownVersion() || r.EndedAt != 0 || !workers.Sleep(ctx, restorePollInterval) {
 			return &pb.GetTaskResponse{Task: t}, nil
 		}
 	}
@@ -134,11 +134,11 @@ func (s *taskHandler) cancelRestoreTask(
 	ctx context.Context, r *metadata.RestoreRecord,
 ) (*pb.CancelTaskResponse, error) {
 	b, exists := s.state.Snapshot().BucketByID(r.ID)
-	if r.Ended == 0 && exists {
-		if !r.Created {
+	if r.EndedAt == 0 && exists {
+		if !r.CreatedBucket {
 			return nil, errCannotCancel(r.Name)
 		}
-		switch err := s.state.Catalog().DropRestoring(ctx, b); {
+		switch err := s.state.Catalog().DropIfRestoring(ctx, b); {
 		case errors.Is(err, metadata.ErrCancelBlocked):
 			return nil, archiveRPCError(fmt.Errorf("%w; try again later, or drop bucket %s (starling bucket drop)",
 				err, rpcerr.QuoteTruncated(r.Name)))
@@ -148,7 +148,7 @@ func (s *taskHandler) cancelRestoreTask(
 		s.log.Info("task canceled", "task", restoreTaskID(r), "kind", restoreTaskKind)
 	}
 	latest := cmp.Or(s.findRestore(restoreTaskID(r)), r)
-	return &pb.CancelTaskResponse{Task: restoreTask(latest, nil)}, nil
+	return &pb.CancelTaskResponse{Task: restoreToTaskProto(latest, nil)}, nil
 }
 
 func errCannotCancel(bucket string) error {

@@ -62,72 +62,72 @@ type Options struct {
 	// The local node.
 	Store     *storage.Store
 	Clock     *causal.Clock
-	Status    *cluster.Status
+	Status    *cluster.ServingStatus
 	Admission *admission.Gate
 	Tasks     *task.Registry
 	SlowLog   *slowlog.Recorder
 	Faults    *fault.Injector
 
 	// Membership and topology.
-	State    *metadata.Manager
-	View     *cluster.View
-	Buckets  *cluster.Buckets
-	Gossip   *membership.Membership
-	Detector *membership.Detector
-	Peers    *peers.Peers
-	Decider  *consensus.Decider
-	Topology *topology.Manager
-	Mover    *transfer.Mover
+	Metadata       *metadata.Manager
+	View           *cluster.View
+	Buckets        *cluster.BucketResolver
+	Gossip         *membership.Membership
+	Detector       *membership.Detector
+	Peers          *peers.Peers
+	EpochConsensus *consensus.Decider
+	Topology       *topology.Manager
+	RangeStreamer  *transfer.Mover
 
 	// Repair and backup.
-	Sessions   *repair.Sessions
-	Rounds     *repair.Rounds
-	Watermarks *watermark.Table
-	Backup     *backup.Service
-	Undo       *undo.Runner
+	RepairSessions  *repair.Sessions
+	WatermarkRounds *repair.Rounds
+	Watermarks      *watermark.Table
+	Backup          *backup.Service
+	Undo            *undo.Runner
 
 	// Security. Certs is nil if the node has no certificates.
-	Access   *security.Access
-	Keys     *security.Keys
-	Exposure *security.ExposurePolicy
-	Certs    *certs.Manager
+	Access         *security.Access
+	Keys           *security.Keys
+	ExposurePolicy *security.ExposurePolicy
+	Certs          *certs.Manager
 }
 
 // New returns a Service with one handler for each area.
 func New(o Options) *Service {
 	s := &Service{}
 	s.bucketHandler = &bucketHandler{
-		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, state: o.State, view: o.View,
+		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, state: o.Metadata, view: o.View,
 		peers: o.Peers,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
-		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.State,
+		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		repairSessions: o.Sessions, watermarkRounds: o.Rounds, watermarks: o.Watermarks, exposure: o.Exposure,
+		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks, exposurePolicy: o.ExposurePolicy,
 		bucketHandler: s.bucketHandler,
 	}
 	s.topologyHandler = &topologyHandler{
-		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.State, view: o.View,
-		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.Decider, topology: o.Topology,
-		rangeStreamer: o.Mover,
+		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.Metadata, view: o.View,
+		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
+		rangeStreamer: o.RangeStreamer,
 	}
 	s.securityHandler = &securityHandler{
-		clock: o.Clock, admission: o.Admission, state: o.State, view: o.View, access: o.Access, keys: o.Keys,
+		clock: o.Clock, admission: o.Admission, state: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,
 		certs: o.Certs,
 	}
 	s.faultHandler = &faultHandler{
-		cfg: o.Config, faults: o.Faults, state: o.State, statusHandler: s.statusHandler,
+		cfg: o.Config, faults: o.Faults, state: o.Metadata, statusHandler: s.statusHandler,
 	}
 	s.backupHandler = &backupHandler{
-		cfg: o.Config, log: o.Log, state: o.State, buckets: o.Buckets, backup: o.Backup, access: o.Access,
+		cfg: o.Config, log: o.Log, state: o.Metadata, buckets: o.Buckets, backup: o.Backup, access: o.Access,
 		bucketHandler: s.bucketHandler, securityHandler: s.securityHandler,
 		topologyHandler: s.topologyHandler,
 	}
 	s.taskHandler = &taskHandler{
 		cfg: o.Config, self: o.View.Self(), log: o.Log, stopping: o.Stopping, clock: o.Clock,
-		tasks: o.Tasks, state: o.State, view: o.View, buckets: o.Buckets, detector: o.Detector,
-		peers: o.Peers, repairSessions: o.Sessions, backup: o.Backup, undoRunner: o.Undo,
+		tasks: o.Tasks, state: o.Metadata, view: o.View, buckets: o.Buckets, detector: o.Detector,
+		peers: o.Peers, repairSessions: o.RepairSessions, backup: o.Backup, undoRunner: o.Undo,
 	}
 	return s
 }

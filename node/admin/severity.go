@@ -48,7 +48,7 @@ func evaluateLag(f lagInputs, limits lagThresholds) (pb.Severity, []*pb.LagFindi
 		}
 	}
 	if f.worstPartition != nil && f.periodicRepairEnabled {
-		age := milliseconds(f.worstPartition.GetAgeMs())
+		age := millisToDuration(f.worstPartition.GetAgeMs())
 		add(limits.severity(age), pb.LagFinding_KIND_WATERMARK, f.worstPartition.GetReason(),
 			"the replicas of partition %d (N=%d%s) have not been fully repaired for %s",
 			f.worstPartition.GetPartition(), f.worstPartition.GetN(), bucketSuffix(f.worstPartition.GetBucket()),
@@ -64,7 +64,7 @@ func evaluateLag(f lagInputs, limits lagThresholds) (pb.Severity, []*pb.LagFindi
 		add(pb.Severity_SEVERITY_YELLOW, pb.LagFinding_KIND_REBUILDING, "", "%s", summary)
 	}
 	for _, h := range f.hints {
-		age := milliseconds(h.GetOldestMs())
+		age := millisToDuration(h.GetOldestMs())
 		add(limits.severity(age), pb.LagFinding_KIND_HINTS, "",
 			"hints for %s (%d pending) are up to %s old", h.GetTarget(), h.GetItems(), roundAge(age))
 	}
@@ -85,7 +85,7 @@ func bucketSuffix(name string) string {
 	return ", bucket " + name
 }
 
-func milliseconds(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+func millisToDuration(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
 
 // roundAge rounds an age for display.
 func roundAge(age time.Duration) time.Duration {

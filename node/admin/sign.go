@@ -13,8 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// wasRemoved reports whether a node with this name has left the ring and no member reuses the name.
-func (s *securityHandler) wasRemoved(name string) bool {
+// isRemovedNodeName reports whether a node with this name has left the ring and no member reuses the name.
+func (s *securityHandler) isRemovedNodeName(name string) bool {
 	snap := s.state.Snapshot()
 	for _, m := range snap.Members() {
 		if s.view.Name(m.ID) == name {
@@ -33,13 +33,13 @@ func (s *securityHandler) wasRemoved(name string) bool {
 // authenticated by the node certificate that TLS has verified.
 func (s *securityHandler) Sign(ctx context.Context, req *pb.SignRequest) (*pb.SignResponse, error) {
 	c := tlsconn.FromContext(ctx)
-	if c == nil || !c.UsesTLS || c.Identity.Kind != identity.Node || !c.Expires.After(s.clock.Physical()) {
+	if c == nil || !c.UsesTLS || c.Identity.Kind != identity.Node || !c.Expires.After(s.clock.WallTime()) {
 		return nil, &rpcerr.Fault{
 			Code: codes.Unauthenticated, Reason: pb.Reason_REASON_UNAUTHENTICATED,
 			Message: "certificate renewal requires a valid node certificate",
 		}
 	}
-	if s.wasRemoved(c.Identity.Name) &&
+	if s.isRemovedNodeName(c.Identity.Name) &&
 		c.PeerCert.NotAfter.Sub(c.PeerCert.NotBefore) > certs.MaxTokenTTL+identity.MaxClockSkew {
 		return nil, &rpcerr.Fault{Code: codes.PermissionDenied, Reason: pb.Reason_REASON_FORBIDDEN,
 			Message: "node " + c.Identity.Name + " was removed from the cluster; " +

@@ -169,7 +169,7 @@ func (s *topologyHandler) adviceForPlan(snap *metadata.Snapshot, joint *ring.Epo
 	}
 	tracker := transfer.NewTracker(joint, quorums)
 	for id, d := range snap.Departed {
-		if d.Gone {
+		if d.HandedOffOrDead {
 			tracker.StopWaitingForEpoch(id)
 		}
 	}

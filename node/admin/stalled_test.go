@@ -48,7 +48,7 @@ func TestRemedies(t *testing.T) {
 				epoch: e, quorums: c.quorums,
 				down:         map[ring.NodeID]bool{old: true, other: c.otherDown},
 				declaredDead: map[ring.NodeID]bool{old: !c.leaving},
-				departed:     map[ring.NodeID]metadata.Departure{old: {Gone: c.skipped, DataLost: c.lost}},
+				departed:     map[ring.NodeID]metadata.Departure{old: {HandedOffOrDead: c.skipped, DataLost: c.lost}},
 			}
 			known := transfer.NewTracker(e, c.quorums)
 			if c.skipped {

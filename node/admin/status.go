@@ -31,7 +31,7 @@ import (
 type statusHandler struct {
 	cfg             config.Config
 	self            ring.NodeID
-	readiness       *cluster.Status
+	readiness       *cluster.ServingStatus
 	version         string
 	store           *storage.Store
 	clock           *causal.Clock
@@ -39,14 +39,14 @@ type statusHandler struct {
 	slowLog         *slowlog.Recorder
 	state           *metadata.Manager
 	view            *cluster.View
-	buckets         *cluster.Buckets
+	buckets         *cluster.BucketResolver
 	gossip          *membership.Membership
 	detector        *membership.Detector
 	peers           *peers.Peers
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
-	exposure        *security.ExposurePolicy
+	exposurePolicy  *security.ExposurePolicy
 
 	bucketHandler *bucketHandler
 }
@@ -60,8 +60,8 @@ const assumedReplicationFactor = 3
 func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.StatusResponse, error) {
 	snap := s.state.Snapshot()
 	resp := &pb.StatusResponse{
-		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.Physical().UnixMilli(),
-		OpenTo: s.exposure.DescribeOpenAccess(),
+		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.WallTime().UnixMilli(),
+		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
 	}
 	if snap.Bootstrapped() {
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
@@ -103,7 +103,7 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 		_, unready := s.view.NotReadySince(id)
 		out.Ready = !unready && out.Liveness == pb.Liveness_LIVENESS_ALIVE
 		if out.Liveness != pb.Liveness_LIVENESS_ALIVE {
-			out.SilentMs = s.clock.Physical().Sub(peer.Since).Milliseconds()
+			out.SilentMs = s.clock.WallTime().Sub(peer.Since).Milliseconds()
 		}
 	}
 	for _, h := range hints {
@@ -146,7 +146,7 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
 	}
 	resp := &pb.RingResponse{
-		Number: snap.Epoch.Number, ServerTimeMs: s.clock.Physical().UnixMilli(), ClusterId: snap.ClusterID[:],
+		Number: snap.Epoch.Number, ServerTimeMs: s.clock.WallTime().UnixMilli(), ClusterId: snap.ClusterID[:],
 	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
 		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch)
@@ -169,7 +169,7 @@ func (s *statusHandler) Locate(ctx context.Context, req *pb.LocateRequest) (*pb.
 	if err != nil {
 		return nil, rpcerr.From(err)
 	}
-	item, err := kv.ItemKey(b, &pb.ItemKey{PartitionKey: req.GetPartitionKey()})
+	item, err := kv.ParseItemKey(b, &pb.ItemKey{PartitionKey: req.GetPartitionKey()})
 	if err != nil {
 		return nil, err
 	}
@@ -199,7 +199,7 @@ func (s *statusHandler) Hints(ctx context.Context, req *pb.HintsRequest) (*pb.Hi
 // LocalHints returns statistics of the hints stored on this node, one entry per target.
 func (s *statusHandler) LocalHints() []*pb.HintStatus {
 	var out []*pb.HintStatus
-	now := s.clock.Physical()
+	now := s.clock.WallTime()
 	for _, h := range s.store.HintStore().Stats() {
 		target := ring.NodeID(h.Target)
 		out = append(out, &pb.HintStatus{
@@ -228,7 +228,7 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 		repairFailures: make(repairFailureReasons),
 	}
 	req := &pb.ListHints{Lag: lag}
-	out.add(s.self, s.ListHints(req))
+	out.add(s.self, s.LocalNodeReport(req))
 	if !local {
 		out.unresponsiveNodes = s.peers.Broadcast(ctx, s.view,
 			&pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: req}},

@@ -40,7 +40,7 @@ type taskHandler struct {
 	tasks          *task.Registry
 	state          *metadata.Manager
 	view           *cluster.View
-	buckets        *cluster.Buckets
+	buckets        *cluster.BucketResolver
 	detector       *membership.Detector
 	peers          *peers.Peers
 	repairSessions *repair.Sessions
@@ -64,7 +64,7 @@ func (s *taskHandler) ListTasks(ctx context.Context, req *pb.ListTasksRequest) (
 				out.Tasks = append(out.Tasks, reply.GetListTasks().GetTasks()...)
 			})
 	}
-	out.Tasks = append(out.Tasks, s.restoreTasks()...)
+	out.Tasks = append(out.Tasks, s.listRestoreTasks()...)
 	slices.SortStableFunc(out.Tasks, func(a, b *pb.Task) int { return cmp.Compare(b.StartedMs, a.StartedMs) })
 	return out, nil
 }
@@ -214,14 +214,14 @@ func (s *taskHandler) CancelLocalTask(req *pb.CancelTaskRequest) (*pb.CancelTask
 	return &pb.CancelTaskResponse{Task: s.taskProto(t)}, nil
 }
 
-var taskStates = map[task.State]pb.TaskState{
+var taskStateToProto = map[task.State]pb.TaskState{
 	task.Running: pb.TaskState_TASK_STATE_RUNNING, task.Done: pb.TaskState_TASK_STATE_DONE,
 	task.Failed: pb.TaskState_TASK_STATE_FAILED, task.Cancelled: pb.TaskState_TASK_STATE_CANCELLED,
 }
 
 func (s *taskHandler) taskProto(t task.Task) *pb.Task {
 	out := &pb.Task{
-		Id: t.ID, Kind: t.Kind, NodeId: s.self[:], Node: s.cfg.Name, State: taskStates[t.State],
+		Id: t.ID, Kind: t.Kind, NodeId: s.self[:], Node: s.cfg.Name, State: taskStateToProto[t.State],
 		StartedMs: t.Started.UnixMilli(),
 		Counters:  countersProto(t.Counters), PartsLeftOut: uint32(t.PartsOmitted), Error: t.Error, Version: t.Version,
 		ArchiveIncomplete: errors.Is(t.Cause, history.ErrNotRestorable) ||

@@ -37,7 +37,7 @@ type topologyHandler struct {
 	tasks          *task.Registry
 	state          *metadata.Manager
 	view           *cluster.View
-	buckets        *cluster.Buckets
+	buckets        *cluster.BucketResolver
 	detector       *membership.Detector
 	epochConsensus *consensus.Decider
 	topology       *topology.Manager
@@ -66,7 +66,7 @@ func (s *topologyHandler) StageChanges(
 	if err != nil {
 		return nil, err
 	}
-	if err := s.state.Stage(ctx, withdraw, changes); err != nil {
+	if err := s.state.UpdateStagedChanges(ctx, withdraw, changes); err != nil {
 		return nil, topologyRPCError(err)
 	}
 	s.pushMetadata(ctx)
@@ -119,12 +119,12 @@ func (s *topologyHandler) pushMetadataToJoiners(ctx context.Context, snap *metad
 func withdrawnChangeKeys(staged []*pb.RingChange, req *pb.StageChangesRequest) (keys []string, err error) {
 	for _, c := range staged {
 		if req.GetWithdrawAll() {
-			keys = append(keys, metadata.StageKey(c))
+			keys = append(keys, metadata.StagedChangeKey(c))
 		}
 	}
 	for _, name := range req.GetWithdraw() {
 		i := slices.IndexFunc(staged, func(c *pb.RingChange) bool {
-			return name == metadata.StageKey(c) || name != "" && name == c.GetNode() ||
+			return name == metadata.StagedChangeKey(c) || name != "" && name == c.GetNode() ||
 				name == ring.NodeID(c.GetNodeId()).String()
 		})
 		if i < 0 {
@@ -133,7 +133,7 @@ func withdrawnChangeKeys(staged []*pb.RingChange, req *pb.StageChangesRequest) (
 				Message: "no change is staged for " + rpcerr.QuoteTruncated(name),
 			}
 		}
-		keys = append(keys, metadata.StageKey(staged[i]))
+		keys = append(keys, metadata.StagedChangeKey(staged[i]))
 	}
 	return keys, nil
 }
@@ -145,7 +145,7 @@ const discoveryTimeout = 5 * time.Second
 // joint epoch holds both the current and the next ring layout.
 func (s *topologyHandler) buildJointEpoch(ctx context.Context) (*ring.Epoch, error) {
 	s.buckets.RefreshMetadata(ctx) // pick up changes that were just staged through another node
-	deadline := s.clock.Physical().Add(discoveryTimeout)
+	deadline := s.clock.WallTime().Add(discoveryTimeout)
 	for attempt := 0; ; attempt++ {
 		reports := s.topology.CollectLiveness(ctx)
 		snap := s.state.Snapshot() // reread, so that a withdrawn change is not applied
@@ -156,7 +156,7 @@ func (s *topologyHandler) buildJointEpoch(ctx context.Context) (*ring.Epoch, err
 		switch {
 		case err == nil:
 			return joint, nil
-		case !errors.Is(err, planner.ErrNotReady), s.clock.Physical().After(deadline):
+		case !errors.Is(err, planner.ErrNotReady), s.clock.WallTime().After(deadline):
 			return nil, topologyRPCError(err)
 		case attempt == 0:
 			s.log.Info("waiting for nodes to become ready before the rebalance", "reason", err)
@@ -217,7 +217,7 @@ func (s *topologyHandler) AbortMove(ctx context.Context, _ *pb.AbortMoveRequest)
 // topologyRPCError converts the error of a topology change to an RPC error.
 func topologyRPCError(err error) *rpcerr.Fault {
 	f := &rpcerr.Fault{Message: err.Error()}
-	majority, _ := errors.AsType[*consensus.MajorityError](err)
+	majority, _ := errors.AsType[*consensus.NoMajorityError](err)
 	switch {
 	case errors.Is(err, planner.ErrUnknownNode):
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_NODE
@@ -232,7 +232,7 @@ func topologyRPCError(err error) *rpcerr.Fault {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing),
 		errors.Is(err, consensus.ErrProposalLost),
-		errors.Is(err, ring.ErrChange), errors.Is(err, ring.ErrPlan), errors.Is(err, ring.ErrInvalidTransition):
+		errors.Is(err, ring.ErrInvalidChange), errors.Is(err, ring.ErrInvalidPlanInput), errors.Is(err, ring.ErrInvalidTransition):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
 	case errors.Is(err, metadata.ErrMalformed):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT

@@ -33,7 +33,7 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	if err := s.validateUndo(b, req, from, to); err != nil {
 		return nil, err
 	}
-	window, err := s.backup.Planner.OpenWindow(ctx, b, archive.BoundaryBefore(from), causal.NewHLC(to.UnixMilli(), 0)-1)
+	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, archive.BoundaryBefore(from), causal.NewHLC(to.UnixMilli(), 0)-1)
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}
@@ -64,7 +64,7 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 
 func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.Time) error {
 	const invalid = pb.Reason_REASON_INVALID_ARGUMENT
-	switch now := s.clock.Physical(); {
+	switch now := s.clock.WallTime(); {
 	case from.Unix() <= 0 || to.Unix() <= 0:
 		return rpcerr.Invalid(invalid, "the start and the end of the window must be set, and must be after 1970")
 	case !from.Before(to):
@@ -82,8 +82,8 @@ func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest,
 
 func formatUTC(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
 
-// applyArgument is the task argument of an undo that is not a dry run.
-var applyArgument = task.Argument{Name: "apply", Value: "true"}
+// undoApplyArgument is the task argument of an undo that is not a dry run.
+var undoApplyArgument = task.Argument{Name: "apply", Value: "true"}
 
 // undoArguments describes an undo, with the bucket first. The key prefix appears as a hash, because
 // permission to list tasks does not imply permission to read keys.
@@ -100,7 +100,7 @@ func undoArguments(b *metadata.Bucket, req *pb.StartUndoRequest, from, to time.T
 		out = append(out, task.Argument{Name: "fence", Value: fmt.Sprintf("%016x", req.GetFence())})
 	}
 	if req.GetApply() {
-		out = append(out, applyArgument)
+		out = append(out, undoApplyArgument)
 	}
 	return out
 }
@@ -135,7 +135,7 @@ func runningUndoArguments(t *pb.Task) (out []task.Argument) {
 // undosConflict reports whether two undo tasks, given by their arguments, write to the same bucket.
 // If they ran concurrently, both could restore the same value and create duplicate siblings.
 func undosConflict(a, b []task.Argument) bool {
-	return slices.Contains(a, applyArgument) && slices.Contains(b, applyArgument) && a[0] == b[0]
+	return slices.Contains(a, undoApplyArgument) && slices.Contains(b, undoApplyArgument) && a[0] == b[0]
 }
 
 func errConflictingUndo(t *pb.Task) error {
@@ -149,7 +149,7 @@ func errConflictingUndo(t *pb.Task) error {
 // because the newer task may have passed its own check.
 func (s *taskHandler) awaitExclusiveUndo(ctx context.Context, id string, arguments []task.Argument) error {
 	own, err := s.tasks.Get(id)
-	if err != nil || !slices.Contains(arguments, applyArgument) {
+	if err != nil || !slices.Contains(arguments, undoApplyArgument) {
 		return err
 	}
 	for {
@@ -196,6 +196,6 @@ func (s *taskHandler) ListUndoItems(
 
 // ListLocalUndoItems is ListUndoItems for a task of this node.
 func (s *taskHandler) ListLocalUndoItems(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
-	page, err := s.undoRunner.List(req)
+	page, err := s.undoRunner.ListItems(req)
 	return page, taskRPCError(err)
 }

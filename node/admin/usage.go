@@ -24,9 +24,9 @@ func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 	return out
 }
 
-// addUsage estimates the size of each bucket from the usage that all nodes report. Replicas on
+// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report. Replicas on
 // nodes that do not respond are assumed to be of average size.
-func (s *bucketHandler) addUsage(ctx context.Context, buckets []*pb.Bucket) {
+func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
 	totals := map[uint64]*pb.BucketUsage{}
 	answered := map[ring.NodeID]bool{s.self: true}
 	add := func(usage []*pb.BucketUsage) {

@@ -15,10 +15,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// auditTargets lists the audited methods: those that modify the cluster, its buckets or its
+// auditTargetByMethod lists the audited methods: those that modify the cluster, its buckets or its
 // permissions, and those that issue credentials. Each function returns the audit log's target field
 // for a request. Targets never contain item keys or values.
-var auditTargets = map[string]func(req any) string{
+var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_CreateBucket_FullMethodName: auditTargetFunc((*pb.CreateBucketRequest).GetBucket, (*pb.Bucket).GetName),
 	pb.Cluster_AlterBucket_FullMethodName: auditTargetFunc(wholeRequest[*pb.AlterBucketRequest],
 		(*pb.AlterBucketRequest).GetName),
@@ -60,7 +60,7 @@ func noAuditTarget(any) string { return "" }
 // wholeRequest is the identity function, for use as the extract argument of auditTargetFunc.
 func wholeRequest[R any](r R) R { return r }
 
-// auditTargetFunc builds an entry of auditTargets for requests of type R. The entry computes the
+// auditTargetFunc builds an entry of auditTargetByMethod for requests of type R. The entry computes the
 // audit log's target field as format(extract(req)).
 func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(any) string {
 	return func(req any) string {
@@ -96,7 +96,7 @@ func formatPermissionChange(r *pb.ChangeRightsRequest) string {
 
 // audit writes an audit log entry for a completed call, if its method is audited.
 func (g *Gate) audit(ctx context.Context, method string, req any, err error) {
-	target, ok := auditTargets[method]
+	target, ok := auditTargetByMethod[method]
 	// Skip methods that are not audited, and dry runs of a bucket restore.
 	if r, restore := req.(*pb.RestoreBucketRequest); !ok || restore && !r.GetApply() && !r.GetCancel() {
 		return
@@ -115,7 +115,7 @@ func (g *Gate) audit(ctx context.Context, method string, req any, err error) {
 		outcome = rpcerr.ReasonName(rpcerr.From(err).Reason)
 	}
 	user, addr := callerInfo(ctx)
-	g.opts.Audit.Info("audit", "event", method[strings.LastIndexByte(method, '/')+1:],
+	g.opts.AuditLog.Info("audit", "event", method[strings.LastIndexByte(method, '/')+1:],
 		"target", rpcerr.Truncate(target(req), maxAuditFieldBytes), "user", user, "addr", addr, "outcome", outcome)
 }
 
@@ -137,7 +137,7 @@ type denialLog struct {
 const denialLogInterval = 10 * time.Second
 
 func (g *Gate) recordDenial(ctx context.Context, method string, cause error) {
-	g.opts.Metrics.Refused()
+	g.opts.Metrics.RecordAuthDenial()
 	g.logDenial(ctx, &g.denials, "refused", method, cause)
 }
 
@@ -145,14 +145,14 @@ func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string
 	r.numSinceLastEntry.Add(1)
 	r.limiter.Do(func() {
 		user, addr := callerInfo(ctx)
-		g.opts.Audit.Warn("audit", "event", event, "target", method, "user", user, "addr", addr,
+		g.opts.AuditLog.Warn("audit", "event", event, "target", method, "user", user, "addr", addr,
 			"why", rpcerr.Truncate(cause.Error(), maxAuditFieldBytes), "since_last_line", r.numSinceLastEntry.Swap(0))
 	})
 }
 
-// dryRunAuth counts and logs calls that are allowed now but would be denied if TLS were required.
+// auditDryRunDenial counts and logs calls that are allowed now but would be denied if TLS were required.
 // It lets operators find the affected clients before they require TLS.
-func (g *Gate) dryRunAuth(ctx context.Context, method string, req any) {
+func (g *Gate) auditDryRunDenial(ctx context.Context, method string, req any) {
 	if !g.opts.DryRunPermissions || slices.Contains(unauthenticatedMethods, method) {
 		return
 	}
@@ -165,7 +165,7 @@ func (g *Gate) dryRunAuth(ctx context.Context, method string, req any) {
 		cause = g.opts.Access.AuthorizeLocally(user, method, req)
 	}
 	if cause != nil {
-		g.opts.Metrics.WouldRefuse()
+		g.opts.Metrics.RecordDryRunDenial()
 		g.logDenial(ctx, &g.dryRunDenials, "refused_later", method, cause)
 	}
 }

@@ -43,7 +43,7 @@ func (g *Gate) IsAuthenticated(ctx context.Context) bool {
 
 func (g *Gate) authenticate(ctx context.Context, method string) (user string, err error) {
 	c := tlsconn.FromContext(ctx)
-	if !g.opts.RequireAuth && (c == nil || !c.FromPublicAddr || !g.opts.Exposure.RequiresTLS()) {
+	if !g.opts.RequireAuth && (c == nil || !c.FromPublicAddr || !g.opts.ExposurePolicy.RequiresTLS()) {
 		return "", nil
 	}
 	reason := "requires TLS; connect with the cluster's certificates (--cert-dir)"
@@ -63,7 +63,7 @@ func (g *Gate) authenticate(ctx context.Context, method string) (user string, er
 func (g *Gate) unauthenticatedError(reason string) error {
 	return &rpcerr.Fault{
 		Code: codes.Unauthenticated, Reason: pb.Reason_REASON_UNAUTHENTICATED,
-		Message: "node " + g.opts.Node + " " + reason,
+		Message: "node " + g.opts.NodeName + " " + reason,
 	}
 }
 

@@ -28,11 +28,11 @@ func (g *Gate) checkClusterID(ctx context.Context) error {
 			return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"gRPC metadata %s must be a cluster id of %d hex digits", frames.ClusterHeader, 2*len(own))
 		case !known:
-			return rpcerr.NotReady("node %s is not in a cluster yet", g.opts.Node)
+			return rpcerr.NotReady("node %s is not in a cluster yet", g.opts.NodeName)
 		case [16]byte(wanted) != own:
 			return &rpcerr.Fault{
 				Code: codes.PermissionDenied, Reason: pb.Reason_REASON_WRONG_CLUSTER,
-				Message:  "node " + g.opts.Node + " is not a member of the client's cluster " + text,
+				Message:  "node " + g.opts.NodeName + " is not a member of the client's cluster " + text,
 				Metadata: map[string]string{frames.ExpectedClusterKey: text},
 			}
 		}

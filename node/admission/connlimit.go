@@ -25,7 +25,7 @@ const minIdleBeforeEviction = 2 * time.Second
 type LimitListener struct {
 	net.Listener
 	maxConns, maxPerAddress int // maxPerAddress 0 means unlimited
-	elapsed                 func() time.Duration
+	monotonicNow            func() time.Duration
 	rejections              *RejectionCounter
 
 	mu          sync.Mutex
@@ -39,7 +39,7 @@ func NewLimitListener(
 	l net.Listener, maxConns, maxPerAddress int, elapsed func() time.Duration, r *RejectionCounter,
 ) *LimitListener {
 	return &LimitListener{
-		Listener: l, maxConns: maxConns, maxPerAddress: maxPerAddress, elapsed: elapsed, rejections: r,
+		Listener: l, maxConns: maxConns, maxPerAddress: maxPerAddress, monotonicNow: elapsed, rejections: r,
 		conns: make(map[*trackedConn]struct{}), connsByAddr: make(map[netip.Addr]int),
 	}
 }
@@ -52,7 +52,7 @@ func (l *LimitListener) Accept() (net.Conn, error) {
 			return nil, err
 		}
 		c := &trackedConn{Conn: conn, listener: l, publicAddr: publicRemoteAddr(conn)}
-		c.lastActive.Store(int64(l.elapsed()))
+		c.lastActive.Store(int64(l.monotonicNow()))
 		victim, reason := l.admit(c)
 		if victim != nil {
 			l.rejections.record(reason, victim.RemoteAddr())
@@ -131,17 +131,17 @@ type trackedConn struct {
 	publicAddr netip.Addr // see publicRemoteAddr
 	// lastActive is the monotonic time of the last read or write.
 	lastActive       atomic.Int64
-	established      atomic.Bool // the client has sent data; see onRead
+	established      atomic.Bool // the client has sent data; see updateEstablished
 	serverHasWritten atomic.Bool // the server has written to the connection
 	// readStarted is set after the first read. Only the reading goroutine accesses it.
 	readStarted bool
 }
 
-// onRead updates c.established. It is called with the first byte of each read until that flag is
+// updateEstablished updates c.established. It is called with the first byte of each read until that flag is
 // set. A plaintext connection counts as established on its first read. A TLS connection counts only
 // once the client has answered the server, so that clients that stall in the handshake are evicted
 // first.
-func (c *trackedConn) onRead(first byte) {
+func (c *trackedConn) updateEstablished(first byte) {
 	if c.serverHasWritten.Load() || !c.readStarted && first != tlsconn.HandshakeRecordType {
 		c.established.Store(true)
 	}
@@ -160,15 +160,15 @@ func (c *trackedConn) evictsBefore(other *trackedConn) bool {
 func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 && !c.established.Load() {
-		c.onRead(b[0])
+		c.updateEstablished(b[0])
 	}
-	c.lastActive.Store(int64(c.listener.elapsed()))
+	c.lastActive.Store(int64(c.listener.monotonicNow()))
 	return n, err
 }
 
 // Write implements net.Conn.
 func (c *trackedConn) Write(b []byte) (int, error) {
-	c.lastActive.Store(int64(c.listener.elapsed()))
+	c.lastActive.Store(int64(c.listener.monotonicNow()))
 	if !c.serverHasWritten.Load() {
 		c.serverHasWritten.Store(true)
 	}

@@ -156,7 +156,7 @@ func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 		near, far := net.Pipe()
 		t.Cleanup(func() { _, _ = near.Close(), far.Close() })
 		c = &trackedConn{Conn: near, listener: l}
-		c.lastActive.Store(int64(l.elapsed()))
+		c.lastActive.Store(int64(l.monotonicNow()))
 		surplus, _ := l.admit(c)
 		return c, far, surplus != c
 	}

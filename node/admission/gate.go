@@ -48,22 +48,22 @@ type Gate struct {
 
 // Options holds the configuration and dependencies of a Gate.
 type Options struct {
-	Node           string // this node's name
+	NodeName       string // this node's name
 	RequestTimeout time.Duration
 	// MaxInFlight and MaxInFlightBytes are the --max-in-flight and --max-in-flight-bytes settings.
 	MaxInFlight      int
 	MaxInFlightBytes int64
 	// MemoryPool provides the memory quotas of large requests.
-	MemoryPool *inflight.MemoryPool
-	Now        func() time.Time
-	Metrics    *telemetry.Metrics
-	Log        *slog.Logger
-	Audit      *slog.Logger // audit log; defaults to Log
-	Cluster    Cluster
-	Status     Status
-	Access     Access
-	Exposure   Exposure
-	Latency    LatencyObserver
+	MemoryPool     *inflight.MemoryPool
+	Now            func() time.Time
+	Metrics        *telemetry.Metrics
+	Log            *slog.Logger
+	AuditLog       *slog.Logger // audit log; defaults to Log
+	Cluster        Cluster
+	Status         Status
+	Access         Access
+	ExposurePolicy ExposurePolicy
+	Latency        LatencyObserver
 	// RequireAuth requires all callers to connect with TLS and authenticate.
 	RequireAuth bool
 	// EnforcePermissions denies calls that the user has no permission for. DryRunPermissions only
@@ -100,8 +100,8 @@ type Access interface {
 	AuthorizeLocally(user, method string, req any) error
 }
 
-// Exposure reports whether callers with public IP addresses must authenticate.
-type Exposure interface{ RequiresTLS() bool }
+// ExposurePolicy reports whether callers with public IP addresses must authenticate.
+type ExposurePolicy interface{ RequiresTLS() bool }
 
 // LatencyObserver receives the latency of each short request (a single-item operation with a small
 // value).
@@ -112,8 +112,8 @@ func New(o Options) *Gate {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
-	if o.Audit == nil {
-		o.Audit = o.Log
+	if o.AuditLog == nil {
+		o.AuditLog = o.Log
 	}
 	return &Gate{
 		opts:                 o,
@@ -123,7 +123,7 @@ func New(o Options) *Gate {
 		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
-			Min: minAdaptiveLimit, Start: initialAdaptiveLimit, Max: o.MaxInFlight,
+			Min: minAdaptiveLimit, Initial: initialAdaptiveLimit, Max: o.MaxInFlight,
 		}, o.Now),
 	}
 }
@@ -148,7 +148,7 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 	if err != nil {
 		return nil, nil, err
 	}
-	g.dryRunAuth(ctx, method, req)
+	g.auditDryRunDenial(ctx, method, req)
 	if method == pb.KV_WaitChange_FullMethodName {
 		return g.enterWaitChange(ctx)
 	}
@@ -160,7 +160,7 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 			return nil, nil, err
 		}
 	}
-	ctx, cancel := g.WithDeadline(ctx)
+	ctx, cancel := g.WithRequestDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		if err != nil && (method == pb.Cluster_Login_FullMethodName || method == pb.Cluster_Sign_FullMethodName) {
@@ -177,7 +177,7 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 func (g *Gate) CheckAccess(ctx context.Context, method string, req any) error {
 	ctx, err := g.authorize(ctx, method, req)
 	if err == nil {
-		g.dryRunAuth(ctx, method, req)
+		g.auditDryRunDenial(ctx, method, req)
 	}
 	return err
 }
@@ -191,7 +191,7 @@ func (g *Gate) RecordCachedRead(req any, elapsed time.Duration) {
 		g.reportCall(&Call{traced: traced}, op, req, elapsed, "ok")
 	}
 	g.opts.Latency.ObserveLatency(elapsed)
-	g.opts.Metrics.RecordRequest(op, LevelName(level), "ok", elapsed)
+	g.opts.Metrics.RecordRequest(op, ConsistencyLabel(level), "ok", elapsed)
 }
 
 // allowedWhenNotReady lists the methods that a node serves even when it is not ready. Operators
@@ -253,7 +253,7 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 func (g *Gate) enterDataRequest(
 	ctx context.Context, req any, op string, level *pb.Consistency, size int,
 ) (_ context.Context, done func(error) error, _ error) {
-	now, call := g.opts.Now(), ClientCall(ctx)
+	now, call := g.opts.Now(), ClientCallFromContext(ctx)
 	start := now
 	if call != nil {
 		call.passedThroughEnter = true
@@ -270,7 +270,7 @@ func (g *Gate) enterDataRequest(
 			result = rpcerr.ReasonName(f.Reason)
 		}
 		elapsed := g.opts.Now().Sub(start)
-		g.opts.Metrics.RecordRequest(op, LevelName(level), result, elapsed)
+		g.opts.Metrics.RecordRequest(op, ConsistencyLabel(level), result, elapsed)
 		g.reportCall(call, op, req, elapsed, result)
 		if f == nil {
 			return nil
@@ -284,17 +284,17 @@ func (g *Gate) enterDataRequest(
 	if err != nil {
 		return nil, nil, finish(err)
 	}
-	release, err := g.Admit(call, size, isShortRequest(op, size))
+	release, err := g.ReserveCapacity(call, size, isShortRequest(op, size))
 	if err != nil {
-		userSlot.Reject(g.concurrencyLimitFunc(requestKind(op, size)), now)
+		userSlot.ReleaseRejected(g.concurrencyLimitFunc(requestKind(op, size)), now)
 		return nil, nil, finish(err)
 	}
-	ctx, cancel := g.WithDeadline(ctx)
+	ctx, cancel := g.WithRequestDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		release(err)
 		userSlot.Release()
-		if isShortRequest(op, size) && (call == nil || !call.needsMemoryQuota.Load()) {
+		if isShortRequest(op, size) && (call == nil || !call.requestedMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
 			g.opts.Latency.ObserveLatency(g.opts.Now().Sub(start))
@@ -325,9 +325,9 @@ func isShortRequest(op string, size int) bool {
 // arrive while the caller is still waiting.
 const maxReplyMargin = 25 * time.Millisecond
 
-// WithDeadline returns a context that expires shortly before the deadline of ctx, or after
+// WithRequestDeadline returns a context that expires shortly before the deadline of ctx, or after
 // RequestTimeout if ctx has none.
-func (g *Gate) WithDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
+func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, context.CancelFunc) {
 	deadline, ok := ctx.Deadline()
 	if ok {
 		// If the deadline has already passed, a negative margin would move it later, so clamp the
@@ -342,10 +342,10 @@ func (g *Gate) WithDeadline(ctx context.Context) (context.Context, context.Cance
 	return timed, timed.Cancel
 }
 
-// Admit reserves capacity for a request of size bytes, or rejects it immediately. If short is set
+// ReserveCapacity reserves capacity for a request of size bytes, or rejects it immediately. If short is set
 // (see isShortRequest), the request also counts against the adaptive concurrency limit. On success,
 // the caller must call release with the request's result. call may be nil.
-func (g *Gate) Admit(call *Call, size int, short bool) (release func(error), err error) {
+func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(error), err error) {
 	free, err := g.inFlightLimiter.TryAcquire(int64(size))
 	if err != nil {
 		return nil, g.RejectOverloaded(err)
@@ -384,12 +384,12 @@ func (g *Gate) ShedStats() (uint64, time.Time) {
 
 // RejectOverloaded counts a shed request and converts err to an OVERLOADED client error.
 func (g *Gate) RejectOverloaded(err error) error {
-	g.opts.Metrics.Shed()
+	g.opts.Metrics.RecordShed()
 	g.numShed.Add(1)
 	g.lastShedNanos.Store(time.Now().UnixNano())
 	f := &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED, Message: err.Error()}
 	if overload, ok := errors.AsType[*inflight.OverloadError](err); ok {
-		f.Metadata = map[string]string{"bound": string(overload.Bound)}
+		f.Metadata = map[string]string{"bound": string(overload.Kind)}
 	}
 	return f
 }
@@ -404,13 +404,13 @@ func (g *Gate) CheckServingPeers() error {
 
 func (g *Gate) notReadyError(reason string) error {
 	if reason != "" {
-		return rpcerr.NotReady("node %s is not ready: %s", g.opts.Node, reason)
+		return rpcerr.NotReady("node %s is not ready: %s", g.opts.NodeName, reason)
 	}
 	return nil
 }
 
-// LevelName returns the metric label for a consistency level.
-func LevelName(c *pb.Consistency) string {
+// ConsistencyLabel returns the metric label for a consistency level.
+func ConsistencyLabel(c *pb.Consistency) string {
 	switch k := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
 		if k.Replicas > metadata.MaxReplicas {

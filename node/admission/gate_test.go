@@ -38,7 +38,7 @@ func (n *fakeNode) Authorize(context.Context, string, string, any) error { retur
 func TestEnter(t *testing.T) {
 	node := &fakeNode{notReady: "it is starting"}
 	g := New(Options{
-		Node: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
 		Status: node, Latency: node, Cluster: node,
 	})
 	for _, ready := range []bool{false, true} {
@@ -84,7 +84,7 @@ func TestEnter(t *testing.T) {
 func TestLatencyIncludesQueueTime(t *testing.T) {
 	node := &fakeNode{}
 	g := New(Options{
-		Node: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
 		Status: node, Latency: node, Cluster: node,
 	})
 	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)}, auth.LocalReadMethod, &pb.OwnRequest{})
@@ -103,7 +103,7 @@ func (c deadlineContext) Deadline() (time.Time, bool) { return c.deadline, true 
 
 func TestWithDeadline(t *testing.T) {
 	g := &Gate{opts: Options{RequestTimeout: time.Hour}}
-	over, cancel := g.WithDeadline(deadlineContext{t.Context(), time.Now().Add(-time.Second)})
+	over, cancel := g.WithRequestDeadline(deadlineContext{t.Context(), time.Now().Add(-time.Second)})
 	defer cancel()
 	if !errors.Is(over.Err(), context.DeadlineExceeded) {
 		t.Errorf("a deadline that has passed: %v", over.Err())
@@ -116,7 +116,7 @@ func TestWithDeadline(t *testing.T) {
 		{deadlineContext{t.Context(), time.Now().Add(10 * time.Second)}, 9 * time.Second, maxReplyMargin},
 		{t.Context(), time.Hour - time.Second, 0},
 	} {
-		ctx, cancel := g.WithDeadline(c.ctx)
+		ctx, cancel := g.WithRequestDeadline(c.ctx)
 		defer cancel()
 		deadline, ok := ctx.Deadline()
 		if left := time.Until(deadline); !ok || ctx.Err() != nil || left < c.least {
@@ -148,7 +148,7 @@ func userContext(t testing.TB, name string) context.Context {
 func newGate(users bool) *Gate {
 	node := &fakeNode{}
 	return New(Options{
-		Node: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
 		Status: node, Latency: node, Cluster: node, Access: node, EnforcePermissions: users,
 	})
 }

@@ -9,8 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Unary is the unary gRPC interceptor of the client port. It passes each call through Enter.
-func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+// UnaryInterceptor is the unary gRPC interceptor of the client port. It passes each call through Enter.
+func (g *Gate) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
 	if err := g.checkClusterID(ctx); err != nil {
 		return nil, err
 	}
@@ -22,13 +22,13 @@ func (g *Gate) Unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h
 	return reply, done(err)
 }
 
-// Stream is the streaming gRPC interceptor of the client port. It passes each call through Enter
+// StreamInterceptor is the streaming gRPC interceptor of the client port. It passes each call through Enter
 // and cancels it at shutdown, since the stream might otherwise never end. Streams have no overall
 // deadline; their handlers set one per operation.
 //
 // Session streams are only authenticated here. A session admits each of its calls itself and drains
 // them at shutdown.
-func (g *Gate) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+func (g *Gate) StreamInterceptor(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 	if err := g.checkClusterID(stream.Context()); err != nil {
 		return err
 	}
@@ -43,11 +43,11 @@ func (g *Gate) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 	defer context.AfterFunc(g.opts.Stopping, cancel)()
 	s := &gatedStream{ServerStream: stream, ctx: ctx, gate: g, method: info.FullMethod}
 	err := handle(srv, s)
-	if s.done != nil {
-		err = s.done(err)
+	if s.finishCall != nil {
+		err = s.finishCall(err)
 	}
 	if err != nil && g.opts.Stopping.Err() != nil {
-		return rpcerr.NotReady("node %s is stopping", g.opts.Node)
+		return rpcerr.NotReady("node %s is stopping", g.opts.NodeName)
 	}
 	return err
 }
@@ -55,11 +55,11 @@ func (g *Gate) Stream(srv any, stream grpc.ServerStream, info *grpc.StreamServer
 // gatedStream is a server stream that passes its first message through Enter.
 type gatedStream struct {
 	grpc.ServerStream
-	ctx    context.Context // canceled when the stream ends or the node begins to stop
-	gate   *Gate
-	method string
-	req    any // the request; nil until it is received
-	done   func(error) error
+	ctx        context.Context // canceled when the stream ends or the node begins to stop
+	gate       *Gate
+	method     string
+	req        any // the request; nil until it is received
+	finishCall func(error) error
 }
 
 func (s *gatedStream) Context() context.Context { return s.ctx }
@@ -67,8 +67,8 @@ func (s *gatedStream) Context() context.Context { return s.ctx }
 // RecvMsg receives a message and, if the call has not been admitted yet, admits it.
 func (s *gatedStream) RecvMsg(m any) error {
 	err := s.ServerStream.RecvMsg(m)
-	if err == nil && s.done == nil {
-		_, s.done, err = s.gate.Enter(s.ctx, s.method, m)
+	if err == nil && s.finishCall == nil {
+		_, s.finishCall, err = s.gate.Enter(s.ctx, s.method, m)
 		s.req = m
 	}
 	return err

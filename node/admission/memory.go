@@ -47,7 +47,7 @@ const (
 type Call struct {
 	context.Context
 	// Quota is the memory reserved for the request's large messages.
-	Quota inflight.Quota
+	Quota inflight.Reservation
 	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. Call starts no
 	// timer for it. The deadline is enforced by the child context that Gate.Enter creates.
 	ReportedDeadline time.Time
@@ -59,11 +59,11 @@ type Call struct {
 	// early if the request turns out to be large, because waiting for memory would distort the
 	// latency signal.
 	limiterPermit *adaptive.Permit
-	// needsMemoryQuota is set once the request has asked to wait for a memory quota.
-	needsMemoryQuota atomic.Bool
-	// RejectLarge makes a read of a large item fail instead of waiting for memory. It is set for
+	// requestedMemoryQuota is set once the request has asked to wait for a memory quota.
+	requestedMemoryQuota atomic.Bool
+	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set for
 	// reads on a Session stream, whose replies must be small.
-	RejectLarge bool
+	RejectLargeReads bool
 	// Forwarded marks a call from another node, which has already reserved memory for it.
 	Forwarded bool
 	// Traceparent is the request's W3C traceparent header, if any.
@@ -113,7 +113,7 @@ func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
 		c.Quota.Release()
 		return reply
 	}
-	c.Quota.End()
+	c.Quota.Freeze()
 	timer := time.AfterFunc(maxHold, c.Quota.Release)
 	return &frames.TrackedMessage{Message: reply, OnRelease: func() {
 		timer.Stop()
@@ -121,9 +121,9 @@ func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
 	}}
 }
 
-// ClientCall returns the client request that ctx belongs to. It returns nil if there is none or if
+// ClientCallFromContext returns the client request that ctx belongs to. It returns nil if there is none or if
 // another node forwarded the request.
-func ClientCall(ctx context.Context) *Call {
+func ClientCallFromContext(ctx context.Context) *Call {
 	c := callFromContext(ctx)
 	if c == nil || c.Forwarded {
 		return nil
@@ -140,21 +140,21 @@ func callFromContext(ctx context.Context) *Call {
 // waits for at most half of the remaining time, so that the client still receives the error. It
 // does nothing if ctx does not belong to a client request.
 func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
-	c := ClientCall(ctx)
+	c := ClientCallFromContext(ctx)
 	switch {
 	case c == nil:
 		return nil
-	case c.RejectLarge:
-		return TooLargeForSession(size)
+	case c.RejectLargeReads:
+		return TooLargeForSessionError(size)
 	}
-	c.needsMemoryQuota.Store(true)
+	c.requestedMemoryQuota.Store(true)
 	c.limiterPermit.End(adaptive.Failed)
 	return g.waitForQuota(ctx, c, &c.Quota, g.opts.MemoryPool, quotaBytes(size))
 }
 
 // TryReserveMemory is the non-blocking form of ReserveMemory. It reports whether it succeeded.
 func (g *Gate) TryReserveMemory(ctx context.Context, size int) bool {
-	c := ClientCall(ctx)
+	c := ClientCallFromContext(ctx)
 	return c == nil || c.Quota.TryGrow(g.opts.MemoryPool, quotaBytes(size))
 }
 
@@ -167,7 +167,7 @@ func quotaBytes(size int) int64 {
 // waitForQuota blocks until it has grown the given quota from pool, for at most half of the
 // request's remaining time.
 func (g *Gate) waitForQuota(
-	ctx context.Context, c *Call, quota *inflight.Quota, pool *inflight.MemoryPool, bytes int64,
+	ctx context.Context, c *Call, quota *inflight.Reservation, pool *inflight.MemoryPool, bytes int64,
 ) error {
 	left := c.timeLeft(g.opts.RequestTimeout)
 	// ctx may belong to a scan page, or to a replica message that outlives the request.
@@ -182,7 +182,7 @@ func (g *Gate) waitForQuota(
 	start := time.Now()
 	err := quota.Grow(wait, pool, bytes)
 	c.recordQuotaWait(time.Since(start))
-	if err != nil && !errors.Is(err, inflight.ErrQuotaEnded) {
+	if err != nil && !errors.Is(err, inflight.ErrReservationFrozen) {
 		return g.RejectOverloaded(err)
 	}
 	return err
@@ -191,7 +191,7 @@ func (g *Gate) waitForQuota(
 // WaitingForMemory reports whether the request in ctx is waiting for a memory quota. If so, the
 // delay must not be attributed to slow replicas.
 func (g *Gate) WaitingForMemory(ctx context.Context) bool {
-	c := ClientCall(ctx)
+	c := ClientCallFromContext(ctx)
 	return c != nil && c.Quota.Waiting()
 }
 
@@ -234,10 +234,10 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 // request counts against that pool while it is being received only if the client declared its size
 // in the gRPC metadata.
 func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
-	var declaredQuota, actualQuota inflight.Quota
+	var declaredQuota, actualQuota inflight.Reservation
 	defer declaredQuota.Release()
 	defer actualQuota.Release()
-	if size := declaredSize(call); size > LargeMessageBytes {
+	if size := declaredRequestSize(call); size > LargeMessageBytes {
 		if err := g.CheckServing(); err != nil {
 			return err
 		}
@@ -272,9 +272,9 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 	return nil
 }
 
-// declaredSize returns the request size that the client declared in its gRPC metadata, or 0.
-func declaredSize(ctx context.Context) int {
-	values := metadata.ValueFromIncomingContext(ctx, frames.BytesHeader)
+// declaredRequestSize returns the request size that the client declared in its gRPC metadata, or 0.
+func declaredRequestSize(ctx context.Context) int {
+	values := metadata.ValueFromIncomingContext(ctx, frames.RequestSizeHeader)
 	if len(values) == 0 {
 		return 0
 	}
@@ -286,9 +286,9 @@ func declaredSize(ctx context.Context) int {
 // should retry a call that failed on a Session stream.
 const RetryMethodKey = "ask_again_by"
 
-// TooLargeForSession returns the error that redirects the read of a large item to a separate Get
+// TooLargeForSessionError returns the error that redirects the read of a large item to a separate Get
 // call, where it does not delay the session's other calls.
-func TooLargeForSession(size int) *rpcerr.Fault {
+func TooLargeForSessionError(size int) *rpcerr.Fault {
 	f := rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
 		"an item of %d bytes is too large for a Session stream; read the item with a separate Get call",
 		size)

@@ -35,13 +35,13 @@ func (g *Gate) shouldTrace(parent string) bool {
 	return g.opts.Tracer != nil && g.opts.Tracer.ShouldSample(parent)
 }
 
-// traceparent is the header of W3C Trace Context.
-const traceparent = "traceparent"
+// traceparentHeader is the header of W3C Trace Context.
+const traceparentHeader = "traceparent"
 
 // incomingTraceparent returns the traceparent header of a unary call. It must not be used for
 // Session streams, because a stream's header does not apply to its individual calls.
 func incomingTraceparent(ctx context.Context) string {
-	if header := metadata.ValueFromIncomingContext(ctx, traceparent); len(header) == 1 {
+	if header := metadata.ValueFromIncomingContext(ctx, traceparentHeader); len(header) == 1 {
 		return header[0]
 	}
 	return ""
@@ -167,7 +167,7 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 	elapsed += c.memoryWaitBeforeAdmit
 	ended := g.opts.Now()
 	r.EndedMs, r.Node, r.Op, r.DurationUs, r.Outcome, r.Forwarded =
-		ended.UnixMilli(), g.opts.Node, op, uint64(elapsed.Microseconds()), outcome, c.Forwarded
+		ended.UnixMilli(), g.opts.NodeName, op, uint64(elapsed.Microseconds()), outcome, c.Forwarded
 	if x := r.GetExplain(); x != nil {
 		r.Token = x.GetToken()
 		r.CoordinatedUs = uint64(max(

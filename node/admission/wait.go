@@ -14,7 +14,7 @@ const MaxWaitChangeCalls = 10_000
 // against MaxWaitChangeCalls instead of the in-flight request limit.
 func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done func(error) error, _ error) {
 	const op = "wait_change"
-	if call := ClientCall(ctx); call != nil {
+	if call := ClientCallFromContext(ctx); call != nil {
 		call.passedThroughEnter = true
 	}
 	start := g.opts.Now()
@@ -24,7 +24,7 @@ func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done fun
 			f := rpcerr.WithNodeNames(rpcerr.From(err), g.opts.Cluster.Name)
 			result, err = rpcerr.ReasonName(f.Reason), f
 		}
-		g.opts.Metrics.RecordRequest(op, LevelName(nil), result, g.opts.Now().Sub(start))
+		g.opts.Metrics.RecordRequest(op, ConsistencyLabel(nil), result, g.opts.Now().Sub(start))
 		return err
 	}
 	if err := g.CheckServing(); err != nil {
@@ -38,10 +38,10 @@ func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done fun
 		g.numWaitChangeCalls.Add(-1)
 		userSlot.Release()
 		return nil, nil, finish(g.RejectOverloaded(&inflight.OverloadError{
-			Bound: inflight.Requests, InUse: waiting - 1, Limit: MaxWaitChangeCalls, Requested: 1,
+			Kind: inflight.RequestLimit, InUse: waiting - 1, Limit: MaxWaitChangeCalls, Requested: 1,
 		}))
 	}
-	ctx, cancel := g.WithDeadline(ctx)
+	ctx, cancel := g.WithRequestDeadline(ctx)
 	return ctx, func(err error) error {
 		cancel()
 		g.numWaitChangeCalls.Add(-1)

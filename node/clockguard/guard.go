@@ -23,27 +23,27 @@ import (
 // created above the bound before then. After a forward jump, a single timestamp from the future
 // would keep the hybrid clock ahead for the length of the jump.
 type Guard struct {
-	clock   *causal.Clock
-	store   *storage.Store
-	sem     chan struct{} // serializes updates of the bound; held across the fsync
-	metrics Metrics
-	// elapsed is a monotonic clock.
-	elapsed func() time.Duration
+	clock    *causal.Clock
+	store    *storage.Store
+	boundSem chan struct{} // serializes updates of the bound; held across the fsync
+	metrics  Metrics
+	// monotonicNow is a monotonic clock.
+	monotonicNow func() time.Duration
 	// raiseTimeout limits how long NowAfter waits for a new upper bound to be persisted.
 	raiseTimeout time.Duration
-	confirmer    Confirmer // see SetConfirmer; guarded by sem
+	confirmer    WallClockConfirmer // see SetConfirmer; guarded by sem
 
 	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
 	// 0 until the first one. Guarded by sem.
-	verifiedWallMs  int64
-	verifiedElapsed time.Duration
+	verifiedWallMs    int64
+	verifiedMonotonic time.Duration
 }
 
 // Metrics counts the peer timestamps that are rejected for being too far ahead.
-type Metrics interface{ PeerClockRefused() }
+type Metrics interface{ RecordPeerClockRejection() }
 
-// Confirmer compares the wall clock with those of peers.
-type Confirmer interface {
+// WallClockConfirmer compares the wall clock with those of peers.
+type WallClockConfirmer interface {
 	// ConfirmClock queries the peers and reports whether the wall clock is correct.
 	ConfirmClock(ctx context.Context) bool
 }
@@ -55,16 +55,16 @@ func New(
 	raiseTimeout time.Duration,
 ) *Guard {
 	return &Guard{
-		clock: clock, store: store, sem: make(chan struct{}, 1), metrics: metrics, elapsed: elapsed,
+		clock: clock, store: store, boundSem: make(chan struct{}, 1), metrics: metrics, monotonicNow: elapsed,
 		raiseTimeout: raiseTimeout,
 	}
 }
 
 // SetConfirmer registers the peers that confirm a wall clock jump. They cannot be passed to New,
 // because the cluster metadata, which lists them, needs timestamps from the guard.
-func (g *Guard) SetConfirmer(peers Confirmer) {
-	g.sem <- struct{}{}
-	defer func() { <-g.sem }()
+func (g *Guard) SetConfirmer(peers WallClockConfirmer) {
+	g.boundSem <- struct{}{}
+	defer func() { <-g.boundSem }()
 	g.confirmer = peers
 }
 
@@ -77,11 +77,11 @@ func (g *Guard) confirmWallClock(ctx context.Context) bool {
 	return g.confirmer.ConfirmClock(ctx)
 }
 
-// Physical returns the wall time.
-func (g *Guard) Physical() time.Time { return g.clock.Physical() }
+// WallTime returns the wall time.
+func (g *Guard) WallTime() time.Time { return g.clock.WallTime() }
 
-// Current returns the clock's reading without advancing it.
-func (g *Guard) Current() causal.HLC { return g.clock.Current() }
+// Peek returns the clock's reading without advancing it.
+func (g *Guard) Peek() causal.HLC { return g.clock.Peek() }
 
 // NowAfter returns a new hybrid clock timestamp greater than after. It blocks to raise the
 // persistent clock bound if necessary.
@@ -93,7 +93,7 @@ func (g *Guard) NowAfter(after causal.HLC) (causal.HLC, error) {
 			return h, err
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), g.raiseTimeout)
-		err = g.Raise(ctx, bound.Wanted)
+		err = g.RaiseUpperBound(ctx, bound.Wanted)
 		cancel()
 		if err != nil {
 			return 0, err
@@ -106,7 +106,7 @@ func (g *Guard) NowAfter(after causal.HLC) (causal.HLC, error) {
 func (g *Guard) Observe(h uint64) error {
 	err := g.clock.Observe(causal.HLC(h))
 	if err != nil {
-		g.metrics.PeerClockRefused()
+		g.metrics.RecordPeerClockRejection()
 	}
 	return err
 }
@@ -115,18 +115,18 @@ func (g *Guard) Observe(h uint64) error {
 // peers. It returns the verified time, which the caller must use because the clock could jump
 // before it is read again. The caller must hold sem.
 func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
-	now, at := g.clock.Physical().UnixMilli(), g.elapsed()
-	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedElapsed)
+	now, at := g.clock.WallTime().UnixMilli(), g.monotonicNow()
+	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedMonotonic)
 	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirmWallClock(ctx) {
 		return 0, fmt.Errorf("%w (by %v)", rpcerr.ErrClockJumped, jump.Round(time.Millisecond))
 	}
-	g.verifiedWallMs, g.verifiedElapsed = now, at
+	g.verifiedWallMs, g.verifiedMonotonic = now, at
 	return now, nil
 }
 
-// Check returns an error if the wall clock has jumped and peers do not confirm the new time.
-func (g *Guard) Check(ctx context.Context) error {
-	release, err := workers.Acquire(ctx, g.sem)
+// CheckWallClock returns an error if the wall clock has jumped and peers do not confirm the new time.
+func (g *Guard) CheckWallClock(ctx context.Context) error {
+	release, err := workers.Acquire(ctx, g.boundSem)
 	if err != nil {
 		return err
 	}
@@ -138,9 +138,9 @@ func (g *Guard) Check(ctx context.Context) error {
 // AcceptWallClock records the current wall clock as verified. The caller must have compared it with
 // the clocks of peers.
 func (g *Guard) AcceptWallClock() {
-	g.sem <- struct{}{}
-	defer func() { <-g.sem }()
-	g.verifiedWallMs, g.verifiedElapsed = g.clock.Physical().UnixMilli(), g.elapsed()
+	g.boundSem <- struct{}{}
+	defer func() { <-g.boundSem }()
+	g.verifiedWallMs, g.verifiedMonotonic = g.clock.WallTime().UnixMilli(), g.monotonicNow()
 }
 
 // boundCheckInterval is how often Run checks whether the clock's persisted upper bound must be
@@ -150,12 +150,12 @@ const boundCheckInterval = 50 * time.Millisecond
 // boundHeadroom returns how far ahead of the current time Raise sets the clock's upper bound.
 func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
-// Raise persists a new upper bound for the hybrid clock. The bound is ahead of the current time and
+// RaiseUpperBound persists a new upper bound for the hybrid clock. The bound is ahead of the current time and
 // greater than wanted, unless wanted is further ahead than the maximum clock offset. Concurrent
 // callers share one update of the bound.
-func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
+func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	before := g.clock.Bound()
-	release, err := workers.Acquire(ctx, g.sem)
+	release, err := workers.Acquire(ctx, g.boundSem)
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
 	if err := g.store.SetHLCBound(bound); err != nil {
 		return fmt.Errorf("failed to save the clock's upper bound: %w", err)
 	}
-	g.clock.Raise(bound)
+	g.clock.RaiseBound(bound)
 	return nil
 }
 
@@ -187,10 +187,10 @@ func (g *Guard) Raise(ctx context.Context, wanted causal.HLC) error {
 func (g *Guard) Run(ctx context.Context) {
 	for workers.Sleep(ctx, boundCheckInterval) {
 		latest := g.clock.Latest().Millis()
-		active := g.clock.Physical().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
+		active := g.clock.WallTime().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
 		if active && g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {
 			// The next tick retries. A write that needs the bound reports the error to its client.
-			_ = g.Raise(ctx, 0)
+			_ = g.RaiseUpperBound(ctx, 0)
 		}
 	}
 }

@@ -16,10 +16,10 @@ type Members interface {
 	Alive(ring.NodeID) bool
 }
 
-// Skew tracks how far each member's clock is ahead of this node's. A node that disagrees with the
+// SkewTracker tracks how far each member's clock is ahead of this node's. A node that disagrees with the
 // majority has the wrong clock and must not create versions, whose timestamps could lie in the
 // future.
-type Skew struct {
+type SkewTracker struct {
 	clock   *causal.Clock
 	members Members
 
@@ -27,13 +27,13 @@ type Skew struct {
 	offsets map[ring.NodeID]time.Duration
 }
 
-// NewSkew returns a Skew without recorded offsets.
-func NewSkew(clock *causal.Clock, members Members) *Skew {
-	return &Skew{clock: clock, members: members, offsets: make(map[ring.NodeID]time.Duration)}
+// NewSkewTracker returns a Skew without recorded offsets.
+func NewSkewTracker(clock *causal.Clock, members Members) *SkewTracker {
+	return &SkewTracker{clock: clock, members: members, offsets: make(map[ring.NodeID]time.Duration)}
 }
 
 // Record records the clock offset of a member. It ignores non-members.
-func (s *Skew) Record(id ring.NodeID, ahead time.Duration) {
+func (s *SkewTracker) Record(id ring.NodeID, ahead time.Duration) {
 	if !s.members.Snapshot().IsMember(id) {
 		return
 	}
@@ -45,23 +45,23 @@ func (s *Skew) Record(id ring.NodeID, ahead time.Duration) {
 // RecordReading estimates and records a member's clock offset, given the wall time in its ping
 // reply. The estimate can be off by half the round-trip time. A slow reply is therefore ignored if
 // that error could change whether the offset exceeds the allowed maximum.
-func (s *Skew) RecordReading(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
+func (s *SkewTracker) RecordReading(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
 	limit, uncertainty := s.clock.MaxOffset(), roundTrip/2
-	ahead := wall.Sub(s.clock.Physical().Add(-uncertainty))
+	ahead := wall.Sub(s.clock.WallTime().Add(-uncertainty))
 	if roundTrip < limit/2 || ahead.Abs()+uncertainty <= limit || ahead.Abs()-uncertainty > limit {
 		s.Record(id, ahead)
 	}
 }
 
 // NumOffsets returns the number of members with a recorded offset.
-func (s *Skew) NumOffsets() int {
+func (s *SkewTracker) NumOffsets() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.offsets)
 }
 
 // Reset discards all recorded offsets.
-func (s *Skew) Reset() {
+func (s *SkewTracker) Reset() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.offsets)
@@ -70,7 +70,7 @@ func (s *Skew) Reset() {
 // ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The
 // clock is considered wrong if it differs too much from those of a majority of the compared nodes,
 // where this node counts as agreeing with itself.
-func (s *Skew) ClockProblem() string {
+func (s *SkewTracker) ClockProblem() string {
 	ahead, disagree, votes := s.compareClocks()
 	if 2*disagree <= votes+1 {
 		return localClockProblem(s.clock)
@@ -83,7 +83,7 @@ func (s *Skew) ClockProblem() string {
 // compareClocks compares this node's clock with those of the live members. votes is the number of
 // members compared, and disagree is the number whose clocks differ by more than the maximum offset.
 // ahead is how far this node is ahead of one disagreeing member (negative if it is behind).
-func (s *Skew) compareClocks() (ahead time.Duration, disagree, votes int) {
+func (s *SkewTracker) compareClocks() (ahead time.Duration, disagree, votes int) {
 	limit := s.clock.MaxOffset()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -103,25 +103,25 @@ func (s *Skew) compareClocks() (ahead time.Duration, disagree, votes int) {
 // StartupClockProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock
 // may be ahead of the wall clock. A restarted node's hybrid clock resumes at its persisted upper
 // bound (see Guard), and the node must wait for the wall clock to catch up.
-func (s *Skew) StartupClockProblem() string {
+func (s *SkewTracker) StartupClockProblem() string {
 	if reason := s.ClockProblem(); reason != "" {
 		return reason
 	}
-	if ahead := s.clock.Ahead(); ahead > s.clock.MaxOffset() {
-		return catchUpReason(ahead)
+	if ahead := s.clock.AheadOfWallTime(); ahead > s.clock.MaxOffset() {
+		return clockBehindReason(ahead)
 	}
 	return ""
 }
 
 // localClockProblem returns a reason if the wall clock is far behind the hybrid clock, or "".
 func localClockProblem(clock *causal.Clock) string {
-	if ahead := clock.Ahead(); ahead > 2*clock.MaxOffset() {
-		return catchUpReason(ahead.Round(time.Millisecond))
+	if ahead := clock.AheadOfWallTime(); ahead > 2*clock.MaxOffset() {
+		return clockBehindReason(ahead.Round(time.Millisecond))
 	}
 	return ""
 }
 
-func catchUpReason(behind time.Duration) string {
+func clockBehindReason(behind time.Duration) string {
 	return fmt.Sprintf(
 		"the node is waiting for its clock to catch up: the system clock is %v behind the hybrid logical clock", behind)
 }

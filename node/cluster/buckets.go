@@ -19,8 +19,8 @@ import (
 // cost of requests for nonexistent buckets.
 const minBucketRefreshInterval = 50 * time.Millisecond
 
-// QueryTimeout bounds a best-effort query of the other members.
-const QueryTimeout = time.Second
+// PeerQueryTimeout bounds a best-effort query of the other members.
+const PeerQueryTimeout = time.Second
 
 // MetadataPuller fetches cluster metadata.
 type MetadataPuller interface {
@@ -28,30 +28,30 @@ type MetadataPuller interface {
 	PullMetadata(ctx context.Context, from ring.NodeID) error
 }
 
-// Buckets looks up buckets by name. It coalesces the metadata refreshes of concurrent lookups, so
+// BucketResolver looks up buckets by name. It coalesces the metadata refreshes of concurrent lookups, so
 // that only one is in flight.
-type Buckets struct {
+type BucketResolver struct {
 	view             *View
 	peers            MetadataPuller
-	sem              chan struct{} // held during a refresh and the pause before it
+	refreshSem       chan struct{} // held during a refresh and the pause before it
 	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by sem
 }
 
-// NewBuckets returns a Buckets that refreshes the metadata through peers.
-func NewBuckets(view *View, peers MetadataPuller) *Buckets {
-	return &Buckets{view: view, peers: peers, sem: make(chan struct{}, 1)}
+// NewBucketResolver returns a Buckets that refreshes the metadata through peers.
+func NewBucketResolver(view *View, peers MetadataPuller) *BucketResolver {
+	return &BucketResolver{view: view, peers: peers, refreshSem: make(chan struct{}, 1)}
 }
 
 // Bucket looks up the bucket of a request. An unknown bucket may have just been created, and a
 // restore may have just finished. Both changes are durable on a majority before they are
 // acknowledged, so Bucket consults a majority before it rejects the request.
-func (c *Buckets) Bucket(ctx context.Context, name string) (*metadata.Bucket, error) {
+func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Bucket, error) {
 	if name == "" {
 		name = metadata.DefaultBucket
 	}
 	b, ok := c.view.Snapshot().Bucket(name)
 	if (!ok || b.Restore != nil) && len(name) <= metadata.MaxBucketName {
-		c.Refresh(ctx)
+		c.RefreshCoalesced(ctx)
 		b, ok = c.view.Snapshot().Bucket(name)
 	}
 	if ok && b.Restore != nil {
@@ -67,7 +67,7 @@ func (c *Buckets) Bucket(ctx context.Context, name string) (*metadata.Bucket, er
 }
 
 // HasBucket reports whether Bucket would succeed without contacting peers.
-func (c *Buckets) HasBucket(name string) bool {
+func (c *BucketResolver) HasBucket(name string) bool {
 	if name == "" {
 		name = metadata.DefaultBucket
 	}
@@ -75,11 +75,11 @@ func (c *Buckets) HasBucket(name string) bool {
 	return ok && b.Restore == nil
 }
 
-// Refresh blocks until a metadata refresh that started after the call has finished, or until
+// RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or until
 // ctx is canceled.
-func (c *Buckets) Refresh(ctx context.Context) {
-	calledAt := c.view.elapsed()
-	release, err := workers.Acquire(ctx, c.sem)
+func (c *BucketResolver) RefreshCoalesced(ctx context.Context) {
+	calledAt := c.view.monotonicNow()
+	release, err := workers.Acquire(ctx, c.refreshSem)
 	if err != nil {
 		return
 	}
@@ -87,20 +87,20 @@ func (c *Buckets) Refresh(ctx context.Context) {
 	if c.lastRefreshStart > calledAt {
 		return
 	}
-	pause := c.lastRefreshStart + minBucketRefreshInterval - c.view.elapsed()
+	pause := c.lastRefreshStart + minBucketRefreshInterval - c.view.monotonicNow()
 	if c.lastRefreshStart > 0 && pause > 0 && !workers.Sleep(ctx, pause) {
 		return
 	}
-	c.lastRefreshStart = c.view.elapsed()
+	c.lastRefreshStart = c.view.monotonicNow()
 	c.RefreshMetadata(ctx)
 }
 
 // RefreshMetadata merges the metadata of enough peers to form a majority with this node.
 // It is best effort: it returns without an error if too few respond.
-func (c *Buckets) RefreshMetadata(ctx context.Context) {
+func (c *BucketResolver) RefreshMetadata(ctx context.Context) {
 	var wg sync.WaitGroup // one goroutine per member
 	defer wg.Wait()
-	ctx, cancel := context.WithTimeout(ctx, QueryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, PeerQueryTimeout)
 	defer cancel()
 	others := slices.Collect(c.view.LivePeers())
 	results := make(chan error, len(others))

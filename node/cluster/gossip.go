@@ -7,13 +7,13 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// StoredPeers returns the gossip addresses in the cluster metadata, which a restarted node uses to
+// StoredGossipAddrs returns the gossip addresses in the cluster metadata, which a restarted node uses to
 // find its peers.
-func (v *View) StoredPeers() []string {
+func (v *View) StoredGossipAddrs() []string {
 	var out []string
 	snap := v.state.Snapshot()
 	for id, a := range snap.Nodes {
-		if id != v.self && a.GossipAddr != "" && !snap.Departed[id].Gone {
+		if id != v.self && a.GossipAddr != "" && !snap.Departed[id].HandedOffOrDead {
 			out = append(out, a.GossipAddr)
 		}
 	}

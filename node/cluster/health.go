@@ -15,15 +15,15 @@ func (v *View) Alive(id ring.NodeID) bool {
 	return id == v.self || v.detector.State(id) == membership.Alive
 }
 
-// Up reports whether a peer is fully healthy, that is, whether Health returns coordinator.Up.
-func (v *View) Up(id ring.NodeID) bool { return v.Health(id) == coordinator.Up }
+// FullyHealthy reports whether a peer is fully healthy, that is, whether Health returns coordinator.Up.
+func (v *View) FullyHealthy(id ring.NodeID) bool { return v.Health(id) == coordinator.Up }
 
 // Latency returns the smoothed response time of a peer.
 func (v *View) Latency(id ring.NodeID) time.Duration { return v.detector.Latency(id) }
 
-// ProbeJoiners wakes ProbeJoinersLoop, which pings the nodes that are ready but not yet members.
+// WakeJoinerProbes wakes ProbeJoinersLoop, which pings the nodes that are ready but not yet members.
 // Reachable returns true for such a node once it has answered.
-func (v *View) ProbeJoiners() { workers.Notify(v.probeJoinersCh) }
+func (v *View) WakeJoinerProbes() { workers.Notify(v.probeJoinersCh) }
 
 // Responsive reports whether a peer is answering requests, even if slowly.
 func (v *View) Responsive(id ring.NodeID) bool {
@@ -45,7 +45,7 @@ func (v *View) Reachable(id ring.NodeID) bool {
 	if v.state.Snapshot().IsMember(id) {
 		return true
 	}
-	_, unready := v.readiness.notReadySince(id)
+	_, unready := v.peerReadiness.notReadySince(id)
 	_, connected := v.connectedJoiners.Load(id)
 	return connected && !unready
 }
@@ -65,8 +65,8 @@ func (v *View) LivePeers() iter.Seq[ring.NodeID] {
 // ready, for example because of clock skew, counts as down. During notReadyGracePeriod it counts
 // only as slow, because it may become ready before gossip says so.
 func (v *View) Health(id ring.NodeID) coordinator.Health {
-	if since, unready := v.readiness.notReadySince(id); unready {
-		if v.elapsed()-since < notReadyGracePeriod {
+	if since, unready := v.peerReadiness.notReadySince(id); unready {
+		if v.monotonicNow()-since < notReadyGracePeriod {
 			return coordinator.Slow
 		}
 		return coordinator.Down

@@ -35,7 +35,7 @@ func (v *View) KnownNodes(snap *metadata.Snapshot) []ring.NodeID {
 		seen[id] = true
 	}
 	for _, node := range v.Nodes() {
-		if node.State == membership.Alive || !snap.Departed[node.ID].Gone {
+		if node.State == membership.Alive || !snap.Departed[node.ID].HandedOffOrDead {
 			seen[node.ID] = true
 		}
 	}

@@ -20,14 +20,14 @@ func (v *View) VerifyReadinessLoop(ctx context.Context, p Prober) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-v.readiness.verifyCh:
-			v.readiness.verify(func(id ring.NodeID) { p.Probe(ctx, id) }, v.elapsed)
+		case <-v.peerReadiness.verifyCh:
+			v.peerReadiness.verify(func(id ring.NodeID) { p.Probe(ctx, id) }, v.monotonicNow)
 		}
 	}
 }
 
 // ProbeJoinersLoop pings the nodes that are ready but not yet members, after each call of
-// ProbeJoiners. The pings open connections in advance, which leaves less work for the busy start of
+// WakeJoinerProbes. The pings open connections in advance, which leaves less work for the busy start of
 // a rebalance.
 func (v *View) ProbeJoinersLoop(ctx context.Context, p Prober) {
 	for {

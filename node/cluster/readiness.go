@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// readiness tracks whether peers serve data requests. Peers report this in ping replies and through
+// peerReadiness tracks whether peers serve data requests. Peers report this in ping replies and through
 // gossip, which can be delayed and reordered.
-type readiness struct {
+type peerReadiness struct {
 	reports  sync.Map      // ring.NodeID -> *readyReport
 	verifyCh chan struct{} // signaled when a report needs verification; capacity 1
 }
@@ -22,12 +22,12 @@ type readyReport struct {
 	// may be stale, so a ping must confirm that.
 	needsVerify bool
 	// reportedAt is the time of the report, and notReadySince is when the peer first reported not
-	// ready. Both are readings of Options.Elapsed.
+	// ready. Both are readings of Options.MonotonicNow.
 	reportedAt, notReadySince time.Duration
 }
 
 // record stores a peer's readiness as of time at, unless a later report exists.
-func (r *readiness) record(id ring.NodeID, ready bool, at time.Duration) {
+func (r *peerReadiness) record(id ring.NodeID, ready bool, at time.Duration) {
 	for {
 		next := &readyReport{ready: ready, reportedAt: at, notReadySince: at}
 		last, known := r.reports.LoadOrStore(id, next)
@@ -49,7 +49,7 @@ func (r *readiness) record(id ring.NodeID, ready bool, at time.Duration) {
 
 // recordGossip stores readiness learned through gossip. A change from ready to not ready is not
 // applied directly; it flags the peer for verification.
-func (r *readiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
+func (r *peerReadiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
 	if last, known := r.reports.Load(id); known && !ready && last.(*readyReport).ready {
 		flagged := *last.(*readyReport)
 		flagged.needsVerify = true
@@ -64,7 +64,7 @@ func (r *readiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
 // verify calls probe for each peer whose report has needsVerify set. probe must ping the peer and
 // record the readiness in its reply. A peer that gives no usable reply is marked not ready, as
 // gossip reported.
-func (r *readiness) verify(probe func(ring.NodeID), now func() time.Duration) {
+func (r *peerReadiness) verify(probe func(ring.NodeID), now func() time.Duration) {
 	r.reports.Range(func(id, last any) bool {
 		if !last.(*readyReport).needsVerify {
 			return true
@@ -78,7 +78,7 @@ func (r *readiness) verify(probe func(ring.NodeID), now func() time.Duration) {
 }
 
 // notReadySince reports whether a peer last reported not ready, and since when.
-func (r *readiness) notReadySince(id ring.NodeID) (since time.Duration, unready bool) {
+func (r *peerReadiness) notReadySince(id ring.NodeID) (since time.Duration, unready bool) {
 	last, known := r.reports.Load(id)
 	if !known {
 		return 0, false
@@ -90,7 +90,7 @@ func (r *readiness) notReadySince(id ring.NodeID) (since time.Duration, unready 
 // UnreadyPeers returns the live peers that report not ready.
 func (v *View) UnreadyPeers() (ids []ring.NodeID) {
 	for id := range v.LivePeers() {
-		if _, unready := v.readiness.notReadySince(id); unready {
+		if _, unready := v.peerReadiness.notReadySince(id); unready {
 			ids = append(ids, id)
 		}
 	}
@@ -100,15 +100,15 @@ func (v *View) UnreadyPeers() (ids []ring.NodeID) {
 // NotReadySince reports whether a peer last reported not ready, and since when on the monotonic
 // clock.
 func (v *View) NotReadySince(id ring.NodeID) (since time.Duration, unready bool) {
-	return v.readiness.notReadySince(id)
+	return v.peerReadiness.notReadySince(id)
 }
 
 // RecordReadiness records the readiness in the reply to a ping that was sent at sentAt.
 func (v *View) RecordReadiness(id ring.NodeID, ready bool, sentAt time.Duration) {
-	v.readiness.record(id, ready, sentAt)
+	v.peerReadiness.record(id, ready, sentAt)
 }
 
 // RecordGossipedReadiness records the readiness that a peer published through gossip.
 func (v *View) RecordGossipedReadiness(id ring.NodeID, ready bool) {
-	v.readiness.recordGossip(id, ready, v.elapsed())
+	v.peerReadiness.recordGossip(id, ready, v.monotonicNow())
 }

@@ -28,7 +28,7 @@ func TestReadiness(t *testing.T) {
 		"not ready, heard late": {said: []said{{true, 5}, {false, 1}}, since: 5},
 		"not ready again":       {said: []said{{false, 1}, {true, 5}, {false, 9}}, unready: true, since: 9},
 	} {
-		var r readiness
+		var r peerReadiness
 		id := ring.NodeID{1}
 		r.record(ring.NodeID{2}, !test.unready, 100)
 		for _, s := range test.said {
@@ -51,7 +51,7 @@ func TestOldGossipIsChecked(t *testing.T) {
 		"not ready":     {answers: true, unready: true},
 		"gives no sign": {unready: true},
 	} {
-		r := readiness{verifyCh: make(chan struct{}, 1)}
+		r := peerReadiness{verifyCh: make(chan struct{}, 1)}
 		id, other := ring.NodeID{1}, ring.NodeID{2}
 		r.recordGossip(other, false, 1)
 		r.recordGossip(other, true, 2)

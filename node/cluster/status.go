@@ -12,24 +12,24 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// StatusOptions holds the dependencies of a Status.
-type StatusOptions struct {
+// ServingStatusOptions holds the dependencies of a Status.
+type ServingStatusOptions struct {
 	Store      *storage.Store
 	State      *metadata.Manager
 	ClockGuard *clockguard.Guard
-	Skew       *clockguard.Skew
+	Skew       *clockguard.SkewTracker
 	// Stopping is canceled when shutdown begins.
 	Stopping context.Context
 	AutoJoin bool
 }
 
-// Status tracks whether the local node serves requests. A node first serves peers and then clients.
+// ServingStatus tracks whether the local node serves requests. A node first serves peers and then clients.
 // It stops serving both while its clock is wrong, after a storage failure and during shutdown.
-type Status struct {
+type ServingStatus struct {
 	store      *storage.Store
 	state      *metadata.Manager
 	clockGuard *clockguard.Guard
-	skew       *clockguard.Skew
+	skew       *clockguard.SkewTracker
 	stopping   context.Context
 	autoJoin   bool
 
@@ -45,9 +45,9 @@ type Status struct {
 	gossipedReady atomic.Bool
 }
 
-// NewStatus returns the status of a node that is starting.
-func NewStatus(o StatusOptions) *Status {
-	s := &Status{
+// NewServingStatus returns the status of a node that is starting.
+func NewServingStatus(o ServingStatusOptions) *ServingStatus {
+	s := &ServingStatus{
 		store: o.Store, state: o.State, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
 		autoJoin: o.AutoJoin, ready: make(chan struct{}),
 	}
@@ -56,10 +56,10 @@ func NewStatus(o StatusOptions) *Status {
 }
 
 // Ready returns a channel that is closed when the node first accepts client requests.
-func (s *Status) Ready() <-chan struct{} { return s.ready }
+func (s *ServingStatus) Ready() <-chan struct{} { return s.ready }
 
 // NotReadyReason returns why the node does not accept client requests, or "" if it does.
-func (s *Status) NotReadyReason() string {
+func (s *ServingStatus) NotReadyReason() string {
 	reason := s.NotServingPeersReason()
 	if reason == "" && !s.acceptingClients.Load() {
 		return "waiting for the other members to become ready"
@@ -69,7 +69,7 @@ func (s *Status) NotReadyReason() string {
 
 // NotServingPeersReason returns why the node does not serve data requests from peers, or "" if it
 // does.
-func (s *Status) NotServingPeersReason() string {
+func (s *ServingStatus) NotServingPeersReason() string {
 	if err := s.store.Err(); err != nil {
 		return err.Error()
 	}
@@ -84,7 +84,7 @@ func (s *Status) NotServingPeersReason() string {
 
 // SetNotServing stops serving data requests and records the reason, such as "starting". Once a
 // reason has been set during shutdown, later calls have no effect.
-func (s *Status) SetNotServing(reason string) {
+func (s *ServingStatus) SetNotServing(reason string) {
 	s.reasonMu.Lock()
 	defer s.reasonMu.Unlock()
 	if s.reasonIsFinal {
@@ -95,7 +95,7 @@ func (s *Status) SetNotServing(reason string) {
 }
 
 // StartServingPeers starts serving data requests from peers. It returns false during shutdown.
-func (s *Status) StartServingPeers() bool {
+func (s *ServingStatus) StartServingPeers() bool {
 	s.reasonMu.Lock()
 	defer s.reasonMu.Unlock()
 	if s.stopping.Err() != nil {
@@ -108,7 +108,7 @@ func (s *Status) StartServingPeers() bool {
 // StartServingClients marks the node ready for clients. It returns false during shutdown. It calls
 // announce while holding reasonMu, so the node never announces readiness after SetNotServing has
 // recorded the shutdown.
-func (s *Status) StartServingClients(announce func()) bool {
+func (s *ServingStatus) StartServingClients(announce func()) bool {
 	s.reasonMu.Lock()
 	defer s.reasonMu.Unlock()
 	if s.stopping.Err() != nil {
@@ -121,25 +121,25 @@ func (s *Status) StartServingClients(announce func()) bool {
 }
 
 // Stopping reports whether shutdown has begun.
-func (s *Status) Stopping() bool { return s.stopping.Err() != nil }
+func (s *ServingStatus) Stopping() bool { return s.stopping.Err() != nil }
 
 // HasStartedServing reports whether the node may have written items, which is the case once it
 // serves peers or has begun to shut down.
-func (s *Status) HasStartedServing() bool {
+func (s *ServingStatus) HasStartedServing() bool {
 	return s.notServingReason.Load() == nil || s.stopping.Err() != nil
 }
 
 // CheckClock returns an error if the wall clock cannot be trusted. That includes startup, before
 // the clock has been compared with those of peers.
-func (s *Status) CheckClock(ctx context.Context) error {
+func (s *ServingStatus) CheckClock(ctx context.Context) error {
 	if reason := s.NotServingPeersReason(); reason != "" {
 		return errors.New("the node is not ready: " + reason)
 	}
-	return s.clockGuard.Check(ctx)
+	return s.clockGuard.CheckWallClock(ctx)
 }
 
 // GossipMeta returns the metadata that this node publishes through gossip.
-func (s *Status) GossipMeta() *pb.GossipMeta {
+func (s *ServingStatus) GossipMeta() *pb.GossipMeta {
 	snap := s.state.Snapshot()
 	ready := s.NotServingPeersReason() == ""
 	s.gossipedReady.Store(ready)
@@ -152,7 +152,7 @@ func (s *Status) GossipMeta() *pb.GossipMeta {
 	return meta
 }
 
-// GossipOutdated reports whether the node's readiness has changed since the last GossipMeta.
-func (s *Status) GossipOutdated() bool {
+// ReadinessGossipStale reports whether the node's readiness has changed since the last GossipMeta.
+func (s *ServingStatus) ReadinessGossipStale() bool {
 	return (s.NotServingPeersReason() == "") != s.gossipedReady.Load()
 }

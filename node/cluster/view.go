@@ -24,21 +24,21 @@ type Options struct {
 	Gossip   *membership.Table
 	Detector *membership.Detector
 	Hedge    config.Hedge
-	// Elapsed returns the time since a fixed origin, read from a monotonic clock.
-	Elapsed func() time.Duration
+	// MonotonicNow returns the time since a fixed origin, read from a monotonic clock.
+	MonotonicNow func() time.Duration
 }
 
 // View answers questions about nodes from local state. Its methods are safe for concurrent use and
 // do not block.
 type View struct {
-	self     ring.NodeID
-	state    *metadata.Manager
-	gossip   *membership.Table
-	detector *membership.Detector
-	hedge    config.Hedge
-	elapsed  func() time.Duration
+	self         ring.NodeID
+	state        *metadata.Manager
+	gossip       *membership.Table
+	detector     *membership.Detector
+	hedge        config.Hedge
+	monotonicNow func() time.Duration
 
-	readiness readiness
+	peerReadiness peerReadiness
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil
@@ -48,16 +48,16 @@ type View struct {
 // NewView returns a view that reads from the sources in o.
 func NewView(o Options) *View {
 	return &View{
-		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge, elapsed: o.Elapsed,
-		readiness: readiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
+		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge, monotonicNow: o.MonotonicNow,
+		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
 	}
 }
 
 // Self returns the ID of the local node.
 func (v *View) Self() ring.NodeID { return v.self }
 
-// Elapsed returns the current reading of the monotonic clock that timestamps readiness reports.
-func (v *View) Elapsed() time.Duration { return v.elapsed() }
+// MonotonicNow returns the current reading of the monotonic clock that timestamps readiness reports.
+func (v *View) MonotonicNow() time.Duration { return v.monotonicNow() }
 
 // Snapshot returns the current cluster metadata.
 func (v *View) Snapshot() *metadata.Snapshot { return v.state.Snapshot() }

@@ -13,8 +13,8 @@ import (
 // formAction performs the action of a submitted form and returns the path to redirect to.
 type formAction func(*http.Request) (to string, err error)
 
-// errRemoteChange rejects changes from remote browsers when the node does not enforce permissions.
-var errRemoteChange = errors.New("this node does not enforce permissions, so the console accepts changes only " +
+// errRemoteChangeForbidden rejects changes from remote browsers when the node does not enforce permissions.
+var errRemoteChangeForbidden = errors.New("this node does not enforce permissions, so the console accepts changes only " +
 	"from a browser on the same machine; " +
 	"enable access control (see --certs and --auth) or use the command line")
 
@@ -35,7 +35,7 @@ func (c *console) acceptsChangesFrom(r *http.Request) bool {
 func (c *console) handleAction(w http.ResponseWriter, r *http.Request, do formAction) {
 	if !c.acceptsChangesFrom(r) {
 		c.render(w, r, http.StatusForbidden, pageLayout{
-			Title: "Action not allowed", Body: errRemoteChange.Error(),
+			Title: "Action not allowed", Body: errRemoteChangeForbidden.Error(),
 		}, "problem")
 		return
 	}

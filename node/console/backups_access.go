@@ -45,7 +45,7 @@ type drillRow struct {
 // maxListedDrills is the number of drill reports listed.
 const maxListedDrills = 20
 
-func (c *console) backups(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 	f := pageLayout{
 		Title: "Backups and drills", MenuPath: "/backups",
 		Commands: []string{"starling backup status", "starling drill list"},
@@ -151,7 +151,7 @@ type accessPage struct {
 
 type grantRow struct{ Grantee, Permission, Scope string }
 
-func (c *console) access(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadAccessPage(r *http.Request) (pageLayout, string, error) {
 	f := pageLayout{Title: "Access", MenuPath: "/access", Commands: []string{"starling user list"}}
 	grants, err := c.Cluster.ListRights(r.Context())
 	if err != nil {

@@ -23,7 +23,7 @@ type bucketList struct {
 	Previous, Next string // links to the adjacent pages
 }
 
-func (c *console) buckets(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadBucketsPage(r *http.Request) (pageLayout, string, error) {
 	buckets, err := c.Cluster.ListBuckets(r.Context(), client.WithUsage())
 	if err != nil {
 		return pageLayout{Title: "Buckets", MenuPath: "/buckets"}, "", err

@@ -16,10 +16,10 @@ const cacheTTL = 10 * time.Second
 
 // cache caches the result of a cluster-wide query. One request refreshes it while the others wait.
 type cache[T any] struct {
-	lock        chan struct{} // a cancelable lock that guards the other fields
-	value       T
-	cachedAt    time.Time
-	fingerprint uint64 // hash of the cluster state when value was cached
+	lock              chan struct{} // a cancelable lock that guards the other fields
+	value             T
+	cachedAt          time.Time
+	statusFingerprint uint64 // hash of the cluster state when value was cached
 }
 
 func newCache[T any]() cache[T] { return cache[T]{lock: make(chan struct{}, 1)} }
@@ -35,14 +35,14 @@ func (k *cache[T]) get(
 	case <-ctx.Done():
 		return zero, ctx.Err()
 	}
-	if !k.cachedAt.IsZero() && k.fingerprint == state && now.Sub(k.cachedAt) < cacheTTL {
+	if !k.cachedAt.IsZero() && k.statusFingerprint == state && now.Sub(k.cachedAt) < cacheTTL {
 		return k.value, nil
 	}
 	value, err := load(ctx)
 	if err != nil {
 		return zero, err
 	}
-	k.value, k.cachedAt, k.fingerprint = value, now, state
+	k.value, k.cachedAt, k.statusFingerprint = value, now, state
 	return value, nil
 }
 

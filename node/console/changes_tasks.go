@@ -44,7 +44,7 @@ type eventRow struct {
 	Time, Kind, Changes string
 }
 
-func (c *console) topologyChanges(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadChangesPage(r *http.Request) (pageLayout, string, error) {
 	f := pageLayout{
 		Title: "Topology changes", MenuPath: "/changes",
 		Commands: []string{"starling cluster status", "starling cluster history"},
@@ -105,7 +105,7 @@ type taskRow struct {
 }
 
 func newTaskRow(t *client.Task, now time.Time) taskRow {
-	counter := humanize.MainCounter(t)
+	counter := humanize.ProgressCounter(t)
 	row := taskRow{
 		ID: t.ID, Kind: t.Kind, Started: formatMinute(t.Started),
 		Arguments: cmp.Or(humanize.TaskArguments(t), "all data"),
@@ -139,7 +139,7 @@ type taskList struct {
 	Previous, Next string
 }
 
-func (c *console) tasks(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadTasksPage(r *http.Request) (pageLayout, string, error) {
 	f := pageLayout{Title: "Tasks", MenuPath: "/tasks", Commands: []string{"starling task list"}}
 	tasks, err := c.Cluster.Tasks(r.Context())
 	if err != nil {
@@ -188,7 +188,7 @@ type taskPage struct {
 // subtaskRow is one row of the subtask table.
 type subtaskRow struct{ Nodes, Done, Error string }
 
-func (c *console) task(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadTaskPage(r *http.Request) (pageLayout, string, error) {
 	f := pageLayout{Title: "Task", MenuPath: "/tasks"}
 	t, err := c.Cluster.Task(r.Context(), r.PathValue("id"))
 	if err != nil {

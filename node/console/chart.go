@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// Moment is a sample of the local node's metrics over an interval of a few seconds.
-type Moment struct {
+// MetricsSample is a sample of the local node's metrics over an interval of a few seconds.
+type MetricsSample struct {
 	// End is the end of the interval.
 	End time.Time
 	// Requests is the number of client requests per second. Failed is the number per second that
@@ -57,11 +57,11 @@ type chartRow struct {
 // series describes one line of a chart and how to extract its value from a metrics sample.
 type series struct {
 	class, name  string
-	extractValue func(Moment) float64
+	extractValue func(MetricsSample) float64
 }
 
 // charts builds the request rate, latency and disk usage charts.
-func charts(moments []Moment) []chart {
+func charts(moments []MetricsSample) []chart {
 	if len(moments) < 2 {
 		return nil
 	}
@@ -75,19 +75,19 @@ func charts(moments []Moment) []chart {
 	size := func(v float64) string { return humanize.Bytes(uint64(v)) }
 	return []chart{
 		newChart("Requests per second", moments, rate,
-			series{"first", "total", func(m Moment) float64 { return m.Requests }},
-			series{"bad", "rejected or failed", func(m Moment) float64 { return m.Failed }}),
-		newChart("Latency", moments, span, series{"first", "p50", func(m Moment) float64 { return float64(m.Typical) }},
-			series{"look", "p99", func(m Moment) float64 { return float64(m.Slow) }}),
+			series{"first", "total", func(m MetricsSample) float64 { return m.Requests }},
+			series{"bad", "rejected or failed", func(m MetricsSample) float64 { return m.Failed }}),
+		newChart("Latency", moments, span, series{"first", "p50", func(m MetricsSample) float64 { return float64(m.Typical) }},
+			series{"look", "p99", func(m MetricsSample) float64 { return float64(m.Slow) }}),
 		newChart("Disk usage", moments, size,
-			series{"first", "data", func(m Moment) float64 { return float64(m.DiskBytes) }}),
+			series{"first", "data", func(m MetricsSample) float64 { return float64(m.DiskBytes) }}),
 	}
 }
 
-func newChart(title string, moments []Moment, text func(float64) string, allSeries ...series) chart {
+func newChart(title string, moments []MetricsSample, text func(float64) string, allSeries ...series) chart {
 	end := moments[len(moments)-1].End
 	length := max(end.Sub(moments[0].End), minChartSpan)
-	c := chart{Title: title, From: formatClock(end.Add(-length)), Until: formatClock(end)}
+	c := chart{Title: title, From: formatTimeOfDay(end.Add(-length)), Until: formatTimeOfDay(end)}
 	top := 0.0
 	for _, f := range allSeries {
 		for _, m := range moments {
@@ -112,7 +112,7 @@ func newChart(title string, moments []Moment, text func(float64) string, allSeri
 	step := (len(moments) + maxChartRows - 1) / maxChartRows
 	for from := 0; from < len(moments); from += step {
 		part := moments[from:min(from+step, len(moments))]
-		row := chartRow{Time: formatClock(part[len(part)-1].End)}
+		row := chartRow{Time: formatTimeOfDay(part[len(part)-1].End)}
 		for _, f := range allSeries {
 			peak := 0.0
 			for _, m := range part {
@@ -125,5 +125,5 @@ func newChart(title string, moments []Moment, text func(float64) string, allSeri
 	return c
 }
 
-// formatClock formats t as a time of day in UTC.
-func formatClock(t time.Time) string { return t.UTC().Format("15:04:05") }
+// formatTimeOfDay formats t as a time of day in UTC.
+func formatTimeOfDay(t time.Time) string { return t.UTC().Format("15:04:05") }

@@ -45,7 +45,7 @@ type Cluster interface {
 type Options struct {
 	Cluster Cluster
 	// History returns the node's metrics for the last hour, oldest first.
-	History func() []Moment
+	History func() []MetricsSample
 	// IsEncrypted reports whether the connection of a request is encrypted.
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
@@ -84,10 +84,10 @@ func New(o Options) http.Handler {
 	}
 	mux := http.NewServeMux()
 	for pattern, p := range map[string]pageLoader{
-		"GET /{$}": c.overview, "GET /nodes": c.nodes, "GET /nodes/{name}": c.node, "GET /ring": c.ring,
-		"GET /buckets": c.buckets, "GET /key": c.key,
-		"GET /changes": c.topologyChanges, "GET /tasks": c.tasks, "GET /tasks/{id}": c.task, "GET /backups": c.backups,
-		"GET /access": c.access, "GET /": c.notFound,
+		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage, "GET /ring": c.loadRingPage,
+		"GET /buckets": c.loadBucketsPage, "GET /key": c.loadKeyPage,
+		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage, "GET /backups": c.loadBackupsPage,
+		"GET /access": c.loadAccessPage, "GET /": c.notFound,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, p) })
 	}

@@ -96,9 +96,9 @@ func TestPlainNumbers(t *testing.T) {
 
 // TestCharts draws one rising series and one that stays at zero.
 func TestCharts(t *testing.T) {
-	var moments []Moment
+	var moments []MetricsSample
 	for i := range 61 {
-		moments = append(moments, Moment{End: time.Unix(int64(i*10), 0), Requests: float64(i)})
+		moments = append(moments, MetricsSample{End: time.Unix(int64(i*10), 0), Requests: float64(i)})
 	}
 	if all := charts(moments[:1]); all != nil {
 		t.Errorf("a single moment makes %v", all)

@@ -56,7 +56,7 @@ type itemRow struct {
 // itemsPerPage is the number of items per page.
 const itemsPerPage = 50
 
-func (c *console) key(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 	q := r.URL.Query()
 	body := keyPage{Bucket: q.Get("bucket"), Key: q.Get("key"), Sort: q.Get("sort"), Form: q.Get("form")}
 	f := pageLayout{
@@ -130,7 +130,7 @@ func keyQueryParams(bucket string, key client.Key, form string) url.Values {
 // keyEncoding returns the key encoding to use in links: "text" if the key is printable, or else
 // "hex".
 func keyEncoding(key client.Key) string {
-	if printable(key.Partition) && printable(key.Sort) {
+	if isPrintableKey(key.Partition) && isPrintableKey(key.Sort) {
 		return "text"
 	}
 	return "hex"
@@ -166,14 +166,14 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		body.Trace = newTraceView(result.Explain)
 	}
 	if shown, err := c.Cluster.Ring(ctx); err == nil && shown.Epoch != nil { // requires no permission
-		body.locate(shown, key.Partition)
+		body.fillOwners(shown, key.Partition)
 	}
 	c.listItems(r, body, key)
 	return nil
 }
 
-// locate fills in the page's Partition and Owners for a partition key.
-func (p *keyPage) locate(shown *client.Ring, partition []byte) {
+// fillOwners fills in the page's Partition and Owners for a partition key.
+func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 	at := slices.IndexFunc(shown.Buckets, func(b client.Bucket) bool { return b.Name == p.Bucket })
 	if at < 0 {
 		return
@@ -214,7 +214,7 @@ func (c *console) listItems(r *http.Request, body *keyPage, key client.Key) {
 			}
 			row.Link = "/key?" + keyQueryParams(body.Bucket, item.Key, keyEncoding(item.Key)).Encode()
 			if len(item.Versions) > 0 {
-				row.Value = preview(item.Versions[len(item.Versions)-1].Value)
+				row.Value = valuePreview(item.Versions[len(item.Versions)-1].Value)
 			}
 			body.Items = append(body.Items, row)
 		}
@@ -281,7 +281,7 @@ func shellQuote(word []byte) string {
 			strings.ContainsRune("_-./:@%+,", r)
 	}
 	switch text := string(word); {
-	case !printable(word):
+	case !isPrintableKey(word):
 		return "\"$(printf '" + octalEscape(word) + "')\""
 	case text != "" && strings.TrimFunc(text, plain) == "" && text[0] != '-':
 		return text

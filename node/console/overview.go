@@ -42,12 +42,12 @@ type zoneRow struct {
 	Nodes, Alive int
 }
 
-func (c *console) overview(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) {
 	s, err := c.clusterStatus(r.Context())
 	if err != nil {
 		return pageLayout{}, "", err
 	}
-	body := overviewPage{Zones: zones(s.Nodes), Charts: charts(c.History()), Node: c.Node}
+	body := overviewPage{Zones: zoneRows(s.Nodes), Charts: charts(c.History()), Node: c.Node}
 	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
 		body.Tiles = statTiles(s)
 	}
@@ -57,7 +57,7 @@ func (c *console) overview(r *http.Request) (pageLayout, string, error) {
 		body.Unknown = errorMessage(err)
 	}
 	body.Failing, body.Passing = groupFindings(found)
-	body.Headline = headline(found, body.Unknown)
+	body.Headline = healthHeadline(found, body.Unknown)
 	nodes := humanize.LeastHealthyFirst(s.Nodes)
 	body.More = max(len(nodes)-maxListedNodes, 0)
 	for i := range nodes[:len(nodes)-body.More] {
@@ -105,8 +105,8 @@ func groupFindings(found []doctor.Finding) (failing []failedCheck, passing []doc
 	return failing, passing
 }
 
-// headline summarizes the health of the cluster in one line.
-func headline(found []doctor.Finding, unknown string) badge {
+// healthHeadline summarizes the health of the cluster in one line.
+func healthHeadline(found []doctor.Finding, unknown string) badge {
 	critical, warnings := 0, 0
 	for _, f := range found {
 		switch f.State {
@@ -167,8 +167,8 @@ func statTiles(s *client.Status) []statTile {
 	}
 }
 
-// zones counts the members in each zone. It returns nil if there is only one zone.
-func zones(nodes []client.NodeStatus) (rows []zoneRow) {
+// zoneRows counts the members in each zone. It returns nil if there is only one zone.
+func zoneRows(nodes []client.NodeStatus) (rows []zoneRow) {
 	for i := range nodes {
 		n := &nodes[i]
 		if !n.Member {

@@ -42,7 +42,7 @@ type ownerView struct {
 	State      badge
 }
 
-func (c *console) ring(r *http.Request) (pageLayout, string, error) {
+func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 	s, err := c.clusterStatus(r.Context())
 	if err != nil {
 		return pageLayout{}, "", err
@@ -66,7 +66,7 @@ func (c *console) ring(r *http.Request) (pageLayout, string, error) {
 		}
 	}
 	slices.Sort(body.Nodes)
-	group := bucketGroup(ringInfo, &body)
+	group := selectBucket(ringInfo, &body)
 	up := func(id client.NodeID) bool { n := nodes[id]; return n != nil && n.Liveness == client.Alive && n.Ready }
 	body.Map = newRingMap(e, group, up, chosen)
 	view := func(p int) partitionView { return newPartitionView(e, p, group, up, nodes) }
@@ -90,9 +90,9 @@ func (c *console) ring(r *http.Request) (pageLayout, string, error) {
 	}, "ring", nil
 }
 
-// bucketGroup returns the replication group of the selected bucket. It defaults to the group of
+// selectBucket returns the replication group of the selected bucket. It defaults to the group of
 // the first bucket or, if there is none, to the group with three replicas.
-func bucketGroup(ringInfo *client.Ring, body *ringPage) int {
+func selectBucket(ringInfo *client.Ring, body *ringPage) int {
 	group := min(3, len(ringInfo.Nodes))
 	for i, b := range ringInfo.Buckets {
 		body.Buckets = append(body.Buckets, b.Name)

@@ -88,13 +88,13 @@ func isReadableText(b []byte) bool {
 		!strings.ContainsFunc(string(b), func(r rune) bool { return !unicode.IsPrint(r) && !unicode.IsSpace(r) })
 }
 
-// printable reports whether a key can be displayed and typed without escaping.
-func printable(b []byte) bool {
+// isPrintableKey reports whether a key can be displayed and typed without escaping.
+func isPrintableKey(b []byte) bool {
 	return utf8.Valid(b) && !strings.ContainsFunc(string(b), func(r rune) bool { return !unicode.IsPrint(r) })
 }
 
-// preview returns a one-line preview of a value.
-func preview(value []byte) string {
+// valuePreview returns a one-line preview of a value.
+func valuePreview(value []byte) string {
 	text := humanize.Printable(value[:min(len(value), maxPreviewBytes)])
 	if len(value) > maxPreviewBytes {
 		text += "…"

@@ -40,7 +40,7 @@ func (g *faultTransport) receive() {
 		case <-g.closed:
 			return
 		case p := <-g.Transport.PacketCh():
-			if g.faults.blockedUntil(true) != nil {
+			if g.faults.faultDoneCh(true) != nil {
 				continue
 			}
 			select {
@@ -61,14 +61,14 @@ func (g *faultTransport) PacketCh() <-chan *memberlist.Packet { return g.packets
 func (g *faultTransport) StreamCh() <-chan net.Conn           { return g.streams }
 
 func (g *faultTransport) WriteTo(b []byte, addr string) (time.Time, error) {
-	if g.faults.blockedUntil(true) != nil {
+	if g.faults.faultDoneCh(true) != nil {
 		return time.Now(), nil // drop the packet
 	}
 	return g.Transport.WriteTo(b, addr)
 }
 
 func (g *faultTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	if done := g.faults.blockedUntil(true); done != nil {
+	if done := g.faults.faultDoneCh(true); done != nil {
 		timer := time.NewTimer(timeout)
 		defer timer.Stop()
 		select {

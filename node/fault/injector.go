@@ -69,9 +69,9 @@ func (d *Injector) scheduleFault(blockClients bool, delay, duration time.Duratio
 	return nil
 }
 
-// blockedUntil returns a channel that is closed when the active fault ends, or nil if the traffic
+// faultDoneCh returns a channel that is closed when the active fault ends, or nil if the traffic
 // is not blocked. isPeer selects peer traffic (true) or client traffic (false).
-func (d *Injector) blockedUntil(isPeer bool) <-chan struct{} {
+func (d *Injector) faultDoneCh(isPeer bool) <-chan struct{} {
 	if fault := d.activeFault.Load(); fault != nil && (isPeer || fault.blockClients) {
 		return fault.done
 	}
@@ -88,7 +88,7 @@ func (d *Injector) WrapDial(
 		}
 	}
 	return func(ctx context.Context, addr string) (net.Conn, error) {
-		if done := d.blockedUntil(true); done != nil {
+		if done := d.faultDoneCh(true); done != nil {
 			select {
 			case <-done:
 			case <-ctx.Done():
@@ -158,7 +158,7 @@ func (c *faultConn) Write(b []byte) (int, error) {
 // waitForFaultEnd blocks until the active fault ends, the connection is closed or the deadline
 // passes.
 func (c *faultConn) waitForFaultEnd(deadline *atomic.Int64) error {
-	done := c.faults.blockedUntil(c.isPeer)
+	done := c.faults.faultDoneCh(c.isPeer)
 	if done == nil {
 		return nil
 	}

@@ -44,22 +44,22 @@ var errHintsPending = errors.New("other nodes still hold hints for this node")
 
 // NewDrainCheck returns the check for a node that starts now.
 func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *DrainCheck {
-	return &DrainCheck{view: view, hints: hints, gate: gate, startTime: view.Elapsed()}
+	return &DrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow()}
 }
 
 // Check returns an error while other nodes may hold hints for this node from before it started.
 func (s *DrainCheck) Check(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.view.Elapsed()
+	now := s.view.MonotonicNow()
 	switch {
 	case now-s.startTime > maxHintDrainWait:
 		return nil
 	case s.lastCheckTime == 0 || now-s.lastCheckTime >= hintDrainCacheTTL:
 		// The result is cached for other callers, so this caller's cancellation must not abort the
 		// query. The query has its own timeout.
-		s.cachedErr = s.findPendingHints(context.WithoutCancel(ctx), now-s.startTime)
-		s.lastCheckTime = s.view.Elapsed()
+		s.cachedErr = s.checkNoPendingHints(context.WithoutCancel(ctx), now-s.startTime)
+		s.lastCheckTime = s.view.MonotonicNow()
 	}
 	if s.cachedErr != nil && !s.gate.IsAuthenticated(ctx) {
 		return errHintsPending // hide node names from unauthenticated callers
@@ -67,9 +67,9 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 	return s.cachedErr
 }
 
-// findPendingHints returns an error if a peer holds hints for this node from before it started, or
+// checkNoPendingHints returns an error if a peer holds hints for this node from before it started, or
 // if a live member does not respond.
-func (s *DrainCheck) findPendingHints(ctx context.Context, uptime time.Duration) error {
+func (s *DrainCheck) checkNoPendingHints(ctx context.Context, uptime time.Duration) error {
 	resp, err := s.hints.Hints(ctx, &pb.HintsRequest{})
 	if err != nil {
 		return err

@@ -33,10 +33,10 @@ func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, t
 	return &Sender{view: view, peers: p, coordinator: c, timeout: timeout}
 }
 
-// Owns reports whether this node is an owner of k, in either layout during a rebalance. If so, the
+// IsLocalOwner reports whether this node is an owner of k, in either layout during a rebalance. If so, the
 // local copy of the item is kept when its hint is deleted. Items of unknown buckets are kept too,
 // because this node may not have learned of the bucket yet.
-func (s *Sender) Owns(k storage.Key) bool {
+func (s *Sender) IsLocalOwner(k storage.Key) bool {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(k.Bucket)
 	if !ok || !snap.Bootstrapped() {
@@ -48,7 +48,7 @@ func (s *Sender) Owns(k storage.Key) bool {
 // Send delivers a batch of hints concurrently and returns one result for each.
 func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
 	errs := make([]error, len(batch))
-	workers.Each(len(batch), func(i int) { errs[i] = s.send(ctx, target, batch[i]) })
+	workers.ParallelFor(len(batch), func(i int) { errs[i] = s.send(ctx, target, batch[i]) })
 	return errs
 }
 
@@ -75,7 +75,7 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 		if !snap.RemainsMember(s.view.Self()) {
 			w = ring.All
 		}
-		return s.coordinator.Restore(ctx, coordinator.RestoreRequest{
+		return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
 			W:            w,
 			WriteRequest: coordinator.WriteRequest{Item: item, Group: b.Group, Policy: b.Policy, State: h.State},
 		})

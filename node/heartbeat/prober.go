@@ -32,8 +32,8 @@ const (
 	firstRetryPause = 50 * time.Millisecond
 )
 
-// Archive supplies this node's backup progress for pings, and receives the progress of peers.
-type Archive interface {
+// BackupProgress supplies this node's backup progress for pings, and receives the progress of peers.
+type BackupProgress interface {
 	Report() *pb.ArchiveReport
 	OnPeerReport(from ring.NodeID, process uint64, report *pb.ArchiveReport)
 }
@@ -56,9 +56,9 @@ type RollbackDetector interface {
 type Options struct {
 	Store    *storage.Store
 	Clock    *causal.Clock
-	Skew     *clockguard.Skew
+	Skew     *clockguard.SkewTracker
 	View     *cluster.View
-	Status   *cluster.Status
+	Status   *cluster.ServingStatus
 	Detector *membership.Detector
 	Pool     *transport.Pool
 	Peers    *peers.Peers
@@ -70,9 +70,9 @@ type Options struct {
 type Prober struct {
 	store    *storage.Store
 	clock    *causal.Clock
-	skew     *clockguard.Skew
+	skew     *clockguard.SkewTracker
 	view     *cluster.View
-	status   *cluster.Status
+	status   *cluster.ServingStatus
 	detector *membership.Detector
 	pool     *transport.Pool
 	peers    *peers.Peers
@@ -80,9 +80,9 @@ type Prober struct {
 	now      func() time.Time
 
 	// Set by SetPiggybackSources.
-	archive  Archive
-	access   AccessList
-	rollback RollbackDetector
+	backupProgress BackupProgress
+	access         AccessList
+	rollback       RollbackDetector
 }
 
 // New returns a Prober. The caller must call SetPiggybackSources before the node contacts a peer.
@@ -95,8 +95,8 @@ func New(o Options) *Prober {
 
 // SetPiggybackSources registers the subsystems whose state is piggybacked on pings. They cannot be
 // passed to New, because they use the Prober to announce changes.
-func (p *Prober) SetPiggybackSources(archive Archive, access AccessList, rollback RollbackDetector) {
-	p.archive, p.access, p.rollback = archive, access, rollback
+func (p *Prober) SetPiggybackSources(archive BackupProgress, access AccessList, rollback RollbackDetector) {
+	p.backupProgress, p.access, p.rollback = archive, access, rollback
 }
 
 // HandlePing records the state in a peer's ping and returns the state of this node.
@@ -104,12 +104,12 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 	if ping.GetProcess() != 0 { // a ping without a process ID only tests the connection
 		p.access.RecordFingerprint(from, ping.GetAccess())
 	}
-	p.archive.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
+	p.backupProgress.OnPeerReport(from, ping.GetProcess(), ping.GetArchive())
 	return &pb.PingReply{
-		WallMs: p.clock.Physical().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
+		WallMs: p.clock.WallTime().UnixMilli(), Ready: p.status.NotServingPeersReason() == "",
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
-		Archive:    p.archive.Report(), Access: p.access.Fingerprint(),
+		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
 	}
 }
 
@@ -121,11 +121,11 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	if !ok {
 		return membership.Unreachable, 0
 	}
-	start, sentAt := p.now(), p.view.Elapsed()
+	start, sentAt := p.now(), p.view.MonotonicNow()
 	p.pool.ResetBackoff(transport.NodeID(id))
 	peer := transport.Peer{ID: transport.NodeID(id), Addr: addr}
 	reply, err := p.pool.Call(ctx, peer, &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{
-		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.archive.Report(),
+		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(), Archive: p.backupProgress.Report(),
 		Access: p.access.Fingerprint(),
 	}}})
 	took := p.now().Sub(start)
@@ -134,7 +134,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 		p.skew.RecordReading(id, time.UnixMilli(reply.GetPing().GetWallMs()), took)
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
-		p.archive.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
+		p.backupProgress.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
 		p.rollback.OnClockReport(causal.HLC(reply.GetPing().GetRemembered()))
 	}
 	// The transport drops the reply of a peer whose hybrid clock is too far ahead. A hybrid clock
@@ -191,9 +191,9 @@ func (p *Prober) AwaitPeersReady(ctx context.Context, timeout time.Duration) {
 // archive upload. In larger clusters they learn of uploads from the periodic pings.
 const maxArchiveNotifyMembers = 32
 
-// ExchangeReports pings the live peers after an upload to the backup archive, so that they learn of
+// BroadcastBackupProgress pings the live peers after an upload to the backup archive, so that they learn of
 // this node's backup progress at once. It does nothing in large clusters.
-func (p *Prober) ExchangeReports(ctx context.Context) {
+func (p *Prober) BroadcastBackupProgress(ctx context.Context) {
 	if len(p.view.Snapshot().Members()) <= maxArchiveNotifyMembers {
 		p.ProbeLive(ctx)
 	}
@@ -214,7 +214,7 @@ func (p *Prober) HasMajorityOfClockReadings() bool {
 // measured clock offsets show no problem. Without live peers, it only compares the local wall clock
 // with the hybrid clock.
 func (p *Prober) ConfirmClock(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, cluster.QueryTimeout)
+	ctx, cancel := context.WithTimeout(ctx, cluster.PeerQueryTimeout)
 	defer cancel()
 	p.skew.Reset()
 	var wg sync.WaitGroup // one goroutine per member
@@ -228,7 +228,7 @@ func (p *Prober) ConfirmClock(ctx context.Context) bool {
 }
 
 // Gossip publishes the metadata of the local node.
-type Gossip interface{ UpdateMeta() }
+type Gossip interface{ ScheduleMetaUpdate() }
 
 const pingInterval = 2 * time.Second
 
@@ -240,8 +240,8 @@ func (p *Prober) Run(ctx context.Context, gossip Gossip) {
 			p.Probe(ctx, id)
 		}
 		reason := p.status.NotReadyReason()
-		if p.status.GossipOutdated() {
-			gossip.UpdateMeta()
+		if p.status.ReadinessGossipStale() {
+			gossip.ScheduleMetaUpdate()
 		}
 		if reason != logged {
 			logged = reason

@@ -32,7 +32,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	}
 	resp := &pb.BatchGetResponse{Results: make([]*pb.BatchGetResult, len(req.GetKeys()))}
 	budget := newBatchBudget(maxBatchReadBytes)
-	s.workers.Each(len(req.GetKeys()), func(i int) {
+	s.workers.ParallelFor(len(req.GetKeys()), func(i int) {
 		item, err := budget.read(func() (*pb.GetResponse, error) {
 			return s.Get(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()})
 		})

@@ -23,7 +23,7 @@ func TestBatchBudget(t *testing.T) {
 		for ; left > 0; responses++ {
 			room := newBatchBudget(limit)
 			var kept, reads, reading, most atomic.Int64
-			workers.Each(left, func(int) {
+			workers.ParallelFor(left, func(int) {
 				ok, err := room.read(func() (*pb.GetResponse, error) {
 					reads.Add(1)
 					for now := reading.Add(1); ; {

@@ -63,7 +63,7 @@ func (s *Service) validateConditionalWrite(
 		return nil, err
 	}
 	token := req.GetCondition().GetContext()
-	if ch.write, err = s.checkWrite(ctx, req.GetBucket(), req.GetKey(), token, req.GetRequestId(),
+	if ch.write, err = s.parseWrite(ctx, req.GetBucket(), req.GetKey(), token, req.GetRequestId(),
 		req.GetOptions()); err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func parseCondition(c *pb.Condition) (out coordinator.Condition, err error) {
 // so an earlier attempt may have taken effect.
 func (ch *conditionalWrite) request(isRetry bool) coordinator.ChangeRequest {
 	return coordinator.ChangeRequest{
-		Item: ch.item, Group: ch.bucket.Group, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
+		Item: ch.key, Group: ch.bucket.Group, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
 	}
 }
 
@@ -161,7 +161,7 @@ func (s *Service) changeResponse(
 	ch *conditionalWrite, res *coordinator.ChangeResult, explain *pb.Explain,
 ) *pb.ChangeResponse {
 	resp := &pb.ChangeResponse{
-		Context: s.sealContext(causal.Linear, ch.item, res.State), Repeated: res.IsDuplicate,
+		Context: s.encodeContextToken(causal.Linear, ch.key, res.State), Repeated: res.IsDuplicate,
 		ClockOffsetMs: uint32(s.clock.MaxOffset().Milliseconds()),
 		Acknowledged:  uint32(ring.RequiredResponses(ring.Majority, ch.bucket.N)), Explain: explain,
 	}
@@ -200,10 +200,10 @@ var conditionalWriteRejections = [...]struct {
 	coordinator.StaleFencingToken: {pb.Reason_REASON_STALE_TOKEN,
 		"stale fencing token: the item was written under a newer lease"},
 	coordinator.NotANumber: {pb.Reason_REASON_PRECONDITION_FAILED, "the item's value is not a 64-bit integer"},
-	coordinator.NumberTooLarge: {pb.Reason_REASON_PRECONDITION_FAILED,
+	coordinator.IncrementOverflow: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"the new counter value overflows a 64-bit integer: the value must be between " +
 			strconv.Itoa(math.MinInt64) + " and " + strconv.Itoa(math.MaxInt64)},
-	coordinator.RefusedBefore: {pb.Reason_REASON_PRECONDITION_FAILED,
+	coordinator.PreviouslyRefused: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"write condition not met on an earlier attempt of this request"},
 }
 
@@ -248,10 +248,10 @@ func (s *Service) isLinearizable(ctx context.Context, bucket string) bool {
 	return err == nil && b.Policy == causal.Linear
 }
 
-// checkLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require
+// normalizeLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require
 // a majority, except that a read may use R=1 and accept a stale value or a proposal that never
 // commits. For other buckets it returns level unchanged.
-func checkLinearizableLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
+func normalizeLinearizableLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
 	switch {
 	case b.Policy != causal.Linear, level == ring.Majority, level == 1 && forRead && b.N > 1:
 		return level, nil

@@ -85,7 +85,7 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 	node := &changingNode{nextEpoch: newTestEpoch(t, 2, 3, 4)}
 	node.epoch.Store(newTestEpoch(t, 1, 2, 3))
 	clock := causal.NewClock(time.Now, time.Minute, 0)
-	clock.Raise(causal.MaxHLC)
+	clock.RaiseBound(causal.MaxHLC)
 	pool := workers.New(1, time.Second)
 	defer pool.Close()
 	gate := admission.New(admission.Options{Now: time.Now})

@@ -53,5 +53,5 @@ func formatLevel(c *pb.Consistency) string {
 	if k, ok := c.GetKind().(*pb.Consistency_Replicas); ok {
 		return strconv.FormatUint(uint64(k.Replicas), 10)
 	}
-	return admission.LevelName(c)
+	return admission.ConsistencyLabel(c)
 }

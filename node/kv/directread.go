@@ -71,7 +71,7 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 func (s *Service) directReadReply(
 	req *pb.OwnRequest, policy causal.Policy, item causal.ItemKey, result coordinator.ReadReply,
 ) *pb.OwnReply {
-	now := s.clock.Current()
+	now := s.clock.Peek()
 	alloc := new(struct { // allocate the reply and its digest at once
 		reply  pb.OwnReply
 		digest causal.Digest
@@ -87,7 +87,7 @@ func (s *Service) directReadReply(
 			at = 0
 		}
 		alloc.reply.Item = &pb.GetResponse{
-			Versions: visibleVersionsAt(result.State, at), Context: s.sealContext(policy, item, result.State),
+			Versions: visibleVersionsAt(result.State, at), Context: s.encodeContextToken(policy, item, result.State),
 			Answered: req.GetOwners(),
 		}
 	}
@@ -113,7 +113,7 @@ func (s *Service) planDirectRead(
 	if b.ID != req.GetBucketId() {
 		return nil, read, staleClientError("the id of bucket", b.Name)
 	}
-	item, err := ItemKey(b, req.GetKey())
+	item, err := ParseItemKey(b, req.GetKey())
 	if err != nil {
 		return nil, read, err
 	}
@@ -127,14 +127,14 @@ func (s *Service) planDirectRead(
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
 	}
 	owners := len(epoch.Owners(partition, group))
-	if _, err := checkLinearizableLevel(b, r, true); err != nil || ring.IsPerDatacenter(r) ||
+	if _, err := normalizeLinearizableLevel(b, r, true); err != nil || ring.IsPerDatacenter(r) ||
 		ring.RequiredResponses(r, owners) != int(req.GetOwners()) {
 		return nil, read, staleClientError("the read consistency level of bucket", b.Name)
 	}
 	if epoch.Moves(partition, group) || !epoch.IsOwner(partition, group, s.self) {
 		return nil, read, staleClientError("the owners of the item in bucket", b.Name)
 	}
-	if int(req.GetOwners()) <= owners/2 && s.replicas.Incomplete(epoch, partition, group) {
+	if int(req.GetOwners()) <= owners/2 && s.replicas.MayBeIncomplete(epoch, partition, group) {
 		// Reject the read so that the client falls back to Get, which queries additional owners
 		// when a replica is incomplete.
 		return nil, read, rpcerr.NotReady(
@@ -155,7 +155,7 @@ func staleClientError(subject, name string) error {
 // handle any replica failure.
 func redirectToGet(err error) error {
 	if size := rpcerr.OversizedRecordBytes(err); size > 0 {
-		return admission.TooLargeForSession(size)
+		return admission.TooLargeForSessionError(size)
 	}
 	f := *rpcerr.From(err)
 	f.Metadata = maps.Clone(f.Metadata)

@@ -37,7 +37,9 @@ func (s *Service) forward(
 // forwarder implements the methods of coordinator.Forwarder that are the same for all writes.
 type forwarder struct{ s *Service }
 
-func (forwarder) Classify(err error) coordinator.Failure { return rpcerr.ClassifyCoordinatorError(err) }
+func (forwarder) Classify(err error) coordinator.FailureClass {
+	return rpcerr.ClassifyCoordinatorError(err)
+}
 
 func (f forwarder) RecordTrace(ctx context.Context, t *coordinator.Trace) {
 	f.s.recordTrace(ctx, t, false)
@@ -121,7 +123,7 @@ func (f *changeForwarder) Forward(ctx context.Context, to ring.NodeID, timeout t
 func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb.ForwardReply, err error) {
 	call, start := &admission.Call{Context: ctx, Forwarded: true}, time.Now()
 	// Finish before the sender's deadline, so that it receives the error with the write's progress.
-	ctx, cancel := s.gate.WithDeadline(call)
+	ctx, cancel := s.gate.WithRequestDeadline(call)
 	defer cancel()
 	select {
 	case <-s.ready: // the node knows the cluster's membership
@@ -132,7 +134,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		return nil, err
 	}
 	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()))
-	release, err := s.gate.Admit(nil, size, size <= admission.MaxSmallValueBytes)
+	release, err := s.gate.ReserveCapacity(nil, size, size <= admission.MaxSmallValueBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -162,11 +164,11 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		})
 		return &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: resp}}, err
 	case *pb.Forward_Put:
-		w, err = s.checkPut(ctx, req.Put)
+		w, err = s.parsePut(ctx, req.Put)
 	case *pb.Forward_Delete:
-		w, err = s.checkDelete(ctx, req.Delete)
+		w, err = s.parseDelete(ctx, req.Delete)
 	case *pb.Forward_Touch:
-		w, err = s.checkTouch(ctx, req.Touch)
+		w, err = s.parseTouch(ctx, req.Touch)
 	default:
 		err = errors.New("the forwarded request is empty")
 	}

@@ -13,14 +13,14 @@ import (
 // maxIDRetries is the maximum number of times that a write is retried with a new request id.
 const maxIDRetries = 5
 
-// retryWithNewID wraps done so that a write that fails with REQUEST_TOO_OLD is dispatched again
+// withNewIDRetry wraps done so that a write that fails with REQUEST_TOO_OLD is dispatched again
 // with a new request id. It is used only if this node generated the id.
 //
 // An item remembers a limited number of request ids to detect duplicates. If it is written
 // frequently through several coordinators, even a first attempt can be rejected as too old. The
 // retry is safe: had there been another attempt with the same id, the error would have been
 // OUTCOME_UNKNOWN.
-func (s *Service) retryWithNewID(
+func (s *Service) withNewIDRetry(
 	ctx context.Context, w *write, forward *pb.Forward, done func(*pb.PutResponse, error),
 ) func(*pb.PutResponse, error) {
 	return func(resp *pb.PutResponse, err error) {

@@ -30,7 +30,7 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 			"too many items in the batch: %d (maximum %d)", len(req.GetItems()), maxBatchItems)
 	}
 	resp := &pb.BatchPutResponse{Results: make([]*pb.BatchPutResult, len(req.GetItems()))}
-	s.workers.Each(len(req.GetItems()), func(i int) {
+	s.workers.ParallelFor(len(req.GetItems()), func(i int) {
 		item := req.GetItems()[i]
 		ok, err := s.Put(ctx, &pb.PutRequest{
 			Bucket: req.GetBucket(), Key: item.GetKey(), Value: item.GetValue(), Context: item.GetContext(),
@@ -56,7 +56,7 @@ func (s *Service) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse,
 
 // startGet is the asynchronous form of Get. It blocks only if the bucket is not known locally.
 func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*pb.GetResponse, error)) {
-	get, err := s.checkGet(ctx, req)
+	get, err := s.parseGet(ctx, req)
 	if err != nil {
 		done(nil, err)
 		return
@@ -64,7 +64,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 	start := s.coordinator.StartGet
 	if get.Policy == causal.Linear && get.R == ring.Majority {
 		start = func(ctx context.Context, get coordinator.GetRequest, done func(coordinator.GetResult, error)) {
-			s.workers.Go(func() { done(s.coordinator.GetLatest(ctx, get)) })
+			s.workers.Go(func() { done(s.coordinator.GetLinearizable(ctx, get)) })
 		}
 	}
 	start(ctx, get, func(res coordinator.GetResult, err error) {
@@ -76,14 +76,14 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 		s.runInlineIfSmall(res.State.Size(), func() {
 			done(&pb.GetResponse{
 				Versions: visibleVersionsAt(res.State, res.AsOf),
-				Context:  s.sealContext(get.Policy, get.Item, res.State),
+				Context:  s.encodeContextToken(get.Policy, get.Item, res.State),
 				Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
 			}, nil)
 		})
 	})
 }
 
-func (s *Service) checkGet(ctx context.Context, req *pb.GetRequest) (get coordinator.GetRequest, err error) {
+func (s *Service) parseGet(ctx context.Context, req *pb.GetRequest) (get coordinator.GetRequest, err error) {
 	b, err := s.buckets.Bucket(ctx, req.GetBucket())
 	if err != nil {
 		return get, err
@@ -92,11 +92,11 @@ func (s *Service) checkGet(ctx context.Context, req *pb.GetRequest) (get coordin
 		Group: b.Group, Policy: b.Policy, Strict: isStrict(req.GetOptions().GetMode()), Sync: b.Sync,
 		Explain: req.GetOptions().GetExplain(),
 	}
-	if get.Item, err = ItemKey(b, req.GetKey()); err == nil {
+	if get.Item, err = ParseItemKey(b, req.GetKey()); err == nil {
 		get.R, err = s.resolveRequestLevel("R", req.GetOptions().GetR(), b.R, b.N, req.GetOptions().GetDatacenter())
 	}
 	if err == nil {
-		get.R, err = checkLinearizableLevel(b, get.R, true)
+		get.R, err = normalizeLinearizableLevel(b, get.R, true)
 	}
 	return get, err
 }
@@ -128,11 +128,11 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 	return out
 }
 
-// sealContext returns the causal context of state as an authenticated token for the client. A write
+// encodeContextToken returns the causal context of state as an authenticated token for the client. A write
 // with that token replaces every version of state, so the caller must return all unexpired versions
 // to the client. The token also covers expired versions: as with tombstones, the client has
 // observed that they are gone.
-func (s *Service) sealContext(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
+func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
 	if len(state.Versions) == 0 {
 		if policy != causal.Linear {
 			return nil
@@ -201,7 +201,7 @@ func (s *Service) traceToProto(t *coordinator.Trace) *pb.Explain {
 	return out
 }
 
-func (s *Service) replicaTrace(m coordinator.Message) *pb.ReplicaTrace {
+func (s *Service) replicaTrace(m coordinator.TraceMessage) *pb.ReplicaTrace {
 	out := &pb.ReplicaTrace{
 		NodeId: m.Node[:], Node: s.cluster.Name(m.Node), Zone: s.cluster.Zone(m.Node), Fallback: m.Fallback,
 		Hedged: m.Hedged, Action: m.Action,
@@ -247,19 +247,19 @@ func outcomeText(err error) string {
 	return err.Error()
 }
 
-// ItemKey validates a client-supplied key and converts it to an item key in bucket b. The
+// ParseItemKey validates a client-supplied key and converts it to an item key in bucket b. The
 // coordinator relies on this validation and does not repeat it.
-func ItemKey(b *metadata.Bucket, k *pb.ItemKey) (causal.ItemKey, error) {
+func ParseItemKey(b *metadata.Bucket, k *pb.ItemKey) (causal.ItemKey, error) {
 	switch pk, sk := k.GetPartitionKey(), k.GetSortKey(); {
 	case len(pk) == 0:
 		return causal.ItemKey{}, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"the partition key is empty: must be 1 to %d bytes", storage.MaxPartitionKey)
-	case len(pk) > storage.MaxPartitionKey:
+			"the partition key is empty: must be 1 to %d bytes", storage.MaxPartitionKeyBytes)
+	case len(pk) > storage.MaxPartitionKeyBytes:
 		return causal.ItemKey{}, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"the partition key is too long: %d bytes (maximum %d)", len(pk), storage.MaxPartitionKey)
-	case len(sk) > storage.MaxSortKey:
+			"the partition key is too long: %d bytes (maximum %d)", len(pk), storage.MaxPartitionKeyBytes)
+	case len(sk) > storage.MaxSortKeyBytes:
 		return causal.ItemKey{}, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"the sort key is too long: %d bytes (maximum %d)", len(sk), storage.MaxSortKey)
+			"the sort key is too long: %d bytes (maximum %d)", len(sk), storage.MaxSortKeyBytes)
 	default:
 		return causal.ItemKey{Bucket: b.ID, Partition: pk, Sort: sk}, nil
 	}

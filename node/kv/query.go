@@ -34,7 +34,7 @@ const (
 	scanPageItems    = 500
 	// maxPageTokenBytes is the maximum size of a page token: a checksum, a ring token, a partition
 	// key and a sort key. Escaping may double the size of each key.
-	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKey+2)
+	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2)
 	// maxQueryPages limits the pages that one query reads from the replicas when it finds few live
 	// items. At the limit, or when the deadline may not allow another page, the query returns the
 	// items found so far and a page token.
@@ -47,7 +47,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	if err != nil {
 		return nil, err
 	}
-	item, err := ItemKey(b, &pb.ItemKey{PartitionKey: req.GetPartitionKey()})
+	item, err := ParseItemKey(b, &pb.ItemKey{PartitionKey: req.GetPartitionKey()})
 	if err != nil {
 		return nil, err
 	}
@@ -59,10 +59,10 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	if err != nil {
 		return nil, err
 	}
-	if len(req.GetFrom()) > storage.MaxSortKey || len(req.GetTo()) > storage.MaxSortKey {
+	if len(req.GetFrom()) > storage.MaxSortKeyBytes || len(req.GetTo()) > storage.MaxSortKeyBytes {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"a sort key bound in the query is too long: %d bytes (maximum %d)",
-			max(len(req.GetFrom()), len(req.GetTo())), storage.MaxSortKey)
+			max(len(req.GetFrom()), len(req.GetTo())), storage.MaxSortKeyBytes)
 	}
 	read.Token, read.Reverse, read.Explain = ring.TokenOf(item.Bucket, item.Partition),
 		req.GetReverse(), req.GetOptions().GetExplain()
@@ -90,7 +90,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 		if err != nil {
 			return nil, err
 		}
-		items, truncated, err := s.pageItems(b, &page, false, &size)
+		items, truncated, err := s.pageToResponseItems(b, &page, false, &size)
 		if err != nil {
 			return nil, err
 		}
@@ -110,7 +110,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 		}
 		resumeAfter(&read, page.LastKey)
 		// The range holds mostly deleted or expired items, so read further ahead.
-		read.ExtraItems = min(max(8*read.ExtraItems, read.LimitItems), maxQueryLimit)
+		read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
 	}
 }
 
@@ -144,7 +144,7 @@ func queryLimit(req *pb.QueryRequest) (int, error) {
 func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinator.PageRequest, error) {
 	r, err := s.resolveRequestLevel("R", o.GetR(), b.R, b.N, o.GetDatacenter())
 	if err == nil {
-		r, err = checkLinearizableLevel(b, r, true)
+		r, err = normalizeLinearizableLevel(b, r, true)
 	}
 	return coordinator.PageRequest{
 		Bucket: b.ID, Group: b.Group, R: r, Policy: b.Policy, Strict: isStrict(o.GetMode()),
@@ -175,11 +175,11 @@ func resumeAfter(read *coordinator.PageRequest, last []byte) {
 	read.Start = append(bytes.Clone(last), 0)
 }
 
-// pageItems converts a page of a range read to response items and adds their encoded size to *size,
+// pageToResponseItems converts a page of a range read to response items and adds their encoded size to *size,
 // the response size so far. With keysOnly it omits the values. It then omits the causal contexts
 // too, because a context must cover only values that the client has seen. If the response would
 // exceed maxResponseBytes, it truncates page in place and sets truncated.
-func (s *Service) pageItems(
+func (s *Service) pageToResponseItems(
 	b *metadata.Bucket, page *coordinator.Page, keysOnly bool, size *int,
 ) (out []*pb.Item, truncated bool, err error) {
 	for i, item := range page.Items {
@@ -192,7 +192,7 @@ func (s *Service) pageItems(
 			Versions: visibleVersionsAt(item.State, page.AsOf),
 		}
 		if !keysOnly {
-			pbItem.Context = s.sealContext(b.Policy, key, item.State)
+			pbItem.Context = s.encodeContextToken(b.Policy, key, item.State)
 		} else {
 			for _, v := range pbItem.Versions {
 				v.Value = nil
@@ -226,12 +226,12 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 		return err
 	}
 	scan := &scan{
-		kv: s, bucket: b, read: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
+		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream,
 	}
-	scan.fingerprint = scanFingerprint(b.ID)
+	scan.pageTokenFingerprint = scanFingerprint(b.ID)
 	if len(req.GetResumeToken()) > 0 {
-		last, err := decodePageToken(scan.fingerprint, req.GetResumeToken())
+		last, err := decodePageToken(scan.pageTokenFingerprint, req.GetResumeToken())
 		if err != nil {
 			return err
 		}
@@ -260,21 +260,21 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 // scan is the state of one Scan call. It tracks its position by ring token rather than by partition
 // number, because the number of partitions and their owners can change during the scan.
 type scan struct {
-	kv             *Service
-	bucket         *metadata.Bucket
-	read           coordinator.PageRequest
-	fingerprint    []byte
-	keysOnly       bool
-	remainingItems uint64     // items left before the limit; 0 if there is no limit
-	startToken     ring.Token // ring token at which the next partition starts or resumes
-	lastKey        []byte     // key to resume after; nil to start at startToken
-	stream         grpc.ServerStream
+	kv                   *Service
+	bucket               *metadata.Bucket
+	pageRequest          coordinator.PageRequest
+	pageTokenFingerprint []byte
+	keysOnly             bool
+	remainingItems       uint64     // items left before the limit; 0 if there is no limit
+	startToken           ring.Token // ring token at which the next partition starts or resumes
+	lastKey              []byte     // key to resume after; nil to start at startToken
+	stream               grpc.ServerStream
 }
 
 // sendPartition sends the items from the current position to the end of its ring partition. more is
 // false once the scan reaches its item limit or the end of the ring.
 func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
-	read := s.read
+	read := s.pageRequest
 	read.Token = s.startToken
 	read.Start, read.End = storage.TokenRangeBounds(uint64(s.startToken), math.MaxUint64)
 	if s.lastKey != nil {
@@ -300,7 +300,7 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 			return page.PartitionEndToken < math.MaxUint64, nil
 		}
 		if sent == 0 { // every item was deleted or expired, so read further ahead
-			read.ExtraItems = min(max(8*read.ExtraItems, read.LimitItems), maxQueryLimit)
+			read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
 		}
 		resumeAfter(&read, page.LastKey)
 		// The token falls in a different partition if this one was split during the scan.
@@ -325,7 +325,7 @@ func (s *scan) sendPage(
 		return page, 0, err
 	}
 	size := 0
-	items, _, err := s.kv.pageItems(s.bucket, &page, s.keysOnly, &size)
+	items, _, err := s.kv.pageToResponseItems(s.bucket, &page, s.keysOnly, &size)
 	if err != nil {
 		return page, 0, err
 	}
@@ -335,7 +335,7 @@ func (s *scan) sendPage(
 		position = append(position, maxKeySuffix...)
 	}
 	reply := &pb.ScanResponse{
-		Items: items, ResumeToken: encodePageToken(s.fingerprint, position),
+		Items: items, ResumeToken: encodePageToken(s.pageTokenFingerprint, position),
 		Progress: scanProgress(position, page),
 	}
 	return page, len(items), s.stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))

@@ -38,7 +38,7 @@ func (s *Service) ReadState(
 	get := s.coordinator.Get
 	switch b.Policy {
 	case causal.Linear:
-		get = s.coordinator.GetLatest
+		get = s.coordinator.GetLinearizable
 	default:
 		all := req
 		all.R = b.N
@@ -61,7 +61,7 @@ func (s *Service) Replace(
 ) (causal.Past, error) {
 	put := &pb.PutRequest{
 		Bucket: b.Name, Key: &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort}, Value: w.Value,
-		Context: s.sealContext(b.Policy, key, read), RequestId: w.RequestID[:],
+		Context: s.encodeContextToken(b.Policy, key, read), RequestId: w.RequestID[:],
 		Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}},
 		Options: &pb.WriteOptions{
 			W:    &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}},

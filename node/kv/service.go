@@ -38,7 +38,7 @@ type Service struct {
 	state         *metadata.Manager
 	cluster       Cluster
 	buckets       Buckets
-	keys          Keys
+	keys          SealerProvider
 	gate          *admission.Gate
 	coordinator   *coordinator.Coordinator
 	replicas      *replica.Replicas
@@ -57,20 +57,20 @@ type Service struct {
 
 // Options holds the dependencies of a Service.
 type Options struct {
-	Config      config.Config
-	Rand        io.Reader
-	Clock       *causal.Clock
-	State       *metadata.Manager
-	Cluster     Cluster
-	Buckets     Buckets
-	Keys        Keys
-	Gate        *admission.Gate
-	Coordinator *coordinator.Coordinator
-	Replicas    *replica.Replicas // serves the local part of client-coordinated reads
-	Peers       Peers
-	Backup      *backup.Feed  // source of change feeds
-	Workers     *workers.Pool // runs session calls, batch items and other blocking work
-	Waits       *WaitRegistry // shared with the local replica, which reports changes to it
+	Config        config.Config
+	Rand          io.Reader
+	Clock         *causal.Clock
+	Metadata      *metadata.Manager
+	Cluster       Cluster
+	Buckets       Buckets
+	Keys          SealerProvider
+	Gate          *admission.Gate
+	Coordinator   *coordinator.Coordinator
+	Replicas      *replica.Replicas // serves the local part of client-coordinated reads
+	Peers         Peers
+	ChangeFeed    *backup.Feed  // source of change feeds
+	Workers       *workers.Pool // runs session calls, batch items and other blocking work
+	ChangeWaiters *WaitRegistry // shared with the local replica, which reports changes to it
 	// Ready is closed when the node first accepts requests. Stopping is canceled when shutdown
 	// begins.
 	Ready    <-chan struct{}
@@ -93,8 +93,8 @@ type Buckets interface {
 	HasBucket(name string) bool
 }
 
-// Keys provides the current causal.Sealer, which encodes and authenticates causal context tokens.
-type Keys interface{ Sealer() *causal.Sealer }
+// SealerProvider provides the current causal.Sealer, which encodes and authenticates causal context tokens.
+type SealerProvider interface{ Sealer() *causal.Sealer }
 
 // Peers sends requests to other nodes.
 type Peers interface {
@@ -104,9 +104,9 @@ type Peers interface {
 // New returns a Service with the given dependencies.
 func New(o Options) *Service {
 	return &Service{
-		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.State, cluster: o.Cluster,
+		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.Metadata, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
-		peers: o.Peers, changeFeed: o.Backup, workers: o.Workers, changeWaiters: o.Waits, ready: o.Ready,
+		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping,
 	}
 }

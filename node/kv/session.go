@@ -256,7 +256,7 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 	}
 	if used := len(s.inFlight); used >= maxSessionCalls {
 		return svc.gate.RejectOverloaded(&inflight.OverloadError{
-			Bound: inflight.Requests, InUse: int64(used), Limit: maxSessionCalls, Requested: 1,
+			Kind: inflight.RequestLimit, InUse: int64(used), Limit: maxSessionCalls, Requested: 1,
 		})
 	}
 	return nil
@@ -264,7 +264,7 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 
 // startCall executes an admitted call with the same semantics as the corresponding unary RPC.
 func (s *session) startCall(m *pb.SessionRequest, receivedAt time.Time) {
-	call := &admission.Call{Context: s.ctx, RejectLarge: m.GetGet() != nil, Traceparent: m.GetTraceparent()}
+	call := &admission.Call{Context: s.ctx, RejectLargeReads: m.GetGet() != nil, Traceparent: m.GetTraceparent()}
 	if m.GetTimeoutUs() > 0 {
 		timeout := min(m.GetTimeoutUs(), uint64(maxSessionTimeout.Microseconds()))
 		call.ReportedDeadline = receivedAt.Add(time.Duration(timeout) * time.Microsecond)

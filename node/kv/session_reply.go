@@ -30,7 +30,7 @@ const (
 func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	out := queuedReply{reply: reply, size: wire.Size(reply), admitted: true}
 	if isRead(m) && out.size > maxSessionItemBytes {
-		out = substituteReply(m, admission.TooLargeForSession(out.size))
+		out = queuedErrorReply(m, admission.TooLargeForSessionError(out.size))
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -41,7 +41,7 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
 	nodeFull := out.size > tinyReplyBytes && nodeBytes.Load()+int64(out.size) > maxNodeReplyBytes
 	if sessionFull || nodeFull {
-		out = substituteReply(m, replyBufferFullError(m))
+		out = queuedErrorReply(m, replyBufferFullError(m))
 	}
 	s.replyQueue = append(s.replyQueue, out)
 	s.queuedBytes += out.size
@@ -49,8 +49,8 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	workers.Notify(s.wakeWriter)
 }
 
-// substituteReply returns an error reply to queue in place of a reply that cannot be sent.
-func substituteReply(m *pb.SessionRequest, f *rpcerr.Fault) queuedReply {
+// queuedErrorReply returns an error reply to queue in place of a reply that cannot be sent.
+func queuedErrorReply(m *pb.SessionRequest, f *rpcerr.Fault) queuedReply {
 	reply := errorReply(m, f)
 	return queuedReply{reply: reply, size: wire.Size(reply), admitted: true}
 }
@@ -137,8 +137,8 @@ func (f *sessionFrame) Receive(b []byte) error {
 	return nil
 }
 
-// requestsField is the protobuf field number of SessionRequests.requests.
-const requestsField = 1
+// requestsFieldNumber is the protobuf field number of SessionRequests.requests.
+const requestsFieldNumber = 1
 
 // decodeCalls decodes a frame. It checks the limits on calls and fields before it unmarshals
 // anything.
@@ -148,7 +148,7 @@ func decodeCalls(b []byte) ([]*pb.SessionRequest, error) {
 		maxCalls = 1
 	}
 	err := frames.WalkFields(b, maxCalls, func(field protowire.Number, call []byte) error {
-		if field != requestsField { // unknown field from a newer client
+		if field != requestsFieldNumber { // unknown field from a newer client
 			return nil
 		}
 		return frames.WalkFields(call, maxFieldsPerCall, nil)

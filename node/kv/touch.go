@@ -19,12 +19,12 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
-	w, err := s.checkTouch(ctx, req)
+	w, err := s.parseTouch(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.state.RequireTouch(ctx); err != nil {
-		if _, tooOld := errors.AsType[*metadata.TooOldError](err); tooOld {
+	if err := s.state.EnableTouchFeature(ctx); err != nil {
+		if _, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err); tooOld {
 			// Return the code that an older node would return, so that clients see the same error
 			// whether this node or another member lacks support for Touch.
 			err = &rpcerr.Fault{
@@ -48,8 +48,8 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	return resp, err
 }
 
-func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write, error) {
-	w, err := s.checkWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
+func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -61,7 +61,7 @@ func (s *Service) checkTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"too many item versions in the request: %d (maximum %d)", n, maxVersions)
 	}
-	w.ttlUpdate = &causal.TTLUpdate{Touch: true}
+	w.ttlUpdate = &causal.TTLUpdate{TouchOnly: true}
 	for _, d := range req.GetVersions() {
 		dot := causal.Dot{Actor: causal.Actor(d.GetActor()), HLC: causal.HLC(d.GetHlc())}
 		w.ttlUpdate.OnlyDots = append(w.ttlUpdate.OnlyDots, dot)

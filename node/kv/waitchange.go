@@ -39,7 +39,7 @@ func (s *Service) WaitChange(ctx context.Context, req *pb.WaitChangeRequest) (*p
 			"bucket %s is not linearizable; waiting for a change requires a bucket created with --conflict linearizable",
 			rpcerr.QuoteTruncated(b.Name))
 	}
-	item, err := ItemKey(b, req.GetKey())
+	item, err := ParseItemKey(b, req.GetKey())
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	if err != nil {
 		return result, err
 	}
-	res, err := s.coordinator.GetLatest(ctx, coordinator.GetRequest{Item: item, Group: b.Group, Policy: b.Policy})
+	res, err := s.coordinator.GetLinearizable(ctx, coordinator.GetRequest{Item: item, Group: b.Group, Policy: b.Policy})
 	if err != nil {
 		return result, err
 	}
@@ -91,7 +91,7 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 		}
 		if expires := result.current.GetExpiresAtMs(); expires > 0 {
 			result.nextPollDelay = min(result.nextPollDelay,
-				max(time.UnixMilli(expires).Sub(s.clock.Physical()), minPollInterval))
+				max(time.UnixMilli(expires).Sub(s.clock.WallTime()), minPollInterval))
 		}
 	}
 	return result, nil

@@ -20,7 +20,7 @@ type WaitRegistry struct {
 	items    map[itemMapKey]*polledItem
 }
 
-// itemMapKey is a comparable form of causal.ItemKey.
+// itemMapKey is a comparable form of causal.ParseItemKey.
 type itemMapKey struct {
 	bucket          uint64
 	partition, sort string

@@ -23,12 +23,12 @@ const (
 	// the changes of that second have usually been written to the nodes' archive spools (local
 	// files that await upload).
 	segmentFlushDelay = 100 * time.Millisecond
-	// scanReplayMargin applies to a client that scans a bucket and then follows its change feed.
+	// feedStartMarginForScan applies to a client that scans a bucket and then follows its change feed.
 	// The feed starts this long before the scan, so that it includes writes that the scan may miss.
 	// A retried write keeps its timestamp for up to a minute, so older writes have completed or
-	// failed by then. If backups were enabled less than scanReplayMargin ago, the feed can miss a
+	// failed by then. If backups were enabled less than feedStartMarginForScan ago, the feed can miss a
 	// write that was in flight when they were enabled.
-	scanReplayMargin = 90 * time.Second
+	feedStartMarginForScan = 90 * time.Second
 )
 
 // Watch streams a bucket's change feed.
@@ -45,7 +45,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	since, err := s.watchStart(ctx, b, req)
+	since, err := s.watchStartTimestamp(ctx, b, req)
 	if err != nil {
 		return err
 	}
@@ -68,7 +68,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 		if _, err := s.refreshBucket(ctx, b); err != nil {
 			return err
 		}
-		now := s.clock.Physical()
+		now := s.clock.WallTime()
 		if !workers.Sleep(ctx, now.Truncate(time.Second).Add(time.Second+segmentFlushDelay).Sub(now)) {
 			return ctx.Err()
 		}
@@ -81,7 +81,7 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 	current, err := s.buckets.Bucket(ctx, b.Name)
 	switch {
 	case err != nil:
-	case current.ID == b.ID && current.RestoredAt() != b.RestoredAt():
+	case current.ID == b.ID && current.RestoreStartedAt() != b.RestoreStartedAt():
 		err = bucketRestoredError(current)
 	case current.ID != b.ID:
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
@@ -92,33 +92,33 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 	return current, err
 }
 
-// watchStart returns the timestamp after which the change feed starts. It falls on a whole second,
+// watchStartTimestamp returns the timestamp after which the change feed starts. It falls on a whole second,
 // because the archived change log is split into segments at whole seconds. A change feed does not
 // include restored items, so a start time before the bucket's last restore is rejected and the
 // client must read the bucket again.
-func (s *Service) watchStart(ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest) (causal.HLC, error) {
+func (s *Service) watchStartTimestamp(ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest) (causal.HLC, error) {
 	var from time.Time
 	margin := time.Duration(0)
 	switch {
 	case req.GetFromMs() < 0, req.GetFromMs() > 0 && req.GetBeforeScan():
 		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"invalid from_ms: must be a non-negative Unix time in milliseconds, and must be 0 if before_scan is set")
-	case len(req.GetPrefix()) > storage.MaxPartitionKey:
+	case len(req.GetPrefix()) > storage.MaxPartitionKeyBytes:
 		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"the key prefix is too long: %d bytes (maximum %d)", len(req.GetPrefix()),
-			storage.MaxPartitionKey)
+			storage.MaxPartitionKeyBytes)
 	case req.GetFromMs() > 0:
 		from = time.UnixMilli(req.GetFromMs())
 	case req.GetBeforeScan():
-		margin = scanReplayMargin
+		margin = feedStartMarginForScan
 	}
-	since, err := s.changeFeed.WatchStart(ctx, from, margin)
-	if restored := b.RestoredAt(); err == nil && since < restored {
+	since, err := s.changeFeed.ResolveWatchStart(ctx, from, margin)
+	if restored := b.RestoreStartedAt(); err == nil && since < restored {
 		if from.IsZero() {
 			since = causal.NewHLC(restored.Millis()+1000, 0).Boundary()
 			// Wait until the boundary has passed. Otherwise a client that resumes from it would be
 			// ahead of the cluster's clock.
-			if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.Physical())) {
+			if !workers.Sleep(ctx, since.Next().Time().Sub(s.clock.WallTime())) {
 				return 0, ctx.Err()
 			}
 			return since, nil
@@ -140,7 +140,7 @@ func (s *Service) adjustStartForRecreatedBucket(
 	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {
 	first = causal.NewHLC(b.Created.Millis()+1000, 0).Boundary()
-	if b.Generation == 1 || b.RestoredAt() != 0 || since > first {
+	if b.Generation == 1 || b.RestoreStartedAt() != 0 || since > first {
 		return since, since, nil
 	}
 	if from := req.GetFromMs(); from > 0 && from < b.Created.Millis() {
@@ -149,10 +149,10 @@ func (s *Service) adjustStartForRecreatedBucket(
 				"start again with --from beginning, which reads all existing items and then streams new changes",
 				rpcerr.QuoteTruncated(b.Name), b.Created.Time().Format(time.RFC3339))}
 	}
-	if !workers.Sleep(ctx, first.Next().Time().Sub(s.clock.Physical())) {
+	if !workers.Sleep(ctx, first.Next().Time().Sub(s.clock.WallTime())) {
 		return 0, 0, ctx.Err()
 	}
-	if start = b.Created.Boundary(); start < s.state.Snapshot().Archiving.From {
+	if start = b.Created.Boundary(); start < s.state.Snapshot().Archiving.LogStart {
 		start = since // the archive does not cover the second in which the bucket was created
 	}
 	return start, first, nil
@@ -163,7 +163,7 @@ func bucketRestoredError(b *metadata.Bucket) error {
 	return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD, Message: fmt.Sprintf(
 		"the change feed cannot continue because bucket %s was restored from a backup at %s; "+
 			"start again with --from beginning, which reads all existing items and then streams new changes",
-		rpcerr.QuoteTruncated(b.Name), b.RestoredAt().Time().Format(time.RFC3339))}
+		rpcerr.QuoteTruncated(b.Name), b.RestoreStartedAt().Time().Format(time.RFC3339))}
 }
 
 // watcher sends changes to a client.
@@ -189,7 +189,7 @@ func (w *watcher) sendEntries(entries []*pb.RangeItem) error {
 
 // sendChanges sends one response. A large one waits for its memory quota, as in other requests.
 func (w *watcher) sendChanges(items []archivedItem) error {
-	now := w.s.clock.Current()
+	now := w.s.clock.Peek()
 	reply := &pb.WatchResponse{Changes: make([]*pb.Change, 0, len(items))}
 	for _, item := range items {
 		if len(item.state.Versions) > 0 {

@@ -82,7 +82,7 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 		}
 		read, cancel := context.WithTimeout(ctx, w.s.cfg.RequestTimeout)
 		req := coordinator.GetRequest{Item: proposal.key, Group: b.Group, Policy: b.Policy}
-		result, err := w.s.coordinator.GetDecided(read, req, proposal.state.Ballot())
+		result, err := w.s.coordinator.GetResolvingProposal(read, req, proposal.state.Ballot())
 		cancel()
 		switch {
 		case err == nil && len(result.State.Versions) == 0: // the tombstone may have been purged

@@ -16,12 +16,12 @@ import (
 
 // write is a validated put, delete or touch (TTL update).
 type write struct {
-	bucket     *metadata.Bucket
-	item       causal.ItemKey
-	writeLevel int // write consistency level: a replica count or one of package ring's symbolic levels
-	strict     bool
-	sync       bool
-	explain    bool
+	bucket       *metadata.Bucket
+	key          causal.ItemKey
+	writeLevel   int // write consistency level: a replica count or one of package ring's symbolic levels
+	strictQuorum bool
+	sync         bool
+	explain      bool
 	// idRetriesLeft is the number of remaining retries with a new request id. It is zero if the
 	// client supplied the id.
 	idRetriesLeft int
@@ -67,7 +67,7 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 	if wildcard {
 		req.Context = nil
 	}
-	if w, err = s.checkPut(ctx, req); err == nil && wildcard {
+	if w, err = s.parsePut(ctx, req); err == nil && wildcard {
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
@@ -101,7 +101,7 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 	if len(got.State.Versions) == 0 {
 		return nil, nil
 	}
-	return s.keys.Sealer().Seal(w.item, w.Context), nil
+	return s.keys.Sealer().Seal(w.key, w.Context), nil
 }
 
 // Delete writes a tombstone. Without a causal context, it deletes all existing versions.
@@ -137,7 +137,7 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 	if bytes.Equal(req.GetContext(), wildcardContext) {
 		req.Context = nil
 	}
-	if w, err = s.checkDelete(ctx, req); err == nil && len(req.GetContext()) == 0 {
+	if w, err = s.parseDelete(ctx, req); err == nil && len(req.GetContext()) == 0 {
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
@@ -181,15 +181,15 @@ func (s *Service) ensureRequestID(given []byte) ([]byte, error) {
 	if len(given) > 0 {
 		return given, nil
 	}
-	id, err := causal.NewRequestID(s.clock.Physical().UnixMilli(), s.rand)
+	id, err := causal.NewRequestID(s.clock.WallTime().UnixMilli(), s.rand)
 	return id[:], err
 }
 
-func (s *Service) checkPut(ctx context.Context, req *pb.PutRequest) (*write, error) {
+func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest) (*write, error) {
 	if err := s.checkValueSize(len(req.GetValue())); err != nil {
 		return nil, err
 	}
-	w, err := s.checkWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
 	if err != nil {
 		return nil, err
 	}
@@ -227,28 +227,28 @@ func resolveTTL(b *metadata.Bucket, t *pb.TimeToLive) (time.Duration, error) {
 	}
 }
 
-func (s *Service) checkDelete(ctx context.Context, req *pb.DeleteRequest) (*write, error) {
-	w, err := s.checkWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
+func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
 	if err == nil {
 		w.Tombstone = true
 	}
 	return w, err
 }
 
-func (s *Service) checkWrite(
+func (s *Service) parseWrite(
 	ctx context.Context, bucket string, key *pb.ItemKey, token, requestID []byte, o *pb.WriteOptions,
 ) (*write, error) {
 	b, err := s.buckets.Bucket(ctx, bucket)
 	if err != nil {
 		return nil, err
 	}
-	w := &write{bucket: b, strict: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
+	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
 	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
-	if w.item, err = ItemKey(b, key); err != nil {
+	if w.key, err = ParseItemKey(b, key); err != nil {
 		return nil, err
 	}
 	if w.writeLevel, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
-		w.writeLevel, err = checkLinearizableLevel(b, w.writeLevel, false)
+		w.writeLevel, err = normalizeLinearizableLevel(b, w.writeLevel, false)
 	}
 	if err != nil {
 		return nil, err
@@ -263,10 +263,10 @@ func (s *Service) checkWrite(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
 	}
 	if len(token) > 0 {
-		if w.Context, err = s.keys.Sealer().Open(w.item, token); err != nil {
+		if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil {
 			return nil, err
 		}
-		if ahead := w.Context.MaxHLC().Time().Sub(s.clock.Physical()); ahead > s.clock.MaxOffset() {
+		if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_CONTEXT,
 				"the causal context contains a timestamp that is %v in the future", ahead)
 		}
@@ -280,7 +280,7 @@ func (s *Service) dispatchWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
 	if w.idRetriesLeft > 0 {
-		done = s.retryWithNewID(ctx, w, forwardReq, done)
+		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}
 	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain}
 	s.coordinator.DispatchPut(ctx, s.putRequest(w), f, func(res coordinator.PutResult, err error) {
@@ -295,7 +295,7 @@ func (s *Service) dispatchWrite(
 // putRequest returns the coordinator request for w.
 func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
-		Item: w.item, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strict,
+		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
 		Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
 	}
 	if w.ttlUpdate != nil {
@@ -328,7 +328,7 @@ func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *p
 	// this write also covers earlier siblings created on this node. The dot is compared because, on
 	// a retry, the sole version may be a later write that replaced this one.
 	if len(res.State.Versions) == 1 && res.State.Versions[0].Dot == res.Version.Dot {
-		resp.Context = s.sealContext(w.bucket.Policy, w.item, res.State)
+		resp.Context = s.encodeContextToken(w.bucket.Policy, w.key, res.State)
 	}
 	return resp
 }

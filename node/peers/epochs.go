@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// epochKey is the key under which a stale-epoch error's metadata holds the current ring epoch of
+// epochErrorMetadataKey is the key under which a stale-epoch error's metadata holds the current ring epoch of
 // the node that rejected the request.
-const epochKey = "epoch"
+const epochErrorMetadataKey = "epoch"
 
 // EpochNumber returns this node's ring epoch. It returns 0 before bootstrap, when the node cannot
 // serve any request.
@@ -84,29 +84,29 @@ func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeI
 // RejectStaleEpoch returns the error for a request that was routed with the outdated ring epoch
 // reqEpoch, and counts the rejection in the metrics.
 func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
-	p.metrics.StaleEpoch()
+	p.metrics.RecordStaleEpoch()
 	return &coordinator.StaleEpochError{Node: p.view.Self(), Epoch: epoch.Number, Err: &rpcerr.Fault{
 		Code: codes.Aborted, Reason: pb.Reason_REASON_STALE_EPOCH,
 		Message: fmt.Sprintf("the request uses outdated ring epoch %d; the current epoch is %d",
 			reqEpoch, epoch.Number),
-		Metadata: map[string]string{epochKey: strconv.FormatUint(epoch.Number, 10)},
+		Metadata: map[string]string{epochErrorMetadataKey: strconv.FormatUint(epoch.Number, 10)},
 	}}
 }
 
-// ConvertStaleError converts a stale-epoch error from node id to a *coordinator.StaleEpochError,
+// ConvertStaleEpochError converts a stale-epoch error from node id to a *coordinator.StaleEpochError,
 // and returns other errors unchanged. If the peer's epoch is newer, it wakes the background
 // metadata fetcher, so this node catches up regardless of how the caller handles the error.
-func (p *Peers) ConvertStaleError(id ring.NodeID, err error) error {
+func (p *Peers) ConvertStaleEpochError(id ring.NodeID, err error) error {
 	f, ok := errors.AsType[*rpcerr.Fault](err)
 	if !ok || f.Reason != pb.Reason_REASON_STALE_EPOCH {
 		return err
 	}
-	epoch, parseErr := strconv.ParseUint(f.Metadata[epochKey], 10, 64)
+	epoch, parseErr := strconv.ParseUint(f.Metadata[epochErrorMetadataKey], 10, 64)
 	if parseErr != nil {
 		return err
 	}
 	if epoch > p.EpochNumber() {
-		p.metadataFetcher.Wake()
+		p.metadataFetcher.ShortenBackoff()
 	}
 	return &coordinator.StaleEpochError{Node: id, Epoch: epoch, Err: f}
 }

@@ -45,10 +45,10 @@ type Options struct {
 }
 
 // Metrics counts the requests that this node rejects because their epoch is outdated.
-type Metrics interface{ StaleEpoch() }
+type Metrics interface{ RecordStaleEpoch() }
 
 // Waker is a background loop that can be woken without blocking.
-type Waker interface{ Wake() }
+type Waker interface{ ShortenBackoff() }
 
 // New returns a Peers with the given dependencies.
 func New(o Options) *Peers {
@@ -79,7 +79,7 @@ type callFunc func(context.Context, transport.Peer, *pb.PeerRequest) (*pb.PeerRe
 func (p *Peers) callVia(
 	ctx context.Context, send callFunc, id ring.NodeID, req *pb.PeerRequest,
 ) (*pb.PeerReply, error) {
-	to, err := p.resolve(id)
+	to, err := p.resolvePeer(id)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func (p *Peers) callVia(
 	return p.recordOutcome(id, req, start, reply, err)
 }
 
-func (p *Peers) resolve(id ring.NodeID) (transport.Peer, error) {
+func (p *Peers) resolvePeer(id ring.NodeID) (transport.Peer, error) {
 	addr, ok := p.view.PeerAddr(id)
 	to := transport.Peer{ID: transport.NodeID(id), Addr: addr}
 	if !ok {
@@ -115,15 +115,15 @@ func (p *Peers) recordOutcome(
 		p.detector.Report(id, outcome, end.Sub(start))
 	}
 	if refused, ok := errors.AsType[*transport.PeerError](err); ok {
-		return nil, p.ConvertStaleError(id, rpcerr.FromPeer(refused.Err))
+		return nil, p.ConvertStaleEpochError(id, rpcerr.FromPeer(refused.Err))
 	}
 	return reply, err
 }
 
-// Start is the asynchronous form of Call. It calls done no later than the deadline of ctx, or after
+// StartCall is the asynchronous form of Call. It calls done no later than the deadline of ctx, or after
 // RequestTimeout if ctx has none.
-func (p *Peers) Start(ctx context.Context, id ring.NodeID, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
-	to, err := p.resolve(id)
+func (p *Peers) StartCall(ctx context.Context, id ring.NodeID, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
+	to, err := p.resolvePeer(id)
 	if err != nil {
 		done(nil, err)
 		return
@@ -133,7 +133,7 @@ func (p *Peers) Start(ctx context.Context, id ring.NodeID, req *pb.PeerRequest, 
 	if !ok {
 		deadline = time.Now().Add(p.requestTimeout)
 	}
-	p.pool.Start(deadline, to, req, func(reply *pb.PeerReply, err error) {
+	p.pool.CallAsync(deadline, to, req, func(reply *pb.PeerReply, err error) {
 		done(p.recordOutcome(id, req, start, reply, err))
 	})
 }
@@ -156,7 +156,7 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 		return membership.OK
 	}
 	_, broken := errors.AsType[*transport.UnreachableError](err)
-	_, refused := errors.AsType[*transport.RefusedError](err)
+	_, refused := errors.AsType[*transport.HelloRefusedError](err)
 	if broken || refused {
 		return membership.Unreachable
 	}

@@ -14,16 +14,16 @@ import (
 
 // Options holds the dependencies of Replicas.
 type Options struct {
-	Cluster      Cluster
-	Store        *storage.Store
-	Clock        *causal.Clock
-	ClockGuard   *clockguard.Guard
-	Gate         *admission.Gate
-	Peers        *peers.Peers
-	Workers      *workers.Pool
-	Metrics      *telemetry.Metrics
-	Completeness Completeness
-	Waiters      Waiters
+	Cluster          Cluster
+	Store            *storage.Store
+	Clock            *causal.Clock
+	ClockGuard       *clockguard.Guard
+	Gate             *admission.Gate
+	Peers            *peers.Peers
+	Workers          *workers.Pool
+	Metrics          *telemetry.Metrics
+	StreamingTracker StreamingTracker
+	Waiters          Waiters
 }
 
 // Cluster is the node's view of the cluster.
@@ -34,12 +34,12 @@ type Cluster interface {
 	Name(ring.NodeID) string
 }
 
-// Completeness tracks the partitions that this node is still streaming after a ring change.
-type Completeness interface {
-	// Incomplete reports whether this node owns the partition but may be missing some of its items.
+// StreamingTracker tracks the partitions that this node is still streaming after a ring change.
+type StreamingTracker interface {
+	// MayBeIncomplete reports whether this node owns the partition but may be missing some of its items.
 	// Call it before reading the data, because streaming could finish between the read and a later
 	// call.
-	Incomplete(e *ring.Epoch, partition, group int) bool
+	MayBeIncomplete(e *ring.Epoch, partition, group int) bool
 }
 
 // Waiters holds the WaitChange calls, which wait for an item in a linearizable bucket to change.
@@ -49,8 +49,8 @@ type Waiters interface {
 	OnAccepted(causal.ItemKey)
 }
 
-// Hints replays the stored hints.
-type Hints interface {
+// HintReplayer replays the stored hints.
+type HintReplayer interface {
 	// RingChanged triggers a recheck of the hints, whose target owners may have changed.
 	RingChanged()
 }

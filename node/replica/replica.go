@@ -24,17 +24,17 @@ import (
 // replica is the local replica, as used by local and remote coordinators. It checks the ring epoch
 // of every read and write.
 type replica struct {
-	self         ring.NodeID
-	cluster      Cluster
-	store        *storage.Store
-	clock        *causal.Clock
-	clockGuard   *clockguard.Guard
-	peers        *peers.Peers
-	workers      *workers.Pool
-	metrics      *telemetry.Metrics
-	completeness Completeness
-	waiters      Waiters
-	hints        Hints // see Replicas.SetHints
+	self             ring.NodeID
+	cluster          Cluster
+	store            *storage.Store
+	clock            *causal.Clock
+	clockGuard       *clockguard.Guard
+	peers            *peers.Peers
+	workers          *workers.Pool
+	metrics          *telemetry.Metrics
+	streamingTracker StreamingTracker
+	waiters          Waiters
+	hintReplayer     HintReplayer // see Replicas.SetHintReplayer
 }
 
 // StorageKey returns the storage key of item, which includes its ring token.
@@ -56,9 +56,9 @@ func (r *replica) CreateVersion(
 		req.Group); err != nil {
 		return coordinator.CreatedVersion{}, err
 	}
-	put := storage.Put{
+	put := storage.PutRequest{
 		Key: StorageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
-		Group: req.Group, TimestampAbove: req.AfterTimestamp, Epoch: req.Epoch,
+		Group: req.Group, TimestampAbove: req.ReuseOnlyAbove, Epoch: req.Epoch,
 	}
 	put.TTLUpdate = req.TTLUpdate
 	if !req.HintFor.IsZero() {
@@ -73,7 +73,7 @@ func (r *replica) CreateVersion(
 		if !ok {
 			break
 		}
-		if err := r.clockGuard.Raise(ctx, bound.Wanted); err != nil { // typically the first write after an idle period
+		if err := r.clockGuard.RaiseUpperBound(ctx, bound.Wanted); err != nil { // typically the first write after an idle period
 			return coordinator.CreatedVersion{}, err
 		}
 		res, commit, err = r.store.Put(ctx, put)
@@ -81,7 +81,7 @@ func (r *replica) CreateVersion(
 	// The timestamp that is too far ahead must be the one in the client's request id, because the
 	// causal context was validated earlier.
 	if errors.Is(err, causal.ErrClockOffset) {
-		r.metrics.ClientClockRefused()
+		r.metrics.RecordClientClockRejection()
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
@@ -90,10 +90,10 @@ func (r *replica) CreateVersion(
 		return coordinator.CreatedVersion{}, err
 	}
 	if res.AlreadyApplied {
-		r.metrics.RepeatedPut()
+		r.metrics.RecordDuplicatePut()
 	}
 	durable := func(_ context.Context, done func(error)) {
-		commit.Then(func(err error) {
+		commit.OnDone(func(err error) {
 			if err == nil {
 				err = r.recheckEpoch(epoch, req.Epoch,
 					ring.TokenOf(req.Item.Bucket, req.Item.Partition), req.Item.Bucket, req.Group)
@@ -118,9 +118,9 @@ func NothingToTouchError() error {
 // IsDiskFailure implements coordinator.LocalReplica.
 func (r *replica) IsDiskFailure(err error) bool { return errors.Is(err, storage.ErrFailed) }
 
-// Incomplete implements Completeness.
-func (r *replica) Incomplete(e *ring.Epoch, partition, group int) bool {
-	return r.completeness.Incomplete(e, partition, group)
+// MayBeIncomplete implements Completeness.
+func (r *replica) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
+	return r.streamingTracker.MayBeIncomplete(e, partition, group)
 }
 
 // checkWrite rejects a write if its epoch is invalid, if this node is neither an owner nor a valid
@@ -134,7 +134,7 @@ func (r *replica) checkWrite(epoch *ring.Epoch, req coordinator.WriteRequest) er
 		return err
 	}
 	if err := r.clock.Observe(req.State.MaxHLC()); err != nil {
-		r.metrics.PeerClockRefused()
+		r.metrics.RecordPeerClockRejection()
 		return err
 	}
 	return nil
@@ -200,20 +200,20 @@ func (r *replica) write(ctx context.Context, req coordinator.WriteRequest, done 
 func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.WriteRequest, done func([]error)) {
 	out := make([]error, len(reqs))
 	epoch := r.cluster.Epoch()
-	merges := make([]storage.Merge, 0, len(reqs))
+	merges := make([]storage.MergeRequest, 0, len(reqs))
 	reqIndex := make([]int, 0, len(reqs))
 	for i, req := range reqs {
 		if out[i] = r.checkWrite(epoch, req); out[i] != nil {
 			continue
 		}
-		merges = append(merges, storage.Merge{
+		merges = append(merges, storage.MergeRequest{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
-			Group: req.Group, NewWrite: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch, SenderProcessID: from,
+			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch, SenderProcessID: from,
 		})
 		reqIndex = append(reqIndex, i)
 	}
 	errs, commit := r.store.StartMerge(ctx, merges)
-	commit.Then(func(err error) {
+	commit.OnDone(func(err error) {
 		for i := range errs {
 			if errs[i] == nil {
 				errs[i] = err
@@ -250,7 +250,7 @@ func (r *replica) read(req coordinator.ReadRequest, opts readOptions, done func(
 		}
 		return !opts.cachedOnly
 	}
-	commit.Then(func(err error) {
+	commit.OnDone(func(err error) {
 		if err == nil {
 			err = r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group)
 		}
@@ -280,18 +280,18 @@ func (r *replica) startRead(
 	if before.Rebuilding && !opts.allowRebuilding {
 		return reply, commit, rebuildingError()
 	}
-	reply.Incomplete = r.Incomplete(epoch, partition, req.Group)
+	reply.Incomplete = r.MayBeIncomplete(epoch, partition, req.Group)
 	unvoted := false
 	switch {
 	case opts.cachedOnly:
 		var ok bool
-		if reply.State, reply.Digest, commit, ok = r.store.Cached(key, req.DigestOnly); !ok {
+		if reply.State, reply.Digest, commit, ok = r.store.GetCached(key, req.DigestOnly); !ok {
 			return reply, commit, errNotCached
 		}
 	case req.DigestOnly:
-		reply.Digest, unvoted, commit, err = r.store.Digest(key)
+		reply.Digest, unvoted, commit, err = r.store.StartGetDigest(key)
 	default:
-		reply.State, unvoted, commit, err = r.store.Read(key, req.MaxBytes)
+		reply.State, unvoted, commit, err = r.store.StartGet(key, req.MaxBytes)
 		reply.Digest = reply.State.Digest()
 	}
 	// unvoted means that this replica stored the version without accepting it in a Paxos round.
@@ -327,7 +327,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	}
 	incomplete := false
 	for p, end := epoch.PartitionOf(first), epoch.PartitionOf(last); p <= end; p++ {
-		incomplete = incomplete || r.Incomplete(epoch, p, req.Group)
+		incomplete = incomplete || r.MayBeIncomplete(epoch, p, req.Group)
 	}
 	before := r.rangeWatermarks(epoch, req.Group, first, last)
 	if before.Rebuilding {
@@ -399,7 +399,7 @@ func tokenBounds(start, end []byte) (first, last ring.Token, ok bool) {
 func (r *replica) StoreHint(ctx context.Context, item causal.ItemKey, owner ring.NodeID, epoch uint64) error {
 	err := r.store.HintStore().Add(ctx, StorageKey(item), storage.NodeID(owner), epoch)
 	if now := r.cluster.Epoch(); now.Number > epoch {
-		r.hints.RingChanged()
+		r.hintReplayer.RingChanged()
 	}
 	return err
 }

@@ -68,7 +68,7 @@ func TestReadChecksKeyBeforeReadiness(t *testing.T) {
 	gate := admission.New(admission.Options{Status: startingStatus{}, Now: time.Now, MaxInFlight: 1, MaxInFlightBytes: 1})
 	s := &Service{&Replicas{replica: &replica{cluster: emptyCluster{}}, gate: gate}}
 	for key, wantNotReady := range map[string]bool{"k": true, "": false} {
-		_, err := s.checkRead(&pb.ReadState{Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte(key)}})
+		_, err := s.parseReadKey(&pb.ReadState{Item: &pb.ItemAddress{BucketId: 1, PartitionKey: []byte(key)}})
 		if err == nil || (rpcerr.From(err).Reason == pb.Reason_REASON_NOT_READY) != wantNotReady {
 			t.Errorf("key %q: got %v, want an error with NOT_READY=%t", key, err, wantNotReady)
 		}

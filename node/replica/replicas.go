@@ -33,11 +33,11 @@ type Replicas struct {
 	lastWriteNanos atomic.Int64 // time of the last client write from a remote coordinator, in Unix nanoseconds
 }
 
-// recentWriteWindow is how long HasWriters stays true after a client write.
+// recentWriteWindow is how long HasRecentWrites stays true after a client write.
 const recentWriteWindow = 5 * time.Second
 
-// HasWriters reports whether a remote coordinator has recently sent a client write to this node.
-func (p *Replicas) HasWriters() bool {
+// HasRecentWrites reports whether a remote coordinator has recently sent a client write to this node.
+func (p *Replicas) HasRecentWrites() bool {
 	return time.Since(time.Unix(0, p.lastWriteNanos.Load())) < recentWriteWindow
 }
 
@@ -45,14 +45,14 @@ func (p *Replicas) HasWriters() bool {
 func New(o Options) *Replicas {
 	local := &replica{
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
-		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, completeness: o.Completeness, waiters: o.Waiters,
+		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker, waiters: o.Waiters,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer()}
 }
 
-// SetHints registers the hint replayer. The replayer writes through the coordinator, and thus
-// through p, so it is created later. SetHints must be called before the first write.
-func (p *Replicas) SetHints(h Hints) { p.hints = h }
+// SetHintReplayer registers the hint replayer. The replayer writes through the coordinator, and thus
+// through p, so it is created later. SetHintReplayer must be called before the first write.
+func (p *Replicas) SetHintReplayer(h HintReplayer) { p.hintReplayer = h }
 
 // Write merges a state into the replica on node id and passes the result to done. If req.Via is
 // set, the state is not sent directly: node req.Via, which receives it as an owner in the same
@@ -64,7 +64,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	}
 	if !req.RelayVia.IsZero() {
 		digest := req.State.Digest()
-		p.peers.Start(ctx, req.RelayVia, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
+		p.peers.StartCall(ctx, req.RelayVia, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
 			Relay: &pb.RelayState{Digest: digest[:], To: id[:]},
 		}}, func(_ *pb.PeerReply, err error) { done(err) })
 		return
@@ -89,7 +89,7 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	if !req.HintFor.IsZero() {
 		msg.HintFor = req.HintFor[:]
 	}
-	p.peers.Start(ctx, id, &pb.PeerRequest{
+	p.peers.StartCall(ctx, id, &pb.PeerRequest{
 		Epoch: req.Epoch, Body: &pb.PeerRequest_Write{Write: msg},
 	}, func(_ *pb.PeerReply, err error) {
 		done(rpcerr.ConvertLateWriteError(err))
@@ -103,7 +103,7 @@ func (p *Replicas) Read(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest,
 	done func(coordinator.ReadReply, error),
 ) {
-	if admission.ClientCall(ctx) == nil || req.DigestOnly {
+	if admission.ClientCallFromContext(ctx) == nil || req.DigestOnly {
 		p.readReplica(ctx, id, req, done)
 		return
 	}
@@ -141,7 +141,7 @@ func (p *Replicas) readReplica(
 func (p *Replicas) ReadCached(req coordinator.ReadRequest) (coordinator.ReadReply, bool) {
 	epoch, key := p.cluster.Epoch(), StorageKey(req.Item)
 	reply, commit, err := p.replica.startRead(epoch, key, req, readOptions{cachedOnly: true})
-	return reply, err == nil && commit.Done() && p.cluster.Epoch() == epoch
+	return reply, err == nil && commit.IsDurable() && p.cluster.Epoch() == epoch
 }
 
 // ReadLocal reads an item from the local replica, and fails if the replica is rebuilding. A cache
@@ -159,7 +159,7 @@ func (p *Replicas) ReadRemote(
 	ctx context.Context, id ring.NodeID, req coordinator.ReadRequest, allowRebuilding bool,
 	done func(coordinator.ReadReply, error),
 ) {
-	p.peers.Start(ctx, id, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: &pb.ReadState{
+	p.peers.StartCall(ctx, id, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Read{Read: &pb.ReadState{
 		Item: ItemAddress(req.Item), DigestOnly: req.DigestOnly, N: uint32(req.Group),
 		Rebuilding: allowRebuilding, MostBytes: uint64(req.MaxBytes),
 	}}}, func(reply *pb.PeerReply, err error) {
@@ -203,7 +203,7 @@ func (p *Replicas) DecodeState(id ring.NodeID, b []byte) (causal.State, error) {
 func (p *Replicas) Range(
 	ctx context.Context, id ring.NodeID, req coordinator.RangeRequest,
 ) (coordinator.RangeReply, error) {
-	if admission.ClientCall(ctx) == nil {
+	if admission.ClientCallFromContext(ctx) == nil {
 		return p.scanReplica(ctx, id, req)
 	}
 	req.MaxItemBytes = admission.LargeMessageBytes

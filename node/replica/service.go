@@ -97,9 +97,9 @@ func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 	return out, nil
 }
 
-// checkRead returns the key of the item to read. It reports a dropped bucket or an invalid key even
+// parseReadKey returns the key of the item to read. It reports a dropped bucket or an invalid key even
 // if the node is not ready, because a retry would fail too.
-func (s *Service) checkRead(m *pb.ReadState) (causal.ItemKey, error) {
+func (s *Service) parseReadKey(m *pb.ReadState) (causal.ItemKey, error) {
 	item, err := s.decodeItemKey(m.GetItem())
 	if err == nil {
 		err = s.gate.CheckServingPeers()
@@ -118,7 +118,7 @@ func (s *Service) ServeCachedRead(req *transport.Request) bool { return s.read(r
 // and the read would miss the cache or fail, it returns false without replying.
 func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	m := req.Message.GetRead()
-	item, err := s.checkRead(m)
+	item, err := s.parseReadKey(m)
 	if err != nil {
 		if !cachedOnly {
 			req.Fail(rpcerr.ToPeer(err))

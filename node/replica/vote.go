@@ -20,7 +20,7 @@ type paxosReply = register.Answer[causal.State]
 // CheckSize returns a client error if changing an item from before to after would exceed the state
 // size limit.
 func (r *replica) CheckSize(before, after causal.State) error {
-	if limit, ok := errors.AsType[*storage.LimitError](r.store.CheckLimits(before, after)); ok {
+	if limit, ok := errors.AsType[*storage.ItemLimitError](r.store.CheckLimits(before, after)); ok {
 		return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
 			"the item would be too large: %d bytes (maximum %d, set by --max-state-bytes)",
 			limit.Value, limit.Limit)
@@ -36,9 +36,9 @@ func (r *replica) ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen b
 	r.store.SegmentLog().ResolveProposal(StorageKey(item), b, chosen)
 }
 
-// Vote sends a Paxos request for an item in a linearizable bucket to the owner id, and passes the
+// SendPaxosRequest sends a Paxos request for an item in a linearizable bucket to the owner id, and passes the
 // reply to callback.
-func (p *Replicas) Vote(
+func (p *Replicas) SendPaxosRequest(
 	ctx context.Context, id ring.NodeID, req *coordinator.VoteRequest, callback func(paxosReply, error),
 ) {
 	if id == p.self {
@@ -60,7 +60,7 @@ func (p *Replicas) Vote(
 	case register.Accept:
 		message.Kind, message.State = pb.VoteKind_VOTE_KIND_ACCEPT, req.Encoded
 	}
-	p.peers.Start(ctx, id, &pb.PeerRequest{
+	p.peers.StartCall(ctx, id, &pb.PeerRequest{
 		Epoch: req.Epoch, Body: &pb.PeerRequest_Vote{Vote: message},
 	}, func(reply *pb.PeerReply, err error) {
 		var answer paxosReply
@@ -85,7 +85,7 @@ func (p *Replicas) decodeVoteReply(
 	if err != nil {
 		return paxosReply{}, err
 	}
-	answer.Unvoted, answer.Value, answer.Accepted = m.GetLate(), state.WithoutWatermarks(), state.Ballot()
+	answer.StoredWithoutVote, answer.Value, answer.Accepted = m.GetLate(), state.WithoutWatermarks(), state.Ballot()
 	answer.LowWatermark, answer.GCThreshold = state.Floor, state.PurgeLevel
 	return answer, nil
 }
@@ -105,7 +105,7 @@ func (r *replica) runPaxosRequest(
 	ctx context.Context, from uint64, req *coordinator.VoteRequest, done func(paxosReply, error),
 ) {
 	epoch, key := r.cluster.Epoch(), StorageKey(req.Item)
-	answer, commit, err := r.startPaxosRequest(ctx, epoch, storage.Vote{
+	answer, commit, err := r.startPaxosRequest(ctx, epoch, storage.VoteRequest{
 		Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from,
 	}, req.Epoch)
 	if from == 0 && req.Kind == register.Accept && !answer.Granted {
@@ -115,7 +115,7 @@ func (r *replica) runPaxosRequest(
 		done(paxosReply{}, err)
 		return
 	}
-	commit.Then(func(err error) {
+	commit.OnDone(func(err error) {
 		if err = errors.Join(err,
 			r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group)); err != nil {
 			done(paxosReply{}, err)
@@ -131,7 +131,7 @@ func (r *replica) runPaxosRequest(
 // startPaxosRequest validates the epoch, the placement and the timestamps, then applies v to the
 // store.
 func (r *replica) startPaxosRequest(
-	ctx context.Context, epoch *ring.Epoch, v storage.Vote, reqEpoch uint64,
+	ctx context.Context, epoch *ring.Epoch, v storage.VoteRequest, reqEpoch uint64,
 ) (answer paxosReply, c storage.Commit, err error) {
 	partition := epoch.PartitionOf(ring.Token(v.Key.Token))
 	if err = r.checkEpoch(epoch, reqEpoch, partition, v.Key.Bucket, v.Group); err == nil {
@@ -180,7 +180,7 @@ func (s *Service) ServeVote(from transport.Peer, req *transport.Request) {
 			return
 		}
 		reply := &pb.VoteItemReply{
-			Done: answer.Granted, Late: answer.Unvoted,
+			Done: answer.Granted, Late: answer.StoredWithoutVote,
 			Promised: &pb.Ballot{Number: answer.Promised.Number, Actor: answer.Promised.Actor},
 		}
 		if vote.Kind != register.Accept || !answer.Granted {

@@ -41,24 +41,24 @@ type Options struct {
 	Store              *storage.Store
 	ClockGuard         *clockguard.Guard
 	View               *cluster.View
-	Status             *cluster.Status
-	Buckets            *cluster.Buckets
+	Status             *cluster.ServingStatus
+	Buckets            *cluster.BucketResolver
 	Peers              *peers.Peers
 	Prober             *heartbeat.Prober
-	// Background tracks the goroutines that notify peers of access list changes. They exit when
+	// BackgroundWG tracks the goroutines that notify peers of access list changes. They exit when
 	// Stopping is canceled.
-	Background  *sync.WaitGroup
-	ShutdownCtx context.Context
-	Now         func() time.Time
-	Rand        io.Reader
-	Log         *slog.Logger
+	BackgroundWG *sync.WaitGroup
+	ShutdownCtx  context.Context
+	Now          func() time.Time
+	Rand         io.Reader
+	Log          *slog.Logger
 }
 
 // Access holds the access list (users and permissions) and keeps it in sync with the peers.
 type Access struct {
 	opts    Options
 	manager *auth.Manager
-	logins  *auth.Logins
+	logins  *auth.Authenticator
 	syncer  *auth.Syncer
 }
 
@@ -71,7 +71,7 @@ func OpenAccess(o Options) (_ *Access, err error) {
 	if err != nil {
 		return nil, err
 	}
-	a.logins = auth.NewLogins(a.manager, runtime.GOMAXPROCS(0), o.Now, o.Rand)
+	a.logins = auth.NewAuthenticator(a.manager, runtime.GOMAXPROCS(0), o.Now, o.Rand)
 	a.syncer = auth.NewSyncer(auth.SyncerOptions{
 		Manager: a.manager, Peers: a, Log: o.Log,
 		Rand: mathrand.New(mathrand.NewPCG(o.Store.ProcessID(), 1)),
@@ -85,13 +85,13 @@ func (a *Access) Manager() *auth.Manager { return a.manager }
 // Run merges the access lists of peers whose fingerprint differs, until ctx is canceled.
 func (a *Access) Run(ctx context.Context) { a.syncer.Run(ctx) }
 
-// SharedDocument returns the encoded access list to send to a peer. It returns nil if peer
+// EncodeForPeer returns the encoded access list to send to a peer. It returns nil if peer
 // connections are not authenticated, because anyone could then request the list.
-func (a *Access) SharedDocument() []byte {
+func (a *Access) EncodeForPeer() []byte {
 	if !a.opts.PeersAuthenticated {
 		return nil
 	}
-	return a.manager.Document()
+	return a.manager.EncodedDocument()
 }
 
 // VerifyToken returns the user that a token authenticates.
@@ -102,9 +102,9 @@ func (a *Access) VerifyToken(token string) (string, error) {
 	return a.manager.VerifyToken(token, a.opts.Now())
 }
 
-// Logins returns the password authenticator. It fails if peer connections are not authenticated,
+// PasswordAuthenticator returns the password authenticator. It fails if peer connections are not authenticated,
 // because passwords are not replicated in that case.
-func (a *Access) Logins() (*auth.Logins, error) {
+func (a *Access) PasswordAuthenticator() (*auth.Authenticator, error) {
 	if !a.opts.PeersAuthenticated {
 		return nil, errRequiresPeerTLS("passwords and tokens")
 	}
@@ -116,7 +116,7 @@ func (a *Access) Authorize(ctx context.Context, user, method string, req any) er
 	err := a.AuthorizeLocally(user, method, req)
 	if denied, ok := errors.AsType[*auth.DeniedError](err); ok && denied.Missing.Bucket != "" &&
 		denied.Missing.BucketID == 0 {
-		a.opts.Buckets.Refresh(ctx) // the bucket may have just been created
+		a.opts.Buckets.RefreshCoalesced(ctx) // the bucket may have just been created
 		err = a.AuthorizeLocally(user, method, req)
 	}
 	return err
@@ -165,7 +165,7 @@ func (a *Access) PullAccess(ctx context.Context, id ring.NodeID) ([]byte, error)
 // notifyChange pings all live peers so that they learn of an access list change immediately.
 func (a *Access) notifyChange() {
 	if a.opts.PeersAuthenticated {
-		a.opts.Background.Go(func() { a.opts.Prober.ProbeLive(a.opts.ShutdownCtx) })
+		a.opts.BackgroundWG.Go(func() { a.opts.Prober.ProbeLive(a.opts.ShutdownCtx) })
 	}
 }
 
@@ -180,7 +180,7 @@ func (a *Access) ChangePermissions(ctx context.Context, grants []*pb.Grant, revo
 	if !a.opts.PeersAuthenticated {
 		return errRequiresPeerTLS("permissions")
 	}
-	a.opts.Buckets.Refresh(ctx) // a bucket may have just been created or dropped
+	a.opts.Buckets.RefreshCoalesced(ctx) // a bucket may have just been created or dropped
 	return a.manager.GrantOrRevoke(grants, revoke)
 }
 

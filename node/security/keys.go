@@ -76,7 +76,7 @@ type keySharing struct {
 // Run calls Apply periodically until ctx is canceled.
 func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	for {
-		if err := k.Apply(ctx, gossip); err != nil {
+		if err := k.ActivateSharedKeys(ctx, gossip); err != nil {
 			k.opts.Log.Warn("failed to apply the cluster's shared keys", "error", err)
 		}
 		if !workers.Sleep(ctx, keyRefreshInterval) {
@@ -85,10 +85,10 @@ func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	}
 }
 
-// Apply puts the shared keys into effect for encrypting gossip and signing causal contexts,
+// ActivateSharedKeys puts the shared keys into effect for encrypting gossip and signing causal contexts,
 // provided that all members have them. It also creates the cluster's first key, once all members
 // are known to support key sharing.
-func (k *Keys) Apply(ctx context.Context, gossip Gossip) error {
+func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.manager.Keys(), k.opts.Now()
 	since, last, save := k.sharing.record(unshared, now)

@@ -110,7 +110,7 @@ func table(t *testing.T) []byte {
 // fill counts everything once, and samples everything.
 func fill(m *Metrics) {
 	m.RecordRequest("get", "quorum", "ok", time.Millisecond)
-	m.PaxosRound(true)
+	m.RecordPaxosRound(true)
 	for _, method := range reflect.ValueOf(m).Methods() {
 		if method.Type().NumIn() == 0 && method.Type().NumOut() == 0 {
 			method.Call(nil)

@@ -17,8 +17,8 @@ const (
 	historyLength   = 360
 )
 
-// Moment summarizes the node's activity during one interval.
-type Moment struct {
+// HistorySample summarizes the node's activity during one interval.
+type HistorySample struct {
 	// End is the end of the interval.
 	End time.Time
 	// Requests is the number of client requests per second, and Failed is the number per second
@@ -37,47 +37,47 @@ type Disk interface{ DiskBytes() uint64 }
 type History struct {
 	metrics *Metrics
 	disk    Disk
-	moments atomic.Pointer[[]Moment] // immutable once published
+	samples atomic.Pointer[[]HistorySample] // immutable once published
 }
 
 // NewHistory returns an empty history.
 func NewHistory(m *Metrics, disk Disk) *History {
 	h := &History{metrics: m, disk: disk}
-	h.moments.Store(new([]Moment))
+	h.samples.Store(new([]HistorySample))
 	return h
 }
 
-// Moments returns the recorded samples, oldest first. The caller must not modify the slice.
-func (h *History) Moments() []Moment { return *h.moments.Load() }
+// Samples returns the recorded samples, oldest first. The caller must not modify the slice.
+func (h *History) Samples() []HistorySample { return *h.samples.Load() }
 
 // Run records a sample every historyInterval until ctx is canceled.
 func (h *History) Run(ctx context.Context, now func() time.Time) {
 	ticker := time.NewTicker(historyInterval)
 	defer ticker.Stop()
-	for before := h.metrics.totals(); ; {
+	for before := h.metrics.requestTotals(); ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-ticker.C:
 		}
-		after := h.metrics.totals()
+		after := h.metrics.requestTotals()
 		m := after.since(before, historyInterval)
 		m.End, m.DiskBytes = now(), h.disk.DiskBytes()
-		all := append(slices.Clone(h.Moments()), m)
+		all := append(slices.Clone(h.Samples()), m)
 		all = all[max(len(all)-historyLength, 0):]
-		h.moments.Store(&all)
+		h.samples.Store(&all)
 		before = after
 	}
 }
 
 // requestTotals holds the cumulative request counts since the node started.
 type requestTotals struct {
-	total, failed float64
-	buckets       []uint64 // cumulative latency histogram, with the bounds in latencyBucketBounds
+	total, failed  float64
+	latencyBuckets []uint64 // cumulative latency histogram, with the bounds in latencyBucketBounds
 }
 
-func (m *Metrics) totals() requestTotals {
-	t := requestTotals{buckets: make([]uint64, len(latencyBucketBounds))}
+func (m *Metrics) requestTotals() requestTotals {
+	t := requestTotals{latencyBuckets: make([]uint64, len(latencyBucketBounds))}
 	forEachMetric(m.requests, func(d *dto.Metric) {
 		t.total += d.GetCounter().GetValue()
 		for _, l := range d.GetLabel() {
@@ -88,8 +88,8 @@ func (m *Metrics) totals() requestTotals {
 	})
 	forEachMetric(m.latency, func(d *dto.Metric) {
 		for i, b := range d.GetHistogram().GetBucket() {
-			if i < len(t.buckets) {
-				t.buckets[i] += b.GetCumulativeCount()
+			if i < len(t.latencyBuckets) {
+				t.latencyBuckets[i] += b.GetCumulativeCount()
 			}
 		}
 	})
@@ -112,13 +112,13 @@ func forEachMetric(c prometheus.Collector, read func(*dto.Metric)) {
 }
 
 // since returns the activity between two readings of the totals.
-func (t requestTotals) since(before requestTotals, length time.Duration) Moment {
-	buckets := make([]float64, len(t.buckets))
+func (t requestTotals) since(before requestTotals, length time.Duration) HistorySample {
+	buckets := make([]float64, len(t.latencyBuckets))
 	for i := range buckets {
-		buckets[i] = float64(t.buckets[i] - before.buckets[i])
+		buckets[i] = float64(t.latencyBuckets[i] - before.latencyBuckets[i])
 	}
 	all := t.total - before.total
-	return Moment{
+	return HistorySample{
 		Requests: all / length.Seconds(), Failed: (t.failed - before.failed) / length.Seconds(),
 		Typical: latencyAtRank(buckets, all*.5), Slow: latencyAtRank(buckets, all*.99),
 	}

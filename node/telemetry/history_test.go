@@ -28,7 +28,7 @@ func TestHistory(t *testing.T) {
 			time.Sleep(historyInterval)
 			synctest.Wait()
 		}
-		all := h.Moments()
+		all := h.Samples()
 		last := all[len(all)-1]
 		if len(all) != historyLength || last.End != time.Now() ||
 			last.End.Sub(all[0].End) != (historyLength-1)*historyInterval {
@@ -40,7 +40,7 @@ func TestHistory(t *testing.T) {
 		}
 		time.Sleep(historyInterval)
 		synctest.Wait()
-		if idle := h.Moments()[historyLength-1]; idle.Requests != 0 || idle.Slow != 0 {
+		if idle := h.Samples()[historyLength-1]; idle.Requests != 0 || idle.Slow != 0 {
 			t.Errorf("without requests: %+v", idle)
 		}
 		cancel()

@@ -9,15 +9,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// sampler is a prometheus.Collector that converts the fields of a Sample to metrics at every
+// statsCollector is a prometheus.Collector that converts the fields of a Sample to metrics at every
 // scrape.
-type sampler struct {
+type statsCollector struct {
 	source atomic.Pointer[Source]
 	descs  map[string]*prometheus.Desc // keyed by the "metric" tag of a Sample field
 }
 
-func newSampler() *sampler {
-	s := &sampler{descs: make(map[string]*prometheus.Desc)}
+func newStatsCollector() *statsCollector {
+	s := &statsCollector{descs: make(map[string]*prometheus.Desc)}
 	for field := range reflect.TypeFor[Sample]().Fields() {
 		stats := field.Type
 		if stats.Kind() == reflect.Slice {
@@ -38,17 +38,17 @@ func newSampler() *sampler {
 }
 
 // SetSource sets the source to sample. Nothing is sampled until it is called.
-func (m *Metrics) SetSource(s Source) { m.sampler.source.Store(&s) }
+func (m *Metrics) SetSource(s Source) { m.statsCollector.source.Store(&s) }
 
 // Describe sends the descriptions of all metrics.
-func (s *sampler) Describe(ch chan<- *prometheus.Desc) {
+func (s *statsCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range s.descs {
 		ch <- d
 	}
 }
 
 // Collect samples the source.
-func (s *sampler) Collect(ch chan<- prometheus.Metric) {
+func (s *statsCollector) Collect(ch chan<- prometheus.Metric) {
 	source := s.source.Load()
 	if source == nil {
 		return
@@ -67,7 +67,7 @@ func (s *sampler) Collect(ch chan<- prometheus.Metric) {
 
 // collectStruct sends a metric for each field of a struct. It skips samples already in seen,
 // because a duplicate, such as from two nodes with the same name, would fail the whole scrape.
-func (s *sampler) collectStruct(ch chan<- prometheus.Metric, stats reflect.Value, seen map[string]bool) {
+func (s *statsCollector) collectStruct(ch chan<- prometheus.Metric, stats reflect.Value, seen map[string]bool) {
 	var labels []string
 	for f, v := range stats.Fields() {
 		name, ok := f.Tag.Lookup("metric")

@@ -39,7 +39,7 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 	tracker := transfer.NewTracker(e, quorums)
 	pendingTicks := 0
 	for tick := 0; ctx.Err() == nil; tick++ {
-		if pending := m.opts.Decider.AcceptedEpoch(ctx); pending == nil {
+		if pending := m.opts.Decider.UndecidedEpoch(ctx); pending == nil {
 			pendingTicks = 0
 		} else if pendingTicks++; pendingTicks >= reproposeAfterTicks {
 			pendingTicks = 0
@@ -58,7 +58,7 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 
 // tryCommit proposes to commit the rebalance if nothing blocks it.
 func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfer.Tracker) {
-	if len(m.opts.Mover.CommitBlockers(ctx, tracker)) > 0 {
+	if len(m.opts.Mover.PollCommitBlockers(ctx, tracker)) > 0 {
 		return
 	}
 	committed, err := e.Commit()
@@ -79,11 +79,11 @@ func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.
 // autoJoin starts a rebalance that adds the auto-joining nodes. It skips nodes that were part of an
 // aborted rebalance, and does nothing while an operator has staged changes.
 func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
-	snap := m.opts.State.Snapshot()
+	snap := m.opts.Metadata.Snapshot()
 	if snap.Epoch != e || len(snap.Staged) > 0 {
 		return
 	}
-	m.opts.View.ProbeJoiners()
+	m.opts.View.WakeJoinerProbes()
 	view := m.PlannerView(snap, LivenessReports{})
 	var joining []membership.Node
 	for _, node := range m.opts.View.Nodes() {
@@ -101,7 +101,7 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 		view.Staged = append(view.Staged, c)
 		joining = append(joining, node)
 	}
-	if !isJoinBatchReady(joining, m.opts.Clock.Physical()) {
+	if !isJoinBatchReady(joining, m.opts.Clock.WallTime()) {
 		return
 	}
 	joint, err := view.PlanRebalance()

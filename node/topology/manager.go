@@ -33,15 +33,15 @@ type Archive interface {
 
 // Options holds the dependencies of a Manager.
 type Options struct {
-	Self    ring.NodeID
-	Store   *storage.Store
-	Clock   *causal.Clock
-	State   *metadata.Manager
-	View    *cluster.View
-	Peers   *peers.Peers
-	Decider *consensus.Decider
-	Mover   *transfer.Mover
-	Archive Archive
+	Self     ring.NodeID
+	Store    *storage.Store
+	Clock    *causal.Clock
+	Metadata *metadata.Manager
+	View     *cluster.View
+	Peers    *peers.Peers
+	Decider  *consensus.Decider
+	Mover    *transfer.Mover
+	Archive  Archive
 	// DisableAutomation disables automatic commits, joins and retirement.
 	DisableAutomation bool
 	RequestTimeout    time.Duration
@@ -67,7 +67,7 @@ func (m *Manager) OnMetadataChange() { workers.Notify(m.wake) }
 // time. It returns nil when ctx is done, and an error, such as ErrDeparted, if the node must stop.
 func (m *Manager) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := m.runEpoch(ctx, m.opts.State.Snapshot()); err != nil {
+		if err := m.runEpoch(ctx, m.opts.Metadata.Snapshot()); err != nil {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (m *Manager) Run(ctx context.Context) error {
 // (see retire).
 func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopErr error) {
 	ctx, cancel := context.WithCancel(ctx)
-	e, quorums, lost := snap.Epoch, snap.Quorums(), snap.LostNodes()
+	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
 	var wg sync.WaitGroup
 	if e.Number > 0 { // in epoch 0, every owner already has all of its data
 		wg.Go(func() { m.opts.Mover.StreamRanges(ctx, e, quorums, lost) })
@@ -87,11 +87,11 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 	}
 	switch {
 	case m.opts.DisableAutomation:
-	case snap.IsMember(m.opts.Self) && !snap.Departed[m.opts.Self].Gone:
+	case snap.IsMember(m.opts.Self) && !snap.Departed[m.opts.Self].HandedOffOrDead:
 		wg.Go(func() { m.maintainRing(ctx, e, quorums) })
 	default:
 		wg.Go(func() {
-			if stopErr = m.retire(ctx, e, quorums); stopErr != nil {
+			if stopErr = m.retireIfRemoved(ctx, e, quorums); stopErr != nil {
 				cancel()
 			}
 		})
@@ -105,16 +105,16 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 // awaitChange blocks until ctx is done or the metadata differs from snap in a way that affects
 // runEpoch: the epoch, the bucket quorums, or the nodes that are marked as gone, lost or dead.
 func (m *Manager) awaitChange(ctx context.Context, snap *metadata.Snapshot) {
-	e, quorums, lost := snap.Epoch, snap.Quorums(), snap.LostNodes()
+	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.wake:
 		}
-		latest := m.opts.State.Snapshot()
-		if latest.Epoch.Number != e.Number || latest.Departed[m.opts.Self].Gone != snap.Departed[m.opts.Self].Gone ||
-			!slices.Equal(latest.Quorums(), quorums) || !maps.Equal(latest.LostNodes(), lost) ||
+		latest := m.opts.Metadata.Snapshot()
+		if latest.Epoch.Number != e.Number || latest.Departed[m.opts.Self].HandedOffOrDead != snap.Departed[m.opts.Self].HandedOffOrDead ||
+			!slices.Equal(latest.DistinctQuorums(), quorums) || !maps.Equal(latest.LostNodes(), lost) ||
 			!maps.Equal(latest.DeclaredDead(e), snap.DeclaredDead(e)) {
 			return
 		}

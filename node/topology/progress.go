@@ -14,9 +14,9 @@ func progressRequest() *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_TellMove{TellMove: &pb.TellMove{}}}
 }
 
-// ReportProgress returns this node's rebalance progress and the nodes that it can reach.
-func (m *Manager) ReportProgress() *pb.TellMoveReply {
-	m.opts.View.ProbeJoiners()
+// LocalProgress returns this node's rebalance progress and the nodes that it can reach.
+func (m *Manager) LocalProgress() *pb.TellMoveReply {
+	m.opts.View.WakeJoinerProbes()
 	out := &pb.TellMoveReply{Progress: m.opts.Mover.Progress()}
 	for _, peer := range m.opts.View.Nodes() {
 		if m.opts.View.Reachable(peer.ID) {
@@ -41,7 +41,7 @@ func (m *Manager) AllProgress(ctx context.Context) (progress map[ring.NodeID]*pb
 // task aborts the rebalance, but shutting down this node does not.
 func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task.Progress) error {
 	var reported pb.MoveProgress
-	for m.opts.State.Epoch().Number <= joint.Number {
+	for m.opts.Metadata.Epoch().Number <= joint.Number {
 		reports, _ := m.AllProgress(ctx)
 		var sum pb.MoveProgress
 		for _, report := range reports {
@@ -68,7 +68,7 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 		_, err := m.Abort(abortCtx, joint)
 		return errors.Join(ctx.Err(), err)
 	}
-	for _, c := range m.opts.State.Snapshot().History {
+	for _, c := range m.opts.Metadata.Snapshot().History {
 		if c.Number == joint.Number+1 && c.Kind == pb.EpochChange_KIND_ABORTED {
 			return errRebalanceAborted
 		}

@@ -19,7 +19,7 @@ var errMarkedLost = errors.New(
 		"Keep its data directory if you may need the data. " +
 		"To join again, start the node with a new, empty data directory")
 
-// retire runs on a node that is not an active member. If the node is a former member, retire waits
+// retireIfRemoved runs on a node that is not an active member. If the node is a former member, retire waits
 // until it has handed off its data and then returns ErrDeparted, which stops the node. Other loops
 // do the handoff: they deliver all hints to the current owners, and drop a range once all its
 // owners have a complete copy.
@@ -27,19 +27,19 @@ var errMarkedLost = errors.New(
 // A node that was never a member keeps running, because it may still be asked to join. So does a
 // node whose join was aborted, which hands off the data that it received meanwhile. A node that is
 // marked as lost while it is still in the ring stops immediately.
-func (m *Manager) retire(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) error {
+func (m *Manager) retireIfRemoved(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) error {
 	announced := false // whether this process has announced the departure
 	for lastLogged := ""; workers.Sleep(ctx, RingCheckInterval); {
-		snap := m.opts.State.Snapshot()
+		snap := m.opts.Metadata.Snapshot()
 		_, departed := snap.Departed[m.opts.Self]
 		candidate, wasCandidate := snap.AbortedJoins[m.opts.Self]
 		switch {
-		case departed && snap.Departed[m.opts.Self].Gone && snap.IsMember(m.opts.Self):
+		case departed && snap.Departed[m.opts.Self].HandedOffOrDead && snap.IsMember(m.opts.Self):
 			return errMarkedLost
-		case e.Joint(), !departed && (!wasCandidate || candidate.Gone && announced):
+		case e.Joint(), !departed && (!wasCandidate || candidate.HandedOffOrDead && announced):
 			continue
 		}
-		if pending := m.PendingHandoff(e, quorums); pending != "" {
+		if pending := m.DescribePendingHandoff(e, quorums); pending != "" {
 			if pending != lastLogged {
 				m.opts.Logger.Info("node is no longer a member; handing off its remaining data", "left", pending)
 			}
@@ -53,8 +53,8 @@ func (m *Manager) retire(ctx context.Context, e *ring.Epoch, quorums []ring.Quor
 	return nil
 }
 
-// PendingHandoff describes the data that this node has yet to hand off, or returns "" if none.
-func (m *Manager) PendingHandoff(e *ring.Epoch, quorums []ring.Quorums) string {
+// DescribePendingHandoff describes the data that this node has yet to hand off, or returns "" if none.
+func (m *Manager) DescribePendingHandoff(e *ring.Epoch, quorums []ring.Quorums) string {
 	hints := 0
 	for _, h := range m.opts.Store.HintStore().Stats() {
 		hints += int(h.Items)
@@ -71,13 +71,13 @@ func (m *Manager) PendingHandoff(e *ring.Epoch, quorums []ring.Quorums) string {
 // announceDeparture records that the handoff is complete and sends the metadata to the live peers.
 // It reports whether at least one stored it, which is enough for it to propagate.
 func (m *Manager) announceDeparture(ctx context.Context) bool {
-	if err := m.opts.State.MarkHandoffComplete(ctx); err != nil {
+	if err := m.opts.Metadata.MarkHandoffComplete(ctx); err != nil {
 		m.opts.Logger.Warn("failed to record that the node has left the cluster", "error", err)
 		return false
 	}
 	announced := false
 	for id := range m.opts.View.LivePeers() {
-		_, err := m.opts.State.SyncWith(ctx, id)
+		_, err := m.opts.Metadata.SyncWith(ctx, id)
 		announced = announced || err == nil
 	}
 	return announced

@@ -46,9 +46,9 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 
 // CollectLiveness asks all members which nodes they can reach.
 func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
-	m.opts.View.ProbeJoiners()
+	m.opts.View.WakeJoinerProbes()
 	reports := LivenessReports{SeenBy: make(map[ring.NodeID][]string)}
-	snap := m.opts.State.Snapshot()
+	snap := m.opts.Metadata.Snapshot()
 	m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(), func(responder ring.NodeID, reply *pb.PeerReply) {
 		if !snap.IsMember(responder) {
 			return

@@ -170,29 +170,29 @@ func (w *pageWriter) writePage(files linker.Files) {
 		return len(w.declarationsOnPage(f)) == 0
 	})
 	for _, f := range files {
-		w.writeLine("- [%s](#%s): %s", baseName(f), anchor(baseName(f)), tableCell(syntaxComment(f)))
+		w.writeLine("- [%s](#%s): %s", baseName(f), anchor(baseName(f)), tableCell(fileComment(f)))
 	}
 	for _, f := range files {
 		w.source = f
-		w.writeLine("\n## %s\n\n%s", baseName(f), syntaxComment(f))
-		w.declarations(w.declarationsOnPage(f))
+		w.writeLine("\n## %s\n\n%s", baseName(f), fileComment(f))
+		w.writeDeclarations(w.declarationsOnPage(f))
 	}
 }
 
-func (w *pageWriter) declarations(all []protoreflect.Descriptor) {
+func (w *pageWriter) writeDeclarations(all []protoreflect.Descriptor) {
 	for _, d := range all {
 		switch d := d.(type) {
 		case protoreflect.ServiceDescriptor:
-			w.service(d)
+			w.writeService(d)
 		case protoreflect.MessageDescriptor:
-			w.message(d)
+			w.writeMessage(d)
 		case protoreflect.EnumDescriptor:
-			w.enum(d)
+			w.writeEnum(d)
 		}
 	}
 }
 
-func (w *pageWriter) service(s protoreflect.ServiceDescriptor) {
+func (w *pageWriter) writeService(s protoreflect.ServiceDescriptor) {
 	w.writeLine("\n### Service %s\n\n%s", s.Name(), w.comment(s))
 	for i := range s.Methods().Len() {
 		m := s.Methods().Get(i)
@@ -209,11 +209,11 @@ func streamKeyword(yes bool) string {
 	return ""
 }
 
-func (w *pageWriter) message(m protoreflect.MessageDescriptor) {
+func (w *pageWriter) writeMessage(m protoreflect.MessageDescriptor) {
 	if m.IsMapEntry() {
 		return
 	}
-	w.heading(m)
+	w.writeHeading(m)
 	if m.Fields().Len() > 0 {
 		w.writeLine("\n| Field | Type | Number | Description |\n| --- | --- | --- | --- |")
 	}
@@ -221,11 +221,11 @@ func (w *pageWriter) message(m protoreflect.MessageDescriptor) {
 		f := m.Fields().Get(i)
 		w.writeLine("| `%s` | %s | %d | %s |", f.Name(), w.typeOf(f), f.Number(), tableCell(w.comment(f)))
 	}
-	w.declarations(messagesAndEnums(m.Messages(), m.Enums()))
+	w.writeDeclarations(messagesAndEnums(m.Messages(), m.Enums()))
 }
 
-func (w *pageWriter) enum(e protoreflect.EnumDescriptor) {
-	w.heading(e)
+func (w *pageWriter) writeEnum(e protoreflect.EnumDescriptor) {
+	w.writeHeading(e)
 	w.writeLine("\n| Name | Number | Description |\n| --- | --- | --- |")
 	for i := range e.Values().Len() {
 		v := e.Values().Get(i)
@@ -233,8 +233,8 @@ func (w *pageWriter) enum(e protoreflect.EnumDescriptor) {
 	}
 }
 
-// heading writes the heading and the comment of a message or enum.
-func (w *pageWriter) heading(d protoreflect.Descriptor) {
+// writeHeading writes the heading and the comment of a message or enum.
+func (w *pageWriter) writeHeading(d protoreflect.Descriptor) {
 	w.writeLine("\n### %s", relativeName(d))
 	if c := w.comment(d); c != "" {
 		w.writeLine("\n%s", c)
@@ -245,18 +245,18 @@ func (w *pageWriter) heading(d protoreflect.Descriptor) {
 func (w *pageWriter) typeOf(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.IsMap():
-		return fmt.Sprintf("map of %s to %s", w.plainType(f.MapKey()), w.plainType(f.MapValue()))
+		return fmt.Sprintf("map of %s to %s", w.elementType(f.MapKey()), w.elementType(f.MapValue()))
 	case f.IsList():
-		return "repeated " + w.plainType(f)
+		return "repeated " + w.elementType(f)
 	case f.HasOptionalKeyword():
-		return "optional " + w.plainType(f)
+		return "optional " + w.elementType(f)
 	case f.ContainingOneof() != nil:
-		return fmt.Sprintf("%s, one of `%s`", w.plainType(f), f.ContainingOneof().Name())
+		return fmt.Sprintf("%s, one of `%s`", w.elementType(f), f.ContainingOneof().Name())
 	}
-	return w.plainType(f)
+	return w.elementType(f)
 }
 
-func (w *pageWriter) plainType(f protoreflect.FieldDescriptor) string {
+func (w *pageWriter) elementType(f protoreflect.FieldDescriptor) string {
 	switch {
 	case f.Message() != nil:
 		return w.link(f.Message())
@@ -287,8 +287,8 @@ func (w *pageWriter) comment(d protoreflect.Descriptor) string {
 	return commentToMarkdown(w.source.SourceLocations().ByDescriptor(d).LeadingComments)
 }
 
-// syntaxComment returns the comment above a file's syntax statement, which describes the file.
-func syntaxComment(f linker.File) string {
+// fileComment returns the comment above a file's syntax statement, which describes the file.
+func fileComment(f linker.File) string {
 	const syntax = 12 // the field number of FileDescriptorProto.syntax
 	return commentToMarkdown(f.SourceLocations().ByPath(protoreflect.SourcePath{syntax}).LeadingComments)
 }

@@ -37,7 +37,7 @@ const diskFaultGrace = 30 * time.Second
 
 func newVictim(s *spawn.Server) *victim {
 	v := &victim{Server: s, acks: make(chan struct{}, 16)}
-	s.Prepare = func(cmd *exec.Cmd) (err error) { // called by start with mu held
+	s.BeforeStart = func(cmd *exec.Cmd) (err error) { // called by start with mu held
 		cmd.Stdout = v
 		v.stdin, err = cmd.StdinPipe()
 		return err

@@ -121,7 +121,7 @@ func Metrics(ctx context.Context, s *spawn.Server) (map[string]float64, error) {
 // "" if there is none.
 func CrashReport(s *spawn.Server) string {
 	const maxLen = 2000
-	log := "\n" + s.Log()
+	log := "\n" + s.ReadLog()
 	for _, bad := range []string{"\nWARNING: DATA RACE", "\npanic: ", "\nfatal error: "} {
 		if at := strings.Index(log, bad); at >= 0 {
 			return log[at+1 : min(at+maxLen, len(log))]

@@ -66,7 +66,7 @@ func TestChangeOfCA(t *testing.T) {
 		for n, dir := range dirs {
 			const line = "loaded new certificates"
 			node := c.Node(n)
-			had := strings.Count(node.Log(), line)
+			had := strings.Count(node.ReadLog(), line)
 			switch {
 			case n < 2:
 				step(dir)
@@ -74,7 +74,7 @@ func TestChangeOfCA(t *testing.T) {
 				copyFile(t, filepath.Join(c.token(next, node.Name), "join.token"), filepath.Join(dir, "join.token"))
 			}
 			must(t, node.Signal(syscall.SIGHUP))
-			c.Within(WaitTimeout, node.Name+" reads its certificates", func() bool { return strings.Count(node.Log(), line) > had })
+			c.Within(WaitTimeout, node.Name+" reads its certificates", func() bool { return strings.Count(node.ReadLog(), line) > had })
 			time.Sleep(time.Second) // of load on nodes whose certificates differ
 		}
 		if out, err := shown(); (err == nil) != (i > 0) {
@@ -92,10 +92,10 @@ func TestChangeOfCA(t *testing.T) {
 		t.Errorf("%d calls failed", n)
 	}
 	for i := range c.Size() {
-		if !strings.Contains(c.Node(i).Log(), `msg="peer state changed" `) {
+		if !strings.Contains(c.Node(i).ReadLog(), `msg="peer state changed" `) {
 			t.Errorf("the log of %s does not say how it sees the others", c.Node(i).Name)
 		}
-		for line := range strings.Lines(c.Node(i).Log()) {
+		for line := range strings.Lines(c.Node(i).ReadLog()) {
 			// Requests may be late on a busy machine, but no connection may fail.
 			if strings.Contains(line, `msg="peer state changed" `) && (strings.Contains(line, "to=dead") || strings.Contains(line, "connection failed")) {
 				t.Errorf("%s took a node for dead that lived: %s", c.Node(i).Name, line)

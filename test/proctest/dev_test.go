@@ -77,17 +77,17 @@ func TestDevBesideLoad(t *testing.T) {
 			continue
 		}
 		i++
-		put := exec.Command(binary, "put", "--addr", devFirst.FindStringSubmatch(dev.Log())[1], "greeting", "hello")
+		put := exec.Command(binary, "put", "--addr", devFirst.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
 		put.Env = dev.Env
 		if out, err := put.CombinedOutput(); err != nil {
-			t.Errorf("start %d: a put right after dev was ready: %v: %s\n%s", i, err, out, dev.Log())
+			t.Errorf("start %d: a put right after dev was ready: %v: %s\n%s", i, err, out, dev.ReadLog())
 		}
-		t.Logf("start %d: ready after %s", i, devReady.FindStringSubmatch(dev.Log())[1])
+		t.Logf("start %d: ready after %s", i, devReady.FindStringSubmatch(dev.ReadLog())[1])
 		if err := dev.Signal(syscall.SIGINT); err != nil {
 			t.Fatal(err)
 		}
 		if code, err := dev.Wait(WaitTimeout); err != nil || code != 0 {
-			t.Fatalf("start %d: dev ended with exit code %d, %v: %s", i, code, err, dev.Log())
+			t.Fatalf("start %d: dev ended with exit code %d, %v: %s", i, code, err, dev.ReadLog())
 		}
 	}
 }
@@ -95,12 +95,12 @@ func TestDevBesideLoad(t *testing.T) {
 // portTaken waits until dev is ready. It reports whether dev has ended because another process was quicker to take a port.
 func portTaken(t *testing.T, dev *spawn.Process) bool {
 	t.Helper()
-	for end := time.Now().Add(WaitTimeout); !devReady.MatchString(dev.Log()); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(WaitTimeout); !devReady.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {
 		switch {
-		case !dev.Running() && strings.Contains(dev.Log(), syscall.EADDRINUSE.Error()):
+		case !dev.Running() && strings.Contains(dev.ReadLog(), syscall.EADDRINUSE.Error()):
 			return true
 		case !dev.Running() || time.Now().After(end):
-			t.Fatalf("dev is not ready: %s", dev.Log())
+			t.Fatalf("dev is not ready: %s", dev.ReadLog())
 		}
 	}
 	return false

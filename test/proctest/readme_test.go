@@ -101,13 +101,13 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 			t.Fatal(err)
 		}
 		if code, err := dev.Wait(WaitTimeout); err != nil || code != 0 {
-			t.Errorf("dev exited with code %d, %v: %s", code, err, dev.Log())
+			t.Errorf("dev exited with code %d, %v: %s", code, err, dev.ReadLog())
 		}
 	})
 	return func(script string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", `starling() { "$0" "$@"; }; `+script, binary)
-		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirst.FindStringSubmatch(dev.Log())[1])
+		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirst.FindStringSubmatch(dev.ReadLog())[1])
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)

@@ -231,7 +231,7 @@ func (m *moving) change(c ringChange, s killStage) {
 	begun := m.ring().Epoch + 1
 	said := map[*Node]int{}
 	for _, n := range m.nodes {
-		said[n] = len(n.Log())
+		said[n] = len(n.ReadLog())
 	}
 	if s.name != "" && s.here == nil {
 		m.killAndStart(m.nodes[1])
@@ -240,7 +240,7 @@ func (m *moving) change(c ringChange, s killStage) {
 	if s.here != nil {
 		var victim *Node
 		m.Within(WaitTimeout, c.name+": somebody comes to the stage "+s.name, func() bool {
-			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.here(n, n.Log()[said[n]:], begun) })
+			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.here(n, n.ReadLog()[said[n]:], begun) })
 			if i >= 0 {
 				victim = m.nodes[i]
 			}

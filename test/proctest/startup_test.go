@@ -25,7 +25,7 @@ func wantFailure(t *testing.T, n *Node, says ...string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	log := n.Log()
+	log := n.ReadLog()
 	if code == 0 || code == -1 {
 		t.Errorf("%s: exit code %d, want a failure", n.Name, code)
 	}
@@ -81,7 +81,7 @@ func TestStrangers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Within(WaitTimeout, "the wrong cluster name is logged", func() bool {
-		return strings.Contains(n.Log(), "rejected gossip from another cluster") && strings.Contains(n.Log(), "cluster=another")
+		return strings.Contains(n.ReadLog(), "rejected gossip from another cluster") && strings.Contains(n.ReadLog(), "cluster=another")
 	})
 
 	// One of the same name that was founded by itself: another cluster all the same.
@@ -92,7 +92,7 @@ func TestStrangers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Within(WaitTimeout, "the other cluster's id is logged", func() bool {
-		return strings.Contains(n.Log(), "belongs to a different cluster with the same name")
+		return strings.Contains(n.ReadLog(), "belongs to a different cluster with the same name")
 	})
 
 	time.Sleep(2 * time.Second) // for either to come in after all

@@ -153,7 +153,7 @@ func (s *server) client(user string) *minio.Client {
 }
 
 func (s *server) open(user string, lock time.Duration) *store.Store {
-	place, err := store.Open(s.location(), store.Options{Credentials: s.path(user), Lock: lock})
+	place, err := store.Open(s.location(), store.Options{CredentialsFile: s.path(user), ObjectLockDuration: lock})
 	must(s.t, err)
 	return place
 }

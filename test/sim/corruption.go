@@ -195,7 +195,7 @@ func (in *injector) listKeys(ctx context.Context, s *storage.Store) (keys []stor
 				return nil
 			}
 			for _, item := range items {
-				if k, err := storage.DecodeItemKey(item.Key); err == nil {
+				if k, err := storage.DecodeLeafItemKey(item.Key); err == nil {
 					keys = append(keys, k)
 				}
 			}

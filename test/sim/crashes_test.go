@@ -221,11 +221,11 @@ func (m *mover) standIn() {
 	h := m.store(leaver).WatermarkStore().ClosedTimestamp() + 1
 	state, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(h), h, causal.Write{Value: k.Partition, RequestID: causal.RequestID{1}})
 	for _, i := range []int{owners[0], owners[1], leaver} {
-		write := storage.Merge{Key: k, Policy: causal.Siblings, State: state, Group: 3, Sync: true}
+		write := storage.MergeRequest{Key: k, Policy: causal.Siblings, State: state, Group: 3, Sync: true}
 		if i == leaver {
 			write.FallbackFor = storage.NodeID(m.idOf(owners[2]))
 		}
-		m.must(m.store(i).Merge(context.Background(), []storage.Merge{write})[0])
+		m.must(m.store(i).Merge(context.Background(), []storage.MergeRequest{write})[0])
 	}
 	m.keys = append(m.keys, k)
 }

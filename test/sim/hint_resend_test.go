@@ -29,7 +29,7 @@ func TestChangedHintIsSentAgain(t *testing.T) {
 		keep := func(value string) {
 			h := max(r.store(keeper).WatermarkStore().ClosedTimestamp(), state.MaxHLC()) + 1
 			state, _ = causal.Mint(causal.Siblings, state, 1, h, causal.Write{Value: []byte(value)})
-			errs, _ := r.store(keeper).StartMerge(context.Background(), []storage.Merge{{
+			errs, _ := r.store(keeper).StartMerge(context.Background(), []storage.MergeRequest{{
 				Key: k, State: state, FallbackFor: storage.NodeID(r.c.running(owner).ID()), Group: 3, Sync: true,
 			}})
 			r.must(errs[0])

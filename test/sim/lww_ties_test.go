@@ -28,8 +28,8 @@ func TestTiesGoOneWay(t *testing.T) {
 		h := max(r.store(owners[0]).WatermarkStore().ClosedTimestamp(), r.store(owners[1]).WatermarkStore().ClosedTimestamp()) + 1
 		for i, at := range owners[:2] {
 			state, _ := causal.Mint(causal.LastWriteWins, causal.State{}, causal.Actor(i+1), h, causal.Write{Value: []byte{byte(i)}})
-			r.must(r.store(at).Merge(context.Background(), []storage.Merge{{
-				Key: k, Policy: causal.LastWriteWins, State: state, Group: 3, NewWrite: h, Sync: true,
+			r.must(r.store(at).Merge(context.Background(), []storage.MergeRequest{{
+				Key: k, Policy: causal.LastWriteWins, State: state, Group: 3, NewWriteTimestamp: h, Sync: true,
 			}})[0])
 		}
 		r.await("the owners hold the same write", twoRounds, r.converged)

@@ -28,7 +28,7 @@ func (r *run) verifyArchive() (overflows []archive.Spans) {
 		switch {
 		case strings.Contains(p.Description, "has not been taken yet"): // faults can delay full backups
 		case diskFull && strings.Contains(p.Description, overflowMessage):
-			overflows = append(overflows, p.Lost)
+			overflows = append(overflows, p.UnrestorableTimes)
 		default:
 			r.violate("verify the archive: %s", p.Description)
 		}

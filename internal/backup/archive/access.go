@@ -28,7 +28,7 @@ func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Re
 	if err := errors.Join(p.Add(Item{State: contents}), p.End()); err != nil {
 		return nil, 0, err
 	}
-	return k.Seal(name.String(), rand, nil, Blocks{Sizes: p.Sizes, Bytes: &packed})
+	return k.Seal(name.String(), rand, nil, Blocks{Sizes: p.BlockSizes, Bytes: &packed})
 }
 
 // ReadAccess reads and decrypts the contents of an access copy.

@@ -58,15 +58,15 @@ func (d *decoder) uvarint(maxValue uint64) uint64 {
 	return v
 }
 
-// count reads the length of a list whose elements take at least minSize bytes each. It fails if the
+// listLen reads the length of a list whose elements take at least minSize bytes each. It fails if the
 // remaining input is too short for such a list.
-func (d *decoder) count(minSize int) int { return int(d.uvarint(uint64(len(d.b) / minSize))) }
+func (d *decoder) listLen(minSize int) int { return int(d.uvarint(uint64(len(d.b) / minSize))) }
 
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }
 
 // blockSizes decodes the output of AppendSizes.
 func (d *decoder) blockSizes() []int {
-	sizes := make([]int, d.count(1))
+	sizes := make([]int, d.listLen(1))
 	for i := range sizes {
 		sizes[i] = int(d.uvarint(maxBlockSize))
 	}

@@ -53,12 +53,12 @@ func (b FullBackupHeader) Append(dst []byte) []byte {
 
 // FullBackupHeader decodes the object's payload as the header of a full backup.
 func (o *Object) FullBackupHeader() (b FullBackupHeader, err error) {
-	d := decoder{b: o.Payload}
-	for range d.count(8) {
+	d := decoder{b: o.HeaderPayload}
+	for range d.listLen(8) {
 		b.Buckets = append(b.Buckets, d.uint64())
 	}
 	blocks := 0
-	for range d.count(2 + 2 + 8 + 8 + 1) {
+	for range d.listLen(2 + 2 + 8 + 8 + 1) {
 		r := Range{FirstLeaf: d.uint16(), LastLeaf: d.uint16(), LowWatermark: causal.HLC(d.uint64()),
 			End: causal.HLC(d.uint64()), NumBlocks: int(d.uvarint(uint64(o.NumBlocks())))}
 		if blocks += r.NumBlocks; d.err == nil && (r.FirstLeaf > r.LastLeaf || r.LowWatermark > r.End) {
@@ -66,5 +66,5 @@ func (o *Object) FullBackupHeader() (b FullBackupHeader, err error) {
 		}
 		b.Ranges = append(b.Ranges, r)
 	}
-	return b, o.headerError(&d, blocks)
+	return b, o.checkDecodedHeader(&d, blocks)
 }

@@ -90,9 +90,9 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 // ObjectBody is the unencrypted blocks of an object. Sizes and Contents have an entry for each
 // block.
 type ObjectBody struct {
-	Sizes    []int
-	Contents []BlockContent
-	Blocks   io.ReaderAt
+	Sizes         []int
+	BlockContents []BlockContent
+	Blocks        io.ReaderAt
 }
 
 // EncodeIndexedLog returns the header, block sizes and blocks of a log object with a bucket index.
@@ -106,7 +106,7 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 	for i, size := range body.Sizes {
 		offsets[i+1] = offsets[i] + size + tagSize
 	}
-	x := newIndex(body.Contents)
+	x := newIndex(body.BlockContents)
 	for f, runs := range x {
 		x[f] = coalesceBlockRuns(runs, offsets)
 	}
@@ -126,7 +126,7 @@ func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byt
 	}
 	b.Ranges = slices.Clone(b.Ranges)
 	b.Ranges[first].NumBlocks += numIndexBlocks
-	sizes, blocks = newIndex(body.Contents).prependTo(body)
+	sizes, blocks = newIndex(body.BlockContents).prependTo(body)
 	return b.Append(nil), sizes, blocks
 }
 
@@ -187,7 +187,7 @@ func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 		return nil, nil
 	}
 	x, next := make(bucketIndex), uint64(0)
-	for range d.count(2) {
+	for range d.listLen(2) {
 		f := next + d.uvarint(1<<fingerprintBits)
 		if f >= 1<<fingerprintBits {
 			d.fail("invalid fingerprint %d in the bucket index", f)

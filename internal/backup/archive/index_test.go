@@ -24,9 +24,9 @@ func indexedFullBackup(t testing.TB, items []Item, edit func([]BlockContent)) []
 	if edit != nil {
 		edit(p.Contents)
 	}
-	base := FullBackupHeader{Ranges: []Range{{}, {NumBlocks: len(p.Sizes)}}}
+	base := FullBackupHeader{Ranges: []Range{{}, {NumBlocks: len(p.BlockSizes)}}}
 	about, sizes, blocks := EncodeIndexedFullBackup(base,
-		ObjectBody{p.Sizes, p.Contents, bytes.NewReader(packed.Bytes())})
+		ObjectBody{p.BlockSizes, p.Contents, bytes.NewReader(packed.Bytes())})
 	object, _, err := key.Seal("base/a", fixedRand(), about, Blocks{sizes, io.NewSectionReader(blocks, 0, 1<<40)})
 	must(t, err)
 	b, err := io.ReadAll(object)

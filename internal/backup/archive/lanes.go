@@ -27,9 +27,9 @@ type laneAssignment struct {
 	weight float64 // exponentially decaying sum of the bucket's bytes
 }
 
-// observe records the bytes of each bucket in a batch. A new bucket joins the lane (group of
+// recordBatchSizes records the bytes of each bucket in a batch. A new bucket joins the lane (group of
 // buckets) with the least data, and a bucket that has been idle for long is forgotten.
-func (b *laneBalancer) observe(sizes map[uint64]int) {
+func (b *laneBalancer) recordBatchSizes(sizes map[uint64]int) {
 	if b.buckets == nil {
 		b.buckets = make(map[uint64]*laneAssignment)
 	}

@@ -50,7 +50,7 @@ type LogHeader struct {
 	// Members lists the nodes whose changes must be in the archive. It omits nodes that have left,
 	// and dead nodes whose writes their peers have archived. The list is empty if an older release
 	// had too many members to list.
-	Members []Member
+	Members []MemberProgress
 	// MembersTruncated is set if Members lists only some of the members, because there are too
 	// many.
 	MembersTruncated bool
@@ -61,9 +61,9 @@ type LogHeader struct {
 	Segments []Segment
 }
 
-// Member records the boundary up to which a node had archived its writes, as known to the writer of
+// MemberProgress records the boundary up to which a node had archived its writes, as known to the writer of
 // a log header.
-type Member struct {
+type MemberProgress struct {
 	Node          [16]byte
 	ArchivedUntil causal.HLC
 }
@@ -131,24 +131,24 @@ const minSegmentSize = 3*8 + NumSections
 
 // LogHeader decodes the object's payload as the header of a log object.
 func (o *Object) LogHeader() (l LogHeader, err error) {
-	d := decoder{b: o.Payload}
+	d := decoder{b: o.HeaderPayload}
 	l = d.logHeaderPrefix()
 	blocks := 0
-	for range d.count(minSegmentSize) {
+	for range d.listLen(minSegmentSize) {
 		s := d.segment(o.NumBlocks())
 		for _, n := range s.BlockCounts {
 			blocks += n
 		}
 		l.Segments = append(l.Segments, s)
 	}
-	return l, o.headerError(&d, blocks)
+	return l, o.checkDecodedHeader(&d, blocks)
 }
 
 // logHeaderPrefix decodes the fields of a log header that precede the segments.
 func (d *decoder) logHeaderPrefix() (l LogHeader) {
 	l.Frontier, l.ArchivedUntil = causal.HLC(d.uint64()), causal.HLC(d.uint64())
-	for range d.count(16 + 8) {
-		var m Member
+	for range d.listLen(16 + 8) {
+		var m MemberProgress
 		copy(m.Node[:], d.take(16))
 		m.ArchivedUntil = causal.HLC(d.uint64())
 		l.addMemberEntry(m)
@@ -160,15 +160,15 @@ func (d *decoder) logHeaderPrefix() (l LogHeader) {
 func DecodeLogHeader(b []byte) (LogHeader, error) {
 	d := decoder{b: b}
 	l := d.logHeaderPrefix()
-	if d.count(minSegmentSize); d.err == nil && len(d.b) > 0 {
+	if d.listLen(minSegmentSize); d.err == nil && len(d.b) > 0 {
 		d.fail("%d unexpected trailing bytes", len(d.b))
 	}
 	return l, d.err
 }
 
-// headerError returns a *DamagedError if d failed or has trailing bytes, or if the decoded header's
+// checkDecodedHeader returns a *DamagedError if d failed or has trailing bytes, or if the decoded header's
 // block count differs from the object's.
-func (o *Object) headerError(d *decoder, blocks int) error {
+func (o *Object) checkDecodedHeader(d *decoder, blocks int) error {
 	if d.err == nil && (len(d.b) > 0 || blocks != o.NumBlocks()) {
 		d.fail("found %d blocks (expected %d) and %d trailing bytes", blocks, o.NumBlocks(), len(d.b))
 	}

@@ -16,7 +16,7 @@ import (
 
 // HasMember reports whether the header lists a node as a member.
 func (l LogHeader) HasMember(node [16]byte) bool {
-	return slices.ContainsFunc(l.Members, func(m Member) bool { return m.Node == node })
+	return slices.ContainsFunc(l.Members, func(m MemberProgress) bool { return m.Node == node })
 }
 
 // OmitsMember reports whether the header lists all members and the node is not among them.
@@ -25,8 +25,8 @@ func (l LogHeader) OmitsMember(node [16]byte) bool { return l.listsAllMembers() 
 // RetractsMemberProgress reports whether the header omits a member that an earlier header lists, or
 // records less progress for it. This happens when the member goes down or restarts.
 func (l LogHeader) RetractsMemberProgress(earlier LogHeader) bool {
-	return slices.ContainsFunc(earlier.Members, func(prev Member) bool {
-		return !slices.ContainsFunc(l.Members, func(m Member) bool {
+	return slices.ContainsFunc(earlier.Members, func(prev MemberProgress) bool {
+		return !slices.ContainsFunc(l.Members, func(m MemberProgress) bool {
 			return m.Node == prev.Node && m.ArchivedUntil >= prev.ArchivedUntil
 		})
 	})
@@ -36,14 +36,14 @@ func (l LogHeader) listsAllMembers() bool { return len(l.Members) > 0 && !l.Memb
 
 // memberEntries returns the member list to encode: l.Members, followed by the pseudo-members that
 // represent l.MembersTruncated and l.Metadata.
-func (l LogHeader) memberEntries() []Member {
+func (l LogHeader) memberEntries() []MemberProgress {
 	out := slices.Clip(l.Members)
 	hasMetadata := l.Metadata != MetadataName{}
 	if l.MembersTruncated || hasMetadata && len(out) == 0 {
-		out = append(out, Member{})
+		out = append(out, MemberProgress{})
 	}
 	if hasMetadata {
-		m := Member{ArchivedUntil: causal.MaxHLC}
+		m := MemberProgress{ArchivedUntil: causal.MaxHLC}
 		binary.BigEndian.PutUint64(m.Node[:], uint64(l.Metadata.At))
 		binary.BigEndian.PutUint64(m.Node[8:], l.Metadata.Fingerprint)
 		out = append(out, m)
@@ -53,9 +53,9 @@ func (l LogHeader) memberEntries() []Member {
 
 // addMemberEntry applies a decoded entry of the member list to l. The entry is a member, or a
 // pseudo-member that sets l.MembersTruncated or l.Metadata.
-func (l *LogHeader) addMemberEntry(m Member) {
+func (l *LogHeader) addMemberEntry(m MemberProgress) {
 	switch {
-	case m == Member{}:
+	case m == MemberProgress{}:
 		l.MembersTruncated = true
 	case m.ArchivedUntil == causal.MaxHLC:
 		l.Metadata = MetadataName{causal.HLC(binary.BigEndian.Uint64(m.Node[:])),

@@ -34,9 +34,9 @@ func AppendCoverage(dst []byte, s Spans) []byte { return s.append(dst) }
 // Coverage decodes the object's payload as a coverage note, and returns the time ranges for which
 // the archive has the complete log.
 func (o *Object) Coverage() (Spans, error) {
-	d := decoder{b: o.Payload}
+	d := decoder{b: o.HeaderPayload}
 	s := d.spans()
-	return s, o.headerError(&d, 0)
+	return s, o.checkDecodedHeader(&d, 0)
 }
 
 // RetentionKind is the type of a RetentionRule.
@@ -72,7 +72,7 @@ func (k RetentionRule) Append(dst []byte) []byte {
 
 // RetentionRule decodes the object's payload as a retention rule.
 func (o *Object) RetentionRule() (k RetentionRule, err error) {
-	d := decoder{b: o.Payload}
+	d := decoder{b: o.HeaderPayload}
 	if kind := d.take(1); kind != nil {
 		k.Kind = RetentionKind(kind[0])
 	}
@@ -87,7 +87,7 @@ func (o *Object) RetentionRule() (k RetentionRule, err error) {
 	default:
 		k.Count = int(value)
 	}
-	return k, o.headerError(&d, 0)
+	return k, o.checkDecodedHeader(&d, 0)
 }
 
 var ruleNamePattern = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,62}$`)

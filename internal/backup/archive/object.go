@@ -136,8 +136,8 @@ type ReadFunc func(from, size int64) (io.ReadCloser, error)
 // blocks are read on demand.
 type Object struct {
 	Name string
-	// Payload is the part of the header that depends on the kind of object.
-	Payload []byte
+	// HeaderPayload is the part of the header that depends on the kind of object.
+	HeaderPayload []byte
 	// Salt is random, and differs each time an object is sealed.
 	Salt    [saltSize]byte
 	cipher  cipher.AEAD
@@ -222,7 +222,7 @@ func (o *Object) open(k Key, sealed []byte) (err error) {
 		offset += int64(n) + tagSize
 		o.offsets = append(o.offsets, offset)
 	}
-	o.Payload, o.index.prefetched = r.b, sealed[:cap(sealed)]
+	o.HeaderPayload, o.index.prefetched = r.b, sealed[:cap(sealed)]
 	return r.err
 }
 

@@ -8,6 +8,6 @@ import "math"
 // it as a process that has no log objects.
 const OverflowProcess uint64 = math.MaxUint64
 
-// Overflowed reports whether the segment replaces segments that the node discarded because its
+// IsOverflow reports whether the segment replaces segments that the node discarded because its
 // local upload queue was full.
-func (s Segment) Overflowed() bool { return s.Process == OverflowProcess }
+func (s Segment) IsOverflow() bool { return s.Process == OverflowProcess }

@@ -24,9 +24,9 @@ type BlockContent struct {
 type Packer struct {
 	// BlockCounts counts the blocks written since Begin, in the form of Segment.BlockCounts.
 	BlockCounts [NumSections]int
-	// Sizes and Contents have an entry for each of these blocks.
-	Sizes    []int
-	Contents []BlockContent
+	// BlockSizes and Contents have an entry for each of these blocks.
+	BlockSizes []int
+	Contents   []BlockContent
 
 	out      io.Writer
 	zstd     *zstd.Encoder
@@ -49,7 +49,7 @@ func (p *Packer) Begin(out io.Writer) (err error) {
 		p.zstd, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
 			zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(BlockSize))
 	}
-	p.BlockCounts, p.Sizes, p.Contents = [NumSections]int{}, nil, nil
+	p.BlockCounts, p.BlockSizes, p.Contents = [NumSections]int{}, nil, nil
 	p.out, p.lanesPinned, p.batch, p.itemRangesByBucket = out, false, p.batch[:0], make(map[uint64][]indexRange)
 	return err
 }
@@ -93,7 +93,7 @@ func (p *Packer) flush() error {
 		}
 		sizes[id] = size
 	}
-	p.balancer.observe(sizes)
+	p.balancer.recordBatchSizes(sizes)
 	if !p.lanesPinned {
 		p.balancer.rebalance()
 		p.lanesPinned = true
@@ -136,7 +136,7 @@ func (p *Packer) writeLane(lane int, buckets []uint64) error {
 func (p *Packer) writeBlock(c BlockContent) error {
 	p.compressed, p.block = p.zstd.EncodeAll(p.block, p.compressed[:0]), p.block[:0]
 	p.BlockCounts[0]++
-	p.Sizes, p.Contents = append(p.Sizes, len(p.compressed)), append(p.Contents, c)
+	p.BlockSizes, p.Contents = append(p.BlockSizes, len(p.compressed)), append(p.Contents, c)
 	_, err := p.out.Write(p.compressed)
 	return err
 }

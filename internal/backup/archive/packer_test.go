@@ -37,7 +37,7 @@ func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 	}
 	must(t, p.End())
 	_, sizes, _ := EncodeIndexedLog(LogHeader{Segments: []Segment{{BlockCounts: p.BlockCounts}}},
-		ObjectBody{Sizes: p.Sizes, Contents: p.Contents})
+		ObjectBody{Sizes: p.BlockSizes, BlockContents: p.Contents})
 	for _, n := range sizes {
 		size += n + tagSize
 	}

@@ -94,7 +94,7 @@ func (s Spans) append(dst []byte) []byte {
 
 func (d *decoder) spans() (out Spans) {
 	prevEnd := causal.HLC(0)
-	for i := range d.count(8 + 8) {
+	for i := range d.listLen(8 + 8) {
 		s := Span{causal.HLC(d.uint64()), causal.HLC(d.uint64())}
 		if d.err == nil && (s.From >= s.End || i > 0 && s.From <= prevEnd) {
 			d.fail("time ranges are not sorted")

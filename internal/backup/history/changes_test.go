@@ -13,7 +13,7 @@ import (
 // changedKeys are the values that one node has archived in slices behind a second.
 func changedKeys(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
 	t.Helper()
-	must(t, Changes(t.Context(), p.Store(), key, [16]byte{node}, 7, second(since), func(i archive.Item) error {
+	must(t, ForEachChange(t.Context(), p.Store(), key, [16]byte{node}, 7, second(since), func(i archive.Item) error {
 		s, err := causal.DecodeState(slices.Clone(i.State))
 		for _, v := range s.Versions {
 			out = append(out, string(v.Value))
@@ -55,7 +55,7 @@ func TestChanges(t *testing.T) {
 		t.Errorf("of a node that has written nothing: %q", got)
 	}
 	stop := errors.New("enough")
-	if err := Changes(t.Context(), p.Store(), key, [16]byte{1}, 7, 0, func(archive.Item) error { return stop }); !errors.Is(err, stop) {
+	if err := ForEachChange(t.Context(), p.Store(), key, [16]byte{1}, 7, 0, func(archive.Item) error { return stop }); !errors.Is(err, stop) {
 		t.Errorf("%v", err)
 	}
 }

@@ -16,9 +16,9 @@ import (
 // maxDescribedGaps is the maximum number of gaps that DescribeGaps lists individually.
 const maxDescribedGaps = 8
 
-// noFullBackup is the gap description for a restore that lacks a full backup. It gives two possible
+// noFullBackupDescription is the gap description for a restore that lacks a full backup. It gives two possible
 // causes, because the archive does not record which full backups were taken.
-const noFullBackup = "the time is before the first full backup, or a full backup is missing"
+const noFullBackupDescription = "the time is before the first full backup, or a full backup is missing"
 
 // IncompleteError reports that a restore needs parts of the archive that are missing or damaged.
 // It matches ErrNotRestorable.
@@ -29,8 +29,8 @@ type IncompleteError struct {
 
 // Error names the missing parts.
 func (e *IncompleteError) Error() string {
-	if len(e.Gaps) == 1 && e.Gaps[0].Description == noFullBackup {
-		return fmt.Sprintf("cannot restore the bucket to %s: %s", archive.FormatBoundary(e.At), noFullBackup)
+	if len(e.Gaps) == 1 && e.Gaps[0].Description == noFullBackupDescription {
+		return fmt.Sprintf("cannot restore the bucket to %s: %s", archive.FormatBoundary(e.At), noFullBackupDescription)
 	}
 	return fmt.Sprintf("the archive is incomplete for a restore to %s: %s", archive.FormatBoundary(e.At),
 		strings.Join(DescribeGaps(e.Gaps), "; "))
@@ -63,13 +63,13 @@ func DescribeGaps(gaps []Gap) (lines []string) {
 	return lines
 }
 
-// PartialCut is like Cut, but tolerates missing and damaged objects, which Cut.Missing reports.
-func (h *History) PartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
-	return h.cut(ctx, b, at, logStart, true)
+// PlanPartialCut is like Cut, but tolerates missing and damaged objects, which Cut.MissingParts reports.
+func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
+	return h.planCut(ctx, b, at, logStart, true)
 }
 
-// cut implements Cut and PartialCut.
-func (h *History) cut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*Cut, error) {
+// planCut implements Cut and PlanPartialCut.
+func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*Cut, error) {
 	if at > h.Frontier && (!partial || at > h.End()) {
 		text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
 			archive.FormatBoundary(at), archive.FormatBoundary(h.Frontier))
@@ -88,8 +88,8 @@ func (h *History) cut(ctx context.Context, b Bucket, at, logStart causal.HLC, pa
 		return nil, err
 	}
 	c.minWatermark = slices.Min(c.backups.watermarks)
-	c.lacksFullBackup = c.minWatermark < logStart || b.RestoredAt > 0 && slices.Contains(c.backups.rangeByLeaf[:], 0)
-	if partial && len(c.Missing()) > 0 {
+	c.lacksFullBackup = c.minWatermark < logStart || b.RestoreStartedAt > 0 && slices.Contains(c.backups.rangeByLeaf[:], 0)
+	if partial && len(c.MissingParts()) > 0 {
 		c.backups.useDamagedBackups()
 	}
 	return c, c.checkComplete()
@@ -104,20 +104,20 @@ func (h *History) End() causal.HLC {
 }
 
 // checkComplete returns an *IncompleteError if the archive lacks parts that c needs, unless c came
-// from PartialCut.
+// from PlanPartialCut.
 func (c *Cut) checkComplete() error {
-	if gaps := c.Missing(); !c.allowGaps && len(gaps) > 0 {
+	if gaps := c.MissingParts(); !c.allowGaps && len(gaps) > 0 {
 		return &IncompleteError{c.at, gaps}
 	}
 	return nil
 }
 
-// Missing returns the parts that the cut needs and the archive lacks. Reading the cut's items can
+// MissingParts returns the parts that the cut needs and the archive lacks. Reading the cut's items can
 // reveal further gaps.
-func (c *Cut) Missing() (out []Gap) {
+func (c *Cut) MissingParts() (out []Gap) {
 	h, replayFrom := c.h, max(c.minWatermark, c.logStart)
 	if c.lacksFullBackup {
-		out = append(out, Gap{Description: noFullBackup, Span: archive.AllTime[0]})
+		out = append(out, Gap{Description: noFullBackupDescription, Span: archive.AllTime[0]})
 	}
 	if c.at > h.Frontier {
 		out = append(out, Gap{Description: "some nodes have not archived their changes",
@@ -129,7 +129,7 @@ func (c *Cut) Missing() (out []Gap) {
 		out = append(out, Gap{Description: description, Span: pruned})
 	}
 	for _, g := range h.Gaps() {
-		if g.Affects(replayFrom, c.at) && (g.Metadata || h.completeLogSpans.Intersect(needed).Overlaps(g.Span)) {
+		if g.Affects(replayFrom, c.at) && (g.IsMetadata || h.completeLogSpans.Intersect(needed).Overlaps(g.Span)) {
 			out = append(out, g)
 		}
 	}
@@ -148,7 +148,7 @@ type damageList struct {
 }
 
 // recordIfDamaged records an *archive.DamagedError and returns nil, so that the read continues and
-// a single retry by WithFallback can avoid all damaged objects. It returns any other error
+// a single retry by ReadWithFallback can avoid all damaged objects. It returns any other error
 // unchanged.
 func (d *damageList) recordIfDamaged(err error) error {
 	damaged, ok := errors.AsType[*archive.DamagedError](err)
@@ -173,12 +173,12 @@ func (c *Cut) finishRead() error {
 	return c.checkComplete()
 }
 
-// WithFallback calls read, which calls Items on the cut that it is given. If read fails because
-// objects are damaged, WithFallback plans the cut again without them and repeats the call. A
+// ReadWithFallback calls read, which calls Items on the cut that it is given. If read fails because
+// objects are damaged, ReadWithFallback plans the cut again without them and repeats the call. A
 // damaged pack (merged log object) is replaced by the log objects that were merged into it. A
 // damaged full backup is replaced by an older one and a longer replay of the log. read must discard
-// the items of a failed call. WithFallback returns the last cut that it passed to read.
-func (c *Cut) WithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
+// the items of a failed call. ReadWithFallback returns the last cut that it passed to read.
+func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
 	for {
 		err := read(c)
 		if !isDamaged(err) {
@@ -194,9 +194,9 @@ func (c *Cut) WithFallback(ctx context.Context, read func(*Cut) error) (*Cut, er
 		}
 		var next *Cut
 		if c.logOnly {
-			next, err = h.CutBetween(ctx, c.bucket, c.minWatermark, c.at)
+			next, err = h.PlanLogOnlyCut(ctx, c.bucket, c.minWatermark, c.at)
 		} else {
-			next, err = h.cut(ctx, c.bucket, c.at, c.logStart, c.allowGaps)
+			next, err = h.planCut(ctx, c.bucket, c.at, c.logStart, c.allowGaps)
 		}
 		if err != nil {
 			return c, err

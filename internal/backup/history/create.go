@@ -16,17 +16,17 @@ import (
 // different or damaged content.
 var ErrNameTaken = errors.New("the archive already contains a different object with that name")
 
-// CheckExisting resolves a store.ErrExists. It returns nil if the existing object has the header
+// CheckExistingMatches resolves a store.ErrExists. It returns nil if the existing object has the header
 // that the caller tried to write, as it does after an attempt whose response was lost. Otherwise
 // the caller's data is not in the archive, and the error matches ErrNameTaken.
-func CheckExisting(ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int) error {
+func CheckExistingMatches(ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int) error {
 	current := *s
 	current.Versions = nil // a match in an older version does not count, because it will expire
 	existing, err := Open(ctx, &current, k, name)
 	switch {
 	case err != nil && !isDamaged(err):
 		return err
-	case err != nil || !bytes.Equal(existing.Payload, payload) || !slices.Equal(existing.BlockSizes(), sizes):
+	case err != nil || !bytes.Equal(existing.HeaderPayload, payload) || !slices.Equal(existing.BlockSizes(), sizes):
 		return fmt.Errorf("failed to write %s: %w", name, ErrNameTaken)
 	}
 	return nil
@@ -40,7 +40,7 @@ func WriteNote(ctx context.Context, s *store.Store, k archive.Key, rand io.Reade
 		return err
 	}
 	if err = s.Create(ctx, name, sealed, size); errors.Is(err, store.ErrExists) {
-		return CheckExisting(ctx, s, k, name, payload, nil)
+		return CheckExistingMatches(ctx, s, k, name, payload, nil)
 	}
 	return err
 }

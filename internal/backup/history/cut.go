@@ -25,9 +25,9 @@ type Bucket struct {
 	ID uint64
 	// Created is the bucket's creation time. No version in the bucket is older.
 	Created causal.HLC
-	// RestoredAt is when a restore into the bucket started, if that was before the time of the cut.
+	// RestoreStartedAt is when a restore into the bucket started, if that was before the time of the cut.
 	// The log lacks restored items, so the cut needs full backups from after that time.
-	RestoredAt causal.HLC
+	RestoreStartedAt causal.HLC
 	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same
 	// name after this one was dropped. Reading the Cut fails if the log shows that such a bucket
 	// already existed at the restore time.
@@ -51,26 +51,26 @@ type Cut struct {
 	logStart        causal.HLC
 	lacksFullBackup bool
 	allowGaps       bool
-	logOnly         bool // the cut reads no full backups; see CutBetween
+	logOnly         bool // the cut reads no full backups; see PlanLogOnlyCut
 	damage          damageList
 }
 
-// Cut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The error
+// PlanCut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The error
 // matches ErrNotRestorable if the archive does not cover that time, and is an *IncompleteError if
 // parts of the archive are missing or damaged.
-func (h *History) Cut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
-	c, err := h.cut(ctx, b, at, logStart, false)
+func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
+	c, err := h.planCut(ctx, b, at, logStart, false)
 	if err != nil {
 		return nil, err
 	}
 	return c, nil
 }
 
-// Items calls visit concurrently with item keys (see archive.Item) and partial item states. The
+// ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states. The
 // caller combines the states of each key with a Merger. A state with a nonzero Floor carries no new
 // versions, only the Touched times of existing ones. If Items returns an error, the items are
-// incomplete. WithFallback recovers from damaged objects.
-func (c *Cut) Items(ctx context.Context, visit func(key []byte, s causal.State) error) error {
+// incomplete. ReadWithFallback recovers from damaged objects.
+func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
 	if !c.bucket.Linearizable {
 		return c.read(ctx, visit, visit)
 	}
@@ -203,7 +203,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 	out := &backupSet{watermarks: make([]causal.HLC, archive.NumLeaves)}
 	missing := archive.NumLeaves
 	for _, n := range h.fullBackups {
-		if missing == 0 || n.End <= max(b.Created, b.RestoredAt) {
+		if missing == 0 || n.End <= max(b.Created, b.RestoreStartedAt) {
 			break
 		}
 		if n.From >= at {
@@ -252,7 +252,7 @@ func (h *History) usableRanges(
 	}
 	first := 0
 	for _, r := range header.Ranges {
-		if b.RestoredAt < r.End && r.End <= at {
+		if b.RestoreStartedAt < r.End && r.End <= at {
 			out = append(out, backupRange{r, o, first})
 		}
 		first += r.NumBlocks

@@ -36,7 +36,7 @@ func TestOlderFullBackupReplacesDamagedOne(t *testing.T) {
 // The log lacks restored items, so a full backup from before a restore is no substitute.
 func TestNoFallbackAcrossRestore(t *testing.T) {
 	h, name := withDamagedFullBackup(t)
-	_, err := h.Cut(t.Context(), Bucket{ID: 7, Created: in(0), RestoredAt: in(6)}, second(9), second(0))
+	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), RestoreStartedAt: in(6)}, second(9), second(0))
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), name) {
 		t.Errorf("%v, want a refusal that names %s", err, name)
 	}

@@ -31,9 +31,9 @@ type Gap struct {
 	// LogResumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
 	// can also mean that backups were disabled until Span.End.
 	LogResumes bool
-	// Metadata is set if the missing part is cluster metadata. Such a gap affects only restores to
+	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores to
 	// times within Span.
-	Metadata bool
+	IsMetadata bool
 	// informational is set for a damaged full backup, which is listed only to explain why other
 	// parts are needed.
 	informational bool
@@ -55,7 +55,7 @@ func (g Gap) String() string {
 
 // Affects reports whether the gap affects a restore to at that replays the log from replayFrom.
 func (g Gap) Affects(replayFrom, at causal.HLC) bool {
-	if g.Metadata {
+	if g.IsMetadata {
 		return g.Span.From < at && at <= g.Span.End
 	}
 	return g.Span.From < at && replayFrom < g.Span.End && replayFrom < at
@@ -339,9 +339,9 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	return after
 }
 
-// metadataDelay is how long after a change the cluster metadata is assumed to be archived. A second
+// maxMetadataUploadDelay is how long after a change the cluster metadata is assumed to be archived. A second
 // node uploads it if the first has not done so after 30 s.
-const metadataDelay = time.Minute
+const maxMetadataUploadDelay = time.Minute
 
 func (h *History) metadataGaps() (out []Gap) {
 	present := make(map[uint64]bool)
@@ -354,7 +354,7 @@ func (h *History) metadataGaps() (out []Gap) {
 		if present[n.Fingerprint] || n.At >= h.completeLogSpans.End() {
 			continue
 		}
-		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-metadataDelay)), End: causal.MaxHLC}
+		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-maxMetadataUploadDelay)), End: causal.MaxHLC}
 		for _, other := range h.metadata {
 			if other.At < n.At {
 				span.From = max(span.From, other.At)
@@ -363,7 +363,7 @@ func (h *History) metadataGaps() (out []Gap) {
 			}
 		}
 		description := fmt.Sprintf("%s*-%016x: the cluster metadata is missing", archive.MetadataPrefix, n.Fingerprint)
-		out = append(out, Gap{Description: description, Span: span, Metadata: true})
+		out = append(out, Gap{Description: description, Span: span, IsMetadata: true})
 	}
 	return out
 }

@@ -28,7 +28,7 @@ func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 		}
 		head := archive.LogHeader{Frontier: second(s), ArchivedUntil: second(s + 1)}
 		for _, w := range active {
-			head.Members = append(head.Members, archive.Member{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
+			head.Members = append(head.Members, archive.MemberProgress{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
 		}
 		for _, w := range active {
 			if w.node == 3 && s == leave {
@@ -71,7 +71,7 @@ func TestGaps(t *testing.T) {
 			}
 			h := read(t, place)
 			for at := 1; second(at) <= h.Frontier; at++ {
-				_, err := h.Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(at), second(0))
+				_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(at), second(0))
 				incomplete, refused := errors.AsType[*IncompleteError](err)
 				if refused != (at > c.lastGood) || refused && !strings.Contains(err.Error(), c.named) {
 					t.Fatalf("at %d: %v", at, err)
@@ -98,9 +98,9 @@ func TestReadingRevealsAMissingLog(t *testing.T) {
 			place.Change(text, func([]byte) []byte { return nil })
 		}
 	}
-	cut, err := read(t, place).Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(39), second(0))
+	cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(39), second(0))
 	if err == nil {
-		err = cut.Items(t.Context(), func([]byte, causal.State) error { return nil })
+		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "log/03") {
 		t.Error(err)
@@ -132,7 +132,7 @@ func TestListingRace(t *testing.T) {
 	}
 	h, err := FromListing(t.Context(), place.Store(), key, names, archive.AllTime)
 	must(t, err)
-	if _, err := h.Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, h.Frontier, second(0)); err != nil || h.Frontier != second(14) {
+	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, h.Frontier, second(0)); err != nil || h.Frontier != second(14) {
 		t.Errorf("at %v: %v", h.Frontier, err)
 	}
 }
@@ -142,7 +142,7 @@ func TestPartialMemberLists(t *testing.T) {
 	place := memarchive.New()
 	for node := range byte(20) {
 		head := archive.LogHeader{Frontier: second(4), ArchivedUntil: second(5), MembersTruncated: true}
-		head.Members = []archive.Member{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: second(5)}}
+		head.Members = []archive.MemberProgress{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: second(5)}}
 		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, Process: uint64(node), Number: 1, From: second(0), End: second(5)}
 		(&writer{t: t, place: place}).seal(name, head.Append(nil), nil, nil)
 	}
@@ -160,10 +160,10 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 11}
 	w.log(second(9), second(9), map[archive.Segment][]write{slice(0, 9): {{1, "in bucket 7", in(4)}}})
 	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
-		cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at),
+		cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at),
 			second(0))
 		must(t, err)
-		err = cut.Items(t.Context(), func([]byte, causal.State) error { return errors.New("an item of another bucket") })
+		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return errors.New("an item of another bucket") })
 		if !errors.Is(err, want) {
 			t.Errorf("at %d: %v", at, err)
 		}
@@ -178,20 +178,20 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 		write{1, "readable", in(-5)}, write{60000, strings.Repeat("x", 2<<20), in(-5)}, write{60001, "lost", in(-5)})
 	name := w.place.Names()[0]
 	w.place.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
-	cut, err := read(t, w.place).PartialCut(t.Context(), Bucket{ID: 7, Created: in(-9)}, second(9), second(0))
+	cut, err := read(t, w.place).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: in(-9)}, second(9), second(0))
 	must(t, err)
 	var readable, logged atomic.Bool
-	cut, err = cut.WithFallback(t.Context(), func(c *Cut) error {
+	cut, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
 		readable.Store(false)
 		logged.Store(false)
-		return c.Items(t.Context(), func(_ []byte, s causal.State) error {
+		return c.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {
 			readable.CompareAndSwap(false, bytes.Equal(s.Versions[0].Value, []byte("readable")))
 			logged.CompareAndSwap(false, bytes.Equal(s.Versions[0].Value, []byte("logged")))
 			return nil
 		})
 	})
 	must(t, err)
-	if missing := fmt.Sprint(cut.Missing()); !readable.Load() || !logged.Load() || !strings.Contains(missing, name) {
+	if missing := fmt.Sprint(cut.MissingParts()); !readable.Load() || !logged.Load() || !strings.Contains(missing, name) {
 		t.Errorf("from the full backup: %t, from the log: %t, missing: %s", readable.Load(), logged.Load(), missing)
 	}
 }
@@ -201,17 +201,17 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 	w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
 	for s := range 40 {
-		w.members = []archive.Member{{Node: [16]byte{1}, ArchivedUntil: second(s)}}
+		w.members = []archive.MemberProgress{{Node: [16]byte{1}, ArchivedUntil: second(s)}}
 		if s >= 5 && s < 10 || s >= 30 {
-			w.members = append(w.members, archive.Member{Node: [16]byte{2}, ArchivedUntil: second(s)})
+			w.members = append(w.members, archive.MemberProgress{Node: [16]byte{2}, ArchivedUntil: second(s)})
 		}
 		w.log(second(s), second(s+1), nil)
 	}
 	// The name of the metadata adds the header of second 20 to the sample.
 	w.place.Change(archive.MetadataName{At: second(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
-	cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(15), second(0))
+	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(15), second(0))
 	if err == nil {
-		err = cut.Items(t.Context(), func([]byte, causal.State) error { return nil })
+		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}
 	if err == nil || !strings.Contains(err.Error(), "log/02") {
 		t.Errorf("%v, want a refusal that names the log of node 2", err)

@@ -24,9 +24,9 @@ func TestSampledHeadersAreReadOnce(t *testing.T) {
 	}
 	h, err := Read(t.Context(), counted.Apply(s), key)
 	must(t, err)
-	cut, err := h.Cut(t.Context(), Bucket{ID: 1, Created: second(0) + 1}, h.Frontier, second(0))
+	cut, err := h.PlanCut(t.Context(), Bucket{ID: 1, Created: second(0) + 1}, h.Frontier, second(0))
 	must(t, err)
-	must(t, cut.Items(t.Context(), func([]byte, causal.State) error { return nil }))
+	must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil }))
 }
 
 func TestHeaderCacheIsBounded(t *testing.T) {

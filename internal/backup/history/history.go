@@ -206,7 +206,7 @@ func (h *History) ReadMetadata(ctx context.Context, n archive.MetadataName) ([]b
 	if err != nil {
 		return nil, err
 	}
-	return o.Payload, nil
+	return o.HeaderPayload, nil
 }
 
 // ErrNotRestorable is wrapped by the errors for a time that cannot be restored from the archive.

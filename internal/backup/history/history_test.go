@@ -55,7 +55,7 @@ type writer struct {
 	node    byte
 	process uint64
 	number  uint64
-	members []archive.Member
+	members []archive.MemberProgress
 }
 
 func (w *writer) seal(name archive.Name, about []byte, sizes []int, blocks io.Reader) {
@@ -87,7 +87,7 @@ func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment
 		if s.Process == 0 {
 			s.Process = w.process
 		}
-		l.Segments, sizes = append(l.Segments, s), append(sizes, p.Sizes...)
+		l.Segments, sizes = append(l.Segments, s), append(sizes, p.BlockSizes...)
 		name.From, name.End = min(name.From, s.From), max(name.End, s.End)
 	}
 	name.From = min(name.From, w.reached())
@@ -116,21 +116,21 @@ func (w *writer) fullBackup(r archive.Range, writes ...write) {
 		must(w.t, p.Add(x.item()))
 	}
 	must(w.t, p.End())
-	r.NumBlocks = len(p.Sizes)
+	r.NumBlocks = len(p.BlockSizes)
 	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: r.LowWatermark, End: r.End}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.Sizes, &blocks)
+	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.BlockSizes, &blocks)
 }
 
 // values are those of bucket 7 at a time, by leaf.
 func values(t testing.TB, h *History, at, created, begins causal.HLC) (map[uint16][]string, error) {
 	t.Helper()
-	cut, err := h.Cut(t.Context(), Bucket{ID: 7, Created: created}, at, begins)
+	cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: created}, at, begins)
 	if err != nil {
 		return nil, err
 	}
 	var mu sync.Mutex
 	out := map[uint16][]string{}
-	must(t, cut.Items(t.Context(), func(key []byte, s causal.State) error {
+	must(t, cut.ForEachItem(t.Context(), func(key []byte, s causal.State) error {
 		mu.Lock()
 		defer mu.Unlock()
 		leaf := binary.BigEndian.Uint16(key)
@@ -156,7 +156,7 @@ func slice(from, end int) archive.Segment {
 
 func TestCutContainsAllEarlierWrites(t *testing.T) {
 	place := memarchive.New()
-	both := []archive.Member{{Node: [16]byte{1}}, {Node: [16]byte{2}}}
+	both := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}}
 	a, b := &writer{t, place, 1, 11, 0, both}, &writer{t, place, 2, 22, 0, both}
 	a.log(0, second(2), map[archive.Segment][]write{slice(0, 1): {{1, "one", in(0)}}, slice(1, 2): {{1, "two", in(1)}, {9000, "far", in(1)}}})
 	b.log(second(1), second(3), map[archive.Segment][]write{slice(0, 3): {{2, "early", in(0)}, {3, "late", in(2)}}})
@@ -220,10 +220,10 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 
 // TestFrontierWaitsForMembers: for one that has archived less, or nothing yet, and not for one that has left.
 func TestFrontierWaitsForMembers(t *testing.T) {
-	all := []archive.Member{{Node: [16]byte{1}}, {Node: [16]byte{2}}, {Node: [16]byte{3}}}
+	all := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}, {Node: [16]byte{3}}}
 	left := all[:2]
 	for name, c := range map[string]struct {
-		members  []archive.Member
+		members  []archive.MemberProgress
 		third    bool // it has told something
 		frontier int  // that the others know of
 		want     int
@@ -311,7 +311,7 @@ func TestMetadataNames(t *testing.T) {
 	for _, name := range []string{"archive", first + "/log/x", first + "/log/y", first + ".old/log/x", second + "/log/x", "photos/1"} {
 		must(t, place.Store().Create(t.Context(), name, bytes.NewReader(nil), 0))
 	}
-	if folders, err := Clusters(t.Context(), place.Store()); err != nil || !slices.Equal(folders, []string{first, second}) {
+	if folders, err := ListClusterFolders(t.Context(), place.Store()); err != nil || !slices.Equal(folders, []string{first, second}) {
 		t.Errorf("%v, %v", folders, err)
 	}
 }
@@ -319,12 +319,12 @@ func TestMetadataNames(t *testing.T) {
 // TestObjectsWithEqualEnds: one that only says how far a node is may end with the one before.
 func TestObjectsWithEqualEnds(t *testing.T) {
 	place := memarchive.New()
-	a := &writer{t, place, 1, 11, 0, []archive.Member{{Node: [16]byte{1}}}}
+	a := &writer{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
 	for n := range 20 {
 		a.log(second(n/5), second(3), map[archive.Segment][]write{slice(2, 3): {{1, "one", in(2)}}})
 	}
 	h := read(t, place)
-	if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {
+	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {
 		t.Error(err)
 	}
 	for i, n := range h.logs {

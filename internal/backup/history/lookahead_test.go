@@ -28,16 +28,16 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	head.Segments = []archive.Segment{{From: second(9), End: second(10), Process: 1, BlockCounts: p.BlockCounts}}
 	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, Number: 5, NumEarlierMerged: 1,
 		From: second(8), End: second(10)}
-	w.seal(pack, head.Append(nil), p.Sizes, blocks)
+	w.seal(pack, head.Append(nil), p.BlockSizes, blocks)
 	w.place.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 
-	cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
 	must(t, err)
 	var mu sync.Mutex
 	var item Merger
-	_, err = cut.WithFallback(t.Context(), func(c *Cut) error {
+	_, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
 		item = Merger{}
-		return c.Items(t.Context(), func(_ []byte, s causal.State) error {
+		return c.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {
 			mu.Lock()
 			defer mu.Unlock()
 			item.Add(causal.Linear, s)

@@ -39,14 +39,14 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	name := archive.Name{
 		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: 2, From: s.From, End: s.End,
 	}
-	w.seal(name, log.Append(nil), p.Sizes, &blocks)
+	w.seal(name, log.Append(nil), p.BlockSizes, &blocks)
 
 	for at, touched := range map[int]causal.HLC{3: 0, 4: in(3)} {
-		cut, err := read(t, place).Cut(t.Context(), Bucket{ID: 7, Created: second(0) + 1}, second(at), second(0))
+		cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: second(0) + 1}, second(at), second(0))
 		must(t, err)
 		var mu sync.Mutex
 		var items [3]Merger
-		must(t, cut.Items(t.Context(), func(key []byte, s causal.State) error {
+		must(t, cut.ForEachItem(t.Context(), func(key []byte, s causal.State) error {
 			mu.Lock()
 			defer mu.Unlock()
 			s, err := causal.DecodeState(causal.AppendState(nil, s)) // as a restore does, which sorts on disk

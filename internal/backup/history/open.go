@@ -35,7 +35,7 @@ func Open(ctx context.Context, s *store.Store, k archive.Key, name string) (*arc
 		o, err = openFirstIntact(k, name, versions, err)
 	}
 	if err == nil {
-		o.FallBackTo(versions)
+		o.SetFallbackVersions(versions)
 	}
 	return o, err
 }

@@ -20,7 +20,7 @@ func sealedItem(t *testing.T, name string) []byte {
 	var blocks bytes.Buffer
 	var p archive.Packer
 	must(t, errors.Join(p.Begin(&blocks), p.Add(archive.Item{Bucket: 1, Key: []byte("key"), State: []byte("state")}), p.End()))
-	r, _, err := key.Seal(name, rand.Reader, []byte("about"), archive.Blocks{Sizes: p.Sizes, Bytes: &blocks})
+	r, _, err := key.Seal(name, rand.Reader, []byte("about"), archive.Blocks{Sizes: p.BlockSizes, Bytes: &blocks})
 	must(t, err)
 	b, err := io.ReadAll(r)
 	must(t, err)

@@ -16,7 +16,7 @@ type overflow struct {
 // recordOverflows records the overflow segments of a log header. The caller holds c.mu.
 func (c *headerEvidence) recordOverflows(n archive.Name, header archive.LogHeader) {
 	for _, s := range header.Segments {
-		if !s.Overflowed() {
+		if !s.IsOverflow() {
 			continue
 		}
 		if c.overflows == nil {

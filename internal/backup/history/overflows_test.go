@@ -20,9 +20,9 @@ func TestReadingRevealsAnOverflow(t *testing.T) {
 		}
 		w.log(s.End, s.End, map[archive.Segment][]write{s: {{1, "value", in(i)}}})
 	}
-	cut, err := read(t, w.place).Cut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(5), second(0))
+	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, second(5), second(0))
 	must(t, err)
-	err = cut.Items(t.Context(), func([]byte, causal.State) error { return nil })
+	err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "spool overflowed") {
 		t.Errorf("reading the cut returned %v", err)
 	}

@@ -30,7 +30,7 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 			}
 			must(t, p.End())
 			l.Segments, sizes = append(l.Segments,
-				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
+				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
 		}
 		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
 		(&writer{t: t, place: place}).seal(n, l.Append(nil), sizes, &blocks)
@@ -56,9 +56,9 @@ func BenchmarkHour(b *testing.B) {
 			})
 			for b.Loop() {
 				h := read(b, place)
-				cut, err := h.Cut(b.Context(), Bucket{ID: 7, Created: second(0) + 1}, h.Frontier, second(0))
+				cut, err := h.PlanCut(b.Context(), Bucket{ID: 7, Created: second(0) + 1}, h.Frontier, second(0))
 				must(b, err)
-				must(b, cut.Items(b.Context(), func([]byte, causal.State) error { return nil }))
+				must(b, cut.ForEachItem(b.Context(), func([]byte, causal.State) error { return nil }))
 			}
 			b.ReportMetric(float64(reads.Load())/float64(b.N), "requests/op")
 			b.ReportMetric(float64(len(place.Names())), "objects")
@@ -82,7 +82,7 @@ func TestPacksReplaceOriginals(t *testing.T) {
 		must(t, p.Add(x.item()))
 		must(t, p.End())
 		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11,
-			BlockCounts: p.BlockCounts}), append(sizes, p.Sizes...)
+			BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
 	}
 	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlierMerged: 1,
 		From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)

@@ -53,11 +53,11 @@ func lookaheadEnd(at causal.HLC) causal.HLC {
 // writes from before a time. It omits parts that were pruned.
 func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: lookaheadEnd(at)}})
-	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.Metadata || !retained.Overlaps(g.Span) })
+	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.IsMetadata || !retained.Overlaps(g.Span) })
 }
 
 // findRejections reads the log that follows the restore time to find the rejected proposals. It
-// skips objects that were pruned. It records damaged objects, so that WithFallback replaces a
+// skips objects that were pruned. It records damaged objects, so that ReadWithFallback replaces a
 // damaged merged log object by the log objects that were merged into it.
 func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*contestedItem)}
@@ -132,15 +132,15 @@ func (r *rejectionFilter) filter(
 	inFullBackup bool, visit func([]byte, causal.State) error,
 ) func([]byte, causal.State) error {
 	return func(key []byte, s causal.State) error {
-		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 && r.checkRejected(item, s, inFullBackup) {
+		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 && r.recordAndCheckRejected(item, s, inFullBackup) {
 			return nil
 		}
 		return visit(key, s)
 	}
 }
 
-// checkRejected reports whether s contains a rejected write. One proposal can apply several writes.
-func (r *rejectionFilter) checkRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
+// recordAndCheckRejected reports whether s contains a rejected write. One proposal can apply several writes.
+func (r *rejectionFilter) recordAndCheckRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	refused := func(id causal.RequestID) bool { return item.refusedBallots[id].Compare(s.Ballot()) > 0 }

@@ -39,18 +39,18 @@ func (w *writer) logState(t *testing.T, s causal.State) {
 		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number,
 		From: min(from, w.reached()), End: end,
 	}
-	w.seal(name, l.Append(nil), p.Sizes, blocks)
+	w.seal(name, l.Append(nil), p.BlockSizes, blocks)
 }
 
 // fullBackupState writes a full backup with one state, which ends at second 5 and has its floor at 3.
 func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
 	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5),
-		NumBlocks: len(p.Sizes)}
+		NumBlocks: len(p.BlockSizes)}
 	name := archive.Name{
 		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.LowWatermark, End: r.End,
 	}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.Sizes, blocks)
+	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.BlockSizes, blocks)
 }
 
 func TestCutOmitsRejectedProposals(t *testing.T) {
@@ -98,11 +98,11 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 			}
 			h, err := Read(t.Context(), w.place.Store(), key)
 			must(t, err)
-			cut, err := h.Cut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger
-			must(t, cut.Items(t.Context(), func(_ []byte, s causal.State) error {
+			must(t, cut.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {
 				mu.Lock()
 				defer mu.Unlock()
 				item.Add(causal.Linear, s)

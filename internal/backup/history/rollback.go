@@ -135,9 +135,9 @@ func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []dow
 	return out
 }
 
-// probeDowntimes updates h.downtimes, and returns the objects whose headers are needed to check
+// updateDowntimes updates h.downtimes, and returns the objects whose headers are needed to check
 // them.
-func (h *History) probeDowntimes() (out []archive.Name) {
+func (h *History) updateDowntimes() (out []archive.Name) {
 	probe := func(n archive.Name) {
 		if h.damaged[n] == nil {
 			out = append(out, n)
@@ -192,7 +192,7 @@ func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(
 			probe(names[middle])
 			return
 		}
-		i := slices.IndexFunc(header.Members, func(m archive.Member) bool { return m.Node == d.log.node })
+		i := slices.IndexFunc(header.Members, func(m archive.MemberProgress) bool { return m.Node == d.log.node })
 		if i >= 0 && header.Members[i].ArchivedUntil >= highest {
 			highest, names = header.Members[i].ArchivedUntil, names[middle+1:]
 		} else {

@@ -31,9 +31,9 @@ func (r restart) write(t *testing.T) *memarchive.Backend {
 		node := byte(process / 10)
 		head := archive.LogHeader{Frontier: second(max(min(end, peer), 1) - 1), ArchivedUntil: second(end),
 			Segments: segments}
-		head.Members = []archive.Member{{Node: [16]byte{node}, ArchivedUntil: second(end)}}
+		head.Members = []archive.MemberProgress{{Node: [16]byte{node}, ArchivedUntil: second(end)}}
 		if peer > 0 {
-			head.Members = append(head.Members, archive.Member{Node: [16]byte{3 - node}, ArchivedUntil: second(peer)})
+			head.Members = append(head.Members, archive.MemberProgress{Node: [16]byte{3 - node}, ArchivedUntil: second(peer)})
 		}
 		if node != r.old {
 			head.Metadata = document
@@ -101,13 +101,13 @@ func TestRollbackDoesNotHideAMissingTail(t *testing.T) {
 				h := read(t, place)
 				// The other ranges start at the low watermarks of later full backups.
 				for _, from := range []int{0, 19, 30} {
-					_, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(from), second(35))
+					_, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(from), second(35))
 					if _, ok := errors.AsType[*IncompleteError](err); !ok || !strings.Contains(err.Error(), "log/02") {
 						t.Fatalf("%d objects kept, from second %d: %v, want a refusal that names node 2", kept, from, err)
 					}
 				}
 				for _, span := range [][2]int{{0, kept}, {33, 35}} {
-					if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(span[0]),
+					if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(span[0]),
 						second(span[1])); err != nil {
 						t.Fatalf("%d objects kept, seconds %v: %v", kept, span, err)
 					}
@@ -136,7 +136,7 @@ func TestIntactRestartsHaveNoGaps(t *testing.T) {
 					must(t, err)
 				}
 			}
-			if _, err := h.CutBetween(t.Context(), Bucket{ID: 7}, second(0), second(39)); err != nil {
+			if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(0), second(39)); err != nil {
 				t.Error(err)
 			}
 		})

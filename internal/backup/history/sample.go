@@ -189,7 +189,7 @@ func (h *History) wantedHeaders() []archive.Name {
 			}
 		}
 	}
-	out = slices.Concat(out, h.nextBisectionProbes(), h.probeDowntimes())
+	out = slices.Concat(out, h.nextBisectionProbes(), h.updateDowntimes())
 	slices.SortFunc(out, CompareLogs)
 	return slices.Compact(out)
 }

@@ -86,7 +86,7 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 			s, err = spool.Open(options)
 			must(w.t, err)
 		}
-		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end), Members: make([]archive.Member, 5)}
+		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end), Members: make([]archive.MemberProgress, 5)}
 		about, sizes, blocks := s.LogObjectContents(l, s.Pending())
 		w.number++
 		w.upload(archive.Name{Kind: archive.KindLog, Process: 1, Number: w.number, From: s.Pending()[0].From, End: second(end)},
@@ -102,7 +102,7 @@ func (w *workload) writeBase(perPartition int) {
 	var base archive.FullBackupHeader
 	must(w.t, p.Begin(&packed))
 	for partition := range uint64(256) {
-		before := len(p.Sizes)
+		before := len(p.BlockSizes)
 		for range perPartition {
 			must(w.t, p.Add(w.item(partition<<56|w.rng.Uint64()>>8, in(0))))
 		}
@@ -110,13 +110,13 @@ func (w *workload) writeBase(perPartition int) {
 		first := uint16(partition << 8)
 		base.Ranges = append(base.Ranges,
 			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1),
-				NumBlocks: len(p.Sizes) - before})
+				NumBlocks: len(p.BlockSizes) - before})
 	}
 	for bucket := range w.sums {
 		base.Buckets = append(base.Buckets, bucket)
 	}
 	about, sizes, blocks := archive.EncodeIndexedFullBackup(base,
-		archive.ObjectBody{Sizes: p.Sizes, Contents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
+		archive.ObjectBody{Sizes: p.BlockSizes, BlockContents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
 	w.upload(archive.Name{Kind: archive.KindFullBackup, Number: 1, From: second(0), End: second(1)}, about, sizes, blocks)
 	w.writeLog(2, 0, 2, false)
 }
@@ -154,10 +154,10 @@ func (w *workload) restore(bucket uint64) *meter {
 	m := new(meter)
 	h, err := Read(w.t.Context(), m.wrap(w.place.Store()), key)
 	must(w.t, err)
-	cut, err := h.Cut(w.t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, h.Frontier, second(0))
+	cut, err := h.PlanCut(w.t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, h.Frontier, second(0))
 	must(w.t, err)
 	var got, want atomic.Uint64
-	must(w.t, cut.Items(w.t.Context(), func(_ []byte, s causal.State) error {
+	must(w.t, cut.ForEachItem(w.t.Context(), func(_ []byte, s causal.State) error {
 		got.Add(uint64(crc32.ChecksumIEEE(s.Versions[0].Value)))
 		return nil
 	}))
@@ -252,7 +252,7 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 	w.writeLog(seconds, rate, seconds, false)
 	for bucket, want := range w.sums {
 		var got []uint32
-		must(t, Changes(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(0), func(i archive.Item) error {
+		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(0), func(i archive.Item) error {
 			s, err := causal.DecodeState(i.State)
 			got = append(got, crc32.ChecksumIEEE(s.Versions[0].Value))
 			return err
@@ -275,10 +275,10 @@ func TestTimeWithinAPack(t *testing.T) {
 	var restored atomic.Int64
 	later := 0
 	for bucket := range w.sums {
-		cut, err := h.Cut(t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, second(7), second(0))
+		cut, err := h.PlanCut(t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, second(7), second(0))
 		must(t, err)
-		must(t, cut.Items(t.Context(), func([]byte, causal.State) error { restored.Add(1); return nil }))
-		must(t, Changes(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(7), func(archive.Item) error { later++; return nil }))
+		must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { restored.Add(1); return nil }))
+		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(7), func(archive.Item) error { later++; return nil }))
 	}
 	if restored.Load() != 7*200 || later != 13*200 {
 		t.Errorf("got %d items up to the time and %d after it, want 1400 and 2600", restored.Load(), later)

@@ -31,7 +31,7 @@ func bucketItems(o *archive.Object, first, end int, b Bucket) iter.Seq2[archive.
 					description := archive.MetadataPrefix +
 						": the cluster metadata that records a new bucket with this name is missing"
 					err = &IncompleteError{b.successorCheckEnd,
-						[]Gap{{Description: description, Span: archive.AllTime[0], Metadata: true}}}
+						[]Gap{{Description: description, Span: archive.AllTime[0], IsMetadata: true}}}
 				}
 			}
 			if (err != nil || item.Bucket == b.ID) && !yield(item, err) || err != nil {

@@ -31,7 +31,7 @@ func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b his
 		supersededAt[leaf] = causal.MaxHLC
 	}
 	for i, header := range headers {
-		if backups[i].End <= max(created, b.RestoredAt) {
+		if backups[i].End <= max(created, b.RestoreStartedAt) {
 			break
 		}
 		if header == nil {
@@ -41,7 +41,7 @@ func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b his
 			continue
 		}
 		for _, r := range header.Ranges {
-			if r.End <= b.RestoredAt {
+			if r.End <= b.RestoreStartedAt {
 				continue
 			}
 			times := archive.Span{From: max(r.End.Boundary(), backups[i].From)}

@@ -25,8 +25,8 @@ type CopyResult struct {
 	Cluster string
 	Objects int
 	Bytes   int64
-	// Latest is the last time to which the copy can be restored.
-	Latest causal.HLC
+	// LatestRestorable is the last time to which the copy can be restored.
+	LatestRestorable causal.HLC
 	// Skipped maps each object that was not copied to the reason: it is damaged or was deleted
 	// during the copy.
 	Skipped map[string]error
@@ -75,7 +75,7 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 	if err != nil {
 		return nil, err
 	}
-	src, err := a.list(ctx, cluster)
+	src, err := a.buildInventory(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}
@@ -88,7 +88,7 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 			return nil, err
 		}
 		c := &copyPass{result: out, srcCompleteUntil: src.latestRestorable}
-		if src, err = a.list(ctx, cluster); err != nil {
+		if src, err = a.buildInventory(ctx, cluster); err != nil {
 			return nil, err
 		}
 		c.src = src
@@ -112,7 +112,7 @@ type copyPass struct {
 
 // copyTo copies the objects that the destination lacks, and returns their number.
 func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n int, err error) {
-	if c.dst, err = to.list(ctx, cluster); err != nil {
+	if c.dst, err = to.buildInventory(ctx, cluster); err != nil {
 		return 0, err
 	}
 	if err = c.dst.findLatestRestorable(ctx); err != nil {
@@ -132,7 +132,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 	if len(missing) == 0 {
 		// There are no new objects, so the destination matches the source as of the start of this
 		// pass, and its coverage needs no upper limit.
-		c.result.Latest = c.srcCompleteUntil
+		c.result.LatestRestorable = c.srcCompleteUntil
 		return 0, c.dst.writeCoverage(ctx, archive.Union(append(c.initialCoverage, c.finalCoverage...)...))
 	}
 	if err := c.dst.writeCoverage(ctx, c.initialCoverage); err != nil {
@@ -147,7 +147,7 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 		if n < len(missing) {
 			upTo = min(upTo, missing[n].From) // no remaining object starts earlier
 		}
-		c.result.Latest = upTo
+		c.result.LatestRestorable = upTo
 		if err := c.dst.writeCoverage(ctx, archive.Union(
 			append(c.finalCoverage.Intersect(archive.Spans{{End: upTo}}), c.initialCoverage...)...)); err != nil {
 			return 0, err
@@ -231,7 +231,7 @@ func (c *copyPass) transfer(ctx context.Context, name string, size int64) error 
 	if err != nil {
 		return err
 	}
-	object := store.Reopenable{Reader: r, Reopen: func() (io.Reader, error) {
+	object := store.ReopenableReader{Reader: r, Reopen: func() (io.Reader, error) {
 		reopened, err := c.src.store.Read(ctx, name, 0, size)
 		if err == nil {
 			_ = r.Close() // its data is no longer needed
@@ -259,6 +259,6 @@ func (c *copyPass) checkCopied(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	return history.CheckExisting(ctx, c.dst.store, c.dst.archive.opts.Key, name,
-		original.Payload, original.BlockSizes())
+	return history.CheckExistingMatches(ctx, c.dst.store, c.dst.archive.opts.Key, name,
+		original.HeaderPayload, original.BlockSizes())
 }

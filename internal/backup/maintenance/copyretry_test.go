@@ -13,8 +13,8 @@ import (
 func TestCopyRetriesAnObjectTooLargeToBuffer(t *testing.T) {
 	const size = 5 << 20
 	source, destination := faultys3.Start(t), faultys3.Start(t)
-	from, fromErr := store.Open(source.Address, store.Options{Credentials: source.Credentials})
-	to, toErr := store.Open(destination.Address, store.Options{Credentials: destination.Credentials})
+	from, fromErr := store.Open(source.Address, store.Options{CredentialsFile: source.Credentials})
+	to, toErr := store.Open(destination.Address, store.Options{CredentialsFile: destination.Credentials})
 	if err := errors.Join(fromErr, toErr); err != nil {
 		t.Fatal(err)
 	}

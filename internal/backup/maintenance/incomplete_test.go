@@ -26,8 +26,8 @@ func TestPruneCountsFromTheLastRestorableTime(t *testing.T) {
 	before := w.restores(w.memory)
 	p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 2*day)
 	must(t, err)
-	if p.Latest > at(50) || len(p.Problems) == 0 || len(p.Logs) == 0 {
-		t.Fatalf("latest %v, problems %v, %d log objects to delete", p.Latest, p.Problems, len(p.Logs))
+	if p.Latest > at(50) || len(p.Problems) == 0 || len(p.UnneededLogs) == 0 {
+		t.Fatalf("latest %v, problems %v, %d log objects to delete", p.Latest, p.Problems, len(p.UnneededLogs))
 	}
 	_, err = p.Apply(t.Context())
 	must(t, err)

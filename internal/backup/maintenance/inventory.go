@@ -69,8 +69,8 @@ type inventory struct {
 	deleted map[archive.Name]bool
 }
 
-// list builds the inventory of a cluster.
-func (a *Archive) list(ctx context.Context, cluster string) (*inventory, error) {
+// buildInventory builds the inventory of a cluster.
+func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventory, error) {
 	s := &inventory{archive: a, store: a.opts.Store.Sub(cluster), damaged: make(map[string]*archive.DamagedError)}
 	before, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
 	if err != nil {

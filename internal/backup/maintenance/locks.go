@@ -14,10 +14,10 @@ import (
 // ExtendLocks locks every object that the plan's restore points need until at least period from
 // now, and returns the number of those objects. Nodes lock an object only once, but a retained time
 // can depend on it for much longer. ExtendLocks may be called before or after Apply.
-func (p *Plan) ExtendLocks(ctx context.Context, period time.Duration) (int, error) {
+func (p *PrunePlan) ExtendLocks(ctx context.Context, period time.Duration) (int, error) {
 	s, a := p.inventory, p.inventory.archive
 	unneeded := make(map[string]bool)
-	for _, o := range slices.Concat(p.FullBackups, p.Logs, p.Metadata, s.packedLogs) {
+	for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata, s.packedLogs) {
 		unneeded[o.Path()] = true
 	}
 	names := []string{archive.MarkerName}

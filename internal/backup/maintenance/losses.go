@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// This file computes, for all times at once, whether a restore is possible. History.Cut makes the
+// This file computes, for all times at once, whether a restore is possible. History.PlanCut makes the
 // same decision for one bucket and time. Both use History.Gaps.
 
 // firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a
@@ -46,7 +46,7 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 		enabled := func(l archivingPeriod) bool { return l.enabled && l.logStart.Next().Boundary() == g.Span.End }
 		switch {
 		case !v.coverage.Overlaps(g.Span):
-		case g.Metadata:
+		case g.IsMetadata:
 			v.addProblem(g.Description, archive.Span{}, g.Span)
 		case g.LogResumes && slices.ContainsFunc(periods, enabled):
 			v.losses = append(v.losses, &logLoss{g.Span, allTime, -1, nil})
@@ -98,7 +98,7 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created),
-			cmp.Compare(a.RestoredAt, b.RestoredAt))
+			cmp.Compare(a.RestoreStartedAt, b.RestoreStartedAt))
 	})
 	var noBackup []archive.Span // times at which a restored bucket has no full backup
 	anyBucket := archive.Union(archive.Span{End: v.latestRestorable})
@@ -124,7 +124,7 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 		for _, x := range v.losses {
 			bucketSpans = bucketSpans.Subtract(x.addUnrestorable(times, backupUses))
 		}
-		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.RestoredAt > 0 {
+		if last := backupUses[len(backupUses)-1]; last.backupIndex < 0 && b.RestoreStartedAt > 0 {
 			noBackup = append(noBackup, times.Intersect(archive.Spans{last.targetTimes})...)
 			bucketSpans = bucketSpans.Subtract(archive.Spans{last.targetTimes})
 		}
@@ -140,7 +140,7 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 	v.report.Restorable = expected
 	for _, x := range v.losses {
 		if x.problemIndex >= 0 {
-			v.report.Problems[x.problemIndex].Lost = expected.Intersect(x.unrestorableTimes)
+			v.report.Problems[x.problemIndex].UnrestorableTimes = expected.Intersect(x.unrestorableTimes)
 			v.report.Restorable = v.report.Restorable.Subtract(x.unrestorableTimes)
 		}
 	}
@@ -172,7 +172,7 @@ func (x *logLoss) addUnrestorable(times archive.Spans, backupUses []backupUse) a
 func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPeriod) {
 	if v.latestRestorable > 0 && len(v.metadata) == 0 {
 		v.report.Problems = append(v.report.Problems,
-			Problem{Description: "the cluster metadata is missing", Lost: covered})
+			Problem{Description: "the cluster metadata is missing", UnrestorableTimes: covered})
 		v.report.Restorable = nil
 	}
 	for _, l := range periods {
@@ -186,7 +186,7 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 				archive.FormatBoundary(v.latestRestorable))
 			lost := archive.Span{From: max(covered.End(), l.logStart.Boundary()), End: v.latestRestorable}
 			v.report.Problems = append(v.report.Problems,
-				Problem{Description: description, Lost: archive.Spans{lost}, NoFullBackup: true})
+				Problem{Description: description, UnrestorableTimes: archive.Spans{lost}, NoFullBackup: true})
 		}
 	}
 }

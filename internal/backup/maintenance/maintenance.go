@@ -48,9 +48,9 @@ type Metadata struct {
 	Cluster string
 	// Archiving is set if backups are enabled, and Changed is when that setting last changed. From
 	// is the time after which the log has every write.
-	Archiving     bool
-	Changed, From causal.HLC
-	Buckets       []Bucket
+	Archiving                    bool
+	ArchivingChangedAt, LogStart causal.HLC
+	Buckets                      []Bucket
 	// AccessCopy names the newest copy of the users and permissions, if there was one.
 	AccessCopy string
 }
@@ -61,10 +61,10 @@ type Bucket struct {
 	Name string
 	// Dropped is causal.MaxHLC if the bucket has not been dropped.
 	Created, Dropped causal.HLC
-	// Restored is when the last restore into the bucket started, or 0. Restoring is set until that
+	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set until that
 	// restore ends.
-	Restored  causal.HLC
-	Restoring bool
+	RestoreStartedAt causal.HLC
+	Restoring        bool
 }
 
 // Archive is a backup archive that is open for maintenance.
@@ -96,7 +96,7 @@ func (a *Archive) Location() string { return a.opts.Store.Location }
 // Clusters returns the ids, in hex, of the clusters that have written to the archive. It ignores
 // other folders.
 func (a *Archive) Clusters(ctx context.Context) ([]string, error) {
-	return history.Clusters(ctx, a.opts.Store)
+	return history.ListClusterFolders(ctx, a.opts.Store)
 }
 
 // forEachParallel calls fn for each item with bounded concurrency, and reports progress. It stops

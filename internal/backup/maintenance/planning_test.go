@@ -79,7 +79,7 @@ func (a *busyArchive) header(name string) ([]byte, error) {
 	case archive.KindLog:
 		log := archive.LogHeader{Frontier: n.From, ArchivedUntil: n.End}
 		for node := range busyNodes {
-			log.Members = append(log.Members, archive.Member{Node: [16]byte{byte(node)}, ArchivedUntil: n.From})
+			log.Members = append(log.Members, archive.MemberProgress{Node: [16]byte{byte(node)}, ArchivedUntil: n.From})
 		}
 		return log.Append(nil), nil
 	case archive.KindFullBackup:
@@ -91,7 +91,7 @@ func (a *busyArchive) header(name string) ([]byte, error) {
 		return base.Append(nil), nil
 	}
 	return json.Marshal(Metadata{
-		Archiving: true, Changed: a.at(0), From: a.at(0),
+		Archiving: true, ArchivingChangedAt: a.at(0), LogStart: a.at(0),
 		Buckets: []Bucket{{ID: busyBucket, Created: a.at(1), Dropped: causal.MaxHLC}},
 	})
 }
@@ -152,7 +152,7 @@ func BenchmarkPlanning(b *testing.B) {
 			if err != nil {
 				return err
 			}
-			if _, err := h.Cut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier, busy.at(0)); err != nil {
+			if _, err := h.PlanCut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier, busy.at(0)); err != nil {
 				return err
 			}
 			_, _, err = h.IsInexactAt(ctx, h.Frontier)
@@ -167,8 +167,8 @@ func BenchmarkPlanning(b *testing.B) {
 		})
 		run("prune", func(ctx context.Context) error {
 			p, err := a.PlanPrune(ctx, folder, time.Duration(days-1)*MinRetention)
-			if err == nil && len(p.Logs) == 0 {
-				err = fmt.Errorf("nothing to prune: %s", p.Reason)
+			if err == nil && len(p.UnneededLogs) == 0 {
+				err = fmt.Errorf("nothing to prune: %s", p.BlockedReason)
 			}
 			return err
 		})

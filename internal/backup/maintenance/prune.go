@@ -16,18 +16,18 @@ import (
 // MinRetention is the minimum retention period. Newer objects are never pruned.
 const MinRetention = 24 * time.Hour
 
-// Plan lists the objects of a cluster that can be pruned. Apply deletes them.
-type Plan struct {
-	Cluster string // cluster ID in hex
-	Name    string
-	// From and Latest delimit the continuous range of times that remain restorable.
-	From, Latest causal.HLC
-	// FullBackups, Logs and Metadata are the objects to delete, which no retained time needs.
-	FullBackups, Logs, Metadata []Object
+// PrunePlan lists the objects of a cluster that can be pruned. Apply deletes them.
+type PrunePlan struct {
+	Cluster     string // cluster ID in hex
+	ClusterName string
+	// RetainedFrom and Latest delimit the continuous range of times that remain restorable.
+	RetainedFrom, Latest causal.HLC
+	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete, which no retained time needs.
+	UnneededFullBackups, UnneededLogs, UnneededMetadata []Object
 	// NumRetained is the number of objects that remain.
 	NumRetained int
-	// Reason, if not empty, explains why nothing may be deleted.
-	Reason string
+	// BlockedReason, if not empty, explains why nothing may be deleted.
+	BlockedReason string
 	// Damaged describes the unreadable objects, which are never deleted.
 	Damaged []*archive.DamagedError
 	// Problems are the missing or damaged parts that make some of the retained times unrestorable.
@@ -42,12 +42,12 @@ type Plan struct {
 // retention period and the retention rules determine the retained times. The period counts back
 // from the latest restorable time. An archive that has stopped growing, or whose recent log is
 // incomplete, therefore keeps its last restorable days, and a fast clock does no harm.
-func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.Duration) (*Plan, error) {
-	s, err := a.list(ctx, cluster)
+func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.Duration) (*PrunePlan, error) {
+	s, err := a.buildInventory(ctx, cluster)
 	if err != nil {
 		return nil, err
 	}
-	p := &Plan{Cluster: cluster, inventory: s,
+	p := &PrunePlan{Cluster: cluster, inventory: s,
 		NumRetained: len(s.logs) + len(s.packedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.accessCopyObjects)}
 	if err := s.checkPacks(ctx); err != nil {
 		return nil, err
@@ -58,11 +58,11 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	p.Latest = s.latestRestorable
 	switch {
 	case len(s.fullBackups) == 0:
-		p.Reason = "there is no full backup yet, so all log segments are needed"
+		p.BlockedReason = "there is no full backup yet, so all log segments are needed"
 	case len(s.metadata) == 0 || s.latestRestorable == 0:
-		p.Reason = "the archive does not yet cover any point in time that can be restored"
+		p.BlockedReason = "the archive does not yet cover any point in time that can be restored"
 	}
-	if p.Reason != "" {
+	if p.BlockedReason != "" {
 		return p, nil
 	}
 	headers, err := s.readFullBackups(ctx, skipCheck)
@@ -72,25 +72,25 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	if err := p.findProblems(ctx, headers); err != nil {
 		return nil, err
 	}
-	p.From = boundaryMinus(p.Latest, max(retention, MinRetention))
-	times := retainedTimes(p.From, p.Latest, s.rules)
-	p.Problems = slices.DeleteFunc(p.Problems, func(x Problem) bool { return len(x.Lost.Intersect(times)) == 0 })
-	tl, err := s.readMetadata(ctx, times)
+	p.RetainedFrom = boundaryMinus(p.Latest, max(retention, MinRetention))
+	times := retainedTimes(p.RetainedFrom, p.Latest, s.rules)
+	p.Problems = slices.DeleteFunc(p.Problems, func(x Problem) bool { return len(x.UnrestorableTimes.Intersect(times)) == 0 })
+	tl, err := s.buildTimeline(ctx, times)
 	if err != nil {
 		return nil, err
 	}
-	if p.Name, p.Damaged = tl.clusterName, s.allDamaged(); len(tl.damagedTimes) > 0 {
-		p.Reason = "the archived cluster metadata is corrupt, " +
+	if p.ClusterName, p.Damaged = tl.clusterName, s.allDamaged(); len(tl.damagedTimes) > 0 {
+		p.BlockedReason = "the archived cluster metadata is corrupt, " +
 			"so the command cannot determine which buckets were backed up"
 		return p, nil
 	}
 	if len(tl.lifetimes) == 0 { // a cluster always has the "default" bucket
-		p.Reason = "the archived cluster metadata lists no buckets, " +
+		p.BlockedReason = "the archived cluster metadata lists no buckets, " +
 			"so the command cannot determine which archive objects are still needed"
 		return p, nil
 	}
 	if p.Latest == 0 {
-		p.Reason = "the archive is incomplete, and no time can be restored from it (see starling backup verify)"
+		p.BlockedReason = "the archive is incomplete, and no time can be restored from it (see starling backup verify)"
 		return p, nil
 	}
 	p.required = s.findRequirements(headers, tl.lifetimes, times)
@@ -100,14 +100,14 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 
 // findProblems examines the archive as Survey does. If parts are missing, it moves Latest back to
 // the last time that can be restored.
-func (p *Plan) findProblems(ctx context.Context, headers []*archive.FullBackupHeader) error {
-	tl, err := p.inventory.readMetadata(ctx, archive.AllTime)
+func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBackupHeader) error {
+	tl, err := p.inventory.buildTimeline(ctx, archive.AllTime)
 	if err != nil {
 		return err
 	}
 	v := &verifier{inventory: p.inventory, report: new(Report)}
 	v.assess(headers, tl)
-	p.Problems = slices.DeleteFunc(v.report.Problems, func(x Problem) bool { return len(x.Lost) == 0 })
+	p.Problems = slices.DeleteFunc(v.report.Problems, func(x Problem) bool { return len(x.UnrestorableTimes) == 0 })
 	if p.gaps = v.gaps; len(p.Problems) > 0 {
 		p.Latest = v.report.Restorable.End()
 	}
@@ -120,14 +120,14 @@ func boundaryMinus(h causal.HLC, d time.Duration) causal.HLC {
 }
 
 // selectUnneeded selects the objects to delete.
-func (p *Plan) selectUnneeded(headers []*archive.FullBackupHeader) {
+func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	s := p.inventory
 	cutoff := boundaryMinus(s.latestRestorable, MinRetention)
 	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.Written) > MinRetention }
 	newest := newestFullBackups(headers)
 	for i, o := range s.fullBackups {
 		if isOld(o) && headers[i] != nil && !p.required.fullBackups[i] && !newest[i] {
-			p.FullBackups = append(p.FullBackups, o)
+			p.UnneededFullBackups = append(p.UnneededFullBackups, o)
 		}
 	}
 	// Keep the objects on both sides of a gap in the log. Without them, a restore might not notice
@@ -136,25 +136,25 @@ func (p *Plan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	needed := neededLogs(s.logs, archive.Union(append(evidence, p.required.logSpans...)...))
 	for i, o := range s.logs {
 		if isOld(o) && !needed[i] {
-			p.Logs = append(p.Logs, o)
+			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
 	for _, o := range s.packedLogs {
 		if isOld(o) {
-			p.Logs = append(p.Logs, o)
+			p.UnneededLogs = append(p.UnneededLogs, o)
 		}
 	}
 	for i, o := range s.metadata {
 		if isOld(o) && !p.required.logSpans.Overlaps(metadataSpan(s.metadata, i)) {
-			p.Metadata = append(p.Metadata, o)
+			p.UnneededMetadata = append(p.UnneededMetadata, o)
 		}
 	}
 	for _, o := range s.unneededAccessCopies(p.required.logSpans) {
 		if isOld(o) {
-			p.Metadata = append(p.Metadata, o)
+			p.UnneededMetadata = append(p.UnneededMetadata, o)
 		}
 	}
-	p.NumRetained -= len(p.FullBackups) + len(p.Logs) + len(p.Metadata)
+	p.NumRetained -= len(p.UnneededFullBackups) + len(p.UnneededLogs) + len(p.UnneededMetadata)
 }
 
 // ErrRulesChanged indicates that the retention rules changed after the plan was made.
@@ -167,8 +167,8 @@ var ErrRulesChanged = errors.New("the retention rules changed while the command 
 // then on, restores that need other parts of the log are refused. Without the note, a restore could
 // mistake the remaining log for the complete one. The order of deletion does not matter, because no
 // permitted restore needs these objects.
-func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
-	unneeded := slices.Concat(p.FullBackups, p.Logs, p.Metadata)
+func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
+	unneeded := slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata)
 	if len(unneeded) == 0 {
 		return 0, nil
 	}
@@ -187,7 +187,7 @@ func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
 		return 0, errors.Join(ErrRulesChanged, s.writeCoverage(ctx, before))
 	}
 	for batch := range slices.Chunk(unneeded, s.archive.batchSize) {
-		n, err := s.remove(ctx, batch)
+		n, err := s.deleteIfReadable(ctx, batch)
 		numSkipped += n
 		if err := errors.Join(err, p.reassertCoverage(ctx)); err != nil {
 			return numSkipped, err
@@ -199,7 +199,7 @@ func (p *Plan) Apply(ctx context.Context) (numSkipped int, err error) {
 // reassertCoverage limits the coverage note (the list of time ranges with a complete log) to the
 // ranges that the plan retains. Apply has done so before, but a concurrent copy to this archive may
 // have replaced the note since.
-func (p *Plan) reassertCoverage(ctx context.Context) error {
+func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
 	s := p.inventory
 	current, err := history.ReadCoverage(ctx, s.store, s.archive.opts.Key)
 	if err != nil {
@@ -240,9 +240,9 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 	return nil
 }
 
-// remove deletes the objects whose headers are readable. An unreadable object may not be what its
+// deleteIfReadable deletes the objects whose headers are readable. An unreadable object may not be what its
 // name suggests, so remove skips it and counts it.
-func (s *inventory) remove(ctx context.Context, objects []Object) (numSkipped int, err error) {
+func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (numSkipped int, err error) {
 	found, err := readHeaders(ctx, s, "checking objects before deleting them", objects, checkHeader)
 	if err != nil {
 		return 0, err

@@ -72,7 +72,7 @@ func compare(t *testing.T, what string, w retentionPolicy, before, after []map[s
 	}
 }
 
-func prune(ctx context.Context, a *Archive, retention time.Duration) (*Plan, error) {
+func prune(ctx context.Context, a *Archive, retention time.Duration) (*PrunePlan, error) {
 	p, err := a.PlanPrune(ctx, folder, retention)
 	if err == nil {
 		_, err = p.Apply(ctx)
@@ -91,7 +91,7 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		broken := w.memory.clone()
 		plan, err := w.open(broken).PlanPrune(t.Context(), folder, wish.retention)
 		must(t, err)
-		all := len(plan.FullBackups) + len(plan.Logs) + len(plan.Metadata)
+		all := len(plan.UnneededFullBackups) + len(plan.UnneededLogs) + len(plan.UnneededMetadata)
 		deleted += all
 		for range 2 {
 			broken.changes, broken.breaks = 0, 1+rng.IntN(all+1)
@@ -105,8 +105,8 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		must(t, err)
 		compare(t, fmt.Sprintf("seed %d, in the end", seed), wish, before, w.restores(broken))
 		again, err := w.open(broken).PlanPrune(t.Context(), folder, wish.retention)
-		if err != nil || len(again.FullBackups)+len(again.Logs)+len(again.Metadata) > 0 {
-			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.FullBackups), len(again.Logs), len(again.Metadata), err)
+		if err != nil || len(again.UnneededFullBackups)+len(again.UnneededLogs)+len(again.UnneededMetadata) > 0 {
+			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.UnneededFullBackups), len(again.UnneededLogs), len(again.UnneededMetadata), err)
 		}
 	}
 	if deleted < 50*int(seeds) {
@@ -144,7 +144,7 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	must(t, err)
 	w.memory.read = make(map[string]bool)
 	for i := range w.now + 1 {
-		if at(i) >= p.From {
+		if at(i) >= p.RetainedFrom {
 			if _, err := restored(t.Context(), w.memory, at(i)); err != nil &&
 				!errors.Is(err, history.ErrNotRestorable) {
 				t.Fatal(err)
@@ -168,10 +168,10 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 	for _, retention := range []time.Duration{0, -day, time.Minute} {
 		p, err := w.open(w.memory).PlanPrune(t.Context(), folder, retention)
 		must(t, err)
-		if len(p.Logs) == 0 || p.From != boundaryMinus(p.Latest, day) {
-			t.Errorf("%v: from %s on, %d objects of the log", retention, archive.FormatBoundary(p.From), len(p.Logs))
+		if len(p.UnneededLogs) == 0 || p.RetainedFrom != boundaryMinus(p.Latest, day) {
+			t.Errorf("%v: from %s on, %d objects of the log", retention, archive.FormatBoundary(p.RetainedFrom), len(p.UnneededLogs))
 		}
-		for _, o := range slices.Concat(p.FullBackups, p.Logs, p.Metadata) {
+		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
 			if o.End > at(w.now-int(day/tick)) {
 				t.Errorf("%v: %s would be deleted", retention, o.Path())
 			}
@@ -179,7 +179,7 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 	}
 	// What was written a moment ago is spared, whatever time it tells of.
 	w.memory.written = w.memory.now.Add(-time.Hour)
-	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil || len(p.FullBackups)+len(p.Logs)+len(p.Metadata) > 0 {
+	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil || len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
 		t.Errorf("%+v, %v", p, err)
 	}
 }
@@ -213,8 +213,8 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 		}
 	}
 	p, err := prune(t.Context(), a, 0)
-	if err != nil || len(p.FullBackups) == 0 {
-		t.Errorf("%d bases are deleted, %v", len(p.FullBackups), err)
+	if err != nil || len(p.UnneededFullBackups) == 0 {
+		t.Errorf("%d bases are deleted, %v", len(p.UnneededFullBackups), err)
 	}
 	for column := range columns {
 		if !slices.Contains(w.memory.Names(), folder+"/"+newest[column].String()) {
@@ -258,7 +258,7 @@ func TestPruneWithMissingPrerequisites(t *testing.T) {
 		}
 		p, err := w.open(m).PlanPrune(t.Context(), folder, day)
 		must(t, err)
-		if !strings.Contains(p.Reason, what) || len(p.FullBackups)+len(p.Logs)+len(p.Metadata) > 0 {
+		if !strings.Contains(p.BlockedReason, what) || len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
 			t.Errorf("%s: %+v", what, p)
 		}
 		count := len(m.Names())
@@ -268,7 +268,7 @@ func TestPruneWithMissingPrerequisites(t *testing.T) {
 	}
 	a := w.open(w.memory)
 	a.opts.ParseMetadata = func([]byte) (Metadata, error) { return Metadata{}, nil }
-	if p, err := a.PlanPrune(t.Context(), folder, day); err != nil || !strings.Contains(p.Reason, "lists no buckets") {
+	if p, err := a.PlanPrune(t.Context(), folder, day); err != nil || !strings.Contains(p.BlockedReason, "lists no buckets") {
 		t.Errorf("without buckets: %+v, %v", p, err)
 	}
 }
@@ -279,7 +279,7 @@ func TestPruneSkipsUnreadableObjects(t *testing.T) {
 	w := newWorld(t, 10, 100)
 	p, err := w.open(w.memory).PlanPrune(t.Context(), folder, day)
 	must(t, err)
-	damaged := []string{folder + "/" + p.Logs[3].Path(), folder + "/" + p.FullBackups[0].Path()}
+	damaged := []string{folder + "/" + p.UnneededLogs[3].Path(), folder + "/" + p.UnneededFullBackups[0].Path()}
 	damage := func(b []byte) []byte { return append([]byte{99}, b[1:]...) }
 	for _, name := range damaged {
 		w.memory.Change(name, damage)
@@ -296,7 +296,7 @@ func TestPruneSkipsUnreadableObjects(t *testing.T) {
 		t.Fatalf("%v, %v", p.Damaged, err)
 	}
 	// Only Apply can discover damage that occurs after planning.
-	late := folder + "/" + p.Logs[len(p.Logs)-1].Path()
+	late := folder + "/" + p.UnneededLogs[len(p.UnneededLogs)-1].Path()
 	w.memory.Change(late, damage)
 	damaged = append(damaged, late)
 	left, err := p.Apply(t.Context())
@@ -317,7 +317,7 @@ func TestPruneDeletesPackedOriginals(t *testing.T) {
 		p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 4*day)
 		must(t, err)
 		var names []string
-		for _, o := range p.Logs {
+		for _, o := range p.UnneededLogs {
 			names = append(names, o.Path())
 		}
 		return names

@@ -118,7 +118,7 @@ func (a *Archive) replaceNote(ctx context.Context, s *store.Store, name string, 
 // checkRestorable returns an error unless every bucket that existed at the given time can be
 // restored to it. It accepts a recent time that has not been archived yet.
 func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal.HLC) error {
-	s, err := a.list(ctx, cluster)
+	s, err := a.buildInventory(ctx, cluster)
 	if err != nil {
 		return err
 	}
@@ -130,7 +130,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 		return nil
 	}
 	point := archive.Span{From: at.Boundary(), End: at}
-	tl, err := s.readMetadata(ctx, archive.Spans{point})
+	tl, err := s.buildTimeline(ctx, archive.Spans{point})
 	for _, o := range s.metadata {
 		if damaged := s.damaged[o.Path()]; damaged != nil {
 			err = errors.Join(err, damaged)
@@ -150,7 +150,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	}
 	for _, l := range tl.lifetimes {
 		if max(l.times.From, tl.restoringUntil(l.Bucket)) < at && at <= l.times.End {
-			if _, err := h.Cut(ctx, l.Bucket, at, logStart); err != nil {
+			if _, err := h.PlanCut(ctx, l.Bucket, at, logStart); err != nil {
 				return err
 			}
 		}

@@ -6,5 +6,5 @@ import "context"
 // it reads only the listing, the cluster metadata, the headers of full backups and a few log
 // headers, so it does not find damage in other objects.
 func (a *Archive) Survey(ctx context.Context, cluster string) (*Report, error) {
-	return a.report(ctx, cluster, nil)
+	return a.examine(ctx, cluster, nil)
 }

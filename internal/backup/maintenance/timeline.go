@@ -56,7 +56,7 @@ type timeline struct {
 // bucket has no contents to restore. The full backups that end a restore can be dated slightly
 // after the metadata.
 func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
-	if b.RestoredAt == 0 {
+	if b.RestoreStartedAt == 0 {
 		return 0
 	}
 	if at, ok := t.restoreEnds[b]; ok {
@@ -65,9 +65,9 @@ func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
 	return causal.MaxHLC
 }
 
-// readMetadata builds the timeline from the metadata objects that are needed to restore to any time
+// buildTimeline builds the timeline from the metadata objects that are needed to restore to any time
 // in wanted.
-func (s *inventory) readMetadata(ctx context.Context, wanted archive.Spans) (*timeline, error) {
+func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*timeline, error) {
 	var objects []Object
 	var indexes []int
 	for i, o := range s.metadata {
@@ -76,7 +76,7 @@ func (s *inventory) readMetadata(ctx context.Context, wanted archive.Spans) (*ti
 		}
 	}
 	parsed, err := readHeaders(ctx, s, "reading cluster metadata", objects, func(o *archive.Object) (Metadata, error) {
-		t, err := s.archive.opts.ParseMetadata(o.Payload)
+		t, err := s.archive.opts.ParseMetadata(o.HeaderPayload)
 		if err != nil {
 			err = &archive.DamagedError{Name: o.Name, Err: err}
 		}
@@ -132,27 +132,27 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(droppedByTime(b, later))))
 		}
 		bucket := history.Bucket{ID: b.ID, Created: b.Created}
-		restored := max(lifetime.From, min(lifetime.End, boundaryOrMax(cmp.Or(b.Restored, causal.MaxHLC))))
+		restored := max(lifetime.From, min(lifetime.End, boundaryOrMax(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
 		if lifetime.From < restored {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: lifetime.From, End: restored}})
 		}
-		if bucket.RestoredAt = b.Restored; restored < lifetime.End {
+		if bucket.RestoreStartedAt = b.RestoreStartedAt; restored < lifetime.End {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: restored, End: lifetime.End}})
 		}
-		if _, known := t.restoreEnds[bucket]; b.Restored > 0 && !b.Restoring && !known {
+		if _, known := t.restoreEnds[bucket]; b.RestoreStartedAt > 0 && !b.Restoring && !known {
 			t.restoreEnds[bucket] = metadata[i].End
 		}
 	}
 	if i+1 < len(metadata) {
 		times.End = metadata[i].End
 	}
-	if changed := d.Changed.Boundary(); prev != nil && changed > times.From {
+	if changed := d.ArchivingChangedAt.Boundary(); prev != nil && changed > times.From {
 		changed = min(changed, times.End)
 		t.periods = append(t.periods, archivingPeriod{archive.Span{From: times.From, End: changed},
-			prev.Archiving, prev.From})
+			prev.Archiving, prev.LogStart})
 		times.From = changed
 	}
-	t.periods = append(t.periods, archivingPeriod{times, d.Archiving, d.From})
+	t.periods = append(t.periods, archivingPeriod{times, d.Archiving, d.LogStart})
 }
 
 // boundaryOrMax returns the last boundary before h, but leaves causal.MaxHLC ("never") unchanged.

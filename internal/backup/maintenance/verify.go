@@ -16,10 +16,10 @@ import (
 
 // Report describes the health of one cluster's archive.
 type Report struct {
-	Cluster string // cluster ID in hex
-	Name    string
-	Objects int
-	Bytes   int64
+	Cluster     string // cluster ID in hex
+	ClusterName string
+	Objects     int
+	Bytes       int64
 	// Restorable holds the times to which every bucket that existed at the time can be restored.
 	Restorable archive.Spans
 	Buckets    []BucketReport
@@ -29,8 +29,8 @@ type Report struct {
 // Problem describes a missing or damaged part of the archive.
 type Problem struct {
 	Description string
-	// Lost holds the times to which at least one bucket cannot be restored because of the problem.
-	Lost archive.Spans
+	// UnrestorableTimes holds the times to which at least one bucket cannot be restored because of the problem.
+	UnrestorableTimes archive.Spans
 	// NoFullBackup is set if the latest time lacks a full backup, which is expected until the first
 	// full backup is complete.
 	NoFullBackup bool
@@ -47,17 +47,17 @@ func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) 
 	if err != nil {
 		return nil, err
 	}
-	r, err := view.report(ctx, cluster, sampled)
+	r, err := view.examine(ctx, cluster, sampled)
 	if err == nil {
 		r.Problems = append(r.Problems, problems...)
 	}
 	return r, err
 }
 
-// report examines a cluster's archive. If sampled is not nil, report reads every header, and the
+// examine examines a cluster's archive. If sampled is not nil, report reads every header, and the
 // data of the objects that sampled selects.
-func (a *Archive) report(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
-	s, err := a.list(ctx, cluster)
+func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
+	s, err := a.buildInventory(ctx, cluster)
 	if damaged, ok := errors.AsType[*archive.DamagedError](err); ok &&
 		strings.HasPrefix(damaged.Name, archive.CoveragePrefix) {
 		return &Report{Cluster: cluster, Problems: []Problem{{Description: damaged.Error()}}}, nil
@@ -92,7 +92,7 @@ func (a *Archive) report(ctx context.Context, cluster string, sampled func(name 
 	if err != nil {
 		return nil, err
 	}
-	tl, err := s.readMetadata(ctx, archive.AllTime)
+	tl, err := s.buildTimeline(ctx, archive.AllTime)
 	if err != nil {
 		return nil, err
 	}
@@ -101,7 +101,7 @@ func (a *Archive) report(ctx context.Context, cluster string, sampled func(name 
 	if err != nil {
 		return nil, err
 	}
-	r.Name, s.coverage = tl.clusterName, s.coverage.Intersect(retained)
+	r.ClusterName, s.coverage = tl.clusterName, s.coverage.Intersect(retained)
 	v.assess(headers, tl)
 	problems, err := s.checkAccessCopies(ctx, tl.accessCopyNames, sampled != nil)
 	if err != nil {
@@ -154,7 +154,7 @@ func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) err
 		header, err := o.LogHeader()
 		// All headers stay in memory, so only the segments that ObserveHeader needs are kept.
 		header.Segments = slices.Clone(slices.DeleteFunc(header.Segments, func(s archive.Segment) bool {
-			return !s.Overflowed()
+			return !s.IsOverflow()
 		}))
 		if err == nil {
 			err = check(o)

@@ -36,7 +36,7 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 				must(t, err)
 			}
 			r := verify(t, w, w.memory)
-			if len(r.Problems) > 0 || r.Name != "shop" || r.Objects < 100 && !pruned || r.Bytes < 100*int64(r.Objects) {
+			if len(r.Problems) > 0 || r.ClusterName != "shop" || r.Objects < 100 && !pruned || r.Bytes < 100*int64(r.Objects) {
 				t.Errorf("seed %d, pruned %t: %+v", seed, pruned, r)
 			}
 			for i, got := range w.restores(w.memory) {
@@ -74,7 +74,7 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 			if i%looked == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
 				t.Errorf("seed %d, tick %d: %v, and it was %v", seed, i, got, before[i])
 			}
-			if hasTime(r.Problems[0].Lost, at(i)) {
+			if hasTime(r.Problems[0].UnrestorableTimes, at(i)) {
 				lost++
 			}
 		}
@@ -119,8 +119,8 @@ func TestVerifyFindsDamage(t *testing.T) {
 			if len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Description, strings.TrimPrefix(name, folder+"/")+" is corrupt") {
 				t.Fatalf("%s, head %t: %+v", kind, head, r.Problems)
 			}
-			if lost := len(r.Problems[0].Lost) > 0; lost != (kind != "/base/") {
-				t.Errorf("%s: lost are %v", kind, r.Problems[0].Lost)
+			if lost := len(r.Problems[0].UnrestorableTimes) > 0; lost != (kind != "/base/") {
+				t.Errorf("%s: lost are %v", kind, r.Problems[0].UnrestorableTimes)
 			}
 			heads, err := w.open(m).Verify(t.Context(), folder, 0)
 			must(t, err)

@@ -111,7 +111,7 @@ func (a *Archive) findWronglyDeleted(
 			all.add(e)
 		}
 	}
-	retained := retainedByName(all, coverage)
+	retained := alwaysRetainedObjects(all, coverage)
 	for _, v := range hidden {
 		n, ok := archive.ParseName(v.Name)
 		if retained[v.Name] || slices.Equal(coverage, archive.AllTime) ||
@@ -122,9 +122,9 @@ func (a *Archive) findWronglyDeleted(
 	return names, nil
 }
 
-// retainedByName returns the cluster metadata and the full backups that prune keeps with any
+// alwaysRetainedObjects returns the cluster metadata and the full backups that prune keeps with any
 // retention period. Whether it keeps an older full backup depends on that period.
-func retainedByName(s *inventory, coverage archive.Spans) map[string]bool {
+func alwaysRetainedObjects(s *inventory, coverage archive.Spans) map[string]bool {
 	retained := make(map[string]bool)
 	for i, o := range s.metadata {
 		retained[o.Path()] = coverage.Overlaps(metadataSpan(s.metadata, i))

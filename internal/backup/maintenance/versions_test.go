@@ -120,7 +120,7 @@ func TestLockedObjectsSuffice(t *testing.T) {
 		t.Fatalf("%d of %d objects were locked; the kept time restores %v", len(locked), len(names), want[kept])
 	}
 	for i, got := range w.restores(w.memory) {
-		if (i == kept || at(i) >= p.From) && want[i] != nil && (got == nil || !maps.Equal(got, want[i])) {
+		if (i == kept || at(i) >= p.RetainedFrom) && want[i] != nil && (got == nil || !maps.Equal(got, want[i])) {
 			t.Errorf("tick %d restores %v, want %v", i, got, want[i])
 		}
 	}

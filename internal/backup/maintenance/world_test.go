@@ -244,7 +244,7 @@ func (w *world) pack(parts []part) (blocks archive.Blocks, sliced []archive.Segm
 		}
 		must(w.t, p.End())
 		s.BlockCounts = p.BlockCounts
-		sliced, blocks.Sizes = append(sliced, s.Segment), append(blocks.Sizes, p.Sizes...)
+		sliced, blocks.Sizes = append(sliced, s.Segment), append(blocks.Sizes, p.BlockSizes...)
 	}
 	blocks.Bytes = &packed
 	return blocks, sliced
@@ -265,7 +265,7 @@ func (w *world) createLog(name archive.Name, parts []part) {
 	log := archive.LogHeader{Frontier: w.nodes[0].archived, ArchivedUntil: name.End}
 	for _, o := range w.nodes {
 		log.Frontier = min(log.Frontier, o.archived)
-		log.Members = append(log.Members, archive.Member{Node: o.id, ArchivedUntil: o.archived})
+		log.Members = append(log.Members, archive.MemberProgress{Node: o.id, ArchivedUntil: o.archived})
 	}
 	var blocks archive.Blocks
 	blocks, log.Segments = w.pack(parts)
@@ -353,7 +353,7 @@ func (w *world) changeBuckets() {
 	if i := w.rng.IntN(len(w.buckets)); w.rng.IntN(12) == 0 && i > 0 && w.buckets[i].Dropped == causal.MaxHLC && w.buckets[i].Created < inside {
 		w.buckets[i].Dropped = inside
 	}
-	told := Metadata{Cluster: "shop", Archiving: true, Changed: at(0), From: at(0)}
+	told := Metadata{Cluster: "shop", Archiving: true, ArchivingChangedAt: at(0), LogStart: at(0)}
 	for _, b := range w.buckets {
 		if b.Dropped > at(w.now-5) { // others are forgotten
 			told.Buckets = append(told.Buckets, b)
@@ -443,13 +443,13 @@ func restored(ctx context.Context, m *memory, h causal.HLC) (map[string]string, 
 }
 
 func restoredBucket(ctx context.Context, past *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
-	cut, err := past.Cut(ctx, b, h, at(0))
+	cut, err := past.PlanCut(ctx, b, h, at(0))
 	if err != nil {
 		return err
 	}
 	var mu sync.Mutex
 	states := make(map[string]causal.State)
-	err = cut.Items(ctx, func(key []byte, s causal.State) error {
+	err = cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 		mu.Lock()
 		defer mu.Unlock()
 		states[string(key)] = causal.Merge(causal.LastWriteWins, states[string(key)], s)

@@ -30,7 +30,7 @@ func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 		_, err := s.writeSecond(n)
 		must(t, err)
 	}
-	described := slices.DeleteFunc(s.Pending(), func(f File) bool { return f.contents == nil })
+	described := slices.DeleteFunc(s.Pending(), func(f File) bool { return f.blockContents == nil })
 	if len(described) != 1000 {
 		t.Errorf("%d files have their contents in memory, want 1000", len(described))
 	}
@@ -39,7 +39,7 @@ func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
 	}
 	must(t, s.MarkArchived(s.Pending(), boundary(1200).Time()))
 	files, err := s.writeSecond(1201)
-	if must(t, err); files[0].contents == nil {
+	if must(t, err); files[0].blockContents == nil {
 		t.Error("the contents of a file after the backlog were discarded")
 	}
 }

@@ -31,7 +31,7 @@ func appendFooter(dst []byte, f *File) []byte {
 		more = 1
 	}
 	dst = f.Segment.Append(append(dst, more))
-	dst = archive.AppendSizes(dst, f.Sizes)
+	dst = archive.AppendSizes(dst, f.BlockSizes)
 	footer := dst[start:]
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(footer)))
 	dst = binary.BigEndian.AppendUint32(dst, crc32.Checksum(footer, castagnoli))
@@ -75,12 +75,12 @@ func (s *Spool) readFooter(f *File) (err error) {
 		return errors.New("file is corrupt: invalid footer")
 	}
 	f.SegmentContinues = footer[0] == 1
-	if f.Segment, f.Sizes, err = archive.DecodeSegment(footer[1:]); err != nil {
+	if f.Segment, f.BlockSizes, err = archive.DecodeSegment(footer[1:]); err != nil {
 		return err
 	}
 	f.Bytes = size - trailerSize - length
 	total := int64(0)
-	for _, n := range f.Sizes {
+	for _, n := range f.BlockSizes {
 		total += int64(n)
 	}
 	if total != f.Bytes {

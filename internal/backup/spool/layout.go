@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// maxFilesWithCachedContents is how many pending files keep File.contents, the list of buckets in
+// maxFilesWithCachedContents is how many pending files keep File.blockContents, the list of buckets in
 // each block, in memory. For the later files of a backlog, the list is read from disk at upload
 // time, so that an archive outage does not exhaust memory.
 const maxFilesWithCachedContents = 1000
@@ -21,16 +21,16 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {
 		contents, err := s.blockContents(f)
-		segments[i] = archive.SegmentBlocks{Segment: f.Segment, Sizes: f.Sizes, Contents: contents}
+		segments[i] = archive.SegmentBlocks{Segment: f.Segment, Sizes: f.BlockSizes, Contents: contents}
 		known = known && err == nil
-		starts[i] = make([]int64, len(f.Sizes)+1)
-		for block, size := range f.Sizes {
+		starts[i] = make([]int64, len(f.BlockSizes)+1)
+		for block, size := range f.BlockSizes {
 			starts[i][block+1] = starts[i][block] + int64(size)
 		}
 	}
 	if !known { // identical contents make ArrangeInStripes keep all blocks in time order
 		for i, f := range files {
-			segments[i].Contents = make([]archive.BlockContent, len(f.Sizes))
+			segments[i].Contents = make([]archive.BlockContent, len(f.BlockSizes))
 		}
 	}
 	blocks, end := &extentReader{spool: s}, int64(0)
@@ -41,15 +41,15 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 		entries = append(entries, entry)
 		for _, block := range p.Blocks {
 			size := segment.Sizes[block]
-			body.Sizes, body.Contents = append(body.Sizes, size), append(body.Contents, segment.Contents[block])
-			blocks.list = append(blocks.list, extent{
+			body.Sizes, body.BlockContents = append(body.Sizes, size), append(body.BlockContents, segment.Contents[block])
+			blocks.extents = append(blocks.extents, extent{
 				&files[p.Segment], starts[p.Segment][block], end, end + int64(size),
 			})
 			end += int64(size)
 		}
 	}
 	if body.Blocks = blocks; !known {
-		body.Contents = nil
+		body.BlockContents = nil
 	}
 	return entries, body
 }
@@ -59,11 +59,11 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	s.mu.Lock()
 	if at, found := s.fileIndex(f); found {
-		f.contents = s.files[at].contents
+		f.blockContents = s.files[at].blockContents
 	}
 	s.mu.Unlock()
-	if len(f.contents) == len(f.Sizes) {
-		return f.contents, nil
+	if len(f.blockContents) == len(f.BlockSizes) {
+		return f.blockContents, nil
 	}
 	contents, err := s.readBlockContents(f)
 	if err != nil {
@@ -72,7 +72,7 @@ func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if at, found := s.fileIndex(f); found {
-		s.files[at].contents = contents
+		s.files[at].blockContents = contents
 	}
 	return contents, nil
 }
@@ -82,7 +82,7 @@ func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
 	var u archive.Unpacker
 	defer u.Close()
-	contents := make([]archive.BlockContent, len(f.Sizes))
+	contents := make([]archive.BlockContent, len(f.BlockSizes))
 	for block := range contents {
 		compressed, err := s.ReadBlock(f, block)
 		if err != nil {
@@ -103,8 +103,8 @@ func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
 
 // extentReader is the concatenation of blocks from spool files.
 type extentReader struct {
-	spool *Spool
-	list  []extent
+	spool   *Spool
+	extents []extent
 }
 
 // extent locates one block, both in its spool file and in the concatenation.
@@ -116,8 +116,8 @@ type extent struct {
 
 // ReadAt implements io.ReaderAt.
 func (e *extentReader) ReadAt(p []byte, offset int64) (n int, err error) {
-	first := sort.Search(len(e.list), func(i int) bool { return e.list[i].end > offset })
-	for _, x := range e.list[first:] {
+	first := sort.Search(len(e.extents), func(i int) bool { return e.extents[i].end > offset })
+	for _, x := range e.extents[first:] {
 		if n == len(p) {
 			break
 		}

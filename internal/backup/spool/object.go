@@ -15,7 +15,7 @@ func (s *Spool) LogObjectContents(
 	log archive.LogHeader, files []File,
 ) (header []byte, sizes []int, blocks io.ReaderAt) {
 	var body archive.ObjectBody
-	if log.Segments, body = s.layout(files); body.Contents == nil {
+	if log.Segments, body = s.layout(files); body.BlockContents == nil {
 		return log.Append(nil), body.Sizes, body.Blocks
 	}
 	return archive.EncodeIndexedLog(log, body)

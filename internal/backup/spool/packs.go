@@ -41,7 +41,7 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	// A log object that records a spool overflow starts a new pack. Restores recognize such an
 	// object by the start time in its name, and the pack's name then has the same start time.
 	if current.Name.Number > 0 &&
-		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.Overflowed)) {
+		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.IsOverflow)) {
 		if current.Name.NumEarlierMerged > 0 {
 			done = &current
 		}

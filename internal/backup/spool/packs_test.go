@@ -82,7 +82,7 @@ func TestPackEndsBeforeAClaimIsRetracted(t *testing.T) {
 		name := archive.Name{Kind: archive.KindLog, Number: uint64(i + 1), End: boundary(i + 1)}
 		var head archive.LogHeader
 		if claim > 0 {
-			head.Members = []archive.Member{{Node: [16]byte{2}, ArchivedUntil: boundary(claim)}}
+			head.Members = []archive.MemberProgress{{Node: [16]byte{2}, ArchivedUntil: boundary(claim)}}
 		}
 		if pack := p.Add(name, head, nil); (pack != nil) != (i == 2 || i == 6) {
 			t.Errorf("object %d ends the pack %v", i+1, pack)

@@ -20,22 +20,22 @@ const maxEndSkew = time.Minute
 type removedFiles struct {
 	maxNumber uint64     // highest file number deleted since Open
 	maxEnd    causal.HLC // latest end time deleted since Open
-	// priorEnd is an upper bound on the end times of files that earlier processes deleted.
-	priorEnd causal.HLC
+	// maxPriorEnd is an upper bound on the end times of files that earlier processes deleted.
+	maxPriorEnd causal.HLC
 }
 
 func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetPriorEnd sets an upper bound on the end times of the files that earlier server processes may
+// SetMaxPriorDeletedEnd sets an upper bound on the end times of the files that earlier server processes may
 // have deleted. from is the time up to which those processes wrote segments. If the spool still has
 // files, the end time of the oldest one can tighten the bound.
-func (s *Spool) SetPriorEnd(from causal.HLC) {
+func (s *Spool) SetMaxPriorDeletedEnd(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.removed.priorEnd = from; len(s.files) > 0 && s.numQuarantined == 0 {
-		s.removed.priorEnd = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndSkew.Milliseconds(), 0))
+	if s.removed.maxPriorEnd = from; len(s.files) > 0 && s.numQuarantined == 0 {
+		s.removed.maxPriorEnd = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndSkew.Milliseconds(), 0))
 	}
 }
 
@@ -66,7 +66,7 @@ func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []Fil
 	files = s.list(func(f File) bool { return number > 0 && f.number >= number || f.End > h })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return files, max(s.removed.maxEnd, s.removed.priorEnd) <= h
+	return files, max(s.removed.maxEnd, s.removed.maxPriorEnd) <= h
 }
 
 // ReadBlock reads one compressed block of a file.
@@ -76,10 +76,10 @@ func (s *Spool) ReadBlock(f File, block int) ([]byte, error) {
 		return nil, err
 	}
 	at := int64(0)
-	for _, size := range f.Sizes[:block] {
+	for _, size := range f.BlockSizes[:block] {
 		at += int64(size)
 	}
-	compressed := make([]byte, f.Sizes[block])
+	compressed := make([]byte, f.BlockSizes[block])
 	if _, err = file.ReadAt(compressed, at); errors.Is(err, io.EOF) {
 		err = nil // the footer follows the blocks, so the whole block was read
 	}

@@ -63,8 +63,8 @@ func TestSingleBlocks(t *testing.T) {
 	})
 	must(t, err)
 	f := files[0]
-	if len(files) != 1 || len(f.Sizes) != 2 {
-		t.Fatalf("%d files, %d blocks", len(files), len(f.Sizes))
+	if len(files) != 1 || len(f.BlockSizes) != 2 {
+		t.Fatalf("%d files, %d blocks", len(files), len(f.BlockSizes))
 	}
 	var u archive.Unpacker
 	defer u.Close()
@@ -92,7 +92,7 @@ func TestSingleBlocks(t *testing.T) {
 func TestReadAfterRestart(t *testing.T) {
 	fs := vfs.NewMem()
 	s := open(t, fs)
-	s.SetPriorEnd(boundary(0))
+	s.SetMaxPriorDeletedEnd(boundary(0))
 	for n := range 200 {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
@@ -104,7 +104,7 @@ func TestReadAfterRestart(t *testing.T) {
 	must(t, s.MarkArchived(s.Pending()[:100], boundary(50).Time().Add(time.Hour+time.Millisecond)))
 
 	again := open(t, fs)
-	again.SetPriorEnd(boundary(200))
+	again.SetMaxPriorDeletedEnd(boundary(200))
 	files, whole := again.FilesFromNumberOrSince(0, boundary(50))
 	wantFiles(t, "from where the slices begin", files, whole, 51, 200, false)
 	files, whole = again.FilesFromNumberOrSince(0, boundary(51+60)+1)
@@ -112,7 +112,7 @@ func TestReadAfterRestart(t *testing.T) {
 
 	must(t, again.MarkArchived(again.Pending(), boundary(200).Time().Add(2*time.Hour)))
 	empty := open(t, fs)
-	empty.SetPriorEnd(boundary(200))
+	empty.SetMaxPriorDeletedEnd(boundary(200))
 	for at, want := range map[int]bool{199: false, 200: true} {
 		if _, whole := empty.FilesFromNumberOrSince(0, boundary(at)); whole != want {
 			t.Errorf("behind second %d nothing is missing: %t", at, whole)

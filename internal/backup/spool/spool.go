@@ -40,15 +40,15 @@ type Options struct {
 // File describes a spool file, which holds a log segment or a part of one.
 type File struct {
 	archive.Segment
-	// Sizes holds the size of each block in bytes.
-	Sizes []int
-	Bytes int64 // total size of the blocks
+	// BlockSizes holds the size of each block in bytes.
+	BlockSizes []int
+	Bytes      int64 // total size of the blocks
 	// SegmentContinues is set if the segment continues in the next file.
 	SegmentContinues bool
 
-	number   uint64
-	archived bool
-	contents []archive.BlockContent // buckets in each block; nil if not cached
+	number        uint64
+	archived      bool
+	blockContents []archive.BlockContent // buckets in each block; nil if not cached
 }
 
 // Spool is a directory of log segments. All methods are safe for concurrent use.
@@ -186,7 +186,7 @@ func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) 
 	defer s.mu.Unlock()
 	if n := len(s.files); n >= maxFilesWithCachedContents && !s.files[n-maxFilesWithCachedContents].archived {
 		for i := range w.files {
-			w.files[i].contents = nil
+			w.files[i].blockContents = nil
 		}
 	}
 	s.files, s.nextFileNumber = append(s.files, w.files...), w.nextFileNumber

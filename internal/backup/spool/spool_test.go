@@ -80,7 +80,7 @@ func (s *Spool) check(t testing.TB) (seconds []int) {
 	must(t, err)
 	indexed := false
 	for i, f := range files {
-		if !indexed && len(f.Sizes) > 0 {
+		if !indexed && len(f.BlockSizes) > 0 {
 			f.BlockCounts[0], indexed = f.BlockCounts[0]+2, true // the blocks of the bucket index
 		}
 		if got.Frontier != boundary(0) || got.Segments[i] != f.Segment {

@@ -56,9 +56,9 @@ func (w *writer) finishFile(more bool) error {
 		return err
 	}
 	err := w.s.packer.End()
-	f := File{Segment: w.segment, Sizes: w.s.packer.Sizes, SegmentContinues: more, number: w.nextFileNumber}
-	f.BlockCounts, f.contents = w.s.packer.BlockCounts, w.s.packer.Contents
-	for _, n := range f.Sizes {
+	f := File{Segment: w.segment, BlockSizes: w.s.packer.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
+	f.BlockCounts, f.blockContents = w.s.packer.BlockCounts, w.s.packer.Contents
+	for _, n := range f.BlockSizes {
 		f.Bytes += int64(n)
 	}
 	if err == nil {

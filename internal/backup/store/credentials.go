@@ -53,7 +53,7 @@ func newCredentialSource(
 	var open func(roleEnvironment) (credentialSource, error)
 	switch o.CredentialsSource {
 	case "", SourceStatic:
-		if o.Credentials != "" {
+		if o.CredentialsFile != "" {
 			return newFileSource(o, credentialsClient(transport)), nil
 		}
 		return environmentSource{}, nil
@@ -67,7 +67,7 @@ func newCredentialSource(
 		return nil, fmt.Errorf("invalid credentials source %q: must be %s, %s, %s or %s",
 			o.CredentialsSource, SourceStatic, SourceWebIdentity, SourceContainer, SourceInstance)
 	}
-	if o.Credentials != "" {
+	if o.CredentialsFile != "" {
 		return nil, fmt.Errorf(
 			"a credentials file cannot be combined with the credentials source %s", o.CredentialsSource)
 	}
@@ -145,7 +145,7 @@ func (c *credentialCache) reloadRejected(ctx context.Context, rejected *cachedCr
 
 // load loads credentials from the source, unless another caller has already replaced old.
 func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*cachedCredentials, error) {
-	timeout := defaultRetryPolicy.maxTimeout
+	timeout := defaultRetryPolicy.maxStallTimeout
 	if isFailFast(ctx) {
 		timeout = stallTimeout(ctx)
 	}

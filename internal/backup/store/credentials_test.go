@@ -196,7 +196,7 @@ func TestDefaultContactsNoCredentialService(t *testing.T) {
 			c.env = nil
 		}
 		c.wantSignedBy(c.store(Options{}), " ")
-		missing := Options{Credentials: filepath.Join(t.TempDir(), "missing")}
+		missing := Options{CredentialsFile: filepath.Join(t.TempDir(), "missing")}
 		if err := c.store(missing).Delete(t.Context(), "a"); !errors.Is(err, ErrDenied) {
 			t.Errorf("without the credentials file: %v", err)
 		}
@@ -212,14 +212,14 @@ func TestInvalidCredentialSettings(t *testing.T) {
 		variable, value, want string
 	}{
 		{Options{CredentialsSource: "auto"}, "", "", "must be static, web-identity, container or instance"},
-		{Options{CredentialsSource: SourceContainer, Credentials: "file"}, "", "", "cannot be combined"},
+		{Options{CredentialsSource: SourceContainer, CredentialsFile: "file"}, "", "", "cannot be combined"},
 		{Options{CredentialsSource: SourceInstance}, "AWS_EC2_METADATA_DISABLED", "TRUE", "is disabled"},
 		{Options{CredentialsSource: SourceWebIdentity}, "AWS_ROLE_ARN", "", "must be set"},
 		{Options{CredentialsSource: SourceWebIdentity}, "AWS_ENDPOINT_URL_STS", "", "must be set"},
 		{Options{CredentialsSource: SourceWebIdentity}, "AWS_ENDPOINT_URL_STS", "http://a:secret@127.0.0.1", "without a user name"},
 		{Options{CredentialsSource: SourceContainer}, "AWS_CONTAINER_CREDENTIALS_FULL_URI", "", "must be set"},
 		{Options{CredentialsSource: SourceContainer}, "AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://agent.invalid", "must use https"},
-		{Options{CA: "ca.pem"}, "", "", "requires an https:// endpoint"},
+		{Options{CAFile: "ca.pem"}, "", "", "requires an https:// endpoint"},
 	} {
 		c := newCloud(t)
 		c.env[bad.variable] = bad.value
@@ -228,7 +228,7 @@ func TestInvalidCredentialSettings(t *testing.T) {
 			t.Errorf("%+v: %v", bad, err)
 		}
 	}
-	for _, o := range []Options{{CA: "ca.pem"}, {CredentialsSource: SourceContainer}} {
+	for _, o := range []Options{{CAFile: "ca.pem"}, {CredentialsSource: SourceContainer}} {
 		if _, err := Open(t.TempDir(), o); err == nil {
 			t.Errorf("a directory accepted %+v", o)
 		}
@@ -256,7 +256,7 @@ func processProfile(t *testing.T, script string) Options {
 	}
 	dir := t.TempDir()
 	script = writeFile(t, filepath.Join(dir, "my script"), script)
-	return Options{Credentials: writeFile(t, filepath.Join(dir, "ini"), "[default]\ncredential_process = sh \""+script+"\" hunter2\n")}
+	return Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"), "[default]\ncredential_process = sh \""+script+"\" hunter2\n")}
 }
 
 func TestCredentialProcessIsRunAgain(t *testing.T) {
@@ -281,7 +281,7 @@ func TestCredentialProcessIsCanceled(t *testing.T) {
 
 func TestCredentialErrorsContainNoSecrets(t *testing.T) {
 	file := func(text string) Options {
-		return Options{Credentials: writeFile(t, filepath.Join(t.TempDir(), "ini"), text)}
+		return Options{CredentialsFile: writeFile(t, filepath.Join(t.TempDir(), "ini"), text)}
 	}
 	for want, o := range map[string]Options{
 		"invalid syntax": file("[default]\nhunter2\n"),
@@ -304,14 +304,14 @@ func TestPrivateCA(t *testing.T) {
 	c.StartTLS()
 	defer c.Close()
 	dir := t.TempDir()
-	o := Options{Credentials: writeFile(t, filepath.Join(dir, "ini"), "[default]\naws_access_key_id = key\naws_secret_access_key = secret\n")}
+	o := Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"), "[default]\naws_access_key_id = key\naws_secret_access_key = secret\n")}
 	err := c.store(o).Delete(t.Context(), "a")
 	if err == nil || !strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "times") {
 		t.Errorf("without the CA: %v", err)
 	}
-	o.CA = writeFile(t, filepath.Join(dir, "ca"), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate().Raw})))
+	o.CAFile = writeFile(t, filepath.Join(dir, "ca"), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate().Raw})))
 	c.wantSignedBy(c.store(o), "key ")
-	o.CA = o.Credentials
+	o.CAFile = o.CredentialsFile
 	if _, err := c.open(o); err == nil || !strings.Contains(err.Error(), "no PEM certificates") {
 		t.Errorf("with a file that is not a certificate: %v", err)
 	}

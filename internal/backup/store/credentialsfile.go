@@ -25,7 +25,7 @@ type fileSource struct {
 }
 
 func newFileSource(o Options, client *http.Client) *fileSource {
-	return &fileSource{path: o.Credentials, profile: cmp.Or(o.getenv("AWS_PROFILE"), "default"), client: client}
+	return &fileSource{path: o.CredentialsFile, profile: cmp.Or(o.getenv("AWS_PROFILE"), "default"), client: client}
 }
 
 func (s *fileSource) name() string { return s.path }

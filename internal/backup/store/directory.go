@@ -33,7 +33,7 @@ func openDirectory(root string, o Options) (*Store, error) {
 	if err != nil {
 		return nil, fmt.Errorf("archive %s: %w", root, err)
 	}
-	if o.Lock > 0 {
+	if o.ObjectLockDuration > 0 {
 		return nil, fmt.Errorf(
 			"archive %s: object lock is not supported for directories; "+
 				"use S3-compatible storage, or remove the object lock setting", root)
@@ -71,11 +71,11 @@ func (d *dirBackend) wrapError(err error) error {
 	return fmt.Errorf("archive %s: %w", d.root, err)
 }
 
-// begin starts a session for one operation. In the session's first step, it opens the root
+// beginSession starts a session for one operation. In the session's first step, it opens the root
 // directory and calls the function first. All paths are resolved relative to the open root, so the
 // operation stays on the file system on which begin found the archive's marker file. The caller
 // must close the session unless begin fails.
-func (d *dirBackend) begin(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
+func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
 	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
 	}
@@ -83,14 +83,14 @@ func (d *dirBackend) begin(ctx context.Context, first func(*fsSession, *os.Root)
 	err := s.do(func() error {
 		root, err := d.openRoot(d.root)
 		if err != nil {
-			return d.checkUnmounted(err)
+			return d.translateUnmountedError(err)
 		}
 		s.onClose(func() { _ = root.Close() })
 		switch _, err := root.Lstat(markerName); {
 		case err == nil:
 			d.markerSeen.Store(true)
 		case d.markerSeen.Load():
-			return d.checkUnmounted(err)
+			return d.translateUnmountedError(err)
 		}
 		return first(s, root)
 	})
@@ -101,9 +101,9 @@ func (d *dirBackend) begin(ctx context.Context, first func(*fsSession, *os.Root)
 	return s, nil
 }
 
-// checkUnmounted converts a "not found" error for the root or the marker into ErrUnavailable if the
+// translateUnmountedError converts a "not found" error for the root or the marker into ErrUnavailable if the
 // marker was seen earlier, so that callers do not conclude that objects are missing.
-func (d *dirBackend) checkUnmounted(err error) error {
+func (d *dirBackend) translateUnmountedError(err error) error {
 	if d.markerSeen.Load() && errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf(
 			"%w: the file %q has disappeared from the directory; check that the volume is mounted",
@@ -114,7 +114,7 @@ func (d *dirBackend) checkUnmounted(err error) error {
 
 func (d *dirBackend) Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
 	r := &fileReader{d: d, offset: from}
-	s, err := d.begin(ctx, func(s *fsSession, root *os.Root) (err error) {
+	s, err := d.beginSession(ctx, func(s *fsSession, root *os.Root) (err error) {
 		// Without O_NONBLOCK, opening a FIFO waits for a writer.
 		if r.file, err = root.OpenFile(name, os.O_RDONLY|syscall.O_NONBLOCK, 0); err != nil {
 			return err
@@ -182,7 +182,7 @@ func (r *fileReader) Close() error {
 }
 
 func (d *dirBackend) Delete(ctx context.Context, name string) error {
-	s, err := d.begin(ctx, func(_ *fsSession, root *os.Root) error { return root.Remove(name) })
+	s, err := d.beginSession(ctx, func(_ *fsSession, root *os.Root) error { return root.Remove(name) })
 	if err == nil {
 		s.close()
 	} else if !errors.Is(err, fs.ErrNotExist) {

@@ -18,7 +18,7 @@ const statBatchSize = 256
 func (d *dirBackend) List(ctx context.Context, prefix, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		l := &dirWalker{prefix: prefix, after: after}
-		s, err := d.begin(ctx, func(_ *fsSession, root *os.Root) error { l.root = root; return nil })
+		s, err := d.beginSession(ctx, func(_ *fsSession, root *os.Root) error { l.root = root; return nil })
 		if err == nil {
 			defer s.close()
 			l.session = s

@@ -66,10 +66,10 @@ func (s *fsSession) doWithin(timeout time.Duration, step func() error) error {
 	if err := s.ctx.Err(); err != nil {
 		return err
 	}
-	return s.await(timeout, step)
+	return s.runStep(timeout, step)
 }
 
-func (s *fsSession) await(timeout time.Duration, step func() error) error {
+func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 	result, abandoned := make(chan error), make(chan struct{})
 	go func() {
 		err := step()
@@ -115,7 +115,7 @@ func (s *fsSession) cleanUp() {
 func (s *fsSession) close() {
 	if s.endErr == nil {
 		// The operation's outcome does not depend on its cleanup.
-		_ = s.await(s.timeout, func() error { s.cleanUp(); return nil })
+		_ = s.runStep(s.timeout, func() error { s.cleanUp(); return nil })
 		s.endErr = fs.ErrClosed
 	}
 }

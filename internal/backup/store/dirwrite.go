@@ -32,7 +32,7 @@ func (d *dirBackend) write(ctx context.Context, name string, object io.Reader, s
 	var root *os.Root
 	var file *os.File
 	temp := path.Join(path.Dir(name), tempPrefix+rand.Text())
-	s, err := d.begin(ctx, func(s *fsSession, opened *os.Root) (err error) {
+	s, err := d.beginSession(ctx, func(s *fsSession, opened *os.Root) (err error) {
 		root = opened
 		if file, err = createFile(root, temp); err == nil {
 			s.onClose(func() { _, _ = file.Close(), root.Remove(temp) })

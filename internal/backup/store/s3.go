@@ -27,8 +27,8 @@ type s3Backend struct {
 	credentials    *credentialCache
 	transport      *stallDetectingTransport
 	policy         retryPolicy
-	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for FailFast operations. It
-	// replaces policy.shortTimeout after such an operation has stalled, so that the caller's next
+	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for WithFailFast operations. It
+	// replaces policy.shortStallTimeout after such an operation has stalled, so that the caller's next
 	// attempt waits longer.
 	failFastTimeout atomic.Int64
 	// lacksConditionalPut is set if the server does not implement If-None-Match.
@@ -82,7 +82,7 @@ func openS3(address *url.URL, o Options) (*Store, error) {
 
 // connect creates the client. It sends no requests.
 func (b *s3Backend) connect(endpoint *url.URL, region string, o Options) error {
-	if o.CA != "" && endpoint.Scheme != "https" {
+	if o.CAFile != "" && endpoint.Scheme != "https" {
 		return errors.New("a CA file requires an https:// endpoint")
 	}
 	if o.getenv == nil {

@@ -108,7 +108,7 @@ func TestTimeUntilFailure(t *testing.T) {
 			withFakeClock(t, c.serve, func(t *testing.T, s *Store) {
 				ctx, start := t.Context(), time.Now()
 				if c.failFast {
-					ctx = FailFast(ctx)
+					ctx = WithFailFast(ctx)
 				}
 				err := c.operation(ctx, s)
 				if took := time.Since(start); err == nil || errors.Is(err, context.Canceled) || took < c.least || took > c.most {
@@ -147,7 +147,7 @@ func TestFailFastAdaptsToASlowStore(t *testing.T) {
 			ok      bool
 		}{{8, false}, {8, false}, {8, true}, {8, true}, {0, true}, {8, false}} {
 			latency.Store(step.latency)
-			if err := uploadOneByte(FailFast(t.Context()), s); step.ok != (err == nil) {
+			if err := uploadOneByte(WithFailFast(t.Context()), s); step.ok != (err == nil) {
 				t.Errorf("upload %d: %v", i, err)
 			}
 		}

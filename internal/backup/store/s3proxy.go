@@ -15,9 +15,9 @@ const sniffSize = 1024
 
 // These patterns match the opening tags of S3 documents.
 var (
-	errorTag   = regexp.MustCompile(`[<:]Code>`)
-	listingTag = regexp.MustCompile(`[<:]List\w*Result`)
-	objectsTag = regexp.MustCompile(`[<:]ListBucketResult`)
+	errorTag            = regexp.MustCompile(`[<:]Code>`)
+	listingTag          = regexp.MustCompile(`[<:]List\w*Result`)
+	listBucketResultTag = regexp.MustCompile(`[<:]ListBucketResult`)
 )
 
 // responseCheckingTransport rejects responses that did not come from an S3 server, such as the
@@ -51,7 +51,7 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	case !want.Match(start):
 		err = classifiedError{fmt.Errorf("the response with HTTP status %d is not from an S3 server; "+
 			"check the endpoint and any proxy", resp.StatusCode), maybeTransient}
-	case query.Has("versions") && objectsTag.Match(start):
+	case query.Has("versions") && listBucketResultTag.Match(start):
 		err = classifiedError{fmt.Errorf("the server does not list versions: %w", errors.ErrUnsupported), permanent}
 	default:
 		return resp, nil

@@ -20,7 +20,7 @@ func (b *s3Backend) readVersion(ctx context.Context, name, version string, from,
 	if size <= 0 {
 		return r, nil
 	}
-	if err := r.retrier.run(r.request); err != nil {
+	if err := r.retrier.run(r.openRemainingRange); err != nil {
 		return nil, b.wrapError(err)
 	}
 	return r, nil
@@ -41,8 +41,8 @@ type resumingReader struct {
 	err           error         // sticky error, returned by all later reads
 }
 
-// request opens the rest of the range.
-func (r *resumingReader) request(ctx context.Context) error {
+// openRemainingRange opens the rest of the range.
+func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 	o := minio.GetObjectOptions{VersionID: r.version}
 	err := o.SetRange(r.offset, r.end-1)
 	if err == nil && r.etag != "" {
@@ -98,7 +98,7 @@ func (r *resumingReader) Read(p []byte) (n int, err error) {
 		case r.err != nil:
 			return 0, r.err
 		case r.body == nil:
-			r.err = r.b.wrapError(r.retrier.run(r.request))
+			r.err = r.b.wrapError(r.retrier.run(r.openRemainingRange))
 		default:
 			n = r.receive(p)
 		}

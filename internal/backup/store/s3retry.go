@@ -22,26 +22,26 @@ type retryPolicy struct {
 	// The backoff starts at minBackoff and doubles up to maxBackoff.
 	minBackoff, maxBackoff time.Duration
 	// retryBudget is how long an operation is retried after its first failure. shortRetryBudget
-	// replaces it under FailFast, and for failures that are more likely to be a configuration
+	// replaces it under WithFailFast, and for failures that are more likely to be a configuration
 	// error.
 	retryBudget, shortRetryBudget time.Duration
-	// timeout is how long a request may stall; see stallDetectingTransport. shortTimeout replaces
-	// it under FailFast. Both double after each stall, up to maxTimeout, so that a slow store still
+	// stallTimeout is how long a request may stall; see stallDetectingTransport. shortStallTimeout replaces
+	// it under WithFailFast. Both double after each stall, up to maxStallTimeout, so that a slow store still
 	// works.
-	timeout, shortTimeout, maxTimeout time.Duration
+	stallTimeout, shortStallTimeout, maxStallTimeout time.Duration
 }
 
 var defaultRetryPolicy = retryPolicy{
 	minBackoff: 20 * time.Millisecond, maxBackoff: 2 * time.Second,
 	retryBudget: time.Minute, shortRetryBudget: 2 * time.Second,
-	timeout: 10 * time.Second, shortTimeout: 3 * time.Second, maxTimeout: time.Minute,
+	stallTimeout: 10 * time.Second, shortStallTimeout: 3 * time.Second, maxStallTimeout: time.Minute,
 }
 
 type failFastKey struct{}
 
-// FailFast returns a context under which S3 operations give up after a few seconds without progress
+// WithFailFast returns a context under which S3 operations give up after a few seconds without progress
 // instead of a minute. It is for callers that retry on their own and must report failures promptly.
-func FailFast(ctx context.Context) context.Context {
+func WithFailFast(ctx context.Context) context.Context {
 	return context.WithValue(ctx, failFastKey{}, true)
 }
 
@@ -128,9 +128,9 @@ type retrier struct {
 }
 
 func (b *s3Backend) newRetrier(ctx context.Context) *retrier {
-	r := &retrier{b: b, ctx: ctx, timeout: b.policy.timeout}
+	r := &retrier{b: b, ctx: ctx, timeout: b.policy.stallTimeout}
 	if isFailFast(ctx) {
-		r.timeout = cmp.Or(time.Duration(b.failFastTimeout.Load()), b.policy.shortTimeout)
+		r.timeout = cmp.Or(time.Duration(b.failFastTimeout.Load()), b.policy.shortStallTimeout)
 	}
 	return r
 }
@@ -144,7 +144,7 @@ func (r *retrier) run(request func(context.Context) error) error {
 			err = request(ctx)
 		}
 		if err == nil {
-			if isFailFast(r.ctx) && time.Since(start) < r.b.policy.shortTimeout {
+			if isFailFast(r.ctx) && time.Since(start) < r.b.policy.shortStallTimeout {
 				r.b.failFastTimeout.Store(0)
 			}
 			return nil
@@ -179,7 +179,7 @@ func (r *retrier) wait(cause error) error {
 	}
 	stalled := errors.Is(cause, errStalled)
 	if stalled {
-		r.timeout = min(2*r.timeout, p.maxTimeout)
+		r.timeout = min(2*r.timeout, p.maxStallTimeout)
 	}
 	budget := p.retryBudget
 	// If the endpoint has never responded, its address is probably wrong.

@@ -22,19 +22,19 @@ import (
 var quickRetries = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond,
 	retryBudget: 100 * time.Millisecond, shortRetryBudget: 100 * time.Millisecond,
-	timeout: time.Minute, shortTimeout: time.Minute, maxTimeout: time.Minute,
+	stallTimeout: time.Minute, shortStallTimeout: time.Minute, maxStallTimeout: time.Minute,
 }
 
 // persistentRetries detects stalls soon and does not give up.
 var persistentRetries = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, retryBudget: time.Minute,
 	shortRetryBudget: time.Minute,
-	timeout:          100 * time.Millisecond, shortTimeout: 100 * time.Millisecond, maxTimeout: time.Minute,
+	stallTimeout:     100 * time.Millisecond, shortStallTimeout: 100 * time.Millisecond, maxStallTimeout: time.Minute,
 }
 
 func faultyStore(t *testing.T, policy retryPolicy) (*Store, *faultys3.Server) {
 	server := faultys3.Start(t)
-	return open(t, server.Address, Options{Credentials: server.Credentials, retry: policy}), server
+	return open(t, server.Address, Options{CredentialsFile: server.Credentials, retry: policy}), server
 }
 
 func randomObject(size int) string {
@@ -98,7 +98,7 @@ func TestUploadWhoseResponseIsLost(t *testing.T) {
 		object := randomObject(size)
 		reopen := func() (io.Reader, error) { return strings.NewReader(object), nil }
 		server.Inject(faultys3.Sequence(faultys3.Disconnect, faultys3.SlowDown, faultys3.LoseResponse))
-		if err := s.Create(t.Context(), "a", Reopenable{strings.NewReader(object), reopen}, int64(size)); err != nil {
+		if err := s.Create(t.Context(), "a", ReopenableReader{strings.NewReader(object), reopen}, int64(size)); err != nil {
 			t.Fatal(err)
 		}
 		if got := read(t, s, "a", 0, 1<<30); got != object || server.Counts().Faults != 3 {
@@ -120,7 +120,7 @@ func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
 		t.Errorf("a stream that cannot be reopened: %+v, %v", server.Counts(), err)
 	}
 	gone := errors.New("gone")
-	failing := Reopenable{io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)), func() (io.Reader, error) {
+	failing := ReopenableReader{io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)), func() (io.Reader, error) {
 		t.Error("a failure of the source was retried")
 		return nil, gone
 	}}

@@ -38,10 +38,10 @@ func newTransport(o Options) (*http.Transport, error) {
 	if o.dial != nil {
 		t.DialContext = o.dial
 	}
-	if o.CA == "" {
+	if o.CAFile == "" {
 		return t, nil
 	}
-	text, err := os.ReadFile(o.CA)
+	text, err := os.ReadFile(o.CAFile)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the CA file: %w", err)
 	}
@@ -50,7 +50,7 @@ func newTransport(o Options) (*http.Transport, error) {
 		roots = x509.NewCertPool()
 	}
 	if !roots.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("the CA file %s contains no PEM certificates", o.CA)
+		return nil, fmt.Errorf("the CA file %s contains no PEM certificates", o.CAFile)
 	}
 	t.TLSClientConfig.RootCAs = roots
 	return t, nil
@@ -66,7 +66,7 @@ func stallTimeout(ctx context.Context) time.Duration {
 	if timeout, ok := ctx.Value(stallTimeoutKey{}).(time.Duration); ok {
 		return timeout
 	}
-	return defaultRetryPolicy.maxTimeout
+	return defaultRetryPolicy.maxStallTimeout
 }
 
 // stallDetectingTransport cancels a request that makes no progress for the stall timeout in its

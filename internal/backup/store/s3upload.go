@@ -11,9 +11,9 @@ import (
 // maxBufferedBytes is the size of the largest object that is held in memory for retries.
 const maxBufferedBytes = 4 << 20
 
-// Reopenable is an object that Store.Create can upload again after a transient failure, whatever
+// ReopenableReader is an object that Store.Create can upload again after a transient failure, whatever
 // its size. Without it, only objects of up to 4 MiB are retried.
-type Reopenable struct {
+type ReopenableReader struct {
 	io.Reader
 	// Reopen returns the object from its beginning, with the same size. Create no longer uses the
 	// previous reader once it calls Reopen. The caller of Create owns and closes all readers.
@@ -25,16 +25,16 @@ type Reopenable struct {
 func (b *s3Backend) upload(
 	ctx context.Context, object io.Reader, size int64, put func(context.Context, io.Reader) error,
 ) error {
-	source, ok := object.(Reopenable)
+	source, ok := object.(ReopenableReader)
 	if !ok {
-		source = Reopenable{Reader: object}
+		source = ReopenableReader{Reader: object}
 	}
 	if size <= maxBufferedBytes {
 		buffer, err := readExactly(object, size)
 		if err != nil {
 			return err
 		}
-		source = Reopenable{bytes.NewReader(buffer), func() (io.Reader, error) { return bytes.NewReader(buffer), nil }}
+		source = ReopenableReader{bytes.NewReader(buffer), func() (io.Reader, error) { return bytes.NewReader(buffer), nil }}
 	}
 	var lastErr error // error of the last attempt that consumed part of the source
 	return b.retry(ctx, func(ctx context.Context) (err error) {

@@ -21,8 +21,8 @@ func (b *s3Backend) putOptions(size int64) minio.PutObjectOptions {
 	// Multipart uploads are avoided: parts need memory, and those left by a crash are billed
 	// forever.
 	o := minio.PutObjectOptions{ContentType: "application/octet-stream", DisableMultipart: size <= maxSinglePutSize}
-	if b.opts.Lock > 0 {
-		o.Mode, o.RetainUntilDate = minio.Governance, b.opts.Now().Add(b.opts.Lock)
+	if b.opts.ObjectLockDuration > 0 {
+		o.Mode, o.RetainUntilDate = minio.Governance, b.opts.Now().Add(b.opts.ObjectLockDuration)
 	}
 	return o
 }
@@ -36,7 +36,7 @@ func (b *s3Backend) Replace(ctx context.Context, name string, object io.Reader, 
 
 func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, size int64) error {
 	id, deleted := rand.Text(), false
-	_, reopenable := object.(Reopenable)
+	_, reopenable := object.(ReopenableReader)
 	retryable := reopenable || size <= maxBufferedBytes
 	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body io.Reader) error {
 		o := b.putOptions(size)

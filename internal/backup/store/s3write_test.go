@@ -47,9 +47,9 @@ func TestRetryDoesNotClaimAnotherWritersObject(t *testing.T) {
 
 // patientRetries neither gives up nor times out on a busy machine.
 var patientRetries = retryPolicy{
-	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, retryBudget: quickRetries.timeout,
-	shortRetryBudget: quickRetries.timeout, timeout: quickRetries.timeout, shortTimeout: quickRetries.timeout,
-	maxTimeout: quickRetries.timeout,
+	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, retryBudget: quickRetries.stallTimeout,
+	shortRetryBudget: quickRetries.stallTimeout, stallTimeout: quickRetries.stallTimeout, shortStallTimeout: quickRetries.stallTimeout,
+	maxStallTimeout: quickRetries.stallTimeout,
 }
 
 func TestServerWithoutConditionalWritesOrVersions(t *testing.T) {

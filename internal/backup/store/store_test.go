@@ -44,7 +44,7 @@ func s3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (add
 	if err := os.WriteFile(file, []byte("[default]\r\naws_access_key_id = key\r\naws_secret_access_key = secret\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{Credentials: file, retry: quickRetries}
+	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{CredentialsFile: file, retry: quickRetries}
 }
 
 func open(t *testing.T, address string, o Options) *Store {
@@ -241,10 +241,10 @@ func TestS3Errors(t *testing.T) {
 	}
 	status = 0
 	create(t, s, "a", "a") // it works again
-	if err := os.Remove(o.Credentials); err != nil {
+	if err := os.Remove(o.CredentialsFile); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Create(t.Context(), "b", strings.NewReader("b"), 1); !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), o.Credentials) {
+	if err := s.Create(t.Context(), "b", strings.NewReader("b"), 1); !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), o.CredentialsFile) {
 		t.Errorf("without credentials: %v", err)
 	}
 }
@@ -260,10 +260,10 @@ func TestCredentialsAreReloaded(t *testing.T) {
 	if !strings.Contains(seen, "Credential=key/") {
 		t.Errorf("signed by %q", seen)
 	}
-	if err := os.WriteFile(o.Credentials, []byte("[default]\naws_access_key_id=next\naws_secret_access_key=secret\n"), 0o600); err != nil {
+	if err := os.WriteFile(o.CredentialsFile, []byte("[default]\naws_access_key_id=next\naws_secret_access_key=secret\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Chtimes(o.Credentials, time.Time{}, time.Now().Add(time.Minute)); err != nil {
+	if err := os.Chtimes(o.CredentialsFile, time.Time{}, time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	if create(t, s, "b", "b"); !strings.Contains(seen, "Credential=next/") {
@@ -279,7 +279,7 @@ func TestCreateLocksObject(t *testing.T) {
 		}
 		return false
 	})
-	o.Lock, o.Now = 48*time.Hour, func() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
+	o.ObjectLockDuration, o.Now = 48*time.Hour, func() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
 	if create(t, open(t, address, o), "a", "a"); until != "2026-05-06T12:00:00Z" {
 		t.Errorf("locked until %q", until)
 	}
@@ -301,7 +301,7 @@ func TestAddresses(t *testing.T) {
 			t.Errorf("%q: %v, want %q", address, err, want)
 		}
 	}
-	if _, err := Open("/a", Options{Lock: time.Hour}); err == nil {
+	if _, err := Open("/a", Options{ObjectLockDuration: time.Hour}); err == nil {
 		t.Error("a directory that locks")
 	}
 	if err := open(t, t.TempDir(), Options{}).Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {

@@ -23,9 +23,9 @@ const (
 
 // The reasons to skip an item. They are part of the API.
 const (
-	writtenSince = "written-since"
-	reasonFenced = "fenced"
-	reasonLease  = "lease"
+	reasonWrittenSince = "written-since"
+	reasonFenced       = "fenced"
+	reasonLease        = "lease"
 )
 
 // rules are the parameters of an undo that decisions depend on.
@@ -36,13 +36,13 @@ type rules struct {
 	fencingToken causal.HLC
 }
 
-// item is the archived history of an item that was written in the undo's time window.
-type item struct {
+// itemHistory is the archived history of an item that was written in the undo's time window.
+type itemHistory struct {
 	key causal.ItemKey
 	// before and after are the states at the start and at the end of the window.
 	before, after causal.State
-	// writtenSince is set if the log after the window contains a client's write.
-	writtenSince bool
+	// writtenAfterWindow is set if the log after the window contains a client's write.
+	writtenAfterWindow bool
 }
 
 // decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions
@@ -56,7 +56,7 @@ type decision struct {
 // changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
 // had no visible effect. Both states are evaluated at the end of the window, because expiration is
 // not a change.
-func (r rules) changeKind(it *item) string {
+func (r rules) changeKind(it *itemHistory) string {
 	after := visibleVersions(it.after, r.to)
 	switch {
 	case sameSiblings(after, visibleVersions(it.before, r.to), func(*causal.Version) bool { return false }):
@@ -71,7 +71,7 @@ func (r rules) changeKind(it *item) string {
 
 // decide compares the archived states of an item with its live state at the time now. Values keep
 // their original expiration time, so a value that would have expired by now does not return.
-func (r rules) decide(it *item, live causal.State, now causal.HLC) decision {
+func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
 	want := visibleVersions(it.before, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
 	// A revert is a write of old data, so it uses the fencing token that the data was written with.
@@ -84,9 +84,9 @@ func (r rules) decide(it *item, live causal.State, now causal.HLC) decision {
 		return decision{outcome: outcomeAlreadyReverted}
 	case isLease(it.before) || isLease(it.after):
 		return decision{outcome: outcomeSkipped, reason: reasonLease}
-	case it.writtenSince, r.hasLaterWrite(it.key, live), r.hasUnarchivedValue(it, live),
+	case it.writtenAfterWindow, r.hasLaterWrite(it.key, live), r.hasUnarchivedValue(it, live),
 		len(live.Versions) == 0 && it.after.LiveAt(now): // deleted, and the tombstone was purged
-		return decision{outcome: outcomeSkipped, reason: writtenSince}
+		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case fence < highest:
 		return decision{outcome: outcomeSkipped, reason: reasonFenced}
 	}
@@ -130,7 +130,7 @@ func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 
 // hasUnarchivedValue reports whether the live item has a value from before the window that the
 // archive lacks at that time, such as a write from the minority side of a network partition.
-func (r rules) hasUnarchivedValue(it *item, live causal.State) bool {
+func (r rules) hasUnarchivedValue(it *itemHistory, live causal.State) bool {
 	return slices.ContainsFunc(visibleVersions(live, r.from), func(v causal.Version) bool {
 		return !v.Tombstone && v.Dot.HLC <= r.from && !it.before.Has(v.Dot)
 	})

@@ -38,17 +38,17 @@ func TestDecide(t *testing.T) {
 		fence               causal.HLC
 	}{
 		"the tombstone of the window is purged": {old, none, none, outcomeWouldRevert, "", 1, 0},
-		"a later tombstone is purged":           {old, bad, none, outcomeSkipped, writtenSince, 0, 0},
+		"a later tombstone is purged":           {old, bad, none, outcomeSkipped, reasonWrittenSince, 0, 0},
 		"the bad value has expired": {old, of(value(15, "bad", expires(25))), none,
 			outcomeWouldRevert, "", 1, 0},
 		"touched since": {old, bad, of(value(15, "bad", touched)), outcomeSkipped,
-			writtenSince, 0, 0},
+			reasonWrittenSince, 0, 0},
 		"a value that the archive lacks": {old, bad, of(value(7, "x"), value(15, "bad")), outcomeSkipped,
-			writtenSince, 0, 0},
+			reasonWrittenSince, 0, 0},
 		"a rejected request is not a write": {old, none, of(value(25, "", note)), outcomeWouldRevert, "", 1, 0},
 		"a revert that was touched": {
 			of(value(5, "old", expires(99))), bad, of(value(22, "old", own, touched)), outcomeSkipped,
-			writtenSince, 0, 0,
+			reasonWrittenSince, 0, 0,
 		},
 		"a revert that expires slightly later": {
 			of(value(5, "old", expires(99))), bad, of(value(22, "old", own, expires(100))),
@@ -70,7 +70,7 @@ func TestDecide(t *testing.T) {
 		"created under a fence": {none, of(value(15, "bad", fence(8))), of(value(15, "bad", fence(8))),
 			outcomeSkipped, reasonFenced, 0, 0},
 	} {
-		d := r.decide(&item{key: key, before: c.before, after: c.after}, c.live, second(30))
+		d := r.decide(&itemHistory{key: key, before: c.before, after: c.after}, c.live, second(30))
 		if d.outcome != c.outcome || d.reason != c.reason || len(d.versions) != c.versions ||
 			d.fencingToken != c.fence {
 			t.Errorf("%s: got %+v", name, d)

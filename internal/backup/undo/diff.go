@@ -17,7 +17,7 @@ import (
 // the number of the read attempt that produced it.
 const headerBytes = 1 + 4
 
-// recordSource identifies the part of the archive (a cut of backup.Window) that a sorter record was
+// recordSource identifies the part of the archive (a cut of backup.UndoWindow) that a sorter record was
 // read from.
 type recordSource byte
 
@@ -68,7 +68,7 @@ type collector struct {
 // forEachWritten calls visit for each item that was written in the window. It joins the archived
 // states from before, during and after the window with an external sort in dir, so it has read the
 // whole archive before the first call.
-func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) error) (err error) {
+func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
 	c := &collector{job: j, filter: newKeyFilter()}
 	if c.sorter, err = storage.NewSorter(j.FS, dir); err != nil {
 		return err
@@ -92,8 +92,8 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*item) 
 		return err
 	}
 	return c.sorter.Each(ctx, add, func(key []byte) (err error) {
-		it := &item{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
-			writtenSince: found[sourceSinceEnd]}
+		it := &itemHistory{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
+			writtenAfterWindow: found[sourceSinceEnd]}
 		written := found[sourceInWindow]
 		if clear(found[:]); !written {
 			return nil // a false positive of the filter, or only written after the window
@@ -115,9 +115,9 @@ func (c *collector) read(
 	ctx context.Context, from recordSource, cut *history.Cut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
-	_, err := cut.WithFallback(ctx, func(cut *history.Cut) error {
+	_, err := cut.ReadWithFallback(ctx, func(cut *history.Cut) error {
 		c.attempts[from]++
-		return cut.Items(ctx, func(key []byte, s causal.State) error {
+		return cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			if from != sourceInWindow && !c.filter.mayContain(key) {
 				return nil
 			}
@@ -137,7 +137,7 @@ func (c *collector) readArchive(ctx context.Context) error {
 	var written atomic.Bool
 	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
 		// The window can end in the middle of a log segment.
-		if err := c.addIfLater(key, item, s); err != nil || !c.rules.hasWindowWrite(s) {
+		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil || !c.rules.hasWindowWrite(s) {
 			return err
 		}
 		c.filter.add(key)
@@ -157,11 +157,11 @@ func (c *collector) readArchive(ctx context.Context) error {
 	}
 	// Read the later log too, because the live item cannot reveal a later write that was deleted or
 	// expired and then purged.
-	return c.read(ctx, sourceSinceEnd, c.Window.Since, c.addIfLater)
+	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
-// addIfLater records that a client wrote an item after the window, if s shows that.
-func (c *collector) addIfLater(key []byte, item causal.ItemKey, s causal.State) error {
+// addIfWrittenAfterWindow records that a client wrote an item after the window, if s shows that.
+func (c *collector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}

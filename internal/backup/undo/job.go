@@ -51,7 +51,7 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	group, itemCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxInFlightItems)
 	memory := semaphore.NewWeighted(maxInFlightBytes)
-	err = j.forEachWritten(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *item) error {
+	err = j.forEachWritten(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *itemHistory) error {
 		change := j.rules.changeKind(it)
 		if change == "" {
 			return nil
@@ -63,7 +63,7 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 		}
 		group.Go(func() error {
 			defer memory.Release(size)
-			return j.process(itemCtx, it, change)
+			return j.revertAndRecord(itemCtx, it, change)
 		})
 		return nil
 	})
@@ -76,8 +76,8 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 	return nil
 }
 
-// process reverts an item and records the outcome. It returns an error only to end the job.
-func (j *job) process(ctx context.Context, it *item, change string) error {
+// revertAndRecord reverts an item and records the outcome. It returns an error only to end the job.
+func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change string) error {
 	d, err := j.revert(ctx, it)
 	switch {
 	case err == nil:
@@ -103,7 +103,7 @@ func (j *job) process(ctx context.Context, it *item, change string) error {
 
 // checkBucket returns errBucketReplaced unless the bucket is still the one that the job started on.
 func (j *job) checkBucket() error {
-	if b, ok := j.State.Snapshot().BucketByID(j.Bucket.ID); !ok || b.RestoredAt() != j.Bucket.RestoredAt() {
+	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok || b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
 		return errBucketReplaced
 	}
 	return nil

@@ -43,7 +43,7 @@ func (e *retriesExhaustedError) Unwrap() error { return e.error }
 
 // revert reads an item, decides, and writes it unless the job is a dry run. Every attempt starts
 // with a new read, so a write that was rejected or timed out is never repeated blindly.
-func (j *job) revert(ctx context.Context, it *item) (d decision, err error) {
+func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
 	wrote := false
 	err = retry(ctx, func() error {
 		if err := j.checkBucket(); err != nil {
@@ -77,7 +77,7 @@ func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State
 		versions = []causal.Version{{Tombstone: true}}
 	}
 	for _, v := range versions {
-		now := j.Clock.Physical()
+		now := j.Clock.WallTime()
 		id, err := causal.NewRequestID(now.UnixMilli(), j.Rand)
 		if err != nil {
 			return "", err

@@ -32,8 +32,8 @@ const (
 	reportFile = "items"
 )
 
-// Items gives access to live items.
-type Items interface {
+// ItemStore gives access to live items.
+type ItemStore interface {
 	// ReadState returns the state of an item and the time at which to evaluate expiration.
 	ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error)
 	// Replace writes w in place of the versions that were read, and returns the causal history of
@@ -49,19 +49,19 @@ type Items interface {
 type Options struct {
 	FS vfs.FS
 	// Dir is the directory for temporary files. It belongs to the Runner.
-	Dir   string
-	Items Items
-	Tasks *task.Registry
-	State *metadata.Manager
-	Clock *causal.Clock
-	Rand  io.Reader
-	Log   *slog.Logger
+	Dir      string
+	Items    ItemStore
+	Tasks    *task.Registry
+	Metadata *metadata.Manager
+	Clock    *causal.Clock
+	Rand     io.Reader
+	Log      *slog.Logger
 }
 
 // Request describes an undo.
 type Request struct {
 	Bucket *metadata.Bucket
-	Window *backup.Window
+	Window *backup.UndoWindow
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
 	// Fence is the fencing token for items that have one, or 0 to use their token at the start of
@@ -146,9 +146,9 @@ func (r *Runner) remove(dir string) {
 	}
 }
 
-// List returns a page of the items that a finished task processed. It returns task.ErrNotFound if
+// ListItems returns a page of the items that a finished task processed. It returns task.ErrNotFound if
 // this node has no such report.
-func (r *Runner) List(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
+func (r *Runner) ListItems(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
 	var found taskRecord
 	r.mu.Lock()
 	if i := slices.IndexFunc(r.taskRecords, func(o *taskRecord) bool { return o.taskID == req.GetTaskId() }); i >= 0 {

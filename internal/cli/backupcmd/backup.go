@@ -52,7 +52,7 @@ second after their first full backup, which the nodes write within a minute. The
 --full-backup-interval setting of starling server determines how often later full backups run.`,
 		Example: `  starling backup enable`,
 		Args:    cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			return setArchiving(ctx, env, c, true,
 				"Continuous backup is enabled. To check that changes reach the archive, run starling backup status.")
 		}),
@@ -67,7 +67,7 @@ func backupDisableCommand(env *cmdenv.Env) *cobra.Command {
 you enable backup again later, buckets cannot be restored to a time when backup was disabled.`,
 		Example: `  starling backup disable`,
 		Args:    cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			return setArchiving(ctx, env, c, false,
 				"Continuous backup is disabled. Existing backups remain in the archive.")
 		}),

@@ -68,8 +68,8 @@ func copyArchive(ctx context.Context, env *cmdenv.Env, from, to *maintenance.Arc
 			return err
 		}
 		j := jsonCopyResult{ID: c.Cluster, Objects: c.Objects, Bytes: c.Bytes, NotCopied: make(map[string]string)}
-		if c.Latest > 0 {
-			j.UpTo = render.FormatSecond(c.Latest.Next().Time())
+		if c.LatestRestorable > 0 {
+			j.UpTo = render.FormatTimeSeconds(c.LatestRestorable.Next().Time())
 		}
 		for _, name := range slices.Sorted(maps.Keys(c.Skipped)) {
 			j.NotCopied[name] = c.Skipped[name].Error()

@@ -46,7 +46,7 @@ even if the cluster that ran the drills no longer exists.`,
 		Example: `  starling drill list
   starling drill list --limit 1 -o json`,
 		Args: cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			if limit < 1 || limit > 100 {
 				return cmdenv.Usagef("invalid --limit %d: must be 1 to 100", limit)
 			}
@@ -85,7 +85,7 @@ func dropTempBucket(ctx context.Context, c *client.Client, bucket string) error 
 func drillRow(d client.Drill) []any {
 	began := "-"
 	if !d.Began.IsZero() {
-		began = render.FormatSecond(d.Began)
+		began = render.FormatTimeSeconds(d.Began)
 	}
 	result := cmp.Or(strings.Join(d.Problems, "; "), "passed")
 	if r := d.Restore; r != nil {
@@ -120,7 +120,7 @@ func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 		fmt.Fprintf(env.Stdout, "%-8s  %s\n", name, fmt.Sprintf(format, args...))
 	}
 	if r := d.Restore; r != nil {
-		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.FormatSecond(r.At))
+		line("bucket", "%s as of %s", humanize.Printable([]byte(r.Bucket)), render.FormatTimeSeconds(r.At))
 		line("loss", "%s%s", formatMeasuredDuration(r.Loss), objectiveSuffix(r.RPO))
 		line("restore", "took %s for %s (%d items)%s",
 			formatMeasuredDuration(r.Took), humanize.Bytes(uint64(r.Bytes)), r.Items, objectiveSuffix(r.RTO))
@@ -148,7 +148,7 @@ func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 func drillSummary(d client.Drill) string {
 	text := drillResultText(d)
 	if !d.Began.IsZero() {
-		text += " at " + render.FormatSecond(d.Began)
+		text += " at " + render.FormatTimeSeconds(d.Began)
 	}
 	if f := d.Failover; f != nil {
 		text += fmt.Sprintf(": %s of node %s, at most %s between successful requests",

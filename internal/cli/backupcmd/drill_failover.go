@@ -46,7 +46,7 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 		Example: `  starling drill failover n3 --fault pause
   starling drill failover n3 --fault isolate --duration 1m -o json`,
 		Args: cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if fault == "" {
 				return cmdenv.Usagef("--fault is required: specify pause, isolate or kill")
 			}
@@ -180,7 +180,7 @@ func (d *failoverDrill) verify(ctx context.Context, t *trafficGenerator) error {
 	deadline := time.Now().Add(readRetryTimeout)
 	for keys := range slices.Chunk(t.ackedKeys, 1000) {
 		for len(keys) > 0 {
-			unread, err := d.countMissing(ctx, keys)
+			unread, err := d.readAndCountMissing(ctx, keys)
 			if keys = unread; err != nil && (time.Now().After(deadline) || !workers.Sleep(ctx, statusPollInterval)) {
 				return err
 			}
@@ -203,9 +203,9 @@ func (d *failoverDrill) verify(ctx context.Context, t *trafficGenerator) error {
 // the recovered node rediscovers its peers.
 const readRetryTimeout = 30 * time.Second
 
-// countMissing reads keys and adds the number of items that do not exist to d.report.Missing. It
+// readAndCountMissing reads keys and adds the number of items that do not exist to d.report.Missing. It
 // returns the keys whose reads failed, and the last read error.
-func (d *failoverDrill) countMissing(ctx context.Context, keys []client.Key) (unread []client.Key, err error) {
+func (d *failoverDrill) readAndCountMissing(ctx context.Context, keys []client.Key) (unread []client.Key, err error) {
 	for i, found := range d.c.BatchGet(ctx, d.bucket, keys) {
 		switch {
 		case found.Err != nil:

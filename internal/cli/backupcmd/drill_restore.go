@@ -59,7 +59,7 @@ restored items differ from the originals.`,
 		Example: `  starling drill restore carts --rpo 5s --rto 15m
   starling drill restore -o json`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if rpo < 0 || rto < 0 {
 				return cmdenv.Usagef("--rpo and --rto must not be negative")
 			}
@@ -234,7 +234,7 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 			return err
 		}
 		if err == nil {
-			err = fmt.Errorf("the archive is complete only up to %s", render.FormatSecond(plan.At))
+			err = fmt.Errorf("the archive is complete only up to %s", render.FormatTimeSeconds(plan.At))
 		}
 		waited := time.Since(ackTime)
 		if waited > restorableTimeout {

@@ -168,7 +168,7 @@ func showRetentionRules(ctx context.Context, env *cmdenv.Env, backups *maintenan
 			text := ""
 			switch k.Kind {
 			case archive.RetainPoint:
-				j.Time = render.FormatSecond(k.At.Next().Time())
+				j.Time = render.FormatTimeSeconds(k.At.Next().Time())
 				text = j.Time
 			case archive.RetainDaily:
 				j.Days = k.Count

@@ -67,12 +67,12 @@ type listedBucket struct {
 
 func newListedCluster(r *maintenance.Report) listedCluster {
 	out := listedCluster{
-		r.Name, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), []listedBucket{}, []string{},
+		r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), []listedBucket{}, []string{},
 	}
 	for _, b := range r.Buckets {
 		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.Restorable)}
 		if b.WasDropped() {
-			listed.Dropped = render.FormatSecond(b.Dropped.Time())
+			listed.Dropped = render.FormatTimeSeconds(b.Dropped.Time())
 		}
 		if listed.Dropped == "" || len(listed.Restorable) > 0 {
 			out.Buckets = append(out.Buckets, listed)

@@ -33,7 +33,7 @@ func (l objectLockFlag) checkSupported(archive *maintenance.Archive) error {
 
 // extendObjectLocks extends the S3 object locks of all objects that the prune plans retain. It does
 // nothing unless --lock is set.
-func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, plans ...*maintenance.Plan) error {
+func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, plans ...*maintenance.PrunePlan) error {
 	if l == 0 {
 		return nil
 	}

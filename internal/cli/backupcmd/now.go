@@ -30,7 +30,7 @@ The exit code is 7 if backups are disabled or a node runs an older version, and 
 status would report a problem afterward.`,
 		Example: `  starling backup now`,
 		Args:    cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			requested, err := c.StartFullBackup(ctx)
 			if err != nil {
 				return err

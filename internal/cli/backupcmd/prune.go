@@ -42,7 +42,7 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 				if err := lock.checkSupported(archive); err != nil {
 					return err
 				}
-				var plans []*maintenance.Plan
+				var plans []*maintenance.PrunePlan
 				err := forEachCluster(cmd.Context(), archive, func(cluster string) error {
 					p, err := archive.PlanPrune(cmd.Context(), cluster, time.Duration(keep))
 					plans = append(plans, p)
@@ -88,26 +88,26 @@ type jsonArchiveObject struct {
 	Bytes int64  `json:"bytes"`
 }
 
-func showPrunePlans(env *cmdenv.Env, plans []*maintenance.Plan, apply bool) error {
+func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool) error {
 	out := []jsonPrunePlan{}
 	t := render.NewTable("CLUSTER", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(2, 3)
 	for _, p := range plans {
 		j := jsonPrunePlan{
-			Cluster: p.Name, ID: p.Cluster, Reason: p.Reason, Kept: p.NumRetained, Objects: []jsonArchiveObject{},
+			Cluster: p.ClusterName, ID: p.Cluster, Reason: p.BlockedReason, Kept: p.NumRetained, Objects: []jsonArchiveObject{},
 		}
-		if p.Reason == "" {
-			j.From, j.To = render.FormatSecond(p.From.Next().Time()), render.FormatSecond(p.Latest.Next().Time())
+		if p.BlockedReason == "" {
+			j.From, j.To = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()), render.FormatTimeSeconds(p.Latest.Next().Time())
 		}
 		for _, x := range p.Problems {
-			j.Problems = append(j.Problems, jsonProblem{x.Description, timeRangesJSON(x.Lost)})
+			j.Problems = append(j.Problems, jsonProblem{x.Description, timeRangesJSON(x.UnrestorableTimes)})
 		}
-		for _, o := range slices.Concat(p.FullBackups, p.Logs, p.Metadata) {
+		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
 			j.Objects = append(j.Objects, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})
 		}
 		out = append(out, j)
-		addExpiredRow(t, p.Name, "full backups", p.FullBackups)
-		addExpiredRow(t, p.Name, "log segments", p.Logs)
-		addExpiredRow(t, p.Name, "cluster metadata", p.Metadata)
+		addExpiredRow(t, p.ClusterName, "full backups", p.UnneededFullBackups)
+		addExpiredRow(t, p.ClusterName, "log segments", p.UnneededLogs)
+		addExpiredRow(t, p.ClusterName, "cluster metadata", p.UnneededMetadata)
 	}
 	switch env.Output {
 	case cmdenv.JSON:
@@ -135,8 +135,8 @@ func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.
 	for _, o := range objects {
 		size, from, to = size+o.Size, min(from, o.From), max(to, o.End)
 	}
-	t.Add(cluster, kind, len(objects), humanize.Bytes(uint64(size)), render.FormatSecond(from.Next().Time()),
-		render.FormatSecond(to.Next().Time()))
+	t.Add(cluster, kind, len(objects), humanize.Bytes(uint64(size)), render.FormatTimeSeconds(from.Next().Time()),
+		render.FormatTimeSeconds(to.Next().Time()))
 }
 
 func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
@@ -162,18 +162,18 @@ func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
 }
 
 // applyPrunePlans applies the plans and reports how many objects were deleted.
-func applyPrunePlans(ctx context.Context, env *cmdenv.Env, plans []*maintenance.Plan) error {
+func applyPrunePlans(ctx context.Context, env *cmdenv.Env, plans []*maintenance.PrunePlan) error {
 	for _, p := range plans {
 		skipped, err := p.Apply(ctx)
 		if err != nil {
 			return fmt.Errorf("cluster %s: %w", p.Cluster, err)
 		}
-		if deleted := len(p.FullBackups) + len(p.Logs) + len(p.Metadata) - skipped; deleted > 0 {
-			env.FlushNotef("Cluster %s: deleted %s.", p.Name, humanize.Plural(deleted, "object", "objects"))
+		if deleted := len(p.UnneededFullBackups) + len(p.UnneededLogs) + len(p.UnneededMetadata) - skipped; deleted > 0 {
+			env.FlushNotef("Cluster %s: deleted %s.", p.ClusterName, humanize.Plural(deleted, "object", "objects"))
 		}
 		if skipped += len(p.Damaged); skipped > 0 {
 			env.FlushNotef("Cluster %s: skipped %s. For details, run starling backup verify.",
-				p.Name, humanize.Plural(skipped, "damaged object", "damaged objects"))
+				p.ClusterName, humanize.Plural(skipped, "damaged object", "damaged objects"))
 		}
 	}
 	return nil

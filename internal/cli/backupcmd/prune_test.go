@@ -20,14 +20,14 @@ func TestShowPlans(t *testing.T) {
 			},
 		}
 	}
-	plans := []*maintenance.Plan{
+	plans := []*maintenance.PrunePlan{
 		{
-			Cluster: "1f", Name: "shop", NumRetained: 3, From: archive.BoundaryBefore(at(8)),
-			Latest:      archive.BoundaryBefore(at(9)),
-			FullBackups: []maintenance.Object{object(archive.KindFullBackup, 1, 1, 2)},
-			Logs:        []maintenance.Object{object(archive.KindLog, 1, 1, 2), object(archive.KindLog, 2, 2, 4)},
+			Cluster: "1f", ClusterName: "shop", NumRetained: 3, RetainedFrom: archive.BoundaryBefore(at(8)),
+			Latest:              archive.BoundaryBefore(at(9)),
+			UnneededFullBackups: []maintenance.Object{object(archive.KindFullBackup, 1, 1, 2)},
+			UnneededLogs:        []maintenance.Object{object(archive.KindLog, 1, 1, 2), object(archive.KindLog, 2, 2, 4)},
 		},
-		{Cluster: "2f", Reason: "there is no full backup yet, so all log segments are needed"},
+		{Cluster: "2f", BlockedReason: "there is no full backup yet, so all log segments are needed"},
 	}
 	for output, want := range map[cmdenv.Format]string{
 		cmdenv.Table: `CLUSTER  EXPIRED       OBJECTS     SIZE  FROM                  TO

@@ -109,7 +109,7 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 		warnAboutDamage(env, plan, r.AllowPartial)
 		warnIfInexact(env, plan)
 		printSettingChanges(env, plan)
-		if err := finishRestore(ctx, env, c, plan); err != nil {
+		if err := awaitRestoreAndReportMissing(ctx, env, c, plan); err != nil {
 			return err
 		}
 		outcome := "has been restored"
@@ -122,7 +122,7 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 	case env.Output == cmdenv.JSON:
 		return env.WriteJSON(plan)
 	case env.Output == cmdenv.Raw:
-		fmt.Fprintln(env.Stdout, render.FormatSecond(plan.At))
+		fmt.Fprintln(env.Stdout, render.FormatTimeSeconds(plan.At))
 	case !r.Apply:
 		fmt.Fprintf(env.Stdout, "%s would be restored into bucket %s, with N=%d and conflict policy %s.\n",
 			describeRestoreSource(r, plan), humanize.Printable([]byte(r.To)), plan.Bucket.N,
@@ -143,7 +143,7 @@ func warnIfInexact(env *cmdenv.Env, plan *client.Restoration) {
 	if !plan.Exact.IsZero() {
 		env.FlushNotef("The bucket cannot be restored exactly to the requested time: an item that changed several "+
 			"times before %s may be restored with an older value than it had at the requested time."+
-			" The next exact restore point is %[1]s.", render.FormatSecond(plan.Exact))
+			" The next exact restore point is %[1]s.", render.FormatTimeSeconds(plan.Exact))
 	}
 }
 
@@ -165,7 +165,7 @@ func describeRestoreSource(r client.RestoreRequest, plan *client.Restoration) st
 	if len(r.Prefix) > 0 {
 		text += " (partition keys with prefix " + humanize.Printable(r.Prefix) + ")"
 	}
-	return text + " as of " + render.FormatSecond(plan.At)
+	return text + " as of " + render.FormatTimeSeconds(plan.At)
 }
 
 // awaitRestore shows the progress of a restore until the named bucket accepts requests, and then

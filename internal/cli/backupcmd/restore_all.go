@@ -47,12 +47,12 @@ func restoreAll(
 		return err
 	}
 	source := fmt.Sprintf("cluster %s (%s) as of %s",
-		humanize.Printable([]byte(plan.Cluster)), plan.ClusterID, render.FormatSecond(plan.At))
+		humanize.Printable([]byte(plan.Cluster)), plan.ClusterID, render.FormatTimeSeconds(plan.At))
 	if r.Apply {
 		env.Notef("Restoring %s.", source)
 		warnAboutClusterPlan(env, plan, r.AllowPartial)
 		for i := range plan.Buckets {
-			if err := finishRestore(ctx, env, c, &plan.Buckets[i]); err != nil {
+			if err := awaitRestoreAndReportMissing(ctx, env, c, &plan.Buckets[i]); err != nil {
 				env.Notef("To finish the recovery, run this command again.")
 				return err
 			}
@@ -97,7 +97,7 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 	case cmdenv.JSON:
 		return env.WriteJSON(plan)
 	case cmdenv.Raw:
-		fmt.Fprintln(env.Stdout, render.FormatSecond(plan.At))
+		fmt.Fprintln(env.Stdout, render.FormatTimeSeconds(plan.At))
 		return nil
 	}
 	state, verb := "restored", "added"

@@ -39,5 +39,5 @@ func (f *s3Flags) registerDestination(cmd *cobra.Command) {
 }
 
 func (f s3Flags) options() store.Options {
-	return store.Options{CredentialsSource: f.credentialsSource, Credentials: f.credentials, CA: f.caFile}
+	return store.Options{CredentialsSource: f.credentialsSource, CredentialsFile: f.credentials, CAFile: f.caFile}
 }

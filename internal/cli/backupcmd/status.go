@@ -36,7 +36,7 @@ recovery time objective (see --rpo and --rto of starling bucket create).`,
 		Example: `  starling backup status
   starling backup status -o json`,
 		Args: cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			return backupStatus(ctx, env, c)
 		}),
 	}
@@ -90,7 +90,7 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 	}
 	if p := archive.FullBackup; p != nil && !p.Done {
 		line("full", "%d of %d partitions backed up since %s", p.Written, p.Partitions,
-			render.FormatSecond(p.Requested))
+			render.FormatTimeSeconds(p.Requested))
 		if p.Problem != "" {
 			line("", "waiting: %s", humanize.Printable([]byte(p.Problem)))
 		}
@@ -107,7 +107,7 @@ func showArchiveStatus(env *cmdenv.Env, archive *client.Archive) {
 	for _, n := range archive.Nodes {
 		until := "-"
 		if n.Until.After(archive.From) {
-			until = render.FormatSecond(n.Until)
+			until = render.FormatTimeSeconds(n.Until)
 		}
 		t.Add(n.Name, until, humanize.Bytes(n.WaitingBytes), n.Problem)
 	}
@@ -139,12 +139,12 @@ func describeArchiveCheck(archive *client.Archive) (lines [][2]string) {
 		lines = append(lines, [2]string{label, fmt.Sprintf(format, args...)})
 	}
 	check := archive.Check
-	if reason := doctor.UncheckedReason(check); reason != "" {
+	if reason := doctor.ArchiveUncheckedReason(check); reason != "" {
 		add("restore", "unknown: %s", reason)
 		return lines
 	}
 	for _, r := range check.Restorable {
-		add("restore", "any second from %s to %s", render.FormatSecond(r.From), render.FormatSecond(r.Until))
+		add("restore", "any second from %s to %s", render.FormatTimeSeconds(r.From), render.FormatTimeSeconds(r.Until))
 	}
 	switch {
 	case check.Problem != "":
@@ -156,6 +156,6 @@ func describeArchiveCheck(archive *client.Archive) (lines [][2]string) {
 	for _, part := range check.Missing {
 		add("missing", "%s", part)
 	}
-	add("checked", "%s", render.FormatSecond(check.Time))
+	add("checked", "%s", render.FormatTimeSeconds(check.Time))
 	return lines
 }

@@ -47,7 +47,7 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 			}
 			if cmdflag.Changed(cmd, "fence") {
 				var invalid bool
-				if r.Fence, invalid = cmdflag.ParseHex(fence); invalid || r.Fence == 0 {
+				if r.Fence, invalid = cmdflag.ParseHexID(fence); invalid || r.Fence == 0 {
 					return cmdenv.Usagef("invalid --fence %q: a fencing token must be 16 hex digits and not zero",
 						fence)
 				}
@@ -81,7 +81,7 @@ func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, er
 	}
 	if from, to = from.Truncate(time.Second), to.Truncate(time.Millisecond); !from.Before(to) {
 		return from, to, cmdenv.Usagef("--from (%s) must be before --to (%s)",
-			render.FormatSecond(from), formatTimeMillis(to))
+			render.FormatTimeSeconds(from), formatTimeMillis(to))
 	}
 	return from, to, nil
 }
@@ -103,20 +103,20 @@ func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.Un
 	if err == nil {
 		if err = env.CheckTaskResult(t); t.ArchiveIncomplete {
 			env.Notef("No items were changed. Repair the archive, then run the command again with --from %s --to %s.",
-				render.FormatSecond(r.From), formatTimeMillis(r.To))
+				render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
 			return &cmdenv.SilentError{Code: cmdenv.ExitNotFound}
 		}
 	}
 	if err != nil && r.Apply {
 		env.Notef("To finish the undo, run the command again with --from %s --to %s.",
-			render.FormatSecond(r.From), formatTimeMillis(r.To))
+			render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
 	}
 	return err
 }
 
-// undoOutcomes lists the per-item outcomes of an undo in display order, with the most important
+// undoOutcomeOrder lists the per-item outcomes of an undo in display order, with the most important
 // ones last.
-var undoOutcomes = []client.UndoOutcome{
+var undoOutcomeOrder = []client.UndoOutcome{
 	client.UndoAlreadyReverted, client.UndoWouldRevert, client.UndoReverted,
 	client.UndoSkipped, client.UndoOverwrote, client.UndoFailed,
 }
@@ -124,7 +124,7 @@ var undoOutcomes = []client.UndoOutcome{
 // undoSummary returns a one-line count of an undo task's items by outcome.
 func undoSummary(t *client.Task) string {
 	var counts []string
-	for _, outcome := range undoOutcomes {
+	for _, outcome := range undoOutcomeOrder {
 		if n := t.Counter(string(outcome)).Done; n > 0 {
 			counts = append(counts, fmt.Sprintf("%d %s", n, outcome))
 		}

@@ -38,7 +38,7 @@ func showUndo(
 		return err
 	}
 	env.FlushNotef("Bucket %s from %s to %s: %s.",
-		humanize.Printable([]byte(r.Bucket)), render.FormatSecond(r.From), formatTimeMillis(r.To), undoSummary(t))
+		humanize.Printable([]byte(r.Bucket)), render.FormatTimeSeconds(r.From), formatTimeMillis(r.To), undoSummary(t))
 	if t.Counter(string(client.UndoOverwrote)).Done > 0 {
 		env.Notef("Items with the outcome %s lost a concurrent write, because the bucket uses last-write-wins.",
 			client.UndoOverwrote)
@@ -51,7 +51,7 @@ func showUndo(
 
 func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
 	var wanted int64
-	for _, outcome := range undoOutcomes {
+	for _, outcome := range undoOutcomeOrder {
 		wanted += min(t.Counter(string(outcome)).Done, maxUndoRowsPerOutcome)
 	}
 	var rows []client.UndoItem
@@ -68,7 +68,7 @@ func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
 		}
 	}
 	slices.SortFunc(rows, func(x, y client.UndoItem) int {
-		return cmp.Or(slices.Index(undoOutcomes, x.Outcome)-slices.Index(undoOutcomes, y.Outcome),
+		return cmp.Or(slices.Index(undoOutcomeOrder, x.Outcome)-slices.Index(undoOutcomeOrder, y.Outcome),
 			bytes.Compare(x.Key.Partition, y.Key.Partition), bytes.Compare(x.Key.Sort, y.Key.Sort))
 	})
 	table := render.NewTable("KEY", "SORT", "CHANGE", "OUTCOME", "REASON")
@@ -129,12 +129,12 @@ type jsonUndoItem struct {
 // with their number.
 func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items undoItemSeq) error {
 	counts := render.Object{}.With("changed", t.Counter("changed").Done)
-	for _, outcome := range undoOutcomes {
+	for _, outcome := range undoOutcomeOrder {
 		counts = counts.With(strings.ReplaceAll(string(outcome), "-", "_"), t.Counter(string(outcome)).Done)
 	}
 	var line bytes.Buffer
 	err := render.EncodeJSON(&line, render.Object{}.
-		With("bucket", r.Bucket).With("from", render.FormatSecond(r.From)).With("to", formatTimeMillis(r.To)).
+		With("bucket", r.Bucket).With("from", render.FormatTimeSeconds(r.From)).With("to", formatTimeMillis(r.To)).
 		With("apply", r.Apply).With("task", t.ID).With("state", t.State.String()).With("counts", counts))
 	if err != nil {
 		return err

@@ -91,7 +91,7 @@ func timeRangesJSON(spans archive.Spans) []jsonTimeRange {
 	out := make([]jsonTimeRange, len(spans))
 	for i, s := range spans {
 		first, last := maintenance.TimeRange(s)
-		out[i] = jsonTimeRange{render.FormatSecond(first), render.FormatSecond(last)}
+		out[i] = jsonTimeRange{render.FormatTimeSeconds(first), render.FormatTimeSeconds(last)}
 	}
 	return out
 }
@@ -101,10 +101,10 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	found := false
 	for i, r := range reports {
 		out[i] = jsonVerifyReport{
-			r.Name, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), make([]jsonProblem, len(r.Problems)),
+			r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), make([]jsonProblem, len(r.Problems)),
 		}
 		for j, p := range r.Problems {
-			out[i].Problems[j] = jsonProblem{p.Description, timeRangesJSON(p.Lost)}
+			out[i].Problems[j] = jsonProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}
 			found = true
 		}
 	}

@@ -20,11 +20,11 @@ func TestShowReports(t *testing.T) {
 		}
 	}
 	reports := []*maintenance.Report{
-		{Cluster: "1f", Name: "shop", Objects: 12, Bytes: 2048, Restorable: archive.Spans{span(0, 5), span(9, 30)},
+		{Cluster: "1f", ClusterName: "shop", Objects: 12, Bytes: 2048, Restorable: archive.Spans{span(0, 5), span(9, 30)},
 			Problems: []maintenance.Problem{
-				{Description: "log/1/2: number 3 is missing", Lost: archive.Spans{span(6, 8)}},
+				{Description: "log/1/2: number 3 is missing", UnrestorableTimes: archive.Spans{span(6, 8)}},
 			}},
-		{Cluster: "2f", Name: "test"},
+		{Cluster: "2f", ClusterName: "test"},
 	}
 	const want = `CLUSTER  CLUSTER ID  RESTORABLE FROM       TO                    OBJECTS     SIZE
 shop     1f          2026-05-04T12:00:00Z  2026-05-04T12:00:05Z       12  2.0 KiB

@@ -173,8 +173,8 @@ type benchRun struct {
 	readOpts     []client.CallOption
 	writeOpts    []client.CallOption
 	updateOpts   []client.CallOption
-	items        *bench.Items
-	values       *bench.Values
+	items        *bench.KeySpace
+	values       *bench.ValueGenerator
 
 	clients []*client.Client
 	bucket  client.Bucket
@@ -193,8 +193,8 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	}
 	b.distribution = b.workload.Distribution
 	if err := cmp.Or(
-		cmdflag.Parse(&b.distribution, "--distribution", f.distribution, bench.ParseDistribution),
-		cmdflag.Parse(&b.conflict, "--conflict", f.conflict, client.ParseConflict),
+		cmdflag.ParseIfSet(&b.distribution, "--distribution", f.distribution, bench.ParseDistribution),
+		cmdflag.ParseIfSet(&b.conflict, "--conflict", f.conflict, client.ParseConflict),
 	); err != nil {
 		return nil, err
 	}
@@ -207,12 +207,12 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	if b.updateOpts, err = f.consistency.Options(); err != nil {
 		return nil, err
 	}
-	// The last argument of NewItems is the run ID. It is random rather than derived from --seed, so
+	// The last argument of NewKeySpace is the run ID. It is random rather than derived from --seed, so
 	// that every run inserts different items.
-	if b.items, err = bench.NewItems(f.items, b.workload.Grouped, mathrand.Uint64()); err != nil {
+	if b.items, err = bench.NewKeySpace(f.items, b.workload.UsesSortKeys, mathrand.Uint64()); err != nil {
 		return nil, err
 	}
-	b.values = bench.NewValues(f.valueBytes, f.seed)
+	b.values = bench.NewValueGenerator(f.valueBytes, f.seed)
 	return b, nil
 }
 
@@ -221,7 +221,7 @@ func (b *benchRun) run(ctx context.Context) (err error) {
 	// The nodes under test may share this machine. This process has a small heap, so with the
 	// default GOGC its garbage collector would run often and take CPU time from the nodes.
 	defer debug.SetGCPercent(debug.SetGCPercent(400))
-	if err := b.connect(ctx, 1); err != nil {
+	if err := b.ensureClients(ctx, 1); err != nil {
 		return err
 	}
 	if err := b.ensureBucket(ctx); err != nil {
@@ -240,7 +240,7 @@ func (b *benchRun) run(ctx context.Context) (err error) {
 	}
 	// Open the remaining clients only after the load phase. If opened earlier, they could contact
 	// nodes that have not yet learned about a newly created bucket.
-	if err := b.connect(ctx, b.flags.connections); err != nil {
+	if err := b.ensureClients(ctx, b.flags.connections); err != nil {
 		return err
 	}
 	if err := b.measure(ctx, report); err != nil {
@@ -252,8 +252,8 @@ func (b *benchRun) run(ctx context.Context) (err error) {
 	return b.checkResult(ctx, report.Result)
 }
 
-// connect opens additional clients until b.clients has the requested length.
-func (b *benchRun) connect(ctx context.Context, clients int) error {
+// ensureClients opens additional clients until b.clients has the requested length.
+func (b *benchRun) ensureClients(ctx context.Context, clients int) error {
 	for len(b.clients) < clients {
 		c, err := b.env.Connect(ctx)
 		if err != nil {

@@ -46,8 +46,8 @@ func newMetricsScraper(ctx context.Context, c *client.Client, env *cmdenv.Env) *
 
 // scrapeAllNodes scrapes the metrics of all nodes in order, and then again in the same order.
 // Package bench compares the two passes to detect nodes that run in the same OS process.
-func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.Sample {
-	out := make([]bench.Sample, len(b.nodes))
+func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.NodeSample {
+	out := make([]bench.NodeSample, len(b.nodes))
 	for i, n := range b.nodes {
 		out[i].Node = n.Name
 		out[i].Host, _, _ = net.SplitHostPort(n.HTTPAddr)

@@ -58,11 +58,11 @@ func (r *benchReport) computePerOpStats() {
 	if r.Result == nil {
 		return
 	}
-	r.ClientCPUPerMillion = bench.PerMillion(r.ClientCPU, r.Result.All.Done)
-	cost := r.Servers.Cost(r.Result.All.Done)
+	r.ClientCPUPerMillion = bench.PerMillionOps(r.ClientCPU, r.Result.All.Done)
+	cost := r.Servers.CostPerOp(r.Result.All.Done)
 	r.PerOperation = &cost
 	if r.Servers.Complete && r.Result.All.Done > 0 {
-		all := bench.PerMillion(r.Servers.CPU, r.Result.All.Done)
+		all := bench.PerMillionOps(r.Servers.CPU, r.Result.All.Done)
 		r.ServerCPUPerMillion = &all
 	}
 }
@@ -160,13 +160,13 @@ func (b *benchRun) showResourceUsage(r *benchReport) {
 	var fsyncs, messages, frames float64
 	for _, p := range r.Servers.Processes {
 		fsyncs, messages, frames = fsyncs+p.Fsyncs, messages+p.Messages, frames+p.Frames
-		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPU), fmt.Sprintf("%.1f", bench.PerMillion(p.CPU, ops)),
+		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPU), fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPU, ops)),
 			humanize.Bytes(p.Memory), fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
 			ratioText(p.Messages, p.Frames))
 	}
 	if len(r.Servers.Processes) > 1 {
 		t.Add("all nodes", fmt.Sprintf("%.2f", r.Servers.CPU),
-			fmt.Sprintf("%.1f", bench.PerMillion(r.Servers.CPU, ops)), "-",
+			fmt.Sprintf("%.1f", bench.PerMillionOps(r.Servers.CPU, ops)), "-",
 			fmt.Sprintf("%.0f", fsyncs), "-", ratioText(messages, frames))
 	}
 	t.Add("this client", fmt.Sprintf("%.2f", r.ClientCPU), fmt.Sprintf("%.1f", r.ClientCPUPerMillion),

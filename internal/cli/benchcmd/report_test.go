@@ -19,8 +19,8 @@ func TestBenchReport(t *testing.T) {
 	latency := func(ms float64) bench.Latency {
 		return bench.Latency{Mean: ms, P50: ms, P90: 2 * ms, P99: 3 * ms, P999: 4 * ms, Max: 5 * ms}
 	}
-	perNode := func(name string, cpu float64) bench.Process {
-		return bench.Process{
+	perNode := func(name string, cpu float64) bench.ProcessUsage {
+		return bench.ProcessUsage{
 			Nodes: []string{name}, CPU: cpu, Memory: 64 << 20, Fsyncs: 500, FsyncSeconds: 1, Messages: 300, Frames: 100,
 		}
 	}
@@ -31,7 +31,7 @@ func TestBenchReport(t *testing.T) {
 			Seconds: 2, NotStarted: 7, Lag: latency(0.1),
 			All: bench.OpStats{
 				Kind: "all", Done: 999, Failed: 1, PerSecond: 499.5, Latency: latency(1.5),
-				Histogram: []bench.Bar{{From: 0.5, To: 1, Count: 499}, {From: 1, To: 2}, {From: 2, To: 5, Count: 500}},
+				Histogram: []bench.HistogramBucket{{From: 0.5, To: 1, Count: 499}, {From: 1, To: 2}, {From: 2, To: 5, Count: 500}},
 			},
 			Kinds: []bench.OpStats{
 				{Kind: "read", Done: 500, PerSecond: 250, Latency: latency(1)},
@@ -42,7 +42,7 @@ func TestBenchReport(t *testing.T) {
 			},
 		},
 		Servers: &bench.Usage{
-			Processes: []bench.Process{perNode("n1", 0.1), perNode("n2", 0.2)}, CPU: 0.3, Complete: true,
+			Processes: []bench.ProcessUsage{perNode("n1", 0.1), perNode("n2", 0.2)}, CPU: 0.3, Complete: true,
 		},
 	}
 	// Nodes of older releases do not report the bytes that compactions write.

@@ -59,10 +59,10 @@ func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Confl
 	change.TTL, change.NoTTL = f.ttl.Duration, f.ttl.None
 	change.RPO, change.NoRPO, change.RTO, change.NoRTO = f.rpo.Duration, f.rpo.None, f.rto.Duration, f.rto.None
 	err = cmp.Or(
-		cmdflag.Parse(&change.R, "-r", f.r, client.ParseLevel),
-		cmdflag.Parse(&change.W, "-w", f.w, client.ParseLevel),
-		cmdflag.Parse(&change.Durability, "--durability", f.durability, client.ParseDurability),
-		cmdflag.Parse(&conflict, "--conflict", f.conflict, client.ParseConflict),
+		cmdflag.ParseIfSet(&change.R, "-r", f.r, client.ParseLevel),
+		cmdflag.ParseIfSet(&change.W, "-w", f.w, client.ParseLevel),
+		cmdflag.ParseIfSet(&change.Durability, "--durability", f.durability, client.ParseDurability),
+		cmdflag.ParseIfSet(&conflict, "--conflict", f.conflict, client.ParseConflict),
 	)
 	return change, conflict, err
 }
@@ -183,7 +183,7 @@ size include each item once, regardless of the replication factor. -o raw prints
 		Example: `  starling bucket list
   starling bucket list -o raw`,
 		Args: cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			buckets, err := c.ListBuckets(ctx, client.WithUsage())
 			if err != nil {
 				return err
@@ -201,7 +201,7 @@ func bucketDropCommand(env *cmdenv.Env) *cobra.Command {
 that are down delete their replicas when they recover.`,
 		Example: `  starling bucket drop readings`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := c.DropBucket(ctx, args[0]); err != nil {
 				return err
 			}

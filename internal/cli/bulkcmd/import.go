@@ -34,7 +34,7 @@ type importFlags struct {
 	clusterID    string // ID of the target cluster, in hex
 	keyFields    keyFields
 	format       rows.Format
-	quotes       rows.Quotes
+	quotes       rows.QuoteMode
 	skipRows     int
 	statePath    string
 	noCreate     bool
@@ -73,8 +73,8 @@ is still failing after --retry-timeout.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := cmp.Or(
-				cmdflag.Parse(&f.format, "--format", format, rows.ParseFormat),
-				cmdflag.Parse(&f.quotes, "--quotes", quotes, rows.ParseQuotes),
+				cmdflag.ParseIfSet(&f.format, "--format", format, rows.ParseFormat),
+				cmdflag.ParseIfSet(&f.quotes, "--quotes", quotes, rows.ParseQuoteMode),
 				f.validate(args[1]),
 			); err != nil {
 				return err
@@ -122,11 +122,11 @@ func (f *importFlags) validate(path string) error {
 	return nil
 }
 
-// importOptions holds the call options for an import's writes, and for the reads that check the
+// importCallOptions holds the call options for an import's writes, and for the reads that check the
 // written items for siblings.
-type importOptions struct{ write, read []client.CallOption }
+type importCallOptions struct{ write, read []client.CallOption }
 
-func (f *importFlags) callOptions(timeout time.Duration) (importOptions, error) {
+func (f *importFlags) callOptions(timeout time.Duration) (importCallOptions, error) {
 	writes, reads := f.consistency, f.consistency
 	writes.W, writes.Level = cmp.Or(f.consistency.W, f.consistency.Level), ""
 	reads.R, reads.W, reads.Level, reads.Durability = f.consistency.Level, "", "", ""
@@ -135,7 +135,7 @@ func (f *importFlags) callOptions(timeout time.Duration) (importOptions, error) 
 	if timeout == 0 {
 		write, read = append(write, client.Timeout(importTimeout)), append(read, client.Timeout(importTimeout))
 	}
-	return importOptions{write: write, read: read}, cmp.Or(writeErr, readErr)
+	return importCallOptions{write: write, read: read}, cmp.Or(writeErr, readErr)
 }
 
 func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *importFlags, path string) error {
@@ -158,7 +158,7 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 	began := time.Now()
 	err = i.run(ctx)
 	i.bar.Finish()
-	return reportImport(env, i, in, time.Since(began), err)
+	return finishImport(env, i, in, time.Since(began), err)
 }
 
 // clusterID returns the cluster's ID in hex. State files record the ID, so that an import or export
@@ -184,20 +184,20 @@ type importReport struct {
 	StateFile string  `json:"state_file,omitempty"`
 }
 
-// reportImport prints the summary of an import. It removes the state file if the import is
+// finishImport prints the summary of an import. It removes the state file if the import is
 // complete, and otherwise saves it so that the next run can resume.
-func reportImport(env *cmdenv.Env, i *importer, in *importInput, took time.Duration, runErr error) error {
+func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Duration, runErr error) error {
 	r := importReport{
 		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed,
-		Complete: runErr == nil && i.tracker.firstRetryLine == 0,
+		Complete: runErr == nil && i.checkpoint.firstRetryLine == 0,
 		Expired:  i.numExpired, Collapsed: i.numSiblingsDropped,
 		Seconds: took.Seconds(), RowsPerS: float64(i.numStored) / max(took.Seconds(), 1e-9),
 	}
 	var stateErr error
 	if r.Complete {
 		stateErr = in.removeState()
-	} else if in.stateFile.path != "" && i.tracker.line > 0 {
-		if stateErr = in.saveState(i.tracker.position()); stateErr == nil {
+	} else if in.stateFile.path != "" && i.checkpoint.line > 0 {
+		if stateErr = in.saveState(i.checkpoint.position()); stateErr == nil {
 			r.StateFile = in.stateFile.path
 		}
 	}
@@ -223,7 +223,7 @@ func reportImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	}
 	if r.StateFile != "" {
 		env.Notef("Run the same command again to resume after %s %d (progress is saved in %s).",
-			in.positionUnit(), i.tracker.line, r.StateFile)
+			in.positionUnit(), i.checkpoint.line, r.StateFile)
 	}
 	switch {
 	case errors.Is(runErr, context.Canceled):
@@ -284,7 +284,7 @@ func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, erro
 
 // positionUnit returns the word for a position in the input: "line" or "row".
 func (in *importInput) positionUnit() string {
-	if in.rows.Format == rows.Lines && in.baseState.SkipRows == 0 {
+	if in.rows.Format == rows.JSONLines && in.baseState.SkipRows == 0 {
 		return "line"
 	}
 	return "row"

@@ -47,7 +47,7 @@ type importer struct {
 	env       *cmdenv.Env
 	client    *client.Client
 	flags     *importFlags
-	opts      importOptions
+	opts      importCallOptions
 	in        *importInput
 	bar       *cmdenv.Progress
 	shardSeed maphash.Seed
@@ -65,7 +65,7 @@ type importer struct {
 	exportedPolicy client.Conflict
 
 	mu          sync.Mutex
-	tracker     *checkpointTracker
+	checkpoint  *checkpointTracker
 	numStored   int
 	numReplaced int
 	numFailed   int
@@ -75,14 +75,14 @@ type importer struct {
 	lastSaveTime                   time.Time
 }
 
-func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importOptions, in *importInput) *importer {
+func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importCallOptions, in *importInput) *importer {
 	size := int64(-1) // unknown
 	if in.rows.Seekable {
 		size = in.baseState.Size
 	}
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
-		shardSeed: maphash.MakeSeed(), tracker: newCheckpointTracker(in.resumeLine, in.resumeOffset),
+		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resumeLine, in.resumeOffset),
 		lastSaveTime: time.Now(),
 	}
 }
@@ -172,7 +172,7 @@ func (i *importer) nextRow() (row, error) {
 		if read.Number <= i.in.resumeLine {
 			continue // completed by an earlier run
 		}
-		r := row{number: read.Number, endOffset: read.End, position: fmt.Sprintf("line %d", read.Line)}
+		r := row{number: read.Number, endOffset: read.EndOffset, position: fmt.Sprintf("line %d", read.Line)}
 		if read.Line == 0 {
 			r.position = fmt.Sprintf("value %d", read.Number)
 		}
@@ -296,9 +296,9 @@ func (i *importer) finishRow(r row, err error, retryLater bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if retryLater {
-		i.tracker.markForRetry(r.number)
+		i.checkpoint.markForRetry(r.number)
 	} else {
-		i.tracker.markComplete(r.number, r.endOffset)
+		i.checkpoint.markComplete(r.number, r.endOffset)
 	}
 	if err == nil {
 		return
@@ -319,12 +319,12 @@ func (i *importer) recordBatch(stored, replaced, collapsed int) {
 	i.numStored += stored
 	i.numReplaced += replaced
 	i.numSiblingsDropped += collapsed
-	i.bar.SetRows(i.tracker.offset, i.numStored)
+	i.bar.SetRows(i.checkpoint.offset, i.numStored)
 	if time.Since(i.lastSaveTime) < checkpointInterval {
 		return
 	}
 	i.lastSaveTime = time.Now()
-	if err := i.in.saveState(i.tracker.position()); err != nil {
+	if err := i.in.saveState(i.checkpoint.position()); err != nil {
 		i.bar.Notef("Failed to save progress, so this import cannot be resumed if it is interrupted: %v. "+
 			"Use --state to choose another state file.", err)
 		i.in.stateFile.path = ""

@@ -258,7 +258,7 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 		if err := showStagingResult(env, staged); err != nil || env.Output == cmdenv.JSON {
 			return err
 		}
-		for _, replaced := range replacedChanges(before, staged) {
+		for _, replaced := range supersededChanges(before, staged) {
 			env.Notef("Warning: replaced the staged change \"%s\". Each node can have only one staged change.",
 				humanize.RingChange(replaced))
 		}
@@ -266,9 +266,9 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 	})
 }
 
-// replacedChanges compares two lists of staged changes. It returns each change in before whose node
+// supersededChanges compares two lists of staged changes. It returns each change in before whose node
 // has a different change in after.
-func replacedChanges(before, after []client.RingChange) (replaced []client.RingChange) {
+func supersededChanges(before, after []client.RingChange) (replaced []client.RingChange) {
 	for _, b := range before {
 		if b.Node != "" && slices.ContainsFunc(after,
 			func(c client.RingChange) bool {

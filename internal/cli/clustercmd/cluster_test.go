@@ -14,11 +14,11 @@ func TestReplacedChanges(t *testing.T) {
 	other := client.RingChange{Kind: client.LeaveNode, Node: "n4"}
 	bucket := client.RingChange{Kind: client.ResizeBucket, Bucket: "carts", N: 5}
 	before := []client.RingChange{weight, other, bucket}
-	if gone := replacedChanges(before, []client.RingChange{zone, other, bucket}); len(gone) != 1 ||
+	if gone := supersededChanges(before, []client.RingChange{zone, other, bucket}); len(gone) != 1 ||
 		gone[0].Kind != client.WeighNode {
 		t.Errorf("replaced: %+v, want the weight", gone)
 	}
-	if gone := replacedChanges(before, before); len(gone) != 0 {
+	if gone := supersededChanges(before, before); len(gone) != 0 {
 		t.Errorf("replaced by the same: %+v", gone)
 	}
 }

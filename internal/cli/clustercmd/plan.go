@@ -24,7 +24,7 @@ prints only the plan ID, which you can pass to starling cluster apply.`,
 		Example: `  starling cluster plan
   starling cluster apply "$(starling cluster plan -o raw)"`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).PlanChanges, showPlan),
+		RunE: cmdenv.QueryRunE(env, (*client.Client).PlanChanges, showPlan),
 	}
 }
 
@@ -41,7 +41,7 @@ aborted.`,
 		Example: `  starling cluster apply
   starling cluster apply 6f0c3f2a9d3b7e11 --detach`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			epoch, task, err := c.ApplyChanges(ctx, strings.Join(args, ""))
 			if err != nil {
 				return err
@@ -64,7 +64,7 @@ func clusterAbortCommand(env *cmdenv.Env) *cobra.Command {
 again. The exit code is 7 if no rebalance is in progress, for example because it has just finished.`,
 		Example: `  starling cluster abort`,
 		Args:    cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).AbortMove, func(env *cmdenv.Env, epoch uint64) error {
+		RunE: cmdenv.QueryRunE(env, (*client.Client).AbortMove, func(env *cmdenv.Env, epoch uint64) error {
 			if env.Output == cmdenv.JSON {
 				return env.WriteJSON(map[string]uint64{"epoch": epoch})
 			}

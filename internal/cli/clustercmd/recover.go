@@ -30,7 +30,7 @@ few other replicas remain. Data that was stored only on the skipped nodes is the
 		Example: `  starling cluster skip n3
   starling cluster skip n3 n4 --accept-loss`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if err := c.SkipNodes(ctx, args, acceptLoss, force); err != nil {
 				return err
 			}

@@ -41,7 +41,7 @@ the command, the rebalance continues; run the same command again to resume.`,
   starling cluster scale starling=3 --dry-run
   starling cluster scale zone-a=2 zone-b=2 zone-c=2`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			sets, err := parseNodeSets(args)
 			if err != nil {
 				return err

@@ -46,8 +46,8 @@ func parseNodeSets(args []string) (sets []nodeSet, err error) {
 	return sets, nil
 }
 
-// parseName returns the set that a node name belongs to, and the node's ordinal in that set.
-func (s scaleTarget) parseName(node string) (set nodeSet, ordinal int, ok bool) {
+// parseNodeName returns the set that a node name belongs to, and the node's ordinal in that set.
+func (s scaleTarget) parseNodeName(node string) (set nodeSet, ordinal int, ok bool) {
 	at := strings.LastIndexByte(node, '-')
 	if at < 0 {
 		return nodeSet{}, 0, false
@@ -61,7 +61,7 @@ func (s scaleTarget) parseName(node string) (set nodeSet, ordinal int, ok bool) 
 }
 
 func (s scaleTarget) contains(node string) bool {
-	_, _, ok := s.parseName(node)
+	_, _, ok := s.parseNodeName(node)
 	return ok
 }
 
@@ -154,7 +154,7 @@ func (s scaleTarget) membershipDiff(v scaleState) (join, leave []string, departi
 	members, setHasNodes := make(map[string]bool), make(map[string]bool)
 	departing = make(map[string]bool)
 	for _, m := range v.ring.Members {
-		set, ordinal, ok := s.parseName(m.Name)
+		set, ordinal, ok := s.parseNodeName(m.Name)
 		if setHasNodes[set.name] = true; !ok {
 			continue
 		}
@@ -168,7 +168,7 @@ func (s scaleTarget) membershipDiff(v scaleState) (join, leave []string, departi
 		}
 	}
 	for _, n := range v.nodes {
-		set, _, _ := s.parseName(n.Name)
+		set, _, _ := s.parseNodeName(n.Name)
 		setHasNodes[set.name] = true
 	}
 	// A single node set may have no nodes because it is new. If no set has any nodes, the user has

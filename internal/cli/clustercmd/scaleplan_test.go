@@ -31,7 +31,7 @@ func TestParseName(t *testing.T) {
 		"starling": "", "starling-": "", "starling-01": "", "starling-+1": "", "starling--1": "",
 		"starling-b-0": "", "n1": "",
 	} {
-		set, number, is := s.parseName(node)
+		set, number, is := s.parseNodeName(node)
 		if got := fmt.Sprint(set.name, " ", number); is != (want != "") || is && got != want {
 			t.Errorf("%s is %s, %v", node, got, is)
 		}

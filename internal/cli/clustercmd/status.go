@@ -23,7 +23,7 @@ for. To check the health of the nodes, use starling status.`,
 		Example: `  starling cluster status
   starling cluster status -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).DescribeRing, showRing),
+		RunE: cmdenv.QueryRunE(env, (*client.Client).DescribeRing, showRing),
 	}
 }
 
@@ -34,7 +34,7 @@ func clusterHistoryCommand(env *cmdenv.Env) *cobra.Command {
 		Long:    `Show the last 64 topology events (the start, commit or abort of a rebalance), newest first.`,
 		Example: `  starling cluster history`,
 		Args:    cobra.NoArgs,
-		RunE:    cmdenv.RunQuery(env, (*client.Client).DescribeRing, showHistory),
+		RunE:    cmdenv.QueryRunE(env, (*client.Client).DescribeRing, showHistory),
 	}
 }
 

@@ -89,8 +89,8 @@ func (env *Env) WithClient(ctx context.Context, f func(c *client.Client) error) 
 	return errors.Join(err, c.Close())
 }
 
-// RunWithClient returns a RunE function that opens a client, calls run and closes the client.
-func (env *Env) RunWithClient(
+// ClientRunE returns a RunE function that opens a client, calls run and closes the client.
+func (env *Env) ClientRunE(
 	run func(ctx context.Context, c *client.Client, args []string) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
@@ -98,9 +98,9 @@ func (env *Env) RunWithClient(
 	}
 }
 
-// RunQuery returns a RunE function that sends one request with query and prints the response with
+// QueryRunE returns a RunE function that sends one request with query and prints the response with
 // show.
-func RunQuery[T any](
+func QueryRunE[T any](
 	env *Env, query func(*client.Client, context.Context, ...client.CallOption) (T, error), show func(*Env, T) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {

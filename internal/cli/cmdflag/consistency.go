@@ -58,10 +58,10 @@ func (f *Consistency) Options() ([]client.CallOption, error) {
 	var both, r, w client.Level
 	var durability client.Durability
 	if err := cmp.Or(
-		Parse(&both, "--consistency", f.Level, client.ParseLevel),
-		Parse(&r, "-r", f.R, client.ParseLevel),
-		Parse(&w, "-w", f.W, client.ParseLevel),
-		Parse(&durability, "--durability", f.Durability, client.ParseDurability),
+		ParseIfSet(&both, "--consistency", f.Level, client.ParseLevel),
+		ParseIfSet(&r, "-r", f.R, client.ParseLevel),
+		ParseIfSet(&w, "-w", f.W, client.ParseLevel),
+		ParseIfSet(&durability, "--durability", f.Durability, client.ParseDurability),
 	); err != nil {
 		return nil, err
 	}

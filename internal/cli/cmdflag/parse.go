@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// Parse parses a flag's value into dst. It does nothing if the value is empty.
-func Parse[T any](dst *T, name, value string, parse func(string) (T, error)) (err error) {
+// ParseIfSet parses a flag's value into dst. It does nothing if the value is empty.
+func ParseIfSet[T any](dst *T, name, value string, parse func(string) (T, error)) (err error) {
 	if value == "" {
 		return nil
 	}
@@ -25,8 +25,8 @@ func Changed(cmd *cobra.Command, flag string) bool {
 	return f != nil && f.Changed
 }
 
-// ParseHex parses exactly 16 hex digits, the form in which commands print 64-bit identifiers.
-func ParseHex(s string) (n uint64, invalid bool) {
+// ParseHexID parses exactly 16 hex digits, the form in which commands print 64-bit identifiers.
+func ParseHexID(s string) (n uint64, invalid bool) {
 	n, err := strconv.ParseUint(s, 16, 64)
 	return n, err != nil || len(s) != 16
 }

@@ -39,7 +39,7 @@ func TestParseMoment(t *testing.T) {
 		"2026-05-04T12:03:06Z later": "",
 	} {
 		got, err := ParseTime(text, now)
-		if (err != nil) != (want == "") || err == nil && render.FormatSecond(got) != want {
+		if (err != nil) != (want == "") || err == nil && render.FormatTimeSeconds(got) != want {
 			t.Errorf("%q: %v, %v; want %s", text, got, err, want)
 		}
 	}

@@ -96,7 +96,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(f.dir)) }()
 	}
-	indexes, err := nodeIndexes(f)
+	indexes, err := nodeIndexesToStart(f)
 	if err != nil {
 		return err
 	}
@@ -107,7 +107,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // the process that reads the log may exit first
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
-	archive, err := devArchive(ctx, f.archive)
+	archive, err := initDevArchive(ctx, f.archive)
 	if err != nil {
 		return err
 	}
@@ -129,7 +129,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 		c := devConfig(f, ports, i)
 		c.Join, c.BootstrapExpect = []string{ports.addr(indexes[0], gossipPort)}, len(indexes)
 		c.Archive, c.ArchiveKey = archive.Archive, archive.Key
-		if err := d.start(ctx, c); err != nil {
+		if err := d.startNode(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -175,8 +175,8 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	return c
 }
 
-// devArchive creates the cluster's backup archive in dir, or opens the archive of an earlier run.
-func devArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error) {
+// initDevArchive creates the cluster's backup archive in dir, or opens the archive of an earlier run.
+func initDevArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error) {
 	if dir == "" {
 		return backupcmd.ArchiveSetup{}, nil
 	}
@@ -193,10 +193,10 @@ func devNodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 // each node directory that it finds.
 const readyMarkerFile = "ready"
 
-// nodeIndexes returns the indexes of the nodes to start. For an existing cluster, these are the
+// nodeIndexesToStart returns the indexes of the nodes to start. For an existing cluster, these are the
 // nodes in the data directory, with gaps where nodes have left. For a new cluster, they are 0 to
 // f.nodes-1. It returns an error if --nodes does not match the directory.
-func nodeIndexes(f devFlags) ([]int, error) {
+func nodeIndexesToStart(f devFlags) ([]int, error) {
 	var found, fresh []int
 	for i := range maxDevNodes {
 		if _, err := os.Stat(filepath.Join(f.dir, devNodeName(i))); err == nil {
@@ -233,7 +233,7 @@ type devNode struct {
 
 func (n devNode) close() error { return servercmd.CloseNode(n.Node, n.config.DrainTimeout) }
 
-func (d *devCluster) start(ctx context.Context, c config.Config) error {
+func (d *devCluster) startNode(ctx context.Context, c config.Config) error {
 	n, err := node.Start(ctx, node.Options{
 		Config: c, Logger: telemetry.NewLogger(d.log, c), Console: servercmd.NewConsole,
 	})

@@ -45,7 +45,7 @@ For each node, collection is limited to 10 seconds and 2 MiB. Omissions are list
   starling debug bundle starling.zip --anonymous
   starling debug bundle starling.zip --profiles`,
 		Args: cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if o.anonymous && o.profiles {
 				return cmdenv.Usagef("--profiles cannot be combined with --anonymous: " +
 					"profiles contain the path of the executable")

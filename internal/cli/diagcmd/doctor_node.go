@@ -25,7 +25,7 @@ start.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			c, err := config.Load(cmd.Flags(), env.Environ, file)
-			if owner, other := foreignOwner(c.Dir); err == nil && other {
+			if owner, other := ownedByOtherUser(c.Dir); err == nil && other {
 				return cmdenv.Usagef("%s belongs to user %s: run this command as that user, "+
 					"because files created by another user would prevent the node from starting", c.Dir, owner)
 			}

@@ -22,7 +22,7 @@ are listed on stderr, and their hints are not shown.`,
 		Example: `  starling hints
   starling hints --local -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).Hints, showHints),
+		RunE: cmdenv.QueryRunE(env, (*client.Client).Hints, showHints),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd

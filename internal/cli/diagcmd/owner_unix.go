@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// foreignOwner reports whether dir belongs to a user other than the current one and, if so, returns
+// ownedByOtherUser reports whether dir belongs to a user other than the current one and, if so, returns
 // that user's name.
-func foreignOwner(dir string) (name string, other bool) {
+func ownedByOtherUser(dir string) (name string, other bool) {
 	info, err := os.Stat(dir)
 	if err != nil {
 		return "", false

@@ -30,7 +30,7 @@ WAITED FOR lists each node that the request waited for, what the node did and ho
   starling debug slow --local --addr 10.0.0.2:7400
   starling debug slow -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).SlowRequests, showSlowRequests),
+		RunE: cmdenv.QueryRunE(env, (*client.Client).SlowRequests, showSlowRequests),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd

@@ -33,7 +33,7 @@ lag first.`,
   starling status --partitions --addr 10.0.0.2:7400
   starling status --local --addr 10.0.0.2:7400`,
 		Args: cobra.NoArgs,
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, _ []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
 			var opts []client.CallOption
 			if local {
 				opts = append(opts, client.LocalOnly())

@@ -48,8 +48,8 @@ func (c *conditionFlags) options(cmd *cobra.Command) (opts []client.CallOption, 
 	}
 	if cmdflag.Changed(cmd, "if-version") {
 		hlc, actor, ok := strings.Cut(c.ifVersion, "@")
-		hlcValue, badHLC := cmdflag.ParseHex(hlc)
-		actorValue, badActor := cmdflag.ParseHex(actor)
+		hlcValue, badHLC := cmdflag.ParseHexID(hlc)
+		actorValue, badActor := cmdflag.ParseHexID(actor)
 		if !ok || badHLC || badActor {
 			return nil, cmdenv.Usagef("invalid --if-version %q: must be HLC@ACTOR, "+
 				"where each part is 16 hex digits, as shown by starling get -o json", c.ifVersion)
@@ -64,7 +64,7 @@ func (c *conditionFlags) options(cmd *cobra.Command) (opts []client.CallOption, 
 		opts = append(opts, client.IfAtLeast(minValue))
 	}
 	if cmdflag.Changed(cmd, "fence") {
-		token, badHLC := cmdflag.ParseHex(c.fencingToken)
+		token, badHLC := cmdflag.ParseHexID(c.fencingToken)
 		if badHLC || token == 0 {
 			return nil, cmdenv.Usagef("invalid --fence %q: a fencing token must be 16 hex digits and not zero",
 				c.fencingToken)

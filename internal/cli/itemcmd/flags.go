@@ -103,7 +103,7 @@ func (f *requestFlags) options() ([]client.CallOption, error) {
 		return nil, err
 	}
 	var causalContext client.Context
-	if err := cmdflag.Parse(&causalContext, "--context", f.context, client.ParseContext); err != nil {
+	if err := cmdflag.ParseIfSet(&causalContext, "--context", f.context, client.ParseContext); err != nil {
 		return nil, err
 	}
 	opts = append(opts, client.WithContext(causalContext))

@@ -36,9 +36,9 @@ func listDescendants(spared []int) ([]int, error) {
 	return descendantsOf(os.Getpid(), children, spared), err
 }
 
-// killTargets returns the pid arguments for kill(2) that together reach the user's command and all
+// listKillTargets returns the pid arguments for kill(2) that together reach the user's command and all
 // of its descendants, except the process IDs in spared. A negative value denotes a process group.
-func killTargets(command int, spared []int) ([]int, error) {
+func listKillTargets(command int, spared []int) ([]int, error) {
 	targets, err := listDescendants(spared)
 	if !sharesProcessGroup && command > 1 && syscall.Kill(-command, 0) == nil {
 		// On this platform, orphaned processes are not reparented to this process, so
@@ -52,7 +52,7 @@ func killTargets(command int, spared []int) ([]int, error) {
 
 // signalDescendants sends signals to the user's command and to all of its descendants.
 func signalDescendants(command int, signals ...syscall.Signal) {
-	targets, _ := killTargets(command, nil) // on error, killDescendants retries later
+	targets, _ := listKillTargets(command, nil) // on error, killDescendants retries later
 	for _, target := range targets {
 		for _, sig := range signals {
 			_ = syscall.Kill(target, sig) // it fails if the process has ended
@@ -67,7 +67,7 @@ func signalDescendants(command int, signals ...syscall.Signal) {
 func killDescendants(command int, spared []int) (survivors []int) {
 	deadline := time.Now().Add(killTimeout)
 	for {
-		targets, err := killTargets(command, spared)
+		targets, err := listKillTargets(command, spared)
 		if len(targets) == 0 && err == nil || time.Now().After(deadline) {
 			return targets
 		}

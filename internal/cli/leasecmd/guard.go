@@ -144,7 +144,7 @@ func runGuard(args []string) {
 	g.sendReport(reportDescendantsKilled, "")
 	for g.commandEnded = true; g.unackedStops > 0 && g.fromWrapper != nil; {
 		g.resumeWrapper()
-		g.wait(nil, pollInterval)
+		g.waitForEvent(nil, pollInterval)
 	}
 }
 
@@ -193,13 +193,13 @@ func (g *guard) supervise(children <-chan os.Signal) {
 			g.resumeWrapper()
 			next = min(next, pollInterval)
 		}
-		g.wait(children, min(next, maxClockCheckInterval))
+		g.waitForEvent(children, min(next, maxClockCheckInterval))
 	}
 }
 
-// wait blocks until one of three events occurs: a message from the lease run process arrives and
+// waitForEvent blocks until one of three events occurs: a message from the lease run process arrives and
 // has been handled, a SIGCHLD arrives on children, or the timeout expires.
-func (g *guard) wait(children <-chan os.Signal, timeout time.Duration) {
+func (g *guard) waitForEvent(children <-chan os.Signal, timeout time.Duration) {
 	select {
 	case order, open := <-g.fromWrapper:
 		g.handleWrapperMessage(order, open)

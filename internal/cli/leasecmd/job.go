@@ -28,7 +28,7 @@ type job struct {
 	guardPipe   *os.File  // pipe to the guard; nil if no guard is running
 
 	signals  chan os.Signal
-	witness  *witness
+	witness  *signalWitness
 	terminal *os.File // the controlling terminal; nil if there is none
 
 	// The remaining fields hold the command's state, as reported by the guard process.

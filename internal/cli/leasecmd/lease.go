@@ -80,7 +80,7 @@ func (f *leaseFlags) addHolderFlags(cmd *cobra.Command) {
 }
 
 func (f *leaseFlags) parseToken() (token uint64, err error) {
-	token, invalid := cmdflag.ParseHex(f.token)
+	token, invalid := cmdflag.ParseHexID(f.token)
 	if invalid {
 		return 0, cmdenv.Usagef("invalid --token %q: a fencing token must be 16 hex digits", f.token)
 	}
@@ -90,8 +90,8 @@ func (f *leaseFlags) parseToken() (token uint64, err error) {
 // defaultTimeout is the default timeout of a lease operation.
 const defaultTimeout = 30 * time.Second
 
-// options returns a context that limits the wait for a lease, and the options for acquiring it.
-func (f *leaseFlags) options(ctx context.Context) (context.Context, context.CancelFunc, []lease.Option) {
+// acquireOptions returns a context that limits the wait for a lease, and the options for acquiring it.
+func (f *leaseFlags) acquireOptions(ctx context.Context) (context.Context, context.CancelFunc, []lease.Option) {
 	opts := []lease.Option{lease.Bucket(f.bucket), lease.TTL(f.ttl), lease.Label(f.label)}
 	if f.wait == 0 {
 		opts = append(opts, lease.NoWait())
@@ -114,8 +114,8 @@ The exit code is 7 if another client holds the lease.`,
   starling set report done -b jobs --fence $TOKEN
   starling lease release nightly --token $TOKEN`,
 		Args: cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
-			ctx, cancel, opts := f.options(ctx)
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			ctx, cancel, opts := f.acquireOptions(ctx)
 			defer cancel()
 			i, err := lease.Take(ctx, c, args[0], opts...)
 			if err != nil {
@@ -142,7 +142,7 @@ func leaseRenewCommand(env *cmdenv.Env) *cobra.Command {
 The exit code is 7 if you no longer hold the lease.`,
 		Example: `  starling lease renew nightly --token $TOKEN`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			token, err := f.parseToken()
 			if err != nil {
 				return err
@@ -175,7 +175,7 @@ func leaseReleaseCommand(env *cmdenv.Env) *cobra.Command {
 The exit code is 7 if you no longer hold the lease.`,
 		Example: `  starling lease release nightly --token $TOKEN`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			token, err := f.parseToken()
 			if err != nil {
 				return err
@@ -208,7 +208,7 @@ The exit code is 5 if NAME is given and that lease is not held.`,
 		Example: `  starling lease show
   starling lease show nightly -o json`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) == 1 {
 				i, err := lease.Get(ctx, c, args[0], lease.Bucket(f.bucket))
 				if err == nil && i == nil {

@@ -25,9 +25,9 @@ import (
 //     dies, the wrapper kills them.
 //   - The witness (witness.go) reports to the wrapper which signals the command has already received.
 
-// RunHelper runs this process as one of the helper processes of lease run (see guard and witness)
+// MaybeRunHelper runs this process as one of the helper processes of lease run (see guard and witness)
 // if args request it, and reports whether it did.
-func RunHelper(args []string) bool {
+func MaybeRunHelper(args []string) bool {
 	switch {
 	case len(args) > 1 && args[0] == guardArgument:
 		runGuard(args[1:])
@@ -62,7 +62,7 @@ The exit code is that of the command, or 7 if another client holds the lease or 
 			}
 			return nil
 		},
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if _, err := exec.LookPath(args[1]); err != nil {
 				return cmdenv.Usagef("%w", err)
 			}
@@ -77,7 +77,7 @@ func runWithLease(
 	ctx context.Context, env *cmdenv.Env, c *client.Client, f *leaseFlags, name string, command []string,
 ) error {
 	j := job{ttl: f.ttl}
-	waitCtx, cancel, opts := f.options(ctx)
+	waitCtx, cancel, opts := f.acquireOptions(ctx)
 	defer cancel()
 	held, err := lease.Acquire(waitCtx, c, name, append(opts, lease.OnExtended(j.setLeaseExpiry))...)
 	if err != nil {

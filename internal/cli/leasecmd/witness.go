@@ -30,12 +30,12 @@ const (
 	witnessReportTTL = time.Second
 )
 
-// witness is a handle to an idle helper process in the process group of the wrapper (the lease run
+// signalWitness is a handle to an idle helper process in the process group of the wrapper (the lease run
 // process). Any signal that the witness receives was sent to the whole group, as by Ctrl+C, so it
 // has also reached the user's command and need not be forwarded. Go does not expose the sender of a
 // signal, so the wrapper has no other way to detect this. A nil *witness is valid and reports no
 // signals.
-type witness struct {
+type signalWitness struct {
 	cmd     *exec.Cmd // nil once closed
 	reports *os.File  // pipe from the witness: the number of each signal it receives, as one byte
 	// reportTimes holds, for each signal, the times at which the witness reported it. An entry is
@@ -62,7 +62,7 @@ func runWitness() {
 // startWitness starts a witness process. It returns nil if the platform needs none or the process
 // fails to start. Without a witness, the command may receive a signal twice, which is not serious
 // enough to fail the run.
-func startWitness() *witness {
+func startWitness() *signalWitness {
 	if !sharesProcessGroup {
 		return nil
 	}
@@ -83,7 +83,7 @@ func startWitness() *witness {
 		_ = reports.Close()
 		return nil
 	}
-	w := &witness{cmd: cmd, reports: reports, reportTimes: map[syscall.Signal][]time.Time{}}
+	w := &signalWitness{cmd: cmd, reports: reports, reportTimes: map[syscall.Signal][]time.Time{}}
 	if w.readUntilBarrier() != nil {
 		w.close()
 	}
@@ -92,7 +92,7 @@ func startWitness() *witness {
 
 // wasSentToGroup reports whether the witness process also got sig, which this process has just
 // received. If so, sig was sent to the whole process group.
-func (w *witness) wasSentToGroup(sig syscall.Signal) bool {
+func (w *signalWitness) wasSentToGroup(sig syscall.Signal) bool {
 	if w == nil || w.cmd == nil {
 		return false
 	}
@@ -111,7 +111,7 @@ func (w *witness) wasSentToGroup(sig syscall.Signal) bool {
 
 // readUntilBarrier records the signals that the witness reports until it echoes
 // witnessBarrierSignal.
-func (w *witness) readUntilBarrier() error {
+func (w *signalWitness) readUntilBarrier() error {
 	if err := w.reports.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (w *witness) readUntilBarrier() error {
 }
 
 // close terminates the witness. It is idempotent.
-func (w *witness) close() {
+func (w *signalWitness) close() {
 	if w == nil || w.cmd == nil {
 		return
 	}

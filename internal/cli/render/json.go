@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/lease"
 )
 
-// jsonForms defines the JSON output for struct types that have no json tags, mostly those of
+// jsonFieldsByType defines the JSON output for struct types that have no json tags, mostly those of
 // package client. Each entry, called a form, lists the JSON fields of one type in output order,
 // separated by spaces. Go fields that a form does not list are left out. The value of each JSON
 // field is read by reflection from the Go field with the same name, ignoring case and underscores:
@@ -32,7 +32,7 @@ import (
 // To output a new field, add its name to the form of its type. To output a new type, add an entry
 // for it, and one for each untagged struct type that it contains. A name that matches no Go field
 // panics at run time, so when a Go field is renamed, keep its JSON name with the name=Field syntax.
-var jsonForms = map[reflect.Type]string{
+var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
 		"partition_lags=Lags? open_to?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
@@ -116,7 +116,7 @@ var jsonForms = map[reflect.Type]string{
 var hexFields = []string{"id", "token", "actor", "hlc"}
 
 // JSONValue converts v to a value that EncodeJSON encodes in the CLI's output format. A struct
-// whose type is listed in jsonForms becomes an Object, and pointers, slices and maps are converted
+// whose type is listed in jsonFieldsByType becomes an Object, and pointers, slices and maps are converted
 // recursively. Times, byte slices (in hex) and fmt.Stringers become strings, and durations become
 // milliseconds. Any other value is returned unchanged, so its json tags apply.
 func JSONValue(v any) any { return jsonFieldValue("", reflect.ValueOf(v)) }
@@ -145,7 +145,7 @@ func jsonFieldValue(name string, v reflect.Value) any {
 		}
 		return arguments
 	}
-	if form, ok := jsonForms[v.Type()]; ok {
+	if form, ok := jsonFieldsByType[v.Type()]; ok {
 		return newObject(form, v)
 	}
 	switch kind := v.Kind(); {
@@ -187,25 +187,25 @@ type objectMember struct {
 // With appends a field and returns the extended object, as append does.
 func (o Object) With(name string, value any) Object { return append(o, objectMember{name, value}) }
 
-// newObject builds the JSON object for the struct v from form, its entry in jsonForms. It panics if
+// newObject builds the JSON object for the struct v from form, its entry in jsonFieldsByType. It panics if
 // form names a field that v does not have.
 func newObject(form string, v reflect.Value) (out Object) {
 	for word := range strings.FieldsSeq(form) {
 		names, other, optional := strings.Cut(word, "?")
 		name, field, _ := strings.Cut(names, "=")
 		field = cmp.Or(field, name)
-		if optional && isEmpty(v.FieldByNameFunc(matchField(cmp.Or(other, field)))) {
+		if optional && isEmpty(v.FieldByNameFunc(fieldMatcher(cmp.Or(other, field)))) {
 			continue
 		}
-		out = append(out, objectMember{name, jsonFieldValue(name, v.FieldByNameFunc(matchField(field)))})
+		out = append(out, objectMember{name, jsonFieldValue(name, v.FieldByNameFunc(fieldMatcher(field)))})
 	}
 	return out
 }
 
-// matchField returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for a
-// field name in jsonForms. The comparison ignores case, underscores and a unit suffix (_ms or _us),
+// fieldMatcher returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for a
+// field name in jsonFieldsByType. The comparison ignores case, underscores and a unit suffix (_ms or _us),
 // so oldest_hint_ms matches OldestHint.
-func matchField(name string) (match func(field string) bool) {
+func fieldMatcher(name string) (match func(field string) bool) {
 	name = strings.TrimSuffix(strings.TrimSuffix(name, "_ms"), "_us")
 	name = strings.ReplaceAll(name, "_", "")
 	return func(field string) bool { return strings.EqualFold(field, name) }
@@ -237,7 +237,7 @@ func (o Object) MarshalJSON() ([]byte, error) {
 }
 
 // EncodeJSON writes v as one line of JSON, without escaping HTML characters. It does not apply
-// jsonForms; pass the result of JSONValue for that.
+// jsonFieldsByType; pass the result of JSONValue for that.
 func EncodeJSON(w io.Writer, v any) error {
 	encoder := json.NewEncoder(w)
 	encoder.SetEscapeHTML(false)

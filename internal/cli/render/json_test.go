@@ -15,13 +15,13 @@ func TestForms(t *testing.T) {
 		"render.WriteResult.Dot", "render.WriteResult.Written", "render.CounterResult.WriteResult",
 		"render.Failure.Error",
 	}
-	for of, form := range jsonForms {
+	for of, form := range jsonFieldsByType {
 		found := map[string]bool{}
 		for word := range strings.FieldsSeq(form) {
 			names, other, _ := strings.Cut(word, "?")
 			name, field, _ := strings.Cut(names, "=")
 			for _, name := range []string{cmp.Or(field, name), cmp.Or(other, field, name)} {
-				f, is := of.FieldByNameFunc(matchField(name))
+				f, is := of.FieldByNameFunc(fieldMatcher(name))
 				if !is {
 					t.Errorf("%v has no field for %s", of, word)
 				}

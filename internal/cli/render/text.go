@@ -19,10 +19,10 @@ func ConflictName(c client.Conflict) string {
 	return c.String()
 }
 
-// FormatSecond formats t as RFC 3339 in UTC with a precision of one second, which is a format that
+// FormatTimeSeconds formats t as RFC 3339 in UTC with a precision of one second, which is a format that
 // the
 // --at flag of starling restore accepts.
-func FormatSecond(t time.Time) string { return t.UTC().Format(time.RFC3339) }
+func FormatTimeSeconds(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 
 // FormatExpiry formats an expiration time for tables and JSON. It returns "" for the zero time.
 func FormatExpiry(at time.Time) string {

@@ -33,7 +33,7 @@ task was canceled.`,
   starling repair --partition 17
   starling repair --detach`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			t, err := startRepair(ctx, c, &f, args)
 			if err != nil {
 				return err

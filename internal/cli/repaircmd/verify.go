@@ -50,8 +50,8 @@ The exit code is 9 if replicas differ, and 1 if some nodes could not be compared
   starling verify carts
   starling verify -o json`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
-			scope, err := verifyScope(ctx, c, &f, args)
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			scope, err := buildCompareScope(ctx, c, &f, args)
 			if err != nil {
 				return err
 			}
@@ -73,9 +73,9 @@ type nodePair struct {
 	err        error
 }
 
-// verifyScope returns the bucket and partitions that "starling verify" compares. The scope has Look
+// buildCompareScope returns the bucket and partitions that "starling verify" compares. The scope has Look
 // set, which makes the comparison read-only.
-func verifyScope(ctx context.Context, c *client.Client, f *scopeFlags, args []string) (client.CompareScope, error) {
+func buildCompareScope(ctx context.Context, c *client.Client, f *scopeFlags, args []string) (client.CompareScope, error) {
 	scope := client.CompareScope{Partitions: f.partitions, Look: true}
 	if len(args) == 0 {
 		return scope, nil

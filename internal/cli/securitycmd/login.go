@@ -163,7 +163,7 @@ authenticate with a certificate.`,
 		Example: `  (umask 077 && starling user token prometheus --ttl 2160h > prometheus.token)
   starling status --cert-dir shop --token-file prometheus.token`,
 		Args: cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			token, err := c.CreateToken(ctx, args[0], ttl)
 			if err != nil {
 				return err

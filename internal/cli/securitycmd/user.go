@@ -78,7 +78,7 @@ the bucket. A permission on a name pattern applies to all matching buckets, incl
   starling user grant @reader read --bucket 'logs-*'
   starling user grant app @reader`,
 		Args: cobra.MinimumNArgs(2),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			grants, err := f.parseGrants(args[0], args[1:])
 			if err != nil {
 				return err
@@ -108,7 +108,7 @@ a role or another grant.`,
 		Example: `  starling user revoke app write --bucket carts
   starling user revoke app`,
 		Args: cobra.MinimumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			grants, err := f.parseGrants(args[0], args[1:])
 			if err != nil {
 				return err
@@ -142,7 +142,7 @@ permissions and is not listed.`,
 		Example: `  starling user list
   starling user list app`,
 		Args: cobra.MaximumNArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			return listPermissions(ctx, env, c, strings.Join(args, ""))
 		}),
 	}

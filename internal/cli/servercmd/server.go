@@ -68,7 +68,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 		defer cancel()
 		background.Go(func() { heap.Tune(heapCtx, uint64(c.HeapTarget())) })
 	}
-	if err := threads.Relax(); err != nil {
+	if err := threads.RaiseTimerSlack(); err != nil {
 		log.Debug("failed to increase timer slack; CPU usage may be slightly higher", "error", err)
 	}
 	systemd := newSystemdNotifier(env, log)

@@ -25,7 +25,7 @@ func showTasks(env *cmdenv.Env, tasks *client.Tasks) error {
 	t := render.NewTable("TASK", "KIND", "STATE", "STARTED", "DONE", "ARGUMENTS")
 	for _, task := range tasks.Tasks {
 		t.Add(task.ID, task.Kind, task.State, humanize.Time(task.Started),
-			humanize.Counter(humanize.MainCounter(&task)), humanize.TaskArguments(&task))
+			humanize.Counter(humanize.ProgressCounter(&task)), humanize.TaskArguments(&task))
 	}
 	t.Write(env.Stdout, nil)
 	return nil

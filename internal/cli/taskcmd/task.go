@@ -42,7 +42,7 @@ and their tasks are not shown.`,
 		Example: `  starling task list
   starling task list --local -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.RunQuery(env, (*client.Client).Tasks, showTasks),
+		RunE: cmdenv.QueryRunE(env, (*client.Client).Tasks, showTasks),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd
@@ -55,7 +55,7 @@ func taskShowCommand(env *cmdenv.Env) *cobra.Command {
 		Long:    `Show the progress or result of a task. The exit code is 5 if the task is not found.`,
 		Example: `  starling task show n1:mwr7ndj7`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			t, err := c.Task(ctx, args[0])
 			if err != nil {
 				return err
@@ -73,9 +73,9 @@ func taskWaitCommand(env *cmdenv.Env) *cobra.Command {
 exit code is 1 if the task failed or was canceled, and 5 if the task is not found.`,
 		Example: `  starling task wait n1:mwr7ndj7`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			t, err := env.AwaitTask(ctx, c, args[0], func(t *client.Task) (int64, int64, string) {
-				first := humanize.MainCounter(t)
+				first := humanize.ProgressCounter(t)
 				return first.Done, first.Total, humanize.Counters(t.Counters)
 			})
 			if err != nil {
@@ -103,7 +103,7 @@ Canceling a restore drops the incomplete bucket. It requires admin permission, a
 running rebalance. Restores into existing buckets cannot be canceled.`,
 		Example: `  starling task cancel n1:mwr7ndj7`,
 		Args:    cobra.ExactArgs(1),
-		RunE: env.RunWithClient(func(ctx context.Context, c *client.Client, args []string) error {
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			// A restore is canceled synchronously, so the response cannot show whether this call or
 			// an earlier one canceled it. Look up the task's state first. The result only selects
 			// the message to print, so a failed lookup is not an error.

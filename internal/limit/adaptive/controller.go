@@ -11,15 +11,15 @@ import "time"
 
 // Options configure a Controller or Limiter.
 type Options struct {
-	// Min and Max bound the limit. Start is its initial value.
-	Min, Start, Max int
+	// Min and Max bound the limit. Initial is its initial value.
+	Min, Initial, Max int
 }
 
 // EnsureDefaults adjusts the fields so that 1 <= Min <= Start <= Max.
 func (o *Options) EnsureDefaults() {
 	o.Max = max(o.Max, 1)
 	o.Min = max(1, min(o.Min, o.Max))
-	o.Start = max(o.Min, min(o.Start, o.Max))
+	o.Initial = max(o.Min, min(o.Initial, o.Max))
 }
 
 const (
@@ -45,7 +45,7 @@ const (
 // Controller computes a concurrency limit for short requests of similar cost. After each window it
 // raises the limit by an eighth if requests were fast, and cuts it by a quarter if more than half
 // were slow. While the load stays well below the limit, the limit is cut only if the server is
-// shedding, and raised only until it reaches Options.Start.
+// shedding, and raised only until it reaches Options.Initial.
 //
 // A Controller is not safe for concurrent use. All times must come from one monotonic clock.
 type Controller struct {
@@ -72,7 +72,7 @@ type Controller struct {
 // NewController returns a Controller with no requests in flight.
 func NewController(o Options, now time.Time) *Controller {
 	o.EnsureDefaults()
-	return &Controller{opts: o, limit: o.Start, windowStart: now}
+	return &Controller{opts: o, limit: o.Initial, windowStart: now}
 }
 
 // Limit returns the current concurrency limit, and InFlight the number of requests in flight.
@@ -98,9 +98,9 @@ const (
 	DoneFastPath
 )
 
-// Acquire admits a request if the limit allows it. It returns the resulting in-flight count, which
+// TryAcquire admits a request if the limit allows it. It returns the resulting in-flight count, which
 // must be passed to Release, or 0 if the request is rejected.
-func (c *Controller) Acquire(now time.Time) (inFlightAtStart int) {
+func (c *Controller) TryAcquire(now time.Time) (inFlightAtStart int) {
 	c.maybeEndWindow(now)
 	if c.inFlight >= c.limit {
 		c.hitLimit = true
@@ -164,7 +164,7 @@ func (c *Controller) adjustLimit() {
 		if constrained || 2*c.numShed > c.numDone { // shedding signals overload even at low concurrency
 			c.limit = max(c.opts.Min, min(c.limit, c.peakInFlight)*3/4)
 		}
-	case constrained || c.limit < c.opts.Start:
+	case constrained || c.limit < c.opts.Initial:
 		c.limit = min(c.opts.Max, c.limit+c.limit/8+1)
 	}
 }

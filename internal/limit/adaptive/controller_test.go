@@ -45,7 +45,7 @@ func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Dura
 			if now.Sub(begun) >= d {
 				continue
 			}
-			if place := c.Acquire(*now); place > 0 {
+			if place := c.TryAcquire(*now); place > 0 {
 				running = append(running, request{*now, now.Add(s.takes(place)), place})
 			}
 		}
@@ -58,7 +58,7 @@ const least, start = 16, 256
 
 func newTestControl() (*Controller, *time.Time) {
 	now := time.Unix(1000, 0)
-	return NewController(Options{Min: least, Start: start, Max: 2048}, now), &now
+	return NewController(Options{Min: least, Initial: start, Max: 2048}, now), &now
 }
 
 func TestLimitKeepsThroughputAndTimes(t *testing.T) {
@@ -111,7 +111,7 @@ func TestLimitComesBack(t *testing.T) {
 func TestFastFailuresAreIgnored(t *testing.T) {
 	c, now := newTestControl()
 	for range 100 {
-		place := c.Acquire(*now)
+		place := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
 		c.Release(*now, 10*time.Millisecond, place, Failed)
 	}
@@ -123,7 +123,7 @@ func TestFastFailuresAreIgnored(t *testing.T) {
 func TestShedWorkCountsAsSlow(t *testing.T) {
 	c, now := newTestControl()
 	for range 100 {
-		place := c.Acquire(*now)
+		place := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
 		c.Release(*now, time.Millisecond, place, Shed)
 	}
@@ -135,9 +135,9 @@ func TestShedWorkCountsAsSlow(t *testing.T) {
 // Work that hangs holds its places, and that is bad enough: what is quick beside it must not be held back the more.
 func TestExpiredWorkBesideQuickWork(t *testing.T) {
 	now := new(time.Unix(1000, 0))
-	c := NewController(Options{Min: 2, Start: start, Max: 2048}, *now)
+	c := NewController(Options{Min: 2, Initial: start, Max: 2048}, *now)
 	for range 2000 {
-		hanging, quick := c.Acquire(*now), c.Acquire(*now)
+		hanging, quick := c.TryAcquire(*now), c.TryAcquire(*now)
 		*now = now.Add(5 * time.Millisecond)
 		c.Release(*now, 5*time.Millisecond, quick, Done)
 		c.Release(*now, permitTTL, hanging, Expired)
@@ -153,7 +153,7 @@ func TestNothingButExpiredWork(t *testing.T) {
 	for range 30 {
 		var places []int
 		for {
-			place := c.Acquire(*now)
+			place := c.TryAcquire(*now)
 			if place == 0 {
 				break
 			}
@@ -173,7 +173,7 @@ func TestNothingButExpiredWork(t *testing.T) {
 func TestLoneSlowWork(t *testing.T) {
 	c, now := newTestControl()
 	for range 20 {
-		place := c.Acquire(*now)
+		place := c.TryAcquire(*now)
 		*now = now.Add(2 * time.Second)
 		c.Release(*now, 400*time.Millisecond, place, Done)
 	}
@@ -199,10 +199,10 @@ func TestBriefWorkDoesNotSetBaseline(t *testing.T) {
 	const far = 250 * time.Millisecond // what other work takes where nothing waits
 	for range 100 {
 		for range 20 {
-			place := c.Acquire(*now)
+			place := c.TryAcquire(*now)
 			c.Release(*now, time.Microsecond, place, DoneFastPath)
 		}
-		place := c.Acquire(*now)
+		place := c.TryAcquire(*now)
 		*now = now.Add(far)
 		c.Release(*now, far, place, Done)
 	}

@@ -14,20 +14,20 @@ const (
 	permitTTL = 500 * time.Millisecond
 	// maxWaiters is the maximum length of the wait queue.
 	maxWaiters = 4096
-	// Waiters are served in FIFO order until they have waited staleAfter. Stale waiters then yield
-	// to fresh ones, except for one grant in every staleGrantPeriod.
-	staleAfter       = 100 * time.Millisecond
-	staleGrantPeriod = 4
+	// Waiters are served in FIFO order until they have waited waiterStaleAfter. Stale waiters then yield
+	// to fresh ones, except for one grant in every grantsPerStaleGrant.
+	waiterStaleAfter    = 100 * time.Millisecond
+	grantsPerStaleGrant = 4
 )
 
-// FullError indicates that a request was rejected by the limiter. It was not executed and may be
+// LimitExceededError indicates that a request was rejected by the limiter. It was not executed and may be
 // retried later.
-type FullError struct {
+type LimitExceededError struct {
 	// Limit is the concurrency limit at the time of the rejection.
 	Limit int
 }
 
-func (e *FullError) Error() string {
+func (e *LimitExceededError) Error() string {
 	return fmt.Sprintf("overloaded: the adaptive concurrency limit of %d requests in flight was reached", e.Limit)
 }
 
@@ -81,17 +81,17 @@ func (l *Limiter) Limit() int {
 	return l.controller.Limit()
 }
 
-// TryAcquire returns a permit, or a *FullError if the limit is reached. It does not block.
+// TryAcquire returns a permit, or a *LimitExceededError if the limit is reached. It does not block.
 func (l *Limiter) TryAcquire() (*Permit, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if p := l.tryAcquireLocked(); p != nil {
 		return p, nil
 	}
-	return nil, &FullError{Limit: l.controller.Limit()}
+	return nil, &LimitExceededError{Limit: l.controller.Limit()}
 }
 
-// Acquire blocks until a permit is available. It returns a *FullError if ctx is done first or the
+// Acquire blocks until a permit is available. It returns a *LimitExceededError if ctx is done first or the
 // caller is evicted from a full queue. Recent waiters take priority over stale ones: under overload
 // some requests must fail anyway, and strict FIFO order would serve all of them too late.
 func (l *Limiter) Acquire(ctx context.Context) (*Permit, error) {
@@ -115,7 +115,7 @@ func (l *Limiter) Acquire(ctx context.Context) (*Permit, error) {
 	case <-ctx.Done():
 		l.cancelWait(w)
 	}
-	return nil, &FullError{Limit: l.Limit()}
+	return nil, &LimitExceededError{Limit: l.Limit()}
 }
 
 // cancelWait removes w from the queue, or releases the permit that it was granted concurrently.
@@ -135,7 +135,7 @@ func (l *Limiter) cancelWait(w *waiter) {
 // tryAcquireLocked returns a permit, or nil if the limit is reached. The caller must hold l.mu.
 func (l *Limiter) tryAcquireLocked() *Permit {
 	now := l.now()
-	inFlightAtStart := l.controller.Acquire(now)
+	inFlightAtStart := l.controller.TryAcquire(now)
 	if inFlightAtStart == 0 {
 		return nil
 	}
@@ -148,13 +148,13 @@ func (l *Limiter) tryAcquireLocked() *Permit {
 	}
 	l.newest = p
 	if l.expiryTimer == nil {
-		l.expiryTimer = time.AfterFunc(permitTTL, l.expire)
+		l.expiryTimer = time.AfterFunc(permitTTL, l.expirePermits)
 	}
 	return p
 }
 
-// expire releases the permits that have been held for permitTTL.
-func (l *Limiter) expire() {
+// expirePermits releases the permits that have been held for permitTTL.
+func (l *Limiter) expirePermits() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := time.Now()
@@ -163,7 +163,7 @@ func (l *Limiter) expire() {
 	}
 	l.expiryTimer = nil
 	if l.oldest != nil {
-		l.expiryTimer = time.AfterFunc(l.oldest.expiresAt.Sub(now), l.expire)
+		l.expiryTimer = time.AfterFunc(l.oldest.expiresAt.Sub(now), l.expirePermits)
 	}
 }
 
@@ -224,10 +224,10 @@ func (p *Permit) endLocked(outcome Outcome) {
 // newest stale waiter, which has the most time left. The caller must hold l.mu.
 func (l *Limiter) nextWaiter(now time.Time) int {
 	l.numGrants++
-	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-staleAfter), func(w *waiter, at time.Time) int {
+	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {
 		return w.enqueuedAt.Compare(at)
 	})
-	if i == len(l.waiters) || i > 0 && l.numGrants%staleGrantPeriod == 0 {
+	if i == len(l.waiters) || i > 0 && l.numGrants%grantsPerStaleGrant == 0 {
 		return i - 1
 	}
 	return i

@@ -12,7 +12,7 @@ import (
 // fullGate is a gate of two places, both taken.
 func fullGate(t *testing.T) (g *Limiter, first, second *Permit) {
 	t.Helper()
-	g = NewLimiter(Options{Max: 2, Start: 2, Min: 2}, time.Now)
+	g = NewLimiter(Options{Max: 2, Initial: 2, Min: 2}, time.Now)
 	var pieces [2]*Permit
 	for i := range pieces {
 		p, err := g.TryAcquire()
@@ -26,7 +26,7 @@ func fullGate(t *testing.T) (g *Limiter, first, second *Permit) {
 
 func TestGateRefuses(t *testing.T) {
 	g, first, _ := fullGate(t)
-	var full *FullError
+	var full *LimitExceededError
 	if _, err := g.TryAcquire(); !errors.As(err, &full) || full.Limit != 2 || g.Limit() != 2 {
 		t.Fatalf("a third: %v", err)
 	}
@@ -44,7 +44,7 @@ func TestGateRefuses(t *testing.T) {
 // TestWaitedCounts has work that is quick, and had waited for long.
 func TestWaitedCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := NewLimiter(Options{Min: 1, Start: 2, Max: 2}, time.Now)
+		g := NewLimiter(Options{Min: 1, Initial: 2, Max: 2}, time.Now)
 		for range 400 {
 			p, err := g.TryAcquire()
 			if err != nil {
@@ -72,7 +72,7 @@ func TestWaiterOrder(t *testing.T) {
 		var running sync.WaitGroup
 		for i := range 8 {
 			if i == 3 {
-				time.Sleep(staleAfter + 1) // the first three have waited for long then
+				time.Sleep(waiterStaleAfter + 1) // the first three have waited for long then
 			}
 			running.Go(func() {
 				p, err := g.Acquire(t.Context())
@@ -103,7 +103,7 @@ func TestWaitingEnds(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		begun := time.Now()
-		var full *FullError
+		var full *LimitExceededError
 		if _, err := g.Acquire(ctx); !errors.As(err, &full) || time.Since(begun) != 100*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(begun), err)
 		}

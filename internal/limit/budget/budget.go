@@ -18,24 +18,24 @@ import (
 
 // Settings are the limits configured by the operator.
 type Settings struct {
-	// Repair, Hints, Stream and Scrub are the rate limits of those jobs in bytes per second. A
+	// RepairRate, HintsRate, StreamRate and ScrubRate are the rate limits of those jobs in bytes per second. A
 	// Stream rate of 0 means unlimited and also disables the latency throttle for streaming,
 	// because the operator wants rebalancing to finish quickly.
-	Repair, Hints, Stream, Scrub int64
+	RepairRate, HintsRate, StreamRate, ScrubRate int64
 	// MaxSlowdown is the factor by which repair may increase client latency over its baseline. 0
 	// disables the throttle.
 	MaxSlowdown float64
-	// Window reports whether anti-entropy sessions and watermark rounds may start automatically at
+	// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically at
 	// the given time. If nil, they always may.
-	Window func(time.Time) bool
-	Now    func() time.Time
+	InRepairWindow func(time.Time) bool
+	Now            func() time.Time
 }
 
 // Budget holds the rate limiters for one node's background work. It is safe for concurrent use.
 type Budget struct {
 	settings Settings
 	// Repair, Hints and Scrub limit the byte rates of the corresponding jobs.
-	Repair, Hints, Scrub Rate
+	Repair, Hints, Scrub ByteLimiter
 	Stream               *StreamLimiter
 
 	sessionSem     chan struct{} // held while an anti-entropy session runs
@@ -49,10 +49,10 @@ type Budget struct {
 	// number of requests in the last tick.
 	clientsSlow    atomic.Bool
 	recentRequests atomic.Int64
-	// adaptiveRate enforces the rate that the latency throttle has chosen. It imposes no limit
+	// adaptiveLimiter enforces the rate that the latency throttle has chosen. It imposes no limit
 	// while the throttle is at its maximum rate, because the jobs already enforce that rate
 	// themselves.
-	adaptiveRate Rate
+	adaptiveLimiter ByteLimiter
 
 	mu       sync.Mutex
 	throttle throttle
@@ -74,32 +74,32 @@ const (
 func New(s Settings) *Budget {
 	b := &Budget{
 		settings: s, sessionSem: make(chan struct{}, 1),
-		throttle:     throttle{maxRate: float64(s.Repair), rate: float64(s.Repair), maxSlowdown: s.MaxSlowdown},
-		Repair:       newRate(s.Repair, maxBurstBytes),
-		Hints:        newRate(s.Hints, hintsBurstBytes),
-		Scrub:        newRate(s.Scrub, hintsBurstBytes),
-		adaptiveRate: Rate{rate.NewLimiter(rate.Inf, adaptiveBurstBytes)},
+		throttle:        throttle{maxRate: float64(s.RepairRate), rate: float64(s.RepairRate), maxSlowdown: s.MaxSlowdown},
+		Repair:          newByteLimiter(s.RepairRate, maxBurstBytes),
+		Hints:           newByteLimiter(s.HintsRate, hintsBurstBytes),
+		Scrub:           newByteLimiter(s.ScrubRate, hintsBurstBytes),
+		adaptiveLimiter: ByteLimiter{rate.NewLimiter(rate.Inf, adaptiveBurstBytes)},
 	}
 	b.Stream = &StreamLimiter{
-		b: b, byteLimiter: newRate(s.Stream, maxBurstBytes), stepLimiter: rate.NewLimiter(rate.Inf, PageSteps),
+		b: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes), requestLimiter: rate.NewLimiter(rate.Inf, PageRequestCost),
 	}
 	return b
 }
 
-// Rate is a token bucket measured in bytes.
-type Rate struct{ *rate.Limiter }
+// ByteLimiter is a token bucket measured in bytes.
+type ByteLimiter struct{ *rate.Limiter }
 
-// newRate returns a Rate whose burst is also capped at 50 ms worth of bytes. A rate of 0 is
+// newByteLimiter returns a Rate whose burst is also capped at 50 ms worth of bytes. A rate of 0 is
 // unlimited.
-func newRate(bytesPerSecond, burst int64) Rate {
+func newByteLimiter(bytesPerSecond, burst int64) ByteLimiter {
 	if bytesPerSecond == 0 {
-		return Rate{rate.NewLimiter(rate.Inf, math.MaxInt)}
+		return ByteLimiter{rate.NewLimiter(rate.Inf, math.MaxInt)}
 	}
-	return Rate{rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(burst, max(bytesPerSecond/20, 1))))}
+	return ByteLimiter{rate.NewLimiter(rate.Limit(bytesPerSecond), int(min(burst, max(bytesPerSecond/20, 1))))}
 }
 
-// Spend blocks until the given number of bytes may be transferred or ctx is done.
-func (r Rate) Spend(ctx context.Context, bytes int) error {
+// WaitBytes blocks until the given number of bytes may be transferred or ctx is done.
+func (r ByteLimiter) WaitBytes(ctx context.Context, bytes int) error {
 	for bytes > 0 && r.Limit() != rate.Inf {
 		n := min(bytes, r.Burst())
 		if err := r.WaitN(ctx, n); err != nil {
@@ -113,7 +113,7 @@ func (r Rate) Spend(ctx context.Context, bytes int) error {
 // InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically
 // now.
 func (b *Budget) InRepairWindow() bool {
-	return b.settings.Window == nil || b.settings.Window(b.settings.Now())
+	return b.settings.InRepairWindow == nil || b.settings.InRepairWindow(b.settings.Now())
 }
 
 // SessionSlot is a handle on the node's single anti-entropy slot. Only the holder's session may
@@ -154,7 +154,7 @@ func (t *SessionSlot) Release() {
 func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
 	began := t.b.settings.Now()
-	err := t.b.Wait(ctx, cost)
+	err := t.b.WaitForThrottle(ctx, cost)
 	t.b.throttledNanos.Add(int64(max(t.b.settings.Now().Sub(began), 0)))
 	if err != nil {
 		return err
@@ -165,16 +165,16 @@ func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 // ThrottledTime returns the total time that sessions have waited for the throttle in Yield.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
 
-// Wait blocks until the latency throttle admits cost bytes or ctx is done.
-func (b *Budget) Wait(ctx context.Context, cost int) error {
+// WaitForThrottle blocks until the latency throttle admits cost bytes or ctx is done.
+func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRan.Store(true)
 	defer b.repairRan.Store(true) // the work continues after the wait
-	return b.adaptiveRate.Spend(ctx, cost)
+	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }
 
-// DutyCycle paces a scan that has no rate limit. The returned function is called after each chunk
+// NewScanPacer paces a scan that has no rate limit. The returned function is called after each chunk
 // and sleeps three times as long as the chunk took, up to a second.
-func DutyCycle(ctx context.Context) func(read int) error {
+func NewScanPacer(ctx context.Context) func(read int) error {
 	last := time.Now()
 	return func(int) error {
 		if !workers.Sleep(ctx, min(3*time.Since(last), time.Second)) {

@@ -108,8 +108,8 @@ func (b *Budget) tick() {
 	b.sampleCounts, b.sampleAgeTicks, b.repairRanInSample = [numBuckets]uint32{}, 0, false
 	b.clientsSlow.Store(b.throttle.observe(s))
 	if b.throttle.rate >= b.throttle.maxRate {
-		b.adaptiveRate.SetLimit(rate.Inf)
+		b.adaptiveLimiter.SetLimit(rate.Inf)
 	} else {
-		b.adaptiveRate.SetLimit(rate.Limit(b.throttle.rate))
+		b.adaptiveLimiter.SetLimit(rate.Limit(b.throttle.rate))
 	}
 }

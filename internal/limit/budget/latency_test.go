@@ -31,7 +31,7 @@ func TestLatencyBuckets(t *testing.T) {
 
 func TestForeground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(Settings{Repair: 16 << 20, MaxSlowdown: 2, Now: time.Now})
+		b := New(Settings{RepairRate: 16 << 20, MaxSlowdown: 2, Now: time.Now})
 		// second is one in which so many of requests took so long, and few took much longer.
 		second := func(requests int, took time.Duration, slow int, worked bool) {
 			for i := range requests {
@@ -49,7 +49,7 @@ func TestForeground(t *testing.T) {
 		const usually = 10 * time.Millisecond
 		waited := func(cost int) time.Duration {
 			began := time.Now()
-			if err := b.Wait(t.Context(), cost); err != nil {
+			if err := b.WaitForThrottle(t.Context(), cost); err != nil {
 				t.Error(err)
 			}
 			if !b.repairRan.Swap(false) { // or else the next second were not quiet
@@ -107,7 +107,7 @@ func TestForeground(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := b.Wait(ctx, 1<<20); !errors.Is(err, context.Canceled) {
+		if err := b.WaitForThrottle(ctx, 1<<20); !errors.Is(err, context.Canceled) {
 			t.Error(err)
 		}
 		for range maxSampleTicks {
@@ -121,9 +121,9 @@ func TestForeground(t *testing.T) {
 // session that ends while yielding does not release the other's slot.
 func TestTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := New(Settings{Repair: 1, Now: time.Now})
-		b.adaptiveRate.SetLimit(1)
-		if err := b.Wait(t.Context(), adaptiveBurstBytes); err != nil {
+		b := New(Settings{RepairRate: 1, Now: time.Now})
+		b.adaptiveLimiter.SetLimit(1)
+		if err := b.WaitForThrottle(t.Context(), adaptiveBurstBytes); err != nil {
 			t.Fatal(err)
 		}
 		take := func() *SessionSlot {

@@ -15,15 +15,15 @@ import (
 // counted in units called steps. Bytes alone would not suffice, because two nodes that already
 // share most items read a lot but send little.
 const (
-	initialByteRate = 1 << 20 // bytes per second
-	initialStepRate = 8       // steps per second
-	rampInterval    = 10 * time.Second
-	maxDoublings    = 21
-	// CompareSteps and PageSteps are the request costs to pass to StreamLimiter.WaitForRequest.
+	initialByteRate        = 1 << 20 // bytes per second
+	initialRequestCostRate = 8       // steps per second
+	rampInterval           = 10 * time.Second
+	maxDoublings           = 21
+	// CompareRequestCost and PageRequestCost are the request costs to pass to StreamLimiter.WaitForRequest.
 	// Fetching a page of items costs as much as two hash comparisons, because the source reads it
 	// and the receiver merges it.
-	CompareSteps = 1
-	PageSteps    = 2
+	CompareRequestCost = 1
+	PageRequestCost    = 2
 	// sourceClientsTTL is how long a source's report of active clients remains valid. A source node
 	// re-evaluates its client load about that often.
 	sourceClientsTTL = 2 * time.Second
@@ -32,9 +32,9 @@ const (
 // StreamLimiter paces the ranges streamed to this node during a rebalance. It also considers the
 // clients of the source nodes, because a joining node has no clients but reads from nodes that do.
 type StreamLimiter struct {
-	b           *Budget
-	byteLimiter Rate
-	stepLimiter *rate.Limiter
+	b              *Budget
+	byteLimiter    ByteLimiter
+	requestLimiter *rate.Limiter
 
 	mu        sync.Mutex
 	slowStart slowStart
@@ -94,24 +94,24 @@ func (p *StreamLimiter) Begin() {
 // WaitForRequest blocks until the next request may be sent to a source. steps is the cost of that
 // request, and cost is the size in bytes of the previous page.
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
-	p.Refresh()
-	if err := p.stepLimiter.WaitN(ctx, steps); err != nil || p.b.settings.Stream == 0 {
+	p.UpdateRates()
+	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.b.settings.StreamRate == 0 {
 		return err
 	}
-	return p.b.Wait(ctx, cost)
+	return p.b.WaitForThrottle(ctx, cost)
 }
 
-// Refresh recomputes the rate limits. It should be called about once a second while streaming.
-func (p *StreamLimiter) Refresh() {
+// UpdateRates recomputes the rate limits. It should be called about once a second while streaming.
+func (p *StreamLimiter) UpdateRates() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.updateRatesLocked(p.b.settings.Now())
 }
 
-// Spend blocks until the byte rate admits the given size. It is called after a page is fetched,
+// WaitBytes blocks until the byte rate admits the given size. It is called after a page is fetched,
 // because the size is not known in advance.
-func (p *StreamLimiter) Spend(ctx context.Context, bytes int) error {
-	return p.byteLimiter.Spend(ctx, bytes)
+func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
+	return p.byteLimiter.WaitBytes(ctx, bytes)
 }
 
 // ObserveSource records the client load reported by a source. If there are no clients, the first
@@ -150,14 +150,14 @@ func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
 func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	p.lastUsed = now
 	p.slowStart.maybeAdjust(now)
-	maxRate := p.b.settings.Stream
+	maxRate := p.b.settings.StreamRate
 	switch {
 	case maxRate == 0:
 	case p.noClientsLocked(now):
 		p.byteLimiter.SetLimit(rate.Limit(maxRate))
-		p.stepLimiter.SetLimit(rate.Inf)
+		p.requestLimiter.SetLimit(rate.Inf)
 	default:
 		p.byteLimiter.SetLimit(rate.Limit(min(maxRate, initialByteRate<<p.slowStart.doublings)))
-		p.stepLimiter.SetLimit(rate.Limit(int64(initialStepRate) << p.slowStart.doublings))
+		p.requestLimiter.SetLimit(rate.Limit(int64(initialRequestCostRate) << p.slowStart.doublings))
 	}
 }

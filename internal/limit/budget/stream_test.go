@@ -41,41 +41,41 @@ func TestRamp(t *testing.T) {
 func TestClientsOfSources(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const most = 50 << 20
-		p := New(Settings{Stream: most, Now: time.Now}).Stream
+		p := New(Settings{StreamRate: most, Now: time.Now}).Stream
 		expect := func(when string, alone bool, bytes, steps rate.Limit) {
 			t.Helper()
 			if err := p.WaitForRequest(t.Context(), 0, 0); err != nil {
 				t.Error(err)
 			}
-			if p.NoClients() != alone || p.byteLimiter.Limit() != bytes || p.stepLimiter.Limit() != steps {
+			if p.NoClients() != alone || p.byteLimiter.Limit() != bytes || p.requestLimiter.Limit() != steps {
 				t.Errorf("%s: alone %t, %v bytes and %v steps a second",
-					when, p.NoClients(), p.byteLimiter.Limit(), p.stepLimiter.Limit())
+					when, p.NoClients(), p.byteLimiter.Limit(), p.requestLimiter.Limit())
 			}
 		}
 		p.Begin()
-		expect("before the first answer", false, initialByteRate, initialStepRate)
+		expect("before the first answer", false, initialByteRate, initialRequestCostRate)
 		p.ObserveSource(false, false)
 		expect("without clients", true, most, rate.Inf)
 		p.ObserveSource(true, true)
-		expect("a source has clients", false, initialByteRate, initialStepRate)
+		expect("a source has clients", false, initialByteRate, initialRequestCostRate)
 		time.Sleep(sourceClientsTTL)
 		expect("later", true, most, rate.Inf)
 		p.ObserveSource(true, false)
 		time.Sleep(rampInterval)
 		p.ObserveSource(true, false)
-		expect("they don't wait too long", false, 2*initialByteRate, 2*initialStepRate)
+		expect("they don't wait too long", false, 2*initialByteRate, 2*initialRequestCostRate)
 		for range 9 {
 			time.Sleep(rampInterval)
 			p.ObserveSource(true, false)
 		}
-		expect("in the end", false, most, initialStepRate<<10)
+		expect("in the end", false, most, initialRequestCostRate<<10)
 	})
 }
 
 // A pull that takes up where another has just ended is as fast as that was. One that comes later begins slowly.
 func TestResumedPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := New(Settings{Stream: 50 << 20, Now: time.Now}).Stream
+		p := New(Settings{StreamRate: 50 << 20, Now: time.Now}).Stream
 		for _, c := range []struct {
 			after time.Duration
 			gear  int

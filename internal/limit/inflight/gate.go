@@ -22,38 +22,38 @@ func New(maxRequests, maxBytes int64) *Gate {
 	return &Gate{maxRequests: maxRequests, maxBytes: maxBytes}
 }
 
-// Bound identifies the limit that a request exceeded.
-type Bound string
+// LimitKind identifies the limit that a request exceeded.
+type LimitKind string
 
 // The limits that an OverloadError can report.
 const (
-	// Requests is the limit on the number of in-flight requests.
-	Requests Bound = "requests"
-	// Bytes is the limit on the total size of in-flight requests.
-	Bytes Bound = "bytes"
-	// User is the limit on one user's in-flight requests.
-	User Bound = "user"
-	// Memory is the capacity of the memory pool for large requests.
-	Memory Bound = "memory"
+	// RequestLimit is the limit on the number of in-flight requests.
+	RequestLimit LimitKind = "requests"
+	// ByteLimit is the limit on the total size of in-flight requests.
+	ByteLimit LimitKind = "bytes"
+	// UserLimit is the limit on one user's in-flight requests.
+	UserLimit LimitKind = "user"
+	// MemoryLimit is the capacity of the memory pool for large requests.
+	MemoryLimit LimitKind = "memory"
 )
 
 // OverloadError reports that a request was rejected without any effect. A later retry may succeed.
 type OverloadError struct {
-	Bound Bound
+	Kind LimitKind
 	// InUse is the current usage, Limit is the maximum, and Requested is the amount that the
 	// request would have added.
 	InUse, Limit, Requested int64
 }
 
 func (e *OverloadError) Error() string {
-	switch e.Bound {
-	case Requests:
+	switch e.Kind {
+	case RequestLimit:
 		return fmt.Sprintf("overloaded: the limit of %d requests in flight was reached; try again later", e.Limit)
-	case User:
+	case UserLimit:
 		return fmt.Sprintf(
 			"overloaded: this user has %d requests in flight, and a single user may use at most half of the node's request limit; try again later",
 			e.InUse)
-	case Memory:
+	case MemoryLimit:
 		return fmt.Sprintf(
 			"overloaded: timed out waiting for %d bytes of memory held by other large requests; try again later",
 			e.Requested)
@@ -68,11 +68,11 @@ func (e *OverloadError) Error() string {
 func (g *Gate) TryAcquire(bytes int64) (release func(), err error) {
 	bytes = max(bytes, 0)
 	if used, ok := tryAdd(&g.requests, 1, g.maxRequests); !ok {
-		return nil, &OverloadError{Bound: Requests, InUse: used, Limit: g.maxRequests, Requested: 1}
+		return nil, &OverloadError{Kind: RequestLimit, InUse: used, Limit: g.maxRequests, Requested: 1}
 	}
 	if used, ok := tryAdd(&g.bytes, bytes, g.maxBytes); !ok {
 		g.requests.Add(-1)
-		return nil, &OverloadError{Bound: Bytes, InUse: used, Limit: g.maxBytes, Requested: bytes}
+		return nil, &OverloadError{Kind: ByteLimit, InUse: used, Limit: g.maxBytes, Requested: bytes}
 	}
 	var released atomic.Bool
 	return func() {

@@ -16,7 +16,7 @@ func TestGateEnforcesLimits(t *testing.T) {
 	}
 	_, err = g.TryAcquire(41)
 	var over *OverloadError
-	if !errors.As(err, &over) || *over != (OverloadError{Bound: Bytes, InUse: 60, Limit: 100, Requested: 41}) {
+	if !errors.As(err, &over) || *over != (OverloadError{Kind: ByteLimit, InUse: 60, Limit: 100, Requested: 41}) {
 		t.Fatalf("41 bytes more: %v", err)
 	}
 	if n, bytes := g.InFlight(); n != 1 || bytes != 60 {
@@ -30,7 +30,7 @@ func TestGateEnforcesLimits(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err = g.TryAcquire(0); !errors.As(err, &over) || over.Bound != Requests {
+	if _, err = g.TryAcquire(0); !errors.As(err, &over) || over.Kind != RequestLimit {
 		t.Fatalf("a fourth request: %v", err)
 	}
 	if _, err = g.TryAcquire(math.MaxInt64); err == nil {

@@ -20,27 +20,27 @@ func NewMemoryPool(bytes int64) *MemoryPool {
 	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes)}
 }
 
-// Quota is one request's reservation in a MemoryPool. The zero value is an empty quota. It is safe
+// Reservation is one request's reservation in a MemoryPool. The zero value is an empty quota. It is safe
 // for concurrent use.
-type Quota struct {
+type Reservation struct {
 	mu       sync.Mutex
 	pool     *MemoryPool
 	bytes    int64
 	growDone chan struct{} // non-nil while a goroutine waits for the pool; closed when that wait ends
-	ended    bool
+	frozen   bool
 }
 
-// ErrQuotaEnded is returned by Grow after End or Release has been called.
-var ErrQuotaEnded = errors.New("the request has already finished")
+// ErrReservationFrozen is returned by Grow after End or Release has been called.
+var ErrReservationFrozen = errors.New("the request has already finished")
 
 // Grow blocks until the quota holds at least the given bytes, capped at the pool's capacity. It
 // releases the current reservation before it waits, because requests that hold memory while waiting
 // could deadlock. If ctx ends first, Grow returns an *OverloadError.
-func (s *Quota) Grow(ctx context.Context, pool *MemoryPool, bytes int64) error {
+func (s *Reservation) Grow(ctx context.Context, pool *MemoryPool, bytes int64) error {
 	bytes = min(bytes, pool.capacity)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for !s.ended && s.bytes < bytes {
+	for !s.frozen && s.bytes < bytes {
 		if s.growDone == nil {
 			return s.acquireLocked(ctx, pool, bytes)
 		}
@@ -55,20 +55,20 @@ func (s *Quota) Grow(ctx context.Context, pool *MemoryPool, bytes int64) error {
 			return pool.overloadError(bytes)
 		}
 	}
-	if s.ended {
-		return ErrQuotaEnded
+	if s.frozen {
+		return ErrReservationFrozen
 	}
 	return nil
 }
 
 // TryGrow is the non-blocking form of Grow. It reports whether it succeeded, and leaves the quota
 // unchanged on failure.
-func (s *Quota) TryGrow(pool *MemoryPool, bytes int64) bool {
+func (s *Reservation) TryGrow(pool *MemoryPool, bytes int64) bool {
 	bytes = min(bytes, pool.capacity)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.ended || s.growDone != nil:
+	case s.frozen || s.growDone != nil:
 		return false
 	case s.bytes >= bytes:
 		return true
@@ -80,7 +80,7 @@ func (s *Quota) TryGrow(pool *MemoryPool, bytes int64) bool {
 }
 
 // Waiting reports whether a Grow call is currently waiting for the pool.
-func (s *Quota) Waiting() bool {
+func (s *Reservation) Waiting() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.growDone != nil
@@ -88,7 +88,7 @@ func (s *Quota) Waiting() bool {
 
 // acquireLocked replaces the reservation with one of the given size. s.mu must be held, and is
 // released during the wait.
-func (s *Quota) acquireLocked(ctx context.Context, pool *MemoryPool, bytes int64) error {
+func (s *Reservation) acquireLocked(ctx context.Context, pool *MemoryPool, bytes int64) error {
 	s.releaseLocked()
 	s.growDone = make(chan struct{})
 	s.mu.Unlock()
@@ -100,35 +100,35 @@ func (s *Quota) acquireLocked(ctx context.Context, pool *MemoryPool, bytes int64
 		return pool.overloadError(bytes)
 	}
 	s.pool, s.bytes = pool, bytes
-	if s.ended {
+	if s.frozen {
 		s.releaseLocked()
-		return ErrQuotaEnded
+		return ErrReservationFrozen
 	}
 	return nil
 }
 
-func (s *Quota) releaseLocked() {
+func (s *Reservation) releaseLocked() {
 	if s.bytes > 0 {
 		s.pool.sem.Release(s.bytes)
 		s.bytes = 0
 	}
 }
 
-// End prevents further growth but keeps the reservation until Release.
-func (s *Quota) End() {
+// Freeze prevents further growth but keeps the reservation until Release.
+func (s *Reservation) Freeze() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ended = true
+	s.frozen = true
 }
 
 // Release ends the quota and returns its memory to the pool. It is idempotent.
-func (s *Quota) Release() {
+func (s *Reservation) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.ended = true
+	s.frozen = true
 	s.releaseLocked()
 }
 
 func (r *MemoryPool) overloadError(bytes int64) error {
-	return &OverloadError{Bound: Memory, Limit: r.capacity, Requested: bytes}
+	return &OverloadError{Kind: MemoryLimit, Limit: r.capacity, Requested: bytes}
 }

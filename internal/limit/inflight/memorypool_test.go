@@ -20,7 +20,7 @@ func freeBytes(r *MemoryPool) (left int64) {
 	return left
 }
 
-func mustGrow(t *testing.T, s *Quota, r *MemoryPool, bytes int64) {
+func mustGrow(t *testing.T, s *Reservation, r *MemoryPool, bytes int64) {
 	t.Helper()
 	if err := s.Grow(t.Context(), r, bytes); err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func mustGrow(t *testing.T, s *Quota, r *MemoryPool, bytes int64) {
 func TestQuotaWaitsInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
-		var a, b, c Quota
+		var a, b, c Reservation
 		mustGrow(t, &a, r, 70)
 		got := make(chan string, 2)
 		go func() { mustGrow(t, &b, r, 1000); got <- "all" }()
@@ -63,12 +63,12 @@ func TestQuotaWaitsInOrder(t *testing.T) {
 func TestQuotaWaitTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
-		var a, b Quota
+		var a, b Reservation
 		mustGrow(t, &a, r, 100)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		err := b.Grow(ctx, r, 10)
-		if over, ok := errors.AsType[*OverloadError](err); !ok || over.Bound != Memory || over.Requested != 10 {
+		if over, ok := errors.AsType[*OverloadError](err); !ok || over.Kind != MemoryLimit || over.Requested != 10 {
 			t.Errorf("error %v", err)
 		}
 		a.Release()
@@ -82,7 +82,7 @@ func TestQuotaWaitTimesOut(t *testing.T) {
 func TestQuotaGrows(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
-		var shares [2]Quota
+		var shares [2]Reservation
 		for i := range shares {
 			mustGrow(t, &shares[i], r, 50)
 		}
@@ -101,7 +101,7 @@ func TestQuotaGrows(t *testing.T) {
 func TestQuotaEndsWhileGrowing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
-		var a, b Quota
+		var a, b Reservation
 		mustGrow(t, &a, r, 100)
 		late := make(chan error)
 		for range 2 {
@@ -111,7 +111,7 @@ func TestQuotaEndsWhileGrowing(t *testing.T) {
 		b.Release()
 		a.Release()
 		for range 2 {
-			if err := <-late; !errors.Is(err, ErrQuotaEnded) {
+			if err := <-late; !errors.Is(err, ErrReservationFrozen) {
 				t.Errorf("error %v", err)
 			}
 		}
@@ -131,7 +131,7 @@ func TestQuotasStayWithinPool(t *testing.T) {
 		wg.Go(func() {
 			rng := rand.New(rand.NewPCG(seed, 1))
 			for range 300 {
-				var s Quota
+				var s Reservation
 				for range 1 + rng.IntN(3) {
 					mustGrow(t, &s, r, rng.Int64N(limit))
 				}

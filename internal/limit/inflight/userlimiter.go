@@ -65,16 +65,16 @@ func (s *UserLimiter) Acquire(user string, kind Kind, limit func() int, now time
 	if kind >= Streaming || now.UnixNano()-s.lastContentionNanos.Load() < int64(contentionWindow) {
 		if half := int64(max(1, limit()/2)); running > half {
 			count.Add(-1)
-			return UserSlot{}, &OverloadError{Bound: User, InUse: running - 1, Limit: half, Requested: 1}
+			return UserSlot{}, &OverloadError{Kind: UserLimit, InUse: running - 1, Limit: half, Requested: 1}
 		}
 	}
 	return UserSlot{s, count}, nil
 }
 
-// Reject releases the slot of a request that the node then rejected as overloaded. If the user had
+// ReleaseRejected releases the slot of a request that the node then rejected as overloaded. If the user had
 // less than half of the limit, the node is contended, and per-user limits apply for the next
 // contentionWindow. limit returns the node's concurrency limit, as in Acquire.
-func (t UserSlot) Reject(limit func() int, now time.Time) {
+func (t UserSlot) ReleaseRejected(limit func() int, now time.Time) {
 	if t.limiter != nil && t.count.Add(-1) < int64(max(1, limit()/2)) {
 		t.limiter.lastContentionNanos.Store(now.UnixNano())
 	}

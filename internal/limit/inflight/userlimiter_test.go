@@ -15,7 +15,7 @@ func TestUserLimiter(t *testing.T) {
 	take := func(user string, kind Kind) (UserSlot, bool) {
 		t.Helper()
 		taken, err := s.Acquire(user, kind, limitTen, now)
-		if over, is := errors.AsType[*OverloadError](err); err != nil && (!is || over.Bound != User) {
+		if over, is := errors.AsType[*OverloadError](err); err != nil && (!is || over.Kind != UserLimit) {
 			t.Fatal(err)
 		}
 		return taken, err == nil
@@ -35,7 +35,7 @@ func TestUserLimiter(t *testing.T) {
 	if len(greedy) != 12 { // how many there are in all is the gate's business
 		t.Fatalf("alone he has %d requests", len(greedy))
 	}
-	greedy[0].Reject(limitTen, now) // he has more than half himself
+	greedy[0].ReleaseRejected(limitTen, now) // he has more than half himself
 	if again, ok := take("greedy", Short); !ok {
 		t.Error("he was kept from requests that nobody else wants")
 	} else {
@@ -46,7 +46,7 @@ func TestUserLimiter(t *testing.T) {
 	if !ok {
 		t.Fatal("no request for another user")
 	}
-	modest.Reject(limitTen, now)
+	modest.ReleaseRejected(limitTen, now)
 	if _, ok := take("greedy", Short); ok {
 		t.Error("he has more than half while another user waits")
 	}

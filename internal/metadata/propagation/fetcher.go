@@ -62,8 +62,8 @@ type Fetcher struct {
 // New returns a Fetcher, which is idle until Run is called.
 func New(o Options) *Fetcher { return &Fetcher{opts: o, wake: make(chan struct{}, 1)} }
 
-// Wake signals that this node's or a peer's fingerprint has changed. It never blocks.
-func (s *Fetcher) Wake() { workers.Notify(s.wake) }
+// ShortenBackoff signals that this node's or a peer's fingerprint has changed. It never blocks.
+func (s *Fetcher) ShortenBackoff() { workers.Notify(s.wake) }
 
 // Run fetches metadata until ctx is done.
 func (s *Fetcher) Run(ctx context.Context) {

@@ -59,7 +59,7 @@ func (m *memory) Meta(name string) ([]byte, error) {
 	return m.meta[name], nil
 }
 
-func (*memory) Adopt([16]byte, string) error { return nil }
+func (*memory) BindToCluster([16]byte, string) error { return nil }
 
 // scale is a large cluster of nodes that only gossip. Membership, metadata and propagation use the
 // real implementations. The network and the disks are in memory, and time is simulated.
@@ -129,7 +129,7 @@ func (s *scale) start(i int, doc []byte, network *memnet.Network) {
 		}
 	}
 	n.list, err = membership.New(s.t.Context(), membership.Options{
-		ID: n.id, Cluster: clusterName, Transport: transport, Join: join, Rand: rand.New(rand.NewPCG(uint64(i), 1)),
+		ID: n.id, Cluster: clusterName, Transport: transport, Seeds: join, Rand: rand.New(rand.NewPCG(uint64(i), 1)),
 		Local: memberSource{s, n},
 	})
 	if err != nil {
@@ -142,12 +142,12 @@ func (s *scale) start(i int, doc []byte, network *memnet.Network) {
 		if n.m.Snapshot().Epoch.Number > 0 {
 			n.learnt.CompareAndSwap(0, time.Now().UnixNano())
 		}
-		n.list.UpdateMeta()
-		n.spread.Wake()
+		n.list.ScheduleMetaUpdate()
+		n.spread.ShortenBackoff()
 	})
 	n.list.Subscribe(func(seen membership.Node) {
 		if seen.Meta.GetDocument() != n.m.Fingerprint() {
-			n.spread.Wake()
+			n.spread.ShortenBackoff()
 		}
 	})
 }
@@ -173,7 +173,7 @@ func (m memberSource) Peers() (peers []propagation.Peer) {
 func (m memberSource) Fetch(ctx context.Context, id ring.NodeID) error {
 	from := m.s.byID[id]
 	from.served.Add(1)
-	doc := from.m.Document()
+	doc := from.m.EncodedDocument()
 	m.s.fetched.Add(int64(len(doc)))
 	_, err := m.n.m.MergeRemote(ctx, doc)
 	return err

@@ -113,12 +113,12 @@ func TestRevocationWins(t *testing.T) {
 				managers[i].must(t, true, grant)
 			default:
 				j := rng.IntN(nodes)
-				if err := managers[i].Merge(managers[j].Document()); err != nil {
+				if err := managers[i].Merge(managers[j].EncodedDocument()); err != nil {
 					t.Fatal(err)
 				}
 				maps.Copy(known[i], known[j])
 			}
-			if got, want := managers[i].Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_VIEW}), holds(i); got != want {
+			if got, want := managers[i].Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}), holds(i); got != want {
 				t.Fatalf("seed %d, step %d: node %d allows it: %v, want %v", seed, step, i, got, want)
 			}
 		}
@@ -126,7 +126,7 @@ func TestRevocationWins(t *testing.T) {
 		for range nodes {
 			for i := range managers {
 				for _, j := range rng.Perm(nodes) {
-					if err := managers[i].Merge(managers[j].Document()); err != nil {
+					if err := managers[i].Merge(managers[j].EncodedDocument()); err != nil {
 						t.Fatal(err)
 					}
 				}
@@ -209,11 +209,11 @@ func TestRights(t *testing.T) {
 	}
 
 	buckets["carts"] = 9 // dropped, and created again
-	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
+	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
 		t.Error("a right survives its bucket")
 	}
 	m.must(t, true, &pb.Grant{To: "app"})
-	if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
+	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
 		len(m.ListGrants()) != 5 {
 		t.Errorf("left of app: %v", m.ListGrants())
 	}
@@ -274,7 +274,7 @@ func TestTableOfSessions(t *testing.T) {
 	rights := &Permissions{users: map[string][]grant{
 		"reader": {{grantee: "reader", permission: pb.Right_RIGHT_READ, bucket: "letters", bucketID: 1}}, "writer": {{grantee: "writer", permission: pb.Right_RIGHT_WRITE, bucket: "letters", bucketID: 1}},
 	}}
-	for user, may := range map[string]bool{"reader": true, "writer": false, "stranger": false, Admin: true} {
+	for user, may := range map[string]bool{"reader": true, "writer": false, "stranger": false, AdminUser: true} {
 		if err := rights.Authorize(user, LocalReadMethod, own, sameID(1)); (err == nil) != may {
 			t.Errorf("%s asks for a node's own copy: %v", user, err)
 		}
@@ -286,7 +286,7 @@ func BenchmarkPermit(b *testing.B) {
 	for i := range 20 {
 		entries[grant{grantee: "app", permission: pb.Right_RIGHT_READ, bucket: fmt.Sprint("b", i), bucketID: uint64(i)}] = grantState{grantedAt: 1}
 	}
-	d, err := Document{entries: entries}.encode()
+	d, err := Document{entries: entries}.withEncoding()
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -24,7 +24,7 @@ func DecodeArchiveCopy(raw []byte) (ArchiveCopy, error) {
 }
 
 func newArchiveCopy(d *Document) (ArchiveCopy, error) {
-	out, err := Document{entries: d.entries, passwords: d.passwords}.encode()
+	out, err := Document{entries: d.entries, passwords: d.passwords}.withEncoding()
 	if err != nil {
 		return ArchiveCopy{}, err
 	}
@@ -53,7 +53,7 @@ func (c ArchiveCopy) Merge(other ArchiveCopy) (ArchiveCopy, error) {
 // lastChange returns when the entry was last granted or revoked.
 func (e grantState) lastChange() causal.HLC {
 	last := e.grantedAt
-	for _, at := range e.revoked {
+	for _, at := range e.revocations {
 		last = max(last, causal.HLC(at))
 	}
 	return last
@@ -63,7 +63,7 @@ func (e grantState) lastChange() causal.HLC {
 // reconstructed from the backup archive by BackupAt. The zero value is empty.
 type Backup struct {
 	grants    []grant
-	passwords map[string]password
+	passwords map[string]passwordState
 	// PasswordConflicts lists the users whose password was changed on both sides of a network
 	// partition. Such a password was not in effect, so the backup omits it.
 	PasswordConflicts []string
@@ -73,7 +73,7 @@ type Backup struct {
 // reconstructs them from two archived copies: before is the last one that was written before that
 // timestamp, and next is the one that followed it. Either may be empty.
 func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
-	state := Document{entries: make(map[grant]grantState), passwords: make(map[string]password)}
+	state := Document{entries: make(map[grant]grantState), passwords: make(map[string]passwordState)}
 	for _, c := range []ArchiveCopy{before, next} {
 		for g, e := range c.doc.entries {
 			if e.lastChange() <= at {
@@ -86,7 +86,7 @@ func BackupAt(at causal.HLC, before, next ArchiveCopy) *Backup {
 			}
 		}
 	}
-	b := &Backup{passwords: make(map[string]password)}
+	b := &Backup{passwords: make(map[string]passwordState)}
 	b.grants = slices.DeleteFunc(state.sortedGrants(), func(g grant) bool { return !state.entries[g].active() })
 	for _, user := range slices.Sorted(maps.Keys(state.passwords)) {
 		switch p := state.passwords[user]; {
@@ -172,12 +172,12 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 			out.addGrant(&next, local, g, at)
 		}
 		for _, user := range slices.Sorted(maps.Keys(b.passwords)) {
-			out.addPassword(&next, local, user, password{b.passwords[user].hash, grantState{grantedAt: at}})
+			out.addPassword(&next, local, user, passwordState{b.passwords[user].hash, grantState{grantedAt: at}})
 		}
 		if out.GrantsAdded+out.PasswordsAdded == 0 {
 			return d, nil
 		}
-		encoded, err := next.encodeWithinLimit()
+		encoded, err := next.withEncodingWithinLimit()
 		if !apply {
 			return d, err
 		}
@@ -241,7 +241,7 @@ func (i *ImportResult) addGrant(d *Document, local localNames, g grant, at causa
 	}
 }
 
-func (i *ImportResult) addPassword(d *Document, local localNames, user string, p password) {
+func (i *ImportResult) addPassword(d *Document, local localNames, user string, p passwordState) {
 	switch existing, known := d.passwords[user]; {
 	case !known:
 		d.passwords[user] = p

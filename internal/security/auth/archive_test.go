@@ -44,7 +44,7 @@ func TestCopyHasNoKeys(t *testing.T) {
 	c, err := m.ArchiveCopy()
 	noError(t, err)
 	secret := m.Keys().Proto()[0].GetSecret()
-	if !bytes.Contains(m.Document(), secret) || bytes.Contains(c.Bytes(), secret) {
+	if !bytes.Contains(m.EncodedDocument(), secret) || bytes.Contains(c.Bytes(), secret) {
 		t.Error("the shared key must be in the document and not in the copy")
 	}
 }
@@ -82,7 +82,7 @@ func TestImport(t *testing.T) {
 	old.must(t, false, readGrant("@reader", "carts"), &pb.Grant{To: "app", Role: "reader"},
 		readGrant("stale", "logs"), readGrant("fired", "carts"), readGrant("elsewhere", "carts"))
 	oldBuckets["logs"] = 3 // dropped and created again
-	for _, user := range []string{"app", "ann", Admin} {
+	for _, user := range []string{"app", "ann", AdminUser} {
 		noError(t, old.SetPassword(user, "archived"))
 	}
 	b := BackupAt(clock, old.archivedCopy(t), ArchiveCopy{})
@@ -91,7 +91,7 @@ func TestImport(t *testing.T) {
 	buckets, now := map[string]uint64{}, time.Now()
 	m, peer := newManager(t, 2, &clock, buckets), newManager(t, 3, &clock, buckets)
 	noError(t, m.RotateKeys(now, rand.Reader))
-	token, err := m.NewToken(Admin, now, time.Hour)
+	token, err := m.NewToken(AdminUser, now, time.Hour)
 	noError(t, err)
 	noError(t, m.SetPassword("ann", "local"))
 	m.must(t, true, readGrant("fired", "carts"))
@@ -107,15 +107,15 @@ func TestImport(t *testing.T) {
 	if got, err := m.Import(b, true); err != nil || !reflect.DeepEqual(got, want) {
 		t.Fatalf("Import returned %+v, %v, want %+v", got, err, want)
 	}
-	noError(t, m.Merge(peer.Document()))
+	noError(t, m.Merge(peer.EncodedDocument()))
 	mayRead := func(user, bucket string) bool {
-		return m.Permissions().Allow(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket,
+		return m.Permissions().Allows(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket,
 			BucketID: buckets[bucket]})
 	}
 	if !mayRead("app", "carts") || mayRead("stale", "logs") || mayRead("fired", "carts") || mayRead("elsewhere", "carts") {
 		t.Errorf("the grants are %v", m.ListGrants())
 	}
-	if user, err := m.VerifyToken(token.Text.Reveal(), now); err != nil || user != Admin {
+	if user, err := m.VerifyToken(token.Text.Reveal(), now); err != nil || user != AdminUser {
 		t.Errorf("the operator's token is no longer valid: %v", err)
 	}
 	passwords := m.current.Load().doc.passwords

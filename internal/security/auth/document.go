@@ -30,7 +30,7 @@ var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list 
 type Document struct {
 	entries     map[grant]grantState
 	keys        keyring.Ring
-	passwords   map[string]password // by user name
+	passwords   map[string]passwordState // by user name
 	bytes       []byte
 	fingerprint uint64
 }
@@ -47,11 +47,11 @@ type grant struct {
 
 // grantState is the replicated state of one grant. It is immutable.
 type grantState struct {
-	// revoked is a version vector that holds each node's latest revocation of this grant.
-	// revokedAtGrant is the value that revoked had on the granting node when the grant was made.
-	// The grant is active only if revokedAtGrant includes every revocation in revoked.
-	revoked, revokedAtGrant map[ring.NodeID]uint64
-	grantedAt               causal.HLC
+	// revocations is a version vector that holds each node's latest revocation of this grant.
+	// revocationsSeenAtGrant is the value that revoked had on the granting node when the grant was made.
+	// The grant is active only if revocationsSeenAtGrant includes every revocation in revoked.
+	revocations, revocationsSeenAtGrant map[ring.NodeID]uint64
+	grantedAt                           causal.HLC
 }
 
 // active reports whether the grant was made after observing every known revocation.
@@ -59,26 +59,26 @@ func (e grantState) active() bool {
 	if e.grantedAt == 0 {
 		return false
 	}
-	for node, last := range e.revoked {
-		if e.revokedAtGrant[node] < last {
+	for node, last := range e.revocations {
+		if e.revocationsSeenAtGrant[node] < last {
 			return false
 		}
 	}
 	return true
 }
 
-// merge returns the CRDT join of two entries. If both were granted, the greater revokedAtGrant
+// merge returns the CRDT join of two entries. If both were granted, the greater revocationsSeenAtGrant
 // vector wins, so a grant that was made after observing every revocation stays active.
 func (e grantState) merge(o grantState) grantState {
-	out := grantState{revoked: maps.Clone(e.revoked), revokedAtGrant: e.revokedAtGrant, grantedAt: e.grantedAt}
-	if out.revoked == nil {
-		out.revoked = make(map[ring.NodeID]uint64, len(o.revoked))
+	out := grantState{revocations: maps.Clone(e.revocations), revocationsSeenAtGrant: e.revocationsSeenAtGrant, grantedAt: e.grantedAt}
+	if out.revocations == nil {
+		out.revocations = make(map[ring.NodeID]uint64, len(o.revocations))
 	}
-	for node, last := range o.revoked {
-		out.revoked[node] = max(out.revoked[node], last)
+	for node, last := range o.revocations {
+		out.revocations[node] = max(out.revocations[node], last)
 	}
-	if e.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revokedAtGrant, e.revokedAtGrant) {
-		out.revokedAtGrant = o.revokedAtGrant
+	if e.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revocationsSeenAtGrant, e.revocationsSeenAtGrant) {
+		out.revocationsSeenAtGrant = o.revocationsSeenAtGrant
 	}
 	out.grantedAt = max(e.grantedAt, o.grantedAt)
 	return out
@@ -102,15 +102,15 @@ func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 	return false
 }
 
-// encode returns a copy of d with its encoding and fingerprint filled in. The encoding is stored on
+// withEncoding returns a copy of d with its encoding and fingerprint filled in. The encoding is stored on
 // disk and sent to other nodes.
-func (d Document) encode() (*Document, error) {
+func (d Document) withEncoding() (*Document, error) {
 	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords)}
 	for _, g := range d.sortedGrants() {
 		e := d.entries[g]
 		wire.Entries = append(wire.Entries, &pb.AccessEntry{
-			Grant: g.proto(), BucketId: g.bucketID, Revoked: vectorToProto(e.revoked),
-			Seen: vectorToProto(e.revokedAtGrant), GrantedHlc: uint64(e.grantedAt),
+			Grant: g.proto(), BucketId: g.bucketID, Revoked: revocationsToProto(e.revocations),
+			Seen: revocationsToProto(e.revocationsSeenAtGrant), GrantedHlc: uint64(e.grantedAt),
 		})
 	}
 	var err error
@@ -132,8 +132,8 @@ func decode(raw []byte) (*Document, error) {
 	for _, w := range wire.GetEntries() {
 		e := grantState{grantedAt: causal.HLC(w.GetGrantedHlc())}
 		var err, seenErr error
-		e.revoked, err = vectorFromProto(w.GetRevoked())
-		e.revokedAtGrant, seenErr = vectorFromProto(w.GetSeen())
+		e.revocations, err = revocationsFromProto(w.GetRevoked())
+		e.revocationsSeenAtGrant, seenErr = revocationsFromProto(w.GetSeen())
 		if err = errors.Join(err, seenErr); err != nil {
 			return nil, err
 		}
@@ -149,10 +149,10 @@ func decode(raw []byte) (*Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Document{entries: entries, keys: keys, passwords: passwords}.encode()
+	return Document{entries: entries, keys: keys, passwords: passwords}.withEncoding()
 }
 
-func vectorToProto(counts map[ring.NodeID]uint64) (out []*pb.Revocations) {
+func revocationsToProto(counts map[ring.NodeID]uint64) (out []*pb.Revocations) {
 	for _, node := range slices.SortedFunc(maps.Keys(counts), func(a, b ring.NodeID) int {
 		return bytes.Compare(a[:], b[:])
 	}) {
@@ -161,7 +161,7 @@ func vectorToProto(counts map[ring.NodeID]uint64) (out []*pb.Revocations) {
 	return out
 }
 
-func vectorFromProto(in []*pb.Revocations) (map[ring.NodeID]uint64, error) {
+func revocationsFromProto(in []*pb.Revocations) (map[ring.NodeID]uint64, error) {
 	out := make(map[ring.NodeID]uint64, len(in))
 	for _, r := range in {
 		if len(r.GetNodeId()) != len(ring.NodeID{}) {
@@ -200,7 +200,7 @@ func (d *Document) merge(o *Document) (*Document, error) {
 		entries[g] = entries[g].merge(e)
 	}
 	next, err := Document{entries: entries, keys: d.keys.Union(o.keys...),
-		passwords: mergePasswords(d.passwords, o.passwords)}.encode()
+		passwords: mergePasswords(d.passwords, o.passwords)}.withEncoding()
 	if err != nil || next.fingerprint == d.fingerprint {
 		return d, err
 	}
@@ -211,8 +211,8 @@ func (d *Document) merge(o *Document) (*Document, error) {
 func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
 	entries := maps.Clone(d.entries)
 	e := entries[g]
-	entries[g] = grantState{revoked: e.revoked, revokedAtGrant: e.revoked, grantedAt: at}
-	return d.withEntries(entries).encodeWithinLimit()
+	entries[g] = grantState{revocations: e.revocations, revocationsSeenAtGrant: e.revocations, grantedAt: at}
+	return d.withEntries(entries).withEncodingWithinLimit()
 }
 
 // withEntries returns a copy of d with different entries. The caller must encode the result.
@@ -220,10 +220,10 @@ func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords}
 }
 
-// encodeWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the
+// withEncodingWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the
 // result is too large. Revocations are exempt from the limit so that they always succeed.
-func (d Document) encodeWithinLimit() (*Document, error) {
-	next, err := d.encode()
+func (d Document) withEncodingWithinLimit() (*Document, error) {
+	next, err := d.withEncoding()
 	if err == nil && len(next.bytes) > maxDocumentBytes {
 		return nil, ErrDocumentTooLarge
 	}
@@ -234,13 +234,13 @@ func (d Document) encodeWithinLimit() (*Document, error) {
 func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Document, error) {
 	entries := maps.Clone(d.entries)
 	e := entries[g]
-	revoked := maps.Clone(e.revoked)
+	revoked := maps.Clone(e.revocations)
 	if revoked == nil {
 		revoked = make(map[ring.NodeID]uint64, 1)
 	}
 	// Use the HLC timestamp as a lower bound, so that this node's counter keeps increasing even if
 	// a disk rollback has erased its earlier revocations.
 	revoked[by] = max(revoked[by]+1, uint64(at))
-	entries[g] = grantState{revoked: revoked, revokedAtGrant: e.revokedAtGrant, grantedAt: e.grantedAt}
-	return d.withEntries(entries).encode()
+	entries[g] = grantState{revocations: revoked, revocationsSeenAtGrant: e.revocationsSeenAtGrant, grantedAt: e.grantedAt}
+	return d.withEntries(entries).withEncoding()
 }

@@ -46,17 +46,17 @@ func (e *BackoffError) Error() string {
 		(e.Remaining + time.Second - 1).Truncate(time.Second))
 }
 
-// Logins verifies and sets passwords. It limits concurrent hashing, which is expensive in memory
+// Authenticator verifies and sets passwords. It limits concurrent hashing, which is expensive in memory
 // and CPU time.
-type Logins struct {
+type Authenticator struct {
 	manager        *Manager
 	now            func() time.Time
 	random         io.Reader
 	hashSem        chan struct{}
 	failureDelay   time.Duration // defaults to the constant failureDelay
 	failureLimiter *rate.Limiter
-	admission      admissionCounter
-	throttle       loginThrottle
+	hashAdmission  admissionCounter
+	failureBackoff loginThrottle
 }
 
 // admissionCounter counts the callers that hold or wait for a hashing slot. One address may use at
@@ -90,17 +90,17 @@ func (c *admissionCounter) leave(addr string) {
 	}
 }
 
-// NewLogins returns a Logins that hashes on at most a quarter of the processors (at least one).
-func NewLogins(m *Manager, processors int, now func() time.Time, random io.Reader) *Logins {
-	return &Logins{manager: m, now: now, random: random, hashSem: make(chan struct{}, max(1, processors/4)),
+// NewAuthenticator returns a Logins that hashes on at most a quarter of the processors (at least one).
+func NewAuthenticator(m *Manager, processors int, now func() time.Time, random io.Reader) *Authenticator {
+	return &Authenticator{manager: m, now: now, random: random, hashSem: make(chan struct{}, max(1, processors/4)),
 		failureDelay:   failureDelay,
 		failureLimiter: rate.NewLimiter(rate.Every(10*failureDelay), failureBurst)}
 }
 
 // Login verifies a user's password and returns a token. addr is the client's address. Errors
 // include ErrInvalidCredentials, ErrTooManyLogins, ErrNoKeys and *BackoffError.
-func (l *Logins) Login(ctx context.Context, user, addr string, password secret.Text) (Token, error) {
-	if identity.CheckName(user) != nil || len(password.Reveal()) > maxPasswordLen {
+func (l *Authenticator) Login(ctx context.Context, user, addr string, password secret.Text) (Token, error) {
+	if identity.ValidateUserName(user) != nil || len(password.Reveal()) > maxPasswordLen {
 		return Token{}, ErrInvalidCredentials // cannot be valid, so failing fast leaks nothing
 	}
 	src := newLoginSource(user, addr)
@@ -109,11 +109,11 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 	digest := digestPassword(password, stored.lastChangeHLC())
 	// Reject a repeat of the last wrong password without counting it as a failure. Otherwise, a
 	// client that keeps retrying an old password would lock its user out.
-	if l.throttle.isRepeat(src, digest) {
+	if l.failureBackoff.isRepeat(src, digest) {
 		return Token{}, fmt.Errorf("%w (user %s)", ErrInvalidCredentials, user)
 	}
 	checkBackoff := func() error {
-		if left := l.throttle.remainingBackoff(src, l.now()); left > 0 {
+		if left := l.failureBackoff.remainingBackoff(src, l.now()); left > 0 {
 			return &BackoffError{user, left}
 		}
 		return nil
@@ -140,7 +140,7 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 		hasPassword = true
 	}
 	ok := want.matches(password) && hasPassword
-	l.throttle.record(src, digest, ok, l.now())
+	l.failureBackoff.record(src, digest, ok, l.now())
 	if !ok {
 		if !l.failureLimiter.AllowN(l.now(), 1) {
 			workers.Sleep(ctx, l.failureDelay)
@@ -153,7 +153,7 @@ func (l *Logins) Login(ctx context.Context, user, addr string, password secret.T
 
 // SetPassword sets a user's password, or removes it if password is empty. Errors include
 // ErrPasswordLength, ErrDocumentTooLarge and ErrTooManyLogins.
-func (l *Logins) SetPassword(ctx context.Context, user string, password secret.Text) error {
+func (l *Authenticator) SetPassword(ctx context.Context, user string, password secret.Text) error {
 	text := ""
 	if n := len(password.Reveal()); n > 0 {
 		if n < minPasswordLen || n > maxPasswordLen {
@@ -175,17 +175,17 @@ func (l *Logins) SetPassword(ctx context.Context, user string, password secret.T
 
 // acquireHashSlot waits for a hashing slot for the client at addr. It returns ErrTooManyLogins if
 // too many callers are waiting.
-func (l *Logins) acquireHashSlot(ctx context.Context, addr string) (release func(), err error) {
-	if !l.admission.enter(addr, maxHashWaiters+cap(l.hashSem)) {
+func (l *Authenticator) acquireHashSlot(ctx context.Context, addr string) (release func(), err error) {
+	if !l.hashAdmission.enter(addr, maxHashWaiters+cap(l.hashSem)) {
 		return nil, ErrTooManyLogins
 	}
 	done, err := workers.Acquire(ctx, l.hashSem)
 	if err != nil {
-		l.admission.leave(addr)
+		l.hashAdmission.leave(addr)
 		return nil, err
 	}
 	return func() {
 		done()
-		l.admission.leave(addr)
+		l.hashAdmission.leave(addr)
 	}, nil
 }

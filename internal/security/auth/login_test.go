@@ -23,7 +23,7 @@ const good = "correct horse battery"
 func TestLogin(t *testing.T) {
 	var clock causal.HLC
 	m, now := newKeyed(t, 1, &clock), noon
-	l := NewLogins(m, 8, func() time.Time { return now }, rand.Reader)
+	l := NewAuthenticator(m, 8, func() time.Time { return now }, rand.Reader)
 	l.failureDelay = 0
 	set := func(user, password string) error { return l.SetPassword(t.Context(), user, secret.New(password)) }
 	login := func(user, password string) (string, error) {
@@ -73,7 +73,7 @@ func TestLogin(t *testing.T) {
 func TestGuessing(t *testing.T) {
 	var clock causal.HLC
 	m, now := newKeyed(t, 1, &clock), noon
-	l := NewLogins(m, 1, func() time.Time { return now }, rand.Reader)
+	l := NewAuthenticator(m, 1, func() time.Time { return now }, rand.Reader)
 	l.failureDelay = 0
 	if err := l.SetPassword(t.Context(), "ann", secret.New(good)); err != nil {
 		t.Fatal(err)
@@ -121,12 +121,12 @@ func TestGuessing(t *testing.T) {
 		t.Errorf("after the right password: %v", err)
 	}
 	for i := range 3 * maxTrackedSources {
-		l.throttle.record(newLoginSource(fmt.Sprint(i), addr), passwordDigest{}, false, now.Add(time.Duration(i)))
+		l.failureBackoff.record(newLoginSource(fmt.Sprint(i), addr), passwordDigest{}, false, now.Add(time.Duration(i)))
 	}
-	if n := len(l.throttle.failures); n != maxTrackedSources {
+	if n := len(l.failureBackoff.failures); n != maxTrackedSources {
 		t.Errorf("%d guessers are remembered", n)
 	}
-	if l.throttle.failures[newLoginSource(fmt.Sprint(3*maxTrackedSources-1), addr)].count != 1 {
+	if l.failureBackoff.failures[newLoginSource(fmt.Sprint(3*maxTrackedSources-1), addr)].count != 1 {
 		t.Error("the last one is forgotten")
 	}
 }
@@ -135,13 +135,13 @@ func TestGuessing(t *testing.T) {
 // that all others are served.
 func TestConcurrentLoginLimit(t *testing.T) {
 	var clock causal.HLC
-	l := NewLogins(newKeyed(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
+	l := NewAuthenticator(newKeyed(t, 1, &clock), 1, func() time.Time { return noon }, rand.Reader)
 	l.hashSem <- struct{}{} // somebody's password is being hashed, without end
-	l.admission.enter("", maxHashWaiters)
+	l.hashAdmission.enter("", maxHashWaiters)
 	waiting := func() int {
-		l.admission.mu.Lock()
-		defer l.admission.mu.Unlock()
-		return l.admission.total
+		l.hashAdmission.mu.Lock()
+		defer l.hashAdmission.mu.Unlock()
+		return l.hashAdmission.total
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	errs := make(chan error, maxHashWaiters)
@@ -165,7 +165,7 @@ func TestConcurrentLoginLimit(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if n := waiting(); n != 1 || len(l.admission.byAddr) != 1 {
+	if n := waiting(); n != 1 || len(l.hashAdmission.byAddr) != 1 {
 		t.Errorf("%d are still counted", n)
 	}
 }
@@ -207,7 +207,7 @@ func TestPasswordsMerge(t *testing.T) {
 				known[i][step] = change{hash, maps.Clone(known[i])}
 			} else {
 				j := rng.IntN(nodes)
-				if err := managers[i].Merge(managers[j].Document()); err != nil {
+				if err := managers[i].Merge(managers[j].EncodedDocument()); err != nil {
 					t.Fatal(err)
 				}
 				maps.Copy(known[i], known[j])

@@ -83,8 +83,8 @@ func Open(o Options) (*Manager, error) {
 // Permissions returns the permissions that are currently in effect.
 func (m *Manager) Permissions() *Permissions { return m.current.Load().permissions }
 
-// Document returns the encoded Document for another node. The caller must not modify it.
-func (m *Manager) Document() []byte { return m.current.Load().doc.bytes }
+// EncodedDocument returns the encoded Document for another node. The caller must not modify it.
+func (m *Manager) EncodedDocument() []byte { return m.current.Load().doc.bytes }
 
 // Fingerprint returns a hash of the encoded Document.
 func (m *Manager) Fingerprint() uint64 { return m.current.Load().doc.fingerprint }
@@ -115,7 +115,7 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 		if d.keys.RotationInProgress(now) {
 			return nil, ErrRotationInProgress
 		}
-		return Document{entries: d.entries, keys: d.keys.Union(key), passwords: d.passwords}.encode()
+		return Document{entries: d.entries, keys: d.keys.Union(key), passwords: d.passwords}.withEncoding()
 	})
 }
 
@@ -214,17 +214,17 @@ func (m *Manager) revoke(d *Document, g grant, at causal.HLC) (*Document, error)
 
 // validate returns an error if g is not a well-formed grant or revocation.
 func (g grant) validate(revoke bool) error {
-	if err := identity.CheckName(strings.TrimPrefix(g.grantee, rolePrefix)); err != nil {
+	if err := identity.ValidateUserName(strings.TrimPrefix(g.grantee, rolePrefix)); err != nil {
 		return err
 	}
 	bucketScoped := g.permission >= pb.Right_RIGHT_READ && g.permission <= pb.Right_RIGHT_MANAGE
 	switch {
-	case g.grantee == Admin:
+	case g.grantee == AdminUser:
 		return errors.New("the admin user always has all permissions")
 	case g.role != "" && g.permission != 0:
 		return errors.New("a grant must specify either a permission or a role, not both")
 	case g.role != "":
-		return identity.CheckName(g.role)
+		return identity.ValidateUserName(g.role)
 	case g.permission == 0 && revoke && g.bucket == "" && g.prefix == "":
 		return nil
 	case g.permission == 0:

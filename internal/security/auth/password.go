@@ -26,43 +26,43 @@ var ErrPasswordLength = fmt.Errorf("the password must be %d to %d bytes long", m
 var ErrUserName = errors.New("invalid user name")
 
 func validateUserName(name string) error {
-	if err := identity.CheckName(name); err != nil {
+	if err := identity.ValidateUserName(name); err != nil {
 		return fmt.Errorf("%w: %w", ErrUserName, err)
 	}
 	return nil
 }
 
-// password is the replicated state of a user's password. It is immutable. Each change counts as a
+// passwordState is the replicated state of a user's password. It is immutable. Each change counts as a
 // revocation followed by a grant, so a password is active only if the node that set it had observed
 // all other changes. If a password is changed on both sides of a network partition, neither change
 // wins, and the user has no valid password or tokens until the password is set again.
-type password struct {
+type passwordState struct {
 	hash secret.Text // PHC string, or empty if the user has no password
 	grantState
 }
 
 // lastChangeHLC returns the timestamp of the latest known change.
-func (p password) lastChangeHLC() (last uint64) {
-	for _, at := range p.revoked {
+func (p passwordState) lastChangeHLC() (last uint64) {
+	for _, at := range p.revocations {
 		last = max(last, at)
 	}
 	return last
 }
 
 // hasConflict reports whether the password was changed concurrently on different nodes.
-func (p password) hasConflict() bool { return p.grantedAt != 0 && !p.active() }
+func (p passwordState) hasConflict() bool { return p.grantedAt != 0 && !p.active() }
 
 // merge returns the CRDT join of two states of the same user's password.
-func (p password) merge(o password) password {
-	out := password{p.hash, p.grantState.merge(o.grantState)}
-	if p.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revokedAtGrant, p.revokedAtGrant) {
+func (p passwordState) merge(o passwordState) passwordState {
+	out := passwordState{p.hash, p.grantState.merge(o.grantState)}
+	if p.grantedAt == 0 || o.grantedAt != 0 && vectorGreater(o.revocationsSeenAtGrant, p.revocationsSeenAtGrant) {
 		out.hash = o.hash
 	}
 	return out
 }
 
-func mergePasswords(a, b map[string]password) map[string]password {
-	out := make(map[string]password, max(len(a), len(b)))
+func mergePasswords(a, b map[string]passwordState) map[string]passwordState {
+	out := make(map[string]passwordState, max(len(a), len(b)))
 	maps.Copy(out, a)
 	for user, p := range b {
 		out[user] = out[user].merge(p)
@@ -70,27 +70,27 @@ func mergePasswords(a, b map[string]password) map[string]password {
 	return out
 }
 
-func passwordsToProto(passwords map[string]password) (out []*pb.UserPassword) {
+func passwordsToProto(passwords map[string]passwordState) (out []*pb.UserPassword) {
 	for _, user := range slices.Sorted(maps.Keys(passwords)) {
 		p := passwords[user]
 		out = append(out, &pb.UserPassword{
 			User: user, Hash: p.hash.Reveal(), ChangedHlc: uint64(p.grantedAt),
-			Revoked: vectorToProto(p.revoked), Seen: vectorToProto(p.revokedAtGrant),
+			Revoked: revocationsToProto(p.revocations), Seen: revocationsToProto(p.revocationsSeenAtGrant),
 		})
 	}
 	return out
 }
 
-func passwordsFromProto(wire []*pb.UserPassword) (map[string]password, error) {
-	out := make(map[string]password, len(wire))
+func passwordsFromProto(wire []*pb.UserPassword) (map[string]passwordState, error) {
+	out := make(map[string]passwordState, len(wire))
 	for _, w := range wire {
-		revoked, err := vectorFromProto(w.GetRevoked())
-		seen, seenErr := vectorFromProto(w.GetSeen())
+		revoked, err := revocationsFromProto(w.GetRevoked())
+		seen, seenErr := revocationsFromProto(w.GetSeen())
 		if err = errors.Join(err, seenErr); err != nil {
 			return nil, err
 		}
-		out[w.GetUser()] = password{secret.New(w.GetHash()),
-			grantState{revoked: revoked, revokedAtGrant: seen, grantedAt: causal.HLC(w.GetChangedHlc())}}
+		out[w.GetUser()] = passwordState{secret.New(w.GetHash()),
+			grantState{revocations: revoked, revocationsSeenAtGrant: seen, grantedAt: causal.HLC(w.GetChangedHlc())}}
 	}
 	return out, nil
 }
@@ -103,19 +103,19 @@ func (m *Manager) withPassword(d *Document, user, hash string) (*Document, error
 	if err != nil {
 		return nil, err
 	}
-	revoked := maps.Clone(old.revoked)
+	revoked := maps.Clone(old.revocations)
 	if revoked == nil {
 		revoked = make(map[ring.NodeID]uint64, 1)
 	}
 	revoked[m.opts.Self] = max(old.lastChangeHLC()+1, uint64(at))
 	next := d.withEntries(d.entries)
 	next.passwords = mergePasswords(d.passwords, nil)
-	next.passwords[user] = password{secret.New(hash),
-		grantState{revoked: revoked, revokedAtGrant: revoked, grantedAt: at}}
+	next.passwords[user] = passwordState{secret.New(hash),
+		grantState{revocations: revoked, revocationsSeenAtGrant: revoked, grantedAt: at}}
 	if hash == "" {
-		return next.encode()
+		return next.withEncoding()
 	}
-	return next.encodeWithinLimit()
+	return next.withEncodingWithinLimit()
 }
 
 // SetPassword stores a user's password hash, or removes the password if hash is empty. It

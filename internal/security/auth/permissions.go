@@ -6,8 +6,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Admin is the built-in user who always has all permissions, so that the first grant can be made.
-const Admin = "admin"
+// AdminUser is the built-in user who always has all permissions, so that the first grant can be made.
+const AdminUser = "admin"
 
 // rolePrefix distinguishes roles from users in grantee names.
 const rolePrefix = "@"
@@ -60,9 +60,9 @@ func expandRoles(direct map[string][]grant, name string, visited map[string]bool
 	return out
 }
 
-// Allow reports whether user satisfies the requirement n.
-func (r *Permissions) Allow(user string, n Requirement) bool {
-	if user == Admin {
+// Allows reports whether user satisfies the requirement n.
+func (r *Permissions) Allows(user string, n Requirement) bool {
+	if user == AdminUser {
 		return true
 	}
 	for _, g := range r.users[user] {

@@ -55,7 +55,7 @@ type permissionCheck struct {
 }
 
 func (check *permissionCheck) require(n Requirement) {
-	if !check.denied && !check.permissions.Allow(check.user, n) {
+	if !check.denied && !check.permissions.Allows(check.user, n) {
 		check.denied, check.missing = true, n
 	}
 }
@@ -133,11 +133,11 @@ func requireBatch[K partitionKeyer](check *permissionCheck, right pb.Right, buck
 	}
 }
 
-// putKey adapts a BatchPutItem to partitionKeyer.
-type putKey struct{ *pb.BatchPutItem }
+// batchPutKeyer adapts a BatchPutItem to partitionKeyer.
+type batchPutKeyer struct{ *pb.BatchPutItem }
 
 // GetPartitionKey implements partitionKeyer.
-func (k putKey) GetPartitionKey() []byte { return k.GetKey().GetPartitionKey() }
+func (k batchPutKeyer) GetPartitionKey() []byte { return k.GetKey().GetPartitionKey() }
 
 func requireManage(r interface{ GetName() string }, check *permissionCheck) {
 	check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetName())
@@ -193,7 +193,7 @@ var rules = map[string]rule{
 		requireBatch(check, pb.Right_RIGHT_READ, r.GetBucket(), r.GetKeys())
 	}),
 	pb.KV_BatchPut_FullMethodName: requestRule(func(r *pb.BatchPutRequest, check *permissionCheck) {
-		keys := make([]putKey, len(r.GetItems()))
+		keys := make([]batchPutKeyer, len(r.GetItems()))
 		for i, item := range r.GetItems() {
 			keys[i].BatchPutItem = item
 		}

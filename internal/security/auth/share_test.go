@@ -48,7 +48,7 @@ func (p fleetPeers) PullAccess(_ context.Context, from ring.NodeID) ([]byte, err
 	if !p.Alive(from) {
 		return nil, errors.New("cut off")
 	}
-	return p.f.nodes[from[0]-1].Document(), nil
+	return p.f.nodes[from[0]-1].EncodedDocument(), nil
 }
 
 // tell has a node ping all others, as it does every two seconds and after a change.
@@ -96,7 +96,7 @@ func TestRevocationsSpread(t *testing.T) {
 		grant := &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW}
 		allowed := func() (n int) {
 			for _, m := range f.nodes {
-				if m.Permissions().Allow("app", Requirement{Right: pb.Right_RIGHT_VIEW}) {
+				if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}) {
 					n++
 				}
 			}

@@ -127,7 +127,7 @@ func TestRevokedTokens(t *testing.T) {
 	both := func() {
 		t.Helper()
 		for range 2 {
-			if err := b.Merge(a.Document()); err != nil {
+			if err := b.Merge(a.EncodedDocument()); err != nil {
 				t.Fatal(err)
 			}
 			a, b = b, a
@@ -160,7 +160,7 @@ func TestRevokedTokens(t *testing.T) {
 
 func BenchmarkHolder(b *testing.B) {
 	keys := keyring.Ring{}.Union(keyring.Key{CreatedMs: 1})
-	d, err := Document{keys: keys}.encode()
+	d, err := Document{keys: keys}.withEncoding()
 	if err != nil {
 		b.Fatal(err)
 	}

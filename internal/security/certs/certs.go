@@ -116,7 +116,7 @@ func Open(ctx context.Context, o Options) (*Manager, error) {
 // to update existing connections. The old certificates stay in use while the new files are invalid.
 func (k *Manager) Run(ctx context.Context, onChange func(context.Context)) {
 	lastErr := ""
-	for workers.Wait(ctx, reloadInterval, k.reloadCh) {
+	for workers.SleepOrWake(ctx, reloadInterval, k.reloadCh) {
 		changed, err := k.Reload(ctx)
 		switch {
 		case err != nil && err.Error() != lastErr:

@@ -173,7 +173,7 @@ func (k *Manager) validateTicket(t identity.Ticket) error {
 		return err
 	}
 	name, err := identity.FromCertificate(presented[0])
-	now, remedy := k.opts.Now(), k.newTokenAdvice()
+	now, remedy := k.opts.Now(), k.joinTokenHint()
 	switch {
 	case err != nil:
 		return err
@@ -193,7 +193,7 @@ func (k *Manager) validateTicket(t identity.Ticket) error {
 	return nil
 }
 
-func (k *Manager) newTokenAdvice() string {
+func (k *Manager) joinTokenHint() string {
 	return "create a new join token with starling cert token --name " + k.opts.Node
 }
 
@@ -210,7 +210,7 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 			continue
 		}
 		tried[addr] = true
-		next, err := k.renewTicketAt(ctx, addr, t)
+		next, err := k.renewTicketFrom(ctx, addr, t)
 		if err == nil {
 			return next, nil
 		}
@@ -227,12 +227,12 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 		return t, outdatedErr
 	}
 	if numOtherCA > 0 && numOtherCA == len(failure.reasons) {
-		return t, fmt.Errorf("the cluster now uses a different CA; %s (%s)", k.newTokenAdvice(), failure.reasons[0])
+		return t, fmt.Errorf("the cluster now uses a different CA; %s (%s)", k.joinTokenHint(), failure.reasons[0])
 	}
 	return t, failure
 }
 
-func (k *Manager) renewTicketAt(ctx context.Context, addr string, t identity.Ticket) (identity.Ticket, error) {
+func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.Ticket) (identity.Ticket, error) {
 	ctx, cancel := context.WithTimeout(ctx, signTimeout)
 	defer cancel()
 	raw, layer, err := k.dial(ctx, addr, t)
@@ -267,7 +267,7 @@ func (k *Manager) renewTicketAt(ctx context.Context, addr string, t identity.Tic
 	case err != nil:
 		return t, fmt.Errorf("%s: %s", addr, status.Convert(err).Message())
 	case reply.GetOutdated():
-		return t, &outdatedCAError{k.newTokenAdvice()}
+		return t, &outdatedCAError{k.joinTokenHint()}
 	}
 	if err := k.verifyIssued(next, t.Authorities); err != nil {
 		return t, fmt.Errorf("%s: %w", addr, err)
@@ -330,7 +330,7 @@ func (k *Manager) Sign(presented *x509.Certificate, publicKey []byte) (*pb.SignR
 		return nil, err
 	}
 	now := k.opts.Now()
-	reply := &pb.SignResponse{Authorities: identity.PEM(trustedCAs...),
+	reply := &pb.SignResponse{Authorities: identity.EncodeCertificates(trustedCAs...),
 		Renew: authority.ShouldRenew(presented, now, issuedCertTTL), Outdated: !authority.HasSigned(presented)}
 	if len(publicKey) > 0 {
 		reply.Certificate, err = authority.Renew(presented, publicKey, now, issuedCertTTL)

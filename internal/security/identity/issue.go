@@ -231,8 +231,8 @@ func keyPEM(der []byte) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
-// PEM returns the concatenated PEM encoding of certs.
-func PEM(certs ...*x509.Certificate) (text []byte) {
+// EncodeCertificates returns the concatenated PEM encoding of certs.
+func EncodeCertificates(certs ...*x509.Certificate) (text []byte) {
 	for _, cert := range certs {
 		text = append(text, certPEM(cert.Raw)...)
 	}

@@ -55,8 +55,8 @@ func (n Name) validate() error {
 	return errors.Join(validateNameComponent(n.Cluster), validateNameComponent(n.Name))
 }
 
-// CheckName returns an error if name is not a valid user name.
-func CheckName(name string) error { return validateNameComponent(name) }
+// ValidateUserName returns an error if name is not a valid user name.
+func ValidateUserName(name string) error { return validateNameComponent(name) }
 
 func validateNameComponent(part string) error {
 	const letters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."

@@ -69,7 +69,7 @@ func ParseTicket(text []byte) (Ticket, error) {
 	if err != nil || len(authorities) == 0 {
 		return Ticket{}, errCorrupt
 	}
-	t := Ticket{KeyPair: KeyPair{Cert: PEM(cert), Key: keyPEM(form.Key)}, Authorities: PEM(authorities...),
+	t := Ticket{KeyPair: KeyPair{Cert: EncodeCertificates(cert), Key: keyPEM(form.Key)}, Authorities: EncodeCertificates(authorities...),
 		Addrs: strings.Split(string(form.Addrs), ",")}
 	if t.Encode() != ticketPrefix+encoded {
 		return Ticket{}, errCorrupt

@@ -22,8 +22,8 @@ type Layer struct {
 	Server, Client *tls.Config
 	// AllowPlaintext accepts inbound plaintext, and falls back to plaintext for nodes without TLS.
 	AllowPlaintext bool
-	// Limiter limits inbound handshakes on a port that untrusted clients can reach. It may be nil.
-	Limiter *HandshakeLimiter
+	// HandshakeLimiter limits inbound handshakes on a port that untrusted clients can reach. It may be nil.
+	HandshakeLimiter *HandshakeLimiter
 
 	trackedConns sync.Map // set of inbound *trackedConn
 }
@@ -122,12 +122,12 @@ func (l *Layer) accept(raw net.Conn) (*Conn, error) {
 	}
 	first := make([]byte, 1)
 	if _, err := io.ReadFull(raw, first); err != nil {
-		l.Limiter.reportIfRejected(err)
+		l.HandshakeLimiter.reportIfRejected(err)
 		return nil, err
 	}
 	prefixed := &prefixedConn{Conn: raw, prefix: first}
 	if first[0] == HandshakeRecordType {
-		return l.Limiter.serverHandshake(prefixed, l.Server)
+		return l.HandshakeLimiter.serverHandshake(prefixed, l.Server)
 	}
 	if !l.AllowPlaintext {
 		return nil, errors.New("received a plaintext connection, but this port requires TLS")

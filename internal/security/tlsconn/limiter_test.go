@@ -18,7 +18,7 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
 	l := layerOf(t, ca, name("n2"), false)
 	var late atomic.Int32
-	l.Limiter = NewHandshakeLimiter(1, time.Minute, func() { late.Add(1) })
+	l.HandshakeLimiter = NewHandshakeLimiter(1, time.Minute, func() { late.Add(1) })
 	addr := echo(t, l)
 	for _, first := range [][]byte{nil, {HandshakeRecordType}, {HandshakeRecordType, 3, 1, 2, 0, 1}} {
 		for range 5 {
@@ -37,8 +37,8 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 			t.Fatalf("%q, %v", said, err)
 		}
 	}
-	if late.Load() > 0 || len(l.Limiter.sem) > 0 {
-		t.Errorf("%d were given up, %d have a turn", late.Load(), len(l.Limiter.sem))
+	if late.Load() > 0 || len(l.HandshakeLimiter.sem) > 0 {
+		t.Errorf("%d were given up, %d have a turn", late.Load(), len(l.HandshakeLimiter.sem))
 	}
 
 	for _, first := range [][]byte{nil, {HandshakeRecordType}} {

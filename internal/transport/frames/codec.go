@@ -26,9 +26,9 @@ var (
 	ErrMalformed = errors.New("malformed frame")
 )
 
-// BytesHeader is the gRPC metadata key in which a client declares its request size, so that a node
+// RequestSizeHeader is the gRPC metadata key in which a client declares its request size, so that a node
 // can delay a large request before receiving it.
-const BytesHeader = "starling-request-bytes"
+const RequestSizeHeader = "starling-request-bytes"
 
 // ClusterHeader is the gRPC metadata key in which a client sends the hex id of the cluster that it
 // expects. If the call reaches another cluster, the ErrorInfo returns that id under the key

@@ -67,10 +67,10 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 		}
 		in, w := r.cloneNested(), &alloc.write
 		w.Item = decodeItem(&in, &alloc.item)
-		in.bytes(2, &w.State)
+		in.bytesField(2, &w.State)
 		readVarintField(&in, 3, &w.Conflict)
 		readVarintField(&in, 4, &w.Durability)
-		in.bytes(5, &w.HintFor)
+		in.bytesField(5, &w.HintFor)
 		readVarintField(&in, 6, &w.N)
 		in.fixed64Field(7, &w.Fresh)
 		readVarintField(&in, 8, &w.Relays)
@@ -107,8 +107,8 @@ func decodeItem(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
 	}
 	in := reader{b: r.readBytes()}
 	in.fixed64Field(1, &m.BucketId)
-	in.bytes(2, &m.PartitionKey)
-	in.bytes(3, &m.SortKey)
+	in.bytesField(2, &m.PartitionKey)
+	in.bytesField(3, &m.SortKey)
 	r.endNested(&in)
 	return m
 }
@@ -136,7 +136,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 		if in.consumeTag(1, lengthDelimited) {
 			alloc.read.State = in.readBytes() // an empty state differs from an absent one
 		}
-		in.bytes(2, &alloc.read.Digest)
+		in.bytesField(2, &alloc.read.Digest)
 		in.boolField(3, &alloc.read.Incomplete)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, &alloc.read

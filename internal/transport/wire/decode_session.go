@@ -34,9 +34,9 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		in, put := r.cloneNested(), &alloc.put
 		in.stringField(1, &put.Bucket)
 		put.Key = decodeKey(&in, &alloc.key)
-		in.bytes(3, &put.Value)
-		in.bytes(4, &put.Context)
-		in.bytes(5, &put.RequestId)
+		in.bytesField(3, &put.Value)
+		in.bytesField(4, &put.Context)
+		in.bytesField(5, &put.RequestId)
 		put.Options = decodeStandard(&in, 6, &alloc.options)
 		put.Ttl = decodeStandard(&in, 7, &alloc.ttl)
 		r.endNested(&in)
@@ -54,7 +54,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 		own.Key = decodeKey(&in, &alloc.key)
 		own.R = decodeStandard(&in, 3, &alloc.r)
 		in.boolField(4, &own.DigestOnly)
-		in.bytes(5, &own.NodeId)
+		in.bytesField(5, &own.NodeId)
 		readVarintField(&in, 6, &own.Epoch)
 		readVarintField(&in, 7, &own.Column)
 		in.fixed64Field(8, &own.BucketId)
@@ -77,8 +77,8 @@ func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
 		return nil
 	}
 	in := reader{b: r.readBytes()}
-	in.bytes(1, &m.PartitionKey)
-	in.bytes(2, &m.SortKey)
+	in.bytesField(1, &m.PartitionKey)
+	in.bytesField(2, &m.SortKey)
 	r.endNested(&in)
 	return m
 }
@@ -107,7 +107,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		}
 		in, put := r.cloneNested(), &alloc.put
 		put.Dot = decodeDot(&in, &alloc.dot)
-		in.bytes(2, &put.Context)
+		in.bytesField(2, &put.Context)
 		readVarintField(&in, 3, &put.Acknowledged)
 		readVarintField(&in, 4, &put.Fallbacks)
 		readVarintField(&in, 5, &put.Versions)
@@ -123,7 +123,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 			item pb.GetResponse
 		}
 		in, own := r.cloneNested(), &alloc.own
-		in.bytes(1, &own.Digest)
+		in.bytesField(1, &own.Digest)
 		in.fixed64Field(2, &own.Hlc)
 		if in.consumeTag(3, lengthDelimited) {
 			item := reader{b: in.readBytes()}
@@ -145,7 +145,7 @@ func decodeGetResponse(r *reader, m *pb.GetResponse) {
 	for r.consumeTag(1, lengthDelimited) {
 		m.Versions = append(m.Versions, decodeVersion(r))
 	}
-	r.bytes(2, &m.Context)
+	r.bytesField(2, &m.Context)
 	readVarintField(r, 3, &m.Answered)
 	readVarintField(r, 4, &m.Fallbacks)
 }
@@ -157,9 +157,9 @@ func decodeVersion(r *reader) *pb.Version {
 	}
 	in := reader{b: r.readBytes()}
 	alloc.m.Dot = decodeDot(&in, &alloc.dot)
-	in.bytes(2, &alloc.m.Value)
+	in.bytesField(2, &alloc.m.Value)
 	in.boolField(3, &alloc.m.Tombstone)
-	in.bytes(4, &alloc.m.RequestId)
+	in.bytesField(4, &alloc.m.RequestId)
 	readVarintField(&in, 5, &alloc.m.ExpiresAtMs)
 	readVarintField(&in, 6, &alloc.m.TouchedMs)
 	r.endNested(&in)

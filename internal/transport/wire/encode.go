@@ -53,7 +53,7 @@ func (w *writer) get(m *pb.GetRequest) {
 	if m == nil {
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	writeNested(w, 3, m.Options)
 	w.key(m.Key)
 	w.stringField(1, m.Bucket)
@@ -63,12 +63,12 @@ func (w *writer) put(m *pb.PutRequest) {
 	if m == nil {
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	writeNested(w, 7, m.Ttl)
 	writeNested(w, 6, m.Options)
-	w.bytes(5, m.RequestId)
-	w.bytes(4, m.Context)
-	w.bytes(3, m.Value)
+	w.bytesField(5, m.RequestId)
+	w.bytesField(4, m.Context)
+	w.bytesField(3, m.Value)
 	w.key(m.Key)
 	w.stringField(1, m.Bucket)
 }
@@ -77,12 +77,12 @@ func (w *writer) ownRequest(m *pb.OwnRequest) {
 	if m == nil {
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	w.varintField(9, uint64(m.Owners))
 	w.fixed64Field(8, m.BucketId)
 	w.varintField(7, uint64(m.Column))
 	w.varintField(6, m.Epoch)
-	w.bytes(5, m.NodeId)
+	w.bytesField(5, m.NodeId)
 	w.boolField(4, m.DigestOnly)
 	writeNested(w, 3, m.R)
 	w.key(m.Key)
@@ -94,9 +94,9 @@ func (w *writer) key(m *pb.ItemKey) {
 		return
 	}
 	end := w.pos
-	w.raw(m.Unknown())
-	w.bytes(2, m.SortKey)
-	w.bytes(1, m.PartitionKey)
+	w.prependRaw(m.Unknown())
+	w.bytesField(2, m.SortKey)
+	w.bytesField(1, m.PartitionKey)
 	w.prependHeader(2, end)
 }
 
@@ -105,7 +105,7 @@ func (w *writer) frame(m *pb.Frame) {
 		w.marshalStandard(m)
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	w.fixed64Field(5, m.Acknowledged)
 	for _, reply := range slices.Backward(m.Replies) {
 		end := w.pos
@@ -126,24 +126,24 @@ func (w *writer) request(m *pb.PeerRequest) {
 		w.marshalStandard(m)
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	end := w.pos
 	switch {
 	case vote != nil:
 		w.vote(vote)
 	case write != nil:
-		w.raw(write.Unknown())
+		w.prependRaw(write.Unknown())
 		w.varintField(8, uint64(write.Relays))
 		w.fixed64Field(7, write.Fresh)
 		w.varintField(6, uint64(write.N))
-		w.bytes(5, write.HintFor)
+		w.bytesField(5, write.HintFor)
 		w.varintField(4, uint64(write.Durability))
 		w.varintField(3, uint64(write.Conflict))
-		w.bytes(2, write.State)
+		w.bytesField(2, write.State)
 		w.item(write.Item)
 		w.prependHeader(10, end)
 	default:
-		w.raw(read.Unknown())
+		w.prependRaw(read.Unknown())
 		w.varintField(5, read.MostBytes)
 		w.boolField(4, read.Rebuilding)
 		w.varintField(3, uint64(read.N))
@@ -161,9 +161,9 @@ func (w *writer) item(m *pb.ItemAddress) {
 		return
 	}
 	end := w.pos
-	w.raw(m.Unknown())
-	w.bytes(3, m.SortKey)
-	w.bytes(2, m.PartitionKey)
+	w.prependRaw(m.Unknown())
+	w.bytesField(3, m.SortKey)
+	w.bytesField(2, m.PartitionKey)
 	w.fixed64Field(1, m.BucketId)
 	w.prependHeader(1, end)
 }
@@ -174,20 +174,20 @@ func (w *writer) reply(m *pb.PeerReply) {
 		w.marshalStandard(m)
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	end := w.pos
 	switch {
 	case vote != nil:
 		w.voteReply(vote)
 	case write != nil:
-		w.raw(write.Unknown())
+		w.prependRaw(write.Unknown())
 		w.prependHeader(10, end)
 	default:
-		w.raw(read.Unknown())
+		w.prependRaw(read.Unknown())
 		w.boolField(3, read.Incomplete)
-		w.bytes(2, read.Digest)
+		w.bytesField(2, read.Digest)
 		if read.State != nil {
-			w.bytesEvenIfEmpty(1, read.State)
+			w.bytesFieldEvenIfEmpty(1, read.State)
 		}
 		w.prependHeader(11, end)
 	}
@@ -198,7 +198,7 @@ func (w *writer) sessionReplies(m *pb.SessionReplies) {
 	if m == nil {
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	for _, reply := range slices.Backward(m.Replies) {
 		end := w.pos
 		w.sessionReply(reply)
@@ -213,30 +213,30 @@ func (w *writer) sessionReply(m *pb.SessionReply) {
 		w.marshalStandard(m)
 		return
 	}
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	end := w.pos
 	switch {
 	case get != nil:
 		w.getResponse(get)
 		w.prependHeader(3, end)
 	case own != nil:
-		w.raw(own.Unknown())
+		w.prependRaw(own.Unknown())
 		if own.Item != nil {
 			end := w.pos
 			w.getResponse(own.Item)
 			w.prependHeader(3, end)
 		}
 		w.fixed64Field(2, own.Hlc)
-		w.bytes(1, own.Digest)
+		w.bytesField(1, own.Digest)
 		w.prependHeader(6, end)
 	default:
-		w.raw(put.Unknown())
+		w.prependRaw(put.Unknown())
 		w.varintField(7, uint64(put.ExpiresAtMs))
 		w.boolField(6, put.Repeated)
 		w.varintField(5, uint64(put.Versions))
 		w.varintField(4, uint64(put.Fallbacks))
 		w.varintField(3, uint64(put.Acknowledged))
-		w.bytes(2, put.Context)
+		w.bytesField(2, put.Context)
 		w.dot(put.Dot)
 		w.prependHeader(4, end)
 	}
@@ -244,10 +244,10 @@ func (w *writer) sessionReply(m *pb.SessionReply) {
 }
 
 func (w *writer) getResponse(m *pb.GetResponse) {
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	w.varintField(4, uint64(m.Fallbacks))
 	w.varintField(3, uint64(m.Answered))
-	w.bytes(2, m.Context)
+	w.bytesField(2, m.Context)
 	for _, v := range slices.Backward(m.Versions) {
 		w.version(v)
 	}
@@ -256,12 +256,12 @@ func (w *writer) getResponse(m *pb.GetResponse) {
 func (w *writer) version(m *pb.Version) {
 	end := w.pos
 	if m != nil {
-		w.raw(m.Unknown())
+		w.prependRaw(m.Unknown())
 		w.varintField(6, uint64(m.TouchedMs))
 		w.varintField(5, uint64(m.ExpiresAtMs))
-		w.bytes(4, m.RequestId)
+		w.bytesField(4, m.RequestId)
 		w.boolField(3, m.Tombstone)
-		w.bytes(2, m.Value)
+		w.bytesField(2, m.Value)
 		w.dot(m.Dot)
 	}
 	w.prependHeader(1, end)
@@ -272,7 +272,7 @@ func (w *writer) dot(m *pb.Dot) {
 		return
 	}
 	end := w.pos
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	w.fixed64Field(2, m.Hlc)
 	w.fixed64Field(1, m.Actor)
 	w.prependHeader(1, end)

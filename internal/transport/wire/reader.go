@@ -96,7 +96,7 @@ func (r *reader) fixed64Field(num byte, v *uint64) {
 	*v, r.b = binary.LittleEndian.Uint64(r.b), r.b[8:]
 }
 
-func (r *reader) bytes(num byte, v *[]byte) {
+func (r *reader) bytesField(num byte, v *[]byte) {
 	if r.consumeTag(num, lengthDelimited) {
 		if b := r.readBytes(); len(b) > 0 { // an empty field stays nil, as with proto.Unmarshal
 			*v = b

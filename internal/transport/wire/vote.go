@@ -29,7 +29,7 @@ func decodeVote(r *reader) *pb.PeerRequest {
 	readVarintField(&in, 2, &v.N)
 	readVarintField(&in, 3, &v.Kind)
 	v.Ballot = decodeBallot(&in, 4, &alloc.ballot)
-	in.bytes(5, &v.State)
+	in.bytesField(5, &v.State)
 	r.endNested(&in)
 	alloc.m.Body, alloc.body.Vote = &alloc.body, v
 	return &alloc.m
@@ -46,7 +46,7 @@ func decodeVoteReply(r *reader) *pb.PeerReply {
 	in.boolField(1, &v.Done)
 	v.Promised = decodeBallot(&in, 2, &alloc.promised)
 	in.boolField(3, &v.Late)
-	in.bytes(4, &v.State)
+	in.bytesField(4, &v.State)
 	v.State = bytes.Clone(v.State) // most replies carry no state
 	r.endNested(&in)
 	alloc.m.Body, alloc.body.Vote = &alloc.body, v
@@ -66,25 +66,25 @@ func decodeBallot(r *reader, num byte, m *pb.Ballot) *pb.Ballot {
 
 func (w *writer) vote(m *pb.VoteItem) {
 	end := w.pos
-	w.raw(m.Unknown())
-	w.bytes(5, m.State)
+	w.prependRaw(m.Unknown())
+	w.bytesField(5, m.State)
 	w.ballot(4, m.Ballot)
 	w.varintField(3, uint64(m.Kind))
 	w.varintField(2, uint64(m.N))
 	w.item(m.Item)
 	w.varint(uint64(end - w.pos))
-	w.raw(voteTag)
+	w.prependRaw(voteTag)
 }
 
 func (w *writer) voteReply(m *pb.VoteItemReply) {
 	end := w.pos
-	w.raw(m.Unknown())
-	w.bytes(4, m.State)
+	w.prependRaw(m.Unknown())
+	w.bytesField(4, m.State)
 	w.boolField(3, m.Late)
 	w.ballot(2, m.Promised)
 	w.boolField(1, m.Done)
 	w.varint(uint64(end - w.pos))
-	w.raw(voteTag)
+	w.prependRaw(voteTag)
 }
 
 func (w *writer) ballot(num byte, m *pb.Ballot) {
@@ -92,7 +92,7 @@ func (w *writer) ballot(num byte, m *pb.Ballot) {
 		return
 	}
 	end := w.pos
-	w.raw(m.Unknown())
+	w.prependRaw(m.Unknown())
 	w.fixed64Field(2, m.Actor)
 	w.fixed64Field(1, m.Number)
 	w.prependHeader(num, end)

@@ -42,16 +42,16 @@ func (w *writer) fixed64Field(num byte, v uint64) {
 	w.tag(num, fixed64)
 }
 
-func (w *writer) bytes(num byte, v []byte) {
+func (w *writer) bytesField(num byte, v []byte) {
 	if len(v) > 0 {
-		w.bytesEvenIfEmpty(num, v)
+		w.bytesFieldEvenIfEmpty(num, v)
 	}
 }
 
-// bytesEvenIfEmpty writes a bytes field even if it is empty.
-func (w *writer) bytesEvenIfEmpty(num byte, v []byte) {
+// bytesFieldEvenIfEmpty writes a bytes field even if it is empty.
+func (w *writer) bytesFieldEvenIfEmpty(num byte, v []byte) {
 	end := w.pos
-	w.raw(v)
+	w.prependRaw(v)
 	w.prependHeader(num, end)
 }
 
@@ -88,7 +88,7 @@ func (w *writer) prependHeader(num byte, end int) {
 	w.tag(num, lengthDelimited)
 }
 
-func (w *writer) raw(v []byte) {
+func (w *writer) prependRaw(v []byte) {
 	w.pos -= len(v)
 	if w.b != nil {
 		copy(w.b[w.pos:], v)

@@ -55,11 +55,11 @@ type Options struct {
 // not accept in time are dropped and counted.
 type Exporter struct {
 	Options
-	conn          *grpc.ClientConn
-	parentLimiter *rate.Limiter
-	queue         chan request
-	warnLimiter   rate.Sometimes
-	sent, dropped atomic.Uint64 // counted in requests, not spans
+	conn                 *grpc.ClientConn
+	parentSampledLimiter *rate.Limiter
+	queue                chan request
+	warnLimiter          rate.Sometimes
+	sent, dropped        atomic.Uint64 // counted in requests, not spans
 }
 
 // request is a completed request that awaits export.
@@ -80,8 +80,8 @@ func New(o Options) (*Exporter, error) {
 		grpc.WithDisableServiceConfig())
 	return &Exporter{
 		Options: o, conn: conn, queue: make(chan request, queueSize),
-		parentLimiter: rate.NewLimiter(maxParentSampledPerSecond, maxParentSampledPerSecond),
-		warnLimiter:   rate.Sometimes{Interval: warnInterval},
+		parentSampledLimiter: rate.NewLimiter(maxParentSampledPerSecond, maxParentSampledPerSecond),
+		warnLimiter:          rate.Sometimes{Interval: warnInterval},
 	}, err
 }
 
@@ -92,7 +92,7 @@ func (e *Exporter) Close() error { return e.conn.Close() }
 // sampling decision applies, subject to a rate limit.
 func (e *Exporter) ShouldSample(header string) bool {
 	if p, valid := parseTraceparent(header); valid {
-		return p.sampled && e.parentLimiter.Allow()
+		return p.sampled && e.parentSampledLimiter.Allow()
 	}
 	return rand.Float64() < e.SampleRatio
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// syncAcceptor advances the acceptor to the Paxos instance that decides the next epoch, loading its
+// advanceAcceptor advances the acceptor to the Paxos instance that decides the next epoch, loading its
 // durable state if necessary, and returns the current epoch. The caller must hold acceptorLock,
 // unless d is still being constructed.
-func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
-	snap := d.opts.State.Snapshot()
+func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
+	snap := d.opts.Metadata.Snapshot()
 	cur := snap.Epoch
 	if d.incarnation != snap.Incarnation {
 		d.acceptor, d.incarnation = nil, snap.Incarnation
@@ -57,7 +57,7 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 		if err != nil {
 			return nil, err
 		}
-		if err := d.opts.State.Catalog().BlockBucketChanges(ctx, e, true); err != nil {
+		if err := d.opts.Metadata.Catalog().BlockBucketChanges(ctx, e, true); err != nil {
 			return nil, err
 		}
 	}
@@ -67,7 +67,7 @@ func (d *Decider) syncAcceptor(ctx context.Context) (*ring.Epoch, error) {
 
 // Handle processes a Paxos prepare or accept request from a peer or from this node. It persists the
 // acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest,
-// paxos.ErrSetup, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
+// paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
 func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
@@ -80,7 +80,7 @@ func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) 
 		return nil, err
 	}
 	defer release()
-	cur, err := d.syncAcceptor(ctx)
+	cur, err := d.advanceAcceptor(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -97,9 +97,9 @@ func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) 
 // prepare handles a prepare request. A promise includes this node's unfinished bucket creations
 // (reservations), which the proposer should complete before the epoch changes.
 func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (*pb.DecideReply, error) {
-	reply, err := d.persistReply(d.acceptor.Prepare(req.GetInstance(), b))
+	reply, err := d.persistAndBuildReply(d.acceptor.Prepare(req.GetInstance(), b))
 	if err == nil && reply.GetKind() == pb.DecideReply_KIND_PROMISED {
-		reply.Claims, err = d.opts.State.Catalog().PendingReservations(ctx)
+		reply.Claims, err = d.opts.Metadata.Catalog().PendingReservations(ctx)
 	}
 	return reply, err
 }
@@ -113,28 +113,28 @@ func (d *Decider) accept(
 ) (*pb.DecideReply, error) {
 	instance := d.acceptor.OpenInstance()
 	if req.GetInstance() != instance.Number() || !instance.HasAcceptor(d.opts.ID) || !instance.HasAcceptor(b.Node) {
-		return d.persistReply(d.acceptor.Accept(req.GetInstance(), b, req.GetValue()))
+		return d.persistAndBuildReply(d.acceptor.Accept(req.GetInstance(), b, req.GetValue()))
 	}
 	e, encoded, err := decodeSuccessor(cur, req.GetValue())
 	if err != nil {
 		return nil, err
 	}
-	err = d.opts.State.Catalog().BlockBucketChanges(ctx, e, req.GetUnsettled())
-	if pending, ok := errors.AsType[*metadata.ReservationsError](err); ok {
+	err = d.opts.Metadata.Catalog().BlockBucketChanges(ctx, e, req.GetUnsettled())
+	if pending, ok := errors.AsType[*metadata.PendingReservationsError](err); ok {
 		return &pb.DecideReply{Kind: pb.DecideReply_KIND_UNSETTLED, Claims: pending.Reservations}, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	reply, err := d.persistReply(d.acceptor.Accept(req.GetInstance(), b, encoded))
-	if reply.GetKind() == pb.DecideReply_KIND_ACCEPTED && req.GetDocument() != d.opts.State.Fingerprint() {
-		reply.Document = d.opts.State.Document()
+	reply, err := d.persistAndBuildReply(d.acceptor.Accept(req.GetInstance(), b, encoded))
+	if reply.GetKind() == pb.DecideReply_KIND_ACCEPTED && req.GetDocument() != d.opts.Metadata.Fingerprint() {
+		reply.Document = d.opts.Metadata.EncodedDocument()
 	}
 	return reply, err
 }
 
-// persistReply persists the acceptor's record, if any, and converts its reply to a message.
-func (d *Decider) persistReply(r paxos.Reply, record *paxos.Record, err error) (*pb.DecideReply, error) {
+// persistAndBuildReply persists the acceptor's record, if any, and converts its reply to a message.
+func (d *Decider) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err error) (*pb.DecideReply, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -156,8 +156,8 @@ func (d *Decider) persistReply(r paxos.Reply, record *paxos.Record, err error) (
 	case paxos.Rejected:
 		reply.Kind = pb.DecideReply_KIND_REFUSED
 	case paxos.Decided, paxos.Obsolete:
-		reply.Kind, reply.Document = pb.DecideReply_KIND_DECIDED, d.opts.State.Document()
-	case paxos.Behind:
+		reply.Kind, reply.Document = pb.DecideReply_KIND_DECIDED, d.opts.Metadata.EncodedDocument()
+	case paxos.AcceptorBehind:
 		reply.Kind = pb.DecideReply_KIND_BEHIND
 	}
 	reply.Counter, reply.NodeId = ballotProto(r.Ballot)
@@ -171,16 +171,16 @@ func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 	return b.Counter, b.Node[:]
 }
 
-// AcceptedEpoch returns the epoch that this node has accepted but does not know to be decided, or
+// UndecidedEpoch returns the epoch that this node has accepted but does not know to be decided, or
 // nil. Its proposer may have failed. Proposing the epoch again completes the instance, either with
 // this epoch or with a competing one.
-func (d *Decider) AcceptedEpoch(ctx context.Context) *ring.Epoch {
+func (d *Decider) UndecidedEpoch(ctx context.Context) *ring.Epoch {
 	release, err := workers.Acquire(ctx, d.acceptorLock)
 	if err != nil {
 		return nil
 	}
 	defer release()
-	cur, err := d.syncAcceptor(ctx)
+	cur, err := d.advanceAcceptor(ctx)
 	if err != nil {
 		return nil
 	}

@@ -102,10 +102,10 @@ func TestMinority(t *testing.T) {
 		e := w.begin(w.epoch(0), 0, 1)
 		w.change(func() { w.dead[nodeID(2)], w.dead[nodeID(3)], w.dead[nodeID(4)] = true, true, true })
 		for _, at := range []int{0, 5} {
-			var m *MajorityError
+			var m *NoMajorityError
 			start := time.Now()
 			_, err := w.propose(at, e, time.Minute)
-			want := MajorityError{Number: 1, Required: 3, Live: 2, Members: 5}
+			want := NoMajorityError{Number: 1, Required: 3, Live: 2, Members: 5}
 			if !errors.As(err, &m) || *m != want || time.Since(start) > time.Second {
 				t.Errorf("node %d: %v", at, err)
 			}
@@ -225,7 +225,7 @@ func TestRecordForLaterInstance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
 		w.change(func() { w.dead[nodeID(2)] = true }) // so that node 1 counts
-		old := w.nodes[1].m.Document()
+		old := w.nodes[1].m.EncodedDocument()
 		begun := w.begin(w.epoch(0), 0, 1)
 		for _, e := range []*ring.Epoch{begun, must(begun.Abort())} {
 			if _, err := w.propose(0, e, time.Minute); err != nil {
@@ -238,7 +238,7 @@ func TestRecordForLaterInstance(t *testing.T) {
 		}
 		w.start(1)
 		ask := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 3, Counter: 1 << 30}
-		if _, err := w.nodes[1].d.Handle(t.Context(), nodeID(2), ask); !errors.Is(err, paxos.ErrSetup) {
+		if _, err := w.nodes[1].d.Handle(t.Context(), nodeID(2), ask); !errors.Is(err, paxos.ErrInvalidConfig) {
 			t.Errorf("too old a document: %v", err)
 		}
 		if _, err := w.nodes[1].m.SyncWith(t.Context(), nodeID(0)); err != nil {

@@ -40,7 +40,7 @@ type Decider struct {
 // New returns a Decider with the acceptor's state loaded from the store. It must be called before
 // the node serves peers, because an epoch that was accepted before a restart must again block
 // bucket creation (see Catalog.BlockBucketChanges). It returns an error for invalid options, a
-// store error or paxos.ErrRecord.
+// store error or paxos.ErrMalformedRecord.
 func New(o Options) (*Decider, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {
@@ -51,7 +51,7 @@ func New(o Options) (*Decider, error) {
 	if d.epoch() == nil {
 		return d, nil
 	}
-	if _, err := d.syncAcceptor(d.baseCtx); err != nil && !errors.Is(err, paxos.ErrSetup) {
+	if _, err := d.advanceAcceptor(d.baseCtx); err != nil && !errors.Is(err, paxos.ErrInvalidConfig) {
 		d.cancel()
 		return nil, fmt.Errorf("failed to read this node's Paxos state for the next ring epoch: %w", err)
 	}
@@ -66,7 +66,7 @@ func (d *Decider) Close() {
 }
 
 // epoch returns the newest epoch known to be decided, or nil before bootstrap.
-func (d *Decider) epoch() *ring.Epoch { return d.opts.State.Snapshot().Epoch }
+func (d *Decider) epoch() *ring.Epoch { return d.opts.Metadata.Snapshot().Epoch }
 
 // nextInstance returns the Paxos instance that decides the epoch after the snapshot's epoch.
 func nextInstance(s *metadata.Snapshot) (paxos.Instance, error) {

@@ -15,8 +15,8 @@ import (
 var (
 	// ErrProposalLost means that a different epoch was chosen for the proposed number.
 	ErrProposalLost = errors.New("a competing proposal was committed for this ring epoch")
-	// ErrMajority means that too few acceptors are alive.
-	ErrMajority = errors.New("a majority of members is not available")
+	// ErrNoMajority means that too few acceptors are alive.
+	ErrNoMajority = errors.New("a majority of members is not available")
 	// ErrOutcomeUnknown means that the epoch may have been chosen, or may still be chosen.
 	ErrOutcomeUnknown = errors.New("the ring epoch may or may not have been committed")
 	// ErrInvalidRequest means that a peer's message is malformed or invalid.
@@ -53,20 +53,20 @@ func (e *ProposalLostError) Error() string {
 // Unwrap makes a ProposalLostError match ErrProposalLost.
 func (e *ProposalLostError) Unwrap() error { return ErrProposalLost }
 
-// MajorityError reports that a proposal was not sent because too few acceptors are alive.
-type MajorityError struct {
+// NoMajorityError reports that a proposal was not sent because too few acceptors are alive.
+type NoMajorityError struct {
 	Number uint64
 	// Required is the size of a majority of Members, and Live is the number of live members.
 	Required, Live, Members int
 }
 
-func (e *MajorityError) Error() string {
+func (e *NoMajorityError) Error() string {
 	return fmt.Sprintf("epoch %d: %v: %d of %d members must be alive, but only %d are alive; nothing was changed",
-		e.Number, ErrMajority, e.Required, e.Members, e.Live)
+		e.Number, ErrNoMajority, e.Required, e.Members, e.Live)
 }
 
-// Unwrap makes a MajorityError match ErrMajority.
-func (e *MajorityError) Unwrap() error { return ErrMajority }
+// Unwrap makes a NoMajorityError match ErrNoMajority.
+func (e *NoMajorityError) Unwrap() error { return ErrNoMajority }
 
 // outcomeUnknown wraps the timeout or failure that hid a proposal's outcome in ErrOutcomeUnknown.
 func outcomeUnknown(number uint64, err error) error {
@@ -85,9 +85,9 @@ func RPCError(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.Is(err, ErrInvalidRequest), errors.Is(err, paxos.ErrRequest):
+	case errors.Is(err, ErrInvalidRequest), errors.Is(err, paxos.ErrInvalidRequest):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
-	case errors.Is(err, ErrAbstains), errors.Is(err, ErrAcceptorStopped), errors.Is(err, paxos.ErrSetup),
+	case errors.Is(err, ErrAbstains), errors.Is(err, ErrAcceptorStopped), errors.Is(err, paxos.ErrInvalidConfig),
 		errors.Is(err, metadata.ErrNotBootstrapped):
 		return rpcerr.NotReady("%v", err)
 	}

@@ -21,11 +21,11 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 	unknown := false
 	for _, i := range d.opts.Rand.Perm(len(acceptors)) {
 		to := acceptors[i]
-		if to == d.opts.ID || !d.opts.Members.Alive(to) || ctx.Err() != nil {
+		if to == d.opts.ID || !d.opts.Liveness.Alive(to) || ctx.Err() != nil {
 			continue
 		}
 		// The acceptor may lack the epoch on which the proposal is based.
-		_, err := d.opts.State.SyncWith(ctx, to)
+		_, err := d.opts.Metadata.SyncWith(ctx, to)
 		if err == nil {
 			var peerReply *pb.PeerReply
 			peerReply, err = d.opts.Peers.CallBulk(ctx, to, &pb.PeerRequest{
@@ -38,7 +38,7 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 				err = d.handleForwardReply(ctx, prop, reply)
 			}
 		}
-		if done, err := d.outcome(prop); done {
+		if done, err := d.checkDecided(prop); done {
 			return err
 		}
 		if errors.Is(err, ring.ErrInvalidTransition) {
@@ -48,7 +48,7 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 			lastErr = fmt.Errorf("node %s: %w", d.nodeName(to), err)
 		}
 	}
-	switch majority, refused := errors.AsType[*MajorityError](lastErr); {
+	switch majority, refused := errors.AsType[*NoMajorityError](lastErr); {
 	case ctx.Err() != nil:
 		return outcomeUnknown(prop.epoch.Number, errors.Join(context.Cause(ctx), lastErr))
 	case refused && !unknown:
@@ -63,10 +63,10 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.ProposeEpochReply) error {
 	switch m.GetOutcome() {
 	case pb.ProposeEpochReply_OUTCOME_DECIDED, pb.ProposeEpochReply_OUTCOME_LOST:
-		_, err := d.opts.State.MergeRemote(ctx, m.GetDocument())
+		_, err := d.opts.Metadata.MergeRemote(ctx, m.GetDocument())
 		return err
 	case pb.ProposeEpochReply_OUTCOME_REFUSED:
-		return &MajorityError{
+		return &NoMajorityError{
 			Number: prop.epoch.Number, Required: int(m.GetRequired()), Live: int(m.GetLive()),
 			Members: int(m.GetMembers()),
 		}
@@ -91,13 +91,13 @@ func (d *Decider) HandlePropose(ctx context.Context, req *pb.ProposeEpoch) (*pb.
 	}
 	_, err = d.propose(ctx, e, false)
 	reply := &pb.ProposeEpochReply{}
-	majority, refused := errors.AsType[*MajorityError](err)
+	majority, refused := errors.AsType[*NoMajorityError](err)
 	switch {
 	case err == nil:
-		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_DECIDED, d.opts.State.Document()
+		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_DECIDED, d.opts.Metadata.EncodedDocument()
 		return reply, nil
 	case errors.Is(err, ErrProposalLost):
-		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_LOST, d.opts.State.Document()
+		reply.Outcome, reply.Document = pb.ProposeEpochReply_OUTCOME_LOST, d.opts.Metadata.EncodedDocument()
 	case refused:
 		reply.Outcome = pb.ProposeEpochReply_OUTCOME_REFUSED
 		reply.Required, reply.Live, reply.Members =

@@ -48,7 +48,7 @@ func (s *memory) Meta(name string) ([]byte, error) {
 	return s.meta[name], nil
 }
 
-func (*memory) Adopt([16]byte, string) error { return nil }
+func (*memory) BindToCluster([16]byte, string) error { return nil }
 
 // crashingStore wraps a store and simulates a process crash at the write selected by left, either
 // before or after that write takes effect.
@@ -156,7 +156,7 @@ func (w *testCluster) start(i int) {
 	}
 	link := deciderLink{w, n}
 	d, err := New(Options{
-		ID: n.id, Store: n.plug, State: m, Members: link, Abstainer: link, Peers: link,
+		ID: n.id, Store: n.plug, Metadata: m, Liveness: link, Abstainer: link, Peers: link,
 		Rand: rand.New(rand.NewPCG(9, uint64(i))),
 	})
 	if err != nil {

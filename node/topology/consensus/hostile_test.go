@@ -38,7 +38,7 @@ func TestHandle(t *testing.T) {
 			"a stranger's":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
 		} {
 			if reply, err := d.Handle(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
-				!errors.Is(err, paxos.ErrRequest) || reply != nil {
+				!errors.Is(err, paxos.ErrInvalidRequest) || reply != nil {
 				t.Errorf("%s: %v, %v", name, reply, err)
 			}
 		}

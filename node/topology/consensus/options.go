@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Members reports whether a member seems reachable.
-type Members interface {
+// Liveness reports whether a member seems reachable.
+type Liveness interface {
 	Alive(ring.NodeID) bool
 }
 
@@ -32,9 +32,9 @@ type Options struct {
 	ID ring.NodeID
 	// Store persists the acceptor's record.
 	Store metadata.Store
-	// State holds the cluster metadata, whose epoch determines the open Paxos instance.
-	State     *metadata.Manager
-	Members   Members
+	// Metadata holds the cluster metadata, whose epoch determines the open Paxos instance.
+	Metadata  *metadata.Manager
+	Liveness  Liveness
 	Abstainer Abstainer
 	Peers     Peers
 	// Rand randomizes the backoff and the forwarding order. It must not be shared.
@@ -55,7 +55,7 @@ func (o *Options) Validate() error {
 	switch {
 	case o.ID.IsZero():
 		return errors.New("decide: no node id")
-	case o.Store == nil || o.State == nil || o.Members == nil || o.Abstainer == nil || o.Peers == nil || o.Rand == nil:
+	case o.Store == nil || o.Metadata == nil || o.Liveness == nil || o.Abstainer == nil || o.Peers == nil || o.Rand == nil:
 		return errors.New("decide: a required dependency is missing")
 	}
 	return nil

@@ -29,9 +29,9 @@ const (
 // node's metadata. Proposing the current epoch again succeeds. A node that is not an acceptor, or
 // that abstains, forwards the proposal to an acceptor.
 //
-// Propose returns a *ProposalLostError if a different epoch was chosen, and a *MajorityError or
+// Propose returns a *ProposalLostError if a different epoch was chosen, and a *NoMajorityError or
 // ring.ErrInvalidTransition if the proposal was rejected. On a timeout, it returns
-// ErrOutcomeUnknown, wrapping the context's error. It can also return paxos.ErrSetup,
+// ErrOutcomeUnknown, wrapping the context's error. It can also return paxos.ErrInvalidConfig,
 // ErrAcceptorStopped or a store error.
 func (d *Decider) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, error) {
 	return d.propose(ctx, e, true)
@@ -53,16 +53,16 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 			e.Number, context.Cause(ctx))
 	}
 	defer release()
-	snap := d.opts.State.Snapshot()
+	snap := d.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, fmt.Errorf("%w: this node is not in a cluster yet", ring.ErrInvalidTransition)
 	}
 	if e.Number > snap.Epoch.Number+1 {
 		d.catchUp(ctx, snap.Epoch)
-		snap = d.opts.State.Snapshot()
+		snap = d.opts.Metadata.Snapshot()
 	}
 	prop := &proposal{epoch: e, value: ring.AppendEpoch(nil, e)}
-	if done, err := d.outcome(prop); done {
+	if done, err := d.checkDecided(prop); done {
 		return e, err
 	}
 	if err := snap.Epoch.Follows(e); err != nil {
@@ -88,10 +88,10 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 // catchUp exchanges metadata with one live member at a time until it learns an epoch after cur.
 func (d *Decider) catchUp(ctx context.Context, cur *ring.Epoch) {
 	for _, m := range cur.Base.Members() {
-		if m.ID == d.opts.ID || !d.opts.Members.Alive(m.ID) {
+		if m.ID == d.opts.ID || !d.opts.Liveness.Alive(m.ID) {
 			continue
 		}
-		if _, err := d.opts.State.SyncWith(ctx, m.ID); err == nil && d.epoch().Number > cur.Number {
+		if _, err := d.opts.Metadata.SyncWith(ctx, m.ID); err == nil && d.epoch().Number > cur.Number {
 			return
 		}
 	}
@@ -104,9 +104,9 @@ type proposal struct {
 	instance paxos.Instance
 }
 
-// outcome reports whether the local metadata shows the proposal's epoch number as decided. If so,
+// checkDecided reports whether the local metadata shows the proposal's epoch number as decided. If so,
 // err is nil only if the proposed epoch is known to have won.
-func (d *Decider) outcome(prop *proposal) (done bool, err error) {
+func (d *Decider) checkDecided(prop *proposal) (done bool, err error) {
 	cur := d.epoch()
 	switch {
 	case cur.Number < prop.epoch.Number:
@@ -119,11 +119,11 @@ func (d *Decider) outcome(prop *proposal) (done bool, err error) {
 	return true, &ProposalLostError{Number: prop.epoch.Number, Winner: cur}
 }
 
-// checkMajorityLive returns a *MajorityError unless a majority of the acceptors are alive.
+// checkMajorityLive returns a *NoMajorityError unless a majority of the acceptors are alive.
 func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
-	e := &MajorityError{Number: instance.Number(), Required: instance.Majority(), Members: len(instance.Acceptors())}
+	e := &NoMajorityError{Number: instance.Number(), Required: instance.Majority(), Members: len(instance.Acceptors())}
 	for _, id := range instance.Acceptors() {
-		if id == d.opts.ID || d.opts.Members.Alive(id) {
+		if id == d.opts.ID || d.opts.Liveness.Alive(id) {
 			e.Live++
 		}
 	}
@@ -147,12 +147,12 @@ func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	for {
 		step, err := d.runBallot(ctx, prop, p)
 		if err == nil && step.Action == paxos.Chosen {
-			return d.install(ctx, prop, step)
+			return d.installAndAnnounce(ctx, prop, step)
 		}
-		if done, err := d.outcome(prop); done {
+		if done, err := d.checkDecided(prop); done {
 			return err
 		}
-		if errors.Is(err, ErrAcceptorStopped) || errors.Is(err, paxos.ErrSetup) {
+		if errors.Is(err, ErrAcceptorStopped) || errors.Is(err, paxos.ErrInvalidConfig) {
 			return err
 		}
 		if err != nil {
@@ -166,9 +166,9 @@ func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	}
 }
 
-// install installs the chosen epoch and announces it. The announcement is an optimization, because
+// installAndAnnounce installs the chosen epoch and announces it. The announcement is an optimization, because
 // other nodes also learn the epoch through gossip.
-func (d *Decider) install(ctx context.Context, prop *proposal, step paxos.Step) error {
+func (d *Decider) installAndAnnounce(ctx context.Context, prop *proposal, step paxos.Step) error {
 	chosen := prop.epoch
 	if !step.IsOwnValue {
 		var err error
@@ -179,7 +179,7 @@ func (d *Decider) install(ctx context.Context, prop *proposal, step paxos.Step) 
 	// The epoch is already chosen, so install it even if the caller's deadline has passed.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
 	defer cancel()
-	if err := d.opts.State.InstallEpoch(ctx, chosen); err != nil {
+	if err := d.opts.Metadata.InstallEpoch(ctx, chosen); err != nil {
 		return outcomeUnknown(prop.epoch.Number, err)
 	}
 	d.opts.Logger.Info("epoch committed", "epoch", chosen.Number, "joint", chosen.Joint(), "own", step.IsOwnValue)
@@ -194,15 +194,15 @@ func (d *Decider) install(ctx context.Context, prop *proposal, step paxos.Step) 
 // the new epoch.
 func (d *Decider) announceEpoch(instance paxos.Instance) {
 	to := slices.Clone(instance.Acceptors())
-	for _, m := range d.opts.State.Snapshot().Members() {
+	for _, m := range d.opts.Metadata.Snapshot().Members() {
 		if !instance.HasAcceptor(m.ID) {
 			to = append(to, m.ID)
 		}
 	}
 	for _, id := range to {
-		if id != d.opts.ID && d.opts.Members.Alive(id) && d.baseCtx.Err() == nil {
+		if id != d.opts.ID && d.opts.Liveness.Alive(id) && d.baseCtx.Err() == nil {
 			d.announcements.Go(func() {
-				if _, err := d.opts.State.SyncWith(d.baseCtx, id); err != nil {
+				if _, err := d.opts.Metadata.SyncWith(d.baseCtx, id); err != nil {
 					d.opts.Logger.Debug("failed to send the new ring epoch to a node",
 						"node", d.nodeName(id), "error", err)
 				}
@@ -254,11 +254,11 @@ func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Propos
 			if step = (paxos.Step{}); a.err == nil {
 				step = p.Handle(a.from, a.reply)
 			} else if err = fmt.Errorf("node %s: %w", d.nodeName(a.from), a.err); a.from == d.opts.ID {
-				p.Timeout() // a proposer cannot continue without its own acceptor
+				p.OnTimeout() // a proposer cannot continue without its own acceptor
 				return paxos.Step{}, err
 			}
 		case <-ctx.Done():
-			return p.Timeout(), err
+			return p.OnTimeout(), err
 		}
 	}
 }
@@ -280,7 +280,7 @@ func (d *Decider) callAcceptor(
 	}
 	for sends := 1; ; sends++ {
 		if req.Step == pb.Decide_STEP_ACCEPT {
-			req.Document = d.opts.State.Fingerprint()
+			req.Document = d.opts.Metadata.Fingerprint()
 		}
 		m, err := d.send(ctx, to, req)
 		if err != nil {
@@ -289,18 +289,18 @@ func (d *Decider) callAcceptor(
 		retry := false
 		switch {
 		case m.GetKind() == pb.DecideReply_KIND_BEHIND && to != d.opts.ID:
-			_, err = d.opts.State.SyncWith(ctx, to)
+			_, err = d.opts.Metadata.SyncWith(ctx, to)
 			retry = true
 		case m.GetKind() == pb.DecideReply_KIND_UNSETTLED:
 			d.resolveReservations(ctx, to, m.GetClaims())
 			if to != d.opts.ID {
-				_, err = d.opts.State.SyncWith(ctx, to)
+				_, err = d.opts.Metadata.SyncWith(ctx, to)
 			}
 			retry = true
 		case m.GetKind() == pb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
 			d.resolveReservations(ctx, to, m.GetClaims()) // do it now: the accept phase blocks bucket creation
 		case len(m.GetDocument()) > 0:
-			_, err = d.opts.State.MergeRemote(ctx, m.GetDocument())
+			_, err = d.opts.Metadata.MergeRemote(ctx, m.GetDocument())
 		}
 		switch {
 		case err != nil:
@@ -320,13 +320,13 @@ func (d *Decider) callAcceptor(
 
 // resolveReservations tries to complete the bucket creations that are pending on an acceptor.
 func (d *Decider) resolveReservations(ctx context.Context, node ring.NodeID, reservations []byte) {
-	if err := d.opts.State.Catalog().ResolveReservations(ctx, reservations); err != nil {
+	if err := d.opts.Metadata.Catalog().ResolveReservations(ctx, reservations); err != nil {
 		d.opts.Logger.Info("failed to finish creating pending buckets before the topology change",
 			"node", d.nodeName(node), "error", err)
 	}
 }
 
-func (d *Decider) nodeName(id ring.NodeID) string { return d.opts.State.Snapshot().NodeName(id) }
+func (d *Decider) nodeName(id ring.NodeID) string { return d.opts.Metadata.Snapshot().NodeName(id) }
 
 func (d *Decider) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if to == d.opts.ID {

@@ -140,13 +140,13 @@ func (v *View) findReplacement(c *pb.RingChange) (Node, error) {
 		"there is no replacement for node %s yet; start a node with that name and an empty data directory", c.GetNode())
 }
 
-// withNodeNames replaces the node IDs in a ring.ErrChange message with node names, which package
+// withNodeNames replaces the node IDs in a ring.ErrInvalidChange message with node names, which package
 // ring does not know.
 func (v *View) withNodeNames(err error) error {
-	if !errors.Is(err, ring.ErrChange) {
+	if !errors.Is(err, ring.ErrInvalidChange) {
 		return err
 	}
-	text := strings.TrimPrefix(err.Error(), ring.ErrChange.Error()+": ")
+	text := strings.TrimPrefix(err.Error(), ring.ErrInvalidChange.Error()+": ")
 	for _, n := range v.Nodes {
 		text = strings.ReplaceAll(text, n.ID.String(), n.Name)
 	}

@@ -20,8 +20,8 @@ func (v *View) findBucket(c *pb.RingChange) (Bucket, error) {
 	return Bucket{}, &Error{ErrUnknownBucket, fmt.Sprintf("bucket %q does not exist", c.GetBucket())}
 }
 
-// stageReplicas validates a replication factor change and fills in its derived fields.
-func (v *View) stageReplicas(req *pb.RingChange) (*pb.RingChange, error) {
+// validateReplicasChange validates a replication factor change and fills in its derived fields.
+func (v *View) validateReplicasChange(req *pb.RingChange) (*pb.RingChange, error) {
 	b, err := v.findBucket(&pb.RingChange{Bucket: req.GetBucket()})
 	if err != nil {
 		return nil, err

@@ -15,9 +15,9 @@ import (
 func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, error) {
 	switch req.GetKind() {
 	case pb.RingChange_KIND_SPLIT:
-		return v.stageSplit(req)
+		return v.validateSplit(req)
 	case pb.RingChange_KIND_REPLICAS:
-		return v.stageReplicas(req)
+		return v.validateReplicasChange(req)
 	}
 	n, err := v.findNode(req.GetNodeId(), req.GetNode(), req.GetKind() != pb.RingChange_KIND_ADD)
 	if err != nil {
@@ -40,7 +40,7 @@ func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, e
 		}
 		out.Gone, out.Forced = true, force
 	case pb.RingChange_KIND_REPLACE:
-		return v.stageReplace(req, n, out)
+		return v.validateReplace(req, n, out)
 	case pb.RingChange_KIND_WEIGHT:
 		if out.Weight = req.GetWeight(); out.Weight == 0 {
 			return nil, refusef("the weight must be at least 1; if node %s should own no data, decommission it (starling cluster leave)",
@@ -75,10 +75,10 @@ func (v *View) checkCanJoin(n Node) error {
 	return nil
 }
 
-// stageReplace validates a node replacement and completes out. A dead member can be replaced
+// validateReplace validates a node replacement and completes out. A dead member can be replaced
 // without naming a replacement: a node that has lost its disk restarts under its old name, possibly
 // after the change is staged.
-func (v *View) stageReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*pb.RingChange, error) {
+func (v *View) validateReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*pb.RingChange, error) {
 	observers := old.seenAliveBy()
 	out.Gone = len(observers) == 0
 	if len(req.GetWithId()) == 0 && (req.GetWith() == "" || req.GetWith() == old.Name) {
@@ -96,7 +96,7 @@ func (v *View) stageReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*
 	return out, v.checkCanJoin(replacement)
 }
 
-func (v *View) stageSplit(req *pb.RingChange) (*pb.RingChange, error) {
+func (v *View) validateSplit(req *pb.RingChange) (*pb.RingChange, error) {
 	want, have := int(min(req.GetPartitions(), 2*ring.MaxPartitions)), v.Epoch.Partitions()
 	if want <= have || want > ring.MaxPartitions || bits.OnesCount(uint(want)) != 1 {
 		return nil, refusef("cannot change the number of partitions from %d to %d: the new number must be a power of two, larger than the current number, and at most %d",

@@ -88,17 +88,17 @@ func loadCommand(out io.Writer) *cobra.Command {
 }
 
 // open connects to a store. It returns the same items and values that `starling bench` uses.
-func (l *load) open(ctx context.Context, name string, callers int) (*others.Store, *bench.Items, *bench.Values, error) {
+func (l *load) open(ctx context.Context, name string, callers int) (*others.Store, *bench.KeySpace, *bench.ValueGenerator, error) {
 	connect, known := stores[name]
 	if !known || len(l.addrs) == 0 {
 		return nil, nil, nil, fmt.Errorf("no such store, or no --addrs")
 	}
-	items, err := bench.NewItems(l.items, false, 0)
+	items, err := bench.NewKeySpace(l.items, false, 0)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	s, err := connect(ctx, l.addrs, callers)
-	return s, items, bench.NewValues(l.bytes, 1), err
+	return s, items, bench.NewValueGenerator(l.bytes, 1), err
 }
 
 // store writes all items.
@@ -176,8 +176,8 @@ func (l *load) servers() (all []bench.Metrics) {
 	return all
 }
 
-// target adapts a store to a bench.Target.
-func target(s *others.Store) bench.Target {
+// target adapts a store to a bench.ExecuteFunc.
+func target(s *others.Store) bench.ExecuteFunc {
 	return func(ctx context.Context, caller int, op bench.Op) error {
 		switch op.Kind {
 		case bench.Read:

@@ -166,8 +166,8 @@ func (s *suite) run(ctx context.Context, name, workload string) (report, error) 
 	if err != nil {
 		return report{}, err
 	}
-	cpu := bench.PerMillion(l.ServerCPU, l.Result.All.Done)
-	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillion(l.CPU, l.Result.All.Done)}, nil
+	cpu := bench.PerMillionOps(l.ServerCPU, l.Result.All.Done)
+	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.All.Done)}, nil
 }
 
 // bench runs `starling bench` on a regular or a linearizable bucket.

@@ -6,8 +6,8 @@ var antiEntropyEdits = []edit{
 		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
 
 	// Watermarks and tombstone GC.
-	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
-		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Current() }`),
+	insertBefore("storage/watermarks.go", "return min(causal.PurgeCutoff(",
+		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
 	insertAfter("antientropy/watermark/table.go", "max(c.GCThreshold, gcThreshold), true",
 		`if planted.Is("floor-from-gossip") { c.LowWatermark, c.Rebuilding = c.GCThreshold, false }`),
@@ -31,7 +31,7 @@ var antiEntropyEdits = []edit{
 			for _, id := range early.Coordinators() {
 				early.processIDs[id] = 1
 			}
-			for _, pair := range early.Pairs() {
+			for _, pair := range early.PairsToSync() {
 				_, earlyErrs[pairKey{pair.A, pair.B, pair.Group}] = r.opts.Peer.Sync(ctx, pair)
 			}
 		}`),

@@ -25,6 +25,6 @@ var paxosEdits = []edit{
 	extend("coordinator/evaluate.go", "holds = !seen.SawValue()", `|| planted.Is("context-outlives-purge")`),
 	replace("coordinator/paxos_batch.go", "!w.state.MaybeRetried(w.req.Write.RequestID):",
 		`(!w.state.MaybeRetried(w.req.Write.RequestID) || planted.Is("sum-of-lost-proposal")):`),
-	extend("storage/vote.go", "return r.Unvoted", `&& !planted.Is("repair-votes")`),
+	extend("storage/vote.go", "return r.StoredWithoutVote", `&& !planted.Is("repair-votes")`),
 	extend("storage/vote.go", "For(v.Group, v.Key.Token).Rebuilding", `&& !planted.Is("rebuilt-copy-votes")`),
 }

@@ -41,7 +41,7 @@ var rebalanceEdits = []edit{
 	insertAfter("coordinator/read_plan.go", "append(plan.OwnerSets, set)\n\t}",
 		`if len(plan.OwnerSets) > 0 && planted.Is("read-next-alone") { plan.OwnerSets = plan.OwnerSets[1:] }`),
 	insertAfter("coordinator/read_plan.go", "for i, id := range pl.nodes[:pl.numOwners] {",
-		`if pl.layouts != nil && !pl.layouts[1].Replicas.Has(i) && planted.Is("read-next-alone") { continue }`),
+		`if pl.layoutOwnerSets != nil && !pl.layoutOwnerSets[1].Replicas.Has(i) && planted.Is("read-next-alone") { continue }`),
 	extend("node/handoff/sender.go", "return ok && snap.Bootstrapped()", `&& !planted.Is("hint-to-old-owner")`),
 
 	// The conditions for completing a rebalance.

@@ -14,7 +14,7 @@ var replicationEdits = []edit{
 	// Hinted handoff.
 	extend("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
 	replace("hinted/pass.go", "HintAck{Hint: hints[i]}",
-		"HintAck{Hint: hints[i], SentDigest: state.Digest(), Drop: !p.o.Sender.Owns(hints[i].Key)}"),
+		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
 	extend("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest", `&& !planted.Is("settle-changed-hint")`),
@@ -23,8 +23,8 @@ var replicationEdits = []edit{
 	insertAfter("coordinator/messages.go", "type WriteRequest struct {", "Handoff bool"),
 	insertAfter("node/replica/service.go", "metadata.PolicyFromProto(h.GetConflict())",
 		`out.Handoff = planted.Is("hint-overwrites")`),
-	insertAfter("node/replica/replica.go", "append(merges, storage.Merge{", "Overwrite: req.Handoff,"),
-	insertAfter("storage/merge.go", "type Merge struct {", "Overwrite bool"),
+	insertAfter("node/replica/replica.go", "append(merges, storage.MergeRequest{", "Overwrite: req.Handoff,"),
+	insertAfter("storage/merge.go", "type MergeRequest struct {", "Overwrite bool"),
 	insertAfter("storage/merge.go", "merged := s.mergeAndPurge(it, m)", "if m.Overwrite { merged = m.State }"),
 
 	// Quorums.
