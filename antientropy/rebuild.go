@@ -42,9 +42,9 @@ func (r *Rebuild) MarkSynced(id ring.NodeID, lowWatermark causal.HLC, trusted bo
 	r.syncedOwners[id] = rebuildSource{lowWatermark, trusted}
 }
 
-// FinalWatermarks reports whether the replica has synced with all other owners and, if so, returns its new
-// watermarks. The low watermark is the highest among the trusted owners. If no owner is trusted,
-// all owners keep their combined data and restart from zero watermarks.
+// FinalWatermarks reports whether the replica has synced with all other owners and, if so, returns
+// its new watermarks. The low watermark is the highest among the trusted owners. If no owner is
+// trusted, all owners keep their combined data and restart from zero watermarks.
 func (r *Rebuild) FinalWatermarks(others []ring.NodeID) (lowWatermark, gcThreshold causal.HLC, finished bool) {
 	anyTrusted := false
 	for _, id := range others {

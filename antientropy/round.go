@@ -13,8 +13,8 @@ import (
 // replication factor share a group, except that a bucket whose factor was changed has its own.
 type GroupPartition struct{ Group, Partition int }
 
-// RoundParticipants lists the nodes that take part in a partition's watermark round. Coordinators holds
-// the eligible coordinators, which include the owners.
+// RoundParticipants lists the nodes that take part in a partition's watermark round. Coordinators
+// holds the eligible coordinators, which include the owners.
 type RoundParticipants struct {
 	GroupPartition
 	Owners, Coordinators []ring.NodeID
@@ -69,7 +69,8 @@ func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
-		p := &partitionState{RoundParticipants: s, minWatermark: causal.MaxHLC, pendingPairs: make(map[[2]ring.NodeID]bool)}
+		p := &partitionState{RoundParticipants: s, minWatermark: causal.MaxHLC,
+			pendingPairs: make(map[[2]ring.NodeID]bool)}
 		for i, a := range s.Owners {
 			for _, b := range s.Owners[i+1:] {
 				p.pendingPairs[sortedPair(a, b)] = true
@@ -174,7 +175,8 @@ func toSet(list []uint32) map[int]bool {
 	return out
 }
 
-// PairsToSync returns the anti-entropy sessions to run. Call it after all coordinators have replied.
+// PairsToSync returns the anti-entropy sessions to run. Call it after all coordinators have
+// replied.
 func (r *Round) PairsToSync() []OwnerPair {
 	type pairKey struct {
 		pair [2]ring.NodeID
@@ -207,8 +209,8 @@ func (r *Round) PairsToSync() []OwnerPair {
 	return out
 }
 
-// failUnlessAllClosed fails the partition unless all its coordinators have closed the round's timestamp
-// to new writes.
+// failUnlessAllClosed fails the partition unless all its coordinators have closed the round's
+// timestamp to new writes.
 func (r *Round) failUnlessAllClosed(p *partitionState) {
 	for _, id := range p.Coordinators {
 		if r.processIDs[id] == 0 {
@@ -249,8 +251,8 @@ func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err
 	}
 }
 
-// WatermarkUpdates returns the watermark updates to send to the owners. Call it after FailIfRestarted has been
-// called for every coordinator.
+// WatermarkUpdates returns the watermark updates to send to the owners. Call it after
+// FailIfRestarted has been called for every coordinator.
 func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
 	for _, p := range r.parts {

@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// RoundAssignment lists the partitions whose watermark rounds a node leads at an epoch. A node leads a
-// partition if it is the first reachable owner.
+// RoundAssignment lists the partitions whose watermark rounds a node leads at an epoch. A node
+// leads a partition if it is the first reachable owner.
 type RoundAssignment struct {
 	Epoch uint64
 	Parts []RoundParticipants
@@ -108,8 +108,8 @@ func NewRoundLeader(o RoundOptions) *RoundLeader {
 	}
 }
 
-// ShortenBackoff shortens the backoff of repeatedly failing partitions, because the cause may be gone. It
-// does not block.
+// ShortenBackoff shortens the backoff of repeatedly failing partitions, because the cause may be
+// gone. It does not block.
 func (r *RoundLeader) ShortenBackoff() {
 	r.mu.Lock()
 	next := r.opts.Now().Add(min(maxStartDelay, r.opts.Interval))

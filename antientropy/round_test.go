@@ -72,7 +72,8 @@ func TestRound(t *testing.T) {
 			for i, p := range r.PartitionsToClose(id) {
 				floor := causal.HLC(rng.IntN(90))
 				a.Floors = append(a.Floors, uint64(floor))
-				if s := parts[slices.IndexFunc(parts, func(s RoundParticipants) bool { return s.GroupPartition == p })]; slices.Contains(s.Owners, id) {
+				if s := parts[slices.IndexFunc(parts,
+					func(s RoundParticipants) bool { return s.GroupPartition == p })]; slices.Contains(s.Owners, id) {
 					floors[p] = min(floors[p], floor)
 				}
 				if may(30) {

@@ -56,8 +56,8 @@ func New(o Options) *Runner {
 	}
 }
 
-// ScheduleNow makes a session with a peer due immediately. Call it when the peer comes back up. It does
-// not block.
+// ScheduleNow makes a session with a peer due immediately. Call it when the peer comes back up. It
+// does not block.
 func (r *Runner) ScheduleNow(id ring.NodeID) {
 	r.mu.Lock()
 	if p := r.peers[id]; p != nil {
@@ -271,9 +271,9 @@ func (r *Runner) reschedule(id ring.NodeID, err error) {
 	p.nextDue = now.Add(r.opts.Interval - r.opts.Interval/20 + r.jitter(r.opts.Interval/10))
 }
 
-// OldestSyncTime returns the time of the last successful session with the least recently synced peer,
-// or false if there are no peers. A peer that has never been synced counts from when it was first
-// scheduled.
+// OldestSyncTime returns the time of the last successful session with the least recently synced
+// peer, or false if there are no peers. A peer that has never been synced counts from when it was
+// first scheduled.
 func (r *Runner) OldestSyncTime() (time.Time, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

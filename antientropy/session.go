@@ -290,9 +290,9 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 	}
 }
 
-// correctLeafHashes handles Merkle tree leaves whose hashes differed although their items match. Either one
-// side's leaf hash is wrong or the leaf changed after the comparison. It recomputes the local
-// hashes and, if they were correct, asks the peer to recompute its own.
+// correctLeafHashes handles Merkle tree leaves whose hashes differed although their items match.
+// Either one side's leaf hash is wrong or the leaf changed after the comparison. It recomputes the
+// local hashes and, if they were correct, asks the peer to recompute its own.
 func (sess *session) correctLeafHashes(ctx context.Context, shared SharedGroup, first, last int) error {
 	numWrong, err := rehashLeaves(ctx, sess.opts.Store, shared, first, last)
 	sess.numCorrectedLeaves += numWrong
@@ -386,7 +386,8 @@ func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
 func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) storage.MergeRequest {
 	k, _ := decodeKey(key) // the key is local or was validated by fetchItems
 	policy, _ := shared.policy(k.Bucket)
-	return storage.MergeRequest{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true, Epoch: sess.plan.Epoch}
+	return storage.MergeRequest{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true,
+		Epoch: sess.plan.Epoch}
 }
 
 // reconcile merges the fetched items locally and pushes the items that the peer lacks.

@@ -165,7 +165,8 @@ func (p *pair) version(value string) causal.State {
 func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 	p.t.Helper()
 	for _, i := range on {
-		if err := errors.Join(p.stores[i].Merge(p.t.Context(), []storage.MergeRequest{{Key: k, State: s, Sync: false}})...); err != nil {
+		if err := errors.Join(p.stores[i].Merge(p.t.Context(),
+			[]storage.MergeRequest{{Key: k, State: s, Sync: false}})...); err != nil {
 			p.t.Fatal(err)
 		}
 	}
@@ -223,7 +224,8 @@ func TestExchangeConverges(t *testing.T) {
 			s := p.version(fmt.Sprint(r.Uint64()))
 			on := [][]int{{0}, {1}, {0, 1}}[r.IntN(3)]
 			for _, i := range on {
-				if err := errors.Join(p.stores[i].Merge(t.Context(), []storage.MergeRequest{{Key: k, Policy: policy, State: s}})...); err != nil {
+				if err := errors.Join(p.stores[i].Merge(t.Context(),
+					[]storage.MergeRequest{{Key: k, Policy: policy, State: s}})...); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -145,18 +145,18 @@ func (c *Clock) Bound() HLC {
 	return c.bound
 }
 
-// RaiseBound increases the upper bound, ignoring a lower value. The caller must already have persisted
-// bound. The new bound should exceed both the wall time and [Clock.Latest], but by less than the
-// maximum offset, because a restarted node resumes from the bound and its peers reject timestamps
-// that are further ahead.
+// RaiseBound increases the upper bound, ignoring a lower value. The caller must already have
+// persisted bound. The new bound should exceed both the wall time and [Clock.Latest], but by less
+// than the maximum offset, because a restarted node resumes from the bound and its peers reject
+// timestamps that are further ahead.
 func (c *Clock) RaiseBound(bound HLC) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.bound = max(c.bound, bound)
 }
 
-// AheadOfWallTime returns how far [Clock.Latest] is ahead of the wall time, or zero. It is meant for
-// monitoring: a persistently positive value indicates that a peer's clock is fast.
+// AheadOfWallTime returns how far [Clock.Latest] is ahead of the wall time, or zero. It is meant
+// for monitoring: a persistently positive value indicates that a peer's clock is fast.
 func (c *Clock) AheadOfWallTime() time.Duration {
 	return max(0, c.Latest().Time().Sub(c.now()))
 }

@@ -127,8 +127,8 @@ func (d *decoder) uvarint() uint64 {
 	return x
 }
 
-// listLen decodes the length of a list whose elements take at least size bytes each. It fails if the
-// remaining input is too short for the list, so the result is safe to allocate.
+// listLen decodes the length of a list whose elements take at least size bytes each. It fails if
+// the remaining input is too short for the list, so the result is safe to allocate.
 func (d *decoder) listLen(size int) int {
 	start := d.pos
 	n := d.uvarint()

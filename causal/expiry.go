@@ -12,8 +12,8 @@ import (
 // MaxTTL is the longest time to live, 100 years of 365 days. For a longer lifetime, use no TTL.
 const MaxTTL = 100 * 365 * 24 * time.Hour
 
-// IsValidTTL reports whether ms is a valid TTL in milliseconds, from 1 to [MaxTTL]. A millisecond is
-// the resolution of an HLC.
+// IsValidTTL reports whether ms is a valid TTL in milliseconds, from 1 to [MaxTTL]. A millisecond
+// is the resolution of an HLC.
 func IsValidTTL(ms int64) bool { return ms >= 1 && ms <= MaxTTL.Milliseconds() }
 
 // expirationTime returns the physical time of h plus ttl, rounded up to a millisecond and capped at

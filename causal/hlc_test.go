@@ -94,7 +94,8 @@ func TestClockStopsAtItsBound(t *testing.T) {
 	bound := NewHLC(1000, 5)
 	c, now := testClock(bound) // restarted within the bound of its last run
 	var e *BoundError
-	if _, err := c.Now(); !errors.Is(err, ErrClockBound) || !errors.As(err, &e) || e.Wanted != bound+1 || e.Bound != bound {
+	if _, err := c.Now(); !errors.Is(err, ErrClockBound) || !errors.As(err, &e) || e.Wanted != bound+1 ||
+		e.Bound != bound {
 		t.Fatal(err)
 	}
 	if c.Latest() != bound || c.Bound() != bound {

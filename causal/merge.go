@@ -158,7 +158,8 @@ func indexOf(vs []Version, d Dot) int {
 	return i
 }
 
-// mergeKeepingHighest keeps the highest version, according to compare, that neither side has purged.
+// mergeKeepingHighest keeps the highest version, according to compare, that neither side has
+// purged.
 func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version {
 	va, vb := highestSurvivor(a, b), highestSurvivor(b, a)
 	switch c := compareNullable(va, vb, compare); {

@@ -26,8 +26,8 @@ type Version struct {
 	Paxos *PaxosMeta
 }
 
-// replacesWithoutTiebreak is like Replaces, but does not break ties between two versions whose causal histories
-// each include the other.
+// replacesWithoutTiebreak is like Replaces, but does not break ties between two versions whose
+// causal histories each include the other.
 func (v *Version) replacesWithoutTiebreak(o *Version) bool {
 	if v.Past.Covers(o.Dot) {
 		return true

@@ -147,8 +147,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 // order as keys. It supports the options of [Client.Delete]. All options, including [Timeout],
 // apply to each item separately.
 func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
-	return writeConcurrently(len(keys), func(i int) (*Written,
-		error) {
+	return writeConcurrently(len(keys), func(i int) (*Written, error) {
 		return c.Delete(ctx, bucket, keys[i], opts...)
 	})
 }

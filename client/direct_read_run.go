@@ -119,9 +119,9 @@ func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 	return false
 }
 
-// replyOrStartCooldown returns the reply to a completed call. If the node could not serve the read, it
-// returns nil. Depending on the error, it then also makes client-coordinated reads skip that node
-// for a while.
+// replyOrStartCooldown returns the reply to a completed call. If the node could not serve the read,
+// it returns nil. Depending on the error, it then also makes client-coordinated reads skip that
+// node for a while.
 func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	reply, err := c.result()
 	direct := reply.GetOwn()

@@ -57,8 +57,7 @@ func TestClientComparesCopies(t *testing.T) {
 // Whatever is not as it should be brings an ordinary get.
 func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 	for name, answer := range map[string]func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error){
-		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply,
-			error) {
+		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 			return copyOf(r, 2, 1000, 0), nil
 		},
 		"a refusal":     refusing,

@@ -72,8 +72,8 @@ func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	return &next
 }
 
-// verifyAndUpdateIdentity returns a WRONG_CLUSTER status if a ring belongs to another cluster. Otherwise
-// it updates the Client's identity.
+// verifyAndUpdateIdentity returns a WRONG_CLUSTER status if a ring belongs to another cluster.
+// Otherwise it updates the Client's identity.
 func (d *discovery) verifyAndUpdateIdentity(r *pb.RingResponse) error {
 	for {
 		known := d.identity.Load()

@@ -234,8 +234,9 @@ func PartitionLags() CallOption { return func(o *callOptions) { o.includePartiti
 // writeProto returns the wire options for a write sent from the given datacenter.
 func (o *callOptions) writeProto(from string) *pb.WriteOptions {
 	return &pb.WriteOptions{
-		W: o.w.proto(), Mode: o.quorumMode.proto(), Durability: o.durability.proto(), Explain: o.explain, Datacenter: from,
-		R: o.r.proto(),
+		W: o.w.proto(), Mode: o.quorumMode.proto(), Durability: o.durability.proto(), Explain: o.explain,
+		Datacenter: from,
+		R:          o.r.proto(),
 	}
 }
 

@@ -80,7 +80,9 @@ func (t *Tracer) traceparentInterceptor(
 
 // withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's
 // context. A request to any node other than first is a hedge.
-func withAttemptTracing[T any](ctx context.Context, p *retryState, first *endpoint, send attemptFunc[T]) attemptFunc[T] {
+func withAttemptTracing[T any](
+	ctx context.Context, p *retryState, first *endpoint, send attemptFunc[T],
+) attemptFunc[T] {
 	onAttempt := p.client.opts.tracer.Attempt
 	if onAttempt == nil {
 		return send

@@ -71,7 +71,8 @@ func TestCanceledChangeIsNotProposed(t *testing.T) {
 		cancel()
 		_, err := places[0].coord.Change(gone, request(item, 2, putting("b", Condition{})))
 		synctest.Wait()
-		if got := latestOf(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) || !errors.Is(err, context.Canceled) {
+		if got := latestOf(t, places[0], item); got != "a" || !errors.Is(err, ErrTooFewLiveReplicas) ||
+			!errors.Is(err, context.Canceled) {
 			t.Errorf("%q is there, and the caller heard: %v", got, err)
 		}
 	})

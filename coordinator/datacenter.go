@@ -101,10 +101,10 @@ func (pl *placement) datacenter(set int) string {
 	return pl.dcQuorums[set].name
 }
 
-// reportedCount returns the numbers of required, received and live replicas to report in a reply. For
-// a per-datacenter level, it sums the counts of all datacenters and, during a rebalance, picks the
-// layout with fewer answers. For other levels it returns worst unchanged, which is the count of the
-// owner set farthest from its quorum.
+// reportedCount returns the numbers of required, received and live replicas to report in a reply.
+// For a per-datacenter level, it sums the counts of all datacenters and, during a rebalance, picks
+// the layout with fewer answers. For other levels it returns worst unchanged, which is the count of
+// the owner set farthest from its quorum.
 func (pl *placement) reportedCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
 	if pl.dcQuorums == nil {
 		return worst

@@ -144,10 +144,12 @@ func TestLocalLevelsNeedLocalOwner(t *testing.T) {
 			far = c.eu[0]
 		}
 		_, err := far.coord.Get(t.Context(), GetRequest{Item: item, Group: 1, R: ring.LocalOne})
-		if !errors.Is(err, ErrTooFewLiveReplicas) || !strings.Contains(err.Error(), "the item has no owner in datacenter") {
+		if !errors.Is(err, ErrTooFewLiveReplicas) ||
+			!strings.Contains(err.Error(), "the item has no owner in datacenter") {
 			t.Errorf("get: %v", err)
 		}
-		if _, err = far.coord.RouteByDatacenter(PutRequest{Item: item, Group: 1, W: ring.LocalQuorum}); !errors.Is(err, ErrTooFewLiveReplicas) {
+		if _, err = far.coord.RouteByDatacenter(PutRequest{Item: item, Group: 1,
+			W: ring.LocalQuorum}); !errors.Is(err, ErrTooFewLiveReplicas) {
 			t.Errorf("route: %v", err)
 		}
 		if _, err = far.coord.Get(t.Context(), GetRequest{Item: item, Group: 1, R: ring.EachQuorum}); err != nil {
@@ -271,7 +273,8 @@ func TestRestoreByDatacenter(t *testing.T) {
 		c := newFakeDatacenters(t)
 		put(t, c.eu[0], c.put(1, ring.LocalQuorum))
 		synctest.Wait()
-		req := WriteToOwnersRequest{W: ring.LocalQuorum, WriteRequest: WriteRequest{Item: c.item, Group: 6, State: c.eu[0].state(c.item)}}
+		req := WriteToOwnersRequest{W: ring.LocalQuorum,
+			WriteRequest: WriteRequest{Item: c.item, Group: 6, State: c.eu[0].state(c.item)}}
 		c.seeDown(c.us[0])
 		if err := c.eu[0].coord.WriteToOwners(t.Context(), req); err != nil {
 			t.Error(err)

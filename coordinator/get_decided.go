@@ -6,11 +6,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// GetResolvingProposal is a linearizable read, like GetLinearizable, that also settles a pending Paxos proposal.
-// The caller has seen the proposal at the given ballot and does not know whether it was chosen. If
-// the latest state is older than the proposal, GetResolvingProposal runs a Paxos round at a higher ballot,
-// after which the proposal can take effect only by being proposed again.
-func (c *Coordinator) GetResolvingProposal(ctx context.Context, req GetRequest, proposed causal.Ballot) (GetResult, error) {
+// GetResolvingProposal is a linearizable read, like GetLinearizable, that also settles a pending
+// Paxos proposal. The caller has seen the proposal at the given ballot and does not know whether it
+// was chosen. If the latest state is older than the proposal, GetResolvingProposal runs a Paxos
+// round at a higher ballot, after which the proposal can take effect only by being proposed again.
+func (c *Coordinator) GetResolvingProposal(
+	ctx context.Context, req GetRequest, proposed causal.Ballot,
+) (GetResult, error) {
 	result, err := c.GetLinearizable(ctx, req)
 	if err != nil || result.State.Ballot().Compare(proposed) >= 0 {
 		return result, err

@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// GetLinearizable performs a linearizable read: the result includes every change acknowledged before the
-// read began, and no later read returns an older state. It ignores the request's quorum settings.
-// Any node may call it.
+// GetLinearizable performs a linearizable read: the result includes every change acknowledged
+// before the read began, and no later read returns an older state. It ignores the request's quorum
+// settings. Any node may call it.
 //
 // The read takes one round trip if a majority of the owners have voted for the same version.
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
@@ -54,8 +54,9 @@ func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetR
 	}
 }
 
-// resultOrCommitExpiry builds the reply for a state that Paxos has chosen. If the value has expired, it first
-// commits a tombstone, so that a node with a slower clock cannot return the value later.
+// resultOrCommitExpiry builds the reply for a state that Paxos has chosen. If the value has
+// expired, it first commits a tombstone, so that a node with a slower clock cannot return the value
+// later.
 func (l *linearizableRead) resultOrCommitExpiry(state causal.State) (GetResult, error) {
 	result := GetResult{State: state, AsOf: l.c.clock.Peek(), Count: l.successCount()}
 	result.Trace = l.recorder.trace(l.ctx, l.c, l.pl, result.Count, l.req.Explain)

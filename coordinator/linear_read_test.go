@@ -95,7 +95,8 @@ func TestGetLatestUsesNewBallot(t *testing.T) {
 	above := register.Ballot{Number: 7, Actor: 1}
 	for name, registers := range map[string][2]register.Register[causal.State]{
 		"promised": {{Promised: b.Next(), Accepted: b, Value: state}, {Promised: above}},
-		"repaired": {{Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}, {Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}},
+		"repaired": {{Promised: above, Accepted: b, Value: state, StoredWithoutVote: true},
+			{Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble(t, func(t *testing.T) {
@@ -290,7 +291,8 @@ func TestCounterUnderFaults(t *testing.T) {
 							} else if !errors.Is(err, ErrTooFewLiveReplicas) {
 								t.Errorf("%v", err)
 							}
-							if got, err := places[own.IntN(3)].coord.GetLinearizable(ctx, GetRequest{Item: item, Group: 3}); err == nil && len(got.State.Versions) > 0 {
+							if got, err := places[own.IntN(3)].coord.GetLinearizable(ctx,
+								GetRequest{Item: item, Group: 3}); err == nil && len(got.State.Versions) > 0 {
 								n, _ := parseNumber(&got.State.Versions[0], true)
 								if n < seen || n < before {
 									t.Errorf("read %d after %d, when %d were made", n, seen, before)

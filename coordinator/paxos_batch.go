@@ -136,7 +136,8 @@ func (w *changeWaiter) result() ChangeResult {
 	return out
 }
 
-// failWaiters answers the given waiters with an error and removes them from the round. cause may be nil.
+// failWaiters answers the given waiters with an error and removes them from the round. cause may be
+// nil.
 func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 	for _, w := range waiters {
 		w.done(ChangeResult{}, r.errorFor(w, cause))
@@ -184,15 +185,16 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	if unable, isUnable := errors.AsType[*CannotAcceptError](cause); isUnable && w.numProposals == 0 {
 		return unable.Err
 	}
-	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.failureCount(), Causes: slices.Clone(r.causes), Err: cause}
+	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.failureCount(),
+		Causes: slices.Clone(r.causes), Err: cause}
 	if w.numProposals > 0 {
 		failed.Kind = ErrOutcomeUnknown
 	}
 	return failed
 }
 
-// failureCount returns the vote counts of the last Paxos message, for use in errors. If a majority granted
-// the message, only Live is set.
+// failureCount returns the vote counts of the last Paxos message, for use in errors. If a majority
+// granted the message, only Live is set.
 func (r *paxosRound) failureCount() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
 	granted := r.granted

@@ -65,9 +65,10 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 	return pl
 }
 
-// usableReplicas reports for each replica whether a request should use it. A strict quorum uses every
-// reachable owner, even a slow one. A sloppy quorum avoids slow nodes only while enough others can
-// replace them: if all nodes are slow, the cause is load, and rejecting the request would not help.
+// usableReplicas reports for each replica whether a request should use it. A strict quorum uses
+// every reachable owner, even a slow one. A sloppy quorum avoids slow nodes only while enough
+// others can replace them: if all nodes are slow, the cause is load, and rejecting the request
+// would not help.
 func (pl *placement) usableReplicas(strict bool) []bool {
 	up := make([]bool, len(pl.nodes))
 	numUsable := 0

@@ -7,9 +7,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// planRead returns the candidates and the quorum plan for a read, or ErrTooFewLiveReplicas if too few replicas
-// are live.
-func (c *Coordinator) planRead(op string, pl *placement, level int, strict bool) ([]readCandidate, quorum.GetPlan, error) {
+// planRead returns the candidates and the quorum plan for a read, or ErrTooFewLiveReplicas if too
+// few replicas are live.
+func (c *Coordinator) planRead(
+	op string, pl *placement, level int, strict bool,
+) ([]readCandidate, quorum.GetPlan, error) {
 	if err := pl.initDatacenterQuorums(op, level, c.self); err != nil {
 		return nil, quorum.GetPlan{}, err
 	}

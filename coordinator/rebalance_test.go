@@ -121,7 +121,8 @@ func TestWriteDuringRebalanceNeedsBothLayouts(t *testing.T) {
 					m.see(n.id, Down)
 				}
 				_, err = m.both[0].coord.Put(t.Context(), m.write(3))
-				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrTooFewLiveReplicas) || q.Required != 2 || q.Live != 1 {
+				if q, ok := errors.AsType[*QuorumError](err); !ok || !errors.Is(err, ErrTooFewLiveReplicas) ||
+					q.Required != 2 || q.Live != 1 {
 					t.Errorf("%s owners known to be lost: %v", side, err)
 				}
 				if live := m.both[0].coord.Route(m.item, 3, true).NumLive; live != 1 {

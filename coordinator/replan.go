@@ -38,9 +38,9 @@ func newestStaleEpochError(err error) (newest *StaleEpochError) {
 	return newest
 }
 
-// runWithReplan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for as long
-// as shouldRetry returns true. It passes the final result to done. The caller must have called
-// beginRequest.
+// runWithReplan calls attempt, and repeats it after a StaleEpochError or ClosedTimestampError for
+// as long as shouldRetry returns true. It passes the final result to done. The caller must have
+// called beginRequest.
 func runWithReplan[Result any](
 	c *Coordinator, attempt func(done func(Result, error)),
 	shouldRetry func(plannedEpoch uint64, err error) bool, done func(Result, error),
@@ -78,9 +78,9 @@ func runWithReplanSync[Result any](
 	}
 }
 
-// refreshEpochForReplan reports whether a failed request should be replanned: a replica rejected its epoch
-// as stale, and this node now has an epoch newer than plannedEpoch, fetching it if necessary. Each
-// replan requires a newer epoch, so replanning terminates.
+// refreshEpochForReplan reports whether a failed request should be replanned: a replica rejected
+// its epoch as stale, and this node now has an epoch newer than plannedEpoch, fetching it if
+// necessary. Each replan requires a newer epoch, so replanning terminates.
 func (c *Coordinator) refreshEpochForReplan(ctx context.Context, plannedEpoch uint64, err error) bool {
 	stale := newestStaleEpochError(err)
 	if stale == nil || ctx.Err() != nil {

@@ -186,7 +186,8 @@ func TestRestore(t *testing.T) {
 	t.Run("replanned", func(t *testing.T) {
 		bubble(t, func(t *testing.T) {
 			m := newLateMove(t, remainingOwner)
-			if err := m.both[0].coord.WriteToOwners(t.Context(), request(m.fakeRebalance)); err != nil || holders(m.next, m.item, "v") != 3 {
+			if err := m.both[0].coord.WriteToOwners(t.Context(), request(m.fakeRebalance)); err != nil ||
+				holders(m.next, m.item, "v") != 3 {
 				t.Errorf("%v; %d next owners hold it", err, holders(m.next, m.item, "v"))
 			}
 		})

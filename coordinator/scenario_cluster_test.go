@@ -305,7 +305,8 @@ func (p *process) mint(ctx context.Context, req CreateVersionRequest) (CreatedVe
 	if p.died() {
 		return CreatedVersion{}, errDied
 	}
-	put := storage.PutRequest{Key: storageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync, Epoch: req.Epoch}
+	put := storage.PutRequest{Key: storageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
+		Epoch: req.Epoch}
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}

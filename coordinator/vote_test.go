@@ -37,7 +37,8 @@ func TestProposalReachesLocalNodeFirst(t *testing.T) {
 			}
 			coord := newTestCoordinator(testOptions{Cluster: n.cluster(), Replicas: replicas})
 			defer coord.Close()
-			if got, err := coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3}); err != nil || valueOf(got.State) != "a" {
+			if got, err := coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3}); err != nil ||
+				valueOf(got.State) != "a" {
 				t.Errorf("%q, %v", valueOf(got.State), err)
 			}
 			if len(asked) == 0 || asked[0] != n.id {

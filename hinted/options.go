@@ -51,8 +51,8 @@ type Sender interface {
 	// current owners instead. It then returns nil once a quorum of them has the state, or all of
 	// them if this node is leaving the cluster.
 	Send(ctx context.Context, target ring.NodeID, batch []Handoff) []error
-	// IsLocalOwner reports whether this node owns the item. When an item's last hint is deleted, an owner
-	// keeps the record and a fallback drops it.
+	// IsLocalOwner reports whether this node owns the item. When an item's last hint is deleted, an
+	// owner keeps the record and a fallback drops it.
 	IsLocalOwner(storage.Key) bool
 	// OwnersChanged reports whether the item's owners have changed since the epoch of the hinted
 	// write. Such hints are sent even if their target is down: the target may no longer be an owner

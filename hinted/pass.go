@@ -18,9 +18,9 @@ var errDown = errors.New("the target node is down")
 
 // passResult summarizes one pass over a target's hints.
 type passResult struct {
-	// numDelivered counts the hints that were delivered and deleted. numAckedButChanged counts those that
-	// were acknowledged but kept, because their item had changed. numFailed counts those that could
-	// not be delivered.
+	// numDelivered counts the hints that were delivered and deleted. numAckedButChanged counts
+	// those that were acknowledged but kept, because their item had changed. numFailed counts those
+	// that could not be delivered.
 	numDelivered, numAckedButChanged, numFailed int
 	numCorrupt                                  int64
 	complete                                    bool  // the pass ran from the oldest hint to the end
@@ -195,7 +195,8 @@ func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err 
 func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	acks := make([]storage.HintAck, len(acked))
 	for i, h := range acked {
-		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(h.Hint.Key)}
+		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(),
+			DropIfHandedOff: !p.o.Sender.IsLocalOwner(h.Hint.Key)}
 	}
 	deleted, errs := p.o.Store.Ack(ctx, acks)
 	for i, h := range acked {

@@ -17,7 +17,8 @@ const (
 	retryDelay = 500 * time.Millisecond
 )
 
-// leaseStore provides access to the item that stores a named lease, regardless of who holds the lease.
+// leaseStore provides access to the item that stores a named lease, regardless of who holds the
+// lease.
 type leaseStore struct {
 	client *client.Client
 	name   string

@@ -242,7 +242,8 @@ func TestExpiredWithOneReplica(t *testing.T) {
 		}
 		owners, _ := c.Owners("brief", []byte(k))
 		at := storage.Key{Bucket: made.ID, Token: uint64(ring.TokenOf(made.ID, []byte(k))), Partition: []byte(k)}
-		a, _, err := c.Node(owners[0]).StartVote(ctx, storage.VoteRequest{Key: at, Group: 1, Message: register.Message[causal.State]{Kind: register.Query}})
+		a, _, err := c.Node(owners[0]).StartVote(ctx,
+			storage.VoteRequest{Key: at, Group: 1, Message: register.Message[causal.State]{Kind: register.Query}})
 		if err != nil || !a.Value.Versions[0].Tombstone {
 			t.Errorf("%s still has %+v, %v", k, a.Value, err)
 		}

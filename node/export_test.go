@@ -189,6 +189,8 @@ func (n *Node) GetLatest(ctx context.Context, req coordinator.GetRequest) (coord
 }
 
 // StartVote asks the node's copy of such an item for its vote.
-func (n *Node) StartVote(ctx context.Context, v storage.VoteRequest) (register.Answer[causal.State], storage.Commit, error) {
+func (n *Node) StartVote(
+	ctx context.Context, v storage.VoteRequest,
+) (register.Answer[causal.State], storage.Commit, error) {
 	return n.store.Acceptor().StartVote(ctx, v)
 }

@@ -18,7 +18,8 @@ func (n *Node) startJobs() {
 	go n.shutDownOnFatalError()
 }
 
-// shutDownOnFatalError shuts the node down after a fatal error. It returns when the node has stopped.
+// shutDownOnFatalError shuts the node down after a fatal error. It returns when the node has
+// stopped.
 func (n *Node) shutDownOnFatalError() {
 	select {
 	case err := <-n.fatalErrCh:

@@ -16,9 +16,9 @@ type wipeState struct {
 	// eligible is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
 	eligible bool
-	// pendingHandoffReason describes the local data that peers may still need, or is "" if there is none.
-	// It is valid only if handoffChecked is set, which happens during shutdown after all writers
-	// have stopped.
+	// pendingHandoffReason describes the local data that peers may still need, or is "" if there is
+	// none. It is valid only if handoffChecked is set, which happens during shutdown after all
+	// writers have stopped.
 	pendingHandoffReason string
 	handoffChecked       bool
 }
@@ -45,7 +45,8 @@ func (n *Node) pendingHandoffReason() string {
 // enabled and the node had left the cluster before it was started. If Renew returns true, a new
 // node can start in the directory. An error explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
-	if !n.wipeState.eligible || !errors.Is(n.Err(), ErrDeparted) || !leftPermanently(n.metadataManager.Snapshot(), n.id) {
+	if !n.wipeState.eligible || !errors.Is(n.Err(), ErrDeparted) ||
+		!leftPermanently(n.metadataManager.Snapshot(), n.id) {
 		return false, nil
 	}
 	if !n.wipeState.handoffChecked {

@@ -26,9 +26,10 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 	manager, err := metadata.New(metadata.Options{
 		ID: n.id, Cluster: n.cfg.Cluster, ClusterID: n.store.Identity().ClusterID,
 		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
-		HasSeeds:        len(n.cfg.Join) > 0,
-		IsBootstrapNode: metadata.IsBootstrapNode(ctx, n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise, lookupHost),
-		Partitions:      n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
+		HasSeeds: len(n.cfg.Join) > 0,
+		IsBootstrapNode: metadata.IsBootstrapNode(ctx, n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise,
+			lookupHost),
+		Partitions: n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
 		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},
 		CheckBootstrap: func(members []metadata.Candidate) error { return security.ValidateBootstrap(n.cfg, members) },
 	})

@@ -16,7 +16,8 @@ import (
 // transportOptions returns the options that both ends of the peer transport share.
 func (n *Node) transportOptions() transport.Options {
 	return transport.Options{
-		Self:         localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id, metadataManager: n.metadataManager},
+		Self: localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id,
+			metadataManager: n.metadataManager},
 		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.clockSkew},
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
 		ProcessID:    n.store.ProcessID(),

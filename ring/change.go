@@ -62,8 +62,8 @@ var ErrInvalidChange = errors.New("cannot change the ring")
 // The order of the changes does not matter. Like [Plan], it minimizes data movement. The owner
 // lists are as long as the number of members allows.
 //
-// The error wraps [ErrInvalidChange] if a change conflicts with the layout or another change, or if the
-// changes have no effect. Other errors wrap [ErrInvalidPlanInput].
+// The error wraps [ErrInvalidChange] if a change conflicts with the layout or another change, or if
+// the changes have no effect. Other errors wrap [ErrInvalidPlanInput].
 func PlanChanges(l *Layout, changes []Change, version uint64) (*Layout, error) {
 	if len(changes) == 0 {
 		return nil, fmt.Errorf("%w: no changes were requested", ErrInvalidChange)

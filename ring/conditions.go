@@ -94,7 +94,8 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 		}
 		origin := e.NextOrigin(p, q.N)
 		for _, d := range e.streamRequirements(p, q) {
-			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need}, d.owners,
+			blocked = appendBlockIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.need},
+				d.owners,
 				func(id NodeID) bool {
 					return facts.complete(id, p, q.N, origin)
 				})

@@ -3,8 +3,8 @@ package ring
 import "errors"
 
 var (
-	// ErrInvalidPlanInput matches every error returned by [Plan]. The message names the invalid field of
-	// [PlanInput].
+	// ErrInvalidPlanInput matches every error returned by [Plan]. The message names the invalid
+	// field of [PlanInput].
 	ErrInvalidPlanInput = errors.New("cannot plan a ring layout")
 	// ErrEncoding matches every error returned by [DecodeEpoch].
 	ErrEncoding = errors.New("malformed ring epoch encoding")

@@ -8,10 +8,10 @@ const (
 	maxPairCounts = 1 << 20
 )
 
-// diversifyZonePairs shuffles the first typicalReplicas owners between rows, without adding data movement,
-// so that a later join needs to move only the new node's share. A new node can enter a row that
-// contains its zone only by replacing the node from that zone. Two patterns would therefore force
-// other nodes to move:
+// diversifyZonePairs shuffles the first typicalReplicas owners between rows, without adding data
+// movement, so that a later join needs to move only the new node's share. A new node can enter a
+// row that contains its zone only by replacing the node from that zone. Two patterns would
+// therefore force other nodes to move:
 //
 //   - A node has almost no rows without that zone, so it cannot hand over partitions to the new
 //     node. To avoid this, each node should share rows equally often with every other zone.
@@ -33,8 +33,8 @@ func (pl *planner) diversifyZonePairs() {
 	}
 }
 
-// adjustPairCounts adds a row to pairCounts if sign is 1, or removes it if sign is -1. It returns the
-// change in the imbalance that diversify minimizes, which is a sum of squared pair counts and
+// adjustPairCounts adds a row to pairCounts if sign is 1, or removes it if sign is -1. It returns
+// the change in the imbalance that diversify minimizes, which is a sum of squared pair counts and
 // squared zone sizes.
 func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
 	size := 0 // sum of the zone sizes in quarters of the mean, each capped at four times the mean
@@ -51,8 +51,8 @@ func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
 	return delta + sign*size*size*a.partitions/16
 }
 
-// tryUpdatePairCounts replaces rows p0 and q0 with p1 and q1 in pairCounts, unless that would increase
-// the imbalance. It reports whether it replaced them.
+// tryUpdatePairCounts replaces rows p0 and q0 with p1 and q1 in pairCounts, unless that would
+// increase the imbalance. It reports whether it replaced them.
 func (a *annealer) tryUpdatePairCounts(p0, q0, p1, q1 []int) bool {
 	if a.adjustPairCounts(p0, -1)+a.adjustPairCounts(q0, -1)+a.adjustPairCounts(p1, 1)+a.adjustPairCounts(q1, 1) <= 0 {
 		return true

@@ -31,7 +31,8 @@ func (pl *planner) belowQuota(m, node int) bool {
 	return node != emptyCell && *pl.unmetQuotaAt(m, node) > 0
 }
 
-// trySwapInRow swaps columns m and x of row p if the quotas call for it, and reports whether it did.
+// trySwapInRow swaps columns m and x of row p if the quotas call for it, and reports whether it
+// did.
 func (pl *planner) trySwapInRow(p, m, x int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(m, later) || !pl.aboveQuota(x, later) || !pl.belowQuota(x, first) {
@@ -40,8 +41,8 @@ func (pl *planner) trySwapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// tryMoveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and gives
-// column m to a node from pending. It reports whether it made the move.
+// tryMoveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and
+// gives column m to a node from pending. It reports whether it made the move.
 func (pl *planner) tryMoveOwnerBack(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {

@@ -600,7 +600,8 @@ func TestPlanRejectsInvalidInput(t *testing.T) {
 		in := good()
 		c.spoil(&in)
 		l, err := Plan(in)
-		if l != nil || !errors.Is(err, ErrInvalidPlanInput) || !strings.HasPrefix(err.Error(), "cannot plan a ring layout: "+c.field+": ") {
+		if l != nil || !errors.Is(err, ErrInvalidPlanInput) ||
+			!strings.HasPrefix(err.Error(), "cannot plan a ring layout: "+c.field+": ") {
 			t.Errorf("%s: got %v, %v; want an error about %s", name, l, err, c.field)
 		}
 	}

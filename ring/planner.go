@@ -2,8 +2,8 @@ package ring
 
 import "slices"
 
-// emptyCell marks a cell of the planner's grid that has no owner yet. It also stands for a missing row
-// or index.
+// emptyCell marks a cell of the planner's grid that has no owner yet. It also stands for a missing
+// row or index.
 const emptyCell = -1
 
 // planner computes a layout by filling a grid with one row per partition and one column per

@@ -140,8 +140,8 @@ func (s placement) idealShares() []float64 {
 	return out
 }
 
-// fillPartitionCounts sets the Before, After, Pull and New counts in nodes, which must list the members
-// of both layouts sorted by ID.
+// fillPartitionCounts sets the Before, After, Pull and New counts in nodes, which must list the
+// members of both layouts sorted by ID.
 func (e *Epoch) fillPartitionCounts(nodes []NodeChange, group int) {
 	nodeIndexes := func(l *Layout) []int {
 		indexes := make([]int, len(l.members))

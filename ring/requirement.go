@@ -21,9 +21,9 @@ func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerR
 	return append(reqs, ownerRequirement{owners, need})
 }
 
-// quorumRequirements returns the owner sets of partition p to which a consistency level applies, each
-// with its quorum size. A datacenter-aware level has one set per datacenter. Any other level has a
-// single set of all owners.
+// quorumRequirements returns the owner sets of partition p to which a consistency level applies,
+// each with its quorum size. A datacenter-aware level has one set per datacenter. Any other level
+// has a single set of all owners.
 func (s placement) quorumRequirements(p, level int) (reqs []ownerRequirement) {
 	if !IsPerDatacenter(level) {
 		return []ownerRequirement{{s.owners(p), RequiredResponses(level, s.n)}}

@@ -127,8 +127,8 @@ func (l *Layout) densestDatacenter(n int, centers Centers) (name string, replica
 	return name, replicas, zones
 }
 
-// fullyReplacedPartitions returns the first partition that keeps none of its owners, and the number of such
-// partitions.
+// fullyReplacedPartitions returns the first partition that keeps none of its owners, and the number
+// of such partitions.
 func (v PreviewN) fullyReplacedPartitions() (first, count int) {
 	for _, m := range v.Moves {
 		if slices.ContainsFunc(m.Pullers, func(id NodeID) bool { return slices.Contains(m.Sources, id) }) {

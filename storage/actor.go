@@ -26,8 +26,8 @@ const (
 	durableActorStopVectorLen = 24
 )
 
-// ActorAllocator chooses the actor (version vector ID) of each new version. It also decides whether this
-// process may use the directory's durable actors, which are the actors that outlive a restart.
+// ActorAllocator chooses the actor (version vector ID) of each new version. It also decides whether
+// this process may use the directory's durable actors, which are the actors that outlive a restart.
 type ActorAllocator struct {
 	engine *engine
 	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable

@@ -12,8 +12,8 @@ import (
 // NoArchive is the value to pass to SetArchivedUpTo when the cluster has no backup archive.
 const NoArchive = math.MaxUint64
 
-// SetArchivedUpTo records that the backup archive contains all of the cluster's changes up to h. exited
-// lists the IDs of the processes that exited before archiving all of their own changes.
+// SetArchivedUpTo records that the backup archive contains all of the cluster's changes up to h.
+// exited lists the IDs of the processes that exited before archiving all of their own changes.
 //
 // The store purges nothing newer than h, because a tombstone must be archived before it is removed.
 // The store also rejects a new write at or below h from an exited process; a live process archives
@@ -33,11 +33,11 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	return causal.HLC(sl.archivedUpTo.Load())
 }
 
-// ForEachItemInLeaves calls visit, in key order, with the key (see AppendRangeKey) and encoded state of each
-// item in the Merkle leaves r, read from a snapshot. It returns an upper bound on the timestamps of
-// the visited versions, after all of them are durable. An unreadable item fails the copy with
-// *CorruptRecordError, because the copy would be incomplete. ForEachItemInLeaves periodically passes the number of
-// bytes read to throttle, which may block.
+// ForEachItemInLeaves calls visit, in key order, with the key (see AppendRangeKey) and encoded
+// state of each item in the Merkle leaves r, read from a snapshot. It returns an upper bound on the
+// timestamps of the visited versions, after all of them are durable. An unreadable item fails the
+// copy with *CorruptRecordError, because the copy would be incomplete. ForEachItemInLeaves
+// periodically passes the number of bytes read to throttle, which may block.
 func (sl *SegmentLog) ForEachItemInLeaves(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {

@@ -34,7 +34,8 @@ func BenchmarkPut(b *testing.B) {
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
 					k := key(strconv.FormatUint(n.Add(1), 10), "")
-					_, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: causal.Write{Value: value}, Sync: sync})
+					_, c, err := s.Put(context.Background(),
+						PutRequest{Key: k, Write: causal.Write{Value: value}, Sync: sync})
 					if err == nil {
 						err = c.Wait(context.Background())
 					}
@@ -60,7 +61,8 @@ func BenchmarkMerge(b *testing.B) {
 				merges := make([]MergeRequest, size)
 				for pb.Next() {
 					for i := range merges {
-						merges[i] = MergeRequest{Key: key(strconv.FormatUint(n.Add(1), 10), ""), State: state, Sync: true}
+						merges[i] = MergeRequest{Key: key(strconv.FormatUint(n.Add(1), 10), ""), State: state,
+							Sync: true}
 					}
 					for _, err := range s.Merge(context.Background(), merges) {
 						if err != nil {

@@ -418,8 +418,9 @@ func TestBackgroundMergeIsNotCached(t *testing.T) {
 	popular.State, popular.Background = s.foreign(t, "two"), true
 	merges := []MergeRequest{popular}
 	for i := range 2 * minItemsForIterator {
-		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.foreign(t, "moved"), Background: true,
-			Sync: true})
+		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.foreign(t, "moved"),
+			Background: true,
+			Sync:       true})
 	}
 	if err := errors.Join(s.Merge(t.Context(), merges)...); err != nil {
 		t.Fatal(err)

@@ -172,8 +172,8 @@ type RepairRequest struct {
 	Policy causal.Policy
 	// State is the merge of all other owners' states, or a state that an operator has chosen.
 	State causal.State
-	// DropIfHandedOff removes the record unless it must still be handed off to another node. Set it if this
-	// node is not an owner.
+	// DropIfHandedOff removes the record unless it must still be handed off to another node. Set it
+	// if this node is not an owner.
 	DropIfHandedOff bool
 }
 

@@ -153,11 +153,13 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 	s.put(t, k, s.write("x"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
 	var corrupt *CorruptRecordError
-	if _, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.foreign(t, "y")}); !errors.As(err,
+	if _, err := s.Quarantine().Repair(context.Background(),
+		RepairRequest{Key: k, State: s.foreign(t, "y")}); !errors.As(err,
 		&corrupt) {
 		t.Errorf("got %v", err)
 	}
-	if err := s.Merge(context.Background(), []MergeRequest{{Key: k, State: s.foreign(t, "y")}})[0]; !errors.As(err, &corrupt) {
+	if err := s.Merge(context.Background(), []MergeRequest{{Key: k,
+		State: s.foreign(t, "y")}})[0]; !errors.As(err, &corrupt) {
 		t.Errorf("got %v", err)
 	}
 	if n := s.quarantineCorrupt(t); n != 1 {

@@ -52,8 +52,9 @@ func (s *testStore) putMany(t *testing.T, items, size int) {
 	t.Helper()
 	var commits []Commit
 	for i := range items {
-		_, c, err := s.Put(t.Context(), PutRequest{Key: key(fmt.Sprint(i), ""), Write: s.write(strings.Repeat("v", size)),
-			Sync: true})
+		_, c, err := s.Put(t.Context(), PutRequest{Key: key(fmt.Sprint(i), ""),
+			Write: s.write(strings.Repeat("v", size)),
+			Sync:  true})
 		must(t, err)
 		commits = append(commits, c)
 	}

@@ -92,7 +92,8 @@ func (d *directory) loadIdentity(o Options) error {
 	if err != nil {
 		return fmt.Errorf("storage: failed to generate a node id: %w", err)
 	}
-	return d.writeIdentity(identityRecord{Identity: Identity{Format: initialDirFormat, NodeID: NodeID(id), Name: o.Name}})
+	return d.writeIdentity(identityRecord{Identity: Identity{Format: initialDirFormat, NodeID: NodeID(id),
+		Name: o.Name}})
 }
 
 // checkExists returns an error if the database directory was deleted or moved. Open files would
@@ -158,7 +159,8 @@ func (d *directory) replaceIdentityFile(b []byte) error {
 	return syncDir(d.fs, d.path)
 }
 
-// updateIdentity applies change to the identity and persists the result, unless change returns an error.
+// updateIdentity applies change to the identity and persists the result, unless change returns an
+// error.
 func (d *directory) updateIdentity(change func(*identityRecord) error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -92,8 +92,8 @@ func (e *engine) shutdown() error {
 		err = errors.Join(err, e.diskHealth.Close())
 	}
 	if failed := e.Err(); failed != nil {
-		// Pebble's errors are only consequences of the first failure, after which failStopFS blocked
-		// all file changes.
+		// Pebble's errors are only consequences of the first failure, after which failStopFS
+		// blocked all file changes.
 		err = failed
 	}
 	return errors.Join(err, e.dir.lock.Close())

@@ -107,7 +107,8 @@ func (e *CorruptFileError) Error() string {
 		e.Path, e.Detail)
 }
 
-// ClusterMismatchError indicates that the directory belongs to a cluster other than the one being joined.
+// ClusterMismatchError indicates that the directory belongs to a cluster other than the one being
+// joined.
 type ClusterMismatchError struct {
 	Have, Want         [16]byte
 	HaveName, WantName string
@@ -118,8 +119,8 @@ func (e *ClusterMismatchError) Error() string {
 		e.HaveName, e.Have, e.WantName, e.Want)
 }
 
-// CorruptRecordError indicates that a record cannot be decoded. The message identifies an item by token
-// rather than by key, because it can leave the node.
+// CorruptRecordError indicates that a record cannot be decoded. The message identifies an item by
+// token rather than by key, because it can leave the node.
 type CorruptRecordError struct {
 	Key  []byte // the database key
 	What string // the kind of record, such as "item" or "hint"
@@ -153,8 +154,8 @@ func (e *KeySizeError) Error() string {
 	return fmt.Sprintf("storage: invalid %s length: got %d bytes, must be %d to %d", e.Part, e.Size, e.Min, e.Max)
 }
 
-// ItemLimitError indicates that an item would exceed a limit on siblings or bytes. To recover, read the
-// item and write a single version with the context of that read.
+// ItemLimitError indicates that an item would exceed a limit on siblings or bytes. To recover, read
+// the item and write a single version with the context of that read.
 type ItemLimitError struct {
 	What  string // the limited quantity, such as "siblings" or "bytes"
 	Value int64  // the quantity that the write would have produced
@@ -174,8 +175,8 @@ var ErrRequestIDEvicted = fmt.Errorf(
 	"%w: the item has been overwritten too many times, so the node cannot determine whether an earlier attempt took effect",
 	ErrRequestIDTooOld)
 
-// RequestIDTooOldError indicates that a request ID is older than the retry window, so the store cannot
-// determine whether an earlier attempt took effect.
+// RequestIDTooOldError indicates that a request ID is older than the retry window, so the store
+// cannot determine whether an earlier attempt took effect.
 type RequestIDTooOldError struct {
 	Age    time.Duration // age of the request ID at the time of the write
 	Window time.Duration

@@ -135,7 +135,8 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 		wg.Go(func() {
 			for i := range 12 {
 				k := key(fmt.Sprint(w), fmt.Sprint(i))
-				err := s.Merge(context.Background(), []MergeRequest{{Key: k, State: s.foreign(t, value), Sync: true}})[0]
+				err := s.Merge(context.Background(),
+					[]MergeRequest{{Key: k, State: s.foreign(t, value), Sync: true}})[0]
 				if err == nil {
 					mu.Lock()
 					acknowledged[string(AppendKey(nil, k))] = true

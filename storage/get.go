@@ -52,9 +52,9 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
 }
 
-// GetCached is like Read, but uses only the item cache and also returns the digest. With digestOnly,
-// the state is empty. ok is false if the item is not cached, or if it is a linearizable item that
-// this node stored without casting a Paxos vote for it.
+// GetCached is like Read, but uses only the item cache and also returns the digest. With
+// digestOnly, the state is empty. ok is false if the item is not cached, or if it is a linearizable
+// item that this node stored without casting a Paxos vote for it.
 func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
 	if k.Validate() != nil || s.engine.enter() != nil {
 		return state, digest, c, false

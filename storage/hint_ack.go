@@ -10,8 +10,8 @@ import (
 type HintAck struct {
 	Hint       Hint
 	SentDigest causal.Digest
-	// DropIfHandedOff removes the item once no node is left to hand it off to. Set it if this node is not an
-	// owner.
+	// DropIfHandedOff removes the item once no node is left to hand it off to. Set it if this node
+	// is not an owner.
 	DropIfHandedOff bool
 }
 

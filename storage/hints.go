@@ -88,8 +88,8 @@ func (hs *HintStore) forEachHint(target NodeID, after *Hint, visit visitor) erro
 	return hs.engine.forEachRecord(lower, upper, visit)
 }
 
-// ItemState returns the current state of a hint's item, and waits for durability as Store.Get does. It
-// returns false if the hint is obsolete: the item is gone, or no longer lists the hint's target.
+// ItemState returns the current state of a hint's item, and waits for durability as Store.Get does.
+// It returns false if the hint is obsolete: the item is gone, or no longer lists the hint's target.
 func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool, error) {
 	if err := hs.engine.enter(); err != nil {
 		return causal.State{}, false, err
@@ -149,9 +149,9 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 	}, stripe)
 }
 
-// ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or below h. It calls
-// found for each hint whose item has such a version or is corrupt. It first calls want, and skips
-// reading the item if want returns false.
+// ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or
+// below h. It calls found for each hint whose item has such a version or is corrupt. It first calls
+// want, and skips reading the item if want returns false.
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {

@@ -170,7 +170,8 @@ func TestHintBudget(t *testing.T) {
 	if err := merge("5", node(2)); !errors.As(err, &budget) || !budget.NodeWide {
 		t.Fatalf("got %v", err)
 	}
-	_, _, err := s.Put(ctx, PutRequest{Key: key("6", ""), Write: s.write(value), FallbackFor: []NodeID{node(3), node(1)}})
+	_, _, err := s.Put(ctx, PutRequest{Key: key("6", ""), Write: s.write(value),
+		FallbackFor: []NodeID{node(3), node(1)}})
 	if !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}

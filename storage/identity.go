@@ -9,8 +9,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// MaxDirFormat is the newest data directory format that this package supports. Open rejects a directory
-// with a higher format.
+// MaxDirFormat is the newest data directory format that this package supports. Open rejects a
+// directory with a higher format.
 const MaxDirFormat = ttlUpdateDirFormat
 
 const (

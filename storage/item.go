@@ -16,8 +16,8 @@ type itemTable struct {
 	hintUsage *hintUsage
 }
 
-// itemUpdate is a record under modification: old is the stored record and new is its replacement. The
-// latch of the item's stripe must be held throughout.
+// itemUpdate is a record under modification: old is the stored record and new is its replacement.
+// The latch of the item's stripe must be held throughout.
 type itemUpdate struct {
 	key       Key
 	dbKey     []byte

@@ -31,8 +31,8 @@ type stripes [stripeCount + 2]stripe
 const (
 	// metaStripe serializes changes to metadata and system records.
 	metaStripe = stripeCount
-	// leafMaintenanceStripe makes Merkle leaf recounts, quarantines and bucket drops mutually exclusive.
-	// Its latch is acquired before all others.
+	// leafMaintenanceStripe makes Merkle leaf recounts, quarantines and bucket drops mutually
+	// exclusive. Its latch is acquired before all others.
 	leafMaintenanceStripe = stripeCount + 1
 )
 

@@ -183,8 +183,8 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 	return h, nil
 }
 
-// CheckLimits returns *ItemLimitError if the change from before to after exceeds the limits that Put
-// enforces. It lets the coordinator of a linearizable write, which bypasses Put, enforce them
+// CheckLimits returns *ItemLimitError if the change from before to after exceeds the limits that
+// Put enforces. It lets the coordinator of a linearizable write, which bypasses Put, enforce them
 // before proposing a value. Any change that does not grow the item is allowed, so that an oversized
 // item can be fixed.
 func (s *Store) CheckLimits(before, after causal.State) error {

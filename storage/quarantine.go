@@ -19,8 +19,8 @@ const (
 )
 
 // quarantineLog tracks the saved bytes of corrupt records. An entry's key is 'q', the bucket and a
-// sequence number. The in-memory list is changed under the latch of leafMaintenanceStripe, while the
-// matching batch is built. It needs no rollback, because a failed batch fails the store.
+// sequence number. The in-memory list is changed under the latch of leafMaintenanceStripe, while
+// the matching batch is built. It needs no rollback, because a failed batch fails the store.
 type quarantineLog struct {
 	maxBytes     int64
 	entries      []quarantineEntry // oldest first

@@ -20,8 +20,8 @@ type Quarantine struct {
 
 // Isolate isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
 // durable batch, it saves the corrupt bytes and replaces the record with one marked as quarantined.
-// Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes the
-// item.
+// Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes
+// the item.
 //
 // Add returns false if the record is intact, missing or already quarantined. It also returns
 // false if the cache still has a good copy, from which it restores the record.
@@ -100,8 +100,8 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *itemUpdate 
 	return &itemUpdate{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
 }
 
-// recomputeLeafExcluding recomputes the Merkle leaf that contains excludeKey, omitting that item. The caller
-// must hold the leaf's latch.
+// recomputeLeafExcluding recomputes the Merkle leaf that contains excludeKey, omitting that item.
+// The caller must hold the leaf's latch.
 func (mt *MerkleTrees) recomputeLeafExcluding(ctx context.Context, excludeKey []byte) (sum Leaf, err error) {
 	k := leafIDForItem(excludeKey)
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}

@@ -50,7 +50,8 @@ type record struct {
 	// rejects it.
 	quarantined bool
 	// unvoted is set if this node stored a linearizable item's version without accepting it in
-	// Paxos, so the version does not count as this node's vote. See register.Register.StoredWithoutVote.
+	// Paxos, so the version does not count as this node's vote. See
+	// register.Register.StoredWithoutVote.
 	unvoted bool
 }
 

@@ -24,9 +24,10 @@ func TestWithoutKeys(t *testing.T) {
 		t.Fatalf("Pebble's error has no key: %v", ofPebble)
 	}
 	for want, value := range map[string]any{
-		"redacted":                              stored,
-		"(redacted)":                            LoggedKey(stored),
-		"at token 00000000000000ff of bucket 1": &CorruptRecordError{Key: stored, What: "item", Err: errors.New("torn")},
+		"redacted":   stored,
+		"(redacted)": LoggedKey(stored),
+		"at token 00000000000000ff of bucket 1": &CorruptRecordError{Key: stored, What: "item",
+			Err: errors.New("torn")},
 		"the disk: storage: the store has failed": fmt.Errorf("the disk: %w",
 			&FailedError{fmt.Errorf("in the background: %w", ofPebble)}),
 		"open /data/x: file does not exist": &fs.PathError{Op: "open", Path: "/data/x", Err: fs.ErrNotExist},

@@ -154,9 +154,9 @@ func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 	}
 }
 
-// FinishOpenSegment ends the open segment at the next one-second boundary, even though that boundary is in the
-// future. Call it at shutdown, after the last write. It raises the HLC bound, so that the next
-// process starts after the boundary.
+// FinishOpenSegment ends the open segment at the next one-second boundary, even though that
+// boundary is in the future. Call it at shutdown, after the last write. It raises the HLC bound, so
+// that the next process starts after the boundary.
 func (sl *SegmentLog) FinishOpenSegment() error {
 	if err := sl.engine.enter(); err != nil {
 		return err
@@ -414,10 +414,10 @@ func (l *Segment) releaseRecords() {
 // errSegmentClosed is returned by reads of a closed segment.
 var errSegmentClosed = errors.New("storage: the log segment is closed")
 
-// ForEachItem calls emit, in Merkle leaf order, for each item changed by a process that satisfies match,
-// or by an unknown process. emit receives the item's key (see AppendRangeKey) and the encoded state
-// as of the end of the segment, which is durable. An item that was removed and recreated may be
-// emitted more than once; the caller must merge those states.
+// ForEachItem calls emit, in Merkle leaf order, for each item changed by a process that satisfies
+// match, or by an unknown process. emit receives the item's key (see AppendRangeKey) and the
+// encoded state as of the end of the segment, which is durable. An item that was removed and
+// recreated may be emitted more than once; the caller must merge those states.
 func (l *Segment) ForEachItem(
 	ctx context.Context, match func(process uint64) bool, emit func(bucket uint64, key, state []byte) error,
 ) error {

@@ -123,7 +123,8 @@ func TestScarceDisk(t *testing.T) {
 	wantFull(t, s.HintStore().Add(ctx, a, node(7), 5))
 	digest := func(h Hint) [16]byte { return s.get(t, h.Key).Digest() }
 	settled, errs := s.HintStore().Ack(ctx, []HintAck{
-		{Hint: hints[0], SentDigest: digest(hints[0])}, {Hint: hints[1], SentDigest: digest(hints[1]), DropIfHandedOff: true},
+		{Hint: hints[0], SentDigest: digest(hints[0])},
+		{Hint: hints[1], SentDigest: digest(hints[1]), DropIfHandedOff: true},
 	})
 	wantFull(t, errs[0])
 	if settled[0] || !settled[1] || errs[1] != nil {

@@ -85,7 +85,8 @@ func TestSaturatingSub(t *testing.T) {
 // possible output: a last-level file plus one value.
 func TestScarceDiskHoldsARewrite(t *testing.T) {
 	const memTable, largest = 32 << 20, 16 << 20
-	po := pebbleOptions(Options{MemTableBytes: memTable}, newFailStopFS(nil, nil, nil, nil, &valueSeparation{}), nil, nil)
+	po := pebbleOptions(Options{MemTableBytes: memTable}, newFailStopFS(nil, nil, nil, nil, &valueSeparation{}),
+		nil, nil)
 	po.EnsureDefaults()
 	for disk := uint64(1 << 30); disk <= 1<<44; disk *= 2 {
 		base := 6

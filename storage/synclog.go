@@ -31,8 +31,8 @@ import (
 const (
 	// syncLogFile is the name of the sync log in the database directory.
 	syncLogFile = "reached"
-	// syncLogFsyncIntervalBytes is the number of bytes by which the files may grow between fsyncs of the
-	// sync log.
+	// syncLogFsyncIntervalBytes is the number of bytes by which the files may grow between fsyncs
+	// of the sync log.
 	syncLogFsyncIntervalBytes = 4 << 20
 	// syncLogMaxFiles is the number of most recently synced files that the sync log tracks. Pebble
 	// uses a few logs and one MANIFEST at a time. All entries fit in one sector, which is written

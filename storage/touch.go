@@ -13,9 +13,9 @@ import (
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
 
-// updateTTL is the counterpart of createVersion for a write that changes only the TTL. It merges the
-// coordinator's read result into the item, and changes the expiration time of the live versions.
-// The caller must hold the latch and segments.mu.
+// updateTTL is the counterpart of createVersion for a write that changes only the TTL. It merges
+// the coordinator's read result into the item, and changes the expiration time of the live
+// versions. The caller must hold the latch and segments.mu.
 func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	state := s.mergeReadState(it, p)
 	if n := len(state.Versions); n > causal.MaxVersions {
@@ -61,7 +61,8 @@ func (s *Store) ttlAt(h causal.HLC, it *itemUpdate, p PutRequest) time.Duration 
 // mergeReadState returns the item merged with the state that the coordinator read from the
 // replicas.
 func (s *Store) mergeReadState(it *itemUpdate, p PutRequest) causal.State {
-	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: p.TTLUpdate.ReadState, Group: p.Group})
+	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: p.TTLUpdate.ReadState,
+		Group: p.Group})
 }
 
 // hasTTLUpdate reports whether s contains v with the same or a later TTL update.

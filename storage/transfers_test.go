@@ -170,7 +170,8 @@ func TestClaimThatArrives(t *testing.T) {
 		want  string
 	}{{8, ""}, {9, "old"}} { // only from those who have seen as much
 		late := key(fmt.Sprint("late", c.floor), "s")
-		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3, Sync: true}
+		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3,
+			Sync: true}
 		if err := errors.Join(s.Merge(ctx, []MergeRequest{merge})...); err != nil {
 			t.Fatal(err)
 		}

@@ -116,8 +116,8 @@ func (t *leafIndex) get(k leafID) Leaf {
 	return sh.leaves[k.bucket][uint32(k.leaf)]
 }
 
-// sumLeavesInto adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves must be
-// in one block of leavesPerBlock leaves.
+// sumLeavesInto adds a bucket's Merkle leaf first+i to dst[i], for each index i of dst. The leaves
+// must be in one block of leavesPerBlock leaves.
 func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
 	sh := t.shard(leafID{bucket, uint16(first)})
 	sh.mu.RLock()

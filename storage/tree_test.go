@@ -121,7 +121,8 @@ func TestTreesAfterACrash(t *testing.T) {
 		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 	for i := range 50 {
-		_, c, err := s.Put(context.Background(), PutRequest{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
+		_, c, err := s.Put(context.Background(),
+			PutRequest{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
 		must(t, errors.Join(err, c.Wait(context.Background())))
 	}
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {

@@ -297,7 +297,8 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 			for round := range 8 { // each of them some, so that no file is without a value that lives
 				all(t, s, func(k Key, i int) {
 					if (i*31+round)%4 == 0 {
-						s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.foreign(t, largeValue(i))})
+						s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins,
+							State: s.foreign(t, largeValue(i))})
 					}
 				})
 				must(t, s.engine.db.Flush())

@@ -19,7 +19,8 @@ type Acceptor struct {
 	watermarks *WatermarkStore
 }
 
-// VoteRequest is a CASPaxos request from the coordinator of a linearizable item to one of its owners.
+// VoteRequest is a CASPaxos request from the coordinator of a linearizable item to one of its
+// owners.
 type VoteRequest struct {
 	Key Key
 	// Group is the bucket's replication group.
@@ -161,8 +162,8 @@ func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.S
 	return acc.engine.apply(b, true, stripe)
 }
 
-// isUnvotedAfterMerge reports whether the state that a merge produced must be stored without counting
-// as this node's Paxos vote (see record.unvoted).
+// isUnvotedAfterMerge reports whether the state that a merge produced must be stored without
+// counting as this node's Paxos vote (see record.unvoted).
 func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvoted bool, err error) {
 	r, err := acc.loadRegister(it)
 	if err != nil {
@@ -180,8 +181,8 @@ func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvot
 	return r.StoredWithoutVote, nil
 }
 
-// prepareLinearizableMerge validates a state for a linearizable bucket, and raises the directory format if
-// necessary.
+// prepareLinearizableMerge validates a state for a linearizable bucket, and raises the directory
+// format if necessary.
 func (acc *Acceptor) prepareLinearizableMerge(m *MergeRequest) error {
 	if m.Policy != causal.Linear {
 		return nil

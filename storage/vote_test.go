@@ -80,7 +80,8 @@ func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.
 	t.Helper()
 	a := s.look(t, k)
 	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != late || values(a.Value) != value {
-		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted, a.StoredWithoutVote,
+		t.Fatalf("promised %v, accepted %v, late %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted,
+			a.StoredWithoutVote,
 			values(a.Value), promised, accepted, late, value)
 	}
 }
@@ -516,7 +517,8 @@ func TestDamagedHasNoVote(t *testing.T) {
 	wantNoVote(t, s, k)
 	s.mergeBallot(t, k, ballot(3, 1), "old")
 	wantNoVote(t, s, k)
-	mended, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, Policy: causal.Linear, State: proposed(ballot(4, 1), "y")})
+	mended, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, Policy: causal.Linear,
+		State: proposed(ballot(4, 1), "y")})
 	if err != nil || !mended {
 		t.Fatal(mended, err)
 	}
@@ -618,7 +620,8 @@ func TestVoteRefusesNonsense(t *testing.T) {
 		}
 	}
 	for _, state := range []causal.State{bare, two} {
-		if err := s.Merge(ctx, []MergeRequest{{Key: key("a", ""), Policy: causal.Linear, State: state}})[0]; err == nil {
+		if err := s.Merge(ctx, []MergeRequest{{Key: key("a", ""), Policy: causal.Linear,
+			State: state}})[0]; err == nil {
 			t.Error("a state without order was merged")
 		}
 	}

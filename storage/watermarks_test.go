@@ -89,7 +89,8 @@ func TestPurgeLevelDenies(t *testing.T) {
 	s.setWatermarks(t, k, level+1, level, false)
 	s.merge(t, MergeRequest{Key: k, State: old, Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level - 1}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level - 1}), Group: 3,
+		Sync: true})
 	wantValues(t, s.get(t, k), "")
 	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "old")

@@ -36,16 +36,16 @@ type Leadership interface {
 }
 
 // BucketReaper deletes dropped buckets: first their local data, and then their entries in the
-// cluster metadata. RunDataDeletion and RunMetadataPurge take the metadata manager as an argument, because
-// the manager depends on IsBucketDeleted.
+// cluster metadata. RunDataDeletion and RunMetadataPurge take the metadata manager as an argument,
+// because the manager depends on IsBucketDeleted.
 type BucketReaper struct {
 	opts ReaperOptions
 	// progressByBucket holds the deletion progress of each dropped bucket, by bucket ID.
 	progressByBucket atomic.Pointer[map[uint64]dropProgress]
 }
 
-// NewBucketReaper returns a BucketReaper that is idle until RunDataDeletion and RunMetadataPurge are
-// called.
+// NewBucketReaper returns a BucketReaper that is idle until RunDataDeletion and RunMetadataPurge
+// are called.
 func NewBucketReaper(o ReaperOptions) *BucketReaper { return &BucketReaper{opts: o} }
 
 // dropProgress tracks the deletion of one dropped bucket's local data.

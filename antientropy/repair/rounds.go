@@ -147,7 +147,8 @@ func (r *Rounds) Assignment() antientropy.RoundAssignment {
 			}
 			part := antientropy.GroupPartition{Group: group, Partition: p}
 			out.Parts = append(out.Parts, antientropy.RoundParticipants{
-				GroupPartition: part, Owners: owners, Coordinators: r.noHintConfirmations.participants(epoch, part, holders),
+				GroupPartition: part, Owners: owners,
+				Coordinators: r.noHintConfirmations.participants(epoch, part, holders),
 			})
 		}
 	}

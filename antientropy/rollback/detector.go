@@ -157,8 +157,8 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 
 // CheckLogRollback checks a peer's record of this node's write-ahead log position, received in the
 // connection handshake. If it reveals a disk rollback and the node knows which partitions it owns,
-// CheckLogRollback blocks until the local replicas are durably excluded from quorums. The connection carries
-// no other traffic until CheckLogRollback returns.
+// CheckLogRollback blocks until the local replicas are durably excluded from quorums. The
+// connection carries no other traffic until CheckLogRollback returns.
 func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // older releases do not report log positions

@@ -24,9 +24,9 @@ func newLogPositions() *logPositions {
 	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockFields+1)}
 }
 
-// markAllUnconfirmed records that every member has yet to confirm startPosition, this node's log position at
-// startup. If a member never confirmed an earlier startup, that earlier position is kept instead.
-// start also discards the entries of former members.
+// markAllUnconfirmed records that every member has yet to confirm startPosition, this node's log
+// position at startup. If a member never confirmed an earlier startup, that earlier position is
+// kept instead. start also discards the entries of former members.
 func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -49,12 +49,14 @@ func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxPrevious}
 }
 
-// confirmOrDetectRollback compares a member's record of this node's log position with the position at
-// startup. If the member has not confirmed an earlier startup, the lower of the two startup
+// confirmOrDetectRollback compares a member's record of this node's log position with the position
+// at startup. If the member has not confirmed an earlier startup, the lower of the two startup
 // positions applies. If the member recorded a later position before this process started, the disk
-// was rolled back and confirmOrDetectRollback returns the recorded position. Otherwise it marks the member as
-// confirmed and returns 0.
-func (l *logPositions) confirmOrDetectRollback(id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64) uint64 {
+// was rolled back and confirmOrDetectRollback returns the recorded position. Otherwise it marks the
+// member as confirmed and returns 0.
+func (l *logPositions) confirmOrDetectRollback(
+	id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64,
+) uint64 {
 	recorded := r.GetEarlier()
 	if r.GetProcess() != process {
 		recorded = max(recorded, r.GetAcknowledged())

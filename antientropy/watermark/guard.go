@@ -31,8 +31,8 @@ func (g *Guard) Lock() (release func()) {
 	return func() { <-g.sem }
 }
 
-// PrepareEpochChange initializes the replication groups that the new epoch creates for buckets whose
-// replication factor changes. Each new group inherits the watermarks and the completed range
+// PrepareEpochChange initializes the replication groups that the new epoch creates for buckets
+// whose replication factor changes. Each new group inherits the watermarks and the completed range
 // transfers of the group that its bucket leaves. Without the watermarks, purged data could
 // reappear, and a rebuilding replica would count toward quorums.
 //

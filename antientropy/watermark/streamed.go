@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// HandleSourceGCThreshold implements transfer.Watermarks. It handles a streaming source whose tombstone
-// GC threshold is above the local watermarks. A complete replica may have lost data and is passed
-// to OnStale. A replica that is still being streamed only raises its own threshold.
+// HandleSourceGCThreshold implements transfer.Watermarks. It handles a streaming source whose
+// tombstone GC threshold is above the local watermarks. A complete replica may have lost data and
+// is passed to OnStale. A replica that is still being streamed only raises its own threshold.
 func (t *Table) HandleSourceGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
 	if err := t.opts.Clock.Observe(gcThreshold); err != nil {
 		return err

@@ -42,8 +42,8 @@ func (o *Options) validate() error {
 type Cluster struct {
 	t     testing.TB
 	inner *testcluster.Cluster
-	// partitionSideByNode holds, by node number, the side of the current network partition that the node is
-	// on. Nodes with equal values can reach each other.
+	// partitionSideByNode holds, by node number, the side of the current network partition that the
+	// node is on. Nodes with equal values can reach each other.
 	partitionSideByNode []int
 	// standalone is set if the cluster was created by Open.
 	standalone *standaloneTB

@@ -118,7 +118,8 @@ func (c *Cluster) unsettledReason() string {
 				continue
 			}
 			known++
-			reachable := c.inner.Node(subject) != nil && c.partitionSideByNode[subject] == c.partitionSideByNode[observer]
+			reachable := c.inner.Node(subject) != nil &&
+				c.partitionSideByNode[subject] == c.partitionSideByNode[observer]
 			alive := n.GetLiveness() == pb.Liveness_LIVENESS_ALIVE && n.GetReady()
 			gone := n.GetLiveness() == pb.Liveness_LIVENESS_DEAD || n.GetLiveness() == pb.Liveness_LIVENESS_LEFT
 			if reachable && !alive || !reachable && !gone {

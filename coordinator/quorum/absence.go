@@ -17,8 +17,8 @@ func (g *Get) MarkStillStreaming(replica int) {
 // item, but too few owners confirmed its absence.
 func (g *Get) AbsenceUnconfirmed() bool { return g.hasUnconfirmedEmptyQuorum() && g.verdict != Agreed }
 
-// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered, none has the item, and the
-// absence is not confirmed.
+// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered, none has the item,
+// and the absence is not confirmed.
 func (g *Get) hasUnconfirmedEmptyQuorum() bool {
 	if g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
 		return false

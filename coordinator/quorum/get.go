@@ -215,10 +215,10 @@ func (g *Get) MarkSlow(replica int) []Action {
 	return append(g.contactSubstitute(replica, ReadFull), g.requestAbsenceConfirmation()...)
 }
 
-// contactSubstitute contacts a substitute for a slow or failed replica, at most once per replica. It contacts
-// a second substitute if the first does not belong to all of the replica's owner sets. If some
-// state has already arrived, a digest read is enough. The exception is a replica that had already
-// returned a digest: its state is still needed, so the substitute gets a full read.
+// contactSubstitute contacts a substitute for a slow or failed replica, at most once per replica.
+// It contacts a second substitute if the first does not belong to all of the replica's owner sets.
+// If some state has already arrived, a digest read is enough. The exception is a replica that had
+// already returned a digest: its state is still needed, so the substitute gets a full read.
 func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	p := &g.replicas[replica]
 	wanted := g.sets.containing(replica)
@@ -240,8 +240,8 @@ func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	return actions
 }
 
-// requestAbsenceConfirmation sends a full read to the next candidate if R replicas lack the item, the absence
-// is unconfirmed, and every read in flight is overdue.
+// requestAbsenceConfirmation sends a full read to the next candidate if R replicas lack the item,
+// the absence is unconfirmed, and every read in flight is overdue.
 func (g *Get) requestAbsenceConfirmation() []Action {
 	next := slices.IndexFunc(g.replicas, func(p getReplica) bool { return !p.asked })
 	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedEmptyQuorum() ||
@@ -349,9 +349,9 @@ func (g *Get) IsPartOfResult(replica int) bool {
 // Verdict returns the current verdict.
 func (g *Get) Verdict() GetVerdict { return g.verdict }
 
-// WorstSetProgress returns the progress of the owner set that is farthest from its quorum, like Put.WorstSetProgress. It
-// counts answers before StartWriteBack is called, and the replicas that hold the merged state
-// afterward.
+// WorstSetProgress returns the progress of the owner set that is farthest from its quorum, like
+// Put.WorstSetProgress. It counts answers before StartWriteBack is called, and the replicas that
+// hold the merged state afterward.
 func (g *Get) WorstSetProgress() Count {
 	_, count := g.sets.farthestFromQuorum(g.ProgressForSet)
 	return count

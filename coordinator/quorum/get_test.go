@@ -19,7 +19,8 @@ func wantActions(t *testing.T, what string, got []Action, want ...Action) {
 func wantGet(t *testing.T, g *Get, verdict GetVerdict, count Count, behind ...int) {
 	t.Helper()
 	if g.Verdict() != verdict || g.WorstSetProgress() != count || !slices.Equal(g.StaleReplicas(), behind) {
-		t.Fatalf("%v %+v, behind %v; want %v %+v, behind %v", g.Verdict(), g.WorstSetProgress(), g.StaleReplicas(), verdict, count, behind)
+		t.Fatalf("%v %+v, behind %v; want %v %+v, behind %v", g.Verdict(), g.WorstSetProgress(),
+			g.StaleReplicas(), verdict, count, behind)
 	}
 }
 

@@ -169,7 +169,8 @@ func (p *Put) MarkSlow(replica int) []Send {
 	return p.replaceWithFallback(replica)
 }
 
-// replaceWithFallback assigns a fallback to the owner whose copy on the replica is slow or has failed.
+// replaceWithFallback assigns a fallback to the owner whose copy on the replica is slow or has
+// failed.
 func (p *Put) replaceWithFallback(replica int) []Send {
 	c := &p.writes[replica]
 	if c.replaced || p.ownerHasStatus(c.owner, writeAcked) {
@@ -239,8 +240,8 @@ func (p *Put) Verdict() Verdict {
 	}
 }
 
-// WorstSetProgress returns the progress of the put. An owner and its fallback together count as one replica. A
-// fallback's acknowledgment is included in Count.Fallbacks only until the owner itself
+// WorstSetProgress returns the progress of the put. An owner and its fallback together count as one
+// replica. A fallback's acknowledgment is included in Count.Fallbacks only until the owner itself
 // acknowledges. With several owner sets, Count describes the one farthest from its W: a set that
 // cannot reach W, then the set that lacks the most acknowledgments, then the first.
 func (p *Put) WorstSetProgress() Count {

@@ -193,7 +193,8 @@ func (e *putExplorer) visit(p *Put, h putHistory) bool {
 }
 
 func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
-	next := &Put{sets: p.sets, numOwners: p.numOwners, writes: slices.Clone(p.writes), unusedFallbacks: p.unusedFallbacks}
+	next := &Put{sets: p.sets, numOwners: p.numOwners, writes: slices.Clone(p.writes),
+		unusedFallbacks: p.unusedFallbacks}
 	sends := apply(next, ev)
 	if want := h.specSends(ev); !slices.Equal(sends, want) {
 		e.t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.place, sends, want)
@@ -224,7 +225,8 @@ func apply(p *Put, ev putEvent) []Send {
 func (e *putExplorer) check(p *Put, h putHistory) {
 	count, verdict, owed := h.spec()
 	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-		e.t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(), p.HintTargets(), count, verdict, owed)
+		e.t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(),
+			p.HintTargets(), count, verdict, owed)
 	}
 	before := keyOf(p, h)
 	for place := -1; place <= len(e.plan.Up); place++ {

@@ -228,7 +228,8 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 		}
 		count, verdict, owed := h.spec()
 		if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
-			t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(), p.HintTargets(), count, verdict, owed)
+			t.Fatalf("%v: %+v %v owed %v, want %+v %v owed %v", h, p.WorstSetProgress(), p.Verdict(),
+				p.HintTargets(), count, verdict, owed)
 		}
 		if len(events) == 0 {
 			return verdict

@@ -26,7 +26,8 @@ func wantSends(t *testing.T, what string, got []Send, want ...Send) {
 func wantPut(t *testing.T, p *Put, verdict Verdict, count Count, owed ...int) {
 	t.Helper()
 	if p.Verdict() != verdict || p.WorstSetProgress() != count || !slices.Equal(p.HintTargets(), owed) {
-		t.Fatalf("%v %+v, owed %v; want %v %+v, owed %v", p.Verdict(), p.WorstSetProgress(), p.HintTargets(), verdict, count, owed)
+		t.Fatalf("%v %+v, owed %v; want %v %+v, owed %v", p.Verdict(), p.WorstSetProgress(), p.HintTargets(),
+			verdict, count, owed)
 	}
 }
 

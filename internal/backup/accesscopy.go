@@ -87,11 +87,11 @@ func (a *Archiver) setAccessProblem(err error) {
 	}
 }
 
-// markArchivedCopyOutdated records in the cluster metadata that this node's permissions differ from the
-// archived copy that the metadata names. If no newer copy is ever written, a restore can then warn
-// that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the last
-// call. A node marks each state of its permissions only once, because the archive can hold changes
-// that the node never receives.
+// markArchivedCopyOutdated records in the cluster metadata that this node's permissions differ from
+// the archived copy that the metadata names. If no newer copy is ever written, a restore can then
+// warn that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the
+// last call. A node marks each state of its permissions only once, because the archive can hold
+// changes that the node never receives.
 func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
 	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
@@ -110,8 +110,8 @@ func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarked
 	return nil
 }
 
-// errAccessCopyTooSoon postpones archiving the users and permissions, because the new copy's name, which
-// has one-second resolution, would not sort after that of the newest copy.
+// errAccessCopyTooSoon postpones archiving the users and permissions, because the new copy's name,
+// which has one-second resolution, would not sort after that of the newest copy.
 var errAccessCopyTooSoon = errors.New("an access copy was written in this second")
 
 // archiveAccess archives a copy of the users and permissions, unless the newest copy already
@@ -162,8 +162,8 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	return ac.recordCopyInMetadata(ctx, name)
 }
 
-// recordCopyInMetadata stores the name of an archived copy of the users and permissions in the cluster
-// metadata. It does nothing until all members support that feature.
+// recordCopyInMetadata stores the name of an archived copy of the users and permissions in the
+// cluster metadata. It does nothing until all members support that feature.
 func (ac *accessCopier) recordCopyInMetadata(ctx context.Context, name archive.AccessName) error {
 	if !ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil

@@ -327,9 +327,9 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	return frontier, healthy && (a.uploadedHeadersAreStale(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// uploadedHeadersAreStale reports whether the uploaded log headers are out of date: both the archive
-// frontier and the newest write are later than the time that they show as restorable. The caller
-// holds mu.
+// uploadedHeadersAreStale reports whether the uploaded log headers are out of date: both the
+// archive frontier and the newest write are later than the time that they show as restorable. The
+// caller holds mu.
 func (a *Archiver) uploadedHeadersAreStale(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable

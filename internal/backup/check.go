@@ -145,7 +145,8 @@ func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *chec
 	started := mon.o.Now()
 	uploaded := min(mon.archiver.latestRestorable(), archive.BoundaryBefore(started))
 	enabledFor := boundaryAge(mon.o.Clock, subject.archiving.LogStart)
-	starting := !subject.fullBackupDone && subject.archiving.FullBackupRequestedAt == 0 && enabledFor < mon.o.Config.BaseInterval
+	starting := !subject.fullBackupDone && subject.archiving.FullBackupRequestedAt == 0 &&
+		enabledFor < mon.o.Config.BaseInterval
 
 	var requests atomic.Int64
 	result := &checkResult{backupState: subject}

@@ -104,8 +104,8 @@ func (ds *Drills) read(
 	return drills, nil
 }
 
-// filterRestoreDrills filters out failover drills, which do not test backups. A damaged report is kept,
-// because it may belong to a restore drill.
+// filterRestoreDrills filters out failover drills, which do not test backups. A damaged report is
+// kept, because it may belong to a restore drill.
 func filterRestoreDrills(all []namedDrill) []namedDrill {
 	return slices.DeleteFunc(slices.Clone(all), func(d namedDrill) bool { return d.GetFailover() != nil })
 }

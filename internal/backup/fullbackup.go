@@ -38,8 +38,8 @@ const (
 	leavesPerRange = storage.LeafCount / archive.NumSections
 )
 
-// fullBackupRunner writes the full backups of the partitions that this node leads, and those of restored
-// buckets.
+// fullBackupRunner writes the full backups of the partitions that this node leads, and those of
+// restored buckets.
 type fullBackupRunner struct {
 	o               *Options
 	archiver        *Archiver
@@ -105,7 +105,9 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 // duePartitions returns partitions that need a full backup, in ascending order. All belong to one
 // replication group, the one with the oldest backup. For a backup that an operator requested, a
 // partition is not due until its low watermark exceeds minWatermark.
-func (f *fullBackupRunner) duePartitions(records backupRecords, minWatermark causal.HLC) (due []antientropy.GroupPartition) {
+func (f *fullBackupRunner) duePartitions(
+	records backupRecords, minWatermark causal.HLC,
+) (due []antientropy.GroupPartition) {
 	archiving := f.o.State.Snapshot().Archiving
 	overflowEnd := f.archiver.lastOverflowEnd()
 	from := max(archiving.LogStart, overflowEnd)
@@ -192,7 +194,9 @@ func (f *fullBackupRunner) copyPartition(
 // backUpRestoredBucket writes a full backup of a restored bucket, for the partitions whose first
 // live owner is this node. The bucket has no version older than the start of the restore, so that
 // time serves as the low watermark. It does nothing unless the node is uploading its log.
-func (f *fullBackupRunner) backUpRestoredBucket(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
+func (f *fullBackupRunner) backUpRestoredBucket(
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket,
+) error {
 	if !f.archiver.hasUploadedLog() {
 		return nil
 	}
@@ -266,7 +270,8 @@ func (f *fullBackupRunner) upload(
 	name.From = name.From.Next().Boundary()
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
-		archive.ObjectBody{Sizes: w.packer.BlockSizes, BlockContents: w.packer.Contents, Blocks: fileReader{f.o.FS, path}})
+		archive.ObjectBody{Sizes: w.packer.BlockSizes, BlockContents: w.packer.Contents,
+			Blocks: fileReader{f.o.FS, path}})
 	if err := f.uploader.put(ctx, o, bulkStallTimeout); err != nil {
 		return 0, err
 	}

@@ -25,7 +25,8 @@ type backupRecords map[antientropy.GroupPartition]backupRecord
 // fulfills the latest request for a full backup, if any. A requested backup must not depend on the
 // log from before the request, because the archive may have lost that part of the log.
 func (r backupRecord) isUpToDate(archiving metadata.Archiving) bool {
-	return r.end > archiving.LogStart && (archiving.FullBackupRequestedAt == 0 || r.lowWatermark > archiving.FullBackupRequestedAt)
+	return r.end > archiving.LogStart && (archiving.FullBackupRequestedAt == 0 ||
+		r.lowWatermark > archiving.FullBackupRequestedAt)
 }
 
 // fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last
@@ -40,7 +41,8 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 		a.lastBackupRequest = archiving.FullBackupRequestedAt
 		a.o.Rounds.ExpediteRounds()
 	}
-	if r := a.fullBackupReport.Load(); archiving.FullBackupRequestedAt > 0 && r.GetRequiredHlc() != uint64(archiving.FullBackupRequestedAt) {
+	if r := a.fullBackupReport.Load(); archiving.FullBackupRequestedAt > 0 &&
+		r.GetRequiredHlc() != uint64(archiving.FullBackupRequestedAt) {
 		workers.Notify(a.fullBackupCh)
 	}
 }

@@ -10,9 +10,9 @@ package backup
 // used.
 type archiveIdentity struct{ id, address string }
 
-// expectedArchiveID returns the ID of the archive that must receive this node's objects, or "" if it
-// is unknown. A node that has never opened its archive accepts the one that a majority of the other
-// members use.
+// expectedArchiveID returns the ID of the archive that must receive this node's objects, or "" if
+// it is unknown. A node that has never opened its archive accepts the one that a majority of the
+// other members use.
 func (u *Uploader) expectedArchiveID() string {
 	members := u.o.State.Snapshot().Members()
 	if id := u.conn.currentIdentity().idFor(u.o.Config.Archive); id != "" {

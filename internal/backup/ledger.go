@@ -152,9 +152,9 @@ func (l *progressLedger) markTakenOver(process uint64) {
 	}
 }
 
-// updateLiveness marks unresponsive members as dead, and marks an ended process as done once all live
-// members have archived the writes that they received from it. serving means that this node has
-// contacted its peers since it started; before that, it cannot know which of them are alive.
+// updateLiveness marks unresponsive members as dead, and marks an ended process as done once all
+// live members have archived the writes that they received from it. serving means that this node
+// has contacted its peers since it started; before that, it cannot know which of them are alive.
 func (l *progressLedger) updateLiveness(
 	members []ring.NodeID, healthOf func(ring.NodeID) peerHealth, now time.Time, serving bool,
 ) {

@@ -28,8 +28,8 @@ const (
 	// An upload's timeout is baseRequestTimeout plus one second per minBytesPerSecond bytes.
 	baseRequestTimeout = time.Minute
 	minBytesPerSecond  = 256 << 10
-	// archiveAccessCheckInterval is how often a node checks its access to the archive while backups are
-	// disabled.
+	// archiveAccessCheckInterval is how often a node checks its access to the archive while backups
+	// are disabled.
 	archiveAccessCheckInterval = 5 * time.Second
 	// segmentDuration is the time span of a log segment.
 	segmentDuration = time.Second

@@ -19,7 +19,9 @@ const numListedPeers = 8
 // A restore takes a peer's entry as proof that the peer has uploaded objects up to that time.
 // However, a process that has just started reports progress before its first upload, because it has
 // no writes to archive yet. Each entry is therefore capped at the end of the peer's uploaded log.
-func (l *progressLedger) headerMembers(progress map[ring.NodeID]causal.HLC) (members []archive.MemberProgress, partial bool) {
+func (l *progressLedger) headerMembers(
+	progress map[ring.NodeID]causal.HLC,
+) (members []archive.MemberProgress, partial bool) {
 	ids := slices.SortedFunc(maps.Keys(progress), ring.NodeID.Compare)
 	if partial = len(ids) > maxHeaderMembers; partial {
 		self := slices.Index(ids, l.self)

@@ -12,7 +12,8 @@ func SummarizeMetadata(document []byte) (t maintenance.Metadata, err error) {
 		return t, err
 	}
 	t = maintenance.Metadata{
-		Cluster: d.Cluster, Archiving: d.Archiving.On, ArchivingChangedAt: d.Archiving.ChangedAt, LogStart: d.Archiving.LogStart,
+		Cluster: d.Cluster, Archiving: d.Archiving.On, ArchivingChangedAt: d.Archiving.ChangedAt,
+		LogStart: d.Archiving.LogStart,
 	}
 	t.AccessCopy, _ = d.UsersBackup()
 	for _, b := range d.Buckets() {

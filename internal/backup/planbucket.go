@@ -83,7 +83,8 @@ func planWithHistory[T any](
 	return out, cmp.Or(err, tooEarly)
 }
 
-// readRestorableHistory reads the history of a cluster that has archived at least one point in time.
+// readRestorableHistory reads the history of a cluster that has archived at least one point in
+// time.
 func readRestorableHistory(ctx context.Context, s *store.Store, key archive.Key) (*history.History, error) {
 	h, err := history.Read(ctx, s, key)
 	if err != nil {
@@ -279,8 +280,9 @@ func sourceBucketAt(
 // which is the source bucket's archived state at the restore time.
 func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.Cut, error) {
 	b := history.Bucket{
-		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()), RestoreStartedAt: causal.HLC(r.GetSourceRestoredHlc()),
-		Linearizable: linear,
+		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()),
+		RestoreStartedAt: causal.HLC(r.GetSourceRestoredHlc()),
+		Linearizable:     linear,
 	}
 	if r.GetAllowPartial() {
 		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))

@@ -92,8 +92,8 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	return p, nil
 }
 
-// markStartedBuckets marks the buckets whose restore is among this cluster's restores, and reports whether
-// all of them are.
+// markStartedBuckets marks the buckets whose restore is among this cluster's restores, and reports
+// whether all of them are.
 func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
 		p.Buckets[i].Started = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {

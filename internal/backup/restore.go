@@ -196,8 +196,8 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	return nil
 }
 
-// sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one time),
-// and then writes them.
+// sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one
+// time), and then writes them.
 func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
 ) (err error) {

@@ -25,7 +25,8 @@ func newRestoreTable() *restoreTable { return &restoreTable{states: make(map[res
 type restoreState struct {
 	epoch    uint64 // the epoch whose partitions were restored
 	restored bool
-	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have finished.
+	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
+	// finished.
 	verifiedAndBackedUp bool
 	items               uint64
 	problem             string
@@ -79,7 +80,8 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	defer t.mu.Unlock()
 	for id, r := range t.states {
 		report := &pb.RestoreReport{
-			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.items, Problem: r.problem,
+			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.items,
+			Problem: r.problem,
 		}
 		report.Incomplete, report.Missing = r.archiveIncomplete, r.missingParts
 		if r.restored {

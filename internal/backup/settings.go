@@ -61,8 +61,8 @@ func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []st
 	return b, append(notes, adaptQuorums(b, int(archived.GetN()))...), nil
 }
 
-// checkDestinationSettings returns an *DestinationOccupiedError if the settings of an existing bucket prevent
-// a restore into it.
+// checkDestinationSettings returns an *DestinationOccupiedError if the settings of an existing
+// bucket prevent a restore into it.
 func checkDestinationSettings(want, existing *pb.Bucket) error {
 	var differences []string
 	if have, want := existing.GetConflict(), want.GetConflict(); have != want {

@@ -13,7 +13,8 @@ type restoreThrottle struct {
 	replicas Replicas
 }
 
-// hasForegroundTraffic reports whether there is foreground traffic that background work could delay.
+// hasForegroundTraffic reports whether there is foreground traffic that background work could
+// delay.
 func (t *restoreThrottle) hasForegroundTraffic() bool {
 	active, _ := t.budget.ClientLoad()
 	return active || t.replicas.HasRecentWrites()

@@ -88,8 +88,8 @@ type Uploader struct {
 // uploadRouting is the state that chooses between direct uploads and proxies.
 type uploadRouting struct {
 	mu sync.Mutex
-	// directUploadHealthy is set if the last log object was uploaded directly and the current one has not
-	// stalled. Only a healthy node acts as a proxy.
+	// directUploadHealthy is set if the last log object was uploaded directly and the current one
+	// has not stalled. Only a healthy node acts as a proxy.
 	directUploadHealthy bool
 	// latency is the duration of the last successful attempt to upload a log object.
 	latency time.Duration

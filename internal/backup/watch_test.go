@@ -43,7 +43,8 @@ func TestWatchStart(t *testing.T) {
 		"nearly a day ago":   {archiving: on(day.AddDate(0, 0, -9)), from: day.Add(4*time.Second - 24*time.Hour), want: day.Add(4*time.Second - 24*time.Hour)},
 		"without an archive": {from: day, reason: pb.Reason_REASON_ARCHIVE, says: "starling backup enable"},
 	} {
-		since, err := resolveWatchStart(c.archiving, c.from, causal.NewHLC(now.UnixMilli(), 3), 500*time.Millisecond, c.early)
+		since, err := resolveWatchStart(c.archiving, c.from, causal.NewHLC(now.UnixMilli(), 3),
+			500*time.Millisecond, c.early)
 		if c.reason != 0 {
 			if f := rpcerr.From(err); err == nil || f.Reason != c.reason || !strings.Contains(f.Message, c.says) {
 				t.Errorf("%s: %v", what, err)

@@ -36,7 +36,8 @@ func TestWatchReadsDepartedNodes(t *testing.T) {
 		id := ring.NodeID{1}
 		w := new(Feed).Watch(1, nil, causal.NewHLC(since.UnixMilli(), 0), nil)
 		snap := &metadata.Snapshot{
-			History: c.history, Departed: map[ring.NodeID]metadata.Departure{id: {Epoch: 4, HandedOffOrDead: true, DataLost: c.lost}},
+			History: c.history, Departed: map[ring.NodeID]metadata.Departure{id: {Epoch: 4,
+				HandedOffOrDead: true, DataLost: c.lost}},
 		}
 		w.addDepartedSources(snap)
 		if got := w.sources[id] != nil; got != c.read {

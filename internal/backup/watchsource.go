@@ -24,8 +24,8 @@ const (
 	// silenceTimeout is how long a member must be silent before its changes are read from the
 	// archive.
 	silenceTimeout = 5 * time.Second
-	// maxSourceFailureDuration is how long the reads of one node's changes may fail without progress
-	// before the watch ends.
+	// maxSourceFailureDuration is how long the reads of one node's changes may fail without
+	// progress before the watch ends.
 	maxSourceFailureDuration = 30 * time.Second
 )
 
@@ -98,9 +98,9 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member
 	return complete, err
 }
 
-// fallBackToArchive reads from the archive the changes that a node does not return. A failure ends the
-// watch at once if the node's spool no longer has them, and otherwise after maxSourceFailureDuration.
-// Until then, the events of other nodes continue.
+// fallBackToArchive reads from the archive the changes that a node does not return. A failure ends
+// the watch at once if the node's spool no longer has them, and otherwise after
+// maxSourceFailureDuration. Until then, the events of other nodes continue.
 func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {

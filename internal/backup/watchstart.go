@@ -19,9 +19,9 @@ import (
 // log.
 const watchRetention = 24 * time.Hour
 
-// ResolveWatchStart returns the segment boundary after which a change feed from the given time starts. A
-// zero from means now, and the feed then starts up to lookback earlier, as far as the archive
-// reaches. Errors are suitable for clients.
+// ResolveWatchStart returns the segment boundary after which a change feed from the given time
+// starts. A zero from means now, and the feed then starts up to lookback earlier, as far as the
+// archive reaches. Errors are suitable for clients.
 func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
 	for {
 		snap := f.o.State.Snapshot()
@@ -40,8 +40,8 @@ func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback t
 	}
 }
 
-// resolveWatchStart implements ResolveWatchStart. For a zero from, it returns 0 until the second in which backups
-// were enabled has ended.
+// resolveWatchStart implements ResolveWatchStart. For a zero from, it returns 0 until the second in
+// which backups were enabled has ended.
 func resolveWatchStart(
 	archiving metadata.Archiving, from time.Time, now causal.HLC, offset, lookback time.Duration,
 ) (causal.HLC, error) {

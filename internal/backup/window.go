@@ -23,8 +23,8 @@ const (
 // UndoDir is the directory, within the data directory, for the temporary files of undo tasks.
 const UndoDir = "undo"
 
-// UndoWindow holds archived views (cuts) of a live bucket before, during and after the period that an
-// undo reverts. The caller must close it.
+// UndoWindow holds archived views (cuts) of a live bucket before, during and after the period that
+// an undo reverts. The caller must close it.
 type UndoWindow struct {
 	// From is the boundary before the period, and To is the period's last timestamp.
 	From, To causal.HLC

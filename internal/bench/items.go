@@ -23,8 +23,8 @@ type KeySpace struct {
 	ackedOutOfOrder     map[uint64]bool
 }
 
-// NewKeySpace returns a key space with the given number of preloaded items, at least 1. If grouped is
-// set, about itemsPerPartitionKey items share each partition key and have sort keys. run is
+// NewKeySpace returns a key space with the given number of preloaded items, at least 1. If grouped
+// is set, about itemsPerPartitionKey items share each partition key and have sort keys. run is
 // appended to the keys of inserted items, so that different runs insert different keys.
 func NewKeySpace(loaded uint64, grouped bool, run uint64) (*KeySpace, error) {
 	if loaded == 0 {

@@ -8,8 +8,9 @@ import (
 // numValueOffsets is the number of distinct offsets at which a value can start in Values.block.
 const numValueOffsets = 1 << 20
 
-// ValueGenerator generates incompressible values of a fixed size. Each is a slice of one shared block of
-// random bytes, so generating it adds no cost to the operation. It is safe for concurrent use.
+// ValueGenerator generates incompressible values of a fixed size. Each is a slice of one shared
+// block of random bytes, so generating it adds no cost to the operation. It is safe for concurrent
+// use.
 type ValueGenerator struct {
 	block []byte
 	size  int

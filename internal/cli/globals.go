@@ -16,8 +16,9 @@ import (
 // command line are rejected. An environment variable such as STARLING_ADDR is set for a whole shell
 // session, so it never causes an error.
 
-// globalFlagsByLocalCommand maps each command that does not open a cluster client to the global flags that it
-// supports besides --output. An entry also applies to subcommands that have no entry of their own.
+// globalFlagsByLocalCommand maps each command that does not open a cluster client to the global
+// flags that it supports besides --output. An entry also applies to subcommands that have no entry
+// of their own.
 var globalFlagsByLocalCommand = map[string][]string{
 	"backup copy":   nil,
 	"backup init":   {"timeout"},

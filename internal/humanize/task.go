@@ -15,9 +15,9 @@ var counterLabels = map[string]string{"mended": "repaired", "refused": "rejected
 // CounterName returns the display name of a counter.
 func CounterName(c client.TaskCounter) string { return cmp.Or(counterLabels[c.Name], c.Name) }
 
-// ProgressCounter returns the counter that best indicates a task's progress. That is the last counter
-// that has a total, because it is the most fine-grained. If no counter has a total, ProgressCounter
-// returns the first counter.
+// ProgressCounter returns the counter that best indicates a task's progress. That is the last
+// counter that has a total, because it is the most fine-grained. If no counter has a total,
+// ProgressCounter returns the first counter.
 func ProgressCounter(t *client.Task) (found client.TaskCounter) {
 	for _, c := range t.Counters {
 		if c.Total > 0 || found.Name == "" {
@@ -28,8 +28,8 @@ func ProgressCounter(t *client.Task) (found client.TaskCounter) {
 }
 
 // Counter formats a task's progress counter as "3 of 10", or as "3" if it has no total. It returns
-// "" for the zero value, which ProgressCounter returns for a task without counters, such as a finished
-// restore.
+// "" for the zero value, which ProgressCounter returns for a task without counters, such as a
+// finished restore.
 func Counter(c client.TaskCounter) string {
 	if c == (client.TaskCounter{}) {
 		return ""

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// ScheduleMetaUpdate schedules a call to GossipMeta and a broadcast of the result. It never blocks and
-// may be called from any goroutine.
+// ScheduleMetaUpdate schedules a call to GossipMeta and a broadcast of the result. It never blocks
+// and may be called from any goroutine.
 func (m *Membership) ScheduleMetaUpdate() {
 	workers.Notify(m.metaUpdateCh) // coalesces with a pending update
 }

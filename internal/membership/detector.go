@@ -145,9 +145,9 @@ func (d *Detector) setState(id ring.NodeID, h *nodeHealth, to State, reason stri
 	d.pendingChanges = append(d.pendingChanges, Change{Node: id, From: from, To: to, Reason: reason})
 }
 
-// updateAndNotify runs f with d.mu held and then delivers the queued changes. Only one goroutine delivers at
-// a time and it drains the queue, so subscribers see changes in order although they run without the
-// lock.
+// updateAndNotify runs f with d.mu held and then delivers the queued changes. Only one goroutine
+// delivers at a time and it drains the queue, so subscribers see changes in order although they run
+// without the lock.
 func (d *Detector) updateAndNotify(f func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -74,8 +74,8 @@ func (d *Detector) inStallGracePeriod(now time.Time) bool {
 	return at < d.graceUntil.Load()
 }
 
-// OnGossipAlive records that gossip considers a node alive. It clears Dead and Left but not Suspect,
-// because a third node reaching the peer does not show that this node can.
+// OnGossipAlive records that gossip considers a node alive. It clears Dead and Left but not
+// Suspect, because a third node reaching the peer does not show that this node can.
 func (d *Detector) OnGossipAlive(id ring.NodeID) {
 	if id == d.opts.Self {
 		return
@@ -92,8 +92,8 @@ func (d *Detector) OnGossipAlive(id ring.NodeID) {
 	})
 }
 
-// OnGossipDead records that gossip declared a node dead. After a stall of this process, the change is
-// deferred until the grace period ends, and dropped if gossip reports the node alive by then.
+// OnGossipDead records that gossip declared a node dead. After a stall of this process, the change
+// is deferred until the grace period ends, and dropped if gossip reports the node alive by then.
 func (d *Detector) OnGossipDead(id ring.NodeID) {
 	now := d.opts.Now()
 	inGrace := d.inStallGracePeriod(now)

@@ -33,8 +33,8 @@ const (
 
 // LocalNode supplies the metadata that this node gossips.
 type LocalNode interface {
-	// GossipMeta is called at startup and after ScheduleMetaUpdate. The result must contain the node's ID
-	// and encode to at most 512 bytes.
+	// GossipMeta is called at startup and after ScheduleMetaUpdate. The result must contain the
+	// node's ID and encode to at most 512 bytes.
 	GossipMeta() *pb.GossipMeta
 }
 

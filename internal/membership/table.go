@@ -39,8 +39,8 @@ type event struct {
 	wasDown bool
 }
 
-// eventQueue queues the latest unprocessed event of each node. Coalescing bounds it by the number of
-// nodes, so put never blocks.
+// eventQueue queues the latest unprocessed event of each node. Coalescing bounds it by the number
+// of nodes, so put never blocks.
 type eventQueue struct {
 	mu     sync.Mutex
 	events map[ring.NodeID]event

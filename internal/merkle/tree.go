@@ -23,8 +23,8 @@ func New(bits int) *Tree {
 // SetLeaf sets the hash of leaf i.
 func (t *Tree) SetLeaf(i int, s Hash) { t.leaves[i] = s }
 
-// NodeHash returns the hash of node i of the 2^depth nodes at a depth. The root is at depth 0, and the
-// leaves are at the tree's height.
+// NodeHash returns the hash of node i of the 2^depth nodes at a depth. The root is at depth 0, and
+// the leaves are at the tree's height.
 func (t *Tree) NodeHash(depth, i int) Hash {
 	width := 1 << (t.height - depth)
 	var s Hash

@@ -37,7 +37,8 @@ func (w *Walk) Pending() (depth int, nodes []int) {
 	return w.depth, w.nodes
 }
 
-// DifferingLeaves returns the differing leaves in ascending order, or nil if the walk is not complete.
+// DifferingLeaves returns the differing leaves in ascending order, or nil if the walk is not
+// complete.
 func (w *Walk) DifferingLeaves() []int {
 	if w.depth < w.height {
 		return nil

@@ -33,8 +33,8 @@ func (m *Manager) MarkUsersBackupOutdated(ctx context.Context, name string) erro
 	return m.RecordUsersBackup(ctx, name+outdatedSuffix)
 }
 
-// UsersBackup returns the recorded name of the newest archived copy of the users and permissions, or
-// "" if there is none, and whether it is marked as outdated.
+// UsersBackup returns the recorded name of the newest archived copy of the users and permissions,
+// or "" if there is none, and whether it is marked as outdated.
 func (m *Manager) UsersBackup() (name string, outdated bool) {
 	return strings.CutSuffix(m.current.Load().doc.wire.GetAccessCopy(), outdatedSuffix)
 }

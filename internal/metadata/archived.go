@@ -46,8 +46,8 @@ type ArchivedBucket struct {
 	// Created and Dropped bound the bucket's lifetime. Dropped is causal.MaxHLC if the bucket has
 	// not been dropped.
 	Created, Dropped causal.HLC
-	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set until that
-	// restore ends.
+	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
+	// until that restore ends.
 	RestoreStartedAt causal.HLC
 	Restoring        bool
 }

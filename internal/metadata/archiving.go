@@ -17,8 +17,8 @@ type Archiving struct {
 	LogStart causal.HLC
 	// ChangedAt is when the setting last changed.
 	ChangedAt causal.HLC
-	// FullBackupRequestedAt is when a full backup was last requested, or 0 if none has been requested since
-	// the setting last changed.
+	// FullBackupRequestedAt is when a full backup was last requested, or 0 if none has been
+	// requested since the setting last changed.
 	FullBackupRequestedAt causal.HLC
 }
 

@@ -14,14 +14,14 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// maxSendDecisionAttempts limits how often the bootstrap node sends the committed bootstrap proposal to
-// unresponsive members. They also learn of it through gossip.
+// maxSendDecisionAttempts limits how often the bootstrap node sends the committed bootstrap
+// proposal to unresponsive members. They also learn of it through gossip.
 const maxSendDecisionAttempts = 40
 
-// Bootstrap bootstraps the cluster, or waits until MergeRemote receives an existing cluster's metadata.
-// It returns nil once this node belongs to a cluster and, on the bootstrap node, has sent the
-// committed proposal to the other members. It returns ctx.Err() if ctx ends first. Any other error,
-// such as a store failure, is fatal. Bootstrap must be called only once.
+// Bootstrap bootstraps the cluster, or waits until MergeRemote receives an existing cluster's
+// metadata. It returns nil once this node belongs to a cluster and, on the bootstrap node, has sent
+// the committed proposal to the other members. It returns ctx.Err() if ctx ends first. Any other
+// error, such as a store failure, is fatal. Bootstrap must be called only once.
 func (m *Manager) Bootstrap(ctx context.Context) error {
 	ticker := time.NewTicker(m.opts.BootstrapInterval)
 	defer ticker.Stop()

@@ -170,8 +170,8 @@ func (s bootstrapView) selectMembers() (members []Candidate, status string) {
 	return members, ""
 }
 
-// proposedMemberProblem describes the first proposed member that is unreachable, has declined or has
-// been reconfigured. It returns "" if there is none.
+// proposedMemberProblem describes the first proposed member that is unreachable, has declined or
+// has been reconfigured. It returns "" if there is none.
 func (s bootstrapView) proposedMemberProblem() string {
 	for _, n := range s.proposedMembers {
 		i := slices.IndexFunc(s.candidates, func(c Candidate) bool { return c.ID == n.ID })

@@ -126,7 +126,9 @@ func (b *bootstrapper) forEachNode(ctx context.Context, to []ring.NodeID, f func
 }
 
 // sendBootstrapRequest sends req to a peer, or handles it locally if the target is this node.
-func (b *bootstrapper) sendBootstrapRequest(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
+func (b *bootstrapper) sendBootstrapRequest(
+	ctx context.Context, to ring.NodeID, req *pb.Propose,
+) (*pb.ProposeReply, error) {
 	if to == b.meta.opts.ID {
 		return b.meta.HandleBootstrapRequest(ctx, to, req)
 	}

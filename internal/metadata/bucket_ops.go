@@ -196,7 +196,8 @@ func (c *Catalog) commitChange(ctx context.Context, op string, existing, next *p
 }
 
 // Drop drops a bucket. Its ID is never reused; see Snapshot.DroppedBuckets. Errors include
-// ErrNotBootstrapped, ErrUnknownBucket, *MajorityError, and *InvalidSettingError for the default bucket.
+// ErrNotBootstrapped, ErrUnknownBucket, *MajorityError, and *InvalidSettingError for the default
+// bucket.
 func (c *Catalog) Drop(ctx context.Context, name string) error {
 	release, err := c.beginBucketOp(ctx, opDrop, name)
 	if err != nil {
@@ -260,9 +261,10 @@ func (c *Catalog) newReservation(state *publishedState, want *pb.Bucket, generat
 	}
 	if state.entry(name) == nil {
 		if state.doc.bucketBytes() > maxBucketEntriesBytes {
-			return nil, &InvalidSettingError{name, "name", fmt.Sprintf("cannot be registered because the names of %d buckets (%d of them dropped) together exceed the size limit of the cluster metadata. Dropped "+
-				"buckets are purged within a minute once all nodes are up; start any nodes that are down, or remove them (starling cluster remove)",
-				len(state.doc.buckets), len(snap.dropTimes))}
+			return nil, &InvalidSettingError{name, "name",
+				fmt.Sprintf("cannot be registered because the names of %d buckets (%d of them dropped) together exceed the size limit of the cluster metadata. Dropped "+
+					"buckets are purged within a minute once all nodes are up; start any nodes that are down, or remove them (starling cluster remove)",
+					len(state.doc.buckets), len(snap.dropTimes))}
 		}
 		if purgedGeneration := state.doc.wire.GetForgottenGeneration(); purgedGeneration > 0 {
 			first = purgedGeneration + 1

@@ -34,7 +34,8 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	if err != nil || altered.W != 1 || altered.R != ring.Majority || altered.Sync || altered.ID != b.ID {
 		t.Fatalf("alter: %+v, %v", altered, err)
 	}
-	if _, err := c.node(2).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b", R: replicaCount(3)}); !errors.Is(err, ErrInvalidBucketSettings) {
+	if _, err := c.node(2).Catalog().Alter(ctx,
+		&pb.AlterBucketRequest{Name: "b", R: replicaCount(3)}); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Fatalf("alter R beyond N: %v", err)
 	}
 	for _, step := range []struct {
@@ -49,7 +50,8 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 			t.Fatalf("alter to %v: %+v, %v", step.ttl, altered, err)
 		}
 	}
-	if _, err := c.node(2).Catalog().Alter(ctx, &pb.AlterBucketRequest{Name: "b", Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{}}}); !errors.Is(err, ErrInvalidBucketSettings) {
+	if _, err := c.node(2).Catalog().Alter(ctx,
+		&pb.AlterBucketRequest{Name: "b", Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{}}}); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Fatalf("alter to a time to live of nothing: %v", err)
 	}
 	if _, _, err := c.node(2).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 2, W: namedLevel(pb.Level_LEVEL_ONE), Durability: pb.Durability_DURABILITY_MEMORY, TtlMs: 1}); !errors.Is(err, ErrBucketExists) {
@@ -124,7 +126,8 @@ func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
 	before := c.node(0).Fingerprint()
 	for name, act := range acts {
 		var e *MajorityError
-		if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || !e.NotAttempted || e.Required != 2 || e.Live != 1 || e.Members != 3 {
+		if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || !e.NotAttempted || e.Required != 2 ||
+			e.Live != 1 || e.Members != 3 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -139,7 +142,8 @@ func TestBucketOpsReportUnknownOutcome(t *testing.T) {
 			c := withBucket(t, 3)
 			c.setDeliver(func(_, _ ring.NodeID) bool { return false })
 			var e *MajorityError
-			if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || e.NotAttempted || e.Received != 1 || e.Live != 3 || len(e.Causes) != 2 {
+			if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || e.NotAttempted || e.Received != 1 ||
+				e.Live != 3 || len(e.Causes) != 2 {
 				t.Fatalf("%v", err)
 			}
 			c.setDeliver(nil)
@@ -280,7 +284,8 @@ func TestReservationsAreBindingAndDurable(t *testing.T) {
 	claim(1, 2)
 	c.setDead(nodeID(2), true)
 	var e *MajorityError
-	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.As(err, &e) || e.NotAttempted || e.Received != 1 {
+	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.As(err, &e) ||
+		e.NotAttempted || e.Received != 1 {
 		t.Fatalf("while the third member's claim decides: %v", err)
 	}
 	c.setDead(nodeID(2), false)

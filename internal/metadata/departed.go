@@ -20,9 +20,9 @@ type Departure struct {
 	// Epoch is the first epoch that excludes the node. If the node was declared dead while it was
 	// still a member, Epoch can instead be the epoch of that declaration.
 	Epoch uint64
-	// HandedOffOrDead is true once the cluster no longer waits for the node, because it has handed off its
-	// data or was declared dead. Until then, the node may hold acknowledged writes that it must
-	// hand off.
+	// HandedOffOrDead is true once the cluster no longer waits for the node, because it has handed
+	// off its data or was declared dead. Until then, the node may hold acknowledged writes that it
+	// must hand off.
 	HandedOffOrDead bool
 	// DataLost is true if an operator has accepted the loss of the node's data.
 	DataLost bool

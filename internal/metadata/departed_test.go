@@ -110,7 +110,8 @@ func TestConcurrentRecoveries(t *testing.T) {
 	if a.Incarnation != b.Incarnation || a.Incarnation>>32 != 1 || !slices.Equal(a.Voters(), left) || !slices.Equal(b.Voters(), left) {
 		t.Errorf("incarnations %x and %x, voters %v and %v", a.Incarnation, b.Incarnation, a.Voters(), b.Voters())
 	}
-	if again, err := c.node(0).UnsafeRecover(ctx, left); err != nil || c.node(0).Snapshot().Incarnation != a.Incarnation || len(again) == 0 {
+	if again, err := c.node(0).UnsafeRecover(ctx, left); err != nil ||
+		c.node(0).Snapshot().Incarnation != a.Incarnation || len(again) == 0 {
 		t.Errorf("recovered again: %v", err)
 	}
 	if _, err := c.node(2).AdoptRecovery(ctx, one); !errors.Is(err, ErrRecoveryRejected) {

@@ -91,8 +91,8 @@ func newDocument(wire *pb.ClusterDocument) (*Document, error) {
 	return d, d.computeEncoding(nil)
 }
 
-// computeEncoding computes the encoding and the fingerprint once wire and epoch are set. If prev is not
-// nil, finalize reuses its encodings of unchanged buckets.
+// computeEncoding computes the encoding and the fingerprint once wire and epoch are set. If prev is
+// not nil, finalize reuses its encodings of unchanged buckets.
 func (d *Document) computeEncoding(prev *Document) error {
 	var err error
 	if d.buckets, err = encodeBuckets(d.wire.GetBuckets(), prev); err == nil {

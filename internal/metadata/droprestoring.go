@@ -15,7 +15,8 @@ import (
 var (
 	// ErrCancelBlocked means that not all members could confirm that a restore is still running.
 	ErrCancelBlocked = errors.New("canceling a restore requires all members and no running rebalance")
-	// ErrRestoreCanceling means that a restore cannot end because its bucket is about to be dropped.
+	// ErrRestoreCanceling means that a restore cannot end because its bucket is about to be
+	// dropped.
 	ErrRestoreCanceling = errors.New("the restore is being canceled, and its bucket will be dropped")
 )
 

@@ -100,9 +100,9 @@ func mergeEpochs(out, a, b *Document) error {
 	return nil
 }
 
-// epochSuccessionProblem returns the reason why newer cannot descend from older, or "" if it can. It
-// requires older.Number <= newer.Number. If the epochs are not consecutive, it checks only that the
-// base layout has not regressed or been redefined; layout versions always increase.
+// epochSuccessionProblem returns the reason why newer cannot descend from older, or "" if it can.
+// It requires older.Number <= newer.Number. If the epochs are not consecutive, it checks only that
+// the base layout has not regressed or been redefined; layout versions always increase.
 func epochSuccessionProblem(older, newer *ring.Epoch) string {
 	switch {
 	case newer.Number == older.Number:

@@ -76,7 +76,8 @@ func TestInstall(t *testing.T) {
 		}
 	}
 	var conflict *ConflictError
-	if _, err := m.MergeRemote(t.Context(), c.node(1).EncodedDocument()); !errors.As(err, &conflict) || conflict.Field != "epoch 2" {
+	if _, err := m.MergeRemote(t.Context(), c.node(1).EncodedDocument()); !errors.As(err, &conflict) ||
+		conflict.Field != "epoch 2" {
 		t.Errorf("another epoch 2: %v", err)
 	}
 	again := c.start(nodeID(0))

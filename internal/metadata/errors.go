@@ -81,8 +81,9 @@ type MajorityError struct {
 	// Required is the size of a majority of Members. Received counts the members that persisted the
 	// change, and Live counts the members that were alive.
 	Required, Received, Live, Members int
-	// NotAttempted is true if the change was not attempted because too few members were alive. Otherwise
-	// the outcome is unknown, because the change may still spread from the members that stored it.
+	// NotAttempted is true if the change was not attempted because too few members were alive.
+	// Otherwise the outcome is unknown, because the change may still spread from the members that
+	// stored it.
 	NotAttempted bool
 	Causes       []MemberError
 
@@ -108,8 +109,8 @@ func (e *MajorityError) Error() string {
 // Is makes errors.Is(err, ErrNoMajority) true.
 func (e *MajorityError) Is(target error) bool { return target == ErrNoMajority }
 
-// PendingReservationsError reports that an epoch should not be accepted yet, because the listed buckets
-// are still being created: their names are reserved, but their entries are not committed.
+// PendingReservationsError reports that an epoch should not be accepted yet, because the listed
+// buckets are still being created: their names are reserved, but their entries are not committed.
 type PendingReservationsError struct {
 	Buckets []string
 	// Reservations holds the encoded reservations, to be passed to Catalog.ResolveReservations.

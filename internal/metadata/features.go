@@ -47,8 +47,8 @@ const (
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
 type UnsupportedFeatureError struct {
 	Nodes []string
-	// FeatureInUse is true if the cluster already uses the feature, so the nodes cannot join. Otherwise,
-	// the feature is unavailable until the nodes are upgraded.
+	// FeatureInUse is true if the cluster already uses the feature, so the nodes cannot join.
+	// Otherwise, the feature is unavailable until the nodes are upgraded.
 	FeatureInUse bool
 }
 
@@ -61,8 +61,8 @@ func (e *UnsupportedFeatureError) Error() string {
 	return fmt.Sprintf("this feature requires a newer Starling version; upgrade the following nodes first: %s", nodes)
 }
 
-// CheckFeature returns a *UnsupportedFeatureError unless every node that may hold the cluster metadata supports
-// the feature.
+// CheckFeature returns a *UnsupportedFeatureError unless every node that may hold the cluster
+// metadata supports the feature.
 func (s *Snapshot) CheckFeature(feature uint32) error {
 	var old []string
 	for _, id := range s.DataHolders() {
@@ -96,8 +96,8 @@ func (m *Manager) enableFeature(ctx context.Context, feature uint32) error {
 	return err
 }
 
-// EnableTouchFeature returns a *UnsupportedFeatureError unless all members can store versions whose expiry time was
-// changed by KV.Touch. After it has succeeded once, older nodes can no longer join.
+// EnableTouchFeature returns a *UnsupportedFeatureError unless all members can store versions whose
+// expiry time was changed by KV.Touch. After it has succeeded once, older nodes can no longer join.
 func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 	if m.Snapshot().requiredFeatureLevel >= FeatureTouch {
 		return nil
@@ -105,7 +105,8 @@ func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 	return m.enableFeature(ctx, FeatureTouch)
 }
 
-// CheckCompatible returns a *UnsupportedFeatureError if the node lacks a feature that the cluster uses.
+// CheckCompatible returns a *UnsupportedFeatureError if the node lacks a feature that the cluster
+// uses.
 func (s *Snapshot) CheckCompatible(n NodeAttributes) error {
 	if n.FeatureLevel >= s.requiredFeatureLevel {
 		return nil

@@ -97,7 +97,8 @@ func TestObjectivesRequireFeatureLevel(t *testing.T) {
 	if b, err := c.node(0).Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(60_000)}); err != nil || b.RPO != 5*time.Second || b.RTO != time.Minute {
 		t.Fatalf("altered to %+v, %v", b, err)
 	}
-	if _, err := c.node(0).Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(-1)}); !errors.As(err, new(*InvalidSettingError)) {
+	if _, err := c.node(0).Catalog().Alter(t.Context(),
+		&pb.AlterBucketRequest{Name: "b", RtoMs: proto.Int64(-1)}); !errors.As(err, new(*InvalidSettingError)) {
 		t.Errorf("a negative time: %v", err)
 	}
 	if needs := c.node(0).current.Load().doc.wire.GetNeeds(); needs < FeatureArchive {

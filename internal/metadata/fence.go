@@ -69,8 +69,8 @@ func (c *Catalog) epochState() (epoch uint64, changing bool) {
 
 // BlockBucketChanges must be called before this node accepts epoch e in Paxos. It stops the node
 // from granting bucket name reservations, and thus from helping to create buckets, until an epoch
-// with e's number is decided. If reservations are pending, it returns a *PendingReservationsError unless
-// force is true. The block is not durable: after a restart, the acceptor must call
+// with e's number is decided. If reservations are pending, it returns a *PendingReservationsError
+// unless force is true. The block is not durable: after a restart, the acceptor must call
 // BlockBucketChanges again before the node serves reservation requests.
 func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force bool) error {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)

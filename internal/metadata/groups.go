@@ -20,9 +20,9 @@ func (s *Snapshot) Groups() []int {
 	return slices.Compact(out)
 }
 
-// DistinctQuorums returns the distinct combinations of replication group, R and W among all buckets,
-// sorted. In each result, the N field holds the replication group rather than the replication
-// factor.
+// DistinctQuorums returns the distinct combinations of replication group, R and W among all
+// buckets, sorted. In each result, the N field holds the replication group rather than the
+// replication factor.
 func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	var out []ring.Quorums
 	for _, b := range s.Buckets() {
@@ -34,9 +34,9 @@ func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	return slices.Compact(out)
 }
 
-// DedicatedBucketName returns the name of the bucket that has the replication group to itself because
-// its replication factor was changed, or the bucket's ID if it was dropped. It returns "" for a
-// shared group.
+// DedicatedBucketName returns the name of the bucket that has the replication group to itself
+// because its replication factor was changed, or the bucket's ID if it was dropped. It returns ""
+// for a shared group.
 func (s *Snapshot) DedicatedBucketName(group int) string {
 	resized, ok := s.Epoch.Resized(group)
 	if !ok {

@@ -155,8 +155,8 @@ func (m *Manager) Epoch() *ring.Epoch { return m.Snapshot().Epoch }
 // Catalog returns the bucket catalog, which creates, alters and drops buckets.
 func (m *Manager) Catalog() *Catalog { return m.catalog }
 
-// EncodedDocument returns the encoded cluster metadata, for sending to peers. The caller must not modify
-// it.
+// EncodedDocument returns the encoded cluster metadata, for sending to peers. The caller must not
+// modify it.
 func (m *Manager) EncodedDocument() []byte { return m.current.Load().doc.Bytes() }
 
 // Fingerprint returns a hash of the current cluster metadata. Nodes with equal metadata have equal

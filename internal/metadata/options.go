@@ -43,9 +43,9 @@ type Peers interface {
 // LocalData is the bucket data that the node stores. Its methods are called with the Manager's
 // state lock held.
 type LocalData interface {
-	// PrepareEpochChange prepares the node for a newer epoch. It is called before the epoch is persisted,
-	// and may be called again after a failure. The Manager calls done once the epoch is installed
-	// or installation has failed.
+	// PrepareEpochChange prepares the node for a newer epoch. It is called before the epoch is
+	// persisted, and may be called again after a failure. The Manager calls done once the epoch is
+	// installed or installation has failed.
 	PrepareEpochChange(from, to *ring.Epoch) (done func(), err error)
 	// IsBucketDeleted reports whether the node has deleted a dropped bucket's data.
 	IsBucketDeleted(bucket uint64) bool

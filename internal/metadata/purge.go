@@ -51,8 +51,8 @@ func (s *Snapshot) ShouldPurgeDropped(upTo causal.HLC) bool {
 }
 
 // PurgeDropped removes the entries of buckets dropped at or before upTo, and returns how many it
-// removed. It fails unless all nodes take part, with a *UnsupportedFeatureError if a node does not support
-// purging.
+// removed. It fails unless all nodes take part, with a *UnsupportedFeatureError if a node does not
+// support purging.
 func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error) {
 	d, snap := c.meta.current.Load().doc, c.meta.Snapshot()
 	switch names := d.droppedUpTo(upTo); {
@@ -71,7 +71,8 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	var missing []string
 	numReplies := 0
 	err := c.broadcast(ctx, others,
-		c.newRequestPusher(&pb.PushState{Document: d.Bytes(), SettleHlc: uint64(upTo)}), func(a pushResult) (done bool) {
+		c.newRequestPusher(&pb.PushState{Document: d.Bytes(), SettleHlc: uint64(upTo)}),
+		func(a pushResult) (done bool) {
 			if a.err == nil && a.reply.GetSettled() {
 				_, a.err = c.meta.MergeRemote(ctx, a.reply.GetDocument())
 			}

@@ -105,7 +105,8 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		if n != 0 || err == nil {
 			t.Errorf("%s: forgot %d names: %v", step.what, n, err)
 		}
-		if old, ok := errors.AsType[*UnsupportedFeatureError](err); ok != tooOld || ok && !slices.Equal(old.Nodes, []string{"n1"}) {
+		if old, ok := errors.AsType[*UnsupportedFeatureError](err); ok != tooOld || ok &&
+			!slices.Equal(old.Nodes, []string{"n1"}) {
 			t.Errorf("%s: %v", step.what, err)
 		}
 		step.end()

@@ -44,8 +44,8 @@ func (d *Document) voters(e *ring.Epoch) (out []ring.NodeID) {
 	return out
 }
 
-// UnsafeRecover forces the cluster to continue with only the given survivors, which must include this
-// node. It declares the other members' data lost and stages their removal. It returns the new
+// UnsafeRecover forces the cluster to continue with only the given survivors, which must include
+// this node. It declares the other members' data lost and stages their removal. It returns the new
 // document, which the other survivors must pass to AdoptRecovery. Repeating the call with the same
 // survivors has no effect. Errors include ErrNotBootstrapped, ErrRecoveryRejected and store errors.
 func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([]byte, error) {
@@ -108,8 +108,8 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 }
 
 // AdoptRecovery merges a document that Recover or AdoptRecovery returned on another survivor, and
-// returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed, *ConflictError
-// and store errors.
+// returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed,
+// *ConflictError and store errors.
 func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error) {
 	d, err := DecodeDocument(doc)
 	if err != nil {
@@ -121,7 +121,8 @@ func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error)
 		case !cur.Bootstrapped() || !bytes.Equal(cur.wire.GetClusterId(), d.wire.GetClusterId()):
 			return nil, fmt.Errorf("%w: this node belongs to another cluster", ErrRecoveryRejected)
 		case !d.HasMember(m.opts.ID) || d.wire.GetDeparted()[key].GetVoteless():
-			return nil, fmt.Errorf("%w: this node is not one of the surviving nodes named in the request", ErrRecoveryRejected)
+			return nil, fmt.Errorf("%w: this node is not one of the surviving nodes named in the request",
+				ErrRecoveryRejected)
 		case cur.epoch.Number > d.epoch.Number:
 			return nil, fmt.Errorf("%w: this node is at ring epoch %d, but the recovery was started on a node at the older epoch %d; start the recovery on this node instead",
 				ErrRecoveryRejected, cur.epoch.Number, d.epoch.Number)

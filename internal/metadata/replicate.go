@@ -137,7 +137,8 @@ func (c *Catalog) reserveBucketName(
 			switch {
 			case a.err != nil:
 			case a.reply.GetKnows() < doc.wire.GetNeeds(): // ignore a node that lacks a required feature
-				a.err = &UnsupportedFeatureError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)}, FeatureInUse: true}
+				a.err = &UnsupportedFeatureError{Nodes: []string{c.meta.Snapshot().NodeName(a.from)},
+					FeatureInUse: true}
 			case !isReservation(e) && doc.wire.GetBuckets()[name] == nil && isPurged(doc.wire, e):
 				a.err = errors.New("the node has not yet purged a dropped bucket with the same name")
 			default:
@@ -172,8 +173,8 @@ func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bu
 	return c.commitAtEpoch(ctx, op, e, c.meta.Snapshot().Epoch)
 }
 
-// commitAtEpoch is like commit but takes an explicit epoch, such as the one in which a majority granted
-// the entry's reservation.
+// commitAtEpoch is like commit but takes an explicit epoch, such as the one in which a majority
+// granted the entry's reservation.
 func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
@@ -211,9 +212,9 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
 }
 
-// newEntryPusher returns a pushFunc that sends a changed bucket entry to a member. It sends only the
-// entry if the member's release supports that and the member is at the given epoch. Otherwise it
-// sends the whole cluster metadata, because a node must never learn an epoch without all earlier
+// newEntryPusher returns a pushFunc that sends a changed bucket entry to a member. It sends only
+// the entry if the member's release supports that and the member is at the given epoch. Otherwise
+// it sends the whole cluster metadata, because a node must never learn an epoch without all earlier
 // bucket changes; see fence.go.
 func (c *Catalog) newEntryPusher(e *pb.BucketEntry, epoch uint64) pushFunc {
 	return func(ctx context.Context, to ring.NodeID) (*pb.PushStateReply, error) {

@@ -93,7 +93,8 @@ func TestBucketByDatacenter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "c", N: 1, Datacenters: map[string]uint32{"eu": 1}}); !errors.Is(err, ErrInvalidBucketSettings) {
+	if _, _, err := c.node(0).Catalog().Create(ctx,
+		&pb.Bucket{Name: "c", N: 1, Datacenters: map[string]uint32{"eu": 1}}); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("created with replicas by datacenter: %v", err)
 	}
 	e := c.node(0).Snapshot().Epoch

@@ -18,7 +18,8 @@ type RestoreRecord struct {
 	ID   uint64
 	// Restore must not be modified.
 	Restore *pb.Restore
-	// CreatedBucket is true if the restore created the bucket, and false if it filled an existing one.
+	// CreatedBucket is true if the restore created the bucket, and false if it filled an existing
+	// one.
 	CreatedBucket bool
 	// Dropped is true if the bucket has been dropped.
 	Dropped bool
@@ -83,9 +84,9 @@ func restoreFeatureLevel(r *pb.Restore) uint32 {
 // ErrOtherRestore means that a different restore into the bucket has already started.
 var ErrOtherRestore = errors.New("another restore into this bucket has already started")
 
-// BeginRestoreInto is like CreateForRestore for an existing bucket, which the caller has checked for being
-// empty and having the right conflict policy. In one atomic update, it closes the bucket to clients
-// and copies the alterable settings (see Alter) from the settings argument.
+// BeginRestoreInto is like CreateForRestore for an existing bucket, which the caller has checked
+// for being empty and having the right conflict policy. In one atomic update, it closes the bucket
+// to clients and copies the alterable settings (see Alter) from the settings argument.
 func (c *Catalog) BeginRestoreInto(
 	ctx context.Context, target *Bucket, settings *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
@@ -125,7 +126,8 @@ func sameRestore(a, b *pb.Restore) bool {
 
 // FinishRestore opens a restored bucket to clients, and records the parts of the archive that the
 // restore lacked. It has no effect if the bucket is open or dropped, or if another restore into it
-// has started. It returns ErrRestoreCanceling if DropIfRestoring has marked the restore as canceled.
+// has started. It returns ErrRestoreCanceling if DropIfRestoring has marked the restore as
+// canceled.
 func (c *Catalog) FinishRestore(ctx context.Context, b *Bucket, missing ...string) error {
 	return c.endRestore(ctx, b, false, missing...)
 }
@@ -209,7 +211,8 @@ func (c *Catalog) CancelRestore(ctx context.Context, b *Bucket) error {
 }
 
 // AllowPartialRestore lets the running restore into b continue although the archive is incomplete.
-// It has no effect if that restore has ended. Errors are those of Alter, and *UnsupportedFeatureError.
+// It has no effect if that restore has ended. Errors are those of Alter, and
+// *UnsupportedFeatureError.
 func (c *Catalog) AllowPartialRestore(ctx context.Context, b *Bucket) (*Bucket, error) {
 	if err := c.meta.enableFeature(ctx, FeatureCheckedRestore); err != nil {
 		return nil, err
@@ -227,7 +230,8 @@ func (c *Catalog) AllowPartialRestore(ctx context.Context, b *Bucket) (*Bucket, 
 // restore is still running.
 func (b *Bucket) stillRestoring(e *pb.BucketEntry) bool {
 	r := activeRestore(e)
-	return r != nil && !e.GetDropped() && e.GetBucket().GetId() == b.ID && causal.HLC(r.GetBegunHlc()) == b.RestoreStartedAt()
+	return r != nil && !e.GetDropped() && e.GetBucket().GetId() == b.ID &&
+		causal.HLC(r.GetBegunHlc()) == b.RestoreStartedAt()
 }
 
 // SettingsChangedAfter reports whether an archived bucket was altered after the timestamp at, in
@@ -242,6 +246,6 @@ func copyAlterableSettings(to, from *pb.Bucket) {
 	to.TtlMs, to.RpoMs, to.RtoMs = from.GetTtlMs(), from.GetRpoMs(), from.GetRtoMs()
 }
 
-// RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was none.
-// Restored items carry this timestamp.
+// RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was
+// none. Restored items carry this timestamp.
 func (b *Bucket) RestoreStartedAt() causal.HLC { return causal.HLC(b.entry.GetRestore().GetBegunHlc()) }

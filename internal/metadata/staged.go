@@ -32,8 +32,8 @@ const bucketKeyPrefix = "bucket/"
 var ErrRebalancing = errors.New(
 	"a rebalance is in progress; wait for it to finish (starling cluster status), or abort it (starling cluster abort)")
 
-// StagedChangeKey identifies the subject of a change: a node, a bucket or the partition count. At most one
-// change is staged per key.
+// StagedChangeKey identifies the subject of a change: a node, a bucket or the partition count. At
+// most one change is staged per key.
 func StagedChangeKey(c *pb.RingChange) string {
 	switch c.GetKind() {
 	case pb.RingChange_KIND_SPLIT:
@@ -44,10 +44,10 @@ func StagedChangeKey(c *pb.RingChange) string {
 	return hex.EncodeToString(c.GetNodeId())
 }
 
-// UpdateStagedChanges unstages the changes whose keys are in withdraw and then stages the given changes. The
-// result is durable on this node when Stage returns, and reaches other nodes through gossip. Errors
-// include ErrNotBootstrapped, ErrRebalancing, ErrMalformed for an invalid change, and clock or
-// store errors.
+// UpdateStagedChanges unstages the changes whose keys are in withdraw and then stages the given
+// changes. The result is durable on this node when Stage returns, and reaches other nodes through
+// gossip. Errors include ErrNotBootstrapped, ErrRebalancing, ErrMalformed for an invalid change,
+// and clock or store errors.
 func (m *Manager) UpdateStagedChanges(ctx context.Context, withdraw []string, changes []*pb.RingChange) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		switch {
@@ -137,8 +137,8 @@ func checkStaged(d *pb.ClusterDocument) error {
 	return nil
 }
 
-// ringChangeProblem performs the checks of a staged topology change that do not depend on the current
-// ring. It returns a description of the problem, or "" if the change is valid.
+// ringChangeProblem performs the checks of a staged topology change that do not depend on the
+// current ring. It returns a description of the problem, or "" if the change is valid.
 func ringChangeProblem(c *pb.RingChange) string {
 	split := c.GetKind() == pb.RingChange_KIND_SPLIT
 	switch {

@@ -46,7 +46,8 @@ func TestStaged(t *testing.T) {
 	for i := range 4 {
 		want(i, removal(1, true))
 	}
-	if err := c.node(0).UpdateStagedChanges(ctx, nil, []*pb.RingChange{{Kind: pb.RingChange_KIND_LEAVE}}); !errors.Is(err, ErrMalformed) {
+	if err := c.node(0).UpdateStagedChanges(ctx, nil,
+		[]*pb.RingChange{{Kind: pb.RingChange_KIND_LEAVE}}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a change that names no node: %v", err)
 	}
 	c.start(nodeID(2))
@@ -69,7 +70,8 @@ func TestStaged(t *testing.T) {
 	for i := range 4 {
 		got := c.node(i).Snapshot().Departed
 		one, three := got[nodeID(1)], got[nodeID(3)]
-		if len(got) != 2 || one.Epoch != 4 || !one.HandedOffOrDead || three.HandedOffOrDead || three.Epoch != 4 || three.Name == "" {
+		if len(got) != 2 || one.Epoch != 4 || !one.HandedOffOrDead || three.HandedOffOrDead ||
+			three.Epoch != 4 || three.Name == "" {
 			t.Errorf("node %d knows as departed: %+v", i, got)
 		}
 	}
@@ -77,7 +79,8 @@ func TestStaged(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	if snap := c.node(2).Snapshot(); !snap.Departed[nodeID(3)].HandedOffOrDead || len(snap.Departed) != 2 || len(snap.Nodes) != 2 {
+	if snap := c.node(2).Snapshot(); !snap.Departed[nodeID(3)].HandedOffOrDead || len(snap.Departed) != 2 ||
+		len(snap.Nodes) != 2 {
 		t.Errorf("once it is given up: %+v, %d nodes", snap.Departed, len(snap.Nodes))
 	}
 	if err := newCluster(t, 1, nil).node(0).UpdateStagedChanges(ctx, nil, nil); !errors.Is(err, ErrNotBootstrapped) {

@@ -6,7 +6,8 @@ import (
 )
 
 var (
-	// ErrInvalidConfig indicates invalid arguments to [NewInstance], [NewAcceptor] or [NewProposer].
+	// ErrInvalidConfig indicates invalid arguments to [NewInstance], [NewAcceptor] or
+	// [NewProposer].
 	ErrInvalidConfig = errors.New("invalid Paxos configuration")
 	// ErrInvalidRequest indicates a request that no correct proposer sends. The acceptor's state is
 	// unchanged.

@@ -95,7 +95,8 @@ func TestDecodeRecordRejectsInvalidFields(t *testing.T) {
 			if err != nil {
 				t.Errorf("the one to spoil: %v", err)
 			}
-		case !errors.As(err, &re) || re.Offset != offset || !errors.Is(err, ErrMalformedRecord) || !reflect.DeepEqual(r, Record{}):
+		case !errors.As(err, &re) || re.Offset != offset || !errors.Is(err, ErrMalformedRecord) ||
+			!reflect.DeepEqual(r, Record{}):
 			t.Errorf("%s: got %+v, %v, want an error at byte %d", text, r, err, offset)
 		}
 	}

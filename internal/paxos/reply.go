@@ -17,8 +17,8 @@ const (
 	Decided
 	// Obsolete means that the instance was decided, but the acceptor no longer has its value.
 	Obsolete
-	// AcceptorBehind means that the acceptor is still at OpenInstance, and must learn the decisions before
-	// the requested instance.
+	// AcceptorBehind means that the acceptor is still at OpenInstance, and must learn the decisions
+	// before the requested instance.
 	AcceptorBehind
 )
 

@@ -106,7 +106,9 @@ func NewChange[V any](evaluate Evaluator[V], isRetry bool) *Change[V] {
 
 // Begin starts an attempt at a ring epoch. If prepared is not nil, it must be reserved for this
 // change. newBallot must return a ballot above any that this coordinator has generated or observed.
-func (c *Change[V]) Begin(epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot) Step[V] {
+func (c *Change[V]) Begin(
+	epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot,
+) Step[V] {
 	c.epoch, c.quorum = epoch, quorum
 	if prepared != nil && prepared.Epoch == epoch {
 		// prepared.Value may be stale. Proposing a value derived from it is safe, because a quorum
@@ -158,8 +160,8 @@ func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
 	})
 }
 
-// stepForDecision returns the step that follows the Evaluator's decision. base is the value that was
-// evaluated, and agreed reports that a quorum has voted for base.
+// stepForDecision returns the step that follows the Evaluator's decision. base is the value that
+// was evaluated, and agreed reports that a quorum has voted for base.
 func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
 	if c.decision = decision; decision == Apply || decision == RecordRefusal {
 		c.isRetry = true // an owner may store the proposal, and another coordinator may complete it

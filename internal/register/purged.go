@@ -1,7 +1,7 @@
 package register
 
-// withoutPurgedValue returns answer a with its value removed if the other owners' answers show that the
-// value was deleted and its tombstone purged.
+// withoutPurgedValue returns answer a with its value removed if the other owners' answers show that
+// the value was deleted and its tombstone purged.
 //
 // An owner that has purged a tombstone reports no ballot, so ballots alone would rank the deleted
 // value above it. A former owner may still hold that value when it becomes an owner again. The

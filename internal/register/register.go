@@ -12,8 +12,8 @@ type Register[V any] struct {
 	Promised Ballot
 	// Accepted is the ballot of Value, or zero if there is no value.
 	Accepted Ballot
-	// StoredWithoutVote reports that Value arrived after a higher ballot was, or may have been, promised. The
-	// owner stores the value, but it does not count as a vote.
+	// StoredWithoutVote reports that Value arrived after a higher ballot was, or may have been,
+	// promised. The owner stores the value, but it does not count as a vote.
 	StoredWithoutVote bool
 	Value             V
 }

@@ -32,7 +32,8 @@ func TestFaults(t *testing.T) {
 		{&storage.FailedError{Cause: errors.New("io")}, codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{&causal.OffsetError{}, codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET},
 		{&causal.ContextError{Problem: "x"}, codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT},
-		{&coordinator.QuorumError{Kind: coordinator.ErrTooFewLiveReplicas}, codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE},
+		{&coordinator.QuorumError{Kind: coordinator.ErrTooFewLiveReplicas}, codes.Unavailable,
+			pb.Reason_REASON_QUORUM_UNAVAILABLE},
 		{&coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
 			Count: quorum.Count{Required: 2, Received: 1}}, codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN},
 		{&coordinator.QuorumError{Kind: coordinator.ErrWriteBackFailed}, codes.Unavailable,
@@ -73,9 +74,10 @@ func TestFailuresOfReplicas(t *testing.T) {
 // People read the names of replicas, programs their ids.
 func TestFailuresByName(t *testing.T) {
 	id := ring.NodeID{1, 15: 2}
-	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown, Causes: []coordinator.NodeFailure{
-		{Node: id.String(), Err: &transport.UnreachableError{Peer: transport.Peer{ID: transport.NodeID(id), Addr: "h:1"}, Err: errors.New("gone")}},
-	}})
+	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown,
+		Causes: []coordinator.NodeFailure{
+			{Node: id.String(), Err: &transport.UnreachableError{Peer: transport.Peer{ID: transport.NodeID(id), Addr: "h:1"}, Err: errors.New("gone")}},
+		}})
 	named := WithNodeNames(f, func(of ring.NodeID) string { return fmt.Sprint("n", of[0]) })
 	if !strings.Contains(named.Message, "; n1: node n1 (h:1) is unreachable") || named.Metadata["failed-"+id.String()] == "" || f.Message == named.Message {
 		t.Errorf("%q, %v", named.Message, named.Metadata)
@@ -125,8 +127,10 @@ func TestTooOldNodeFault(t *testing.T) {
 
 // Clients prefix every message with their operation, so the message must not start with it again.
 func TestMessageOmitsOperation(t *testing.T) {
-	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrTooFewLiveReplicas, Count: quorum.Count{Required: 3, Live: 2}}
-	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", Required: 3, Members: 5, Live: 2, NotAttempted: true}
+	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrTooFewLiveReplicas,
+		Count: quorum.Count{Required: 3, Live: 2}}
+	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", Required: 3, Members: 5, Live: 2,
+		NotAttempted: true}
 	alter := fmt.Errorf("failed to alter bucket %q: %w", "b", metadata.ErrNotBootstrapped)
 	for want, f := range map[string]*Fault{
 		"rejected: too few replicas are live (required 3, received 0, live 2)":                From(put),

@@ -7,7 +7,8 @@ func dieWithParentAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 }
 
-// newProcessGroupAttr is like dieWithParentAttr, and also shields the child from the terminal's Ctrl-C.
+// newProcessGroupAttr is like dieWithParentAttr, and also shields the child from the terminal's
+// Ctrl-C.
 func newProcessGroupAttr() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setpgid: true}
 }

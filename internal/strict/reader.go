@@ -9,7 +9,8 @@ import (
 
 // Error reports where and why decoding failed.
 type Error struct {
-	// Sentinel is the sentinel error for the format being decoded. It can be matched with errors.Is.
+	// Sentinel is the sentinel error for the format being decoded. It can be matched with
+	// errors.Is.
 	Sentinel error
 	// Offset is the position of the first invalid byte.
 	Offset int

@@ -131,7 +131,8 @@ func (r *Registry) finish(e *entry, err error) {
 	}
 }
 
-// bumpVersionAndNotify increments the task's version and wakes all waiters. Registry.mu must be held.
+// bumpVersionAndNotify increments the task's version and wakes all waiters. Registry.mu must be
+// held.
 func (e *entry) bumpVersionAndNotify() {
 	e.task.Version++
 	if e.changed != nil {

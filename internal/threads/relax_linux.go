@@ -19,9 +19,10 @@ const (
 	maxProcsForRelaxedSlack = 2
 )
 
-// RaiseTimerSlack raises the timer slack of all threads to one millisecond. Threads that wait for the
-// network, the disk or each other are not delayed. RaiseTimerSlack does nothing if the process has many
-// processors or was started with a custom timer slack. It fails in a binary built with cgo.
+// RaiseTimerSlack raises the timer slack of all threads to one millisecond. Threads that wait for
+// the network, the disk or each other are not delayed. RaiseTimerSlack does nothing if the process
+// has many processors or was started with a custom timer slack. It fails in a binary built with
+// cgo.
 func RaiseTimerSlack() error {
 	slack, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0)
 	if err != nil {

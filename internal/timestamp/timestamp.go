@@ -29,8 +29,9 @@ const (
 	zoneNameSuffix = `(?: [A-Z]{3,5}| ` + offset + `| \([A-Z ]+\)|\[[A-Z_/]+\])?`
 	zone           = `(?: ?(?:(?:GMT|UTC)?(?P<offset>` + offset + `)` + zoneNameSuffix +
 		`|(?P<zone>Z|[A-Z]{2,5})))?`
-	// ignoredSuffix matches two endings that are ignored: the monotonic clock reading that Go prints after
-	// a time, and the logical counter that Starling prints after a hybrid logical clock timestamp.
+	// ignoredSuffix matches two endings that are ignored: the monotonic clock reading that Go
+	// prints after a time, and the logical counter that Starling prints after a hybrid logical
+	// clock timestamp.
 	ignoredSuffix = `(?: M=[+-][\d.]+|/\d+)?`
 )
 

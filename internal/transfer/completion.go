@@ -17,8 +17,8 @@ const (
 	maxRangesPerQuery = 4096
 )
 
-// PollCommitBlockers queries the other nodes' progress, updates tracker, and returns the obstacles to
-// committing the rebalance. It does not wait for permanently removed members.
+// PollCommitBlockers queries the other nodes' progress, updates tracker, and returns the obstacles
+// to committing the rebalance. It does not wait for permanently removed members.
 func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *Tracker) []ring.Block {
 	mv.queryCompletion(ctx, tracker, nil)
 	for id, d := range mv.opts.Metadata.Snapshot().Departed {
@@ -85,7 +85,8 @@ func rangesToProto(moves []storage.CompletedTransfer) []*pb.RangeMove {
 	out := make([]*pb.RangeMove, len(moves))
 	for i, c := range moves {
 		out[i] = &pb.RangeMove{
-			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.OriginEpoch, Sources: uint32(c.NumSources),
+			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.OriginEpoch,
+			Sources: uint32(c.NumSources),
 		}
 	}
 	return out
@@ -100,7 +101,8 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	queried := make([]storage.CompletedTransfer, len(req.GetMoves()))
 	for i, r := range req.GetMoves() {
 		queried[i] = storage.CompletedTransfer{NumSources: int(r.GetSources()), Transfer: storage.Transfer{
-			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)), OriginEpoch: r.GetOrigin(),
+			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)),
+			OriginEpoch: r.GetOrigin(),
 		}}
 		if err := queried[i].Validate(); err != nil {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)

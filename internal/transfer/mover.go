@@ -22,7 +22,8 @@ const streamRetryDelay = 5 * time.Second
 // Peers sends requests to other nodes and reports epoch mismatches.
 type Peers interface {
 	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
-	// ConvertStaleEpochError converts a peer's stale-epoch error, and returns other errors unchanged.
+	// ConvertStaleEpochError converts a peer's stale-epoch error, and returns other errors
+	// unchanged.
 	ConvertStaleEpochError(id ring.NodeID, err error) error
 	// RejectStaleEpoch returns the error for a request that was planned at an outdated epoch.
 	RejectStaleEpoch(reqEpoch uint64, current *ring.Epoch) error

@@ -69,10 +69,10 @@ type Catalog interface {
 
 // Watermarks updates the watermarks of the replicas that are being streamed.
 type Watermarks interface {
-	// HandleSourceGCThreshold is called when a source's tombstone GC threshold exceeds both the local GC
-	// threshold and the local low watermark. It must durably record the threshold before returning.
-	// A replica in state ReplicaIncoming only raises its threshold. One in state ReplicaComplete
-	// has evidently lost data and must be rebuilt.
+	// HandleSourceGCThreshold is called when a source's tombstone GC threshold exceeds both the
+	// local GC threshold and the local low watermark. It must durably record the threshold before
+	// returning. A replica in state ReplicaIncoming only raises its threshold. One in state
+	// ReplicaComplete has evidently lost data and must be rebuilt.
 	HandleSourceGCThreshold(ctx context.Context, task Task, gcThreshold causal.HLC) error
 	// AdvanceStreamedWatermarks durably raises the low watermarks of fully streamed incoming
 	// replicas.

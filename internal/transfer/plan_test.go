@@ -95,7 +95,8 @@ func TestPlan(t *testing.T) {
 			t.Errorf("%s: %d works, want %d", name, len(works), c.works)
 		}
 		for _, w := range works {
-			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.self2 || len(w.Sources) != c.sources || w.State != c.standing ||
+			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.self2 ||
+				len(w.Sources) != c.sources || w.State != c.standing ||
 				w.OwnersChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, id(c.self)) {
 				t.Errorf("%s: %+v", name, w)
 			}
@@ -136,11 +137,13 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		move  storage.Transfer
 		want  bool
 	}{
-		"itself":             {marks(part(1, 2)), part(1, 2), true},
-		"a part":             {marks(part(1, 2)), part(3, 4), true},
-		"the other half":     {marks(part(0, 2)), part(3, 4), false},
-		"all parts":          {marks(part(3, 4), part(0, 2), part(2, 4)), storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, true},
-		"a hole":             {marks(part(3, 4), part(0, 2)), storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, false},
+		"itself":         {marks(part(1, 2)), part(1, 2), true},
+		"a part":         {marks(part(1, 2)), part(3, 4), true},
+		"the other half": {marks(part(0, 2)), part(3, 4), false},
+		"all parts": {marks(part(3, 4), part(0, 2), part(2, 4)),
+			storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, true},
+		"a hole": {marks(part(3, 4), part(0, 2)),
+			storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, false},
 		"the end is missing": {marks(part(0, 4), part(1, 4), part(2, 4)), part(1, 2), false},
 		"another origin":     {marks(other), part(0, 2), false},
 	} {

@@ -200,7 +200,8 @@ func (r *rig) fillWith(items, size int) {
 		r.hlc++
 		s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
 		for _, on := range []ring.NodeID{id(1 + i%3), id(1 + (i+1)%3)} {
-			merges[on] = append(merges[on], storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint("p", i)), State: s, Group: 3})
+			merges[on] = append(merges[on], storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint("p", i)),
+				State: s, Group: 3})
 		}
 	}
 	for on, list := range merges {

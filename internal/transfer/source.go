@@ -24,15 +24,15 @@ var (
 	ErrUnknownBucket = errors.New("transfer: the token range contains items of a bucket that is not yet known to this node")
 )
 
-// PageServer serves pages of a range. The caller must first check the request's epoch and verify that
-// this node owns the range in the current layout.
+// PageServer serves pages of a range. The caller must first check the request's epoch and verify
+// that this node owns the range in the current layout.
 type PageServer struct {
 	Store   Store
 	Catalog Catalog
 }
 
-// ReadPage returns the next page of range r, which must come from ParseRange(req). It fails rather than
-// omit an item, because a node that reads to the end must receive every write that this owner
+// ReadPage returns the next page of range r, which must come from ParseRange(req). It fails rather
+// than omit an item, because a node that reads to the end must receive every write that this owner
 // acknowledged.
 func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
 	first, last := storage.LeafOf(r.First), storage.LeafOf(r.Last)

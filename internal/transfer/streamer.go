@@ -97,7 +97,8 @@ func (r *streamRun) loop(ctx context.Context) error {
 		r.streamer.opts.Budget.Stream.UpdateRates()
 		wait := pollInterval
 		for r.numActiveReads < maxConcurrentReads {
-			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs, r.streamer.opts.Members.FullyHealthy,
+			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs,
+				r.streamer.opts.Members.FullyHealthy,
 				r.streamer.opts.Clock.WallTime())
 			if j == nil {
 				if until > 0 {
@@ -135,8 +136,8 @@ func (r *streamRun) allDone() bool {
 	return true
 }
 
-// loadCheckpoints marks the sources that a previous process or epoch read in full, if their checkpoints are
-// still valid.
+// loadCheckpoints marks the sources that a previous process or epoch read in full, if their
+// checkpoints are still valid.
 func (r *streamRun) loadCheckpoints(j *job) error {
 	checkpoints, err := r.streamer.opts.Store.TransferLog().Progress(j.Transfer)
 	if err != nil {
@@ -301,9 +302,11 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 	return nil
 }
 
-// checkFinalizeOrReschedule reports whether a job can be marked complete now, and returns its low watermark. If
-// it cannot, checkFinalizeOrReschedule schedules a retry or requires another source.
-func (r *streamRun) checkFinalizeOrReschedule(ctx context.Context, j *job) (lowWatermark causal.HLC, ok bool, err error) {
+// checkFinalizeOrReschedule reports whether a job can be marked complete now, and returns its low
+// watermark. If it cannot, checkFinalizeOrReschedule schedules a retry or requires another source.
+func (r *streamRun) checkFinalizeOrReschedule(
+	ctx context.Context, j *job,
+) (lowWatermark causal.HLC, ok bool, err error) {
 	localWatermarks := r.streamer.opts.Store.WatermarksFor(j.Group, j.First)
 	if localWatermarks.Rebuilding {
 		return 0, false, r.retryLater(ctx, j, ErrRebuilding)

@@ -63,7 +63,8 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 		items, _, err := r.sources[id(1)].Range(t.Context(), storage.RangeRequest{Bucket: bucket})
 		for _, item := range items {
 			k, bad := storage.DecodeRangeKey(bucket, item.Key)
-			err = errors.Join(err, bad, errors.Join(r.store.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: item.State, Group: 3}})...))
+			err = errors.Join(err, bad, errors.Join(r.store.Merge(t.Context(),
+				[]storage.MergeRequest{{Key: k, State: item.State, Group: 3}})...))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -404,7 +405,8 @@ func TestSourcesThatDoNotCount(t *testing.T) {
 		"unknown bucket": {
 			func(r *rig, s *storage.Store) error {
 				state := r.put("x", 1, 3)
-				return errors.Join(s.Merge(context.Background(), []storage.MergeRequest{{Key: itemOf(8, "x"), State: state}})...)
+				return errors.Join(s.Merge(context.Background(),
+					[]storage.MergeRequest{{Key: itemOf(8, "x"), State: state}})...)
 			}, ErrUnknownBucket,
 			func(_ *rig, s *storage.Store) error { return s.DropBucket(context.Background(), 8) },
 		},
@@ -452,7 +454,8 @@ func TestSelfCounts(t *testing.T) {
 			}
 		}
 		r.requireStuck(nil)
-		if _, err := r.store.Quarantine().Repair(t.Context(), storage.RepairRequest{Key: itemOf(bucket, "own")}); err != nil {
+		if _, err := r.store.Quarantine().Repair(t.Context(),
+			storage.RepairRequest{Key: itemOf(bucket, "own")}); err != nil {
 			t.Fatal(err)
 		}
 		if err := r.store.WatermarkStore().Set(t.Context(), 0, []storage.Watermarks{{Group: 3, Rebuilding: true}}); err != nil {

@@ -105,13 +105,14 @@ type Limits struct {
 	// QueueLength limits the requests queued on one connection to a peer. QueueBytes limits the
 	// total size of its queued and in-flight requests.
 	QueueLength, QueueBytes int
-	// StreamInFlight limits the in-flight requests per stream, on both the client and the server side.
+	// StreamInFlight limits the in-flight requests per stream, on both the client and the server
+	// side.
 	StreamInFlight int
 	// ServerInFlight and ServerBytes limit the number and total size of a Server's in-flight
 	// requests across all streams.
 	ServerInFlight, ServerBytes int
-	// QueuedReplyBytes limits the queued replies per stream. Beyond it, large replies are replaced with
-	// an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
+	// QueuedReplyBytes limits the queued replies per stream. Beyond it, large replies are replaced
+	// with an error: OVERLOADED for reads and OUTCOME_UNKNOWN otherwise.
 	QueuedReplyBytes int
 }
 

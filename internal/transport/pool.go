@@ -116,7 +116,9 @@ func (p *Pool) CallAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, don
 	p.callAsync(deadline, peer, req, false, callback)
 }
 
-func (p *Pool) callAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bool, done func(*pb.PeerReply, error)) {
+func (p *Pool) callAsync(
+	deadline time.Time, peer Peer, req *pb.PeerRequest, bulk bool, done func(*pb.PeerReply, error),
+) {
 	if !time.Now().Before(deadline) {
 		done(nil, &ExpiredError{Peer: peer, Err: context.DeadlineExceeded})
 	} else if _, err := p.submit(peer, bulk, newCall(req, deadline, done)); err != nil {
@@ -124,7 +126,8 @@ func (p *Pool) callAsync(deadline time.Time, peer Peer, req *pb.PeerRequest, bul
 	}
 }
 
-// getOrStartStream returns the current stream to a peer, or starts one if the link's backoff allows it.
+// getOrStartStream returns the current stream to a peer, or starts one if the link's backoff allows
+// it.
 func (p *Pool) getOrStartStream(peer Peer, bulk bool) (*stream, error) {
 	if peer.ID == (NodeID{}) || peer.Addr == "" {
 		return nil, &UnreachableError{Peer: peer, Err: errors.New("a peer must have a node id and an address")}

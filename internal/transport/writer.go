@@ -38,8 +38,9 @@ func (s *stream) writeLoop(st clientStream) error {
 	}
 }
 
-// logPositionReportDelay is the time after sending a write request at which an idle stream reports this
-// node's write-ahead log position with a ping. Usually the next frame carries the position sooner.
+// logPositionReportDelay is the time after sending a write request at which an idle stream reports
+// this node's write-ahead log position with a ping. Usually the next frame carries the position
+// sooner.
 const logPositionReportDelay = 50 * time.Millisecond
 
 // isWrite reports whether r asks the peer for a write that this node also records in its own

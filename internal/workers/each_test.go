@@ -24,7 +24,8 @@ func TestEach(t *testing.T) {
 					t.Errorf("call %d of %d was made %d times", i, n, got)
 				}
 			}
-			if took, want := time.Since(began), time.Duration((n+parallelForConcurrency-1)/parallelForConcurrency)*time.Second; took != want {
+			if took, want := time.Since(began),
+				time.Duration((n+parallelForConcurrency-1)/parallelForConcurrency)*time.Second; took != want {
 				t.Errorf("%d calls of a second took %v, want %v", n, took, want)
 			}
 			synctest.Wait()

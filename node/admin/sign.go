@@ -13,7 +13,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// isRemovedNodeName reports whether a node with this name has left the ring and no member reuses the name.
+// isRemovedNodeName reports whether a node with this name has left the ring and no member reuses
+// the name.
 func (s *securityHandler) isRemovedNodeName(name string) bool {
 	snap := s.state.Snapshot()
 	for _, m := range snap.Members() {

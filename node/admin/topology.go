@@ -232,7 +232,8 @@ func topologyRPCError(err error) *rpcerr.Fault {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 	case errors.Is(err, planner.ErrRefused), errors.Is(err, metadata.ErrRebalancing),
 		errors.Is(err, consensus.ErrProposalLost),
-		errors.Is(err, ring.ErrInvalidChange), errors.Is(err, ring.ErrInvalidPlanInput), errors.Is(err, ring.ErrInvalidTransition):
+		errors.Is(err, ring.ErrInvalidChange), errors.Is(err, ring.ErrInvalidPlanInput),
+		errors.Is(err, ring.ErrInvalidTransition):
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
 	case errors.Is(err, metadata.ErrMalformed):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT

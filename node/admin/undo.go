@@ -33,7 +33,8 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 	if err := s.validateUndo(b, req, from, to); err != nil {
 		return nil, err
 	}
-	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, archive.BoundaryBefore(from), causal.NewHLC(to.UnixMilli(), 0)-1)
+	window, err := s.backup.Planner.OpenUndoWindow(ctx, b, archive.BoundaryBefore(from),
+		causal.NewHLC(to.UnixMilli(), 0)-1)
 	if err != nil {
 		return nil, archiveRPCError(err)
 	}

@@ -24,8 +24,8 @@ func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 	return out
 }
 
-// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report. Replicas on
-// nodes that do not respond are assumed to be of average size.
+// fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
+// Replicas on nodes that do not respond are assumed to be of average size.
 func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
 	totals := map[uint64]*pb.BucketUsage{}
 	answered := map[ring.NodeID]bool{s.self: true}

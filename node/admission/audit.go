@@ -60,8 +60,8 @@ func noAuditTarget(any) string { return "" }
 // wholeRequest is the identity function, for use as the extract argument of auditTargetFunc.
 func wholeRequest[R any](r R) R { return r }
 
-// auditTargetFunc builds an entry of auditTargetByMethod for requests of type R. The entry computes the
-// audit log's target field as format(extract(req)).
+// auditTargetFunc builds an entry of auditTargetByMethod for requests of type R. The entry computes
+// the audit log's target field as format(extract(req)).
 func auditTargetFunc[R, P any](extract func(R) P, format func(P) string) func(any) string {
 	return func(req any) string {
 		if r, ok := req.(R); ok {
@@ -150,8 +150,8 @@ func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string
 	})
 }
 
-// auditDryRunDenial counts and logs calls that are allowed now but would be denied if TLS were required.
-// It lets operators find the affected clients before they require TLS.
+// auditDryRunDenial counts and logs calls that are allowed now but would be denied if TLS were
+// required. It lets operators find the affected clients before they require TLS.
 func (g *Gate) auditDryRunDenial(ctx context.Context, method string, req any) {
 	if !g.opts.DryRunPermissions || slices.Contains(unauthenticatedMethods, method) {
 		return

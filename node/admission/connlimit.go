@@ -137,10 +137,10 @@ type trackedConn struct {
 	readStarted bool
 }
 
-// updateEstablished updates c.established. It is called with the first byte of each read until that flag is
-// set. A plaintext connection counts as established on its first read. A TLS connection counts only
-// once the client has answered the server, so that clients that stall in the handshake are evicted
-// first.
+// updateEstablished updates c.established. It is called with the first byte of each read until that
+// flag is set. A plaintext connection counts as established on its first read. A TLS connection
+// counts only once the client has answered the server, so that clients that stall in the handshake
+// are evicted first.
 func (c *trackedConn) updateEstablished(first byte) {
 	if c.serverHasWritten.Load() || !c.readStarted && first != tlsconn.HandshakeRecordType {
 		c.established.Store(true)

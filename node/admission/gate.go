@@ -342,9 +342,9 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 	return timed, timed.Cancel
 }
 
-// ReserveCapacity reserves capacity for a request of size bytes, or rejects it immediately. If short is set
-// (see isShortRequest), the request also counts against the adaptive concurrency limit. On success,
-// the caller must call release with the request's result. call may be nil.
+// ReserveCapacity reserves capacity for a request of size bytes, or rejects it immediately. If
+// short is set (see isShortRequest), the request also counts against the adaptive concurrency
+// limit. On success, the caller must call release with the request's result. call may be nil.
 func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(error), err error) {
 	free, err := g.inFlightLimiter.TryAcquire(int64(size))
 	if err != nil {

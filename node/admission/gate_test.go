@@ -38,8 +38,9 @@ func (n *fakeNode) Authorize(context.Context, string, string, any) error { retur
 func TestEnter(t *testing.T) {
 	node := &fakeNode{notReady: "it is starting"}
 	g := New(Options{
-		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
-		Status: node, Latency: node, Cluster: node,
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
+		Metrics: telemetry.NewMetrics("test"),
+		Status:  node, Latency: node, Cluster: node,
 	})
 	for _, ready := range []bool{false, true} {
 		if ready {
@@ -84,8 +85,9 @@ func TestEnter(t *testing.T) {
 func TestLatencyIncludesQueueTime(t *testing.T) {
 	node := &fakeNode{}
 	g := New(Options{
-		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"),
-		Status: node, Latency: node, Cluster: node,
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
+		Metrics: telemetry.NewMetrics("test"),
+		Status:  node, Latency: node, Cluster: node,
 	})
 	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)}, auth.LocalReadMethod, &pb.OwnRequest{})
 	if err != nil || done(nil) != nil || node.latency < time.Hour {
@@ -148,7 +150,8 @@ func userContext(t testing.TB, name string) context.Context {
 func newGate(users bool) *Gate {
 	node := &fakeNode{}
 	return New(Options{
-		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now, Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
+		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now,
+		Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
 		Status: node, Latency: node, Cluster: node, Access: node, EnforcePermissions: users,
 	})
 }

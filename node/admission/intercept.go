@@ -9,8 +9,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// UnaryInterceptor is the unary gRPC interceptor of the client port. It passes each call through Enter.
-func (g *Gate) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler) (any, error) {
+// UnaryInterceptor is the unary gRPC interceptor of the client port. It passes each call through
+// Enter.
+func (g *Gate) UnaryInterceptor(
+	ctx context.Context, req any, info *grpc.UnaryServerInfo, handle grpc.UnaryHandler,
+) (any, error) {
 	if err := g.checkClusterID(ctx); err != nil {
 		return nil, err
 	}
@@ -22,13 +25,15 @@ func (g *Gate) UnaryInterceptor(ctx context.Context, req any, info *grpc.UnarySe
 	return reply, done(err)
 }
 
-// StreamInterceptor is the streaming gRPC interceptor of the client port. It passes each call through Enter
-// and cancels it at shutdown, since the stream might otherwise never end. Streams have no overall
-// deadline; their handlers set one per operation.
+// StreamInterceptor is the streaming gRPC interceptor of the client port. It passes each call
+// through Enter and cancels it at shutdown, since the stream might otherwise never end. Streams
+// have no overall deadline; their handlers set one per operation.
 //
 // Session streams are only authenticated here. A session admits each of its calls itself and drains
 // them at shutdown.
-func (g *Gate) StreamInterceptor(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
+func (g *Gate) StreamInterceptor(
+	srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler,
+) error {
 	if err := g.checkClusterID(stream.Context()); err != nil {
 		return err
 	}

@@ -61,8 +61,8 @@ type Call struct {
 	limiterPermit *adaptive.Permit
 	// requestedMemoryQuota is set once the request has asked to wait for a memory quota.
 	requestedMemoryQuota atomic.Bool
-	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set for
-	// reads on a Session stream, whose replies must be small.
+	// RejectLargeReads makes a read of a large item fail instead of waiting for memory. It is set
+	// for reads on a Session stream, whose replies must be small.
 	RejectLargeReads bool
 	// Forwarded marks a call from another node, which has already reserved memory for it.
 	Forwarded bool
@@ -121,8 +121,8 @@ func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
 	}}
 }
 
-// ClientCallFromContext returns the client request that ctx belongs to. It returns nil if there is none or if
-// another node forwarded the request.
+// ClientCallFromContext returns the client request that ctx belongs to. It returns nil if there is
+// none or if another node forwarded the request.
 func ClientCallFromContext(ctx context.Context) *Call {
 	c := callFromContext(ctx)
 	if c == nil || c.Forwarded {
@@ -286,8 +286,8 @@ func declaredRequestSize(ctx context.Context) int {
 // should retry a call that failed on a Session stream.
 const RetryMethodKey = "ask_again_by"
 
-// TooLargeForSessionError returns the error that redirects the read of a large item to a separate Get
-// call, where it does not delay the session's other calls.
+// TooLargeForSessionError returns the error that redirects the read of a large item to a separate
+// Get call, where it does not delay the session's other calls.
 func TooLargeForSessionError(size int) *rpcerr.Fault {
 	f := rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
 		"an item of %d bytes is too large for a Session stream; read the item with a separate Get call",

@@ -41,11 +41,12 @@ func TestSlowRequestReports(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				told, last := "", (*pb.SlowRequest)(nil)
-				g := &Gate{opts: Options{Cluster: &fakeNode{}, NodeName: "n1", Now: time.Now, ReportOptions: ReportOptions{
-					SlowThreshold: c.slow,
-					SlowLog:       slowLogFunc(func(r *pb.SlowRequest) { told, last = told+"s", r }),
-					Tracer:        tracerFunc(func(r *pb.SlowRequest) { told, last = told+"t", r }),
-				}}}
+				g := &Gate{opts: Options{Cluster: &fakeNode{}, NodeName: "n1", Now: time.Now,
+					ReportOptions: ReportOptions{
+						SlowThreshold: c.slow,
+						SlowLog:       slowLogFunc(func(r *pb.SlowRequest) { told, last = told+"s", r }),
+						Tracer:        tracerFunc(func(r *pb.SlowRequest) { told, last = told+"t", r }),
+					}}}
 				call, began := &Call{Context: t.Context(), traced: c.traced}, time.Now()
 				for _, do := range c.steps {
 					do(call)

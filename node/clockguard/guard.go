@@ -124,7 +124,8 @@ func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
 	return now, nil
 }
 
-// CheckWallClock returns an error if the wall clock has jumped and peers do not confirm the new time.
+// CheckWallClock returns an error if the wall clock has jumped and peers do not confirm the new
+// time.
 func (g *Guard) CheckWallClock(ctx context.Context) error {
 	release, err := workers.Acquire(ctx, g.boundSem)
 	if err != nil {
@@ -150,9 +151,9 @@ const boundCheckInterval = 50 * time.Millisecond
 // boundHeadroom returns how far ahead of the current time Raise sets the clock's upper bound.
 func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
-// RaiseUpperBound persists a new upper bound for the hybrid clock. The bound is ahead of the current time and
-// greater than wanted, unless wanted is further ahead than the maximum clock offset. Concurrent
-// callers share one update of the bound.
+// RaiseUpperBound persists a new upper bound for the hybrid clock. The bound is ahead of the
+// current time and greater than wanted, unless wanted is further ahead than the maximum clock
+// offset. Concurrent callers share one update of the bound.
 func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	before := g.clock.Bound()
 	release, err := workers.Acquire(ctx, g.boundSem)

@@ -16,9 +16,9 @@ type Members interface {
 	Alive(ring.NodeID) bool
 }
 
-// SkewTracker tracks how far each member's clock is ahead of this node's. A node that disagrees with the
-// majority has the wrong clock and must not create versions, whose timestamps could lie in the
-// future.
+// SkewTracker tracks how far each member's clock is ahead of this node's. A node that disagrees
+// with the majority has the wrong clock and must not create versions, whose timestamps could lie in
+// the future.
 type SkewTracker struct {
 	clock   *causal.Clock
 	members Members

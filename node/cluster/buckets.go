@@ -28,8 +28,8 @@ type MetadataPuller interface {
 	PullMetadata(ctx context.Context, from ring.NodeID) error
 }
 
-// BucketResolver looks up buckets by name. It coalesces the metadata refreshes of concurrent lookups, so
-// that only one is in flight.
+// BucketResolver looks up buckets by name. It coalesces the metadata refreshes of concurrent
+// lookups, so that only one is in flight.
 type BucketResolver struct {
 	view             *View
 	peers            MetadataPuller
@@ -75,8 +75,8 @@ func (c *BucketResolver) HasBucket(name string) bool {
 	return ok && b.Restore == nil
 }
 
-// RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or until
-// ctx is canceled.
+// RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or
+// until ctx is canceled.
 func (c *BucketResolver) RefreshCoalesced(ctx context.Context) {
 	calledAt := c.view.monotonicNow()
 	release, err := workers.Acquire(ctx, c.refreshSem)

@@ -7,8 +7,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// StoredGossipAddrs returns the gossip addresses in the cluster metadata, which a restarted node uses to
-// find its peers.
+// StoredGossipAddrs returns the gossip addresses in the cluster metadata, which a restarted node
+// uses to find its peers.
 func (v *View) StoredGossipAddrs() []string {
 	var out []string
 	snap := v.state.Snapshot()

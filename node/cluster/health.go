@@ -15,14 +15,15 @@ func (v *View) Alive(id ring.NodeID) bool {
 	return id == v.self || v.detector.State(id) == membership.Alive
 }
 
-// FullyHealthy reports whether a peer is fully healthy, that is, whether Health returns coordinator.Up.
+// FullyHealthy reports whether a peer is fully healthy, that is, whether Health returns
+// coordinator.Up.
 func (v *View) FullyHealthy(id ring.NodeID) bool { return v.Health(id) == coordinator.Up }
 
 // Latency returns the smoothed response time of a peer.
 func (v *View) Latency(id ring.NodeID) time.Duration { return v.detector.Latency(id) }
 
-// WakeJoinerProbes wakes ProbeJoinersLoop, which pings the nodes that are ready but not yet members.
-// Reachable returns true for such a node once it has answered.
+// WakeJoinerProbes wakes ProbeJoinersLoop, which pings the nodes that are ready but not yet
+// members. Reachable returns true for such a node once it has answered.
 func (v *View) WakeJoinerProbes() { workers.Notify(v.probeJoinersCh) }
 
 // Responsive reports whether a peer is answering requests, even if slowly.

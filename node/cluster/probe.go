@@ -27,8 +27,8 @@ func (v *View) VerifyReadinessLoop(ctx context.Context, p Prober) {
 }
 
 // ProbeJoinersLoop pings the nodes that are ready but not yet members, after each call of
-// WakeJoinerProbes. The pings open connections in advance, which leaves less work for the busy start of
-// a rebalance.
+// WakeJoinerProbes. The pings open connections in advance, which leaves less work for the busy
+// start of a rebalance.
 func (v *View) ProbeJoinersLoop(ctx context.Context, p Prober) {
 	for {
 		select {

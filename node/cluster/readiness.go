@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// peerReadiness tracks whether peers serve data requests. Peers report this in ping replies and through
-// gossip, which can be delayed and reordered.
+// peerReadiness tracks whether peers serve data requests. Peers report this in ping replies and
+// through gossip, which can be delayed and reordered.
 type peerReadiness struct {
 	reports  sync.Map      // ring.NodeID -> *readyReport
 	verifyCh chan struct{} // signaled when a report needs verification; capacity 1

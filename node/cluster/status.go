@@ -23,8 +23,9 @@ type ServingStatusOptions struct {
 	AutoJoin bool
 }
 
-// ServingStatus tracks whether the local node serves requests. A node first serves peers and then clients.
-// It stops serving both while its clock is wrong, after a storage failure and during shutdown.
+// ServingStatus tracks whether the local node serves requests. A node first serves peers and then
+// clients. It stops serving both while its clock is wrong, after a storage failure and during
+// shutdown.
 type ServingStatus struct {
 	store      *storage.Store
 	state      *metadata.Manager

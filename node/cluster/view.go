@@ -48,7 +48,8 @@ type View struct {
 // NewView returns a view that reads from the sources in o.
 func NewView(o Options) *View {
 	return &View{
-		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge, monotonicNow: o.MonotonicNow,
+		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
+		monotonicNow:  o.MonotonicNow,
 		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
 	}
 }
@@ -56,7 +57,8 @@ func NewView(o Options) *View {
 // Self returns the ID of the local node.
 func (v *View) Self() ring.NodeID { return v.self }
 
-// MonotonicNow returns the current reading of the monotonic clock that timestamps readiness reports.
+// MonotonicNow returns the current reading of the monotonic clock that timestamps readiness
+// reports.
 func (v *View) MonotonicNow() time.Duration { return v.monotonicNow() }
 
 // Snapshot returns the current cluster metadata.

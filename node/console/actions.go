@@ -13,7 +13,8 @@ import (
 // formAction performs the action of a submitted form and returns the path to redirect to.
 type formAction func(*http.Request) (to string, err error)
 
-// errRemoteChangeForbidden rejects changes from remote browsers when the node does not enforce permissions.
+// errRemoteChangeForbidden rejects changes from remote browsers when the node does not enforce
+// permissions.
 var errRemoteChangeForbidden = errors.New("this node does not enforce permissions, so the console accepts changes only " +
 	"from a browser on the same machine; " +
 	"enable access control (see --certs and --auth) or use the command line")

@@ -84,10 +84,12 @@ func New(o Options) http.Handler {
 	}
 	mux := http.NewServeMux()
 	for pattern, p := range map[string]pageLoader{
-		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage, "GET /ring": c.loadRingPage,
+		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage,
+		"GET /ring":    c.loadRingPage,
 		"GET /buckets": c.loadBucketsPage, "GET /key": c.loadKeyPage,
-		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage, "GET /backups": c.loadBackupsPage,
-		"GET /access": c.loadAccessPage, "GET /": c.notFound,
+		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
+		"GET /backups": c.loadBackupsPage,
+		"GET /access":  c.loadAccessPage, "GET /": c.notFound,
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, p) })
 	}

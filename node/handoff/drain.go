@@ -67,8 +67,8 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 	return s.cachedErr
 }
 
-// checkNoPendingHints returns an error if a peer holds hints for this node from before it started, or
-// if a live member does not respond.
+// checkNoPendingHints returns an error if a peer holds hints for this node from before it started,
+// or if a live member does not respond.
 func (s *DrainCheck) checkNoPendingHints(ctx context.Context, uptime time.Duration) error {
 	resp, err := s.hints.Hints(ctx, &pb.HintsRequest{})
 	if err != nil {

@@ -33,9 +33,9 @@ func NewSender(view *cluster.View, p *peers.Peers, c *coordinator.Coordinator, t
 	return &Sender{view: view, peers: p, coordinator: c, timeout: timeout}
 }
 
-// IsLocalOwner reports whether this node is an owner of k, in either layout during a rebalance. If so, the
-// local copy of the item is kept when its hint is deleted. Items of unknown buckets are kept too,
-// because this node may not have learned of the bucket yet.
+// IsLocalOwner reports whether this node is an owner of k, in either layout during a rebalance. If
+// so, the local copy of the item is kept when its hint is deleted. Items of unknown buckets are
+// kept too, because this node may not have learned of the bucket yet.
 func (s *Sender) IsLocalOwner(k storage.Key) bool {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(k.Bucket)

@@ -32,7 +32,8 @@ const (
 	firstRetryPause = 50 * time.Millisecond
 )
 
-// BackupProgress supplies this node's backup progress for pings, and receives the progress of peers.
+// BackupProgress supplies this node's backup progress for pings, and receives the progress of
+// peers.
 type BackupProgress interface {
 	Report() *pb.ArchiveReport
 	OnPeerReport(from ring.NodeID, process uint64, report *pb.ArchiveReport)
@@ -191,8 +192,8 @@ func (p *Prober) AwaitPeersReady(ctx context.Context, timeout time.Duration) {
 // archive upload. In larger clusters they learn of uploads from the periodic pings.
 const maxArchiveNotifyMembers = 32
 
-// BroadcastBackupProgress pings the live peers after an upload to the backup archive, so that they learn of
-// this node's backup progress at once. It does nothing in large clusters.
+// BroadcastBackupProgress pings the live peers after an upload to the backup archive, so that they
+// learn of this node's backup progress at once. It does nothing in large clusters.
 func (p *Prober) BroadcastBackupProgress(ctx context.Context) {
 	if len(p.view.Snapshot().Members()) <= maxArchiveNotifyMembers {
 		p.ProbeLive(ctx)

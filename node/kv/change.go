@@ -248,9 +248,9 @@ func (s *Service) isLinearizable(ctx context.Context, bucket string) bool {
 	return err == nil && b.Policy == causal.Linear
 }
 
-// normalizeLinearizableLevel validates and normalizes a consistency level. Linearizable buckets require
-// a majority, except that a read may use R=1 and accept a stale value or a proposal that never
-// commits. For other buckets it returns level unchanged.
+// normalizeLinearizableLevel validates and normalizes a consistency level. Linearizable buckets
+// require a majority, except that a read may use R=1 and accept a stale value or a proposal that
+// never commits. For other buckets it returns level unchanged.
 func normalizeLinearizableLevel(b *metadata.Bucket, level int, forRead bool) (int, error) {
 	switch {
 	case b.Policy != causal.Linear, level == ring.Majority, level == 1 && forRead && b.N > 1:

@@ -128,10 +128,10 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 	return out
 }
 
-// encodeContextToken returns the causal context of state as an authenticated token for the client. A write
-// with that token replaces every version of state, so the caller must return all unexpired versions
-// to the client. The token also covers expired versions: as with tombstones, the client has
-// observed that they are gone.
+// encodeContextToken returns the causal context of state as an authenticated token for the client.
+// A write with that token replaces every version of state, so the caller must return all unexpired
+// versions to the client. The token also covers expired versions: as with tombstones, the client
+// has observed that they are gone.
 func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
 	if len(state.Versions) == 0 {
 		if policy != causal.Linear {

@@ -175,10 +175,10 @@ func resumeAfter(read *coordinator.PageRequest, last []byte) {
 	read.Start = append(bytes.Clone(last), 0)
 }
 
-// pageToResponseItems converts a page of a range read to response items and adds their encoded size to *size,
-// the response size so far. With keysOnly it omits the values. It then omits the causal contexts
-// too, because a context must cover only values that the client has seen. If the response would
-// exceed maxResponseBytes, it truncates page in place and sets truncated.
+// pageToResponseItems converts a page of a range read to response items and adds their encoded size
+// to *size, the response size so far. With keysOnly it omits the values. It then omits the causal
+// contexts too, because a context must cover only values that the client has seen. If the response
+// would exceed maxResponseBytes, it truncates page in place and sets truncated.
 func (s *Service) pageToResponseItems(
 	b *metadata.Bucket, page *coordinator.Page, keysOnly bool, size *int,
 ) (out []*pb.Item, truncated bool, err error) {

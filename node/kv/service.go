@@ -93,7 +93,8 @@ type Buckets interface {
 	HasBucket(name string) bool
 }
 
-// SealerProvider provides the current causal.Sealer, which encodes and authenticates causal context tokens.
+// SealerProvider provides the current causal.Sealer, which encodes and authenticates causal context
+// tokens.
 type SealerProvider interface{ Sealer() *causal.Sealer }
 
 // Peers sends requests to other nodes.

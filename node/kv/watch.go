@@ -23,11 +23,11 @@ const (
 	// the changes of that second have usually been written to the nodes' archive spools (local
 	// files that await upload).
 	segmentFlushDelay = 100 * time.Millisecond
-	// feedStartMarginForScan applies to a client that scans a bucket and then follows its change feed.
-	// The feed starts this long before the scan, so that it includes writes that the scan may miss.
-	// A retried write keeps its timestamp for up to a minute, so older writes have completed or
-	// failed by then. If backups were enabled less than feedStartMarginForScan ago, the feed can miss a
-	// write that was in flight when they were enabled.
+	// feedStartMarginForScan applies to a client that scans a bucket and then follows its change
+	// feed. The feed starts this long before the scan, so that it includes writes that the scan may
+	// miss. A retried write keeps its timestamp for up to a minute, so older writes have completed
+	// or failed by then. If backups were enabled less than feedStartMarginForScan ago, the feed can
+	// miss a write that was in flight when they were enabled.
 	feedStartMarginForScan = 90 * time.Second
 )
 
@@ -92,11 +92,13 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 	return current, err
 }
 
-// watchStartTimestamp returns the timestamp after which the change feed starts. It falls on a whole second,
-// because the archived change log is split into segments at whole seconds. A change feed does not
-// include restored items, so a start time before the bucket's last restore is rejected and the
-// client must read the bucket again.
-func (s *Service) watchStartTimestamp(ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest) (causal.HLC, error) {
+// watchStartTimestamp returns the timestamp after which the change feed starts. It falls on a whole
+// second, because the archived change log is split into segments at whole seconds. A change feed
+// does not include restored items, so a start time before the bucket's last restore is rejected and
+// the client must read the bucket again.
+func (s *Service) watchStartTimestamp(
+	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest,
+) (causal.HLC, error) {
 	var from time.Time
 	margin := time.Duration(0)
 	switch {

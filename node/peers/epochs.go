@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// epochErrorMetadataKey is the key under which a stale-epoch error's metadata holds the current ring epoch of
-// the node that rejected the request.
+// epochErrorMetadataKey is the key under which a stale-epoch error's metadata holds the current
+// ring epoch of the node that rejected the request.
 const epochErrorMetadataKey = "epoch"
 
 // EpochNumber returns this node's ring epoch. It returns 0 before bootstrap, when the node cannot
@@ -93,9 +93,10 @@ func (p *Peers) RejectStaleEpoch(reqEpoch uint64, epoch *ring.Epoch) error {
 	}}
 }
 
-// ConvertStaleEpochError converts a stale-epoch error from node id to a *coordinator.StaleEpochError,
-// and returns other errors unchanged. If the peer's epoch is newer, it wakes the background
-// metadata fetcher, so this node catches up regardless of how the caller handles the error.
+// ConvertStaleEpochError converts a stale-epoch error from node id to a
+// *coordinator.StaleEpochError, and returns other errors unchanged. If the peer's epoch is newer,
+// it wakes the background metadata fetcher, so this node catches up regardless of how the caller
+// handles the error.
 func (p *Peers) ConvertStaleEpochError(id ring.NodeID, err error) error {
 	f, ok := errors.AsType[*rpcerr.Fault](err)
 	if !ok || f.Reason != pb.Reason_REASON_STALE_EPOCH {

@@ -120,8 +120,8 @@ func (p *Peers) recordOutcome(
 	return reply, err
 }
 
-// StartCall is the asynchronous form of Call. It calls done no later than the deadline of ctx, or after
-// RequestTimeout if ctx has none.
+// StartCall is the asynchronous form of Call. It calls done no later than the deadline of ctx, or
+// after RequestTimeout if ctx has none.
 func (p *Peers) StartCall(ctx context.Context, id ring.NodeID, req *pb.PeerRequest, done func(*pb.PeerReply, error)) {
 	to, err := p.resolvePeer(id)
 	if err != nil {

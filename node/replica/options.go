@@ -36,9 +36,9 @@ type Cluster interface {
 
 // StreamingTracker tracks the partitions that this node is still streaming after a ring change.
 type StreamingTracker interface {
-	// MayBeIncomplete reports whether this node owns the partition but may be missing some of its items.
-	// Call it before reading the data, because streaming could finish between the read and a later
-	// call.
+	// MayBeIncomplete reports whether this node owns the partition but may be missing some of its
+	// items. Call it before reading the data, because streaming could finish between the read and a
+	// later call.
 	MayBeIncomplete(e *ring.Epoch, partition, group int) bool
 }
 

@@ -208,7 +208,8 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		}
 		merges = append(merges, storage.MergeRequest{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
-			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch, SenderProcessID: from,
+			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
+			SenderProcessID: from,
 		})
 		reqIndex = append(reqIndex, i)
 	}

@@ -36,7 +36,8 @@ type Replicas struct {
 // recentWriteWindow is how long HasRecentWrites stays true after a client write.
 const recentWriteWindow = 5 * time.Second
 
-// HasRecentWrites reports whether a remote coordinator has recently sent a client write to this node.
+// HasRecentWrites reports whether a remote coordinator has recently sent a client write to this
+// node.
 func (p *Replicas) HasRecentWrites() bool {
 	return time.Since(time.Unix(0, p.lastWriteNanos.Load())) < recentWriteWindow
 }
@@ -45,13 +46,14 @@ func (p *Replicas) HasRecentWrites() bool {
 func New(o Options) *Replicas {
 	local := &replica{
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
-		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker, waiters: o.Waiters,
+		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
+		waiters: o.Waiters,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer()}
 }
 
-// SetHintReplayer registers the hint replayer. The replayer writes through the coordinator, and thus
-// through p, so it is created later. SetHintReplayer must be called before the first write.
+// SetHintReplayer registers the hint replayer. The replayer writes through the coordinator, and
+// thus through p, so it is created later. SetHintReplayer must be called before the first write.
 func (p *Replicas) SetHintReplayer(h HintReplayer) { p.hintReplayer = h }
 
 // Write merges a state into the replica on node id and passes the result to done. If req.Via is

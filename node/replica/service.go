@@ -97,8 +97,8 @@ func (s *Service) decodeItemKey(a *pb.ItemAddress) (causal.ItemKey, error) {
 	return out, nil
 }
 
-// parseReadKey returns the key of the item to read. It reports a dropped bucket or an invalid key even
-// if the node is not ready, because a retry would fail too.
+// parseReadKey returns the key of the item to read. It reports a dropped bucket or an invalid key
+// even if the node is not ready, because a retry would fail too.
 func (s *Service) parseReadKey(m *pb.ReadState) (causal.ItemKey, error) {
 	item, err := s.decodeItemKey(m.GetItem())
 	if err == nil {

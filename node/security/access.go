@@ -102,8 +102,8 @@ func (a *Access) VerifyToken(token string) (string, error) {
 	return a.manager.VerifyToken(token, a.opts.Now())
 }
 
-// PasswordAuthenticator returns the password authenticator. It fails if peer connections are not authenticated,
-// because passwords are not replicated in that case.
+// PasswordAuthenticator returns the password authenticator. It fails if peer connections are not
+// authenticated, because passwords are not replicated in that case.
 func (a *Access) PasswordAuthenticator() (*auth.Authenticator, error) {
 	if !a.opts.PeersAuthenticated {
 		return nil, errRequiresPeerTLS("passwords and tokens")

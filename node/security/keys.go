@@ -85,9 +85,9 @@ func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	}
 }
 
-// ActivateSharedKeys puts the shared keys into effect for encrypting gossip and signing causal contexts,
-// provided that all members have them. It also creates the cluster's first key, once all members
-// are known to support key sharing.
+// ActivateSharedKeys puts the shared keys into effect for encrypting gossip and signing causal
+// contexts, provided that all members have them. It also creates the cluster's first key, once all
+// members are known to support key sharing.
 func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.manager.Keys(), k.opts.Now()

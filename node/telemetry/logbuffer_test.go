@@ -24,7 +24,8 @@ func TestKept(t *testing.T) {
 		return w.Body.String()
 	}
 	key := storage.LoggedKey("planted")
-	log.With("first", key).WithGroup("in").Error("damaged", "key", key, "error", &storage.CorruptRecordError{Key: key, What: "item", Err: errors.New("torn")})
+	log.With("first", key).WithGroup("in").Error("damaged", "key", key, "error",
+		&storage.CorruptRecordError{Key: key, What: "item", Err: errors.New("torn")})
 	log.Debug("not of this level")
 	if hex := fmt.Sprintf("%x", "planted"); strings.Count(whole.String(), hex) != 2 || strings.Contains(read(), hex) || strings.Count(read(), "(redacted)") != 2 {
 		t.Errorf("log %s, kept %s", whole.String(), read())

@@ -19,10 +19,10 @@ var errMarkedLost = errors.New(
 		"Keep its data directory if you may need the data. " +
 		"To join again, start the node with a new, empty data directory")
 
-// retireIfRemoved runs on a node that is not an active member. If the node is a former member, retire waits
-// until it has handed off its data and then returns ErrDeparted, which stops the node. Other loops
-// do the handoff: they deliver all hints to the current owners, and drop a range once all its
-// owners have a complete copy.
+// retireIfRemoved runs on a node that is not an active member. If the node is a former member,
+// retire waits until it has handed off its data and then returns ErrDeparted, which stops the node.
+// Other loops do the handoff: they deliver all hints to the current owners, and drop a range once
+// all its owners have a complete copy.
 //
 // A node that was never a member keeps running, because it may still be asked to join. So does a
 // node whose join was aborted, which hands off the data that it received meanwhile. A node that is
@@ -53,7 +53,8 @@ func (m *Manager) retireIfRemoved(ctx context.Context, e *ring.Epoch, quorums []
 	return nil
 }
 
-// DescribePendingHandoff describes the data that this node has yet to hand off, or returns "" if none.
+// DescribePendingHandoff describes the data that this node has yet to hand off, or returns "" if
+// none.
 func (m *Manager) DescribePendingHandoff(e *ring.Epoch, quorums []ring.Quorums) string {
 	hints := 0
 	for _, h := range m.opts.Store.HintStore().Stats() {

@@ -74,7 +74,8 @@ func TestChangeOfCA(t *testing.T) {
 				copyFile(t, filepath.Join(c.token(next, node.Name), "join.token"), filepath.Join(dir, "join.token"))
 			}
 			must(t, node.Signal(syscall.SIGHUP))
-			c.Within(WaitTimeout, node.Name+" reads its certificates", func() bool { return strings.Count(node.ReadLog(), line) > had })
+			c.Within(WaitTimeout, node.Name+" reads its certificates",
+				func() bool { return strings.Count(node.ReadLog(), line) > had })
 			time.Sleep(time.Second) // of load on nodes whose certificates differ
 		}
 		if out, err := shown(); (err == nil) != (i > 0) {

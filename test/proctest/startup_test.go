@@ -81,7 +81,8 @@ func TestStrangers(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.Within(WaitTimeout, "the wrong cluster name is logged", func() bool {
-		return strings.Contains(n.ReadLog(), "rejected gossip from another cluster") && strings.Contains(n.ReadLog(), "cluster=another")
+		return strings.Contains(n.ReadLog(), "rejected gossip from another cluster") &&
+			strings.Contains(n.ReadLog(), "cluster=another")
 	})
 
 	// One of the same name that was founded by itself: another cluster all the same.

@@ -127,7 +127,8 @@ func repairIsNoVote(l *oneLine) {
 	rival := make(chan error)
 	go func() { rival <- l.change(l.c, "zero", "rival") }()
 	<-sent
-	repair := storage.MergeRequest{Key: l.k, Policy: causal.Linear, State: l.state(l.a, l.k).WithoutWatermarks(), Group: 3, Sync: true}
+	repair := storage.MergeRequest{Key: l.k, Policy: causal.Linear, State: l.state(l.a, l.k).WithoutWatermarks(),
+		Group: 3, Sync: true}
 	l.must(errors.Join(l.store(l.b).Merge(context.Background(), []storage.MergeRequest{repair})...))
 	shown, err := l.read(l.a)
 	close(release)

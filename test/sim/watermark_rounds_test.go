@@ -153,7 +153,8 @@ func (r *rounds) orphan(k storage.Key, write causal.Write, at ...int) bool {
 	defer cancel()
 	took := true
 	for _, i := range at {
-		errs := r.store(i).Merge(ctx, []storage.MergeRequest{{Key: k, Policy: causal.Siblings, State: state, Group: 3, NewWriteTimestamp: h, Sync: true}})
+		errs := r.store(i).Merge(ctx, []storage.MergeRequest{{Key: k, Policy: causal.Siblings, State: state,
+			Group: 3, NewWriteTimestamp: h, Sync: true}})
 		took = took && errs[0] == nil
 	}
 	return took

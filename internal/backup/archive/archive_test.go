@@ -49,7 +49,8 @@ func pack(t testing.TB, name string, items []Item) []byte {
 	must(t, p.End())
 	slice := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: p.BlockCounts}
 	about := LogHeader{Frontier: boundary(5), ArchivedUntil: boundary(7),
-		Members: []MemberProgress{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}}, Segments: []Segment{slice}}.Append(nil)
+		Members:  []MemberProgress{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}},
+		Segments: []Segment{slice}}.Append(nil)
 	object, size, err := key.Seal(name, fixedRand(), about, Blocks{p.BlockSizes, &packed})
 	if err != nil {
 		t.Fatal(err)

@@ -58,8 +58,8 @@ func (d *decoder) uvarint(maxValue uint64) uint64 {
 	return v
 }
 
-// listLen reads the length of a list whose elements take at least minSize bytes each. It fails if the
-// remaining input is too short for such a list.
+// listLen reads the length of a list whose elements take at least minSize bytes each. It fails if
+// the remaining input is too short for such a list.
 func (d *decoder) listLen(minSize int) int { return int(d.uvarint(uint64(len(d.b) / minSize))) }
 
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }

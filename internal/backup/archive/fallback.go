@@ -2,10 +2,10 @@ package archive
 
 import "sync"
 
-// SetFallbackVersions registers other versions of the object from which to read damaged blocks. versions is
-// called at most once, and only if a block is damaged. A block decrypts only if it was written with
-// this object's header, so versions with other content are never mixed in. SetFallbackVersions must be
-// called before the object's blocks are read.
+// SetFallbackVersions registers other versions of the object from which to read damaged blocks.
+// versions is called at most once, and only if a block is damaged. A block decrypts only if it was
+// written with this object's header, so versions with other content are never mixed in.
+// SetFallbackVersions must be called before the object's blocks are read.
 func (o *Object) SetFallbackVersions(versions func() ([]ReadFunc, error)) {
 	o.fallbackVersions = sync.OnceValues(versions)
 }

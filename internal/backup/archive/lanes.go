@@ -27,8 +27,8 @@ type laneAssignment struct {
 	weight float64 // exponentially decaying sum of the bucket's bytes
 }
 
-// recordBatchSizes records the bytes of each bucket in a batch. A new bucket joins the lane (group of
-// buckets) with the least data, and a bucket that has been idle for long is forgotten.
+// recordBatchSizes records the bytes of each bucket in a batch. A new bucket joins the lane (group
+// of buckets) with the least data, and a bucket that has been idle for long is forgotten.
 func (b *laneBalancer) recordBatchSizes(sizes map[uint64]int) {
 	if b.buckets == nil {
 		b.buckets = make(map[uint64]*laneAssignment)

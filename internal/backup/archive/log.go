@@ -61,8 +61,8 @@ type LogHeader struct {
 	Segments []Segment
 }
 
-// MemberProgress records the boundary up to which a node had archived its writes, as known to the writer of
-// a log header.
+// MemberProgress records the boundary up to which a node had archived its writes, as known to the
+// writer of a log header.
 type MemberProgress struct {
 	Node          [16]byte
 	ArchivedUntil causal.HLC
@@ -166,8 +166,8 @@ func DecodeLogHeader(b []byte) (LogHeader, error) {
 	return l, d.err
 }
 
-// checkDecodedHeader returns a *DamagedError if d failed or has trailing bytes, or if the decoded header's
-// block count differs from the object's.
+// checkDecodedHeader returns a *DamagedError if d failed or has trailing bytes, or if the decoded
+// header's block count differs from the object's.
 func (o *Object) checkDecodedHeader(d *decoder, blocks int) error {
 	if d.err == nil && (len(d.b) > 0 || blocks != o.NumBlocks()) {
 		d.fail("found %d blocks (expected %d) and %d trailing bytes", blocks, o.NumBlocks(), len(d.b))

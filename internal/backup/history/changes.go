@@ -15,9 +15,9 @@ import (
 // the same process.
 const maxEndSkew = time.Minute
 
-// ForEachChange calls visit, in write order, for each item of a bucket that one node archived in segments
-// ending after since. An item is valid only during the call. s must be the folder of a single
-// cluster. ForEachChange lists only the objects from about since onward.
+// ForEachChange calls visit, in write order, for each item of a bucket that one node archived in
+// segments ending after since. An item is valid only during the call. s must be the folder of a
+// single cluster. ForEachChange lists only the objects from about since onward.
 func ForEachChange(
 	ctx context.Context, s *store.Store, k archive.Key, node [16]byte, bucket uint64, since causal.HLC,
 	visit func(archive.Item) error,

@@ -55,7 +55,8 @@ func TestChanges(t *testing.T) {
 		t.Errorf("of a node that has written nothing: %q", got)
 	}
 	stop := errors.New("enough")
-	if err := ForEachChange(t.Context(), p.Store(), key, [16]byte{1}, 7, 0, func(archive.Item) error { return stop }); !errors.Is(err, stop) {
+	if err := ForEachChange(t.Context(), p.Store(), key, [16]byte{1}, 7, 0,
+		func(archive.Item) error { return stop }); !errors.Is(err, stop) {
 		t.Errorf("%v", err)
 	}
 }

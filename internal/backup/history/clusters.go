@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// ListClusterFolders returns the folders of the clusters that have written to an archive, in order. It
-// ignores other folders. If it finds none, it looks for folders that delete markers hide.
+// ListClusterFolders returns the folders of the clusters that have written to an archive, in order.
+// It ignores other folders. If it finds none, it looks for folders that delete markers hide.
 func ListClusterFolders(ctx context.Context, s *store.Store) (folders []string, err error) {
 	for after := ""; ; {
 		folder, err := nextFolder(ctx, s, after)

@@ -16,8 +16,8 @@ import (
 // maxDescribedGaps is the maximum number of gaps that DescribeGaps lists individually.
 const maxDescribedGaps = 8
 
-// noFullBackupDescription is the gap description for a restore that lacks a full backup. It gives two possible
-// causes, because the archive does not record which full backups were taken.
+// noFullBackupDescription is the gap description for a restore that lacks a full backup. It gives
+// two possible causes, because the archive does not record which full backups were taken.
 const noFullBackupDescription = "the time is before the first full backup, or a full backup is missing"
 
 // IncompleteError reports that a restore needs parts of the archive that are missing or damaged.
@@ -63,7 +63,8 @@ func DescribeGaps(gaps []Gap) (lines []string) {
 	return lines
 }
 
-// PlanPartialCut is like Cut, but tolerates missing and damaged objects, which Cut.MissingParts reports.
+// PlanPartialCut is like Cut, but tolerates missing and damaged objects, which Cut.MissingParts
+// reports.
 func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	return h.planCut(ctx, b, at, logStart, true)
 }
@@ -88,7 +89,8 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 		return nil, err
 	}
 	c.minWatermark = slices.Min(c.backups.watermarks)
-	c.lacksFullBackup = c.minWatermark < logStart || b.RestoreStartedAt > 0 && slices.Contains(c.backups.rangeByLeaf[:], 0)
+	c.lacksFullBackup = c.minWatermark < logStart || b.RestoreStartedAt > 0 &&
+		slices.Contains(c.backups.rangeByLeaf[:], 0)
 	if partial && len(c.MissingParts()) > 0 {
 		c.backups.useDamagedBackups()
 	}
@@ -112,8 +114,8 @@ func (c *Cut) checkComplete() error {
 	return nil
 }
 
-// MissingParts returns the parts that the cut needs and the archive lacks. Reading the cut's items can
-// reveal further gaps.
+// MissingParts returns the parts that the cut needs and the archive lacks. Reading the cut's items
+// can reveal further gaps.
 func (c *Cut) MissingParts() (out []Gap) {
 	h, replayFrom := c.h, max(c.minWatermark, c.logStart)
 	if c.lacksFullBackup {

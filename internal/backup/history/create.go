@@ -16,10 +16,12 @@ import (
 // different or damaged content.
 var ErrNameTaken = errors.New("the archive already contains a different object with that name")
 
-// CheckExistingMatches resolves a store.ErrExists. It returns nil if the existing object has the header
-// that the caller tried to write, as it does after an attempt whose response was lost. Otherwise
-// the caller's data is not in the archive, and the error matches ErrNameTaken.
-func CheckExistingMatches(ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int) error {
+// CheckExistingMatches resolves a store.ErrExists. It returns nil if the existing object has the
+// header that the caller tried to write, as it does after an attempt whose response was lost.
+// Otherwise the caller's data is not in the archive, and the error matches ErrNameTaken.
+func CheckExistingMatches(
+	ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int,
+) error {
 	current := *s
 	current.Versions = nil // a match in an older version does not count, because it will expire
 	existing, err := Open(ctx, &current, k, name)

@@ -25,8 +25,8 @@ type Bucket struct {
 	ID uint64
 	// Created is the bucket's creation time. No version in the bucket is older.
 	Created causal.HLC
-	// RestoreStartedAt is when a restore into the bucket started, if that was before the time of the cut.
-	// The log lacks restored items, so the cut needs full backups from after that time.
+	// RestoreStartedAt is when a restore into the bucket started, if that was before the time of
+	// the cut. The log lacks restored items, so the cut needs full backups from after that time.
 	RestoreStartedAt causal.HLC
 	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same
 	// name after this one was dropped. Reading the Cut fails if the log shows that such a bucket
@@ -55,9 +55,9 @@ type Cut struct {
 	damage          damageList
 }
 
-// PlanCut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The error
-// matches ErrNotRestorable if the archive does not cover that time, and is an *IncompleteError if
-// parts of the archive are missing or damaged.
+// PlanCut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The
+// error matches ErrNotRestorable if the archive does not cover that time, and is an
+// *IncompleteError if parts of the archive are missing or damaged.
 func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	c, err := h.planCut(ctx, b, at, logStart, false)
 	if err != nil {
@@ -66,9 +66,9 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	return c, nil
 }
 
-// ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states. The
-// caller combines the states of each key with a Merger. A state with a nonzero Floor carries no new
-// versions, only the Touched times of existing ones. If Items returns an error, the items are
+// ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states.
+// The caller combines the states of each key with a Merger. A state with a nonzero Floor carries no
+// new versions, only the Touched times of existing ones. If Items returns an error, the items are
 // incomplete. ReadWithFallback recovers from damaged objects.
 func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
 	if !c.bucket.Linearizable {

@@ -31,8 +31,8 @@ type Gap struct {
 	// LogResumes is set if no object number is missing, and the log resumes at Span.End. Such a gap
 	// can also mean that backups were disabled until Span.End.
 	LogResumes bool
-	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores to
-	// times within Span.
+	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores
+	// to times within Span.
 	IsMetadata bool
 	// informational is set for a damaged full backup, which is listed only to explain why other
 	// parts are needed.
@@ -339,8 +339,8 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	return after
 }
 
-// maxMetadataUploadDelay is how long after a change the cluster metadata is assumed to be archived. A second
-// node uploads it if the first has not done so after 30 s.
+// maxMetadataUploadDelay is how long after a change the cluster metadata is assumed to be archived.
+// A second node uploads it if the first has not done so after 30 s.
 const maxMetadataUploadDelay = time.Minute
 
 func (h *History) metadataGaps() (out []Gap) {
@@ -354,7 +354,8 @@ func (h *History) metadataGaps() (out []Gap) {
 		if present[n.Fingerprint] || n.At >= h.completeLogSpans.End() {
 			continue
 		}
-		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-maxMetadataUploadDelay)), End: causal.MaxHLC}
+		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-maxMetadataUploadDelay)),
+			End: causal.MaxHLC}
 		for _, other := range h.metadata {
 			if other.At < n.At {
 				span.From = max(span.From, other.At)

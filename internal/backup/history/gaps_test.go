@@ -28,7 +28,8 @@ func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 		}
 		head := archive.LogHeader{Frontier: second(s), ArchivedUntil: second(s + 1)}
 		for _, w := range active {
-			head.Members = append(head.Members, archive.MemberProgress{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
+			head.Members = append(head.Members,
+				archive.MemberProgress{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
 		}
 		for _, w := range active {
 			if w.node == 3 && s == leave {
@@ -132,7 +133,8 @@ func TestListingRace(t *testing.T) {
 	}
 	h, err := FromListing(t.Context(), place.Store(), key, names, archive.AllTime)
 	must(t, err)
-	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, h.Frontier, second(0)); err != nil || h.Frontier != second(14) {
+	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0)}, h.Frontier, second(0)); err != nil ||
+		h.Frontier != second(14) {
 		t.Errorf("at %v: %v", h.Frontier, err)
 	}
 }
@@ -163,7 +165,10 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 		cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 6, Created: in(0), SuccessorID: 7}, second(at),
 			second(0))
 		must(t, err)
-		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return errors.New("an item of another bucket") })
+		err = cut.ForEachItem(t.Context(), func([]byte,
+			causal.State) error {
+			return errors.New("an item of another bucket")
+		})
 		if !errors.Is(err, want) {
 			t.Errorf("at %d: %v", at, err)
 		}
@@ -191,7 +196,8 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 		})
 	})
 	must(t, err)
-	if missing := fmt.Sprint(cut.MissingParts()); !readable.Load() || !logged.Load() || !strings.Contains(missing, name) {
+	if missing := fmt.Sprint(cut.MissingParts()); !readable.Load() || !logged.Load() ||
+		!strings.Contains(missing, name) {
 		t.Errorf("from the full backup: %t, from the log: %t, missing: %s", readable.Load(), logged.Load(), missing)
 	}
 }

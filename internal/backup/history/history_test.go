@@ -118,7 +118,8 @@ func (w *writer) fullBackup(r archive.Range, writes ...write) {
 	must(w.t, p.End())
 	r.NumBlocks = len(p.BlockSizes)
 	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: r.LowWatermark, End: r.End}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.BlockSizes, &blocks)
+	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
+		p.BlockSizes, &blocks)
 }
 
 // values are those of bucket 7 at a time, by leaf.
@@ -311,7 +312,8 @@ func TestMetadataNames(t *testing.T) {
 	for _, name := range []string{"archive", first + "/log/x", first + "/log/y", first + ".old/log/x", second + "/log/x", "photos/1"} {
 		must(t, place.Store().Create(t.Context(), name, bytes.NewReader(nil), 0))
 	}
-	if folders, err := ListClusterFolders(t.Context(), place.Store()); err != nil || !slices.Equal(folders, []string{first, second}) {
+	if folders, err := ListClusterFolders(t.Context(), place.Store()); err != nil ||
+		!slices.Equal(folders, []string{first, second}) {
 		t.Errorf("%v, %v", folders, err)
 	}
 }

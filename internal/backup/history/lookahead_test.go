@@ -31,7 +31,8 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	w.seal(pack, head.Append(nil), p.BlockSizes, blocks)
 	w.place.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 
-	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+	cut, err := read(t, w.place).PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true},
+		second(7), second(0))
 	must(t, err)
 	var mu sync.Mutex
 	var item Merger

@@ -2,8 +2,8 @@ package history
 
 import "github.com/starling-db/starling/causal"
 
-// Merger combines the partial states of one item that Cut.ForEachItem yields, in any order. The zero
-// value is ready to use.
+// Merger combines the partial states of one item that Cut.ForEachItem yields, in any order. The
+// zero value is ready to use.
 //
 // The log can hold a touch (an update of Version.Touched) of a version that is older than the full
 // backup. If the backup lacks that version, it was superseded by a write that may since have been

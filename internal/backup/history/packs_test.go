@@ -30,7 +30,8 @@ func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 			}
 			must(t, p.End())
 			l.Segments, sizes = append(l.Segments,
-				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
+				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}),
+				append(sizes, p.BlockSizes...)
 		}
 		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
 		(&writer{t: t, place: place}).seal(n, l.Append(nil), sizes, &blocks)

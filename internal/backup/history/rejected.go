@@ -132,14 +132,16 @@ func (r *rejectionFilter) filter(
 	inFullBackup bool, visit func([]byte, causal.State) error,
 ) func([]byte, causal.State) error {
 	return func(key []byte, s causal.State) error {
-		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 && r.recordAndCheckRejected(item, s, inFullBackup) {
+		if item := r.items[string(key)]; item != nil && len(s.Versions) > 0 &&
+			r.recordAndCheckRejected(item, s, inFullBackup) {
 			return nil
 		}
 		return visit(key, s)
 	}
 }
 
-// recordAndCheckRejected reports whether s contains a rejected write. One proposal can apply several writes.
+// recordAndCheckRejected reports whether s contains a rejected write. One proposal can apply
+// several writes.
 func (r *rejectionFilter) recordAndCheckRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -50,7 +50,8 @@ func (w *writer) fullBackupState(t *testing.T, s causal.State) {
 	name := archive.Name{
 		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.LowWatermark, End: r.End,
 	}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil), p.BlockSizes, blocks)
+	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
+		p.BlockSizes, blocks)
 }
 
 func TestCutOmitsRejectedProposals(t *testing.T) {

@@ -33,7 +33,8 @@ func (r restart) write(t *testing.T) *memarchive.Backend {
 			Segments: segments}
 		head.Members = []archive.MemberProgress{{Node: [16]byte{node}, ArchivedUntil: second(end)}}
 		if peer > 0 {
-			head.Members = append(head.Members, archive.MemberProgress{Node: [16]byte{3 - node}, ArchivedUntil: second(peer)})
+			head.Members = append(head.Members,
+				archive.MemberProgress{Node: [16]byte{3 - node}, ArchivedUntil: second(peer)})
 		}
 		if node != r.old {
 			head.Metadata = document

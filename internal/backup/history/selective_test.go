@@ -86,7 +86,8 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 			s, err = spool.Open(options)
 			must(w.t, err)
 		}
-		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end), Members: make([]archive.MemberProgress, 5)}
+		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end),
+			Members: make([]archive.MemberProgress, 5)}
 		about, sizes, blocks := s.LogObjectContents(l, s.Pending())
 		w.number++
 		w.upload(archive.Name{Kind: archive.KindLog, Process: 1, Number: w.number, From: s.Pending()[0].From, End: second(end)},
@@ -252,11 +253,12 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 	w.writeLog(seconds, rate, seconds, false)
 	for bucket, want := range w.sums {
 		var got []uint32
-		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(0), func(i archive.Item) error {
-			s, err := causal.DecodeState(i.State)
-			got = append(got, crc32.ChecksumIEEE(s.Versions[0].Value))
-			return err
-		}))
+		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(0),
+			func(i archive.Item) error {
+				s, err := causal.DecodeState(i.State)
+				got = append(got, crc32.ChecksumIEEE(s.Versions[0].Value))
+				return err
+			}))
 		if !slices.Equal(got, want) {
 			t.Errorf("bucket %d: got %d changes, want %d in the order written", bucket, len(got), len(want))
 		}
@@ -278,7 +280,8 @@ func TestTimeWithinAPack(t *testing.T) {
 		cut, err := h.PlanCut(t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, second(7), second(0))
 		must(t, err)
 		must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { restored.Add(1); return nil }))
-		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(7), func(archive.Item) error { later++; return nil }))
+		must(t, ForEachChange(t.Context(), w.place.Store(), key, [16]byte{}, bucket, second(7),
+			func(archive.Item) error { later++; return nil }))
 	}
 	if restored.Load() != 7*200 || later != 13*200 {
 		t.Errorf("got %d items up to the time and %d after it, want 1400 and 2600", restored.Load(), later)

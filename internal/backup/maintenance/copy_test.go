@@ -115,7 +115,8 @@ func TestCopyIsComplete(t *testing.T) {
 		t.Errorf("while the archive may grow there are the notes %q", notes)
 	}
 	again, err := w.copyTo(to)
-	if err != nil || again.Objects != 0 || first.Objects != len(w.memory.Names())-1 || len(first.Skipped) > 0 || first.LatestRestorable != again.LatestRestorable {
+	if err != nil || again.Objects != 0 || first.Objects != len(w.memory.Names())-1 || len(first.Skipped) > 0 ||
+		first.LatestRestorable != again.LatestRestorable {
 		t.Errorf("%+v, then %+v, %v", first, again, err)
 	}
 	to.remove(archive.MarkerName) // it has a salt of its own

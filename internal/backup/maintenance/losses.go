@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// This file computes, for all times at once, whether a restore is possible. History.PlanCut makes the
-// same decision for one bucket and time. Both use History.Gaps.
+// This file computes, for all times at once, whether a restore is possible. History.PlanCut makes
+// the same decision for one bucket and time. Both use History.Gaps.
 
 // firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a
 // problem.

@@ -152,7 +152,8 @@ func BenchmarkPlanning(b *testing.B) {
 			if err != nil {
 				return err
 			}
-			if _, err := h.PlanCut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier, busy.at(0)); err != nil {
+			if _, err := h.PlanCut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier,
+				busy.at(0)); err != nil {
 				return err
 			}
 			_, _, err = h.IsInexactAt(ctx, h.Frontier)

@@ -22,7 +22,8 @@ type PrunePlan struct {
 	ClusterName string
 	// RetainedFrom and Latest delimit the continuous range of times that remain restorable.
 	RetainedFrom, Latest causal.HLC
-	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete, which no retained time needs.
+	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete, which no
+	// retained time needs.
 	UnneededFullBackups, UnneededLogs, UnneededMetadata []Object
 	// NumRetained is the number of objects that remain.
 	NumRetained int
@@ -240,8 +241,8 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 	return nil
 }
 
-// deleteIfReadable deletes the objects whose headers are readable. An unreadable object may not be what its
-// name suggests, so remove skips it and counts it.
+// deleteIfReadable deletes the objects whose headers are readable. An unreadable object may not be
+// what its name suggests, so remove skips it and counts it.
 func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (numSkipped int, err error) {
 	found, err := readHeaders(ctx, s, "checking objects before deleting them", objects, checkHeader)
 	if err != nil {

@@ -106,7 +106,8 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		compare(t, fmt.Sprintf("seed %d, in the end", seed), wish, before, w.restores(broken))
 		again, err := w.open(broken).PlanPrune(t.Context(), folder, wish.retention)
 		if err != nil || len(again.UnneededFullBackups)+len(again.UnneededLogs)+len(again.UnneededMetadata) > 0 {
-			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.UnneededFullBackups), len(again.UnneededLogs), len(again.UnneededMetadata), err)
+			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.UnneededFullBackups),
+				len(again.UnneededLogs), len(again.UnneededMetadata), err)
 		}
 	}
 	if deleted < 50*int(seeds) {
@@ -169,7 +170,8 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 		p, err := w.open(w.memory).PlanPrune(t.Context(), folder, retention)
 		must(t, err)
 		if len(p.UnneededLogs) == 0 || p.RetainedFrom != boundaryMinus(p.Latest, day) {
-			t.Errorf("%v: from %s on, %d objects of the log", retention, archive.FormatBoundary(p.RetainedFrom), len(p.UnneededLogs))
+			t.Errorf("%v: from %s on, %d objects of the log", retention, archive.FormatBoundary(p.RetainedFrom),
+				len(p.UnneededLogs))
 		}
 		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
 			if o.End > at(w.now-int(day/tick)) {
@@ -179,7 +181,8 @@ func TestPruneSparesTheLastDay(t *testing.T) {
 	}
 	// What was written a moment ago is spared, whatever time it tells of.
 	w.memory.written = w.memory.now.Add(-time.Hour)
-	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil || len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
+	if p, err := w.open(w.memory).PlanPrune(t.Context(), folder, 0); err != nil ||
+		len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
 		t.Errorf("%+v, %v", p, err)
 	}
 }
@@ -258,7 +261,8 @@ func TestPruneWithMissingPrerequisites(t *testing.T) {
 		}
 		p, err := w.open(m).PlanPrune(t.Context(), folder, day)
 		must(t, err)
-		if !strings.Contains(p.BlockedReason, what) || len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
+		if !strings.Contains(p.BlockedReason, what) ||
+			len(p.UnneededFullBackups)+len(p.UnneededLogs)+len(p.UnneededMetadata) > 0 {
 			t.Errorf("%s: %+v", what, p)
 		}
 		count := len(m.Names())
@@ -268,7 +272,8 @@ func TestPruneWithMissingPrerequisites(t *testing.T) {
 	}
 	a := w.open(w.memory)
 	a.opts.ParseMetadata = func([]byte) (Metadata, error) { return Metadata{}, nil }
-	if p, err := a.PlanPrune(t.Context(), folder, day); err != nil || !strings.Contains(p.BlockedReason, "lists no buckets") {
+	if p, err := a.PlanPrune(t.Context(), folder, day); err != nil ||
+		!strings.Contains(p.BlockedReason, "lists no buckets") {
 		t.Errorf("without buckets: %+v, %v", p, err)
 	}
 }

@@ -65,8 +65,8 @@ func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
 	return causal.MaxHLC
 }
 
-// buildTimeline builds the timeline from the metadata objects that are needed to restore to any time
-// in wanted.
+// buildTimeline builds the timeline from the metadata objects that are needed to restore to any
+// time in wanted.
 func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*timeline, error) {
 	var objects []Object
 	var indexes []int

@@ -29,7 +29,8 @@ type Report struct {
 // Problem describes a missing or damaged part of the archive.
 type Problem struct {
 	Description string
-	// UnrestorableTimes holds the times to which at least one bucket cannot be restored because of the problem.
+	// UnrestorableTimes holds the times to which at least one bucket cannot be restored because of
+	// the problem.
 	UnrestorableTimes archive.Spans
 	// NoFullBackup is set if the latest time lacks a full backup, which is expected until the first
 	// full backup is complete.

@@ -36,7 +36,8 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 				must(t, err)
 			}
 			r := verify(t, w, w.memory)
-			if len(r.Problems) > 0 || r.ClusterName != "shop" || r.Objects < 100 && !pruned || r.Bytes < 100*int64(r.Objects) {
+			if len(r.Problems) > 0 || r.ClusterName != "shop" || r.Objects < 100 && !pruned ||
+				r.Bytes < 100*int64(r.Objects) {
 				t.Errorf("seed %d, pruned %t: %+v", seed, pruned, r)
 			}
 			for i, got := range w.restores(w.memory) {

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// maxFilesWithCachedContents is how many pending files keep File.blockContents, the list of buckets in
-// each block, in memory. For the later files of a backlog, the list is read from disk at upload
+// maxFilesWithCachedContents is how many pending files keep File.blockContents, the list of buckets
+// in each block, in memory. For the later files of a backlog, the list is read from disk at upload
 // time, so that an archive outage does not exhaust memory.
 const maxFilesWithCachedContents = 1000
 
@@ -41,7 +41,8 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 		entries = append(entries, entry)
 		for _, block := range p.Blocks {
 			size := segment.Sizes[block]
-			body.Sizes, body.BlockContents = append(body.Sizes, size), append(body.BlockContents, segment.Contents[block])
+			body.Sizes, body.BlockContents = append(body.Sizes, size),
+				append(body.BlockContents, segment.Contents[block])
 			blocks.extents = append(blocks.extents, extent{
 				&files[p.Segment], starts[p.Segment][block], end, end + int64(size),
 			})

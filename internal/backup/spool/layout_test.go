@@ -30,7 +30,8 @@ func TestUnreadableBlockDisablesTheIndex(t *testing.T) {
 	_, sizes, blocks := s.LogObjectContents(archive.LogHeader{}, files)
 	b, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64))
 	must(t, err)
-	if want := slices.Concat(files[0].BlockSizes, files[1].BlockSizes); !slices.Equal(sizes, want) || len(b) != want[0]+want[1] {
+	if want := slices.Concat(files[0].BlockSizes, files[1].BlockSizes); !slices.Equal(sizes, want) ||
+		len(b) != want[0]+want[1] {
 		t.Errorf("got %d bytes in blocks of %v, want %v", len(b), sizes, want)
 	}
 }

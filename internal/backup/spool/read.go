@@ -28,9 +28,9 @@ func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetMaxPriorDeletedEnd sets an upper bound on the end times of the files that earlier server processes may
-// have deleted. from is the time up to which those processes wrote segments. If the spool still has
-// files, the end time of the oldest one can tighten the bound.
+// SetMaxPriorDeletedEnd sets an upper bound on the end times of the files that earlier server
+// processes may have deleted. from is the time up to which those processes wrote segments. If the
+// spool still has files, the end time of the oldest one can tighten the bound.
 func (s *Spool) SetMaxPriorDeletedEnd(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -256,7 +256,8 @@ func processProfile(t *testing.T, script string) Options {
 	}
 	dir := t.TempDir()
 	script = writeFile(t, filepath.Join(dir, "my script"), script)
-	return Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"), "[default]\ncredential_process = sh \""+script+"\" hunter2\n")}
+	return Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"),
+		"[default]\ncredential_process = sh \""+script+"\" hunter2\n")}
 }
 
 func TestCredentialProcessIsRunAgain(t *testing.T) {
@@ -304,12 +305,14 @@ func TestPrivateCA(t *testing.T) {
 	c.StartTLS()
 	defer c.Close()
 	dir := t.TempDir()
-	o := Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"), "[default]\naws_access_key_id = key\naws_secret_access_key = secret\n")}
+	o := Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"),
+		"[default]\naws_access_key_id = key\naws_secret_access_key = secret\n")}
 	err := c.store(o).Delete(t.Context(), "a")
 	if err == nil || !strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "times") {
 		t.Errorf("without the CA: %v", err)
 	}
-	o.CAFile = writeFile(t, filepath.Join(dir, "ca"), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate().Raw})))
+	o.CAFile = writeFile(t, filepath.Join(dir, "ca"),
+		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate().Raw})))
 	c.wantSignedBy(c.store(o), "key ")
 	o.CAFile = o.CredentialsFile
 	if _, err := c.open(o); err == nil || !strings.Contains(err.Error(), "no PEM certificates") {

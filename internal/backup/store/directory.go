@@ -101,8 +101,9 @@ func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *o
 	return s, nil
 }
 
-// translateUnmountedError converts a "not found" error for the root or the marker into ErrUnavailable if the
-// marker was seen earlier, so that callers do not conclude that objects are missing.
+// translateUnmountedError converts a "not found" error for the root or the marker into
+// ErrUnavailable if the marker was seen earlier, so that callers do not conclude that objects are
+// missing.
 func (d *dirBackend) translateUnmountedError(err error) error {
 	if d.markerSeen.Load() && errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf(

@@ -27,9 +27,9 @@ type s3Backend struct {
 	credentials    *credentialCache
 	transport      *stallDetectingTransport
 	policy         retryPolicy
-	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for WithFailFast operations. It
-	// replaces policy.shortStallTimeout after such an operation has stalled, so that the caller's next
-	// attempt waits longer.
+	// failFastTimeout, if not zero, is the stall timeout in nanoseconds for WithFailFast
+	// operations. It replaces policy.shortStallTimeout after such an operation has stalled, so that
+	// the caller's next attempt waits longer.
 	failFastTimeout atomic.Int64
 	// lacksConditionalPut is set if the server does not implement If-None-Match.
 	lacksConditionalPut atomic.Bool

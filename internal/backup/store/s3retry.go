@@ -25,9 +25,9 @@ type retryPolicy struct {
 	// replaces it under WithFailFast, and for failures that are more likely to be a configuration
 	// error.
 	retryBudget, shortRetryBudget time.Duration
-	// stallTimeout is how long a request may stall; see stallDetectingTransport. shortStallTimeout replaces
-	// it under WithFailFast. Both double after each stall, up to maxStallTimeout, so that a slow store still
-	// works.
+	// stallTimeout is how long a request may stall; see stallDetectingTransport. shortStallTimeout
+	// replaces it under WithFailFast. Both double after each stall, up to maxStallTimeout, so that
+	// a slow store still works.
 	stallTimeout, shortStallTimeout, maxStallTimeout time.Duration
 }
 
@@ -39,8 +39,9 @@ var defaultRetryPolicy = retryPolicy{
 
 type failFastKey struct{}
 
-// WithFailFast returns a context under which S3 operations give up after a few seconds without progress
-// instead of a minute. It is for callers that retry on their own and must report failures promptly.
+// WithFailFast returns a context under which S3 operations give up after a few seconds without
+// progress instead of a minute. It is for callers that retry on their own and must report failures
+// promptly.
 func WithFailFast(ctx context.Context) context.Context {
 	return context.WithValue(ctx, failFastKey{}, true)
 }

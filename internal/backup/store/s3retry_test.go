@@ -98,7 +98,8 @@ func TestUploadWhoseResponseIsLost(t *testing.T) {
 		object := randomObject(size)
 		reopen := func() (io.Reader, error) { return strings.NewReader(object), nil }
 		server.Inject(faultys3.Sequence(faultys3.Disconnect, faultys3.SlowDown, faultys3.LoseResponse))
-		if err := s.Create(t.Context(), "a", ReopenableReader{strings.NewReader(object), reopen}, int64(size)); err != nil {
+		if err := s.Create(t.Context(), "a", ReopenableReader{strings.NewReader(object), reopen},
+			int64(size)); err != nil {
 			t.Fatal(err)
 		}
 		if got := read(t, s, "a", 0, 1<<30); got != object || server.Counts().Faults != 3 {
@@ -120,10 +121,11 @@ func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
 		t.Errorf("a stream that cannot be reopened: %+v, %v", server.Counts(), err)
 	}
 	gone := errors.New("gone")
-	failing := ReopenableReader{io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)), func() (io.Reader, error) {
-		t.Error("a failure of the source was retried")
-		return nil, gone
-	}}
+	failing := ReopenableReader{io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)),
+		func() (io.Reader, error) {
+			t.Error("a failure of the source was retried")
+			return nil, gone
+		}}
 	if err := s.Create(t.Context(), "a", failing, size); !errors.Is(err, gone) {
 		t.Errorf("a failing source: %v", err)
 	}

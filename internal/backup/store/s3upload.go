@@ -11,8 +11,8 @@ import (
 // maxBufferedBytes is the size of the largest object that is held in memory for retries.
 const maxBufferedBytes = 4 << 20
 
-// ReopenableReader is an object that Store.Create can upload again after a transient failure, whatever
-// its size. Without it, only objects of up to 4 MiB are retried.
+// ReopenableReader is an object that Store.Create can upload again after a transient failure,
+// whatever its size. Without it, only objects of up to 4 MiB are retried.
 type ReopenableReader struct {
 	io.Reader
 	// Reopen returns the object from its beginning, with the same size. Create no longer uses the
@@ -34,7 +34,8 @@ func (b *s3Backend) upload(
 		if err != nil {
 			return err
 		}
-		source = ReopenableReader{bytes.NewReader(buffer), func() (io.Reader, error) { return bytes.NewReader(buffer), nil }}
+		source = ReopenableReader{bytes.NewReader(buffer),
+			func() (io.Reader, error) { return bytes.NewReader(buffer), nil }}
 	}
 	var lastErr error // error of the last attempt that consumed part of the source
 	return b.retry(ctx, func(ctx context.Context) (err error) {

@@ -48,8 +48,9 @@ func TestRetryDoesNotClaimAnotherWritersObject(t *testing.T) {
 // patientRetries neither gives up nor times out on a busy machine.
 var patientRetries = retryPolicy{
 	minBackoff: quickRetries.minBackoff, maxBackoff: quickRetries.maxBackoff, retryBudget: quickRetries.stallTimeout,
-	shortRetryBudget: quickRetries.stallTimeout, stallTimeout: quickRetries.stallTimeout, shortStallTimeout: quickRetries.stallTimeout,
-	maxStallTimeout: quickRetries.stallTimeout,
+	shortRetryBudget: quickRetries.stallTimeout, stallTimeout: quickRetries.stallTimeout,
+	shortStallTimeout: quickRetries.stallTimeout,
+	maxStallTimeout:   quickRetries.stallTimeout,
 }
 
 func TestServerWithoutConditionalWritesOrVersions(t *testing.T) {

@@ -90,14 +90,14 @@ var (
 type Options struct {
 	// CredentialsSource selects where S3 credentials come from. Empty means SourceStatic.
 	CredentialsSource string
-	// CredentialsFile is a file in the format of ~/.aws/credentials, for SourceStatic. It is reloaded
-	// when it changes or its credentials expire. Empty means AWS_ACCESS_KEY_ID and
+	// CredentialsFile is a file in the format of ~/.aws/credentials, for SourceStatic. It is
+	// reloaded when it changes or its credentials expire. Empty means AWS_ACCESS_KEY_ID and
 	// AWS_SECRET_ACCESS_KEY.
 	CredentialsFile string
 	// CAFile is a PEM file of CA certificates that are trusted in addition to the public ones.
 	CAFile string
-	// ObjectLockDuration is how long S3 Object Lock protects each new object from deletion. Zero disables
-	// locking.
+	// ObjectLockDuration is how long S3 Object Lock protects each new object from deletion. Zero
+	// disables locking.
 	ObjectLockDuration time.Duration
 	Now                func() time.Time
 
@@ -116,7 +116,8 @@ func Open(address string, o Options) (*Store, error) {
 	}
 	scheme, rest, ok := strings.Cut(address, "://")
 	switch {
-	case (!ok || scheme != "s3") && (o.CAFile != "" || o.CredentialsSource != "" && o.CredentialsSource != SourceStatic):
+	case (!ok || scheme != "s3") && (o.CAFile != "" || o.CredentialsSource != "" &&
+		o.CredentialsSource != SourceStatic):
 		return nil, fmt.Errorf("archive %q: a CA file or a credentials source requires an s3:// location",
 			redact(address))
 	case !ok && address != "":

@@ -244,7 +244,8 @@ func TestS3Errors(t *testing.T) {
 	if err := os.Remove(o.CredentialsFile); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.Create(t.Context(), "b", strings.NewReader("b"), 1); !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), o.CredentialsFile) {
+	if err := s.Create(t.Context(), "b", strings.NewReader("b"), 1); !errors.Is(err, ErrDenied) ||
+		!strings.Contains(err.Error(), o.CredentialsFile) {
 		t.Errorf("without credentials: %v", err)
 	}
 }

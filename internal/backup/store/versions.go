@@ -10,8 +10,8 @@ import (
 type Version struct {
 	Entry
 	ID string
-	// Current is set for the version that Store.StartGet returns. No version of an object is current if
-	// a delete marker hides it.
+	// Current is set for the version that Store.StartGet returns. No version of an object is
+	// current if a delete marker hides it.
 	Current bool
 }
 

@@ -17,8 +17,8 @@ import (
 // the number of the read attempt that produced it.
 const headerBytes = 1 + 4
 
-// recordSource identifies the part of the archive (a cut of backup.UndoWindow) that a sorter record was
-// read from.
+// recordSource identifies the part of the archive (a cut of backup.UndoWindow) that a sorter record
+// was read from.
 type recordSource byte
 
 const (

@@ -103,7 +103,8 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 
 // checkBucket returns errBucketReplaced unless the bucket is still the one that the job started on.
 func (j *job) checkBucket() error {
-	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok || b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
+	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok ||
+		b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
 		return errBucketReplaced
 	}
 	return nil

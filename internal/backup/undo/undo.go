@@ -146,8 +146,8 @@ func (r *Runner) remove(dir string) {
 	}
 }
 
-// ListItems returns a page of the items that a finished task processed. It returns task.ErrNotFound if
-// this node has no such report.
+// ListItems returns a page of the items that a finished task processed. It returns task.ErrNotFound
+// if this node has no such report.
 func (r *Runner) ListItems(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsResponse, error) {
 	var found taskRecord
 	r.mu.Lock()

@@ -203,8 +203,8 @@ func (d *failoverDrill) verify(ctx context.Context, t *trafficGenerator) error {
 // the recovered node rediscovers its peers.
 const readRetryTimeout = 30 * time.Second
 
-// readAndCountMissing reads keys and adds the number of items that do not exist to d.report.Missing. It
-// returns the keys whose reads failed, and the last read error.
+// readAndCountMissing reads keys and adds the number of items that do not exist to
+// d.report.Missing. It returns the keys whose reads failed, and the last read error.
 func (d *failoverDrill) readAndCountMissing(ctx context.Context, keys []client.Key) (unread []client.Key, err error) {
 	for i, found := range d.c.BatchGet(ctx, d.bucket, keys) {
 		switch {

@@ -85,8 +85,9 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 		return setup, &cmdenv.UsageError{Err: err}
 	}
 	setup = ArchiveSetup{
-		Archive: address, Key: keyFile, Credentials: access.CredentialsFile, CredentialsSource: access.CredentialsSource,
-		CA: access.CAFile,
+		Archive: address, Key: keyFile, Credentials: access.CredentialsFile,
+		CredentialsSource: access.CredentialsSource,
+		CA:                access.CAFile,
 	}
 	if dir, ok := strings.CutPrefix(objectStore.Location, "file://"); ok {
 		setup.Archive = filepath.FromSlash(dir)

@@ -93,10 +93,12 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 	t := render.NewTable("CLUSTER", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(2, 3)
 	for _, p := range plans {
 		j := jsonPrunePlan{
-			Cluster: p.ClusterName, ID: p.Cluster, Reason: p.BlockedReason, Kept: p.NumRetained, Objects: []jsonArchiveObject{},
+			Cluster: p.ClusterName, ID: p.Cluster, Reason: p.BlockedReason, Kept: p.NumRetained,
+			Objects: []jsonArchiveObject{},
 		}
 		if p.BlockedReason == "" {
-			j.From, j.To = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()), render.FormatTimeSeconds(p.Latest.Next().Time())
+			j.From, j.To = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()),
+				render.FormatTimeSeconds(p.Latest.Next().Time())
 		}
 		for _, x := range p.Problems {
 			j.Problems = append(j.Problems, jsonProblem{x.Description, timeRangesJSON(x.UnrestorableTimes)})

@@ -25,7 +25,8 @@ func TestShowPlans(t *testing.T) {
 			Cluster: "1f", ClusterName: "shop", NumRetained: 3, RetainedFrom: archive.BoundaryBefore(at(8)),
 			Latest:              archive.BoundaryBefore(at(9)),
 			UnneededFullBackups: []maintenance.Object{object(archive.KindFullBackup, 1, 1, 2)},
-			UnneededLogs:        []maintenance.Object{object(archive.KindLog, 1, 1, 2), object(archive.KindLog, 2, 2, 4)},
+			UnneededLogs: []maintenance.Object{object(archive.KindLog, 1, 1, 2),
+				object(archive.KindLog, 2, 2, 4)},
 		},
 		{Cluster: "2f", BlockedReason: "there is no full backup yet, so all log segments are needed"},
 	}

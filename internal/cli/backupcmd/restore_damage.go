@@ -35,9 +35,11 @@ func warnAboutMissingParts(env *cmdenv.Env, bucket string, missing []string) {
 	}
 }
 
-// awaitRestoreAndReportMissing waits for a restore to end. If the nodes found more parts of the archive missing
-// than the plan lists, it prints those parts and adds them to plan.Missing.
-func awaitRestoreAndReportMissing(ctx context.Context, env *cmdenv.Env, c *client.Client, plan *client.Restoration) error {
+// awaitRestoreAndReportMissing waits for a restore to end. If the nodes found more parts of the
+// archive missing than the plan lists, it prints those parts and adds them to plan.Missing.
+func awaitRestoreAndReportMissing(
+	ctx context.Context, env *cmdenv.Env, c *client.Client, plan *client.Restoration,
+) error {
 	b, err := awaitRestore(ctx, env, c, plan.Bucket.Name)
 	if err != nil {
 		return err

@@ -101,7 +101,8 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	found := false
 	for i, r := range reports {
 		out[i] = jsonVerifyReport{
-			r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), make([]jsonProblem, len(r.Problems)),
+			r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable),
+			make([]jsonProblem, len(r.Problems)),
 		}
 		for j, p := range r.Problems {
 			out[i].Problems[j] = jsonProblem{p.Description, timeRangesJSON(p.UnrestorableTimes)}

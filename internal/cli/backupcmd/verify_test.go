@@ -20,7 +20,8 @@ func TestShowReports(t *testing.T) {
 		}
 	}
 	reports := []*maintenance.Report{
-		{Cluster: "1f", ClusterName: "shop", Objects: 12, Bytes: 2048, Restorable: archive.Spans{span(0, 5), span(9, 30)},
+		{Cluster: "1f", ClusterName: "shop", Objects: 12, Bytes: 2048,
+			Restorable: archive.Spans{span(0, 5), span(9, 30)},
 			Problems: []maintenance.Problem{
 				{Description: "log/1/2: number 3 is missing", UnrestorableTimes: archive.Spans{span(6, 8)}},
 			}},

@@ -207,8 +207,8 @@ func newBenchRun(env *cmdenv.Env, f *benchFlags) (*benchRun, error) {
 	if b.updateOpts, err = f.consistency.Options(); err != nil {
 		return nil, err
 	}
-	// The last argument of NewKeySpace is the run ID. It is random rather than derived from --seed, so
-	// that every run inserts different items.
+	// The last argument of NewKeySpace is the run ID. It is random rather than derived from --seed,
+	// so that every run inserts different items.
 	if b.items, err = bench.NewKeySpace(f.items, b.workload.UsesSortKeys, mathrand.Uint64()); err != nil {
 		return nil, err
 	}

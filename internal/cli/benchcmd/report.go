@@ -160,7 +160,8 @@ func (b *benchRun) showResourceUsage(r *benchReport) {
 	var fsyncs, messages, frames float64
 	for _, p := range r.Servers.Processes {
 		fsyncs, messages, frames = fsyncs+p.Fsyncs, messages+p.Messages, frames+p.Frames
-		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPU), fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPU, ops)),
+		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPU),
+			fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPU, ops)),
 			humanize.Bytes(p.Memory), fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
 			ratioText(p.Messages, p.Frames))
 	}

@@ -31,7 +31,8 @@ func TestBenchReport(t *testing.T) {
 			Seconds: 2, NotStarted: 7, Lag: latency(0.1),
 			All: bench.OpStats{
 				Kind: "all", Done: 999, Failed: 1, PerSecond: 499.5, Latency: latency(1.5),
-				Histogram: []bench.HistogramBucket{{From: 0.5, To: 1, Count: 499}, {From: 1, To: 2}, {From: 2, To: 5, Count: 500}},
+				Histogram: []bench.HistogramBucket{{From: 0.5, To: 1, Count: 499}, {From: 1, To: 2},
+					{From: 2, To: 5, Count: 500}},
 			},
 			Kinds: []bench.OpStats{
 				{Kind: "read", Done: 500, PerSecond: 250, Latency: latency(1)},

@@ -266,8 +266,8 @@ func stageChanges(ctx context.Context, env *cmdenv.Env, s client.Staging) error 
 	})
 }
 
-// supersededChanges compares two lists of staged changes. It returns each change in before whose node
-// has a different change in after.
+// supersededChanges compares two lists of staged changes. It returns each change in before whose
+// node has a different change in after.
 func supersededChanges(before, after []client.RingChange) (replaced []client.RingChange) {
 	for _, b := range before {
 		if b.Node != "" && slices.ContainsFunc(after,

@@ -175,7 +175,8 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	return c
 }
 
-// initDevArchive creates the cluster's backup archive in dir, or opens the archive of an earlier run.
+// initDevArchive creates the cluster's backup archive in dir, or opens the archive of an earlier
+// run.
 func initDevArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error) {
 	if dir == "" {
 		return backupcmd.ArchiveSetup{}, nil
@@ -193,9 +194,9 @@ func devNodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 // each node directory that it finds.
 const readyMarkerFile = "ready"
 
-// nodeIndexesToStart returns the indexes of the nodes to start. For an existing cluster, these are the
-// nodes in the data directory, with gaps where nodes have left. For a new cluster, they are 0 to
-// f.nodes-1. It returns an error if --nodes does not match the directory.
+// nodeIndexesToStart returns the indexes of the nodes to start. For an existing cluster, these are
+// the nodes in the data directory, with gaps where nodes have left. For a new cluster, they are 0
+// to f.nodes-1. It returns an error if --nodes does not match the directory.
 func nodeIndexesToStart(f devFlags) ([]int, error) {
 	var found, fresh []int
 	for i := range maxDevNodes {

@@ -9,8 +9,8 @@ import (
 	"syscall"
 )
 
-// ownedByOtherUser reports whether dir belongs to a user other than the current one and, if so, returns
-// that user's name.
+// ownedByOtherUser reports whether dir belongs to a user other than the current one and, if so,
+// returns that user's name.
 func ownedByOtherUser(dir string) (name string, other bool) {
 	info, err := os.Stat(dir)
 	if err != nil {

@@ -36,8 +36,9 @@ func listDescendants(spared []int) ([]int, error) {
 	return descendantsOf(os.Getpid(), children, spared), err
 }
 
-// listKillTargets returns the pid arguments for kill(2) that together reach the user's command and all
-// of its descendants, except the process IDs in spared. A negative value denotes a process group.
+// listKillTargets returns the pid arguments for kill(2) that together reach the user's command and
+// all of its descendants, except the process IDs in spared. A negative value denotes a process
+// group.
 func listKillTargets(command int, spared []int) ([]int, error) {
 	targets, err := listDescendants(spared)
 	if !sharesProcessGroup && command > 1 && syscall.Kill(-command, 0) == nil {

@@ -197,8 +197,8 @@ func (g *guard) supervise(children <-chan os.Signal) {
 	}
 }
 
-// waitForEvent blocks until one of three events occurs: a message from the lease run process arrives and
-// has been handled, a SIGCHLD arrives on children, or the timeout expires.
+// waitForEvent blocks until one of three events occurs: a message from the lease run process
+// arrives and has been handled, a SIGCHLD arrives on children, or the timeout expires.
 func (g *guard) waitForEvent(children <-chan os.Signal, timeout time.Duration) {
 	select {
 	case order, open := <-g.fromWrapper:

@@ -90,7 +90,8 @@ func (f *leaseFlags) parseToken() (token uint64, err error) {
 // defaultTimeout is the default timeout of a lease operation.
 const defaultTimeout = 30 * time.Second
 
-// acquireOptions returns a context that limits the wait for a lease, and the options for acquiring it.
+// acquireOptions returns a context that limits the wait for a lease, and the options for acquiring
+// it.
 func (f *leaseFlags) acquireOptions(ctx context.Context) (context.Context, context.CancelFunc, []lease.Option) {
 	opts := []lease.Option{lease.Bucket(f.bucket), lease.TTL(f.ttl), lease.Label(f.label)}
 	if f.wait == 0 {

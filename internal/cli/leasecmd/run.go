@@ -25,8 +25,8 @@ import (
 //     dies, the wrapper kills them.
 //   - The witness (witness.go) reports to the wrapper which signals the command has already received.
 
-// MaybeRunHelper runs this process as one of the helper processes of lease run (see guard and witness)
-// if args request it, and reports whether it did.
+// MaybeRunHelper runs this process as one of the helper processes of lease run (see guard and
+// witness) if args request it, and reports whether it did.
 func MaybeRunHelper(args []string) bool {
 	switch {
 	case len(args) > 1 && args[0] == guardArgument:

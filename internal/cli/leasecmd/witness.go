@@ -30,11 +30,11 @@ const (
 	witnessReportTTL = time.Second
 )
 
-// signalWitness is a handle to an idle helper process in the process group of the wrapper (the lease run
-// process). Any signal that the witness receives was sent to the whole group, as by Ctrl+C, so it
-// has also reached the user's command and need not be forwarded. Go does not expose the sender of a
-// signal, so the wrapper has no other way to detect this. A nil *witness is valid and reports no
-// signals.
+// signalWitness is a handle to an idle helper process in the process group of the wrapper (the
+// lease run process). Any signal that the witness receives was sent to the whole group, as by
+// Ctrl+C, so it has also reached the user's command and need not be forwarded. Go does not expose
+// the sender of a signal, so the wrapper has no other way to detect this. A nil *witness is valid
+// and reports no signals.
 type signalWitness struct {
 	cmd     *exec.Cmd // nil once closed
 	reports *os.File  // pipe from the witness: the number of each signal it receives, as one byte

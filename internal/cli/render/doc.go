@@ -6,8 +6,8 @@
 //
 // The JSON output is a public interface: fields may be added, but never renamed or removed.
 // [JSONValue] converts a result to its JSON form, and [EncodeJSON] writes it. [Item] and [Version]
-// use json tags. For the other types, the jsonFieldsByType table lists the fields to output, which are
-// read by reflection. The comment on jsonFieldsByType explains how to add a field or a type.
+// use json tags. For the other types, the jsonFieldsByType table lists the fields to output, which
+// are read by reflection. The comment on jsonFieldsByType explains how to add a field or a type.
 //
 // # User data
 //

@@ -116,9 +116,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 var hexFields = []string{"id", "token", "actor", "hlc"}
 
 // JSONValue converts v to a value that EncodeJSON encodes in the CLI's output format. A struct
-// whose type is listed in jsonFieldsByType becomes an Object, and pointers, slices and maps are converted
-// recursively. Times, byte slices (in hex) and fmt.Stringers become strings, and durations become
-// milliseconds. Any other value is returned unchanged, so its json tags apply.
+// whose type is listed in jsonFieldsByType becomes an Object, and pointers, slices and maps are
+// converted recursively. Times, byte slices (in hex) and fmt.Stringers become strings, and
+// durations become milliseconds. Any other value is returned unchanged, so its json tags apply.
 func JSONValue(v any) any { return jsonFieldValue("", reflect.ValueOf(v)) }
 
 // jsonFieldValue implements JSONValue for the value of the JSON field with the given name, which is
@@ -187,8 +187,8 @@ type objectMember struct {
 // With appends a field and returns the extended object, as append does.
 func (o Object) With(name string, value any) Object { return append(o, objectMember{name, value}) }
 
-// newObject builds the JSON object for the struct v from form, its entry in jsonFieldsByType. It panics if
-// form names a field that v does not have.
+// newObject builds the JSON object for the struct v from form, its entry in jsonFieldsByType. It
+// panics if form names a field that v does not have.
 func newObject(form string, v reflect.Value) (out Object) {
 	for word := range strings.FieldsSeq(form) {
 		names, other, optional := strings.Cut(word, "?")
@@ -202,9 +202,9 @@ func newObject(form string, v reflect.Value) (out Object) {
 	return out
 }
 
-// fieldMatcher returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for a
-// field name in jsonFieldsByType. The comparison ignores case, underscores and a unit suffix (_ms or _us),
-// so oldest_hint_ms matches OldestHint.
+// fieldMatcher returns a predicate for reflect.Value.FieldByNameFunc that matches the Go field for
+// a field name in jsonFieldsByType. The comparison ignores case, underscores and a unit suffix (_ms
+// or _us), so oldest_hint_ms matches OldestHint.
 func fieldMatcher(name string) (match func(field string) bool) {
 	name = strings.TrimSuffix(strings.TrimSuffix(name, "_ms"), "_us")
 	name = strings.ReplaceAll(name, "_", "")

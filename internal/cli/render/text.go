@@ -19,8 +19,8 @@ func ConflictName(c client.Conflict) string {
 	return c.String()
 }
 
-// FormatTimeSeconds formats t as RFC 3339 in UTC with a precision of one second, which is a format that
-// the
+// FormatTimeSeconds formats t as RFC 3339 in UTC with a precision of one second, which is a format
+// that the
 // --at flag of starling restore accepts.
 func FormatTimeSeconds(t time.Time) string { return t.UTC().Format(time.RFC3339) }
 

@@ -73,9 +73,11 @@ type nodePair struct {
 	err        error
 }
 
-// buildCompareScope returns the bucket and partitions that "starling verify" compares. The scope has Look
-// set, which makes the comparison read-only.
-func buildCompareScope(ctx context.Context, c *client.Client, f *scopeFlags, args []string) (client.CompareScope, error) {
+// buildCompareScope returns the bucket and partitions that "starling verify" compares. The scope
+// has Look set, which makes the comparison read-only.
+func buildCompareScope(
+	ctx context.Context, c *client.Client, f *scopeFlags, args []string,
+) (client.CompareScope, error) {
 	scope := client.CompareScope{Partitions: f.partitions, Look: true}
 	if len(args) == 0 {
 		return scope, nil

@@ -98,8 +98,8 @@ const (
 	DoneFastPath
 )
 
-// TryAcquire admits a request if the limit allows it. It returns the resulting in-flight count, which
-// must be passed to Release, or 0 if the request is rejected.
+// TryAcquire admits a request if the limit allows it. It returns the resulting in-flight count,
+// which must be passed to Release, or 0 if the request is rejected.
 func (c *Controller) TryAcquire(now time.Time) (inFlightAtStart int) {
 	c.maybeEndWindow(now)
 	if c.inFlight >= c.limit {

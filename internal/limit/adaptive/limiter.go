@@ -14,14 +14,14 @@ const (
 	permitTTL = 500 * time.Millisecond
 	// maxWaiters is the maximum length of the wait queue.
 	maxWaiters = 4096
-	// Waiters are served in FIFO order until they have waited waiterStaleAfter. Stale waiters then yield
-	// to fresh ones, except for one grant in every grantsPerStaleGrant.
+	// Waiters are served in FIFO order until they have waited waiterStaleAfter. Stale waiters then
+	// yield to fresh ones, except for one grant in every grantsPerStaleGrant.
 	waiterStaleAfter    = 100 * time.Millisecond
 	grantsPerStaleGrant = 4
 )
 
-// LimitExceededError indicates that a request was rejected by the limiter. It was not executed and may be
-// retried later.
+// LimitExceededError indicates that a request was rejected by the limiter. It was not executed and
+// may be retried later.
 type LimitExceededError struct {
 	// Limit is the concurrency limit at the time of the rejection.
 	Limit int
@@ -91,9 +91,9 @@ func (l *Limiter) TryAcquire() (*Permit, error) {
 	return nil, &LimitExceededError{Limit: l.controller.Limit()}
 }
 
-// Acquire blocks until a permit is available. It returns a *LimitExceededError if ctx is done first or the
-// caller is evicted from a full queue. Recent waiters take priority over stale ones: under overload
-// some requests must fail anyway, and strict FIFO order would serve all of them too late.
+// Acquire blocks until a permit is available. It returns a *LimitExceededError if ctx is done first
+// or the caller is evicted from a full queue. Recent waiters take priority over stale ones: under
+// overload some requests must fail anyway, and strict FIFO order would serve all of them too late.
 func (l *Limiter) Acquire(ctx context.Context) (*Permit, error) {
 	l.mu.Lock()
 	if p := l.tryAcquireLocked(); p != nil {

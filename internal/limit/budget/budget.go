@@ -18,15 +18,15 @@ import (
 
 // Settings are the limits configured by the operator.
 type Settings struct {
-	// RepairRate, HintsRate, StreamRate and ScrubRate are the rate limits of those jobs in bytes per second. A
-	// Stream rate of 0 means unlimited and also disables the latency throttle for streaming,
-	// because the operator wants rebalancing to finish quickly.
+	// RepairRate, HintsRate, StreamRate and ScrubRate are the rate limits of those jobs in bytes
+	// per second. A Stream rate of 0 means unlimited and also disables the latency throttle for
+	// streaming, because the operator wants rebalancing to finish quickly.
 	RepairRate, HintsRate, StreamRate, ScrubRate int64
 	// MaxSlowdown is the factor by which repair may increase client latency over its baseline. 0
 	// disables the throttle.
 	MaxSlowdown float64
-	// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start automatically at
-	// the given time. If nil, they always may.
+	// InRepairWindow reports whether anti-entropy sessions and watermark rounds may start
+	// automatically at the given time. If nil, they always may.
 	InRepairWindow func(time.Time) bool
 	Now            func() time.Time
 }
@@ -74,14 +74,16 @@ const (
 func New(s Settings) *Budget {
 	b := &Budget{
 		settings: s, sessionSem: make(chan struct{}, 1),
-		throttle:        throttle{maxRate: float64(s.RepairRate), rate: float64(s.RepairRate), maxSlowdown: s.MaxSlowdown},
+		throttle: throttle{maxRate: float64(s.RepairRate), rate: float64(s.RepairRate),
+			maxSlowdown: s.MaxSlowdown},
 		Repair:          newByteLimiter(s.RepairRate, maxBurstBytes),
 		Hints:           newByteLimiter(s.HintsRate, hintsBurstBytes),
 		Scrub:           newByteLimiter(s.ScrubRate, hintsBurstBytes),
 		adaptiveLimiter: ByteLimiter{rate.NewLimiter(rate.Inf, adaptiveBurstBytes)},
 	}
 	b.Stream = &StreamLimiter{
-		b: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes), requestLimiter: rate.NewLimiter(rate.Inf, PageRequestCost),
+		b: b, byteLimiter: newByteLimiter(s.StreamRate, maxBurstBytes),
+		requestLimiter: rate.NewLimiter(rate.Inf, PageRequestCost),
 	}
 	return b
 }
@@ -172,8 +174,8 @@ func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }
 
-// NewScanPacer paces a scan that has no rate limit. The returned function is called after each chunk
-// and sleeps three times as long as the chunk took, up to a second.
+// NewScanPacer paces a scan that has no rate limit. The returned function is called after each
+// chunk and sleeps three times as long as the chunk took, up to a second.
 func NewScanPacer(ctx context.Context) func(read int) error {
 	last := time.Now()
 	return func(int) error {

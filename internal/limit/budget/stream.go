@@ -19,9 +19,9 @@ const (
 	initialRequestCostRate = 8       // steps per second
 	rampInterval           = 10 * time.Second
 	maxDoublings           = 21
-	// CompareRequestCost and PageRequestCost are the request costs to pass to StreamLimiter.WaitForRequest.
-	// Fetching a page of items costs as much as two hash comparisons, because the source reads it
-	// and the receiver merges it.
+	// CompareRequestCost and PageRequestCost are the request costs to pass to
+	// StreamLimiter.WaitForRequest. Fetching a page of items costs as much as two hash comparisons,
+	// because the source reads it and the receiver merges it.
 	CompareRequestCost = 1
 	PageRequestCost    = 2
 	// sourceClientsTTL is how long a source's report of active clients remains valid. A source node

@@ -20,8 +20,8 @@ func NewMemoryPool(bytes int64) *MemoryPool {
 	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes)}
 }
 
-// Reservation is one request's reservation in a MemoryPool. The zero value is an empty quota. It is safe
-// for concurrent use.
+// Reservation is one request's reservation in a MemoryPool. The zero value is an empty quota. It is
+// safe for concurrent use.
 type Reservation struct {
 	mu       sync.Mutex
 	pool     *MemoryPool

@@ -71,9 +71,9 @@ func (s *UserLimiter) Acquire(user string, kind Kind, limit func() int, now time
 	return UserSlot{s, count}, nil
 }
 
-// ReleaseRejected releases the slot of a request that the node then rejected as overloaded. If the user had
-// less than half of the limit, the node is contended, and per-user limits apply for the next
-// contentionWindow. limit returns the node's concurrency limit, as in Acquire.
+// ReleaseRejected releases the slot of a request that the node then rejected as overloaded. If the
+// user had less than half of the limit, the node is contended, and per-user limits apply for the
+// next contentionWindow. limit returns the node's concurrency limit, as in Acquire.
 func (t UserSlot) ReleaseRejected(limit func() int, now time.Time) {
 	if t.limiter != nil && t.count.Add(-1) < int64(max(1, limit()/2)) {
 		t.limiter.lastContentionNanos.Store(now.UnixNano())

@@ -118,7 +118,8 @@ func TestRevocationWins(t *testing.T) {
 				}
 				maps.Copy(known[i], known[j])
 			}
-			if got, want := managers[i].Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}), holds(i); got != want {
+			if got, want := managers[i].Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}),
+				holds(i); got != want {
 				t.Fatalf("seed %d, step %d: node %d allows it: %v, want %v", seed, step, i, got, want)
 			}
 		}

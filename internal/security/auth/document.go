@@ -48,8 +48,9 @@ type grant struct {
 // grantState is the replicated state of one grant. It is immutable.
 type grantState struct {
 	// revocations is a version vector that holds each node's latest revocation of this grant.
-	// revocationsSeenAtGrant is the value that revoked had on the granting node when the grant was made.
-	// The grant is active only if revocationsSeenAtGrant includes every revocation in revoked.
+	// revocationsSeenAtGrant is the value that revoked had on the granting node when the grant was
+	// made. The grant is active only if revocationsSeenAtGrant includes every revocation in
+	// revoked.
 	revocations, revocationsSeenAtGrant map[ring.NodeID]uint64
 	grantedAt                           causal.HLC
 }
@@ -67,10 +68,12 @@ func (e grantState) active() bool {
 	return true
 }
 
-// merge returns the CRDT join of two entries. If both were granted, the greater revocationsSeenAtGrant
-// vector wins, so a grant that was made after observing every revocation stays active.
+// merge returns the CRDT join of two entries. If both were granted, the greater
+// revocationsSeenAtGrant vector wins, so a grant that was made after observing every revocation
+// stays active.
 func (e grantState) merge(o grantState) grantState {
-	out := grantState{revocations: maps.Clone(e.revocations), revocationsSeenAtGrant: e.revocationsSeenAtGrant, grantedAt: e.grantedAt}
+	out := grantState{revocations: maps.Clone(e.revocations), revocationsSeenAtGrant: e.revocationsSeenAtGrant,
+		grantedAt: e.grantedAt}
 	if out.revocations == nil {
 		out.revocations = make(map[ring.NodeID]uint64, len(o.revocations))
 	}
@@ -102,8 +105,8 @@ func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 	return false
 }
 
-// withEncoding returns a copy of d with its encoding and fingerprint filled in. The encoding is stored on
-// disk and sent to other nodes.
+// withEncoding returns a copy of d with its encoding and fingerprint filled in. The encoding is
+// stored on disk and sent to other nodes.
 func (d Document) withEncoding() (*Document, error) {
 	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords)}
 	for _, g := range d.sortedGrants() {
@@ -220,8 +223,8 @@ func (d *Document) withEntries(entries map[grant]grantState) Document {
 	return Document{entries: entries, keys: d.keys, passwords: d.passwords}
 }
 
-// withEncodingWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if the
-// result is too large. Revocations are exempt from the limit so that they always succeed.
+// withEncodingWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if
+// the result is too large. Revocations are exempt from the limit so that they always succeed.
 func (d Document) withEncodingWithinLimit() (*Document, error) {
 	next, err := d.withEncoding()
 	if err == nil && len(next.bytes) > maxDocumentBytes {
@@ -241,6 +244,7 @@ func (d *Document) withRevocation(g grant, by ring.NodeID, at causal.HLC) (*Docu
 	// Use the HLC timestamp as a lower bound, so that this node's counter keeps increasing even if
 	// a disk rollback has erased its earlier revocations.
 	revoked[by] = max(revoked[by]+1, uint64(at))
-	entries[g] = grantState{revocations: revoked, revocationsSeenAtGrant: e.revocationsSeenAtGrant, grantedAt: e.grantedAt}
+	entries[g] = grantState{revocations: revoked, revocationsSeenAtGrant: e.revocationsSeenAtGrant,
+		grantedAt: e.grantedAt}
 	return d.withEntries(entries).withEncoding()
 }

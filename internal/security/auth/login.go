@@ -46,8 +46,8 @@ func (e *BackoffError) Error() string {
 		(e.Remaining + time.Second - 1).Truncate(time.Second))
 }
 
-// Authenticator verifies and sets passwords. It limits concurrent hashing, which is expensive in memory
-// and CPU time.
+// Authenticator verifies and sets passwords. It limits concurrent hashing, which is expensive in
+// memory and CPU time.
 type Authenticator struct {
 	manager        *Manager
 	now            func() time.Time
@@ -90,7 +90,8 @@ func (c *admissionCounter) leave(addr string) {
 	}
 }
 
-// NewAuthenticator returns a Logins that hashes on at most a quarter of the processors (at least one).
+// NewAuthenticator returns a Logins that hashes on at most a quarter of the processors (at least
+// one).
 func NewAuthenticator(m *Manager, processors int, now func() time.Time, random io.Reader) *Authenticator {
 	return &Authenticator{manager: m, now: now, random: random, hashSem: make(chan struct{}, max(1, processors/4)),
 		failureDelay:   failureDelay,

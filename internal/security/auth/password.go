@@ -32,10 +32,11 @@ func validateUserName(name string) error {
 	return nil
 }
 
-// passwordState is the replicated state of a user's password. It is immutable. Each change counts as a
-// revocation followed by a grant, so a password is active only if the node that set it had observed
-// all other changes. If a password is changed on both sides of a network partition, neither change
-// wins, and the user has no valid password or tokens until the password is set again.
+// passwordState is the replicated state of a user's password. It is immutable. Each change counts
+// as a revocation followed by a grant, so a password is active only if the node that set it had
+// observed all other changes. If a password is changed on both sides of a network partition,
+// neither change wins, and the user has no valid password or tokens until the password is set
+// again.
 type passwordState struct {
 	hash secret.Text // PHC string, or empty if the user has no password
 	grantState

@@ -6,7 +6,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// AdminUser is the built-in user who always has all permissions, so that the first grant can be made.
+// AdminUser is the built-in user who always has all permissions, so that the first grant can be
+// made.
 const AdminUser = "admin"
 
 // rolePrefix distinguishes roles from users in grantee names.

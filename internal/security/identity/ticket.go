@@ -69,8 +69,9 @@ func ParseTicket(text []byte) (Ticket, error) {
 	if err != nil || len(authorities) == 0 {
 		return Ticket{}, errCorrupt
 	}
-	t := Ticket{KeyPair: KeyPair{Cert: EncodeCertificates(cert), Key: keyPEM(form.Key)}, Authorities: EncodeCertificates(authorities...),
-		Addrs: strings.Split(string(form.Addrs), ",")}
+	t := Ticket{KeyPair: KeyPair{Cert: EncodeCertificates(cert), Key: keyPEM(form.Key)},
+		Authorities: EncodeCertificates(authorities...),
+		Addrs:       strings.Split(string(form.Addrs), ",")}
 	if t.Encode() != ticketPrefix+encoded {
 		return Ticket{}, errCorrupt
 	}

@@ -22,7 +22,8 @@ type Layer struct {
 	Server, Client *tls.Config
 	// AllowPlaintext accepts inbound plaintext, and falls back to plaintext for nodes without TLS.
 	AllowPlaintext bool
-	// HandshakeLimiter limits inbound handshakes on a port that untrusted clients can reach. It may be nil.
+	// HandshakeLimiter limits inbound handshakes on a port that untrusted clients can reach. It may
+	// be nil.
 	HandshakeLimiter *HandshakeLimiter
 
 	trackedConns sync.Map // set of inbound *trackedConn

@@ -26,8 +26,8 @@ var (
 	ErrMalformed = errors.New("malformed frame")
 )
 
-// RequestSizeHeader is the gRPC metadata key in which a client declares its request size, so that a node
-// can delay a large request before receiving it.
+// RequestSizeHeader is the gRPC metadata key in which a client declares its request size, so that a
+// node can delay a large request before receiving it.
 const RequestSizeHeader = "starling-request-bytes"
 
 // ClusterHeader is the gRPC metadata key in which a client sends the hex id of the cluster that it

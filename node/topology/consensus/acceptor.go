@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// advanceAcceptor advances the acceptor to the Paxos instance that decides the next epoch, loading its
-// durable state if necessary, and returns the current epoch. The caller must hold acceptorLock,
+// advanceAcceptor advances the acceptor to the Paxos instance that decides the next epoch, loading
+// its durable state if necessary, and returns the current epoch. The caller must hold acceptorLock,
 // unless d is still being constructed.
 func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
 	snap := d.opts.Metadata.Snapshot()
@@ -67,7 +67,8 @@ func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
 
 // Handle processes a Paxos prepare or accept request from a peer or from this node. It persists the
 // acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest,
-// paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context errors.
+// paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context
+// errors.
 func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")

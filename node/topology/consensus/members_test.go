@@ -26,7 +26,8 @@ func TestChangeOfMembers(t *testing.T) {
 		w.change(func() { w.cut[nodeID(1)] = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, _, err := w.nodes[1].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err, metadata.ErrNoMajority) {
+		if _, _, err := w.nodes[1].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err,
+			metadata.ErrNoMajority) {
 			t.Fatalf("create while cut off: %v", err)
 		}
 		w.change(func() { clear(w.cut) })
@@ -89,7 +90,8 @@ func TestResolveReservations(t *testing.T) {
 		w.change(func() { w.cut[nodeID(0)] = true })
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, _, err := w.nodes[0].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err, metadata.ErrNoMajority) {
+		if _, _, err := w.nodes[0].m.Catalog().Create(ctx, &pb.Bucket{Name: "open", N: 1}); !errors.Is(err,
+			metadata.ErrNoMajority) {
 			t.Fatal(err)
 		}
 		w.change(func() { clear(w.cut) })

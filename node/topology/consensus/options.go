@@ -55,7 +55,8 @@ func (o *Options) Validate() error {
 	switch {
 	case o.ID.IsZero():
 		return errors.New("decide: no node id")
-	case o.Store == nil || o.Metadata == nil || o.Liveness == nil || o.Abstainer == nil || o.Peers == nil || o.Rand == nil:
+	case o.Store == nil || o.Metadata == nil || o.Liveness == nil || o.Abstainer == nil || o.Peers == nil ||
+		o.Rand == nil:
 		return errors.New("decide: a required dependency is missing")
 	}
 	return nil

@@ -104,8 +104,8 @@ type proposal struct {
 	instance paxos.Instance
 }
 
-// checkDecided reports whether the local metadata shows the proposal's epoch number as decided. If so,
-// err is nil only if the proposed epoch is known to have won.
+// checkDecided reports whether the local metadata shows the proposal's epoch number as decided. If
+// so, err is nil only if the proposed epoch is known to have won.
 func (d *Decider) checkDecided(prop *proposal) (done bool, err error) {
 	cur := d.epoch()
 	switch {
@@ -166,8 +166,8 @@ func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 	}
 }
 
-// installAndAnnounce installs the chosen epoch and announces it. The announcement is an optimization, because
-// other nodes also learn the epoch through gossip.
+// installAndAnnounce installs the chosen epoch and announces it. The announcement is an
+// optimization, because other nodes also learn the epoch through gossip.
 func (d *Decider) installAndAnnounce(ctx context.Context, prop *proposal, step paxos.Step) error {
 	chosen := prop.epoch
 	if !step.IsOwnValue {

@@ -140,8 +140,8 @@ func (v *View) findReplacement(c *pb.RingChange) (Node, error) {
 		"there is no replacement for node %s yet; start a node with that name and an empty data directory", c.GetNode())
 }
 
-// withNodeNames replaces the node IDs in a ring.ErrInvalidChange message with node names, which package
-// ring does not know.
+// withNodeNames replaces the node IDs in a ring.ErrInvalidChange message with node names, which
+// package ring does not know.
 func (v *View) withNodeNames(err error) error {
 	if !errors.Is(err, ring.ErrInvalidChange) {
 		return err

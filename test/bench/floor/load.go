@@ -88,7 +88,9 @@ func loadCommand(out io.Writer) *cobra.Command {
 }
 
 // open connects to a store. It returns the same items and values that `starling bench` uses.
-func (l *load) open(ctx context.Context, name string, callers int) (*others.Store, *bench.KeySpace, *bench.ValueGenerator, error) {
+func (l *load) open(
+	ctx context.Context, name string, callers int,
+) (*others.Store, *bench.KeySpace, *bench.ValueGenerator, error) {
 	connect, known := stores[name]
 	if !known || len(l.addrs) == 0 {
 		return nil, nil, nil, fmt.Errorf("no such store, or no --addrs")

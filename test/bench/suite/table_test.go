@@ -23,7 +23,8 @@ func good(speed float64) round {
 	var r round
 	for workload, limit := range map[string]float64{"a": 1.3, "b": 1.2, "c": 1.3, "w": 1.4} {
 		own := measured(starling, workload, 15/speed, 40*limit/speed)
-		own.Report.Servers = &bench.Usage{Processes: []bench.ProcessUsage{{Memory: 1 << 20}, {Memory: uint64(300 << 20 / speed)}, {}}}
+		own.Report.Servers = &bench.Usage{Processes: []bench.ProcessUsage{{Memory: 1 << 20},
+			{Memory: uint64(300 << 20 / speed)}, {}}}
 		r.Steps = append(r.Steps, own, measured(floor, workload, 5, 40))
 	}
 	return r
