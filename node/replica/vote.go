@@ -36,9 +36,9 @@ func (r *replica) ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen b
 	r.store.SegmentLog().ResolveProposal(StorageKey(item), b, chosen)
 }
 
-// SendPaxosRequest sends a Paxos request for an item in a linearizable bucket to the owner id, and
+// Vote sends a Paxos request for an item in a linearizable bucket to the owner id, and
 // passes the reply to callback.
-func (p *Replicas) SendPaxosRequest(
+func (p *Replicas) Vote(
 	ctx context.Context, id ring.NodeID, req *coordinator.VoteRequest, callback func(paxosReply, error),
 ) {
 	if id == p.self {
