@@ -94,7 +94,7 @@ func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply
 
 // CompareItems compares one page of item hashes from a range of Merkle tree leaves. The reply holds
 // the local items that the initiator lacks and the initiator's hashes that have no local match. If
-// req sets Recount, Items only recomputes the leaf hashes.
+// req sets Recount, CompareItems only recomputes the leaf hashes.
 func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {

@@ -29,7 +29,7 @@ type OwnerPair struct {
 }
 
 // WatermarkUpdate tells one owner which low watermarks to advance. It is valid only if the owner
-// has not restarted, that is, if its process ID still equals Process.
+// has not restarted, that is, if its process ID still equals ProcessID.
 type WatermarkUpdate struct {
 	Node      ring.NodeID
 	ProcessID uint64
@@ -219,8 +219,8 @@ func (r *Round) failUnlessAllClosed(p *partitionState) {
 	}
 }
 
-// OnSynced records the result of a pair's session, which must have started after the call to Pairs.
-// unresolved lists the partitions in which an item could not be repaired.
+// OnSynced records the result of a pair's session, which must have started after the call to
+// PairsToSync. unresolved lists the partitions in which an item could not be repaired.
 func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	isUnresolved := toSet(unresolved)
 	for _, p := range r.parts {

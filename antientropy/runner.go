@@ -150,7 +150,8 @@ func (r *Runner) duePeers() []ring.NodeID {
 	now := r.opts.Now()
 	peers := r.opts.Planner.ScheduledPeers()
 	up := make(map[ring.NodeID]bool, len(peers))
-	// Call Up without holding mu: its implementation may be calling Wake at the same time.
+	// Call FullyHealthy without holding mu: its implementation may be calling ScheduleNow at the
+	// same time.
 	for _, id := range peers {
 		up[id] = r.opts.Members.FullyHealthy(id)
 	}

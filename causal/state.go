@@ -17,8 +17,8 @@ type Version struct {
 	Tombstone bool
 	// ExpiresAt is the time from which reads omit the version, or zero if it never expires.
 	ExpiresAt HLC
-	// Touched is the time at which [Touch] last changed ExpiresAt, or zero. If set, it is later
-	// than the dot.
+	// Touched is the timestamp of the latest touch, a write that changes only ExpiresAt (see
+	// [Touch]). It is zero if the version was never touched, and otherwise later than Dot.HLC.
 	Touched HLC
 	// Value is shared between all copies of the version and never modified.
 	Value []byte

@@ -20,9 +20,9 @@ type TTLUpdate struct {
 	// ReadState is the state that the coordinator read from the replicas, because its own copy may
 	// be stale.
 	ReadState State
-	// If Touch is true, the write only applies its TTL to the live versions; a nonempty OnlyDots
-	// limits it to the versions with those dots. If Touch is false, the write is a put whose TTL
-	// comes from [State.RemainingTTL].
+	// If TouchOnly is true, the write only applies its TTL to the live versions; a nonempty
+	// OnlyDots limits it to the versions with those dots. If TouchOnly is false, the write is a put
+	// whose TTL comes from [State.RemainingTTL].
 	TouchOnly bool
 	OnlyDots  []Dot
 }

@@ -55,7 +55,7 @@ type RecoveryWish struct {
 	Bucket string
 	// RPO and RTO are the recovery point and recovery time objectives; see [Bucket].
 	RPO, RTO time.Duration
-	// Loss is the current data loss window; see [Archive.DataLossWindow]. Restore is an upper
+	// Loss is the current data loss window; see [Archive.Loss]. Restore is an upper
 	// estimate of the restore time, based on the last drill, or zero if no drill has run.
 	Loss, Restore time.Duration
 }

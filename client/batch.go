@@ -43,7 +43,7 @@ type PutItem struct {
 	TTL time.Duration
 }
 
-// ttlProto returns the item's TTL if set, or else the call's.
+// effectiveTTL returns the item's TTL if set, or else the call's.
 func (i *PutItem) effectiveTTL(o *callOptions) *pb.TimeToLive {
 	if i.TTL != 0 {
 		return o.combineWithKeepTTL(ttlProto(i.TTL))

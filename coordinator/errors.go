@@ -55,7 +55,7 @@ func (e *ClosedTimestampError) Error() string { return e.Err.Error() }
 // Unwrap returns the replica's error.
 func (e *ClosedTimestampError) Unwrap() error { return e.Err }
 
-// CannotAcceptError is returned by Replicas.SendPaxosRequest if an owner cannot accept a proposal
+// CannotAcceptError is returned by Replicas.Vote if an owner cannot accept a proposal
 // from any coordinator, for example because its disk is full.
 type CannotAcceptError struct{ Err error }
 

@@ -175,7 +175,7 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	return NotRefused
 }
 
-// incrementedValue returns the current number plus ch.Add, as decimal text.
+// incrementedValue returns the current number plus ch.Delta, as decimal text.
 func (ch *Change) incrementedValue(last *causal.Version, present bool) ([]byte, Refusal) {
 	n, ok := parseNumber(last, present)
 	switch {

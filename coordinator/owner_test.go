@@ -17,7 +17,7 @@ type owner struct {
 	on func(register.Message[causal.State]) (back time.Duration)
 }
 
-// vote is Replicas.SendPaxosRequest of a node.
+// vote is Replicas.Vote of a node.
 func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
 	n.messages.running.Go(func() {
 		ctx, cancel := deadline(ctx)

@@ -46,8 +46,8 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 }
 
 // decisionRank orders decisions by the work that they require. Apply and RecordRefusal need the
-// owners to accept a new value. Refuse needs a majority that voted for the current value. Applied
-// and Refused, the decisions for duplicate requests, need neither.
+// owners to accept a new value. Refuse needs a majority that voted for the current value.
+// AlreadyApplied and AlreadyRefused, the decisions for duplicate requests, need neither.
 func decisionRank(r register.Decision) int {
 	return [...]int{
 		register.AlreadyApplied: 0, register.AlreadyRefused: 1, register.Refuse: 2, register.RecordRefusal: 3,

@@ -90,7 +90,7 @@ func (c *Coordinator) broadcast(
 }
 
 // fetchEpochAndResendVote fetches the epoch that an owner reported, in the background, and then
-// sends the vote to votes again, with newEpoch set if this node now has a newer epoch.
+// sends the vote to votes again, with epochAdvanced set if this node now has a newer epoch.
 func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {

@@ -274,8 +274,8 @@ func (a *annealer) tryRandomMove() {
 	}
 }
 
-// randomPreviousOwner returns a random owner of row p in the previous layout. It returns hole if
-// the chosen position had no owner or its owner has left the ring.
+// randomPreviousOwner returns the node that held a random cell of row p in the previous layout. It
+// returns emptyCell if that cell was unassigned or its node has left the ring.
 func (a *annealer) randomPreviousOwner(p int) int {
 	return a.previousCells[p*a.replicas+a.rng.intN(a.replicas)]
 }

@@ -10,9 +10,11 @@ import (
 // balanced assignments when nodes tie for a slot. All slices are indexed by
 // (N-1)*len(members)+node.
 type slotBounds struct {
-	minSlots     []int
-	allowExtra   []bool // whether the node may have minSlots+1 slots
-	exchangePool []int  // nodes in the same pool may exchange slots
+	minSlots   []int
+	allowExtra []bool // whether the node may have minSlots+1 slots
+	// exchangePool gives the ID of each node's pool (see slotPools). The planner may move a slot
+	// from one node to another only if both are in the same pool.
+	exchangePool []int
 }
 
 // computeBounds returns the balanced range of slot counts for each node, given the number of

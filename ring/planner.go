@@ -32,7 +32,7 @@ type planner struct {
 	initialCells  []int  // the initial grid: previousCells with new nodes inserted
 	initialCounts []int  // indexed like carryOver: how often each node occurs in each column of initialCells
 	cells         []int  // the grid, in row-major order
-	// carryOver[column*len(members)+node] is the number of cells that the node still needs in the
+	// unmetQuota[column*len(members)+node] is the number of cells that the node still needs in the
 	// column to meet its quota. It is negative if the node exceeds its quota.
 	unmetQuota []int
 }

@@ -13,7 +13,7 @@
 // components from a method of the same name. They share the store's lifetime.
 //
 //	Acceptor        Paxos registers of linearizable items (vote.go)
-//	Actors          actors of new versions (actor.go)
+//	ActorAllocator  actors of new versions (actor.go)
 //	FaultInjector   deliberate damage for tests and drills (fault_injection.go)
 //	HintStore       hints that await handoff (hints.go)
 //	LogPosition     detection of disk rollbacks (position.go)

@@ -30,7 +30,7 @@ type engine struct {
 	hlcBound     monotonicValue // durable upper bound on the clock's timestamps
 
 	// processID is this process's random ID. A record stores it next to its actor (version vector
-	// ID), so that a later process knows not to reuse that actor. See Actors.assignActor.
+	// ID), so that a later process knows not to reuse that actor. See ActorAllocator.assignActor.
 	processID   uint64
 	randMu      sync.Mutex
 	stripes     *stripes
@@ -158,7 +158,7 @@ func openError(path string, err error) error {
 }
 
 // recreateDatabase replaces a database whose creation was interrupted by a crash, and which Pebble
-// cannot open. This is safe because the identity is not Ready, so the database has never served a
+// cannot open. This is safe because DatabaseCreated is not set, so the database has never served a
 // request.
 func (e *engine) recreateDatabase(cause error) error {
 	path := e.opts.FS.PathJoin(e.opts.Dir, databaseDir)

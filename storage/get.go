@@ -24,9 +24,9 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 }
 
 // StartGet is like Get, but does not wait: the caller must not expose the state until c is durable.
-// Read returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no limit.
-// In a linearizable bucket, unvoted reports that this node stored the state without accepting it in
-// Paxos, so it does not count as a vote.
+// StartGet returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no
+// limit. In a linearizable bucket, unvoted reports that this node stored the state without
+// accepting it in Paxos, so it does not count as a vote.
 func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return state, false, c, err
@@ -39,7 +39,7 @@ func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool,
 	return r.state, r.unvoted, c, err
 }
 
-// StartGetDigest is like Read, but returns only the digest of the state.
+// StartGetDigest is like StartGet, but returns only the digest of the state.
 func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return digest, false, c, err
@@ -52,7 +52,7 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
 }
 
-// GetCached is like Read, but uses only the item cache and also returns the digest. With
+// GetCached is like StartGet, but uses only the item cache and also returns the digest. With
 // digestOnly, the state is empty. ok is false if the item is not cached, or if it is a linearizable
 // item that this node stored without casting a Paxos vote for it.
 func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {

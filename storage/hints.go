@@ -48,8 +48,8 @@ func (hs *HintStore) Stats() []HintStats {
 // List returns up to max(limit, 1) of a target's hints, oldest first. It resumes after the given
 // hint, or starts at the beginning if after is nil.
 //
-// Undecodable hints are omitted and reported as joined *CorruptErrors; the returned list is still
-// valid. The next Open rebuilds such hints from their items' records.
+// Undecodable hints are omitted and reported as joined *CorruptRecordError values; the returned
+// list is still valid. The next Open rebuilds such hints from their items' records.
 func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error) {
 	if err := hs.engine.enter(); err != nil {
 		return nil, err

@@ -48,9 +48,9 @@ const (
 	identityTitle        = "starling data directory, written by the server: do not edit\n"
 )
 
-// identityRecord is the content of the identity file. Ready is set once the database has been fully
-// created. Before that, a missing database indicates a crash during the first start; afterward, it
-// indicates data loss.
+// identityRecord is the content of the identity file. DatabaseCreated is set once the database has
+// been fully created. Before that, a missing database indicates a crash during the first start;
+// afterward, it indicates data loss.
 type identityRecord struct {
 	Identity
 	DatabaseCreated bool

@@ -31,7 +31,7 @@ var (
 	// positionOffsetKey holds LogPosition.offset, which is added to Pebble's sequence numbers to
 	// form the write-ahead log positions that detect disk rollbacks.
 	positionOffsetKey = []byte{systemPrefix, 'l', 'o', 'g'}
-	// rollbackCountKey holds Actors.rollbackCount, the number of disk rollbacks detected.
+	// rollbackCountKey holds ActorAllocator.rollbackCount, the number of disk rollbacks detected.
 	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
 	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime, the upper bound on the modification
 	// time of Merkle leaves that were stored without one.

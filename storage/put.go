@@ -56,7 +56,7 @@ type PutResult struct {
 // Put creates a version and merges it into the item. It returns before the fsync, so that the
 // coordinator can replicate the write concurrently. The caller may acknowledge the write, or count
 // it toward a quorum, only after Commit.Wait returns nil. If the item's actor is reused across
-// restarts (see Actors), Put returns after the fsync, even without Sync.
+// restarts (see ActorAllocator), Put returns after the fsync, even without Sync.
 //
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),

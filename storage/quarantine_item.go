@@ -23,7 +23,7 @@ type Quarantine struct {
 // Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes
 // the item.
 //
-// Add returns false if the record is intact, missing or already quarantined. It also returns
+// Isolate returns false if the record is intact, missing or already quarantined. It also returns
 // false if the cache still has a good copy, from which it restores the record.
 func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {

@@ -40,7 +40,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // a quarantined record, actorProcessID and actor are 0.
 type record struct {
 	// actorProcessID is the ID of the process that generated actor, or the value of
-	// Actors.durableProcessID if the actor may be reused after a restart. See Actors.assignActor.
+	// ActorAllocator.durableProcessID if the actor may be reused after a restart. See
+	// ActorAllocator.assignActor.
 	actorProcessID uint64
 	actor          causal.Actor
 	hintTargets    []hintTarget

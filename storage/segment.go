@@ -256,9 +256,9 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	}
 	end := h.Boundary()
 	sl.lastBoundary.Store(uint64(end))
-	// Observe fails only if end is too far in the future. That can happen only when Finish calls
-	// rotate at shutdown, and nothing is written afterward. Any other boundary is behind the wall
-	// clock or a timestamp that the clock has seen.
+	// Observe fails only if end is too far in the future. That can happen only when
+	// FinishOpenSegment calls rotate at shutdown, and nothing is written afterward. Any other
+	// boundary is behind the wall clock or a timestamp that the clock has seen.
 	_ = sl.engine.clock.Load().Observe(end)
 	if len(sl.finished) == maxFinishedSegments {
 		return
@@ -348,8 +348,8 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 	}
 }
 
-// NeedsScan reports whether the segment lacks a complete list of its changes. Items then scans for
-// every item newer than From, and cannot filter by process.
+// NeedsScan reports whether the segment lacks a complete list of its changes. ForEachItem then
+// scans for every item newer than From, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
 // HasNoChangesBy reports whether the segment is known to have no changes by processes that satisfy

@@ -15,7 +15,8 @@ import (
 // owner to run. It is long because an owner may have lost a lot of data.
 const pairSyncTimeout = time.Hour
 
-// roundPeer implements antientropy.RoundPeer. It handles requests to this node directly.
+// roundPeer implements antientropy.RoundPeer: it sends the requests of a watermark round's leader
+// to the owners. A request to another node is an RPC; a request to this node is a local call.
 type roundPeer struct{ rounds *Rounds }
 
 // sendAttestRequest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node

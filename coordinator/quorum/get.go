@@ -357,7 +357,7 @@ func (g *Get) WorstSetProgress() Count {
 	return count
 }
 
-// WorstSet returns the index of the owner set that Count describes.
+// WorstSet returns the index of the owner set that WorstSetProgress describes.
 func (g *Get) WorstSet() int {
 	set, _ := g.sets.farthestFromQuorum(g.ProgressForSet)
 	return set

@@ -242,14 +242,14 @@ func (p *Put) Verdict() Verdict {
 
 // WorstSetProgress returns the progress of the put. An owner and its fallback together count as one
 // replica. A fallback's acknowledgment is included in Count.Fallbacks only until the owner itself
-// acknowledges. With several owner sets, Count describes the one farthest from its W: a set that
-// cannot reach W, then the set that lacks the most acknowledgments, then the first.
+// acknowledges. With several owner sets, the result describes the one farthest from its W: a set
+// that cannot reach W, then the set that lacks the most acknowledgments, then the first.
 func (p *Put) WorstSetProgress() Count {
 	_, count := p.sets.farthestFromQuorum(p.ProgressForSet)
 	return count
 }
 
-// WorstSet returns the index of the owner set that Count describes.
+// WorstSet returns the index of the owner set that WorstSetProgress describes.
 func (p *Put) WorstSet() int {
 	set, _ := p.sets.farthestFromQuorum(p.ProgressForSet)
 	return set

@@ -60,15 +60,19 @@ type Archiver struct {
 	lastUploadTime      time.Time        // when a log object was last uploaded
 	problems            map[string]error // current errors, keyed by a description of the failing activity
 
-	// These wake-up channels have capacity 1. spooledCh wakes uploadLoop after a tick. tickCh
-	// triggers an early tick when a peer fails or its report may advance the frontier. reportCh
-	// wakes reportLoop when this node's report has changed.
+	// These wake-up channels have capacity 1. A report is the message in which a node tells its
+	// peers how far it has archived (pb.ArchiveReport). The frontier is the time up to which the
+	// writes of all members are archived.
+	//
+	// spooledCh wakes uploadLoop after a tick. tickCh triggers an early tick when a peer fails, or
+	// when a peer's report may advance the frontier. reportCh wakes reportLoop when this node's own
+	// report has changed.
 	spooledCh, tickCh, reportCh chan struct{}
 	uploadNow                   atomic.Bool // makes uploadLoop skip the rest of its interval
 
 	lastBackupRequest causal.HLC // the last full backup request that tick has seen
 	fullBackupReport  atomic.Pointer[pb.FullBackupReport]
-	fullBackupCh      chan struct{} // wakes fullBackups.run
+	fullBackupCh      chan struct{} // wakes fullBackupRunner.run
 
 	metadataUpload metadataUpload // accessed only by uploadLoop
 }

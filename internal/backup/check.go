@@ -54,7 +54,7 @@ type checkResult struct {
 	numRequests int64
 }
 
-// currentBackupState is the backup state under which an archive check ran. Any change makes the
+// checkedBackupState is the backup state under which an archive check ran. Any change makes the
 // result obsolete.
 type checkedBackupState struct {
 	archiving      metadata.Archiving

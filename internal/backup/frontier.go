@@ -15,7 +15,7 @@ type archiveProgress struct {
 	latestRestorable causal.HLC  // the latest time to which the uploaded log can be restored
 	slowestPeer      ring.NodeID // the peer that has archived the least, or zero if that is this node
 	// lossWindow is the period of writes that would be lost if all nodes were lost now: the age of
-	// restorable, or 0 if nothing has been written since.
+	// latestRestorable, or 0 if nothing has been written since.
 	lossWindow time.Duration
 }
 

@@ -48,9 +48,9 @@ const (
 	readAheadBytes = 256 << 10
 )
 
-// problemViaProxy is the status text reported by a node whose objects reach the archive only
-// through a proxy. It sorts after the problems that keep changes from the archive, so that reports
-// prefer those.
+// problemViaProxy is the key in Archiver.problems for a node that can upload only through another
+// member (a proxy). A node reports only its alphabetically first problem (see firstProblem), so
+// this text must sort after those of the more serious problems, which prevent archiving.
 const problemViaProxy = "this node cannot upload to the archive directly"
 
 // errStalled is the error of a direct upload that was still running when an upload through a proxy

@@ -30,7 +30,8 @@ type UndoWindow struct {
 	From, To causal.HLC
 	// Start is the bucket at From. End is the bucket at the first segment boundary at or after To.
 	Start, End *history.Cut
-	// During holds the writes between Start and End, and Since has the archived writes after End.
+	// During holds the writes between Start and End, and AfterEnd has the archived writes after
+	// End.
 	During, AfterEnd *history.Cut
 
 	cancel context.CancelFunc // cancels the context with which the cuts read
@@ -76,7 +77,8 @@ func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Buck
 	awaited := end
 	if b.Policy == causal.LastWriteWins {
 		// A last-write-wins revert overwrites any newer write that its read of the live item
-		// missed. Wait until the log reaches the current time, so that w.Since reveals such writes.
+		// missed. Wait until the log reaches the current time, so that w.AfterEnd reveals such
+		// writes.
 		awaited = max(end, boundaryAfter(pl.o.Now().UnixMilli()))
 	}
 	h, err := pl.awaitArchived(ctx, awaited)

@@ -3,6 +3,6 @@
 // their key distributions, closed-loop and open-loop scheduling, latency histograms, and resource
 // usage derived from node metrics.
 //
-// A Runner measures a Target, a function that executes one operation. All randomness derives from a
-// seed.
+// A Runner measures an ExecuteFunc, a function that executes one operation. All randomness derives
+// from a seed.
 package bench

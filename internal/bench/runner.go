@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// ExecuteFunc executes one operation on behalf of a worker. Workers are numbered from 0. A Target
-// must honor ctx and apply its own timeout.
+// ExecuteFunc executes one operation on behalf of a worker. Workers are numbered from 0. An
+// ExecuteFunc must honor ctx and apply its own timeout.
 type ExecuteFunc func(ctx context.Context, worker int, op Op) error
 
 // Options configure a Runner.

@@ -24,8 +24,8 @@ type Usage struct {
 	// CPU is the total CPU time in seconds. Complete reports whether it covers every node.
 	CPU      float64 `json:"cpu_seconds"`
 	Complete bool    `json:"complete"`
-	// Deltas holds the increase of each counter that the Cost method uses, summed over all nodes. A
-	// value is NaN if any node lacks the counter.
+	// Deltas holds the increase of each counter that the CostPerOp method uses, summed over all
+	// nodes. A value is NaN if any node lacks the counter.
 	Deltas Metrics `json:"-"`
 }
 

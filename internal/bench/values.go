@@ -5,7 +5,8 @@ import (
 	"math/rand/v2"
 )
 
-// numValueOffsets is the number of distinct offsets at which a value can start in Values.block.
+// numValueOffsets is the number of distinct offsets at which a value can start in
+// ValueGenerator.block.
 const numValueOffsets = 1 << 20
 
 // ValueGenerator generates incompressible values of a fixed size. Each is a slice of one shared

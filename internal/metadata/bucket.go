@@ -44,8 +44,10 @@ const (
 // Bucket is a namespace of items, with its settings resolved for the current epoch. A Bucket is
 // immutable and shared between goroutines.
 type Bucket struct {
-	ID         uint64
-	Name       string
+	ID   uint64
+	Name string
+	// Generation distinguishes buckets that have had the same name: it increases when a dropped
+	// bucket's name is reused. ID is derived from Name and Generation (see BucketID).
 	Generation uint64
 	// N is the replication factor. Group is the number of the bucket's replication group, a set of
 	// buckets that share the same replica placement. It equals N unless the bucket's replication

@@ -185,6 +185,6 @@ func (m *Manager) OnChange(f func()) {
 	m.subscribers.list = append(m.subscribers.list, f)
 }
 
-// Close cancels background RPCs and waits for them. Run and all bucket operations must already have
-// returned or had their contexts canceled.
+// Close cancels background RPCs and waits for them. Bootstrap and all bucket operations must
+// already have returned or had their contexts canceled.
 func (m *Manager) Close() { m.catalog.close() }

@@ -107,8 +107,8 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 	})
 }
 
-// AdoptRecovery merges a document that Recover or AdoptRecovery returned on another survivor, and
-// returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed,
+// AdoptRecovery merges a document that UnsafeRecover or AdoptRecovery returned on another survivor,
+// and returns this node's resulting document. Errors include ErrRecoveryRejected, ErrMalformed,
 // *ConflictError and store errors.
 func (m *Manager) AdoptRecovery(ctx context.Context, doc []byte) ([]byte, error) {
 	d, err := DecodeDocument(doc)

@@ -24,7 +24,7 @@ type RestoreRecord struct {
 	// Dropped is true if the bucket has been dropped.
 	Dropped bool
 	// EndedAt is when the restore ended, or 0 while it runs. If an older release ended the restore,
-	// Ended is the time of the bucket's last change, which can be later.
+	// EndedAt is the time of the bucket's last change, which can be later.
 	EndedAt causal.HLC
 }
 

@@ -45,9 +45,9 @@ func StagedChangeKey(c *pb.RingChange) string {
 }
 
 // UpdateStagedChanges unstages the changes whose keys are in withdraw and then stages the given
-// changes. The result is durable on this node when Stage returns, and reaches other nodes through
-// gossip. Errors include ErrNotBootstrapped, ErrRebalancing, ErrMalformed for an invalid change,
-// and clock or store errors.
+// changes. The result is durable on this node when UpdateStagedChanges returns, and reaches other
+// nodes through gossip. Errors include ErrNotBootstrapped, ErrRebalancing, ErrMalformed for an
+// invalid change, and clock or store errors.
 func (m *Manager) UpdateStagedChanges(ctx context.Context, withdraw []string, changes []*pb.RingChange) error {
 	_, err := m.update(ctx, func(cur *Document) (*Document, error) {
 		switch {

@@ -49,7 +49,7 @@ func (m *Manager) mergeDocument(ctx context.Context, d *Document) (changed bool,
 }
 
 // SetSelf updates this node's attributes. It ignores self.ID and self.Generation, which the Manager
-// maintains. SetSelf must be called before Run.
+// maintains. SetSelf must be called before Bootstrap.
 func (m *Manager) SetSelf(ctx context.Context, self NodeAttributes) error {
 	release, err := workers.Acquire(ctx, m.stateLock)
 	if err != nil {

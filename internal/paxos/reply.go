@@ -43,6 +43,6 @@ type Reply struct {
 	// acceptor and must not be modified.
 	Value []byte
 	// OpenInstance is the number of the instance in which the acceptor currently votes. It is set
-	// in Decided, Obsolete and Behind replies.
+	// in Decided, Obsolete and AcceptorBehind replies.
 	OpenInstance uint64
 }

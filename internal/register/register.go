@@ -44,7 +44,7 @@ func (r *Register[V]) Accept(b Ballot, value V, closedTS uint64) bool {
 
 // Learn merges a register received through repair, hinted handoff or range streaming, and reports
 // whether it was newer. A newer value is stored regardless of promises, so that replicas converge,
-// but it is marked Unvoted if Accept would have rejected it.
+// but it is marked StoredWithoutVote if Accept would have rejected it.
 func (r *Register[V]) Learn(from Register[V], closedTS uint64) bool {
 	if from.Accepted.Compare(r.Accepted) <= 0 {
 		return false

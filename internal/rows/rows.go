@@ -145,7 +145,7 @@ func peekHead(text *bufio.Reader) []byte {
 	}
 }
 
-// detectJSON returns Lines or JSON if the text starts like one of them, and Auto otherwise.
+// detectJSON returns JSONLines or JSON if the text starts like one of them, and Auto otherwise.
 func detectJSON(text *bufio.Reader) Format {
 	head := bytes.TrimSpace(peekHead(text))
 	first := head

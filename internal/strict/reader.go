@@ -22,12 +22,12 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%v: at byte %d: %s", e.Sentinel, e.Offset, e.Reason)
 }
 
-// Unwrap returns e.Kind.
+// Unwrap returns e.Sentinel.
 func (e *Error) Unwrap() error { return e.Sentinel }
 
 // Reader decodes B starting at offset Off. Its error is sticky: the first failure sets Err to an
-// [*Error] with the reader's Kind, and later reads return zero values. The field argument of each
-// method names the value in error messages.
+// [*Error] with the reader's Sentinel, and later reads return zero values. The field argument of
+// each method names the value in error messages.
 type Reader struct {
 	B        []byte
 	Off      int

@@ -21,8 +21,8 @@ var (
 
 const (
 	// maxRunning limits the number of concurrent tasks. maxFinishedTasks limits how many finished
-	// tasks are retained. maxParts limits how many finished units of work (see Part) each task
-	// retains.
+	// tasks are retained. maxParts limits how many finished units of work (see PartResult) each
+	// task retains.
 	maxRunning       = 16
 	maxFinishedTasks = 100
 	maxParts         = 10_000

@@ -112,7 +112,7 @@ func (sr *sourceReader) decodePage(
 	return merges, nil
 }
 
-// scanBounds returns the storage.Range bounds of the bucket's items that lie in m and follow
+// scanBounds returns the Store.Range bounds of the bucket's items that lie in m and follow
 // cursor. ok is false if there can be none.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
 	start, end = storage.TokenRangeBounds(m.First, m.Last)

@@ -5,15 +5,15 @@ import (
 	"sync/atomic"
 )
 
-// parallelForConcurrency is the maximum number of concurrent calls made by Each.
+// parallelForConcurrency is the maximum number of concurrent calls made by ParallelFor.
 const parallelForConcurrency = 64
 
 // ParallelFor calls f(i) for each i in [0, n) with bounded concurrency and waits for all calls to
 // return.
 func ParallelFor(n int, f func(int)) { New(0, 0).ParallelFor(n, f) }
 
-// ParallelFor is like the package-level Each but runs on the pool's workers, whose stacks have
-// already grown.
+// ParallelFor is like the package-level ParallelFor but runs on the pool's workers, whose stacks
+// have already grown.
 func (p *Pool) ParallelFor(n int, f func(int)) {
 	var next atomic.Int64
 	var running sync.WaitGroup

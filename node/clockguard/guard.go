@@ -1,6 +1,6 @@
 // Package clockguard protects a node's timestamps from a wrong wall clock. Guard keeps the hybrid
-// logical clock monotonic across crashes and detects wall clock jumps. Skew compares the wall clock
-// with those of the other members.
+// logical clock monotonic across crashes and detects wall clock jumps. SkewTracker compares the
+// wall clock with those of the other members.
 package clockguard
 
 import (
@@ -68,8 +68,8 @@ func (g *Guard) SetConfirmer(peers WallClockConfirmer) {
 	g.confirmer = peers
 }
 
-// confirmWallClock reports whether the wall clock is correct after a jump. If no Confirmer is
-// registered, it only compares the wall clock with the hybrid clock. The caller must hold sem.
+// confirmWallClock reports whether the wall clock is correct after a jump. If no WallClockConfirmer
+// is registered, it only compares the wall clock with the hybrid clock. The caller must hold sem.
 func (g *Guard) confirmWallClock(ctx context.Context) bool {
 	if g.confirmer == nil {
 		return localClockProblem(g.clock) == ""
@@ -148,7 +148,8 @@ func (g *Guard) AcceptWallClock() {
 // raised.
 const boundCheckInterval = 50 * time.Millisecond
 
-// boundHeadroom returns how far ahead of the current time Raise sets the clock's upper bound.
+// boundHeadroom returns how far ahead of the current time RaiseUpperBound sets the clock's upper
+// bound.
 func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
 // RaiseUpperBound persists a new upper bound for the hybrid clock. The bound is ahead of the

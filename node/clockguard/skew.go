@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Members is the view of the cluster that Skew uses.
+// Members is the view of the cluster that SkewTracker uses.
 type Members interface {
 	Snapshot() *metadata.Snapshot
 	Alive(ring.NodeID) bool
@@ -27,7 +27,7 @@ type SkewTracker struct {
 	offsets map[ring.NodeID]time.Duration
 }
 
-// NewSkewTracker returns a Skew without recorded offsets.
+// NewSkewTracker returns a SkewTracker without recorded offsets.
 func NewSkewTracker(clock *causal.Clock, members Members) *SkewTracker {
 	return &SkewTracker{clock: clock, members: members, offsets: make(map[ring.NodeID]time.Duration)}
 }

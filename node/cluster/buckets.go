@@ -37,7 +37,7 @@ type BucketResolver struct {
 	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by sem
 }
 
-// NewBucketResolver returns a Buckets that refreshes the metadata through peers.
+// NewBucketResolver returns a BucketResolver that refreshes the metadata through peers.
 func NewBucketResolver(view *View, peers MetadataPuller) *BucketResolver {
 	return &BucketResolver{view: view, peers: peers, refreshSem: make(chan struct{}, 1)}
 }

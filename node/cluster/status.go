@@ -12,7 +12,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// ServingStatusOptions holds the dependencies of a Status.
+// ServingStatusOptions holds the dependencies of a ServingStatus.
 type ServingStatusOptions struct {
 	Store      *storage.Store
 	State      *metadata.Manager

@@ -2,8 +2,8 @@
 // whether they can serve requests. The view combines the cluster metadata, gossip, the failure
 // detector and the readiness that peers report.
 //
-// View answers from local state only. Status tracks the readiness of the local node, and Buckets
-// looks up buckets, consulting other members if necessary.
+// View answers from local state only. ServingStatus tracks the readiness of the local node, and
+// BucketResolver looks up buckets, consulting other members if necessary.
 package cluster
 
 import (

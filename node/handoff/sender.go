@@ -52,12 +52,14 @@ func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Ha
 	return errs
 }
 
-// send sends a hint to its target over the bulk stream. The request carries the epoch in
-// which the target is still an owner, and the target rejects it if its own epoch disagrees.
+// send delivers one hint. Normally it sends the hinted state to target over the bulk stream. The
+// request carries this node's current epoch, in which target owns the item; target rejects the
+// request if its own epoch disagrees.
 //
-// If the owners have changed since the write, the state is instead written to a quorum of the
-// current owners, whatever the target's role is now. A leaving node writes to all owners, because
-// its copy is about to be deleted and no node would keep a hint for an owner that is down.
+// If the item's owners have changed since the hinted write (see OwnersChanged), send ignores target
+// and writes the state to a write quorum of the current owners. If this node is leaving the
+// cluster, that write must reach all owners: the local copy is about to be deleted, and no node
+// would keep a hint for an owner that is down.
 func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff) error {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(h.Hint.Key.Bucket)

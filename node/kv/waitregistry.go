@@ -20,7 +20,7 @@ type WaitRegistry struct {
 	items    map[itemMapKey]*polledItem
 }
 
-// itemMapKey is a comparable form of causal.ParseItemKey.
+// itemMapKey is a causal.ItemKey with strings instead of byte slices, so that it can be a map key.
 type itemMapKey struct {
 	bucket          uint64
 	partition, sort string

@@ -118,7 +118,7 @@ func NothingToTouchError() error {
 // IsDiskFailure implements coordinator.LocalReplica.
 func (r *replica) IsDiskFailure(err error) bool { return errors.Is(err, storage.ErrFailed) }
 
-// MayBeIncomplete implements Completeness.
+// MayBeIncomplete implements StreamingTracker.
 func (r *replica) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return r.streamingTracker.MayBeIncomplete(e, partition, group)
 }

@@ -56,9 +56,9 @@ func New(o Options) *Replicas {
 // thus through p, so it is created later. SetHintReplayer must be called before the first write.
 func (p *Replicas) SetHintReplayer(h HintReplayer) { p.hintReplayer = h }
 
-// Write merges a state into the replica on node id and passes the result to done. If req.Via is
-// set, the state is not sent directly: node req.Via, which receives it as an owner in the same
-// datacenter as id, is asked to relay it.
+// Write merges a state into the replica on node id and passes the result to done. If req.RelayVia
+// is set, the state is not sent directly: node req.RelayVia, which receives it as an owner in the
+// same datacenter as id, is asked to relay it.
 func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error)) {
 	if id == p.self {
 		p.replica.write(ctx, req, done)

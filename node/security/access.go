@@ -46,7 +46,7 @@ type Options struct {
 	Peers              *peers.Peers
 	Prober             *heartbeat.Prober
 	// BackgroundWG tracks the goroutines that notify peers of access list changes. They exit when
-	// Stopping is canceled.
+	// ShutdownCtx is canceled.
 	BackgroundWG *sync.WaitGroup
 	ShutdownCtx  context.Context
 	Now          func() time.Time

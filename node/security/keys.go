@@ -48,8 +48,8 @@ type Keys struct {
 	idSealer        atomic.Pointer[clusterIDSealer]
 }
 
-// OpenKeys returns the node's Keys. It loads from storage only the last time at which a member
-// lacked the shared keys, because the keys themselves are part of the access list.
+// OpenKeys returns the node's Keys and restores keySharing.keysLastMissingAt from storage. It does
+// not load the shared keys themselves: access holds them, as part of the access list.
 func OpenKeys(access *Access) (*Keys, error) {
 	k := &Keys{opts: access.opts, access: access}
 	raw, err := k.opts.Store.Meta(keysMissingMetaKey)
@@ -73,7 +73,7 @@ type keySharing struct {
 	keysMissingSince, keysLastMissingAt, lastSaved time.Time
 }
 
-// Run calls Apply periodically until ctx is canceled.
+// Run calls ActivateSharedKeys periodically until ctx is canceled.
 func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 	for {
 		if err := k.ActivateSharedKeys(ctx, gossip); err != nil {

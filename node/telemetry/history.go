@@ -10,8 +10,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 )
 
-// A History records one sample (Moment) every historyInterval and retains historyLength samples,
-// which cover one hour.
+// A History records one sample (HistorySample) every historyInterval and retains historyLength
+// samples, which cover one hour.
 const (
 	historyInterval = 10 * time.Second
 	historyLength   = 360

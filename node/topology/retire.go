@@ -20,7 +20,7 @@ var errMarkedLost = errors.New(
 		"To join again, start the node with a new, empty data directory")
 
 // retireIfRemoved runs on a node that is not an active member. If the node is a former member,
-// retire waits until it has handed off its data and then returns ErrDeparted, which stops the node.
+// it waits until it has handed off its data and then returns ErrDeparted, which stops the node.
 // Other loops do the handoff: they deliver all hints to the current owners, and drop a range once
 // all its owners have a complete copy.
 //

@@ -87,7 +87,7 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	return out
 }
 
-// ObjectBody is the unencrypted blocks of an object. Sizes and Contents have an entry for each
+// ObjectBody is the unencrypted blocks of an object. Sizes and BlockContents have an entry for each
 // block.
 type ObjectBody struct {
 	Sizes         []int

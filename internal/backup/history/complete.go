@@ -63,13 +63,13 @@ func DescribeGaps(gaps []Gap) (lines []string) {
 	return lines
 }
 
-// PlanPartialCut is like Cut, but tolerates missing and damaged objects, which Cut.MissingParts
+// PlanPartialCut is like PlanCut, but tolerates missing and damaged objects, which Cut.MissingParts
 // reports.
 func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
 	return h.planCut(ctx, b, at, logStart, true)
 }
 
-// planCut implements Cut and PlanPartialCut.
+// planCut implements PlanCut and PlanPartialCut.
 func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*Cut, error) {
 	if at > h.Frontier && (!partial || at > h.End()) {
 		text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
@@ -175,11 +175,11 @@ func (c *Cut) finishRead() error {
 	return c.checkComplete()
 }
 
-// ReadWithFallback calls read, which calls Items on the cut that it is given. If read fails because
-// objects are damaged, ReadWithFallback plans the cut again without them and repeats the call. A
-// damaged pack (merged log object) is replaced by the log objects that were merged into it. A
-// damaged full backup is replaced by an older one and a longer replay of the log. read must discard
-// the items of a failed call. ReadWithFallback returns the last cut that it passed to read.
+// ReadWithFallback calls read, which calls ForEachItem on the cut that it is given. If read fails
+// because objects are damaged, ReadWithFallback plans the cut again without them and repeats the
+// call. A damaged pack (merged log object) is replaced by the log objects that were merged into it.
+// A damaged full backup is replaced by an older one and a longer replay of the log. read must
+// discard the items of a failed call. ReadWithFallback returns the last cut that it passed to read.
 func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
 	for {
 		err := read(c)

@@ -39,7 +39,7 @@ type Bucket struct {
 }
 
 // Cut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
-// backups and log objects to read; Items reads them.
+// backups and log objects to read; ForEachItem reads them.
 type Cut struct {
 	h            *History
 	bucket       Bucket
@@ -68,8 +68,8 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 
 // ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states.
 // The caller combines the states of each key with a Merger. A state with a nonzero Floor carries no
-// new versions, only the Touched times of existing ones. If Items returns an error, the items are
-// incomplete. ReadWithFallback recovers from damaged objects.
+// new versions, only the Touched times of existing ones. If ForEachItem returns an error, the items
+// are incomplete. ReadWithFallback recovers from damaged objects.
 func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
 	if !c.bucket.Linearizable {
 		return c.read(ctx, visit, visit)

@@ -12,13 +12,18 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// The archive has no index, so missing objects are inferred from those that remain:
+// The archive has no list of the objects that it should contain, so missing objects are detected
+// from the remaining ones:
 //
-//   - A process numbers its log objects consecutively from 1.
-//   - A node's log is contiguous in time, also across restarts.
-//   - Log headers record how far the other members had archived, and name the latest cluster
-//     metadata. These peer reports reveal a missing start or end of a node's log, or a missing log.
-//     They also reveal a missing end of a process's log that a disk rollback hides (rollback.go).
+//   - Each server process numbers its log objects consecutively from 1, so a skipped number is a
+//     missing object.
+//   - A node's log covers time without interruption, even across restarts, so an uncovered period
+//     is a gap.
+//   - Each log header records how far the other members had archived. Comparing these peer reports
+//     with a node's log shows whether its start, its end or the whole log is missing. It also
+//     detects lost final objects of a process when a disk rollback hides the loss (see
+//     rollback.go).
+//   - Each log header names the latest cluster metadata object, which must therefore exist.
 
 // Gap is a part of the archive that is missing or damaged.
 type Gap struct {

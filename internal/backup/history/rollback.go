@@ -203,7 +203,7 @@ func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(
 
 // rollbackGaps returns the downtimes in which a node uploaded objects, according to its peers. A
 // gap covers the entire downtime, because the node may have uploaded more than its peers recorded.
-// The caller must hold h.reports.mu.
+// The caller must hold h.evidence.mu.
 func (h *History) rollbackGaps() (out []Gap) {
 	for _, d := range h.downtimes {
 		for reported, headerEnd := range h.evidence.uploadTimes[d.log.node] {

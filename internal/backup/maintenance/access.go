@@ -61,8 +61,9 @@ func (s *inventory) checkAccessCopies(
 	return problems, nil
 }
 
-// unneededAccessCopies returns the copies of the users and permissions that no restore to a
-// retained time reads. The newest copy is never among them.
+// unneededAccessCopies returns the access copies (archived snapshots of the users and permissions)
+// that can be pruned. A copy is kept if a restore to any time in retained would read it. The newest
+// copy is always kept.
 func (s *inventory) unneededAccessCopies(retained archive.Spans) (out []Object) {
 	copies := s.accessCopies()
 	for i := range len(copies) - 1 {

@@ -46,8 +46,8 @@ type Options struct {
 type Metadata struct {
 	// Cluster is the cluster's name.
 	Cluster string
-	// Archiving is set if backups are enabled, and Changed is when that setting last changed. From
-	// is the time after which the log has every write.
+	// Archiving is set if backups are enabled, and ArchivingChangedAt is when that setting last
+	// changed. LogStart is the time after which the log has every write.
 	Archiving                    bool
 	ArchivingChangedAt, LogStart causal.HLC
 	Buckets                      []Bucket

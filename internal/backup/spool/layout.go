@@ -16,7 +16,7 @@ const maxFilesWithCachedContents = 1000
 
 // layout arranges the blocks of files in a log object, and returns the header's segment entries and
 // the blocks. If some blocks could not be inspected, the blocks stay in time order and
-// body.Contents is nil.
+// body.BlockContents is nil.
 func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.ObjectBody) {
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {

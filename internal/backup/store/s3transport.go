@@ -28,7 +28,7 @@ const (
 // errStalled matches the errors of requests that timed out.
 var errStalled = errors.New("request timed out")
 
-// newTransport returns an HTTP transport that trusts the public CAs and those in o.CA.
+// newTransport returns an HTTP transport that trusts the public CAs and those in o.CAFile.
 func newTransport(o Options) (*http.Transport, error) {
 	t, err := minio.DefaultTransport(true)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 type Version struct {
 	Entry
 	ID string
-	// Current is set for the version that Store.StartGet returns. No version of an object is
+	// Current is set for the version that Store.Read returns. No version of an object is
 	// current if a delete marker hides it.
 	Current bool
 }
@@ -22,6 +22,6 @@ type Versions interface {
 	// then from newest to oldest. The error matches errors.ErrUnsupported or ErrDenied if the
 	// server does not list versions for this caller.
 	List(ctx context.Context, prefix string) iter.Seq2[Version, error]
-	// Read is Store.StartGet for one version.
+	// Read is Store.Read for one version.
 	Read(ctx context.Context, name, id string, from, size int64) (io.ReadCloser, error)
 }

@@ -122,7 +122,7 @@ func (r rules) hasWindowWrite(s causal.State) bool {
 func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		if v.Paxos != nil && v.Tombstone && v.RequestID.IsZero() {
-			return false // it only records a rejected request; see causal.Note
+			return false // it only records a rejected request
 		}
 		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)
 	})

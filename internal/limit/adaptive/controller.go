@@ -15,7 +15,7 @@ type Options struct {
 	Min, Initial, Max int
 }
 
-// EnsureDefaults adjusts the fields so that 1 <= Min <= Start <= Max.
+// EnsureDefaults adjusts the fields so that 1 <= Min <= Initial <= Max.
 func (o *Options) EnsureDefaults() {
 	o.Max = max(o.Max, 1)
 	o.Min = max(1, min(o.Min, o.Max))
@@ -111,7 +111,7 @@ func (c *Controller) TryAcquire(now time.Time) (inFlightAtStart int) {
 	return c.inFlight
 }
 
-// Release records the end of a request. inFlightAtStart is the value that Acquire returned.
+// Release records the end of a request. inFlightAtStart is the value that TryAcquire returned.
 func (c *Controller) Release(now time.Time, latency time.Duration, inFlightAtStart int, outcome Outcome) {
 	slow := latency > max(targetLatency, min(baselineFactor*c.baseline, maxSlowThreshold))
 	switch {

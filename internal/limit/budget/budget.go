@@ -19,7 +19,7 @@ import (
 // Settings are the limits configured by the operator.
 type Settings struct {
 	// RepairRate, HintsRate, StreamRate and ScrubRate are the rate limits of those jobs in bytes
-	// per second. A Stream rate of 0 means unlimited and also disables the latency throttle for
+	// per second. A StreamRate of 0 means unlimited and also disables the latency throttle for
 	// streaming, because the operator wants rebalancing to finish quickly.
 	RepairRate, HintsRate, StreamRate, ScrubRate int64
 	// MaxSlowdown is the factor by which repair may increase client latency over its baseline. 0
@@ -43,7 +43,7 @@ type Budget struct {
 
 	latencyCounts [numBuckets]atomic.Uint32 // client latency histogram since the last tick
 	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
-	// remoteSlow is set if a peer reported that repair is slowing down its clients.
+	// peerClientsSlow is set if a peer reported that repair is slowing down its clients.
 	repairRan, peerClientsSlow atomic.Bool
 	// clientsSlow is whether client latency was too high in the last sample. recentRequests is the
 	// number of requests in the last tick.
@@ -91,8 +91,8 @@ func New(s Settings) *Budget {
 // ByteLimiter is a token bucket measured in bytes.
 type ByteLimiter struct{ *rate.Limiter }
 
-// newByteLimiter returns a Rate whose burst is also capped at 50 ms worth of bytes. A rate of 0 is
-// unlimited.
+// newByteLimiter returns a ByteLimiter whose burst is also capped at 50 ms worth of bytes. A rate
+// of 0 is unlimited.
 func newByteLimiter(bytesPerSecond, burst int64) ByteLimiter {
 	if bytesPerSecond == 0 {
 		return ByteLimiter{rate.NewLimiter(rate.Inf, math.MaxInt)}
@@ -170,7 +170,9 @@ func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttle
 // WaitForThrottle blocks until the latency throttle admits cost bytes or ctx is done.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRan.Store(true)
-	defer b.repairRan.Store(true) // the work continues after the wait
+	// tick may clear the flag during the wait. Set it again on return, so that the caller's next
+	// work also counts as repair activity.
+	defer b.repairRan.Store(true)
 	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }
 

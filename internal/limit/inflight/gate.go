@@ -2,7 +2,8 @@
 //
 // A Gate rejects a request over the limit immediately, because waiting would only move the load to
 // an unaccounted queue. A UserLimiter prevents one user from taking all of the capacity. Large
-// requests, of which only a few fit in memory, do wait: each acquires a Quota from a MemoryPool.
+// requests, of which only a few fit in memory, do wait: each acquires a Reservation from a
+// MemoryPool.
 package inflight
 
 import (

@@ -30,7 +30,7 @@ type Reservation struct {
 	frozen   bool
 }
 
-// ErrReservationFrozen is returned by Grow after End or Release has been called.
+// ErrReservationFrozen is returned by Grow after Freeze or Release has been called.
 var ErrReservationFrozen = errors.New("the request has already finished")
 
 // Grow blocks until the quota holds at least the given bytes, capped at the pool's capacity. It

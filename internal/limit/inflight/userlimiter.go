@@ -58,7 +58,7 @@ type UserSlot struct {
 
 // Acquire counts a request against user's limit, or returns an *OverloadError. limit returns the
 // node's concurrency limit for the kind. The caller must end the slot with either Release or
-// Reject.
+// ReleaseRejected.
 func (s *UserLimiter) Acquire(user string, kind Kind, limit func() int, now time.Time) (UserSlot, error) {
 	count := &s.stripes[maphash.String(s.seed, user)%numStripes].inFlight[kind]
 	running := count.Add(1)

@@ -90,8 +90,8 @@ func (c *admissionCounter) leave(addr string) {
 	}
 }
 
-// NewAuthenticator returns a Logins that hashes on at most a quarter of the processors (at least
-// one).
+// NewAuthenticator returns an Authenticator that hashes on at most a quarter of the processors (at
+// least one).
 func NewAuthenticator(m *Manager, processors int, now func() time.Time, random io.Reader) *Authenticator {
 	return &Authenticator{manager: m, now: now, random: random, hashSem: make(chan struct{}, max(1, processors/4)),
 		failureDelay:   failureDelay,
