@@ -240,3 +240,18 @@ func TestRefusals(t *testing.T) {
 	}
 	_ = s.Close() // the other end has hung up
 }
+
+func TestRedisPipelineRequiresReplicas(t *testing.T) {
+	p, err := DialRedisPipeline(t.Context(), redis(t)[0]) // this server reports one replica
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = p.Close() }()
+	rows := [][]byte{[]byte("a"), []byte("b"), []byte("c")}
+	if err := p.Put(rows, rows, 1); err != nil {
+		t.Fatal(err)
+	}
+	if err := p.Put(rows, rows, 2); err == nil {
+		t.Error("Put succeeded with one of two replicas")
+	}
+}

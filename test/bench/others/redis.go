@@ -40,6 +40,46 @@ func Redis(ctx context.Context, addrs []string, callers int) (*Store, error) {
 	}, nil
 }
 
+// RedisPipeline is a connection that writes many keys in one round trip. It is not safe for
+// concurrent use.
+type RedisPipeline struct{ c *redisConn }
+
+// DialRedisPipeline connects to a Redis primary. Canceling ctx closes the connection.
+func DialRedisPipeline(ctx context.Context, addr string) (*RedisPipeline, error) {
+	c, err := dialRedis(ctx, addr)
+	if err != nil {
+		return nil, err
+	}
+	return &RedisPipeline{c}, nil
+}
+
+// Put sets each key to the value with the same index, and waits until the given number of replicas
+// have received the writes. After an error, the caller must close the pipeline.
+func (p *RedisPipeline) Put(keys, values [][]byte, replicas int) error {
+	for i := range keys {
+		p.c.command("SET", keys[i], values[i])
+	}
+	p.c.command("WAIT", []byte(strconv.Itoa(replicas)), []byte("30000"))
+	err := p.c.send()
+	for range keys {
+		_, err = p.c.reply(err)
+	}
+	reply, err := p.c.reply(err)
+	if err != nil {
+		return err
+	}
+	if got, err := strconv.Atoi(string(reply)); err != nil || got < replicas {
+		return fmt.Errorf("redis: %s replicas received the writes, want %d", reply, replicas)
+	}
+	return nil
+}
+
+// Close closes the connection.
+func (p *RedisPipeline) Close() error {
+	p.c.stopAutoClose()
+	return p.c.conn.Close()
+}
+
 type redisConn struct {
 	conn          net.Conn
 	r             *bufio.Reader

@@ -20,31 +20,54 @@ const (
 	stopTimeout  = 30 * time.Second
 )
 
-// startCluster starts the Starling nodes and waits until they accept requests.
-func (s *suite) startCluster(ctx context.Context) (err error) {
-	args := append([]string{"--log-level", "warn"}, s.o.settings...)
-	if s.o.profiles != "" {
-		args = append(args, "--pprof", "on")
-	}
-	dir := filepath.Join(s.dir, starling)
+// startCluster starts the nodes of the current build or of the release, and waits until they accept
+// requests.
+func (s *suite) startCluster(ctx context.Context, name, parent string) error {
+	dir := filepath.Join(parent, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
-	s.c, err = spawn.NewCluster(spawn.Options{
-		Nodes: s.o.nodes, Name: starling, Binary: s.o.starling, Dir: dir, Args: args, Env: s.o.environ(), OwnProcessGroup: true,
+	c, err := spawn.NewCluster(spawn.Options{
+		Nodes: s.o.nodes, Name: name, Binary: s.o.binaries[name], Dir: dir,
+		Args: s.o.nodeArgs(name), Env: s.o.environ(), OwnProcessGroup: true,
 	})
 	if err != nil {
 		return err
 	}
+	s.clusters[name] = c
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	for _, n := range s.c.Servers {
+	for _, n := range c.Servers {
 		err = errors.Join(err, n.Start())
 	}
 	if err != nil {
 		return err
 	}
-	return probe.Await(ctx, s.c.Servers)
+	return probe.Await(ctx, c.Servers)
+}
+
+// nodeArgs returns the flags of a store's nodes. The user's settings come last, so that they
+// override the suite's.
+func (o *options) nodeArgs(name string) []string {
+	args := []string{"--log-level", "warn"}
+	if o.suite == sizeSuite {
+		args = append(args, "--cache-bytes", "32MiB", "--item-cache-bytes", "32MiB")
+	}
+	if name == release {
+		return append(args, o.releaseSettings...)
+	}
+	if o.profiles != "" {
+		args = append(args, "--pprof", "on")
+	}
+	return append(args, o.settings...)
+}
+
+// signalCluster sends a signal to every node.
+func signalCluster(c *spawn.Cluster, signal os.Signal) (err error) {
+	for _, n := range c.Servers {
+		err = errors.Join(err, n.Signal(signal))
+	}
+	return err
 }
 
 // environ limits each server to its share of the CPUs. It overrides an inherited GOMAXPROCS,

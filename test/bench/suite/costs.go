@@ -25,7 +25,7 @@ func (c *cost) parts() []**float64 {
 // intermittent. A metric is nil if any run lacks it.
 func costs(rounds []round) []cost {
 	out := []cost{}
-	for _, workload := range allWorkloads {
+	for _, workload := range allMeasurements {
 		c, runs := cost{Workload: workload}, 0.0
 		for _, r := range rounds {
 			found, _ := r.report(starling, workload)

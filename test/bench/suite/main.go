@@ -1,7 +1,8 @@
 //go:build unix
 
 // Command suite implements scripts/bench. It measures a cluster of real processes with `starling
-// bench`, interleaved with a baseline store and other databases on the same machine.
+// bench` and with bulk loads, interleaved with another release, a baseline store and other databases
+// on the same machine.
 package main
 
 import (
@@ -10,13 +11,11 @@ import (
 	"fmt"
 	"os"
 	"os/signal"
-	"runtime"
-	"slices"
-	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/internal/spawn"
 )
 
 // Nonzero exit codes.
@@ -31,24 +30,6 @@ var errMissed = errors.New("a target was missed")
 
 // usageError reports an invalid command line.
 type usageError struct{ error }
-
-// options holds the command-line flags.
-type options struct {
-	starling, floor     string
-	redis, nats, etcd   string
-	only, workloads     []string
-	settings            []string // extra flags for the Starling nodes
-	nodes, runs, procs  int
-	duration, warmup    time.Duration
-	items, clients      int
-	valueBytes          int
-	keep                bool
-	json, profiles, dir string
-
-	// stores lists the stores to measure, and binaries maps their names to executables.
-	stores   []string
-	binaries map[string]string
-}
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -71,77 +52,50 @@ func exitCode(err error) int {
 	return exitFailed
 }
 
+const help = `Benchmark a cluster of real processes on loopback. Runs are interleaved with those of other stores,
+and the last table compares the medians with their targets. Targets that are relative to a release
+are evaluated only with --release; they are meant for a build of commit 29c39ac. Rows marked as
+"reference" do not affect the exit code.
+
+--suite ycsb runs YCSB workloads A, B and C and the update-only workload W. The other stores are a
+minimal baseline ("floor"), and Redis, NATS and etcd if they are installed.
+
+--suite bulk runs each measurement on a new cluster: BatchPut of 16-byte rows (small) and of 1 KiB
+rows (large), BatchGet of the small rows (get), and "starling import" of small JSON rows (import).
+Three bare Pebble stores, and pipelined Redis if it is installed, run the two BatchPut loads.
+
+--suite size loads 1 KiB rows once into nodes with caches of 32 + 32 MiB, and measures reads, scans
+and updates. Finally, it overwrites all rows of the current build and measures disk use. Only one
+cluster runs at a time. The other is suspended, so each store pays for its own compactions.
+
+Exit codes: 0 all targets met, 1 the benchmark failed, 2 invalid usage, 9 a target was missed.`
+
 func command() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "./scripts/bench",
-		Short: "Benchmark a local cluster against a baseline and other stores",
-		Long: `Benchmark a cluster of real processes on loopback with YCSB workloads A, B and C and the
-update-only workload W. Runs are interleaved with a minimal baseline store ("floor"), and with Redis,
-NATS and etcd if they are installed. The last table compares the medians with their targets.
-
-Exit codes: 0 all targets met, 1 the benchmark failed, 2 invalid usage, 9 a target was missed.`,
-		Args: cobra.NoArgs, SilenceErrors: true, SilenceUsage: true,
+		Short: "Benchmark a local cluster against another release and other stores",
+		Long:  help,
+		Args:  cobra.NoArgs, SilenceErrors: true, SilenceUsage: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.check(); err != nil {
+			if err := o.check(cmd); err != nil {
 				return err
 			}
 			return run(cmd.Context(), o, os.Stdout)
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	f := cmd.Flags()
-	f.StringVar(&o.starling, "starling", "", "path of the starling binary (default: built by the script)")
-	f.StringSliceVar(&o.settings, "setting", nil, "extra server setting, such as --item-cache-bytes=200MiB (repeatable)")
-	f.StringVar(&o.floor, "floor", "", "path of the baseline store's binary (default: built by the script)")
-	f.StringVar(&o.redis, "redis", "", "path of redis-server (default: found in PATH)")
-	f.StringVar(&o.nats, "nats", "", "path of nats-server (default: found in PATH)")
-	f.StringVar(&o.etcd, "etcd", "", "path of etcd (default: found in PATH)")
-	f.StringSliceVar(&o.only, "only", nil, "stores to measure: "+strings.Join(storeNames, ", ")+" (default: all installed, except linear, direct and transactions)")
-	f.StringSliceVar(&o.workloads, "workloads", []string{"c", "b", "a", "w"}, "workloads, in the order in which they run")
-	f.IntVar(&o.nodes, "nodes", 3, "number of Starling nodes")
-	f.IntVar(&o.procs, "procs", 0, "GOMAXPROCS of each server; 0 divides the machine's cores evenly")
-	f.IntVar(&o.runs, "runs", 5, "number of runs per workload; the median is reported")
-	f.DurationVar(&o.duration, "duration", 10*time.Second, "duration of each run")
-	f.DurationVar(&o.warmup, "warmup", 2*time.Second, "warm-up time before each run")
-	f.IntVar(&o.items, "items", 100_000, "number of items to load first")
-	f.IntVar(&o.clients, "clients", 64, "number of concurrent clients")
-	f.IntVar(&o.valueBytes, "value-bytes", 1024, "size of each value in bytes")
-	f.StringVar(&o.dir, "dir", "", "data directory, which must not exist (default: a temporary directory)")
-	f.BoolVar(&o.keep, "keep", false, "keep the data and logs")
-	f.StringVar(&o.json, "json", "", "write all results to this file")
-	f.StringVar(&o.profiles, "profile", "", "write CPU profiles of the Starling nodes to this directory, using one extra run per workload")
+	o.addCommonFlags(cmd)
+	o.addSuiteFlags(cmd)
 	return cmd
-}
-
-func (o *options) check() error {
-	switch {
-	case o.starling == "" || o.floor == "":
-		return usageError{errors.New("--starling and --floor are required: use ./scripts/bench, which builds both")}
-	case o.nodes < 1 || o.nodes > 50:
-		return usageError{fmt.Errorf("--nodes %d: want 1 to 50", o.nodes)}
-	case o.procs < 0:
-		return usageError{fmt.Errorf("--procs %d: want at least 0", o.procs)}
-	case o.runs < 1 || o.items < 1 || o.clients < 1 || o.valueBytes < 1:
-		return usageError{errors.New("--runs, --items, --clients and --value-bytes must be at least 1")}
-	case o.duration < time.Second || o.warmup < 0:
-		return usageError{errors.New("--duration must be at least 1s, --warmup not negative")}
-	}
-	if o.procs == 0 {
-		o.procs = max(1, runtime.NumCPU()/o.nodes)
-	}
-	for i, w := range o.workloads {
-		o.workloads[i] = strings.ToLower(w)
-		if !slices.Contains(allWorkloads, o.workloads[i]) {
-			return usageError{fmt.Errorf("--workloads: %q is none of a, b, c and w", w)}
-		}
-	}
-	return o.resolveStores()
 }
 
 // run runs the benchmark and prints the results.
 func run(ctx context.Context, o options, out *os.File) (err error) {
-	s := &suite{o: o, out: out, dir: o.dir}
+	s := &suite{
+		o: o, out: out, dir: o.dir, rounds: make([]round, o.runs),
+		clusters: map[string]*spawn.Cluster{}, references: map[string]*referenceStore{},
+	}
 	if o.dir == "" {
 		s.dir, err = os.MkdirTemp("", "starling-bench-")
 	} else {
@@ -151,17 +105,14 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.stop()) }()
-	if err := s.start(ctx); err != nil {
-		return err
-	}
 	if err := s.measure(ctx); err != nil {
 		return err
 	}
-	if err := s.save(); err != nil {
+	rows := append(table(s.rounds), sizeTable(s.loads, s.rounds)...)
+	if err := s.save(rows); err != nil {
 		return err
 	}
-	rows := table(s.rounds)
-	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(costs(s.rounds)))
+	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(costs(s.rounds)), renderLoads(s.loads))
 	if len(rows) > 0 {
 		fmt.Fprint(out, render(rows))
 	}

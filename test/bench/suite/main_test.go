@@ -27,6 +27,19 @@ func TestMisuse(t *testing.T) {
 		{"--starling", "s", "--floor", "f", "--duration", "1ms"},
 		{"--starling", "s", "--floor", "f", "--workloads", "a,e"},
 		{"--starling", "s", "--floor", "f", "--only", "starling,abacus"},
+		{"--starling", "s", "--floor", "f", "--only", "release"},
+		{"--starling", "s", "--floor", "f", "--only", "pebble"},
+		{"--starling", "s", "--floor", "f", "--release-setting", "--pprof=on"},
+		{"--starling", "s", "--floor", "f", "--rows", "10"},
+		{"--starling", "s", "--suite", "abacus"},
+		{"--starling", "s", "--suite", "bulk", "--duration", "5s"},
+		{"--starling", "s", "--suite", "bulk", "--measure", "scan"},
+		{"--starling", "s", "--suite", "bulk", "--measure", "get,get"},
+		{"--starling", "s", "--suite", "bulk", "--small-rows", "0"},
+		{"--starling", "s", "--suite", "bulk", "--only", "pebble", "--measure", "import"},
+		{"--starling", "s", "--suite", "bulk", "--only", "pebble", "--profile", "p"},
+		{"--starling", "s", "--suite", "size", "--items", "10"},
+		{"--starling", "s", "--suite", "size", "--overwrites", "-1"},
 	} {
 		cmd := command()
 		cmd.SetArgs(args)
@@ -60,19 +73,25 @@ func TestBinaryThatIsNot(t *testing.T) {
 func TestStores(t *testing.T) {
 	t.Setenv("PATH", "/nowhere")
 	for _, c := range []struct {
-		only, redis, want, served string
+		suite, only, redis, release, want, served string
 	}{
-		{"", "", "starling floor", "starling floor"},
-		{"", "/r", "starling floor redis", "starling floor redis"},
-		{"direct,floor", "/r", "floor direct", "floor"},
-		{"direct", "", "direct", "floor"},
+		{ycsbSuite, "", "", "", "starling floor", "starling floor"},
+		{ycsbSuite, "", "/r", "", "starling floor redis", "starling floor redis"},
+		{ycsbSuite, "direct,floor", "/r", "", "floor direct", "floor"},
+		{ycsbSuite, "direct", "", "", "direct", "floor"},
+		{ycsbSuite, "linear,release,starling", "", "/old", "starling release linear", "starling release"},
+		{bulkSuite, "", "/r", "/old", "starling release pebble redis", "starling release pebble redis"},
+		{sizeSuite, "", "/r", "/old", "starling release", "starling release"},
 	} {
-		o := options{starling: "s", floor: "f", redis: c.redis, only: strings.FieldsFunc(c.only, func(r rune) bool { return r == ',' })}
+		o := options{
+			suite: c.suite, starling: "s", floor: "f", redis: c.redis, release: c.release,
+			only: strings.FieldsFunc(c.only, func(r rune) bool { return r == ',' }),
+		}
 		if err := o.resolveStores(); err != nil || strings.Join(o.stores, " ") != c.want || strings.Join(o.served(), " ") != c.served {
 			t.Errorf("%+v: %v, served by %v, %v", c, o.stores, o.served(), err)
 		}
 	}
-	o := options{starling: "s", floor: "f", only: []string{"etcd"}}
+	o := options{suite: ycsbSuite, starling: "s", floor: "f", only: []string{"etcd"}}
 	if err := o.resolveStores(); exitCode(err) != exitUsage {
 		t.Errorf("etcd is not installed: %v", err)
 	}

@@ -16,11 +16,14 @@ import (
 
 // Names of the stores that are measured.
 const (
-	starling = "starling"
-	linear   = "linear" // Starling with a linearizable bucket and conditional writes
-	floor    = "floor"  // the minimal baseline store
-	direct   = "direct" // the baseline with client-coordinated reads
-	etcd     = "etcd"
+	starling   = "starling"
+	release    = "release" // the Starling binary given by --release
+	linear     = "linear"  // Starling with a linearizable bucket and conditional writes
+	floor      = "floor"   // the minimal baseline store
+	direct     = "direct"  // the baseline with client-coordinated reads
+	barePebble = "pebble"  // three Pebble stores inside this process
+	redis      = "redis"
+	etcd       = "etcd"
 	// transactions is etcd with conditional updates.
 	transactions = "transactions"
 )
@@ -48,6 +51,9 @@ func servedBy(name string) string {
 	return name
 }
 
+// isStarling reports whether Starling nodes serve the named store.
+func isStarling(name string) bool { return servedBy(name) == starling || name == release }
+
 // isOptIn reports whether a store is measured only if --only names it.
 func isOptIn(name string) bool { return servedBy(name) != name }
 
@@ -58,7 +64,7 @@ var serverArgs = map[string]func(self int, dir string, clients, peers []string) 
 		return []string{"node", "--self", strconv.Itoa(self), "--addrs", strings.Join(clients, ","), "--dir", dir}, nil
 	},
 	// The first server is the primary.
-	"redis": func(self int, dir string, clients, _ []string) ([]string, error) {
+	redis: func(self int, dir string, clients, _ []string) ([]string, error) {
 		args := []string{"--bind", "127.0.0.1", "--port", port(clients[self]), "--dir", dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}
 		if self > 0 {
 			args = append(args, "--replicaof", "127.0.0.1 "+port(clients[0]))
@@ -89,7 +95,7 @@ func port(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
 
 // startReference starts the servers of a store, each in its own directory. It does not wait for
 // them, because the load generator does.
-func (s *suite) startReference(name string) error {
+func (s *suite) startReference(name, parent string) error {
 	addrs, err := spawn.FreeAddrs(2 * referenceNodes)
 	if err != nil {
 		return err
@@ -97,7 +103,7 @@ func (s *suite) startReference(name string) error {
 	b := &referenceStore{addrs: addrs[:referenceNodes]}
 	s.references[name] = b
 	for i := range referenceNodes {
-		dir := filepath.Join(s.dir, name+strconv.Itoa(i+1))
+		dir := filepath.Join(parent, name+strconv.Itoa(i+1))
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return err
 		}
@@ -118,23 +124,38 @@ func (s *suite) startReference(name string) error {
 }
 
 // storeNames lists all stores in the order in which their runs are interleaved.
-var storeNames = []string{starling, linear, floor, direct, "redis", "nats", etcd, transactions}
+var storeNames = []string{
+	starling, release, linear, floor, direct, barePebble, redis, "nats", etcd, transactions,
+}
+
+// suiteStores lists the stores that each suite can measure, in the order of storeNames.
+var suiteStores = map[string][]string{
+	ycsbSuite: {starling, release, linear, floor, direct, redis, "nats", etcd, transactions},
+	bulkSuite: {starling, release, barePebble, redis},
+	sizeSuite: {starling, release},
+}
 
 // resolveStores selects the stores to measure and locates their binaries.
 func (o *options) resolveStores() error {
-	o.binaries = map[string]string{starling: o.starling, floor: o.floor, "redis": o.redis, "nats": o.nats, etcd: o.etcd}
-	for name, program := range map[string]string{"redis": "redis-server", "nats": "nats-server", etcd: "etcd"} {
+	o.binaries = map[string]string{
+		starling: o.starling, release: o.release, floor: o.floor, redis: o.redis, "nats": o.nats, etcd: o.etcd,
+	}
+	for name, program := range map[string]string{redis: "redis-server", "nats": "nats-server", etcd: "etcd"} {
 		if o.binaries[name] == "" {
 			o.binaries[name], _ = exec.LookPath(program) // empty if not installed
 		}
 	}
+	available := slices.DeleteFunc(slices.Clone(suiteStores[o.suite]), func(name string) bool {
+		return name != barePebble && o.binaries[servedBy(name)] == ""
+	})
 	for _, name := range o.only {
-		if !slices.Contains(storeNames, name) || o.binaries[servedBy(name)] == "" {
-			return usageError{fmt.Errorf("--only: %s is not known, or not installed", name)}
+		if !slices.Contains(available, name) {
+			return usagef("--only: %s is unknown, not installed or not part of the %s suite; available: %s",
+				name, o.suite, strings.Join(available, ", "))
 		}
 	}
-	for _, name := range storeNames {
-		if slices.Contains(o.only, name) || len(o.only) == 0 && !isOptIn(name) && o.binaries[name] != "" {
+	for _, name := range available {
+		if slices.Contains(o.only, name) || len(o.only) == 0 && !isOptIn(name) {
 			o.stores = append(o.stores, name)
 		}
 	}
@@ -144,7 +165,9 @@ func (o *options) resolveStores() error {
 // served returns the stores whose servers must be started.
 func (o *options) served() (all []string) {
 	for _, name := range o.stores {
-		all = append(all, servedBy(name))
+		if !slices.Contains(all, servedBy(name)) {
+			all = append(all, servedBy(name))
+		}
 	}
-	return slices.Compact(all)
+	return all
 }

@@ -10,68 +10,15 @@ import (
 	"text/tabwriter"
 )
 
-// target is a performance target for a workload.
-type target struct {
-	workload, label string
-	// limit is the upper bound on the metric or, if against is set, on its ratio to that store's.
-	limit   float64
-	against string
-	metric  func(report) float64
-}
-
-func serverCPU(r report) float64 {
-	if r.ServerCPU == nil {
-		return 0
-	}
-	return *r.ServerCPU
-}
-
-func p99(r report) float64 {
-	if r.Result == nil {
-		return 0
-	}
-	return r.Result.All.Latency.P99
-}
-
-func residentMiB(r report) float64 {
-	if r.Servers == nil {
-		return 0
-	}
-	most := uint64(0)
-	for _, p := range r.Servers.Processes {
-		most = max(most, p.Memory)
-	}
-	return float64(most) / (1 << 20)
-}
-
-// allWorkloads lists the supported workloads in print order.
-var allWorkloads = []string{"a", "b", "c", "w"}
-
-// targets lists the performance targets. Each applies to the median of all runs.
-var targets = []target{
-	{"a", "server CPU relative to the baseline", 1.3, floor, serverCPU},
-	{"b", "server CPU relative to the baseline", 1.2, floor, serverCPU},
-	{"c", "server CPU relative to the baseline", 1.3, floor, serverCPU},
-	{"w", "server CPU relative to the baseline", 1.4, floor, serverCPU},
-	{"a", "server CPU relative to NATS", 0.6, "nats", serverCPU},
-	{"b", "server CPU relative to NATS", 0.6, "nats", serverCPU},
-	{"c", "server CPU relative to NATS", 0.6, "nats", serverCPU},
-	{"w", "server CPU relative to NATS", 0.6, "nats", serverCPU},
-	{"a", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
-	{"b", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
-	{"c", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
-	{"w", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
-	{"a", "99th percentile in ms", 15, "", p99},
-	{"w", "resident MiB, the largest node", 300, "", residentMiB},
-}
-
 // row is a target and its measured results.
 type row struct {
 	Workload string  `json:"workload"`
 	What     string  `json:"what"`
 	Limit    float64 `json:"target"`
-	// AtLeast is set if the target is a lower bound. No current target is.
+	// AtLeast is set if the target is a lower bound.
 	AtLeast bool `json:"at_least"`
+	// Reference is set if the row does not affect the exit code.
+	Reference bool `json:"reference"`
 	// Median is the median of Runs.
 	Median float64   `json:"median"`
 	Runs   []float64 `json:"runs"`
@@ -81,9 +28,16 @@ type row struct {
 // table evaluates the targets, skipping workloads and stores that were not measured. A target is
 // missed if any run lacks its metric, for example because a node could not be scraped.
 func table(rounds []round) []row {
-	rows := []row{}
+	rows := append([]row{}, evaluate(rounds, upperBounds, row{})...)
+	rows = append(rows, evaluate(rounds, lowerBounds, row{AtLeast: true})...)
+	return append(rows, evaluate(rounds, referenceBounds, row{Reference: true})...)
+}
+
+// evaluate returns a row for each measured target. kind supplies AtLeast and Reference.
+func evaluate(rounds []round, targets []target, kind row) (rows []row) {
 	for _, t := range targets {
-		out := row{Workload: t.workload, What: t.label, Limit: t.limit}
+		out := kind
+		out.Workload, out.What, out.Limit = t.workload, t.label, t.limit
 		for _, r := range rounds {
 			if figure, measured := r.value(t); measured {
 				out.Runs = append(out.Runs, figure)
@@ -93,10 +47,17 @@ func table(rounds []round) []row {
 			continue
 		}
 		out.Median = median(out.Runs)
-		out.Met = slices.Min(out.Runs) > 0 && out.Median <= t.limit
+		out.Met = slices.Min(out.Runs) > 0 && out.withinLimit()
 		rows = append(rows, out)
 	}
 	return rows
+}
+
+func (r row) withinLimit() bool {
+	if r.AtLeast {
+		return r.Median >= r.Limit
+	}
+	return r.Median <= r.Limit
 }
 
 // value returns the round's value for a target, or 0 if the metric is missing. measured is false if
@@ -137,7 +98,7 @@ type medians struct {
 // allMedians returns the medians of every measured store and workload.
 func allMedians(rounds []round) []medians {
 	out := []medians{}
-	for _, workload := range allWorkloads {
+	for _, workload := range allMeasurements {
 		for _, store := range storeNames {
 			var all []report
 			for _, r := range rounds {
@@ -157,7 +118,7 @@ func allMedians(rounds []round) []medians {
 			}
 			out = append(out, medians{
 				Workload: workload, Store: store, ServerCPU: of(serverCPU), P99: of(p99),
-				PerSecond: of(func(r report) float64 { return r.Result.All.PerSecond }),
+				PerSecond: of(perSecond),
 				P50:       of(func(r report) float64 { return r.Result.All.Latency.P50 }),
 			})
 		}
@@ -178,7 +139,10 @@ func median(figures []float64) float64 {
 	return (sorted[middle-1] + sorted[middle]) / 2
 }
 
-func missed(rows []row) bool { return slices.ContainsFunc(rows, func(r row) bool { return !r.Met }) }
+// missed reports whether any target other than a reference was missed.
+func missed(rows []row) bool {
+	return slices.ContainsFunc(rows, func(r row) bool { return !r.Met && !r.Reference })
+}
 
 // renderMedians formats the medians as a table.
 func renderMedians(all []medians) string {
@@ -186,7 +150,7 @@ func renderMedians(all []medians) string {
 		fmt.Fprintln(w, "\nWORKLOAD\tSTORE\tOPS/S\tSERVERS' CPU-SECONDS PER MILLION\tP50 MS\tP99 MS")
 		for _, m := range all {
 			fmt.Fprintf(w, "%s\t%s\t%.0f\t%s\t%s\t%s\n", strings.ToUpper(m.Workload), m.Store, m.PerSecond,
-				formatValue(m.ServerCPU), formatValue(m.P50), formatValue(m.P99))
+				formatValue(m.ServerCPU), formatLatency(m.P50), formatLatency(m.P99))
 		}
 	})
 }
@@ -196,18 +160,30 @@ func render(rows []row) string {
 	return tabulate(func(w *tabwriter.Writer) {
 		fmt.Fprintln(w, "\nWORKLOAD\tFIGURE\tTARGET\tMEDIAN\tRUNS\tMET")
 		for _, r := range rows {
-			met := "yes"
-			if !r.Met {
-				met = "NO"
+			relation := "<="
+			if r.AtLeast {
+				relation = ">="
 			}
 			runs := make([]string, len(r.Runs))
 			for i, f := range r.Runs {
 				runs[i] = formatValue(f)
 			}
-			fmt.Fprintf(w, "%s\t%s\t<= %g\t%s\t%s\t%s\n", strings.ToUpper(r.Workload), r.What, r.Limit,
-				formatValue(r.Median), strings.Join(runs, " "), met)
+			fmt.Fprintf(w, "%s\t%s\t%s %g\t%s\t%s\t%s\n", strings.ToUpper(r.Workload), r.What, relation, r.Limit,
+				formatValue(r.Median), strings.Join(runs, " "), r.verdict())
 		}
 	})
+}
+
+func (r row) verdict() string {
+	switch {
+	case r.Reference && r.Met:
+		return "yes (reference)"
+	case r.Reference:
+		return "no (reference)"
+	case r.Met:
+		return "yes"
+	}
+	return "NO"
 }
 
 func tabulate(write func(*tabwriter.Writer)) string {
@@ -225,11 +201,28 @@ func formatValue(f float64) string {
 	return fmt.Sprintf("%.2f", f)
 }
 
+// formatLatency returns a dash for measurements that do not record latencies.
+func formatLatency(ms float64) string {
+	if ms == 0 {
+		return "-"
+	}
+	return formatValue(ms)
+}
+
 // summaryLine formats a one-line summary of a measurement.
 func summaryLine(store string, r report) string {
 	l := r.Result.All
-	text := fmt.Sprintf("%-8s %7.0f ops/s, p50 %.2f ms, p99 %.2f ms, CPU-seconds per million: servers %.1f, client %.1f",
-		store, l.PerSecond, l.Latency.P50, l.Latency.P99, serverCPU(r), r.ClientCPU)
+	text := fmt.Sprintf("%-8s %7.0f ops/s", store, l.PerSecond)
+	if l.Latency.P99 > 0 {
+		text += fmt.Sprintf(", p50 %.2f ms, p99 %.2f ms", l.Latency.P50, l.Latency.P99)
+	}
+	text += fmt.Sprintf(", CPU-seconds per million: servers %.1f", serverCPU(r))
+	if r.ClientCPU > 0 {
+		text += fmt.Sprintf(", client %.1f", r.ClientCPU)
+	}
+	if r.Storage != nil {
+		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f", r.Storage.Debt/1e6, r.Storage.ReadAmplification)
+	}
 	if l.Failed > 0 {
 		text += fmt.Sprintf(", %d failed", l.Failed)
 	}

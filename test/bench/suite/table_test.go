@@ -18,7 +18,7 @@ func measured(store, workload string, p99, cpu float64) step {
 	return step{Name: workload, Store: store, Report: r}
 }
 
-// good is a round that meets all targets by a factor of speed, if that is at least 1.
+// good is a round that meets all reference bounds by a factor of speed, if that is at least 1.
 func good(speed float64) round {
 	var r round
 	for workload, limit := range map[string]float64{"a": 1.3, "b": 1.2, "c": 1.3, "w": 1.4} {
@@ -65,9 +65,41 @@ func TestTable(t *testing.T) {
 				n++
 			}
 		}
-		if len(rows) != c.rows || n != c.missed || missed(rows) != (n > 0) {
+		if len(rows) != c.rows || n != c.missed || missed(rows) {
 			t.Errorf("%s: %d missed, want %d:\n%s", c.name, n, c.missed, render(rows))
 		}
+	}
+}
+
+func TestTargetsRelativeToRelease(t *testing.T) {
+	// The release runs 1,000 operations per second and uses 100 CPU-seconds per million.
+	for _, c := range []struct {
+		name, relation string
+		met, missed    float64
+	}{
+		{"a", "<=", 100, 101}, {"b", "<=", 100, 101}, {"c", "<=", 100, 101}, {"w", "<=", 80, 81},
+		{batchGet, "<=", 60, 61}, {uniformRead, "<=", 60, 61}, {uniformUpdate, "<=", 60, 61},
+		{smallLoad, ">=", 2500, 2499}, {largeLoad, ">=", 2500, 2499}, {fileImport, ">=", 3000, 2999},
+	} {
+		for value, wantMissed := range map[float64]bool{c.met: false, c.missed: true} {
+			own := measured(starling, c.name, 1, value)
+			if c.relation == ">=" {
+				own = measured(starling, c.name, 1, 100)
+				own.Report.Result.All.PerSecond = value
+			}
+			r := round{Steps: []step{own, measured(release, c.name, 1, 100)}}
+			rows := table([]round{r})
+			if missed(rows) != wantMissed || !strings.Contains(render(rows[:1]), c.relation) {
+				t.Errorf("%s at %g: want missed = %t:%s", c.name, value, wantMissed, render(rows))
+			}
+			if rows := table([]round{without(release, r)}); missed(rows) {
+				t.Errorf("%s is missed without a release:%s", c.name, render(rows))
+			}
+		}
+	}
+	noCPU := round{Steps: []step{measured(starling, "c", 1, 0), measured(release, "c", 1, 100)}}
+	if !missed(table([]round{noCPU})) {
+		t.Error("a target is met although its metric is missing")
 	}
 }
 
@@ -97,17 +129,17 @@ W         starling  1000   56.0                              1.00    15.0
 W         floor     1000   40.0                              1.00    5.00
 
 WORKLOAD  FIGURE                               TARGET  MEDIAN  RUNS               MET
-A         server CPU relative to the baseline  <= 1.3  1.30    1.04 1.30 2.60     yes
-B         server CPU relative to the baseline  <= 1.2  1.20    0.96 1.20 2.40     yes
-C         server CPU relative to the baseline  <= 1.3  1.30    1.04 1.30 2.60     yes
-W         server CPU relative to the baseline  <= 1.4  1.40    1.12 1.40 2.80     yes
-A         99th percentile in ms                <= 15   15.0    12.0 15.0 30.0     yes
-W         resident MiB, the largest node       <= 300  300.0   240.0 300.0 600.0  yes
+A         server CPU relative to the baseline  <= 1.3  1.30    1.04 1.30 2.60     yes (reference)
+B         server CPU relative to the baseline  <= 1.2  1.20    0.96 1.20 2.40     yes (reference)
+C         server CPU relative to the baseline  <= 1.3  1.30    1.04 1.30 2.60     yes (reference)
+W         server CPU relative to the baseline  <= 1.4  1.40    1.12 1.40 2.80     yes (reference)
+A         99th percentile in ms                <= 15   15.0    12.0 15.0 30.0     yes (reference)
+W         resident MiB, the largest node       <= 300  300.0   240.0 300.0 600.0  yes (reference)
 `
 	if got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	if got := render(table([]round{good(0.5)})); strings.Count(got, "NO") != 6 {
+	if got := render(table([]round{good(0.5)})); strings.Count(got, "no (reference)") != 6 {
 		t.Errorf("%s", got)
 	}
 }

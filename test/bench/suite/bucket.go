@@ -1,0 +1,100 @@
+//go:build unix
+
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/probe"
+)
+
+const (
+	// bucketName is the default bucket of `starling bench`.
+	bucketName = "bench"
+	// An overloaded cluster may reject writes. They are retried after retryPause, for at most
+	// retryTimeout.
+	retryPause   = 200 * time.Millisecond
+	retryTimeout = time.Minute
+)
+
+// bucket accesses the benchmark's bucket through this tree's client, whichever release serves it.
+// Like `starling bench` in the ycsb suite, it uses last-write-wins, strict quorums and synced writes.
+type bucket struct {
+	*client.Client
+	replicas int
+}
+
+// openBucket connects to a store and creates the bucket if necessary. The caller must close it.
+func (s *suite) openBucket(ctx context.Context, store string) (*bucket, error) {
+	c, err := client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers))
+	if err != nil {
+		return nil, err
+	}
+	b, _, err := c.CreateBucket(ctx, client.Bucket{Name: bucketName, Conflict: client.ConflictLWW})
+	if err != nil {
+		return nil, errors.Join(err, c.Close())
+	}
+	return &bucket{c, b.N}, nil
+}
+
+// put writes a batch, and retries the rows that fail.
+func (b *bucket) put(ctx context.Context, _ int, rows batch) error {
+	items := make([]client.PutItem, len(rows.keys))
+	for i, key := range rows.keys {
+		items[i] = client.PutItem{Key: client.Key{Partition: key}, Value: rows.values[i]}
+	}
+	for deadline := time.Now().Add(retryTimeout); ; {
+		var failed []client.PutItem
+		var err error
+		for i, o := range b.BatchPut(ctx, bucketName, items,
+			client.Strict(), client.W(client.Quorum), client.WithDurability(client.DurabilitySync)) {
+			if o.Err != nil {
+				failed, err = append(failed, items[i]), o.Err
+			}
+		}
+		if err == nil || time.Now().After(deadline) || pause(ctx, retryPause) != nil {
+			return err
+		}
+		fmt.Fprintf(os.Stderr, "retrying %d rows: %v\n", len(failed), err)
+		items = failed
+	}
+}
+
+// get reads a batch, and returns an error unless every row has its expected value.
+func (b *bucket) get(ctx context.Context, _ int, rows batch) error {
+	keys := make([]client.Key, len(rows.keys))
+	for i, key := range rows.keys {
+		keys[i] = client.Key{Partition: key}
+	}
+	for i, o := range b.BatchGet(ctx, bucketName, keys, client.Strict(), client.R(client.Quorum)) {
+		if o.Err != nil {
+			return o.Err
+		}
+		if v := o.Result.Versions; len(v) != 1 || !bytes.Equal(v[0].Value, rows.values[i]) {
+			return fmt.Errorf("row %s does not have the value that was written", rows.keys[i])
+		}
+	}
+	return nil
+}
+
+// scan reads the given number of rows from the start of the bucket.
+func (b *bucket) scan(ctx context.Context, rows int) error {
+	found := 0
+	for page, err := range b.Scan(ctx, bucketName, client.ScanOptions{Limit: rows},
+		client.Strict(), client.R(client.Quorum)) {
+		if err != nil {
+			return err
+		}
+		found += len(page.Items)
+	}
+	if found != rows {
+		return fmt.Errorf("the scan returned %d rows, want %d", found, rows)
+	}
+	return nil
+}

@@ -1,0 +1,61 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"math"
+	"os"
+	"path/filepath"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/starling-db/starling/test/probe"
+)
+
+const (
+	// maxProfileDuration is the longest profile that fits within a node's HTTP timeout.
+	maxProfileDuration = 25 * time.Second
+	// benchStartup is the approximate time that `starling bench` needs to start its warm-up.
+	benchStartup = time.Second / 2
+)
+
+// profile calls work, and meanwhile profiles the nodes of the current build for the given length,
+// starting after delay. It writes one file for each node, whose name starts with name.
+func (s *suite) profile(ctx context.Context, name string, delay, length time.Duration, work func() error) error {
+	if err := os.MkdirAll(s.o.profiles, 0o755); err != nil {
+		return err
+	}
+	s.logf("profiling %s: go tool pprof %s", name, filepath.Join(s.o.profiles, name+"-*.pprof"))
+	seconds := max(1, int(math.Ceil(min(length, maxProfileDuration).Seconds())))
+	var all errgroup.Group
+	for _, n := range s.clusters[starling].Servers {
+		all.Go(func() error {
+			if err := pause(ctx, delay); err != nil {
+				return err
+			}
+			file, err := os.Create(filepath.Join(s.o.profiles, name+"-"+n.Name+".pprof"))
+			if err != nil {
+				return err
+			}
+			err = probe.Get(ctx, n.Addrs, "/debug/pprof/profile?seconds="+strconv.Itoa(seconds), file)
+			return errors.Join(err, file.Close())
+		})
+	}
+	all.Go(work)
+	return all.Wait()
+}
+
+// longestRun returns the current build's longest duration of a measurement. A profile's length must
+// be chosen in advance, so this serves as the estimate for work that has a fixed size.
+func (s *suite) longestRun(name string) (longest time.Duration) {
+	for _, r := range s.rounds {
+		if found, measured := r.report(starling, name); measured {
+			longest = max(longest, time.Duration(found.Result.Seconds*float64(time.Second)))
+		}
+	}
+	return longest
+}

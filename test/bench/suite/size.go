@@ -1,0 +1,133 @@
+//go:build unix
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/starling-db/starling/test/probe"
+)
+
+// Measurements of the size suite.
+const (
+	uniformRead   = "uniform-read"
+	zipfianRead   = "zipfian-read"
+	scanRows      = "scan"
+	uniformUpdate = "uniform-update"
+	zipfianUpdate = "zipfian-update"
+)
+
+// sizeMeasurements lists reads first, so that they do not pay for compactions that updates cause.
+var sizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdate, zipfianUpdate}
+
+// measureSize runs the size suite.
+//
+// A cluster is suspended with SIGSTOP except during its own turns. Its compactions therefore take no
+// CPU time or disk bandwidth from the other store, and are charged to its own next turn, as under
+// continuous load. Waiting for compactions between turns would instead hide their cost.
+func (s *suite) measureSize(ctx context.Context) error {
+	for _, store := range s.o.stores {
+		if err := s.start(ctx, s.dir, store); err != nil {
+			return err
+		}
+		if err := signalCluster(s.clusters[store], syscall.SIGSTOP); err != nil {
+			return err
+		}
+	}
+	for _, store := range s.o.stores {
+		if err := s.turn(ctx, store, func() error { return s.sustain(ctx, store, loadPhase, 0, 1) }); err != nil {
+			return fmt.Errorf("load %s: %w", store, err)
+		}
+	}
+	for _, name := range s.o.measurements {
+		if err := s.interleave(ctx, name); err != nil {
+			return err
+		}
+	}
+	if s.o.overwrites == 0 || !slices.Contains(s.o.stores, starling) {
+		return nil
+	}
+	return s.turn(ctx, starling, func() error { return s.sustain(ctx, starling, overwritePhase, 1, s.o.overwrites) })
+}
+
+// turn resumes a suspended cluster, calls work, and suspends the cluster again.
+func (s *suite) turn(ctx context.Context, store string, work func() error) error {
+	c := s.clusters[store]
+	if err := signalCluster(c, syscall.SIGCONT); err != nil {
+		return err
+	}
+	// Timers that expired during the suspension fire now, and the nodes may suspect each other.
+	if err := pause(ctx, runPause); err != nil {
+		return err
+	}
+	waiting, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := probe.Await(waiting, c.Servers); err != nil {
+		return err
+	}
+	if err := work(); err != nil {
+		return err
+	}
+	return signalCluster(c, syscall.SIGSTOP)
+}
+
+// interleave takes all runs of one measurement, alternating between the stores.
+func (s *suite) interleave(ctx context.Context, name string) error {
+	for i := range s.o.runs {
+		for _, store := range s.o.stores {
+			err := s.turn(ctx, store, func() error {
+				rep, err := s.runAtSize(ctx, store, name)
+				if err != nil {
+					return err
+				}
+				sample, err := sampleStorage(ctx, s.clusters[store])
+				if err != nil {
+					return err
+				}
+				rep.Storage = &sample
+				s.record(i, step{Name: name, Store: store, Report: rep})
+				return nil
+			})
+			if err != nil {
+				return fmt.Errorf("%s on %s: %w", name, store, err)
+			}
+		}
+	}
+	if s.o.profiles == "" {
+		return nil
+	}
+	return s.turn(ctx, starling, func() error { return s.profileAtSize(ctx, name) })
+}
+
+func (s *suite) profileAtSize(ctx context.Context, name string) error {
+	delay, length := s.o.warmup+benchStartup, s.o.duration
+	if name == scanRows {
+		delay, length = 0, s.longestRun(name)
+	}
+	return s.profile(ctx, name, delay, length, func() error {
+		_, err := s.runAtSize(ctx, starling, name)
+		return err
+	})
+}
+
+// runAtSize takes one measurement of a running cluster.
+func (s *suite) runAtSize(ctx context.Context, store, name string) (_ report, err error) {
+	if distribution, ok := strings.CutSuffix(name, "-read"); ok {
+		return s.bench(ctx, store, "c", distribution, "--skip-load")
+	}
+	if distribution, ok := strings.CutSuffix(name, "-update"); ok {
+		return s.bench(ctx, store, "w", distribution, "--skip-load")
+	}
+	b, err := s.openBucket(ctx, store)
+	if err != nil {
+		return report{}, err
+	}
+	defer func() { err = errors.Join(err, b.Close()) }()
+	rows := min(s.o.scanRows, s.o.rows)
+	return s.meter(store, rows, func() error { return b.scan(ctx, rows) })
+}

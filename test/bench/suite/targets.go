@@ -1,0 +1,94 @@
+//go:build unix
+
+package main
+
+// target is a performance target for a workload or another measurement.
+type target struct {
+	workload, label string
+	// limit bounds the metric or, if against is set, its ratio to that store's.
+	limit   float64
+	against string
+	metric  func(report) float64
+}
+
+// upperBounds lists the targets that the median of all runs must not exceed. They and lowerBounds
+// are meant for a release built from commit 29c39ac.
+var upperBounds = []target{
+	{"a", "server CPU relative to the release", 1, release, serverCPU},
+	{"b", "server CPU relative to the release", 1, release, serverCPU},
+	{"c", "server CPU relative to the release", 1, release, serverCPU},
+	{"w", "server CPU relative to the release", 0.8, release, serverCPU},
+	{batchGet, "server CPU relative to the release", 0.6, release, serverCPU},
+	{uniformRead, "server CPU relative to the release", 0.6, release, serverCPU},
+	{uniformUpdate, "server CPU relative to the release", 0.6, release, serverCPU},
+}
+
+// lowerBounds lists the targets that the median of all runs must reach.
+var lowerBounds = []target{
+	{smallLoad, "rows/s relative to the release", 2.5, release, perSecond},
+	{largeLoad, "rows/s relative to the release", 2.5, release, perSecond},
+	{fileImport, "rows/s relative to the release", 3, release, perSecond},
+}
+
+// Absolute targets of the size suite. Each is evaluated once, rather than once per run.
+const (
+	// maxReadAmplification applies to every sample of every node.
+	maxReadAmplification = 5
+	// minLastTenth is the rate of the last tenth of the load relative to the first.
+	minLastTenth = 0.7
+	// maxDebtGrowth is in bytes of debt per byte written. It is not 0, because even a stable debt
+	// rises and falls with each flush and compaction.
+	maxDebtGrowth = 0.05
+	// maxSpaceAmplification is the disk use relative to the live data.
+	maxSpaceAmplification = 2
+)
+
+// referenceBounds lists upper bounds to approach. They do not affect the exit code.
+var referenceBounds = []target{
+	{"a", "server CPU relative to the baseline", 1.3, floor, serverCPU},
+	{"b", "server CPU relative to the baseline", 1.2, floor, serverCPU},
+	{"c", "server CPU relative to the baseline", 1.3, floor, serverCPU},
+	{"w", "server CPU relative to the baseline", 1.4, floor, serverCPU},
+	{"a", "server CPU relative to NATS", 0.6, "nats", serverCPU},
+	{"b", "server CPU relative to NATS", 0.6, "nats", serverCPU},
+	{"c", "server CPU relative to NATS", 0.6, "nats", serverCPU},
+	{"w", "server CPU relative to NATS", 0.6, "nats", serverCPU},
+	{"a", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
+	{"b", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
+	{"c", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
+	{"w", "server CPU relative to etcd", 0.5, "etcd", serverCPU},
+	{"a", "99th percentile in ms", 15, "", p99},
+	{"w", "resident MiB, the largest node", 300, "", residentMiB},
+}
+
+func serverCPU(r report) float64 {
+	if r.ServerCPU == nil {
+		return 0
+	}
+	return *r.ServerCPU
+}
+
+func p99(r report) float64 {
+	if r.Result == nil {
+		return 0
+	}
+	return r.Result.All.Latency.P99
+}
+
+func residentMiB(r report) float64 {
+	if r.Servers == nil {
+		return 0
+	}
+	most := uint64(0)
+	for _, p := range r.Servers.Processes {
+		most = max(most, p.Memory)
+	}
+	return float64(most) / (1 << 20)
+}
+
+func perSecond(r report) float64 {
+	if r.Result == nil {
+		return 0
+	}
+	return r.Result.All.PerSecond
+}
