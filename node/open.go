@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/starling-db/starling/internal/heap"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/fault"
@@ -50,6 +51,9 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	undo.add(audit.Close)
 	log, lines := telemetry.WithLogBuffer(o.Logger, o.Config)
 	o.Logger = log
+	if o.Config, err = o.Config.SizeCaches(heap.CurrentGCPercent(), log); err != nil {
+		return nil, err
+	}
 	n := &Node{
 		audit: audit, recentLogs: lines, opts: o, cfg: o.Config, log: o.Logger,
 		done:       make(chan struct{}),

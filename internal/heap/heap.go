@@ -36,6 +36,22 @@ func gcPercent(live, target uint64) int {
 // ConfiguredByEnv reports whether GOGC or GOMEMLIMIT is set in the environment.
 func ConfiguredByEnv() bool { return os.Getenv("GOGC") != "" || os.Getenv("GOMEMLIMIT") != "" }
 
+// CurrentGCPercent returns the GOGC value in effect, which is negative if GOGC is off.
+func CurrentGCPercent() int {
+	sample := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+	metrics.Read(sample)
+	return int(sample[0].Value.Uint64())
+}
+
+// ServerGCPercent returns the GOGC value of a server whose live heap has reached its target. A
+// server runs Tune unless ConfiguredByEnv is true.
+func ServerGCPercent() int {
+	if ConfiguredByEnv() {
+		return CurrentGCPercent()
+	}
+	return minGCPercent
+}
+
 // Tune keeps the heap near target bytes until ctx is done, and then restores the original GOGC. The
 // setting is process-wide, so only one Tune may run at a time.
 func Tune(ctx context.Context, target uint64) {

@@ -68,3 +68,14 @@ func TestKeep(t *testing.T) {
 		t.Errorf("left at %d", p)
 	}
 }
+
+func TestServerGCPercent(t *testing.T) {
+	defer debug.SetGCPercent(debug.SetGCPercent(-1))
+	t.Setenv("GOMEMLIMIT", "")
+	for gogc, want := range map[string]int{"": minGCPercent, "off": -1} {
+		t.Setenv("GOGC", gogc)
+		if got := ServerGCPercent(); got != want {
+			t.Errorf("GOGC=%q: got %d, want %d", gogc, got, want)
+		}
+	}
+}

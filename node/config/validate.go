@@ -55,6 +55,13 @@ func checkRange[T cmp.Ordered](key string, v, lo, hi T) error {
 	return require(lo <= v && v <= hi, "%s: invalid value %v: must be between %v and %v", key, v, lo, hi)
 }
 
+func checkCacheSize(key string, size, lo, hi Bytes) error {
+	if size == AutoSize {
+		return nil
+	}
+	return checkRange(key, size, lo, hi)
+}
+
 func (c Config) checkNames() error {
 	return errors.Join(
 		wrapSetting("name", checkName(c.Name)), wrapSetting("cluster", checkName(c.Cluster)),
@@ -193,8 +200,8 @@ func (c Config) checkLimits() error {
 		checkRange("max-value-bytes", c.MaxValueBytes, 1, LargestValueBytes),
 		checkRange("max-state-bytes", c.MaxStateBytes, c.MaxValueBytes, LargestStateBytes),
 		checkRange("max-in-flight-bytes", c.MaxInFlightBytes, c.MaxValueBytes, maxBytes),
-		checkRange("cache-bytes", c.CacheBytes, 1<<20, maxBytes),
-		checkRange("item-cache-bytes", c.ItemCacheBytes, 0, maxBytes),
+		checkCacheSize("cache-bytes", c.CacheBytes, 1<<20, maxBytes),
+		checkCacheSize("item-cache-bytes", c.ItemCacheBytes, 0, maxBytes),
 		checkRange("memtable-bytes", c.MemTableBytes, 1<<20, 2<<30),
 		checkRange("disk-reserve", c.DiskReserve, 0, maxBytes),
 		checkRange("hint-bytes", c.HintBytes, 0, maxBytes),

@@ -26,6 +26,7 @@ var layers = []layer{
 	{"internal/rows", 0, nil},
 	{"internal/spawn", 0, nil},
 	{"internal/strict", 0, nil},
+	{"internal/sysmem", 0, nil},
 	{"internal/task", 0, nil},
 	{"internal/threads", 0, nil},
 	{"internal/timespan", 0, nil},
@@ -109,6 +110,7 @@ var layers = []layer{
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
+		"internal/heap", "internal/sysmem",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",

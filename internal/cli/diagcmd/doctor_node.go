@@ -1,10 +1,13 @@
 package diagcmd
 
 import (
+	"log/slog"
+
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/heap"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 )
@@ -28,6 +31,9 @@ start.`,
 			if owner, other := ownedByOtherUser(c.Dir); err == nil && other {
 				return cmdenv.Usagef("%s belongs to user %s: run this command as that user, "+
 					"because files created by another user would prevent the node from starting", c.Dir, owner)
+			}
+			if err == nil {
+				c, err = c.SizeCaches(heap.ServerGCPercent(), slog.New(slog.DiscardHandler))
 			}
 			if err == nil {
 				err = node.Check(cmd.Context(), node.Options{Config: c})

@@ -61,6 +61,10 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	lines := telemetry.NewLineWriter(env.Err, func(w io.Writer) *slog.Logger { return telemetry.NewLogger(w, c) })
 	defer lines.Close()
 	log := telemetry.NewLogger(lines, c)
+	c, err := c.SizeCaches(heap.ServerGCPercent(), log)
+	if err != nil {
+		return startError(c, log, err)
+	}
 	var background sync.WaitGroup
 	defer background.Wait()
 	if !heap.ConfiguredByEnv() {
@@ -94,10 +98,7 @@ func runNode(
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := node.Start(ctx, node.Options{Config: c, Logger: log, Console: NewConsole})
 	if err != nil {
-		if c.LogFormat == config.LogJSON { // a JSON log parser may drop the final plain-text error
-			log.Error("failed to start node", "error", err)
-		}
-		return false, fmt.Errorf("failed to start node %s: %w", c.Name, err)
+		return false, startError(c, log, err)
 	}
 	for running := true; running; {
 		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a
@@ -131,6 +132,14 @@ func runNode(
 		log.Info("node stopped")
 	}
 	return false, err
+}
+
+// startError wraps an error that prevented the node from starting.
+func startError(c config.Config, log *slog.Logger, err error) error {
+	if c.LogFormat == config.LogJSON { // a JSON log parser may drop the final plain-text error
+		log.Error("failed to start node", "error", err)
+	}
+	return fmt.Errorf("failed to start node %s: %w", c.Name, err)
 }
 
 // closeGracePeriod is how long a node may take to stop beyond its drain timeout.

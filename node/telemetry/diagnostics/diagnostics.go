@@ -4,6 +4,7 @@ package diagnostics
 import (
 	"runtime"
 
+	"github.com/starling-db/starling/internal/sysmem"
 	"github.com/starling-db/starling/node/config"
 )
 
@@ -34,14 +35,14 @@ type Machine struct {
 func Collect(cfg config.Config, version string, fileLimit int) Report {
 	var heap runtime.MemStats
 	runtime.ReadMemStats(&heap)
-	memory, limit := memoryLimits()
+	memory := sysmem.Read()
 	return Report{
 		Name: cfg.Name, Version: version, Go: runtime.Version(), Settings: config.WithoutSecrets(cfg),
 		Goroutines: runtime.NumGoroutine(), HeapBytes: heap.HeapAlloc,
 		Machine: Machine{
 			System: runtime.GOOS + "/" + runtime.GOARCH, Processors: runtime.NumCPU(),
 			Threads: runtime.GOMAXPROCS(0), OpenFiles: fileLimit,
-			Memory: memory, MemoryLimit: limit,
+			Memory: memory.Machine.Bytes, MemoryLimit: memory.Cgroup.Bytes,
 		},
 	}
 }
