@@ -23,13 +23,13 @@ const (
 // dataset generates rows with the keys that `starling bench` uses.
 type dataset struct {
 	rows   int
-	items  *bench.Items
-	values *bench.Values
+	items  *bench.KeySpace
+	values *bench.ValueGenerator
 }
 
 func newDataset(rows, valueBytes int) (dataset, error) {
-	items, err := bench.NewItems(uint64(rows), false, 0)
-	return dataset{rows: rows, items: items, values: bench.NewValues(valueBytes, 1)}, err
+	items, err := bench.NewKeySpace(uint64(rows), false, 0)
+	return dataset{rows: rows, items: items, values: bench.NewValueGenerator(valueBytes, 1)}, err
 }
 
 // batch holds keys and their values. The bytes are read-only.

@@ -54,7 +54,7 @@ func (s *suite) meter(store string, rows int, work func() error) (report, error)
 		if !ok {
 			return report{}, fmt.Errorf("the CPU time of process %d is unavailable", pid)
 		}
-		cpu += bench.PerMillion(used, uint64(rows))
+		cpu += bench.PerMillionOps(used, uint64(rows))
 	}
 	all := bench.OpStats{Done: uint64(rows), PerSecond: float64(rows) / seconds}
 	return report{Result: &bench.Result{Seconds: seconds, All: all}, ServerCPU: &cpu}, nil

@@ -97,8 +97,8 @@ func (s *suite) run(ctx context.Context, name, workload string) (report, error) 
 	if err != nil {
 		return report{}, err
 	}
-	cpu := bench.PerMillion(l.ServerCPU, l.Result.All.Done)
-	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillion(l.CPU, l.Result.All.Done)}, nil
+	cpu := bench.PerMillionOps(l.ServerCPU, l.Result.All.Done)
+	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.All.Done)}, nil
 }
 
 // load runs `floor load` against a store other than Starling.
