@@ -21,8 +21,8 @@ const (
 	maxBatchBytes = 8 << 20
 	// maxParallelBatches limits the batch requests in flight for one call.
 	maxParallelBatches = 8
-	// maxParallelWrites limits the writes in flight for a batch that is sent as one RPC per item
-	// (BatchDelete, or a conditional BatchPut).
+	// maxParallelWrites limits the writes in flight for a batch that is sent as one RPC per item,
+	// such as a conditional one.
 	maxParallelWrites = 64
 )
 
@@ -126,30 +126,31 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
 		return toBatchReplies(reply.GetResults(), (*pb.BatchPutResult).GetOk, (*pb.BatchPutResult).GetError), err
 	}
-	done := func(i int, reply *pb.PutResponse, err error) {
+	runWriteBatch(ctx, c, op, work, ids, outcomes, send, writtenFromPut)
+	return outcomes
+}
+
+// runWriteBatch is runBatch for puts or deletes. ids and outcomes are indexed by batchItem.index.
+// It resends an item with a new request ID if needsNewID allows that.
+func runWriteBatch[R writeReply](
+	ctx context.Context, c *Client, op call, work []batchItem, ids []RequestID, outcomes []PutOutcome,
+	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
+	toWritten func(RequestID, R) *Written,
+) {
+	done := func(i int, reply R, err error) {
 		if err != nil {
 			outcomes[i].Err = withRequestID(err, ids[i])
 			return
 		}
 		c.clock.observeWrite(reply.GetDot())
-		outcomes[i] = PutOutcome{Written: writtenFromPut(ids[i], reply)}
+		outcomes[i] = PutOutcome{Written: toWritten(ids[i], reply)}
 	}
-	batchCtx, cancel := c.opts.callContext(ctx, op.timeout)
+	ctx, cancel := c.opts.callContext(ctx, op.timeout)
 	defer cancel()
 	for numIDs := 0; len(work) > 0 && numIDs < c.opts.maxTries; numIDs++ {
-		runBatch(batchCtx, c, op, work, send, done)
+		runBatch(ctx, c, op, work, send, done)
 		work = c.requestIDs.regenerateIDs(work, ids, outcomes)
 	}
-	return outcomes
-}
-
-// BatchDelete deletes any number of items independently and returns their outcomes in the same
-// order as keys. It supports the options of [Client.Delete]. All options, including [Timeout],
-// apply to each item separately.
-func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
-	return writeConcurrently(len(keys), func(i int) (*Written, error) {
-		return c.Delete(ctx, bucket, keys[i], opts...)
-	})
 }
 
 // BatchGet reads any number of items and returns their outcomes in the same order as keys. A node

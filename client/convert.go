@@ -82,7 +82,7 @@ type writeReply interface {
 // writtenFromPut is like writtenFromProto but also sets the expiration time.
 func writtenFromPut(id RequestID, r *pb.PutResponse) *Written {
 	w := writtenFromProto(id, r)
-	w.Expires = timeFromProto(r.GetExpiresAtMs())
+	w.Expires, w.OnlyVersion = timeFromProto(r.GetExpiresAtMs()), r.GetOnlyVersion()
 	return w
 }
 

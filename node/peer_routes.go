@@ -14,6 +14,8 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		batchedRoute[pb.PeerRequest_Write](serveWhenReady, replicas.ServeWrites),
 		batchedRoute[pb.PeerRequest_Handoff](serveWhenReady, replicas.ServeWrites),
 		asyncRoute[pb.PeerRequest_Read](serveAlways, replicas.ServeRead), // checks readiness after validating the key
+		asyncRoute[pb.PeerRequest_WriteBatch](serveWhenReady, replicas.ServeWriteBatch),
+		unaryRoute[pb.PeerRequest_ReadDigests](serveWhenReady, replicas.ServeReadDigests),
 		asyncRoute[pb.PeerRequest_Vote](serveWhenReady, replicas.ServeVote),
 		unaryRoute[pb.PeerRequest_Range](serveWhenReady, replicas.ServeRange),
 		unaryRoute[pb.PeerRequest_Relay](serveWhenReady, replicas.ServeRelay),

@@ -119,11 +119,17 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
+	s.completePut(&p, before, &result)
+	return result, Commit{engine: s.engine, c: c}, nil
+}
+
+// completePut logs the request ID of a put that has been applied to an item in state before, and
+// attaches the replica's watermarks to the result. The caller must still hold the item's latch.
+func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
 	if !result.AlreadyApplied && p.Policy == causal.Siblings && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
 	}
 	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forReport())
-	return result, Commit{engine: s.engine, c: c}, nil
 }
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.

@@ -176,7 +176,7 @@ type leafChange struct {
 // addLeafDelta adds delta to the batch's change to Merkle leaf k.
 func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	// Search backward, because sorted items usually match the last leaf.
-	for i := len(b.leafChanges) - 1; i >= 0; i-- {
+	for i := len(b.leafChanges) - 1; i >= 0 && k.leaf <= b.maxLeaf; i-- {
 		if b.leafChanges[i].leafID == k {
 			b.leafChanges[i].delta = b.leafChanges[i].delta.plus(delta)
 			return
@@ -185,6 +185,7 @@ func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	if b.leafChanges == nil {
 		b.leafChanges = b.leafBuf[:0]
 	}
+	b.maxLeaf = max(b.maxLeaf, k.leaf)
 	b.leafChanges = append(b.leafChanges, leafChange{leafID: k, delta: delta})
 }
 

@@ -40,8 +40,12 @@ const (
 	// from it, and support the archive features that were introduced together with that check.
 	FeatureCheckedRestore uint32 = 5
 
+	// FeatureBatches means that replicas serve the WriteBatch and ReadDigests peer requests. They
+	// change no stored data, so the cluster never requires this level.
+	FeatureBatches uint32 = 6
+
 	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureCheckedRestore
+	FeatureLevel = FeatureBatches
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.

@@ -47,7 +47,8 @@ const logPositionReportDelay = 50 * time.Millisecond
 // write-ahead log. That includes CASPaxos votes, except those with an unspecified kind, which only
 // read.
 func isWrite(r *pb.PeerRequest) bool {
-	return r.GetWrite() != nil || r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
+	return r.GetWrite() != nil || r.GetWriteBatch() != nil ||
+		r.GetVote().GetKind() != pb.VoteKind_VOTE_KIND_UNSPECIFIED
 }
 
 // reportLogPosition sends this node's log position if it has changed since the last frame. It uses

@@ -7,9 +7,11 @@ import (
 	"sync"
 
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -32,25 +34,58 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	}
 	resp := &pb.BatchGetResponse{Results: make([]*pb.BatchGetResult, len(req.GetKeys()))}
 	budget := newBatchBudget(maxBatchReadBytes)
-	s.workers.ParallelFor(len(req.GetKeys()), func(i int) {
-		item, err := budget.read(func() (*pb.GetResponse, error) {
-			return s.Get(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()})
-		})
+	read := func(i int, get func() (*pb.GetResponse, error)) {
+		item, err := budget.read(get)
 		if used := budget.bytes(); used > admission.LargeMessageBytes &&
 			!s.gate.TryReserveMemory(ctx, 1<<bits.Len(uint(used))) {
 			budget.markFull() // the client requests the remaining keys again
 		}
 		if err != nil {
-			resp.Results[i] = &pb.BatchGetResult{
-				Result: &pb.BatchGetResult_Error{
-					Error: status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto(),
-				},
-			}
-			return
+			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Error{Error: s.itemStatus(err)}}
+		} else {
+			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Ok{Ok: item}}
 		}
-		resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Ok{Ok: item}}
+	}
+	var remaining []int
+	for i, item := range s.getTogether(ctx, req) {
+		if item == nil {
+			remaining = append(remaining, i)
+		} else {
+			read(i, func() (*pb.GetResponse, error) { return item, nil })
+		}
+	}
+	budget.resetEstimate() // the remaining items may be the large ones
+	s.workers.ParallelFor(len(remaining), func(k int) {
+		get := &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[remaining[k]], Options: req.GetOptions()}
+		read(remaining[k], func() (*pb.GetResponse, error) { return s.Get(ctx, get) })
 	})
 	return resp, nil
+}
+
+// getTogether reads the keys of req with Coordinator.GetBatch. It returns one entry per key, which
+// is nil if the key must be read like a single request. If any key is invalid, all entries are nil.
+func (s *Service) getTogether(ctx context.Context, req *pb.BatchGetRequest) []*pb.GetResponse {
+	keys, out := req.GetKeys(), make([]*pb.GetResponse, len(req.GetKeys()))
+	if len(keys) == 0 || req.GetOptions().GetExplain() {
+		return out
+	}
+	first, err := s.parseGet(ctx, &pb.GetRequest{Bucket: req.GetBucket(), Key: keys[0], Options: req.GetOptions()})
+	bucket, items := &metadata.Bucket{ID: first.Item.Bucket}, make([]causal.ItemKey, len(keys))
+	for i := 0; i < len(keys) && err == nil; i++ {
+		items[i], err = ParseItemKey(bucket, keys[i])
+	}
+	if err != nil {
+		return out
+	}
+	results := s.coordinator.GetBatch(ctx, coordinator.GetBatchRequest{
+		Bucket: bucket.ID, Group: first.Group, R: first.R, Policy: first.Policy, Items: items,
+	})
+	for i := range results {
+		if results[i].OK {
+			out[i] = s.getResponse(first.Policy, items[i], &results[i].GetResult, nil)
+		}
+	}
+	return out
 }
 
 // batchBudget limits the size of a BatchGet response and, approximately, the memory used while its
@@ -124,6 +159,13 @@ func (r *batchBudget) endRead(resp *pb.GetResponse, err error) bool {
 	r.usedBytes += size
 	r.full = r.full || r.usedBytes >= r.limitBytes
 	return true
+}
+
+// resetEstimate forgets the sizes of the items read so far.
+func (r *batchBudget) resetEstimate() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.hasReadItem, r.maxItemBytes = false, min(initialItemBytesEstimate, r.limitBytes)
 }
 
 // markFull prevents further reads from starting. In-flight reads still complete.

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/status"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
@@ -19,35 +17,6 @@ import (
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
-
-// maxBatchItems is the maximum number of items in a batch request, as documented in kv.proto.
-const maxBatchItems = 1000
-
-// BatchPut writes many items concurrently. Each item succeeds or fails independently.
-func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.BatchPutResponse, error) {
-	if len(req.GetItems()) > maxBatchItems {
-		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"too many items in the batch: %d (maximum %d)", len(req.GetItems()), maxBatchItems)
-	}
-	resp := &pb.BatchPutResponse{Results: make([]*pb.BatchPutResult, len(req.GetItems()))}
-	s.workers.ParallelFor(len(req.GetItems()), func(i int) {
-		item := req.GetItems()[i]
-		ok, err := s.Put(ctx, &pb.PutRequest{
-			Bucket: req.GetBucket(), Key: item.GetKey(), Value: item.GetValue(), Context: item.GetContext(),
-			RequestId: item.GetRequestId(), Options: req.GetOptions(), Ttl: item.GetTtl(),
-		})
-		if err != nil {
-			resp.Results[i] = &pb.BatchPutResult{
-				Result: &pb.BatchPutResult_Error{
-					Error: status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto(),
-				},
-			}
-			return
-		}
-		resp.Results[i] = &pb.BatchPutResult{Result: &pb.BatchPutResult_Ok{Ok: ok}}
-	})
-	return resp, nil
-}
 
 // Get reads one item. Any node can coordinate a read, so the request is never forwarded.
 func (s *Service) Get(ctx context.Context, req *pb.GetRequest) (*pb.GetResponse, error) {
@@ -74,13 +43,19 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 			return
 		}
 		s.runInlineIfSmall(res.State.Size(), func() {
-			done(&pb.GetResponse{
-				Versions: visibleVersionsAt(res.State, res.AsOf),
-				Context:  s.encodeContextToken(get.Policy, get.Item, res.State),
-				Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
-			}, nil)
+			done(s.getResponse(get.Policy, get.Item, &res, explain), nil)
 		})
 	})
+}
+
+// getResponse builds the client response for a successful read.
+func (s *Service) getResponse(
+	policy causal.Policy, item causal.ItemKey, res *coordinator.GetResult, explain *pb.Explain,
+) *pb.GetResponse {
+	return &pb.GetResponse{
+		Versions: visibleVersionsAt(res.State, res.AsOf), Context: s.encodeContextToken(policy, item, res.State),
+		Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
+	}
 }
 
 func (s *Service) parseGet(ctx context.Context, req *pb.GetRequest) (get coordinator.GetRequest, err error) {

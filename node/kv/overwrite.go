@@ -23,18 +23,12 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 		s.recordTrace(ctx, got.Trace, false)
 		return got, err
 	}
-	r, err := s.resolveRequestLevel("R", o.GetR(), w.bucket.R, w.bucket.N, o.GetDatacenter())
-	requested := o.GetR().GetReplicas() != 0 || o.GetR().GetLevel() != pb.Level_LEVEL_UNSPECIFIED
-	quorum := w.preReadLevel()
-	switch lower := isWeakerLevel(r, quorum, w.bucket.N); {
-	case err != nil && requested:
+	levels, err := s.preReadLevels(w, o)
+	if err != nil {
 		return coordinator.GetResult{}, err
-	case err != nil: // the bucket's R is local to a datacenter that this node is not in
-		return read(ctx, quorum)
-	case requested && !lower:
-		return read(ctx, r)
-	case !lower && (r == quorum || !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(quorum)):
-		return read(ctx, quorum) // a read at R would fail too
+	}
+	if len(levels) == 1 {
+		return read(ctx, levels[0])
 	}
 	// Replicas behind a network partition time out rather than fail, so reserve half of the
 	// remaining time for the second read and the write.
@@ -44,11 +38,30 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 		first, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()
 	}
-	got, err := read(first, quorum)
+	got, err := read(first, levels[0])
 	if errors.Is(err, coordinator.ErrQuorum) && ctx.Err() == nil {
-		return read(ctx, r)
+		return read(ctx, levels[1])
 	}
 	return got, err
+}
+
+// preReadLevels returns the consistency level at which readBeforeWrite reads, and optionally a
+// second level to try if that read fails.
+func (s *Service) preReadLevels(w *write, o *pb.WriteOptions) ([]int, error) {
+	r, err := s.resolveRequestLevel("R", o.GetR(), w.bucket.R, w.bucket.N, o.GetDatacenter())
+	requested := o.GetR().GetReplicas() != 0 || o.GetR().GetLevel() != pb.Level_LEVEL_UNSPECIFIED
+	quorum := w.preReadLevel()
+	switch lower := isWeakerLevel(r, quorum, w.bucket.N); {
+	case err != nil && requested:
+		return nil, err
+	case err != nil: // the bucket's R is local to a datacenter that this node is not in
+		return []int{quorum}, nil
+	case requested && !lower:
+		return []int{r}, nil
+	case !lower && (r == quorum || !ring.IsPerDatacenter(r) && !ring.IsPerDatacenter(quorum)):
+		return []int{quorum}, nil // a read at R would fail too
+	}
+	return []int{quorum, r}, nil
 }
 
 // preReader implements coordinator.PreReader. It reads the item before a write that depends on the

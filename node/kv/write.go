@@ -30,6 +30,8 @@ type write struct {
 	// ttlUpdate.ReadState.
 	ttlUpdate *causal.TTLUpdate
 	options   *pb.WriteOptions
+	// mayHaveApplied is set if a batch has already attempted the write.
+	mayHaveApplied bool
 	causal.Write
 }
 
@@ -93,15 +95,17 @@ func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.Wr
 	if err != nil {
 		return nil, err
 	}
-	if _, retry := got.State.FindRequest(w.RequestID); retry || w.KeepFullHistory {
-		w.Context = got.State.OverwriteContext(w.RequestID)
-	} else {
-		w.Context = got.State.BoundedContext()
-	}
-	if len(got.State.Versions) == 0 {
-		return nil, nil
-	}
+	w.setOverwriteContext(got.State)
 	return s.keys.Sealer().Seal(w.key, w.Context), nil
+}
+
+// setOverwriteContext makes w replace the versions of state, the result of a read.
+func (w *write) setOverwriteContext(state causal.State) {
+	if _, retry := state.FindRequest(w.RequestID); retry || w.KeepFullHistory {
+		w.Context = state.OverwriteContext(w.RequestID)
+	} else {
+		w.Context = state.BoundedContext()
+	}
 }
 
 // Delete writes a tombstone. Without a causal context, it deletes all existing versions.
@@ -242,11 +246,25 @@ func (s *Service) parseWrite(
 	if err != nil {
 		return nil, err
 	}
-	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
-	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
-	if w.key, err = ParseItemKey(b, key); err != nil {
+	item, err := ParseItemKey(b, key)
+	if err != nil {
 		return nil, err
 	}
+	w, err := s.checkWriteOptions(b, o)
+	if err != nil {
+		return nil, err
+	}
+	w.key = item
+	if err := s.parseCausality(w, token, requestID); err != nil {
+		return nil, err
+	}
+	return w, nil
+}
+
+// checkWriteOptions returns a write to bucket b with the settings in o. Its item is unset.
+func (s *Service) checkWriteOptions(b *metadata.Bucket, o *pb.WriteOptions) (_ *write, err error) {
+	w := &write{bucket: b, strictQuorum: isStrict(o.GetMode()), sync: b.Sync, explain: o.GetExplain(), options: o}
+	w.KeepFullHistory = b.Policy == causal.Siblings && !s.canEvictRequestIDs()
 	if w.writeLevel, err = s.resolveRequestLevel("W", o.GetW(), b.W, b.N, o.GetDatacenter()); err == nil {
 		w.writeLevel, err = normalizeLinearizableLevel(b, w.writeLevel, false)
 	}
@@ -259,19 +277,22 @@ func (s *Service) parseWrite(
 	} else if d != pb.Durability_DURABILITY_UNSPECIFIED {
 		w.sync = d == pb.Durability_DURABILITY_SYNC
 	}
-	if w.RequestID, err = causal.ParseRequestID(requestID); err != nil {
-		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
-	}
-	if len(token) > 0 {
-		if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil {
-			return nil, err
-		}
-		if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
-			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_CONTEXT,
-				"the causal context contains a timestamp that is %v in the future", ahead)
-		}
-	}
 	return w, nil
+}
+
+// parseCausality validates a write's causal context token and request ID, and stores them in w.
+func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) {
+	if w.RequestID, err = causal.ParseRequestID(requestID); err != nil {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
+	}
+	if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil || len(token) == 0 {
+		return err
+	}
+	if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_CONTEXT,
+			"the causal context contains a timestamp that is %v in the future", ahead)
+	}
+	return nil
 }
 
 // dispatchWrite passes w to the coordinator, which either runs the write on this node or sends
@@ -295,9 +316,8 @@ func (s *Service) dispatchWrite(
 // putRequest returns the coordinator request for w.
 func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
-		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
-		Strict: w.strictQuorum,
-		Sync:   w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
+		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
+		Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate, MayHaveApplied: w.mayHaveApplied,
 	}
 	if w.ttlUpdate != nil {
 		req.PreRead = preReader{s, w}

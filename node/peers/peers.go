@@ -111,7 +111,9 @@ func (p *Peers) recordOutcome(
 	longRunning := req.GetRelay() != nil || req.GetCompare() != nil || req.GetGetTask() != nil ||
 		req.GetDecide() != nil || req.GetProposeEpoch() != nil ||
 		req.GetReadChanges() != nil || req.GetUploadObject() != nil || req.GetReadObject() != nil
-	if !longRunning || outcome == membership.Unreachable {
+	// The latency of a batch depends on its size, but a batch that times out is a real failure.
+	batchReplied := outcome == membership.OK && (req.GetWriteBatch() != nil || req.GetReadDigests() != nil)
+	if !longRunning && !batchReplied || outcome == membership.Unreachable {
 		p.detector.Report(id, outcome, end.Sub(start))
 	}
 	if refused, ok := errors.AsType[*transport.PeerError](err); ok {

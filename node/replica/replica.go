@@ -68,14 +68,7 @@ func (r *replica) CreateVersion(
 		put.HintTargets = append(put.HintTargets, storage.NodeID(id))
 	}
 	res, commit, err := r.store.Put(ctx, put)
-	for {
-		bound, ok := errors.AsType[*causal.BoundError](err)
-		if !ok {
-			break
-		}
-		if err := r.clockGuard.RaiseUpperBound(ctx, bound.Wanted); err != nil { // typically the first write after an idle period
-			return coordinator.CreatedVersion{}, err
-		}
+	for r.raiseClockBound(ctx, &err) {
 		res, commit, err = r.store.Put(ctx, put)
 	}
 	// The timestamp that is too far ahead must be the one in the client's request id, because the
@@ -104,6 +97,17 @@ func (r *replica) CreateVersion(
 	return coordinator.CreatedVersion{
 		State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable,
 	}, nil
+}
+
+// raiseClockBound reports whether a write that failed with *err should be repeated, because the
+// clock was at its durable bound and the bound has now been raised. That typically happens on the
+// first write after an idle period. If the bound cannot be raised, it replaces *err.
+func (r *replica) raiseClockBound(ctx context.Context, err *error) bool {
+	bound, ok := errors.AsType[*causal.BoundError](*err)
+	if ok {
+		*err = r.clockGuard.RaiseUpperBound(ctx, bound.Wanted)
+	}
+	return ok && *err == nil
 }
 
 // NothingToTouchError returns the client error for a touch that finds no version to update.

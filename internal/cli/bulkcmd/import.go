@@ -99,7 +99,7 @@ is still failing after --retry-timeout.`,
 	flags.BoolVar(&f.keepSiblings, "keep-siblings", false,
 		"keep existing versions as siblings instead of replacing them")
 	flags.IntVar(&f.workers, "workers", 4, "number of batches to write concurrently")
-	flags.IntVar(&f.batchSize, "batch", 100, "number of items per batch")
+	flags.IntVar(&f.batchSize, "batch", 1000, "number of items per batch")
 	flags.DurationVar(&f.retryTimeout, "retry-timeout", defaultRetryTimeout,
 		"how long to retry a batch that fails with a temporary error")
 	cmdflag.AddAlias(cmd, "retry-timeout", "patience")
@@ -124,7 +124,12 @@ func (f *importFlags) validate(path string) error {
 
 // importCallOptions holds the call options for an import's writes, and for the reads that check the
 // written items for siblings.
-type importCallOptions struct{ write, read []client.CallOption }
+type importCallOptions struct {
+	write, read []client.CallOption
+	// alwaysReadBack is set if the reads may involve more replicas than the writes and the bucket's
+	// R do. Written.OnlyVersion is then no substitute for a read.
+	alwaysReadBack bool
+}
 
 func (f *importFlags) callOptions(timeout time.Duration) (importCallOptions, error) {
 	writes, reads := f.consistency, f.consistency
@@ -135,7 +140,9 @@ func (f *importFlags) callOptions(timeout time.Duration) (importCallOptions, err
 	if timeout == 0 {
 		write, read = append(write, client.Timeout(importTimeout)), append(read, client.Timeout(importTimeout))
 	}
-	return importCallOptions{write: write, read: read}, cmp.Or(writeErr, readErr)
+	return importCallOptions{
+		write: write, read: read, alwaysReadBack: reads.R != "" && reads.R != writes.W,
+	}, cmp.Or(writeErr, readErr)
 }
 
 func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *importFlags, path string) error {

@@ -154,18 +154,16 @@ func (i *importer) assignRequestID(item *client.PutItem) (err error) {
 	return err
 }
 
-// replaceSiblings makes the imported value the only version of each stored item. It reads each item
-// back and, if the item has siblings, rewrites the value with the causal context of that read. It
-// returns the number of items that it rewrote.
-//
-// The read is needed because the version count in the put's response comes from one replica, which
-// may have missed an earlier write. The read follows the put because, in the opposite order, a
-// write that arrived between the two would remain as a sibling.
+// replaceSiblings makes the imported value the only version of each stored item. Unless a read
+// quorum confirmed that with the write, it reads the item back and, if the item has siblings,
+// rewrites the value with the causal context of that read. The version count returned by the put is
+// not enough, because it comes from one replica, which may have missed an earlier write. Reading
+// before the put would let an intervening write become a sibling.
 func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, outcomes []client.PutOutcome) int {
 	var indexes []int
 	var keys []client.Key
 	for n, o := range outcomes {
-		if o.Err == nil {
+		if o.Err == nil && (!o.Written.OnlyVersion || i.opts.alwaysReadBack) {
 			indexes, keys = append(indexes, n), append(keys, items[n].Key)
 		}
 	}

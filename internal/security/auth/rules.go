@@ -133,11 +133,14 @@ func requireBatch[K partitionKeyer](check *permissionCheck, right pb.Right, buck
 	}
 }
 
-// batchPutKeyer adapts a BatchPutItem to partitionKeyer.
-type batchPutKeyer struct{ *pb.BatchPutItem }
-
-// GetPartitionKey implements partitionKeyer.
-func (k batchPutKeyer) GetPartitionKey() []byte { return k.GetKey().GetPartitionKey() }
+// itemKeys returns the keys of a batch's items.
+func itemKeys[Item interface{ GetKey() *pb.ItemKey }](items []Item) []*pb.ItemKey {
+	keys := make([]*pb.ItemKey, len(items))
+	for i, item := range items {
+		keys[i] = item.GetKey()
+	}
+	return keys
+}
 
 func requireManage(r interface{ GetName() string }, check *permissionCheck) {
 	check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetName())
@@ -193,11 +196,10 @@ var rules = map[string]rule{
 		requireBatch(check, pb.Right_RIGHT_READ, r.GetBucket(), r.GetKeys())
 	}),
 	pb.KV_BatchPut_FullMethodName: requestRule(func(r *pb.BatchPutRequest, check *permissionCheck) {
-		keys := make([]batchPutKeyer, len(r.GetItems()))
-		for i, item := range r.GetItems() {
-			keys[i].BatchPutItem = item
-		}
-		requireBatch(check, pb.Right_RIGHT_WRITE, r.GetBucket(), keys)
+		requireBatch(check, pb.Right_RIGHT_WRITE, r.GetBucket(), itemKeys(r.GetItems()))
+	}),
+	pb.KV_BatchDelete_FullMethodName: requestRule(func(r *pb.BatchDeleteRequest, check *permissionCheck) {
+		requireBatch(check, pb.Right_RIGHT_DELETE, r.GetBucket(), itemKeys(r.GetItems()))
 	}),
 	pb.KV_Query_FullMethodName: requestRule(func(r *pb.QueryRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPartitionKey())

@@ -21,18 +21,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	KV_Put_FullMethodName        = "/starling.v1.KV/Put"
-	KV_Get_FullMethodName        = "/starling.v1.KV/Get"
-	KV_Delete_FullMethodName     = "/starling.v1.KV/Delete"
-	KV_Change_FullMethodName     = "/starling.v1.KV/Change"
-	KV_Touch_FullMethodName      = "/starling.v1.KV/Touch"
-	KV_WaitChange_FullMethodName = "/starling.v1.KV/WaitChange"
-	KV_BatchPut_FullMethodName   = "/starling.v1.KV/BatchPut"
-	KV_BatchGet_FullMethodName   = "/starling.v1.KV/BatchGet"
-	KV_Query_FullMethodName      = "/starling.v1.KV/Query"
-	KV_Scan_FullMethodName       = "/starling.v1.KV/Scan"
-	KV_Watch_FullMethodName      = "/starling.v1.KV/Watch"
-	KV_Session_FullMethodName    = "/starling.v1.KV/Session"
+	KV_Put_FullMethodName         = "/starling.v1.KV/Put"
+	KV_Get_FullMethodName         = "/starling.v1.KV/Get"
+	KV_Delete_FullMethodName      = "/starling.v1.KV/Delete"
+	KV_Change_FullMethodName      = "/starling.v1.KV/Change"
+	KV_Touch_FullMethodName       = "/starling.v1.KV/Touch"
+	KV_WaitChange_FullMethodName  = "/starling.v1.KV/WaitChange"
+	KV_BatchPut_FullMethodName    = "/starling.v1.KV/BatchPut"
+	KV_BatchDelete_FullMethodName = "/starling.v1.KV/BatchDelete"
+	KV_BatchGet_FullMethodName    = "/starling.v1.KV/BatchGet"
+	KV_Query_FullMethodName       = "/starling.v1.KV/Query"
+	KV_Scan_FullMethodName        = "/starling.v1.KV/Scan"
+	KV_Watch_FullMethodName       = "/starling.v1.KV/Watch"
+	KV_Session_FullMethodName     = "/starling.v1.KV/Session"
 )
 
 // KVClient is the client API for KV service.
@@ -89,6 +90,9 @@ type KVClient interface {
 	// BatchPut writes up to 1,000 items. The batch is not atomic: each item is written independently
 	// and has its own result.
 	BatchPut(ctx context.Context, in *BatchPutRequest, opts ...grpc.CallOption) (*BatchPutResponse, error)
+	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
+	// independently and has its own result. Older releases return UNIMPLEMENTED.
+	BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts ...grpc.CallOption) (*BatchDeleteResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not
 	// fit fail with OVERLOADED (RESOURCE_EXHAUSTED) and should be requested again.
@@ -190,6 +194,16 @@ func (c *kVClient) BatchPut(ctx context.Context, in *BatchPutRequest, opts ...gr
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BatchPutResponse)
 	err := c.cc.Invoke(ctx, KV_BatchPut_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kVClient) BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts ...grpc.CallOption) (*BatchDeleteResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(BatchDeleteResponse)
+	err := c.cc.Invoke(ctx, KV_BatchDelete_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -321,6 +335,9 @@ type KVServer interface {
 	// BatchPut writes up to 1,000 items. The batch is not atomic: each item is written independently
 	// and has its own result.
 	BatchPut(context.Context, *BatchPutRequest) (*BatchPutResponse, error)
+	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
+	// independently and has its own result. Older releases return UNIMPLEMENTED.
+	BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not
 	// fit fail with OVERLOADED (RESOURCE_EXHAUSTED) and should be requested again.
@@ -378,6 +395,9 @@ func (UnimplementedKVServer) WaitChange(context.Context, *WaitChangeRequest) (*W
 }
 func (UnimplementedKVServer) BatchPut(context.Context, *BatchPutRequest) (*BatchPutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchPut not implemented")
+}
+func (UnimplementedKVServer) BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method BatchDelete not implemented")
 }
 func (UnimplementedKVServer) BatchGet(context.Context, *BatchGetRequest) (*BatchGetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchGet not implemented")
@@ -541,6 +561,24 @@ func _KV_BatchPut_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KV_BatchDelete_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(BatchDeleteRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KVServer).BatchDelete(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KV_BatchDelete_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KVServer).BatchDelete(ctx, req.(*BatchDeleteRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _KV_BatchGet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BatchGetRequest)
 	if err := dec(in); err != nil {
@@ -640,6 +678,10 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BatchPut",
 			Handler:    _KV_BatchPut_Handler,
+		},
+		{
+			MethodName: "BatchDelete",
+			Handler:    _KV_BatchDelete_Handler,
 		},
 		{
 			MethodName: "BatchGet",

@@ -1,0 +1,92 @@
+package client
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// deleteChunkKeys is the number of keys that share one timeout in BatchDelete. It is small enough
+// that a timeout chosen for a single delete also suits the chunk.
+const deleteChunkKeys = 256
+
+// BatchDelete deletes any number of items independently and returns their outcomes in the same
+// order as keys. It supports the options of [Client.Delete]. [Timeout] applies separately to each
+// group of up to 256 keys, not to the whole call. A condition, [WithFence], [WithContext] or
+// [WithRequestID] requires one request per item.
+func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
+	o := deleteOptions.parse(opts)
+	if o.isConditional() || !o.requestID.IsZero() || !o.causalContext.IsZero() || o.validateWrite() != nil {
+		return writeConcurrently(len(keys), func(i int) (*Written, error) {
+			return c.Delete(ctx, bucket, keys[i], opts...)
+		})
+	}
+	outcomes := make([]PutOutcome, len(keys))
+	slots := make(chan struct{}, maxParallelBatches/2) // each chunk sends several requests
+	var wg sync.WaitGroup
+	for from := 0; from < len(keys); from += deleteChunkKeys {
+		to := min(from+deleteChunkKeys, len(keys))
+		slots <- struct{}{}
+		wg.Go(func() {
+			c.deleteChunk(ctx, bucket, keys[from:to], &o, outcomes[from:to])
+			<-slots
+		})
+	}
+	wg.Wait()
+	return outcomes
+}
+
+// deleteChunk deletes keys with batch requests. Statistics and traces show one delete per key.
+func (c *Client) deleteChunk(ctx context.Context, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
+	op := call{opName: "delete", retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
+	ids, work := make([]RequestID, len(keys)), make([]batchItem, 0, len(keys))
+	for i, key := range keys {
+		traceCtx, observer := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+		defer func() { observer.end(traceCtx, outcomes[i].Err) }()
+		if ids[i], outcomes[i].Err = c.requestIDs.generate(); outcomes[i].Err == nil {
+			work = append(work, batchItem{
+				index: i, partitionKey: key.Partition, requestBytes: len(key.Partition) + len(key.Sort) + 32,
+			})
+		}
+	}
+	send := func(
+		ctx context.Context, e *endpoint, group []batchItem, opts ...grpc.CallOption,
+	) ([]batchReply[*pb.DeleteResponse], error) {
+		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeProto(c.opts.datacenter)}
+		for _, w := range group {
+			request.Items = append(request.Items, &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]})
+		}
+		return e.sendBatchDelete(ctx, request, opts...)
+	}
+	runWriteBatch(ctx, c, op, work, ids, outcomes, send, func(id RequestID, r *pb.DeleteResponse) *Written {
+		return writtenFromProto(id, r)
+	})
+}
+
+// sendBatchDelete sends one attempt of a batch of deletes. If the node runs a release without
+// KV.BatchDelete, it sends the deletes individually.
+func (e *endpoint) sendBatchDelete(
+	ctx context.Context, r *pb.BatchDeleteRequest, opts ...grpc.CallOption,
+) ([]batchReply[*pb.DeleteResponse], error) {
+	reply, err := e.kv.BatchDelete(ctx, r, opts...)
+	if status.Code(err) != codes.Unimplemented {
+		return toBatchReplies(reply.GetResults(), (*pb.BatchDeleteResult).GetOk, (*pb.BatchDeleteResult).GetError), err
+	}
+	replies := make([]batchReply[*pb.DeleteResponse], len(r.GetItems()))
+	workers.ParallelFor(len(replies), func(i int) {
+		item := r.GetItems()[i]
+		response, err := e.sendDelete(ctx, &pb.DeleteRequest{
+			Bucket: r.GetBucket(), Key: item.GetKey(), RequestId: item.GetRequestId(), Options: r.GetOptions(),
+		})
+		if replies[i].response = response; err != nil {
+			replies[i].err = status.Convert(err).Proto()
+		}
+	})
+	return replies, nil
+}

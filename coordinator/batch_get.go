@@ -1,0 +1,172 @@
+package coordinator
+
+import (
+	"context"
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/ring"
+)
+
+// GetBatchRequest is a read of many items in one bucket. Its settings are those of GetRequest.
+type GetBatchRequest struct {
+	Bucket uint64
+	Group  int
+	R      int
+	Policy causal.Policy
+	Items  []causal.ItemKey
+}
+
+// GetBatchResult is the result of one read in a batch.
+type GetBatchResult struct {
+	// OK is true if a read quorum agreed on the item. Otherwise the caller must read it with Get.
+	OK bool
+	GetResult
+}
+
+// GetBatch reads many items from the local replica, and asks each other owner that the read quorums
+// need for all its digests in one message. It returns one result per item.
+func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBatchResult {
+	results := make([]GetBatchResult, len(req.Items))
+	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
+	if placer == nil || c.beginRequest() != nil {
+		return results
+	}
+	defer c.runningWork.Done()
+	b := &getBatch{c: c, placer: placer, level: req.R}
+	for i, item := range req.Items {
+		b.add(i, item)
+	}
+	answers := b.requestDigests(ctx)
+	local := c.batches.ReadLocalBatch(ctx, placer.scope, b.keys)
+	b.compareDigests(ctx, answers, local)
+	now := c.clock.Peek()
+	for i, item := range b.items {
+		if local[i].OK && item.numMatches == len(item.plan.remoteOwners) {
+			results[item.index] = GetBatchResult{
+				OK: true, GetResult: GetResult{State: local[i].State, AsOf: now, Count: item.plan.count},
+			}
+		}
+	}
+	return results
+}
+
+// getBatch is the state of the reads that a batch handles.
+type getBatch struct {
+	c      *Coordinator
+	placer *batchPlacer
+	level  int
+	// plans has one entry per placement. It is nil if a batch cannot read the placement's items.
+	plans    []*batchReadPlan
+	items    []getBatchItem
+	keys     []causal.ItemKey // parallel to items
+	messages []*digestMessage
+}
+
+// batchReadPlan names the owners that form a read quorum together with this node.
+type batchReadPlan struct {
+	remoteOwners []ring.NodeID
+	count        quorum.Count // the quorum's size once all have answered
+}
+
+type getBatchItem struct {
+	index      int // in GetBatchRequest.Items
+	plan       *batchReadPlan
+	numMatches int // remote owners whose digest equals the local one
+}
+
+// digestMessage is a request to one owner for the digests of several items.
+type digestMessage struct {
+	from    ring.NodeID
+	items   []int       // indexes in getBatch.items
+	digests []BatchRead // the answer, parallel to items; nil if the request failed
+}
+
+// add includes the request's item at index, if a batch can read it.
+func (b *getBatch) add(index int, key causal.ItemKey) {
+	at := b.placer.place(ring.TokenOf(key.Bucket, key.Partition))
+	if at == len(b.plans) {
+		b.plans = append(b.plans, b.plan(b.placer.placements[at]))
+	}
+	plan := b.plans[at]
+	if plan == nil {
+		return
+	}
+	for _, owner := range plan.remoteOwners {
+		at := slices.IndexFunc(b.messages, func(m *digestMessage) bool { return m.from == owner })
+		if at < 0 {
+			at, b.messages = len(b.messages), append(b.messages, &digestMessage{from: owner})
+		}
+		b.messages[at].items = append(b.messages[at].items, len(b.items))
+	}
+	b.items, b.keys = append(b.items, getBatchItem{index: index, plan: plan}), append(b.keys, key)
+}
+
+// plan chooses the replicas for the items with placement pl, by running Get's state machine for the
+// case in which they all agree. It returns nil unless this node would supply the state.
+func (b *getBatch) plan(pl *placement) *batchReadPlan {
+	if !b.placer.isCommonCase(pl) {
+		return nil
+	}
+	candidates, quorumPlan, err := b.c.planRead("get", pl, b.level, true)
+	if err != nil {
+		return nil
+	}
+	tally, plan := quorum.NewGet(quorumPlan), &batchReadPlan{}
+	for _, action := range tally.Start() {
+		node, full := candidates[action.Replica].node, action.Kind == quorum.ReadFull
+		if full != (node == b.c.self) {
+			return nil
+		}
+		if !full {
+			plan.remoteOwners = append(plan.remoteOwners, node)
+		}
+		tally.RecordReply(action.Replica, full, causal.Digest{})
+	}
+	if tally.Verdict() != quorum.Agreed {
+		return nil
+	}
+	plan.count = pl.reportedCount(tally.WorstSetProgress(), tally.ProgressForSet)
+	return plan
+}
+
+// requestDigests sends the messages. The returned channel receives each one when it is answered.
+func (b *getBatch) requestDigests(ctx context.Context) <-chan *digestMessage {
+	answers, msgCtx := make(chan *digestMessage, len(b.messages)), b.c.messageContext(ctx)
+	for _, m := range b.messages {
+		keys := make([]causal.ItemKey, len(m.items))
+		for i, item := range m.items {
+			keys[i] = b.keys[item]
+		}
+		b.c.batches.ReadDigests(msgCtx, m.from, b.placer.scope, keys, func(digests []BatchRead, err error) {
+			if err == nil {
+				m.digests = digests
+			}
+			answers <- m
+		})
+	}
+	return answers
+}
+
+// compareDigests counts the matches of each item, until all owners have answered or time runs out.
+func (b *getBatch) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchRead) {
+	timer := newBatchTimer(ctx)
+	defer timer.Stop()
+	for range b.messages {
+		select {
+		case m := <-answers:
+			for i, remote := range m.digests {
+				if item := m.items[i]; remote.OK && remote.Digest == local[item].Digest {
+					b.items[item].numMatches++
+				}
+			}
+		case <-timer.C:
+			return
+		case <-ctx.Done():
+			return
+		case <-b.c.closeCtx.Done():
+			return
+		}
+	}
+}

@@ -1,0 +1,364 @@
+package coordinator
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// maxChunkItems and maxChunkBytes limit a chunk, the part of a batch that shares one storage
+	// batch and one message per owner. maxChunkItems must not exceed storage.MaxBatchPuts.
+	maxChunkItems = 512
+	maxChunkBytes = 1 << 20
+	// maxBatchedValueBytes is the size above which a value gains nothing from a batch.
+	maxBatchedValueBytes = 64 << 10
+)
+
+// PutBatchRequest is a write of many items in one bucket. Its settings are those of PutRequest.
+type PutBatchRequest struct {
+	Bucket uint64
+	Group  int
+	W      int
+	Policy causal.Policy
+	Strict bool
+	Sync   bool
+	Writes []BatchWrite
+}
+
+// BatchStatus tells how far PutBatch got with a write.
+type BatchStatus uint8
+
+const (
+	// NotAttempted means that the write had no effect.
+	NotAttempted BatchStatus = iota
+	// Attempted means that the write may take effect, but is not known to have reached its quorum.
+	Attempted
+	// Succeeded means that the write reached its quorum.
+	Succeeded
+)
+
+// PutBatchResult is the result of one write in a batch.
+type PutBatchResult struct {
+	Status BatchStatus
+	// PutResult is valid if Status is Succeeded.
+	PutResult
+	// OnlyVersionAcks is the number of owners that confirmed that the new version is the item's only
+	// one. It is zero if any owner that acknowledged the write did not confirm that.
+	OnlyVersionAcks int
+}
+
+// PutBatch creates the versions of many writes in one storage batch, and sends each other owner one
+// message with all its items. It returns one result per write, once every write has succeeded or
+// cannot succeed in this batch.
+//
+// The caller must pass every write that did not succeed to DispatchPut, with the same request ID,
+// and with MayHaveApplied set if its status is Attempted. As with Put, an owner that misses a write
+// receives it through hinted handoff.
+func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBatchResult {
+	results := make([]PutBatchResult, len(req.Writes))
+	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync})
+	if placer == nil || c.beginRequest() != nil {
+		return results
+	}
+	defer c.runningWork.Done()
+	req.Strict = req.Strict || ring.IsPerDatacenter(req.W)
+	var chunks []*putChunk
+	for pending := placer.placeWrites(req.Writes); len(pending) > 0; {
+		chunk := newPutChunk(c, placer, &req)
+		pending = chunk.fill(pending)
+		if chunk.start(ctx, results) {
+			chunks = append(chunks, chunk)
+		}
+	}
+	timer := newBatchTimer(ctx)
+	defer timer.Stop()
+	waitedTooLong := false
+	for _, chunk := range chunks {
+		waitedTooLong = chunk.awaitQuorums(ctx, timer.C, waitedTooLong)
+		chunk.report(results)
+		c.spawn(chunk.finish)
+	}
+	return results
+}
+
+// placedWrite is a write that a batch may handle.
+type placedWrite struct {
+	token     ring.Token
+	index     int // in PutBatchRequest.Writes
+	placement int // index in batchPlacer.placements
+}
+
+// placeWrites returns the writes that a batch may handle, sorted by key. Large values are excluded,
+// including those that Put would relay to another datacenter.
+func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
+	maxValueBytes := maxBatchedValueBytes
+	if isMultiDatacenter(p.epoch) {
+		maxValueBytes = minRelayBytes
+	}
+	placed := make([]placedWrite, 0, len(writes))
+	for i := range writes {
+		token := ring.TokenOf(p.scope.Bucket, writes[i].Item.Partition)
+		at := p.place(token)
+		if len(writes[i].Write.Value) <= maxValueBytes && p.isCommonCase(p.placements[at]) {
+			placed = append(placed, placedWrite{token: token, index: i, placement: at})
+		}
+	}
+	slices.SortFunc(placed, func(a, b placedWrite) int {
+		if a.token != b.token {
+			return cmp.Compare(a.token, b.token)
+		}
+		x, y := &writes[a.index].Item, &writes[b.index].Item
+		return cmp.Or(bytes.Compare(x.Partition, y.Partition), bytes.Compare(x.Sort, y.Sort), a.index-b.index)
+	})
+	return placed
+}
+
+// putChunk is the state of a chunk's writes. One goroutine at a time uses it.
+type putChunk struct {
+	c      *Coordinator
+	placer *batchPlacer
+	req    *PutBatchRequest
+	// tallies has one state machine per placement, because all items of a placement are sent in the
+	// same messages. An entry is nil if the chunk has no such item.
+	tallies []*quorum.Put
+	items   []chunkItem
+	states  []BatchState // parallel to items
+
+	msgCtx   context.Context
+	messages []*chunkMessage
+	answers  chan chunkAnswer // has capacity for all messages
+	inFlight int
+}
+
+type chunkItem struct {
+	placedWrite
+	failed          bool // an owner failed to store the write
+	onlyVersionAcks int
+}
+
+// chunkMessage is a chunk's write to one owner, which may be this node.
+type chunkMessage struct {
+	to       ring.NodeID
+	items    []int          // indexes in putChunk.items
+	outcomes []WriteOutcome // parallel to items; nil unless the owner answered successfully
+}
+
+type chunkAnswer struct {
+	message  *chunkMessage
+	outcomes []WriteOutcome // nil if the message failed
+}
+
+func newPutChunk(c *Coordinator, placer *batchPlacer, req *PutBatchRequest) *putChunk {
+	return &putChunk{c: c, placer: placer, req: req, tallies: make([]*quorum.Put, len(placer.placements))}
+}
+
+// fill adds a prefix of pending to the chunk and returns the rest. It drops the writes that Put
+// would reject.
+func (k *putChunk) fill(pending []placedWrite) []placedWrite {
+	k.items = make([]chunkItem, 0, min(len(pending), maxChunkItems))
+	for size := 0; len(pending) > 0 && len(k.items) < maxChunkItems && size < maxChunkBytes; pending = pending[1:] {
+		w := pending[0]
+		if k.tallies[w.placement] == nil {
+			k.tallies[w.placement] = k.newTally(k.placer.placements[w.placement])
+		}
+		if k.tallies[w.placement] != nil {
+			write := &k.req.Writes[w.index]
+			size += len(write.Item.Partition) + len(write.Item.Sort) + len(write.Write.Value)
+			k.items = append(k.items, chunkItem{placedWrite: w})
+		}
+	}
+	return pending
+}
+
+// newTally returns the state machine for the writes with placement pl, or nil if they cannot reach
+// their quorum. The plan is strict, because a batch uses no fallbacks.
+func (k *putChunk) newTally(pl *placement) *quorum.Put {
+	if pl.dcQuorums == nil && pl.initDatacenterQuorums("put", k.req.W, k.c.self) != nil {
+		return nil
+	}
+	tally := quorum.NewPut(pl.putPlan(k.req.W, true))
+	if _, rejected := tally.ShouldReject(); rejected {
+		return nil
+	}
+	return tally
+}
+
+// start creates the versions, marks their writes as attempted and sends the messages. It returns
+// false if it sent nothing.
+func (k *putChunk) start(ctx context.Context, results []PutBatchResult) bool {
+	if len(k.items) == 0 {
+		return false
+	}
+	writes := make([]BatchWrite, len(k.items))
+	for i := range k.items {
+		writes[i] = k.req.Writes[k.items[i].index]
+	}
+	created, err := k.c.batches.CreateVersions(ctx, k.placer.scope, writes)
+	for i := range k.items {
+		if err == nil && created.States[i].Written || err != nil && k.c.local.IsDiskFailure(err) {
+			results[k.items[i].index].Status = Attempted
+		}
+	}
+	if err != nil {
+		return false
+	}
+	k.states, k.msgCtx = created.States, k.c.messageContext(ctx)
+	k.groupByOwner()
+	k.answers, k.inFlight = make(chan chunkAnswer, len(k.messages)), len(k.messages)
+	for _, m := range k.messages {
+		k.send(m, created)
+	}
+	return len(k.messages) > 0
+}
+
+// groupByOwner builds one message for each owner of a written item.
+func (k *putChunk) groupByOwner() {
+	for i := range k.items {
+		if !k.states[i].Written {
+			continue
+		}
+		pl := k.placer.placements[k.items[i].placement]
+		for _, owner := range pl.nodes[:pl.numOwners] {
+			at := slices.IndexFunc(k.messages, func(m *chunkMessage) bool { return m.to == owner })
+			if at < 0 {
+				at, k.messages = len(k.messages), append(k.messages, &chunkMessage{to: owner})
+			}
+			k.messages[at].items = append(k.messages[at].items, i)
+		}
+	}
+}
+
+func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
+	done := func(outcomes []WriteOutcome, err error) {
+		if err != nil {
+			outcomes = nil
+		}
+		k.answers <- chunkAnswer{m, outcomes}
+	}
+	if m.to == k.c.self {
+		created.NotifyWhenDurable(done)
+		return
+	}
+	states := make([]*BatchState, len(m.items))
+	for i, item := range m.items {
+		states[i] = &k.states[item]
+	}
+	k.c.batches.WriteBatch(k.msgCtx, m.to, k.placer.scope, states, done)
+}
+
+// record applies an owner's answer. A failure at any owner sends the item to Put, even if the other
+// owners would form a quorum, because Put can then use a fallback.
+func (k *putChunk) record(a chunkAnswer) {
+	m := a.message
+	m.outcomes = a.outcomes
+	k.inFlight--
+	for i, index := range m.items {
+		item := &k.items[index]
+		switch {
+		case m.outcomes == nil || m.outcomes[i] == WriteFailed:
+			item.failed = true
+		case m.outcomes[i] == WriteOnlyVersion:
+			item.onlyVersionAcks++
+		}
+	}
+	// The tallies count every answer as an acknowledgment, which it is for all items that have not
+	// failed.
+	for i, tally := range k.tallies {
+		if tally != nil {
+			tally.Ack(slices.Index(k.placer.placements[i].nodes, m.to))
+		}
+	}
+}
+
+// isWaiting reports whether any item still needs acknowledgments. With skipSloppy, it ignores the
+// items for which Put could use a fallback instead of a silent owner.
+func (k *putChunk) isWaiting(skipSloppy bool) bool {
+	for i := range k.items {
+		item := &k.items[i]
+		pl := k.placer.placements[item.placement]
+		if !k.states[i].Written || item.failed || skipSloppy && !k.req.Strict && len(pl.nodes) > pl.numOwners {
+			continue
+		}
+		if k.tallies[item.placement].Verdict() == quorum.PutPending {
+			return true
+		}
+	}
+	return false
+}
+
+// awaitQuorums records answers until no item is waiting or the request ends. timedOut tells whether
+// timeout has already fired, and so does the result.
+func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, timedOut bool) bool {
+	for len(k.answers) > 0 || k.isWaiting(timedOut) {
+		select {
+		case a := <-k.answers:
+			k.record(a)
+		case <-timeout:
+			timedOut = true
+		case <-ctx.Done():
+			return timedOut
+		case <-k.c.closeCtx.Done():
+			return timedOut
+		}
+	}
+	return timedOut
+}
+
+// report fills in the results of the writes that have reached their quorum.
+func (k *putChunk) report(results []PutBatchResult) {
+	counts := make([]*quorum.Count, len(k.tallies)) // nil unless the placement has its quorum
+	for i, tally := range k.tallies {
+		if tally != nil && tally.Verdict() == quorum.PutSucceeded {
+			counts[i] = new(k.placer.placements[i].reportedCount(tally.WorstSetProgress(), tally.ProgressForSet))
+		}
+	}
+	for i := range k.items {
+		item, state := &k.items[i], &k.states[i]
+		if !state.Written || item.failed || counts[item.placement] == nil {
+			continue
+		}
+		r := &results[item.index]
+		r.Status, r.Version, r.State, r.Count = Succeeded, state.Version, state.State, *counts[item.placement]
+		if item.onlyVersionAcks >= r.Received {
+			r.OnlyVersionAcks = item.onlyVersionAcks
+		}
+	}
+}
+
+// finish waits for the remaining answers, and stores a hint for each write that an owner missed.
+func (k *putChunk) finish() {
+	deadline, _ := k.msgCtx.Deadline()
+	timer := time.NewTimer(time.Until(deadline)) // the local disk may stall
+	defer timer.Stop()
+	for waiting := true; waiting && k.inFlight > 0; {
+		select {
+		case a := <-k.answers:
+			k.record(a)
+		case <-timer.C:
+			waiting = false
+		case <-k.c.closeCtx.Done():
+			waiting = false
+		}
+	}
+	for _, m := range k.messages {
+		if m.to == k.c.self {
+			continue // the local replica has the writes, even if they are not yet durable
+		}
+		var missed []causal.ItemKey
+		for i, item := range m.items {
+			if m.outcomes == nil || m.outcomes[i] == WriteFailed {
+				missed = append(missed, k.states[item].Item)
+			}
+		}
+		// Concurrent hints share their fsyncs.
+		workers.ParallelFor(len(missed), func(i int) { k.c.storeHint(missed[i], m.to, k.placer.scope.Epoch) })
+	}
+}

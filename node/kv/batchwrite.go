@@ -1,0 +1,265 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+
+	spb "google.golang.org/genproto/googleapis/rpc/status"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// maxBatchItems is the maximum number of items in a batch request, as documented in kv.proto.
+const maxBatchItems = 1000
+
+// BatchPut writes many items. Each item succeeds or fails independently.
+func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.BatchPutResponse, error) {
+	items := req.GetItems()
+	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
+	if err != nil {
+		return nil, err
+	}
+	for i, item := range items {
+		b.addPut(i, item)
+	}
+	b.run(ctx)
+	b.runRemaining(ctx, func(i int) *pb.Forward {
+		return &pb.Forward{Request: &pb.Forward_Put{Put: &pb.PutRequest{
+			Bucket: req.GetBucket(), Key: items[i].GetKey(), Value: items[i].GetValue(), Context: items[i].GetContext(),
+			RequestId: items[i].GetRequestId(), Options: req.GetOptions(), Ttl: items[i].GetTtl(),
+		}}}
+	})
+	resp := &pb.BatchPutResponse{Results: make([]*pb.BatchPutResult, len(items))}
+	for i, o := range b.outcomes {
+		if resp.Results[i] = new(pb.BatchPutResult); o.err != nil {
+			resp.Results[i].Result = &pb.BatchPutResult_Error{Error: s.itemStatus(o.err)}
+		} else {
+			resp.Results[i].Result = &pb.BatchPutResult_Ok{Ok: o.response}
+		}
+	}
+	return resp, nil
+}
+
+// BatchDelete deletes many items. Each item succeeds or fails independently.
+func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (*pb.BatchDeleteResponse, error) {
+	items := req.GetItems()
+	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
+	if err != nil {
+		return nil, err
+	}
+	for i, item := range items {
+		token := item.GetContext()
+		if len(token) == 0 {
+			token = wildcardContext
+		}
+		b.add(i, item.GetKey(), token, item.GetRequestId(), causal.Write{Tombstone: true})
+	}
+	b.run(ctx)
+	b.runRemaining(ctx, func(i int) *pb.Forward {
+		return &pb.Forward{Request: &pb.Forward_Delete{Delete: &pb.DeleteRequest{
+			Bucket: req.GetBucket(), Key: items[i].GetKey(), Context: items[i].GetContext(),
+			RequestId: items[i].GetRequestId(), Options: req.GetOptions(),
+		}}}
+	})
+	resp := &pb.BatchDeleteResponse{Results: make([]*pb.BatchDeleteResult, len(items))}
+	for i, o := range b.outcomes {
+		if resp.Results[i] = new(pb.BatchDeleteResult); o.err != nil {
+			resp.Results[i].Result = &pb.BatchDeleteResult_Error{Error: s.itemStatus(o.err)}
+		} else {
+			resp.Results[i].Result = &pb.BatchDeleteResult_Ok{Ok: putToDeleteResponse(o.response)}
+		}
+	}
+	return resp, nil
+}
+
+// itemStatus converts the error of one item in a batch.
+func (s *Service) itemStatus(err error) *spb.Status {
+	return status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto()
+}
+
+// writeBatch executes the items of a BatchPut or BatchDelete. It passes the valid, ordinary writes
+// to Coordinator.PutBatch. All others, and those that PutBatch does not complete, are executed like
+// single requests, which also produces their errors.
+type writeBatch struct {
+	s *Service
+	// common holds the settings that all items share. It is nil if the request's bucket or options
+	// rule out PutBatch.
+	common *write
+
+	writes  []coordinator.BatchWrite
+	indexes []int // parallel to writes: the position of each in the request
+	// wildcards lists the positions in writes whose causal context has yet to be read.
+	wildcards []int
+	outcomes  []writeOutcome // one per item of the request
+}
+
+// writeOutcome is the state of one item of a batch. The item is complete if response or err is set.
+type writeOutcome struct {
+	response *pb.PutResponse
+	err      error
+	// attempted is set if PutBatch may have applied the write without completing it.
+	attempted *coordinator.BatchWrite
+}
+
+func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteOptions, n int) (*writeBatch, error) {
+	if n > maxBatchItems {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"too many items in the batch: %d (maximum %d)", n, maxBatchItems)
+	}
+	b := &writeBatch{
+		s: s, outcomes: make([]writeOutcome, n), writes: make([]coordinator.BatchWrite, 0, n), indexes: make([]int, 0, n),
+	}
+	if n == 0 || o.GetExplain() {
+		return b, nil
+	}
+	if found, err := s.buckets.Bucket(ctx, bucket); err == nil && found.Policy != causal.Linear {
+		b.common, _ = s.checkWriteOptions(found, o) // the single-item path reports an error
+	}
+	return b, nil
+}
+
+// addPut adds the request's item at index i, unless it must be executed like a single request.
+func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
+	if b.common == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
+		return
+	}
+	if ttl, keep, err := resolveWriteTTL(b.common.bucket, item.GetTtl()); err == nil && !keep {
+		b.add(i, item.GetKey(), item.GetContext(), item.GetRequestId(), causal.Write{Value: item.GetValue(), TTL: ttl})
+	}
+}
+
+// add is addPut for any write. content holds the value and TTL, or marks a tombstone.
+func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, content causal.Write) {
+	if b.common == nil {
+		return
+	}
+	w, wildcard := write{Write: content}, bytes.Equal(token, wildcardContext)
+	if w.KeepFullHistory = b.common.KeepFullHistory; wildcard {
+		token = nil
+	}
+	requestID, err := b.s.ensureRequestID(requestID)
+	if err == nil {
+		w.key, err = ParseItemKey(b.common.bucket, key)
+	}
+	if err != nil || b.s.parseCausality(&w, token, requestID) != nil {
+		return
+	}
+	if wildcard {
+		b.wildcards = append(b.wildcards, len(b.writes))
+	}
+	b.writes, b.indexes = append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.indexes, i)
+}
+
+// run executes the writes that were added.
+func (b *writeBatch) run(ctx context.Context) {
+	if b.resolveWildcards(ctx); len(b.writes) == 0 {
+		return
+	}
+	w := *b.common
+	results := b.s.coordinator.PutBatch(ctx, coordinator.PutBatchRequest{
+		Bucket: w.bucket.ID, Group: w.bucket.Group, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
+		Sync: w.sync, Writes: b.writes,
+	})
+	readQuorum := b.readQuorum()
+	for i := range results {
+		switch r, o := &results[i], &b.outcomes[b.indexes[i]]; r.Status {
+		case coordinator.Succeeded:
+			w.key = b.writes[i].Item
+			o.response = b.s.writeResponse(&w, &r.PutResult, nil)
+			o.response.OnlyVersion = r.OnlyVersionAcks >= readQuorum
+		case coordinator.Attempted:
+			o.attempted = &b.writes[i]
+		}
+	}
+}
+
+// readQuorum returns a number of owners that satisfies the request's or the bucket's read
+// consistency level, whichever owners they are.
+func (b *writeBatch) readQuorum() int {
+	bucket, o := b.common.bucket, b.common.options
+	r, err := b.s.resolveRequestLevel("R", o.GetR(), bucket.R, bucket.N, o.GetDatacenter())
+	if err != nil || ring.IsPerDatacenter(r) {
+		return bucket.N
+	}
+	return max(1, ring.RequiredResponses(r, bucket.N))
+}
+
+// resolveWildcards reads the causal contexts of the writes that replace all existing versions. It
+// removes the writes whose items GetBatch could not read.
+func (b *writeBatch) resolveWildcards(ctx context.Context) {
+	if len(b.wildcards) == 0 {
+		return
+	}
+	bucket := b.common.bucket
+	req := coordinator.GetBatchRequest{Bucket: bucket.ID, Group: bucket.Group, Policy: bucket.Policy}
+	for _, at := range b.wildcards {
+		req.Items = append(req.Items, b.writes[at].Item)
+	}
+	reads := make([]coordinator.GetBatchResult, len(req.Items))
+	if levels, err := b.s.preReadLevels(b.common, b.common.options); err == nil {
+		req.R = levels[0]
+		reads = b.s.coordinator.GetBatch(ctx, req)
+	}
+	unread := make([]bool, len(b.writes))
+	for i, at := range b.wildcards {
+		w := write{Write: b.writes[at].Write}
+		w.setOverwriteContext(reads[i].State)
+		b.writes[at].Write, unread[at] = w.Write, !reads[i].OK
+	}
+	kept := 0
+	for at := range b.writes {
+		if !unread[at] {
+			b.writes[kept], b.indexes[kept] = b.writes[at], b.indexes[at]
+			kept++
+		}
+	}
+	b.writes, b.indexes = b.writes[:kept], b.indexes[:kept]
+}
+
+// runRemaining concurrently executes the incomplete items like single requests. request returns
+// the single request for an item.
+func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.Forward) {
+	var remaining []int
+	for i := range b.outcomes {
+		if b.outcomes[i].response == nil {
+			remaining = append(remaining, i)
+		}
+	}
+	b.s.workers.ParallelFor(len(remaining), func(k int) {
+		o, req := &b.outcomes[remaining[k]], request(remaining[k])
+		o.response, o.err = workers.Await(func(done func(*pb.PutResponse, error)) {
+			switch {
+			case o.attempted != nil:
+				b.retry(ctx, o.attempted, req, done)
+			case req.GetPut() != nil:
+				b.s.startPut(ctx, req.GetPut(), done)
+			default:
+				b.s.startDelete(ctx, req.GetDelete(), func(resp *pb.DeleteResponse, err error) {
+					done(deleteToPutResponse(resp), err)
+				})
+			}
+		})
+	})
+}
+
+// retry dispatches a write that PutBatch attempted. It keeps the request ID and causal context of
+// that attempt, so that both count as one write.
+func (b *writeBatch) retry(
+	ctx context.Context, attempted *coordinator.BatchWrite, req *pb.Forward, done func(*pb.PutResponse, error),
+) {
+	w := *b.common
+	w.key, w.Write, w.mayHaveApplied = attempted.Item, attempted.Write, true
+	id, token := w.RequestID[:], b.s.keys.Sealer().Seal(w.key, w.Context)
+	if put := req.GetPut(); put != nil {
+		put.RequestId, put.Context = id, token
+	} else {
+		req.GetDelete().RequestId, req.GetDelete().Context = id, token
+	}
+	b.s.dispatchWrite(ctx, &w, req, done)
+}

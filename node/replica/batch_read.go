@@ -1,0 +1,107 @@
+package replica
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/admission"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// readsPerWorker is the number of a batch's reads that run sequentially. Spreading a batch over
+	// several workers lets their disk reads overlap.
+	readsPerWorker = 64
+	// maxBatchReadBytes bounds the states that a batch reads. They are not charged to the memory
+	// quota until the batch returns.
+	maxBatchReadBytes = 4 << 20
+)
+
+// ReadLocalBatch implements coordinator.BatchReplicas.
+func (p *Replicas) ReadLocalBatch(
+	ctx context.Context, scope coordinator.BatchScope, items []causal.ItemKey,
+) []coordinator.BatchRead {
+	return p.readBatch(ctx, coordinator.ReadRequest{
+		Group: scope.Group, Epoch: scope.Epoch, MaxBytes: admission.MaxSmallValueBytes,
+	}, items)
+}
+
+// readBatch performs req for each item, with the checks of a single read.
+func (r *replica) readBatch(
+	ctx context.Context, req coordinator.ReadRequest, items []causal.ItemKey,
+) []coordinator.BatchRead {
+	epoch, out := r.cluster.Epoch(), make([]coordinator.BatchRead, len(items))
+	var bytesRead atomic.Int64
+	r.workers.ParallelFor((len(items)+readsPerWorker-1)/readsPerWorker, func(worker int) {
+		req, end := req, min((worker+1)*readsPerWorker, len(items))
+		for i := worker * readsPerWorker; i < end && bytesRead.Load() < maxBatchReadBytes && ctx.Err() == nil; i++ {
+			req.Item = items[i]
+			key := StorageKey(req.Item)
+			reply, commit, err := r.startRead(epoch, key, req, readOptions{})
+			if err != nil || reply.Incomplete || commit.Wait(ctx) != nil ||
+				r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group) != nil {
+				continue
+			}
+			out[i] = coordinator.BatchRead{OK: true, Digest: reply.Digest, State: reply.State}
+			bytesRead.Add(int64(reply.State.Size()))
+		}
+	})
+	return out
+}
+
+// ReadDigests implements coordinator.BatchReplicas.
+func (p *Replicas) ReadDigests(
+	ctx context.Context, from ring.NodeID, scope coordinator.BatchScope, items []causal.ItemKey,
+	done func([]coordinator.BatchRead, error),
+) {
+	m := &pb.ReadDigests{
+		BucketId: scope.Bucket, N: uint32(scope.Group),
+		PartitionKeys: make([][]byte, len(items)), SortKeys: make([][]byte, len(items)),
+	}
+	for i, item := range items {
+		m.PartitionKeys[i], m.SortKeys[i] = item.Partition, item.Sort
+	}
+	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_ReadDigests{ReadDigests: m}}
+	p.peers.StartCall(ctx, from, req, func(reply *pb.PeerReply, err error) {
+		digests := reply.GetReadDigests().GetDigests()
+		if err == nil && len(digests) != len(items) {
+			err = rpcerr.MalformedReply(p.cluster.Name(from), "the wrong number of digests for a batch")
+		}
+		reads := make([]coordinator.BatchRead, len(digests))
+		for i, digest := range digests {
+			reads[i].OK = len(digest) == len(reads[i].Digest)
+			copy(reads[i].Digest[:], digest)
+		}
+		done(reads, err)
+	})
+}
+
+// ServeReadDigests serves a read of the digests of many items.
+func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+	m := req.GetReadDigests()
+	err := checkBatchLengths(len(m.GetPartitionKeys()), len(m.GetSortKeys()))
+	if err != nil {
+		return nil, err
+	}
+	items := make([]causal.ItemKey, len(m.GetPartitionKeys()))
+	for i := range items {
+		items[i], err = s.decodeItemKey(&pb.ItemAddress{
+			BucketId: m.GetBucketId(), PartitionKey: m.PartitionKeys[i], SortKey: m.SortKeys[i],
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	reads := s.readBatch(ctx, coordinator.ReadRequest{Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true}, items)
+	reply := &pb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
+	for i := range reads {
+		if reads[i].OK {
+			reply.Digests[i] = reads[i].Digest[:]
+		}
+	}
+	return &pb.PeerReply{Body: &pb.PeerReply_ReadDigests{ReadDigests: reply}}, nil
+}

@@ -1,0 +1,212 @@
+package replica
+
+import (
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// maxBatchItems is the maximum number of items in a WriteBatch or ReadDigests request.
+const maxBatchItems = 1000
+
+// SupportsBatches implements coordinator.BatchReplicas.
+func (p *Replicas) SupportsBatches() bool {
+	return p.cluster.Snapshot().MembersSupport(metadata.FeatureBatches)
+}
+
+// CreateVersions implements coordinator.BatchReplicas. The epoch checks are those of CreateVersion.
+func (r *replica) CreateVersions(
+	ctx context.Context, scope coordinator.BatchScope, writes []coordinator.BatchWrite,
+) (coordinator.CreatedBatch, error) {
+	epoch, puts := r.cluster.Epoch(), make([]storage.PutRequest, len(writes))
+	for i := range writes {
+		puts[i] = storage.PutRequest{
+			Key: StorageKey(writes[i].Item), Policy: scope.Policy, Write: writes[i].Write, Sync: scope.Sync,
+			Group: scope.Group, Epoch: scope.Epoch,
+		}
+		partition := epoch.PartitionOf(ring.Token(puts[i].Key.Token))
+		if err := r.checkEpoch(epoch, scope.Epoch, partition, scope.Bucket, scope.Group); err != nil {
+			return coordinator.CreatedBatch{}, err
+		}
+	}
+	complete := make([]bool, len(puts))
+	for i := range puts {
+		complete[i] = r.isComplete(epoch, scope.Group, puts[i].Key.Token)
+	}
+	results, commit, err := r.store.PutBatch(ctx, puts)
+	for r.raiseClockBound(ctx, &err) {
+		results, commit, err = r.store.PutBatch(ctx, puts)
+	}
+	if err != nil {
+		return coordinator.CreatedBatch{}, err
+	}
+	states := make([]coordinator.BatchState, len(writes))
+	for i := range results {
+		if res := &results[i]; res.Written {
+			states[i] = coordinator.BatchState{Written: true, Item: writes[i].Item, State: res.State, Version: res.Version}
+		}
+	}
+	notify := func(done func([]coordinator.WriteOutcome, error)) {
+		commit.OnDone(func(err error) {
+			outcomes := make([]coordinator.WriteOutcome, 0, len(results))
+			for i := range results {
+				if results[i].Written {
+					onlyVersion := complete[i] && len(results[i].State.Versions) == 1
+					outcomes = append(outcomes, r.writeOutcome(epoch, scope, puts[i].Key.Token, onlyVersion))
+				}
+			}
+			done(outcomes, err)
+		})
+	}
+	return coordinator.CreatedBatch{States: states, NotifyWhenDurable: notify}, nil
+}
+
+// isComplete reports whether the local replica of a token counts toward read quorums and is not
+// missing items. It must be called before the data is read.
+func (r *replica) isComplete(epoch *ring.Epoch, group int, token uint64) bool {
+	return !r.store.WatermarksFor(group, token).Rebuilding &&
+		!r.MayBeIncomplete(epoch, epoch.PartitionOf(ring.Token(token)), group)
+}
+
+// writeOutcome returns the outcome of a write that was admitted at admitEpoch and is now durable.
+func (r *replica) writeOutcome(
+	admitEpoch *ring.Epoch, scope coordinator.BatchScope, token uint64, onlyVersion bool,
+) coordinator.WriteOutcome {
+	switch {
+	case r.recheckEpoch(admitEpoch, scope.Epoch, ring.Token(token), scope.Bucket, scope.Group) != nil:
+		return coordinator.WriteFailed
+	case onlyVersion:
+		return coordinator.WriteOnlyVersion
+	}
+	return coordinator.WriteStored
+}
+
+// WriteBatch implements coordinator.BatchReplicas.
+func (p *Replicas) WriteBatch(
+	ctx context.Context, to ring.NodeID, scope coordinator.BatchScope, states []*coordinator.BatchState,
+	done func([]coordinator.WriteOutcome, error),
+) {
+	n := len(states)
+	m := &pb.WriteBatch{
+		BucketId: scope.Bucket, N: uint32(scope.Group), Conflict: metadata.PolicyToProto(scope.Policy),
+		Durability:    durabilityProto(scope.Sync),
+		PartitionKeys: make([][]byte, n), SortKeys: make([][]byte, n), States: make([][]byte, n),
+		Timestamps: make([]uint64, n),
+	}
+	encodeStates(states)
+	for i, s := range states {
+		m.PartitionKeys[i], m.SortKeys[i], m.States[i] = s.Item.Partition, s.Item.Sort, s.Encoded
+		m.Timestamps[i] = uint64(s.Version.Dot.HLC)
+	}
+	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
+	p.peers.StartCall(ctx, to, req, func(reply *pb.PeerReply, err error) {
+		got := reply.GetWriteBatch().GetOutcomes()
+		if err == nil && len(got) != n {
+			err = rpcerr.MalformedReply(p.cluster.Name(to), "the wrong number of outcomes for a batch")
+		}
+		outcomes := make([]coordinator.WriteOutcome, len(got))
+		for i, outcome := range got {
+			if outcome == pb.WriteOutcome_WRITE_OUTCOME_STORED || outcome == pb.WriteOutcome_WRITE_OUTCOME_ONLY_VERSION {
+				outcomes[i] = coordinator.WriteOutcome(outcome)
+			}
+		}
+		done(outcomes, err)
+	})
+}
+
+// encodeStates encodes the states that have no encoding yet, in one allocation.
+func encodeStates(states []*coordinator.BatchState) {
+	size := 0
+	for _, s := range states {
+		if s.Encoded == nil {
+			size += s.State.Size()
+		}
+	}
+	buf := make([]byte, 0, size)
+	for _, s := range states {
+		if s.Encoded == nil {
+			s.Encoded = causal.AppendState(buf, s.State)
+			buf = s.Encoded[len(s.Encoded):]
+		}
+	}
+}
+
+// ServeWriteBatch merges the states of a WriteBatch request, with one storage batch and one fsync.
+// Each state passes the checks of a single write.
+func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
+	m, epoch := req.Message.GetWriteBatch(), s.cluster.Epoch()
+	if err := checkBatchLengths(len(m.GetStates()), len(m.GetPartitionKeys()), len(m.GetSortKeys()),
+		len(m.GetTimestamps())); err != nil {
+		req.Fail(rpcerr.ToPeer(err))
+		return
+	}
+	s.lastWriteNanos.Store(time.Now().UnixNano())
+	scope := coordinator.BatchScope{
+		Bucket: m.GetBucketId(), Group: int(m.GetN()), Epoch: req.Message.GetEpoch(),
+		Policy: metadata.PolicyFromProto(m.GetConflict()), Sync: m.GetDurability() != pb.Durability_DURABILITY_MEMORY,
+	}
+	n := len(m.GetStates())
+	merges, indexes, complete := make([]storage.MergeRequest, 0, n), make([]int, 0, n), make([]bool, 0, n)
+	for i := range n {
+		if merge, ok := s.decodeBatchMerge(epoch, scope, m, i); ok {
+			merge.SenderProcessID = from.ProcessID
+			merges, indexes = append(merges, merge), append(indexes, i)
+			complete = append(complete, s.isComplete(epoch, scope.Group, merge.Key.Token))
+		}
+	}
+	errs, commit := s.store.StartMerge(req.Context(), merges)
+	commit.OnDone(func(err error) {
+		if err != nil {
+			req.Fail(rpcerr.ToPeer(err))
+			return
+		}
+		reply := &pb.WriteBatchReply{Outcomes: make([]pb.WriteOutcome, n)}
+		for i, index := range indexes {
+			if merge := &merges[i]; errs[i] == nil {
+				outcome := s.writeOutcome(epoch, scope, merge.Key.Token, complete[i] && merge.OnlyVersion)
+				reply.Outcomes[index] = pb.WriteOutcome(outcome)
+			}
+		}
+		req.Reply(&pb.PeerReply{Body: &pb.PeerReply_WriteBatch{WriteBatch: reply}})
+	})
+}
+
+// decodeBatchMerge decodes and validates item i of m. ok is false if the write must be rejected.
+func (s *Service) decodeBatchMerge(
+	epoch *ring.Epoch, scope coordinator.BatchScope, m *pb.WriteBatch, i int,
+) (_ storage.MergeRequest, ok bool) {
+	w := coordinator.WriteRequest{Group: scope.Group, Epoch: scope.Epoch}
+	var err error
+	w.Item, err = s.decodeItemKey(&pb.ItemAddress{
+		BucketId: scope.Bucket, PartitionKey: m.PartitionKeys[i], SortKey: m.SortKeys[i],
+	})
+	if err == nil {
+		w.State, err = causal.DecodeState(m.States[i])
+	}
+	if err != nil || scope.Policy == causal.Linear || s.checkWrite(epoch, w) != nil {
+		return storage.MergeRequest{}, false
+	}
+	return storage.MergeRequest{
+		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group,
+		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), Batched: true, Sync: scope.Sync, Epoch: scope.Epoch,
+	}, true
+}
+
+// checkBatchLengths validates the lengths of the repeated fields of a batch with n items.
+func checkBatchLengths(n int, others ...int) error {
+	for _, length := range others {
+		if length != n || n > maxBatchItems {
+			return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+				"invalid batch: its fields must have the same length, at most %d", maxBatchItems)
+		}
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"errors"
+
+	"github.com/starling-db/starling/causal"
+)
+
+const (
+	// MaxBatchPuts is the maximum number of puts in one call of PutBatch. It bounds the number of
+	// latches that the call holds, and thus the share of other writes that it delays.
+	MaxBatchPuts = 512
+	// maxBatchReadBytes bounds the stored states that one call of PutBatch loads.
+	maxBatchReadBytes = 4 << 20
+)
+
+// BatchPutResult is the result of one put in a call of PutBatch.
+type BatchPutResult struct {
+	PutResult
+	// Written is false if the put had no effect.
+	Written bool
+}
+
+// PutBatch is Put for many items, with one Pebble batch and one Commit. puts must be sorted by
+// token, with equal keys adjacent. They must have no TTL update and no hint targets, and the same
+// Policy and Sync.
+//
+// PutBatch handles only the common case. It skips a put that is invalid or a retry, that exceeds a
+// limit, that repeats the preceding key, or whose item is corrupt or has a durable actor (see
+// Actors). The caller passes skipped puts to Put, which reports the reason for any failure.
+//
+// The written items are applied atomically. An error means that nothing was written, unless it is a
+// *FailedError. After a *causal.BoundError, the caller may raise the clock's bound and try again.
+func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResult, Commit, error) {
+	if len(puts) == 0 || len(puts) > MaxBatchPuts || puts[0].Policy == causal.Linear {
+		return nil, Commit{}, errors.New("storage: invalid batch of puts")
+	}
+	if err := s.engine.enter(); err != nil {
+		return nil, Commit{}, err
+	}
+	defer s.engine.ops.exit()
+	clock := s.engine.clock.Load()
+	if clock == nil {
+		return nil, Commit{}, ErrNoClock
+	}
+	stripes := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })
+	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
+		return nil, Commit{}, err
+	}
+	defer s.engine.stripes.unlock(stripes...)
+	items := s.loadPutBatch(ctx, puts)
+	// As in put, the open log segment must stay open from choosing the timestamps to applying them.
+	s.segments.mu.RLock()
+	defer s.segments.mu.RUnlock()
+	results, err := s.createVersions(clock, items, puts)
+	if err != nil {
+		return nil, Commit{}, err
+	}
+	c, err := s.applyPutBatch(items, puts, results, stripes)
+	if err != nil {
+		return nil, Commit{}, err
+	}
+	return results, Commit{engine: s.engine, c: c}, nil
+}
+
+// loadPutBatch loads the item of each put and assigns its actor. The entry of a skipped put is nil.
+// The caller must hold the latches.
+func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpdate {
+	reader := pointReader{engine: s.engine}
+	defer reader.close()
+	items, read, loadedBytes := make([]*itemUpdate, len(puts)), reader.read, 0
+	for i := 0; i < len(puts) && loadedBytes < maxBatchReadBytes; i++ {
+		key := &puts[i].Key
+		if key.Validate() != nil || i > 0 && key.equal(&puts[i-1].Key) {
+			continue
+		}
+		it, err := s.items.load(*key, read)
+		if err != nil {
+			continue
+		}
+		loadedBytes += it.old.state.Size()
+		if s.actors.assignActor(ctx, it) == nil && it.new.actorProcessID == s.engine.processID {
+			it.skipCache = !it.exists // a bulk load must not evict the working set
+			items[i] = it
+		}
+	}
+	return items
+}
+
+func (k *Key) equal(o *Key) bool {
+	return k.Token == o.Token && k.Bucket == o.Bucket && bytes.Equal(k.Partition, o.Partition) &&
+		bytes.Equal(k.Sort, o.Sort)
+}
+
+// createVersions computes the new state of each item, without staging it. The caller must hold
+// segments.mu for reading.
+//
+// Choosing a timestamp can finish the open log segment. The timestamps chosen until then belong to
+// the finished segment, which can no longer receive their writes, so createVersions starts over.
+func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []PutRequest) ([]BatchPutResult, error) {
+	results := make([]BatchPutResult, len(puts))
+	for {
+		boundary := s.segments.lastBoundary.Load()
+		for i, it := range items {
+			if it == nil {
+				continue
+			}
+			result, err := s.createVersion(clock, it, puts[i])
+			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
+				return nil, err
+			}
+			results[i] = BatchPutResult{PutResult: result, Written: err == nil && !result.AlreadyApplied}
+		}
+		if s.segments.lastBoundary.Load() == boundary {
+			return results, nil
+		}
+	}
+}
+
+// applyPutBatch stages and applies the items for which a version was created, and completes their
+// results. It clears Written if the disk has no space for an item.
+func (s *Store) applyPutBatch(items []*itemUpdate, puts []PutRequest, results []BatchPutResult, stripes []int) (*commit, error) {
+	stateBytes := 0
+	for i := range results {
+		stateBytes += results[i].State.Size()
+	}
+	b := s.engine.newSizedBatch(len(puts), stateBytes)
+	b.segmentLogLocked = true
+	before := make([]causal.State, len(puts))
+	for i, it := range items {
+		r := &results[i]
+		if r.Written = r.Written && s.engine.space.admit(it.newSize()) == nil; !r.Written {
+			continue
+		}
+		before[i] = it.old.state
+		if err := s.items.stage(b, it, nil, false); err != nil {
+			return nil, errors.Join(err, b.Close())
+		}
+	}
+	if b.Empty() {
+		return nil, b.Close()
+	}
+	c, err := s.engine.apply(b, puts[0].Sync, stripes...)
+	if err != nil {
+		return nil, err
+	}
+	for i := range results {
+		if results[i].Written {
+			s.completePut(&puts[i], before[i], &results[i].PutResult)
+		}
+	}
+	return c, nil
+}
