@@ -8,6 +8,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -19,15 +20,17 @@ import (
 // commit pipeline (commit.go) and the store's goroutines.
 type engine struct {
 	*health
-	opts         Options
-	dir          *directory
-	db           *pebble.DB
-	ingestWriter ingestWriter
-	diskHealth   io.Closer // stops the slow-disk monitor; may be nil
-	syncLog      *syncLog
-	space        *spaceMonitor
-	clock        atomic.Pointer[causal.Clock]
-	hlcBound     monotonicValue // durable upper bound on the clock's timestamps
+	opts            Options
+	dir             *directory
+	db              *pebble.DB
+	ingestWriter    ingestWriter
+	diskHealth      io.Closer // stops the slow-disk monitor; may be nil
+	syncLog         *syncLog
+	space           *spaceMonitor
+	valueSeparation *valueSeparation
+	throttle        writeThrottle
+	clock           atomic.Pointer[causal.Clock]
+	hlcBound        monotonicValue // durable upper bound on the clock's timestamps
 
 	// processID is this process's random ID. A record stores it next to its actor (version vector
 	// ID), so that a later process knows not to reuse that actor. See ActorAllocator.assignActor.
@@ -38,6 +41,7 @@ type engine struct {
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
+	keyFilter    atomic.Pointer[keyFilter] // nil until the first batch of writes
 	merkleLeaves *leafIndex
 	segments     *SegmentLog
 	logPosition  *LogPosition
@@ -131,7 +135,8 @@ func (e *engine) openDatabase() error {
 		return err
 	}
 	sep.blobsVerified.Store(true)
-	e.db, e.diskHealth, e.syncLog = db, diskHealth, syncs
+	e.db, e.diskHealth, e.syncLog, e.valueSeparation = db, diskHealth, syncs, sep
+	e.throttle.start = time.Now()
 	po.EnsureDefaults() // pebble.Open applied the defaults to a copy
 	e.ingestWriter.fs, e.ingestWriter.options = po.FS, po.MakeWriterOptions(0, db.TableFormat())
 	go e.syncLoop()

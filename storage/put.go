@@ -91,6 +91,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	if clock == nil {
 		return PutResult{}, Commit{}, ErrNoClock
 	}
+	s.engine.throttleWrite(ctx, p.storedSize())
 	stripe := stripeIndex(p.Key.Token)
 	if err := s.engine.lockStripes(ctx, stripe); err != nil {
 		return PutResult{}, Commit{}, err

@@ -45,6 +45,12 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 	if clock == nil {
 		return nil, Commit{}, ErrNoClock
 	}
+	sizeBytes := 0
+	for i := range puts {
+		sizeBytes += puts[i].storedSize()
+	}
+	s.engine.throttleWrite(ctx, sizeBytes)
+	s.engine.extendKeyFilter(len(puts))
 	stripes := sortedStripes(len(puts), func(i int) uint64 { return puts[i].Key.Token })
 	if err := s.engine.lockStripes(ctx, stripes...); err != nil {
 		return nil, Commit{}, err

@@ -33,6 +33,9 @@ type pointReader struct {
 
 func (r *pointReader) read(key []byte) (value []byte, err error) {
 	e := r.engine
+	if e.keyFilter.Load().isAbsent(key) {
+		return nil, nil
+	}
 	if r.it == nil {
 		if !bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes) {
 			return e.read(key)

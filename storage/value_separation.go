@@ -16,8 +16,9 @@ var defaultValueSeparation = pebble.ValueSeparationPolicy{
 	// amplification, and separating them would cost an extra block on each uncached read.
 	MinimumSize: 512,
 	// This bounds the number of blob files that a scan of adjacent keys touches. A compaction that
-	// would exceed the bound rewrites the values together.
-	MaxBlobReferenceDepth: 10,
+	// would exceed the bound rewrites the values together. Keys are hashed, so every flush adds one to
+	// the depth of every table, and a low bound makes compactions copy the values all the time.
+	MaxBlobReferenceDepth: 1000,
 	// Above this fraction of obsolete values, Pebble rewrites the blob file with the most garbage.
 	TargetGarbageRatio: .3,
 	// Frequently overwritten values soon become garbage. Rewriting a young file would copy them
@@ -50,10 +51,16 @@ func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	if s.space != nil && s.space.nearlyFull() {
 		p.TargetGarbageRatio = min(p.TargetGarbageRatio, lowSpaceGarbageRatio)
 	}
-	if pausedUntil := s.pausedUntil.Load(); pausedUntil != nil && time.Now().Before(*pausedUntil) {
+	if s.isPaused() {
 		p.TargetGarbageRatio = 1
 	}
 	return p
+}
+
+// isPaused reports whether blob file rewrites are suspended after a failure.
+func (s *valueSeparation) isPaused() bool {
+	until := s.pausedUntil.Load()
+	return until != nil && time.Now().Before(*until)
 }
 
 // onRewriteBegin records the input file. Pebble calls it before creating the output file.

@@ -1,0 +1,106 @@
+package storage
+
+import (
+	"bytes"
+	"hash/maphash"
+	"math/bits"
+	"slices"
+	"sync"
+	"sync/atomic"
+)
+
+const (
+	// keyFilterCacheDivisor sets the size of the key filter to 1/keyFilterCacheDivisor of the block
+	// cache. With the default cache, that is 10 bits for each of 13 million keys.
+	keyFilterCacheDivisor = 8
+	// keyFilterScanPerItem is the number of stored keys that a batch adds to the filter for each of
+	// its own items.
+	keyFilterScanPerItem = 16
+)
+
+// keyFilter is an in-memory Bloom filter of all item keys. It lets a bulk load write new items
+// without searching the memtables and SSTables for them, which is a fifth of the load's cost.
+//
+// The filter is never stored, so it needs no crash recovery. The first batch of writes creates it,
+// and each batch scans a few more stored keys into it until the scan is complete. The filter cannot
+// forget deleted keys. When it is overfull, lookups merely reach Pebble again.
+//
+// Invariant: the filter contains every stored item key below scannedTo. A writer adds its keys after
+// applying them and before releasing their latches. A writer that found no filter applied its keys
+// before the scan began, so the scan sees them.
+type keyFilter struct {
+	seed  maphash.Seed
+	words []atomic.Uint64 // each key sets up to five bits of one word
+
+	scanning  sync.Mutex             // only acquired with TryLock
+	scannedTo atomic.Pointer[[]byte] // the database key at which the scan resumes
+}
+
+var itemsStart, itemsEnd = []byte{itemPrefix}, []byte{itemPrefix + 1}
+
+func newKeyFilter(sizeBytes int64) *keyFilter {
+	f := &keyFilter{seed: maphash.MakeSeed(), words: make([]atomic.Uint64, sizeBytes/8)}
+	f.scannedTo.Store(&itemsStart)
+	return f
+}
+
+// locate returns the word for key and the bits that key sets in it.
+func (f *keyFilter) locate(key []byte) (word *atomic.Uint64, mask uint64) {
+	h := maphash.Bytes(f.seed, key)
+	index, _ := bits.Mul64(h, uint64(len(f.words))) // depends on the high bits of h
+	return &f.words[index], 1<<(h&63) | 1<<(h>>6&63) | 1<<(h>>12&63) | 1<<(h>>18&63) | 1<<(h>>24&63)
+}
+
+func (f *keyFilter) add(key []byte) {
+	word, mask := f.locate(key)
+	word.Or(mask)
+}
+
+// isAbsent reports whether key is certainly not stored. The caller must hold the key's latch. f may
+// be nil.
+func (f *keyFilter) isAbsent(key []byte) bool {
+	if f == nil || bytes.Compare(key, *f.scannedTo.Load()) >= 0 {
+		return false
+	}
+	word, mask := f.locate(key)
+	return word.Load()&mask != mask
+}
+
+// extendKeyFilter creates the key filter if necessary, and advances its scan on behalf of a batch of
+// numItems writes. It does nothing if the stored keys would overfill the filter.
+func (e *engine) extendKeyFilter(numItems int) {
+	f, sizeBytes := e.keyFilter.Load(), e.opts.CacheBytes/keyFilterCacheDivisor
+	if numItems < minItemsForIterator || e.merkleLeaves.numItems.Load() > 2*sizeBytes {
+		return
+	}
+	if f == nil {
+		e.keyFilter.CompareAndSwap(nil, newKeyFilter(sizeBytes))
+		f = e.keyFilter.Load()
+	}
+	if bytes.Equal(*f.scannedTo.Load(), itemsEnd) || !f.scanning.TryLock() {
+		return
+	}
+	defer f.scanning.Unlock()
+	next, remaining := itemsEnd, numItems*keyFilterScanPerItem
+	err := e.forEachValueSize(*f.scannedTo.Load(), itemsEnd, func(key []byte, _ int) (bool, error) {
+		if remaining == 0 {
+			next = slices.Clone(key)
+			return false, nil
+		}
+		remaining--
+		f.add(key)
+		return true, nil
+	})
+	if err == nil { // otherwise the next batch repeats this part
+		f.scannedTo.Store(&next)
+	}
+}
+
+// publishKeys adds the items of b, which has just been applied, to the key filter.
+func (e *engine) publishKeys(b *batch) {
+	if f := e.keyFilter.Load(); f != nil {
+		for i := range b.recordChanges {
+			f.add(b.recordChanges[i].key())
+		}
+	}
+}
