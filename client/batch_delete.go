@@ -69,13 +69,14 @@ func (c *Client) deleteChunk(ctx context.Context, bucket string, keys []Key, o *
 	})
 }
 
-// sendBatchDelete sends one attempt of a batch of deletes. If the node runs a release without
-// KV.BatchDelete, it sends the deletes individually.
+// sendBatchDelete sends one attempt of a batch of deletes. It sends the deletes individually if the
+// node's release lacks KV.BatchDelete, or if the node denies the batch, which it does if the user may
+// not delete any one of the keys.
 func (e *endpoint) sendBatchDelete(
 	ctx context.Context, r *pb.BatchDeleteRequest, opts ...grpc.CallOption,
 ) ([]batchReply[*pb.DeleteResponse], error) {
 	reply, err := e.kv.BatchDelete(ctx, r, opts...)
-	if status.Code(err) != codes.Unimplemented {
+	if code := status.Code(err); code != codes.Unimplemented && code != codes.PermissionDenied {
 		return toBatchReplies(reply.GetResults(), (*pb.BatchDeleteResult).GetOk, (*pb.BatchDeleteResult).GetError), err
 	}
 	replies := make([]batchReply[*pb.DeleteResponse], len(r.GetItems()))

@@ -235,9 +235,8 @@ type Written struct {
 	Expires time.Time
 	// Repeated is true if this call was a retry of a write that had already taken effect.
 	Repeated bool
-	// OnlyVersion is true if a read quorum confirmed that the item has no other version, so that
-	// reading it back would have shown no siblings. False means unknown. Only [Client.BatchPut] sets
-	// it.
+	// OnlyVersion is true if a read quorum confirmed that the item had no other version when it
+	// stored this one. False means unknown. Only [Client.BatchPut] sets it.
 	OnlyVersion bool
 	// Explain is nil unless the call used [WithExplain].
 	Explain *Explain

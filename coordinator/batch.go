@@ -138,12 +138,11 @@ func (p *batchPlacer) isCommonCase(pl *placement) bool {
 		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })
 }
 
-// newBatchTimer returns a timer that fires when a batch should stop waiting for silent replicas. It
-// leaves at least half of the request's time for the single-item path.
-func newBatchTimer(ctx context.Context) *time.Timer {
-	wait := maxBatchWait
+// batchWait returns how long a batch waits for silent replicas. It leaves at least half of the
+// request's time for the single-item path.
+func batchWait(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		wait = min(wait, time.Until(deadline)/2)
+		return min(maxBatchWait, time.Until(deadline)/2)
 	}
-	return time.NewTimer(wait)
+	return maxBatchWait
 }

@@ -38,8 +38,13 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	for i, item := range req.Items {
 		b.add(i, item)
 	}
+	ctx, cancel := context.WithTimeout(ctx, batchWait(ctx))
+	defer cancel()
 	answers := b.requestDigests(ctx)
-	local := c.batches.ReadLocalBatch(ctx, placer.scope, b.keys)
+	local, ok := b.readLocal(ctx)
+	if !ok {
+		return results
+	}
 	b.compareDigests(ctx, answers, local)
 	now := c.clock.Peek()
 	for i, item := range b.items {
@@ -149,10 +154,21 @@ func (b *getBatch) requestDigests(ctx context.Context) <-chan *digestMessage {
 	return answers
 }
 
-// compareDigests counts the matches of each item, until all owners have answered or time runs out.
+// readLocal reads the items from the local replica. It gives up when ctx ends, even if the disk has
+// stalled, so that Get can read from the other owners.
+func (b *getBatch) readLocal(ctx context.Context) (_ []BatchRead, ok bool) {
+	done := make(chan []BatchRead, 1)
+	b.c.spawn(func() { done <- b.c.batches.ReadLocalBatch(ctx, b.placer.scope, b.keys) })
+	select {
+	case reads := <-done:
+		return reads, true
+	case <-ctx.Done():
+		return nil, false
+	}
+}
+
+// compareDigests counts the matches of each item, until all owners have answered or ctx ends.
 func (b *getBatch) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchRead) {
-	timer := newBatchTimer(ctx)
-	defer timer.Stop()
 	for range b.messages {
 		select {
 		case m := <-answers:
@@ -161,8 +177,6 @@ func (b *getBatch) compareDigests(ctx context.Context, answers <-chan *digestMes
 					b.items[item].numMatches++
 				}
 			}
-		case <-timer.C:
-			return
 		case <-ctx.Done():
 			return
 		case <-b.c.closeCtx.Done():

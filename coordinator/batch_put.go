@@ -61,7 +61,8 @@ type PutBatchResult struct {
 //
 // The caller must pass every write that did not succeed to DispatchPut, with the same request ID,
 // and with MayHaveApplied set if its status is Attempted. As with Put, an owner that misses a write
-// receives it through hinted handoff.
+// receives it through hinted handoff. Unlike Put, PutBatch sends no copy to a fallback if an owner
+// fails after the write has succeeded.
 func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBatchResult {
 	results := make([]PutBatchResult, len(req.Writes))
 	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync})
@@ -78,7 +79,7 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 			chunks = append(chunks, chunk)
 		}
 	}
-	timer := newBatchTimer(ctx)
+	timer := time.NewTimer(batchWait(ctx))
 	defer timer.Stop()
 	waitedTooLong := false
 	for _, chunk := range chunks {
@@ -141,6 +142,7 @@ type putChunk struct {
 type chunkItem struct {
 	placedWrite
 	failed          bool // an owner failed to store the write
+	mayHaveSiblings bool // an owner stored the write without confirming that it is the only version
 	onlyVersionAcks int
 }
 
@@ -267,6 +269,8 @@ func (k *putChunk) record(a chunkAnswer) {
 			item.failed = true
 		case m.outcomes[i] == WriteOnlyVersion:
 			item.onlyVersionAcks++
+		default:
+			item.mayHaveSiblings = true
 		}
 	}
 	// The tallies count every answer as an acknowledgment, which it is for all items that have not
@@ -303,6 +307,7 @@ func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, t
 			k.record(a)
 		case <-timeout:
 			timedOut = true
+			k.reportSlowOwners()
 		case <-ctx.Done():
 			return timedOut
 		case <-k.c.closeCtx.Done():
@@ -310,6 +315,15 @@ func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, t
 		}
 	}
 	return timedOut
+}
+
+// reportSlowOwners tells the failure detector about the owners that have not acknowledged.
+func (k *putChunk) reportSlowOwners() {
+	for _, m := range k.messages {
+		if m.outcomes == nil && m.to != k.c.self {
+			k.c.peers.ReportSlow(m.to)
+		}
+	}
 }
 
 // report fills in the results of the writes that have reached their quorum.
@@ -327,7 +341,7 @@ func (k *putChunk) report(results []PutBatchResult) {
 		}
 		r := &results[item.index]
 		r.Status, r.Version, r.State, r.Count = Succeeded, state.Version, state.State, *counts[item.placement]
-		if item.onlyVersionAcks >= r.Received {
+		if !item.mayHaveSiblings {
 			r.OnlyVersionAcks = item.onlyVersionAcks
 		}
 	}

@@ -90,6 +90,7 @@ func (m metricSource) storageStats() telemetry.Storage {
 		Fsyncs: s.Fsync.Count, FsyncTime: s.Fsync.Sum,
 		CacheHits: s.CacheHits, CacheMisses: s.CacheMisses, Flushes: s.Flushes, Compactions: s.Compactions,
 		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, CompactionDebtBytes: s.CompactionDebtBytes,
+		WriteDelay:     s.WriteDelay,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,
 		DiskFree: space.Free, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
 		Failed: m.n.store.Err() != nil,

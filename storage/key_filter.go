@@ -11,7 +11,7 @@ import (
 
 const (
 	// keyFilterCacheDivisor sets the size of the key filter to 1/keyFilterCacheDivisor of the block
-	// cache. With the default cache, that is 10 bits for each of 13 million keys.
+	// cache. With a cache of 32 MiB, that is 10 bits for each of 3.3 million keys.
 	keyFilterCacheDivisor = 8
 	// keyFilterScanPerItem is the number of stored keys that a batch adds to the filter for each of
 	// its own items.

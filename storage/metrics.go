@@ -30,6 +30,8 @@ type Metrics struct {
 	// LogWritten, BytesFlushed and BytesCompacted count the bytes written to the write-ahead log,
 	// by flushes, and by compactions. They include blob files, but not blob file rewrites.
 	LogWritten, BytesFlushed, BytesCompacted uint64
+	// WriteDelay is the total time for which writes were delayed because compactions were behind.
+	WriteDelay time.Duration
 	// Fsync is the latency of the log's fsyncs.
 	Fsync Latency
 }
@@ -65,7 +67,8 @@ func (s *Store) Metrics() Metrics {
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification:   m.ReadAmp(), LevelZeroTables: m.Levels[0].TablesCount,
 		LogWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,
-		Fsync: latencyFromHistogram(m.LogWriter.FsyncLatency),
+		WriteDelay: time.Duration(s.engine.throttle.totalDelay.Load()),
+		Fsync:      latencyFromHistogram(m.LogWriter.FsyncLatency),
 	}
 }
 

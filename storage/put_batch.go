@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 
@@ -24,8 +25,7 @@ type BatchPutResult struct {
 }
 
 // PutBatch is Put for many items, with one Pebble batch and one Commit. puts must be sorted by
-// token, with equal keys adjacent. They must have no TTL update and no hint targets, and the same
-// Policy and Sync.
+// key. They must have no TTL update and no hint targets, and the same Policy and Sync.
 //
 // PutBatch handles only the common case. It skips a put that is invalid or a retry, that exceeds a
 // limit, that repeats the preceding key, or whose item is corrupt or has a durable actor (see
@@ -34,7 +34,7 @@ type BatchPutResult struct {
 // The written items are applied atomically. An error means that nothing was written, unless it is a
 // *FailedError. After a *causal.BoundError, the caller may raise the clock's bound and try again.
 func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResult, Commit, error) {
-	if len(puts) == 0 || len(puts) > MaxBatchPuts || puts[0].Policy == causal.Linear {
+	if !isValidBatch(puts) {
 		return nil, Commit{}, errors.New("storage: invalid batch of puts")
 	}
 	if err := s.engine.enter(); err != nil {
@@ -79,7 +79,7 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 	items, read, loadedBytes := make([]*itemUpdate, len(puts)), reader.read, 0
 	for i := 0; i < len(puts) && loadedBytes < maxBatchReadBytes; i++ {
 		key := &puts[i].Key
-		if key.Validate() != nil || i > 0 && key.equal(&puts[i-1].Key) {
+		if key.Validate() != nil || i > 0 && compareKeys(key, &puts[i-1].Key) == 0 {
 			continue
 		}
 		it, err := s.items.load(*key, read)
@@ -95,9 +95,24 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 	return items
 }
 
-func (k *Key) equal(o *Key) bool {
-	return k.Token == o.Token && k.Bucket == o.Bucket && bytes.Equal(k.Partition, o.Partition) &&
-		bytes.Equal(k.Sort, o.Sort)
+// isValidBatch reports whether puts meets the preconditions of PutBatch.
+func isValidBatch(puts []PutRequest) bool {
+	for i := range puts {
+		p := &puts[i]
+		if p.Policy != puts[0].Policy || p.Sync != puts[0].Sync || p.TTLUpdate != nil ||
+			len(p.FallbackFor)+len(p.HintTargets) > 0 || i > 0 && compareKeys(&puts[i-1].Key, &p.Key) > 0 {
+			return false
+		}
+	}
+	return len(puts) > 0 && len(puts) <= MaxBatchPuts && puts[0].Policy != causal.Linear
+}
+
+// compareKeys orders keys as the database does.
+func compareKeys(a, b *Key) int {
+	if c := cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Token, b.Token)); c != 0 {
+		return c
+	}
+	return cmp.Or(bytes.Compare(a.Partition, b.Partition), bytes.Compare(a.Sort, b.Sort))
 }
 
 // createVersions computes the new state of each item, without staging it. The caller must hold

@@ -2,6 +2,8 @@ package storage
 
 import (
 	"context"
+	"math"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,15 +25,20 @@ const (
 	// minDelayPerKiB and maxDelayPerKiB bound the delay of throttled writes.
 	minDelayPerKiB = 10 * time.Microsecond
 	maxDelayPerKiB = 10 * time.Millisecond
-	// maxWriteDelay limits the delay of one write or batch, so that throttling alone does not make it
-	// miss its deadline.
+	// maxWriteDelay limits the delay of one write or batch.
 	maxWriteDelay = 250 * time.Millisecond
+	// deadlineReserve is the time before a request's deadline that its delays never use, however
+	// many writes the request makes.
+	deadlineReserve = 500 * time.Millisecond
+	// rewriteStarvedAfter is how long blob file rewrites must have been idle to count as starved.
+	rewriteStarvedAfter = time.Second
 )
 
 // compactionBacklog describes the background work that the LSM tree needs.
 type compactionBacklog struct {
 	sublevels int // in L0
-	// valueBytes is the size of all values in blob files, and garbageBytes that of the obsolete ones.
+	// valueBytes is the size of all values in blob files. garbageBytes is the size of the obsolete
+	// ones that Pebble would reclaim if other compactions left it time.
 	valueBytes, garbageBytes uint64
 }
 
@@ -62,32 +69,46 @@ type writeThrottle struct {
 	lastSample  atomic.Int64 // time.Duration since start
 	delayPerKiB atomic.Int64 // time.Duration
 	totalDelay  atomic.Int64 // time.Duration, summed over all writes
+
+	sampling sync.Mutex // guards the fields below; only acquired with TryLock
+	// flushedBytes is the size of all blob files flushed until the last sample. youngBytes is a moving
+	// sum that estimates how much of it is too young to be rewritten.
+	flushedBytes, youngBytes uint64
 }
 
 // throttleWrite delays a write of the given size if compactions are behind. It returns early if ctx
-// ends, and waits for at most a quarter of the time until its deadline.
+// ends.
 func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	t := &e.throttle
-	now, last := time.Since(t.start), time.Duration(t.lastSample.Load())
-	if now-last >= throttleSampleInterval && t.lastSample.CompareAndSwap(int64(last), int64(now)) {
-		t.delayPerKiB.Store(int64(nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), now-last, e.backlog())))
+	now := time.Since(t.start)
+	if elapsed := now - time.Duration(t.lastSample.Load()); elapsed >= throttleSampleInterval && t.sampling.TryLock() {
+		t.lastSample.Store(int64(now))
+		t.delayPerKiB.Store(int64(nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))))
+		t.sampling.Unlock()
 	}
 	delay := min(time.Duration(t.delayPerKiB.Load()*int64(sizeBytes)>>10), maxWriteDelay)
-	if delay == 0 {
-		return
+	if deadline, ok := ctx.Deadline(); ok && delay > 0 {
+		delay = min(delay, time.Until(deadline)-deadlineReserve)
 	}
-	if deadline, ok := ctx.Deadline(); ok {
-		delay = max(0, min(delay, time.Until(deadline)/4))
+	if delay > 0 {
+		t.totalDelay.Add(int64(delay))
+		workers.Sleep(ctx, delay)
 	}
-	t.totalDelay.Add(int64(delay))
-	workers.Sleep(ctx, delay)
 }
 
-func (e *engine) backlog() compactionBacklog {
-	m := e.db.Metrics()
+// sampleBacklog returns the current backlog. elapsed is the time since the previous call. The caller
+// must hold throttle.sampling.
+//
+// Garbage counts only if delaying writes would help to reclaim it. That is not the case while
+// rewrites are running, as after a bucket was dropped, or if its files are too young to be rewritten.
+func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
+	m, t := e.db.Metrics(), &e.throttle
+	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
+	flushed := m.Levels[0].BlobBytesFlushed
+	t.youngBytes, t.flushedBytes = uint64(float64(t.youngBytes)*decay)+flushed-t.flushedBytes, flushed
 	b := compactionBacklog{sublevels: int(m.Levels[0].Sublevels), valueBytes: m.BlobFiles.ValueSize}
-	if !e.valueSeparation.isPaused() { // delaying writes would not help
-		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize)
+	if e.valueSeparation.idleFor(rewriteStarvedAfter) {
+		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.youngBytes)
 	}
 	return b
 }

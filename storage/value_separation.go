@@ -35,6 +35,9 @@ type valueSeparation struct {
 	rewriteInput atomic.Pointer[string]
 	// pausedUntil is the time at which rewrites resume after a failed one.
 	pausedUntil atomic.Pointer[time.Time]
+	// isRewriting is set while a rewrite runs, and lastRewriteEnd is when the latest one ended.
+	isRewriting    atomic.Bool
+	lastRewriteEnd atomic.Pointer[time.Time]
 	// blobsVerified is set once Open has checked that no blob file is missing. Compactions wait for
 	// it, because they might read a missing file.
 	blobsVerified atomic.Bool
@@ -63,8 +66,15 @@ func (s *valueSeparation) isPaused() bool {
 	return until != nil && time.Now().Before(*until)
 }
 
+// idleFor reports whether blob file rewrites are allowed, but none has run for d.
+func (s *valueSeparation) idleFor(d time.Duration) bool {
+	ended := s.lastRewriteEnd.Load()
+	return !s.isPaused() && !s.isRewriting.Load() && (ended == nil || time.Since(*ended) >= d)
+}
+
 // onRewriteBegin records the input file. Pebble calls it before creating the output file.
 func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
+	s.isRewriting.Store(true)
 	name := i.Input.DiskFileNum.String() + blobSuffix
 	s.rewriteInput.Store(&name)
 }
@@ -72,6 +82,8 @@ func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 // onRewriteEnd pauses rewrites after one fails. A disk error has already failed the store (see
 // blobfile.go); any other error wastes space but loses no data.
 func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) {
+	s.lastRewriteEnd.Store(new(time.Now()))
+	s.isRewriting.Store(false)
 	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.hasFailed() {
 		return
 	}

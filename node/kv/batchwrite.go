@@ -261,5 +261,10 @@ func (b *writeBatch) retry(
 	} else {
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
-	b.s.dispatchWrite(ctx, &w, req, done)
+	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
+		if resp.GetDot().GetHlc() != 0 {
+			resp.Repeated = false // this call created the version
+		}
+		done(resp, err)
+	})
 }

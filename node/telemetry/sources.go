@@ -197,6 +197,7 @@ type Storage struct {
 	ReadAmplification   int           `metric:"storage_read_amplification" help:"Read amplification: the maximum number of sorted runs that a read must check."`
 	L0Files             int64         `metric:"storage_l0_files" help:"Files in level 0 of the LSM tree, waiting for compaction."`
 	CompactionDebtBytes uint64        `metric:"storage_compaction_debt_bytes" help:"Estimated bytes of pending compaction work."`
+	WriteDelay          time.Duration `metric:"storage_write_delay_seconds_total" help:"Total time for which this node delayed client writes because compactions were behind."`
 	WALWritten          uint64        `metric:"storage_wal_written_bytes_total" help:"Bytes written to the write-ahead log."`
 	FlushWritten        uint64        `metric:"storage_flush_written_bytes_total" help:"Bytes written by memtable flushes."`
 	CompactionWritten   uint64        `metric:"storage_compaction_written_bytes_total" help:"Bytes written by compactions."`

@@ -62,7 +62,7 @@ TSV quoting is also detected. If the quoting is ambiguous, the command suggests 
 
 Each row replaces the item's current value, so importing a file twice is safe. If rows share a key,
 the last one wins. The import may also overwrite concurrent writes by other clients. With
---keep-siblings, the import keeps existing versions as siblings instead, and runs faster.
+--keep-siblings, the import keeps existing versions as siblings instead.
 
 To resume an interrupted import, run the same command again. Progress is saved in the --state file.
 Rows that cannot be stored are reported, and the exit code is 1. The import stops if an entire batch
