@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -161,5 +162,41 @@ func TestCorruptRecord(t *testing.T) {
 	check("settle", err)
 	if s.Err() != nil {
 		t.Error("one corrupt record failed the store")
+	}
+}
+
+func TestMergeReportsOnlyVersion(t *testing.T) {
+	s, quarantined, _ := damaged(t, vfs.NewMem())
+	a, b := s.foreign(t, "a"), s.foreign(t, "b")
+	w := s.write("replaces a")
+	w.Context = a.Context()
+	successor, _ := causal.Mint(causal.Siblings, a, 1000, s.later(t, time.Millisecond), w)
+	both := causal.Merge(causal.Siblings, a, b)
+	for name, c := range map[string]struct {
+		policy           causal.Policy
+		stored, incoming causal.State
+		want             bool
+	}{
+		"new item":             {incoming: a, want: true},
+		"repeated merge":       {stored: a, incoming: a, want: true},
+		"replaces the version": {stored: a, incoming: successor, want: true},
+		"already replaced":     {stored: successor, incoming: a},
+		"stored sibling":       {stored: b, incoming: a},
+		"replaces one sibling": {stored: both, incoming: successor},
+		"incoming siblings":    {incoming: both},
+		"no versions":          {stored: a},
+		"lww winner":           {policy: causal.LastWriteWins, stored: a, incoming: b, want: true},
+		"lww loser":            {policy: causal.LastWriteWins, stored: b, incoming: a},
+	} {
+		s.merge(t, MergeRequest{Key: key(name, ""), Policy: c.policy, State: c.stored})
+		merges := []MergeRequest{{Key: key(name, ""), Policy: c.policy, State: c.incoming, OnlyVersion: !c.want}}
+		if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].OnlyVersion != c.want {
+			t.Errorf("%s: got %t, %v; want %t", name, merges[0].OnlyVersion, err, c.want)
+		}
+	}
+	// A quarantined item may have lost siblings.
+	merges := []MergeRequest{{Key: quarantined, State: a}}
+	if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].OnlyVersion {
+		t.Errorf("quarantined item: got %t, %v; want false", merges[0].OnlyVersion, err)
 	}
 }

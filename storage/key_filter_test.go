@@ -1,0 +1,140 @@
+package storage
+
+import (
+	"bytes"
+	"fmt"
+	"sync"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// checkKeyFilter fails if the key filter reports a stored key as absent. No write may be in flight.
+func (s *testStore) checkKeyFilter(t testing.TB) {
+	t.Helper()
+	for k := range s.records(t) {
+		if s.engine.keyFilter.Load().isAbsent([]byte(k)) {
+			t.Fatalf("the filter reports the stored key %q as absent", k)
+		}
+	}
+}
+
+func (s *testStore) isKeyScanComplete() bool {
+	f := s.engine.keyFilter.Load()
+	return f != nil && bytes.Equal(*f.scannedTo.Load(), itemsEnd)
+}
+
+// keysPerScanStep is the number of stored keys that the smallest batch adds to the filter.
+const keysPerScanStep = minItemsForIterator * keyFilterScanPerItem
+
+func TestKeyFilterScansExistingKeys(t *testing.T) {
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	for i := range 3 {
+		s.putBatch(t, s.newPuts(fmt.Sprint("old", i, "-"), keysPerScanStep, "v"))
+	}
+	mustClose(t, s)
+	s = open(t, fs)
+	s.putBatch(t, s.newPuts("small", minItemsForIterator-1, "v"))
+	if s.engine.keyFilter.Load() != nil {
+		t.Fatal("a small batch created the filter")
+	}
+	steps := 0
+	for ; !s.isKeyScanComplete() && steps < 10; steps++ {
+		s.putBatch(t, s.newPuts(fmt.Sprint("new", steps, "-"), minItemsForIterator, "v"))
+		s.put(t, key(fmt.Sprint("single", steps), ""), s.write("v"))
+		s.checkKeyFilter(t)
+	}
+	if steps != 4 {
+		t.Errorf("the scan took %d batches, want 4", steps)
+	}
+	for _, r := range s.putBatch(t, s.newPuts("old1-", keysPerScanStep, "v")) {
+		wantValues(t, r.State, "v,v")
+	}
+	s.checkTrees(t)
+}
+
+func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
+	s := openLinear(t, vfs.NewMem())
+	s.mergeBatch(t, s.newPuts("batched merge", minItemsForIterator, "v"))
+	if !s.isKeyScanComplete() {
+		t.Fatal("a batched merge did not build the filter")
+	}
+	s.putBatch(t, s.newPuts("batched put", minItemsForIterator, "v"))
+	s.put(t, key("put", ""), s.write("v"))
+	s.merge(t, MergeRequest{Key: key("merge", ""), State: s.foreign(t, "v")})
+	if !s.accept(t, key("vote", ""), ballot(1, 1), "v") {
+		t.Fatal("the proposal was rejected")
+	}
+	if !s.mergeMany(t, bulkMerges(t, s)) {
+		t.Fatal("the bulk merge was not ingested")
+	}
+	s.checkKeyFilter(t)
+}
+
+// Writers race with the creation of the filter and with its scan. Each key is written twice, so a
+// key that is wrongly reported as absent also loses a sibling.
+func TestKeyFilterWithConcurrentWriters(t *testing.T) {
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	for i := range 3 {
+		s.putBatch(t, s.newPuts(fmt.Sprint("old", i, "-"), MaxBatchPuts, "v"))
+	}
+	mustClose(t, s)
+	s = open(t, fs, cacheOf(-1))
+	var wg sync.WaitGroup
+	for writer := range 8 {
+		size := []int{1, minItemsForIterator}[writer%2]
+		wg.Go(func() {
+			for i := range 10 {
+				puts := s.newPuts(fmt.Sprint(writer/2, "-", i, "-"), size, "v")
+				if results, _, err := s.PutBatch(t.Context(), puts); err != nil || countWritten(results) != size {
+					t.Errorf("wrote %d of %d items: %v", countWritten(results), size, err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	s.checkKeyFilter(t)
+	for i := range 4 * 10 {
+		wantValues(t, s.get(t, key(fmt.Sprint(i/10, "-", i%10, "-0"), "")), "v,v")
+	}
+	s.checkTrees(t)
+}
+
+func TestKeyFilterAvoidsReads(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	s.putBatch(t, s.newPuts("old", MaxBatchPuts, "v"))
+	reads := 0
+	for _, p := range s.newPuts("new", 1000, "v") {
+		r := pointReader{engine: s.engine}
+		if value, err := r.read(AppendKey(nil, p.Key)); value != nil || err != nil {
+			t.Fatalf("read of an absent key: %q, %v", value, err)
+		}
+		if r.it != nil {
+			reads++
+		}
+		r.close()
+	}
+	if reads > 10 {
+		t.Errorf("%d of 1,000 lookups of absent keys reached Pebble", reads)
+	}
+}
+
+func TestKeyFilterFalsePositiveRate(t *testing.T) {
+	const keys = 20_000
+	f := newKeyFilter(keys * 10 / 8)
+	f.scannedTo.Store(&itemsEnd)
+	for i := range keys {
+		f.add(AppendKey(nil, key(fmt.Sprint(i), "stored")))
+	}
+	falsePositives := 0
+	for i := range keys {
+		if !f.isAbsent(AppendKey(nil, key(fmt.Sprint(i), "absent"))) {
+			falsePositives++
+		}
+	}
+	if falsePositives > keys*3/100 {
+		t.Errorf("%d false positives in %d lookups at 10 bits per key, want at most 3%%", falsePositives, keys)
+	}
+}

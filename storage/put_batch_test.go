@@ -1,0 +1,324 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// sortPuts orders puts as PutBatch requires, keeping the order of the puts for each key.
+func sortPuts(puts []PutRequest) {
+	slices.SortStableFunc(puts, func(a, b PutRequest) int { return compareKeys(a.Key, b.Key) })
+}
+
+// newPuts returns a sorted batch that writes value to n keys with the given prefix.
+func (s *testStore) newPuts(prefix string, n int, value string) []PutRequest {
+	puts := make([]PutRequest, n)
+	for i := range puts {
+		puts[i] = PutRequest{Key: key(fmt.Sprint(prefix, i), ""), Write: s.write(value), Sync: true}
+	}
+	sortPuts(puts)
+	return puts
+}
+
+// putBatch calls PutBatch and waits for its commit.
+func (s *testStore) putBatch(t testing.TB, puts []PutRequest) []BatchPutResult {
+	t.Helper()
+	results, c, err := s.PutBatch(t.Context(), puts)
+	must(t, err)
+	must(t, c.Wait(t.Context()))
+	return results
+}
+
+func countWritten(results []BatchPutResult) (n int) {
+	for _, r := range results {
+		if r.Written {
+			n++
+		}
+	}
+	return n
+}
+
+// describeVersions describes a state without its actors and timestamps, which differ between stores.
+func describeVersions(s causal.State) string {
+	var versions []string
+	for _, v := range s.Versions {
+		versions = append(versions, fmt.Sprintf("%v %t %t %q", v.RequestID, v.Tombstone, v.ExpiresAt != 0, v.Value))
+	}
+	slices.Sort(versions)
+	return strings.Join(versions, "\n")
+}
+
+// putOutcome classifies the result of a Put.
+func putOutcome(r PutResult, err error) string {
+	switch {
+	case err != nil:
+		return fmt.Sprintf("%T", err)
+	case r.AlreadyApplied:
+		return "retry"
+	}
+	return "written"
+}
+
+// pairedPut is the same write for the store under test and for the oracle. Only the contexts differ.
+type pairedPut struct{ batched, single PutRequest }
+
+// putBatchModel applies the same random writes to one store with PutBatch, and to an oracle with Put.
+type putBatchModel struct {
+	store, oracle *testStore
+	rng           *rand.Rand
+	policy        causal.Policy
+	history       []pairedPut
+	outcomes      map[string]int
+}
+
+func newPutBatchModel(t *testing.T, seed uint64, policy causal.Policy) *putBatchModel {
+	options := func(o *Options) {
+		o.MaxSiblings, o.MaxStateBytes = 3, 8<<10
+		if seed%2 == 0 {
+			o.ItemCacheBytes = -1
+		}
+	}
+	m := &putBatchModel{
+		store: open(t, vfs.NewMem(), options), oracle: open(t, vfs.NewMem(), options),
+		rng: rand.New(rand.NewPCG(seed, 1)), policy: policy, outcomes: map[string]int{},
+	}
+	hinted := m.store.write("hinted")
+	for _, s := range []*testStore{m.store, m.oracle} {
+		s.put(t, key("0", "0"), s.write("quarantined"))
+		s.put(t, key("1", "0"), hinted, node(1))
+		must(t, s.FaultInjector().InjectCorruption(t.Context(), key("0", "0")))
+		s.wantNoVote(t, key("0", "0"))
+		s.quarantineCorrupt(t)
+	}
+	return m
+}
+
+func (m *putBatchModel) randomPut() pairedPut {
+	r := m.rng
+	p := PutRequest{
+		Key:    key(fmt.Sprint(r.IntN(15)), fmt.Sprint(r.IntN(3))),
+		Policy: m.policy, Write: m.store.write(fmt.Sprint(r.Uint32())), Sync: true,
+	}
+	switch r.IntN(16) {
+	case 0, 1:
+		if len(m.history) > 0 { // retry a recent write
+			return m.history[len(m.history)-1-r.IntN(min(len(m.history), 60))]
+		}
+	case 2, 3:
+		p.Write.Tombstone = true
+	case 4:
+		p.Write.TTL = time.Hour
+	case 5:
+		p.Write.Value = make([]byte, 9<<10)
+	case 6:
+		p.Key.Sort = make([]byte, 1<<17)
+	}
+	pair := pairedPut{p, p}
+	if r.IntN(2) == 0 && p.Key.Validate() == nil && !p.Key.equal(new(key("0", "0"))) {
+		pair.batched.Write.Context = m.store.peek(p.Key).Context()
+		pair.single.Write.Context = m.oracle.peek(p.Key).Context()
+	}
+	m.history = append(m.history, pair)
+	return pair
+}
+
+// step writes one batch, passes the skipped puts to Put, and compares every outcome with the oracle's.
+func (m *putBatchModel) step(t *testing.T) {
+	pairs := make([]pairedPut, 1+m.rng.IntN(40))
+	for i := range pairs {
+		pairs[i] = m.randomPut()
+	}
+	slices.SortStableFunc(pairs, func(a, b pairedPut) int { return compareKeys(a.single.Key, b.single.Key) })
+	var puts []PutRequest
+	for _, p := range pairs {
+		puts = append(puts, p.batched)
+	}
+	results := m.store.putBatchAndCheckRecords(t, puts)
+	for i, p := range pairs {
+		want, err := m.oracle.putAndWait(t, p.single)
+		outcome, duplicate := putOutcome(want, err), i > 0 && compareKeys(puts[i].Key, puts[i-1].Key) == 0
+		if results[i].Written != (outcome == "written" && !duplicate) {
+			t.Fatalf("Written is %t, but the oracle reports %s (duplicate: %t)", results[i].Written, outcome, duplicate)
+		}
+		got := results[i].PutResult
+		if !results[i].Written {
+			if got, err = m.store.putAndWait(t, p.batched); putOutcome(got, err) != outcome {
+				t.Fatalf("Put of a skipped write: %s, want %s", putOutcome(got, err), outcome)
+			}
+		}
+		if got, want := describeVersions(got.State), describeVersions(want.State); got != want {
+			t.Fatalf("versions:\n%s\nwant:\n%s", got, want)
+		}
+		m.outcomes[outcome]++
+	}
+	m.store.checkTrees(t)
+}
+
+func (s *testStore) putAndWait(t testing.TB, p PutRequest) (PutResult, error) {
+	r, c, err := s.Put(t.Context(), p)
+	if err == nil {
+		must(t, c.Wait(t.Context()))
+	}
+	return r, err
+}
+
+// putBatchAndCheckRecords is like putBatch, and checks that the written items have the reported
+// states, and that no other record has changed.
+func (s *testStore) putBatchAndCheckRecords(t *testing.T, puts []PutRequest) []BatchPutResult {
+	t.Helper()
+	before := s.records(t)
+	results := s.putBatch(t, puts)
+	after := s.records(t)
+	for i, r := range results {
+		if !r.Written {
+			continue
+		}
+		if s.get(t, puts[i].Key).Digest() != r.State.Digest() || r.Version.RequestID != puts[i].Write.RequestID {
+			t.Fatalf("the result of put %d does not match the stored item", i)
+		}
+		dbKey := string(AppendKey(nil, puts[i].Key))
+		delete(before, dbKey)
+		delete(after, dbKey)
+	}
+	if !maps.Equal(before, after) {
+		t.Fatal("PutBatch changed an item that it did not report as written")
+	}
+	return results
+}
+
+func TestPutBatchMatchesSinglePuts(t *testing.T) {
+	for seed := range 4 {
+		policy := []causal.Policy{causal.Siblings, causal.LastWriteWins}[seed/2]
+		t.Run(fmt.Sprint(policy, "/", seed), func(t *testing.T) {
+			m := newPutBatchModel(t, uint64(seed), policy)
+			for i := range 30 {
+				m.step(t)
+				if i%10 == 5 {
+					must(t, m.store.engine.db.Flush())
+				}
+			}
+			m.store.checkCache(t)
+			m.store.checkLedger(t)
+			for _, outcome := range []string{
+				"written", "retry", "*storage.ItemLimitError", "*storage.KeySizeError", "*storage.CorruptRecordError",
+			} {
+				if m.outcomes[outcome] == 0 {
+					t.Errorf("no put had the outcome %s: %v", outcome, m.outcomes)
+				}
+			}
+		})
+	}
+}
+
+func TestPutBatchRejectsInvalidBatches(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	linear := s.newPuts("k", 1, "v")
+	linear[0].Policy = causal.Linear
+	for name, puts := range map[string][]PutRequest{
+		"empty": nil, "too large": s.newPuts("k", MaxBatchPuts+1, "v"), "linearizable": linear,
+	} {
+		if _, _, err := s.PutBatch(t.Context(), puts); err == nil || len(s.records(t)) != 0 {
+			t.Errorf("%s: error %v, %d records", name, err, len(s.records(t)))
+		}
+	}
+	if n := countWritten(s.putBatch(t, s.newPuts("k", MaxBatchPuts, "v"))); n != MaxBatchPuts {
+		t.Errorf("wrote %d items of the largest batch", n)
+	}
+}
+
+func TestPutBatchBoundsLoadedBytes(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	s.putBatch(t, s.newPuts("k", 3, strings.Repeat("v", maxBatchReadBytes/2)))
+	if results := s.putBatch(t, s.newPuts("k", 3, "v")); countWritten(results) != 2 || results[2].Written {
+		t.Errorf("wrote %d items, want the first 2", countWritten(results))
+	}
+}
+
+// PutBatch returns before the fsync, so it must not create a version with a durable actor.
+func TestPutBatchSkipsDurableActors(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	s.actors.AllowDurableActors()
+	puts := s.newPuts("k", 3, "v")
+	var state causal.State
+	for i := range durableActorStartVectorLen + 1 {
+		w := s.write("old")
+		w.Context, w.KeepFullHistory = state.Context(), true
+		state, _ = causal.Mint(causal.Siblings, state, causal.Actor(1000+i), s.later(t, time.Millisecond), w)
+	}
+	s.merge(t, MergeRequest{Key: puts[1].Key, State: state})
+	if results := s.putBatchAndCheckRecords(t, puts); countWritten(results) != 2 || results[1].Written {
+		t.Errorf("wrote %d items; the one with a durable actor: %t", countWritten(results), results[1].Written)
+	}
+}
+
+func TestPutBatchOnFullDisk(t *testing.T) {
+	mem := vfs.NewMem()
+	s := openOnDisk(t, mem)
+	setFree(mem, testReserve/2)
+	s.engine.space.poll(0)
+	if n := countWritten(s.putBatchAndCheckRecords(t, s.newPuts("k", 20, "v"))); n != 0 {
+		t.Errorf("wrote %d items", n)
+	}
+}
+
+func TestPutBatchAtClockBoundWritesNothing(t *testing.T) {
+	s := open(t, vfs.NewMem())
+	clock := causal.NewClock(s.time.now, time.Second, 0)
+	clock.RaiseBound(causal.NewHLC(start, 9)) // enough for half of the batch
+	s.engine.clock.Store(clock)
+	puts := s.newPuts("k", 20, "v")
+	if _, _, err := s.PutBatch(t.Context(), puts); !errors.As(err, new(*causal.BoundError)) {
+		t.Fatalf("got %v, want a BoundError", err)
+	}
+	if clock.Latest() != clock.Bound() {
+		t.Fatal("the batch did not use the timestamps below the bound")
+	}
+	if n := len(s.records(t)); n != 0 {
+		t.Fatalf("the failed batch wrote %d items", n)
+	}
+	clock.RaiseBound(causal.MaxHLC)
+	if n := countWritten(s.putBatch(t, puts)); n != len(puts) {
+		t.Errorf("the retry wrote %d of %d items", n, len(puts))
+	}
+	s.checkTrees(t)
+}
+
+func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
+	const size = 20
+	for _, crossing := range []int{0, 1, size / 2, size - 1} {
+		s := open(t, vfs.NewMem())
+		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+		must(t, s.nextSegment(t).Close()) // the first segment is found by scanning
+		s.time.advance(900 * time.Millisecond)
+		s.putBatch(t, s.newPuts("earlier", size, "v"))
+		puts := s.newPuts("k", size, "v")
+		puts[crossing].TimestampAbove = causal.NewHLC(s.time.ms.Load()+200, 0)
+		s.putBatch(t, puts)
+		s.time.advance(200 * time.Millisecond)
+		s.nextSegment(t)
+		var counts []int
+		for _, segment := range s.SegmentLog().FinishedSegments() {
+			items := s.segmentItems(t, segment, s.ProcessID())
+			counts = append(counts, len(items))
+			for k, states := range items {
+				if h := states[0].MaxHLC(); h <= segment.From || h > segment.End {
+					t.Fatalf("crossing at %d: %s has timestamp %v in segment (%v, %v]", crossing, k, h,
+						segment.From, segment.End)
+				}
+			}
+		}
+		if !slices.Equal(counts, []int{size, size}) {
+			t.Errorf("crossing at %d: the segments have %v items, want %d in each of two", crossing, counts, size)
+		}
+	}
+}

@@ -1,0 +1,129 @@
+package storage
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+func TestCompactionBacklogIsBehind(t *testing.T) {
+	const gib = 1 << 30
+	for _, c := range []struct {
+		backlog compactionBacklog
+		want    bool
+	}{
+		{compactionBacklog{}, false},
+		{compactionBacklog{sublevels: maxHealthySublevels}, false},
+		{compactionBacklog{sublevels: maxHealthySublevels + 1}, true},
+		{compactionBacklog{valueBytes: gib, garbageBytes: gib}, false},
+		{compactionBacklog{valueBytes: 2 * gib, garbageBytes: gib + 1}, true},
+		{compactionBacklog{valueBytes: 10 * gib, garbageBytes: 4 * gib}, false},
+		{compactionBacklog{valueBytes: 10 * gib, garbageBytes: 4*gib + 1}, true},
+	} {
+		if got := c.backlog.isBehind(); got != c.want {
+			t.Errorf("%+v: got %t, want %t", c.backlog, got, c.want)
+		}
+	}
+}
+
+func TestNextDelayPerKiB(t *testing.T) {
+	const interval, ms = throttleSampleInterval, time.Millisecond
+	healthy, behind := compactionBacklog{}, compactionBacklog{sublevels: maxHealthySublevels + 1}
+	for name, c := range map[string]struct {
+		current, elapsed time.Duration
+		backlog          compactionBacklog
+		want             time.Duration
+	}{
+		"stays off":                {0, interval, healthy, 0},
+		"starts at the minimum":    {0, interval, behind, minDelayPerKiB},
+		"grows by half":            {2 * ms, interval, behind, 3 * ms},
+		"grows once per sample":    {2 * ms, time.Hour, behind, 3 * ms},
+		"stops at the maximum":     {maxDelayPerKiB - 1, interval, behind, maxDelayPerKiB},
+		"halves":                   {8 * ms, interval, healthy, 4 * ms},
+		"halves for each interval": {8 * ms, 3 * interval, healthy, ms},
+		"reaches the minimum":      {2 * minDelayPerKiB, interval, healthy, minDelayPerKiB},
+		"ends below the minimum":   {minDelayPerKiB, interval, healthy, 0},
+		"ends after a long pause":  {maxDelayPerKiB, 1000 * time.Hour, healthy, 0},
+	} {
+		if got := nextDelayPerKiB(c.current, c.elapsed, c.backlog); got != c.want {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
+// putDelay returns the simulated time that a Put of sizeBytes takes, one sample interval from now.
+func (s *testStore) putDelay(ctx context.Context, t *testing.T, sizeBytes int) time.Duration {
+	t.Helper()
+	time.Sleep(throttleSampleInterval)
+	begin := time.Now()
+	p := PutRequest{Key: key(fmt.Sprint(begin.UnixNano()), ""), Write: s.write(strings.Repeat("v", sizeBytes))}
+	_, _, err := s.Put(ctx, p)
+	must(t, err)
+	return time.Since(begin)
+}
+
+// openThrottled opens a store whose compactions are suspended, and writes until the delay is at its
+// maximum. It must run in a synctest bubble.
+func openThrottled(t *testing.T) *testStore {
+	s := open(t, vfs.NewMem())
+	s.engine.valueSeparation.blobsVerified.Store(false) // the scheduler now grants no compactions
+	for range maxHealthySublevels + 1 {
+		if d := s.putDelay(t.Context(), t, 1<<10); d != 0 {
+			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.backlog())
+		}
+		s.overwrite(t, key("overlap", ""), "v")
+		must(t, s.engine.db.Flush())
+	}
+	for previous := time.Duration(0); previous < maxDelayPerKiB; {
+		d := s.putDelay(t.Context(), t, 1<<10)
+		if d <= previous {
+			t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.backlog())
+		}
+		previous = d
+	}
+	return s
+}
+
+func TestThrottleEndsWhenCompactionsCatchUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openThrottled(t)
+		s.engine.valueSeparation.blobsVerified.Store(true)
+		time.Sleep(grantInterval)
+		synctest.Wait()
+		for previous := 2 * maxDelayPerKiB; previous > 0; {
+			d := s.putDelay(t.Context(), t, 1<<10)
+			if d >= previous {
+				t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.backlog())
+			}
+			previous = d
+		}
+	})
+}
+
+func TestThrottleDelayLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openThrottled(t)
+		if d := s.putDelay(t.Context(), t, 1); d == 0 || d > maxDelayPerKiB/4 {
+			t.Errorf("a small write was delayed by %v", d)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), throttleSampleInterval+40*time.Millisecond)
+		defer cancel()
+		if d := s.putDelay(ctx, t, 100<<10); d != 10*time.Millisecond {
+			t.Errorf("a write with 40ms until its deadline was delayed by %v, want 10ms", d)
+		}
+		puts, begin := s.newPuts("k", 100, strings.Repeat("v", 1<<10)), time.Now()
+		s.mergeBatch(t, puts)
+		if d := time.Since(begin); d != 0 {
+			t.Errorf("a merge was delayed by %v", d)
+		}
+		s.putBatch(t, s.newPuts("other", 100, strings.Repeat("v", 1<<10)))
+		if d := time.Since(begin); d != maxWriteDelay {
+			t.Errorf("a large batch was delayed by %v, want %v", d, maxWriteDelay)
+		}
+	})
+}
