@@ -79,7 +79,7 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 	items, read, loadedBytes := make([]*itemUpdate, len(puts)), reader.read, 0
 	for i := 0; i < len(puts) && loadedBytes < maxBatchReadBytes; i++ {
 		key := &puts[i].Key
-		if key.Validate() != nil || i > 0 && compareKeys(key, &puts[i-1].Key) == 0 {
+		if key.Validate() != nil || i > 0 && key.compare(&puts[i-1].Key) == 0 {
 			continue
 		}
 		it, err := s.items.load(*key, read)
@@ -100,19 +100,19 @@ func isValidBatch(puts []PutRequest) bool {
 	for i := range puts {
 		p := &puts[i]
 		if p.Policy != puts[0].Policy || p.Sync != puts[0].Sync || p.TTLUpdate != nil ||
-			len(p.FallbackFor)+len(p.HintTargets) > 0 || i > 0 && compareKeys(&puts[i-1].Key, &p.Key) > 0 {
+			len(p.FallbackFor)+len(p.HintTargets) > 0 || i > 0 && puts[i-1].Key.compare(&p.Key) > 0 {
 			return false
 		}
 	}
 	return len(puts) > 0 && len(puts) <= MaxBatchPuts && puts[0].Policy != causal.Linear
 }
 
-// compareKeys orders keys as the database does.
-func compareKeys(a, b *Key) int {
-	if c := cmp.Or(cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Token, b.Token)); c != 0 {
+// compare orders keys as the database does.
+func (k *Key) compare(o *Key) int {
+	if c := cmp.Or(cmp.Compare(k.Bucket, o.Bucket), cmp.Compare(k.Token, o.Token)); c != 0 {
 		return c
 	}
-	return cmp.Or(bytes.Compare(a.Partition, b.Partition), bytes.Compare(a.Sort, b.Sort))
+	return cmp.Or(bytes.Compare(k.Partition, o.Partition), bytes.Compare(k.Sort, o.Sort))
 }
 
 // createVersions computes the new state of each item, without staging it. The caller must hold

@@ -124,7 +124,7 @@ func (m *putBatchModel) randomPut() pairedPut {
 		p.Key.Sort = make([]byte, 1<<17)
 	}
 	pair := pairedPut{p, p}
-	if r.IntN(2) == 0 && p.Key.Validate() == nil && !p.Key.equal(new(key("0", "0"))) {
+	if r.IntN(2) == 0 && p.Key.Validate() == nil && p.Key.compare(new(key("0", "0"))) != 0 {
 		pair.batched.Write.Context = m.store.peek(p.Key).Context()
 		pair.single.Write.Context = m.oracle.peek(p.Key).Context()
 	}

@@ -74,7 +74,7 @@ func openThrottled(t *testing.T) *testStore {
 	s.engine.valueSeparation.blobsVerified.Store(false) // the scheduler now grants no compactions
 	for range maxHealthySublevels + 1 {
 		if d := s.putDelay(t.Context(), t, 1<<10); d != 0 {
-			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.backlog())
+			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.sampleBacklog(0))
 		}
 		s.overwrite(t, key("overlap", ""), "v")
 		must(t, s.engine.db.Flush())
@@ -82,7 +82,7 @@ func openThrottled(t *testing.T) *testStore {
 	for previous := time.Duration(0); previous < maxDelayPerKiB; {
 		d := s.putDelay(t.Context(), t, 1<<10)
 		if d <= previous {
-			t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.backlog())
+			t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.sampleBacklog(0))
 		}
 		previous = d
 	}
@@ -98,7 +98,7 @@ func TestThrottleEndsWhenCompactionsCatchUp(t *testing.T) {
 		for previous := 2 * maxDelayPerKiB; previous > 0; {
 			d := s.putDelay(t.Context(), t, 1<<10)
 			if d >= previous {
-				t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.backlog())
+				t.Fatalf("the delay went from %v to %v with %+v", previous, d, s.engine.sampleBacklog(0))
 			}
 			previous = d
 		}
@@ -111,10 +111,10 @@ func TestThrottleDelayLimits(t *testing.T) {
 		if d := s.putDelay(t.Context(), t, 1); d == 0 || d > maxDelayPerKiB/4 {
 			t.Errorf("a small write was delayed by %v", d)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), throttleSampleInterval+40*time.Millisecond)
+		ctx, cancel := context.WithTimeout(t.Context(), throttleSampleInterval+deadlineReserve+10*time.Millisecond)
 		defer cancel()
 		if d := s.putDelay(ctx, t, 100<<10); d != 10*time.Millisecond {
-			t.Errorf("a write with 40ms until its deadline was delayed by %v, want 10ms", d)
+			t.Errorf("a write with 10ms to spare was delayed by %v, want 10ms", d)
 		}
 		puts, begin := s.newPuts("k", 100, strings.Repeat("v", 1<<10)), time.Now()
 		s.mergeBatch(t, puts)
