@@ -2,15 +2,16 @@ package workload
 
 import (
 	"context"
+	"errors"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/history"
 )
 
-// beginAll begins an operation for each item of a group.
-func (s *session) beginAll(kind history.Kind, partition string) (ops []*history.Op) {
-	for i := range groupItems {
-		ops = append(ops, s.begin(kind, history.Key{Bucket: s.Bucket, Partition: partition, Sort: sortKey(i)}))
+// beginAll begins an operation for each key.
+func (s *session) beginAll(kind history.Kind, keys []history.Key) (ops []*history.Op) {
+	for _, key := range keys {
+		ops = append(ops, s.begin(kind, key))
 	}
 	return ops
 }
@@ -18,7 +19,7 @@ func (s *session) beginAll(kind history.Kind, partition string) (ops []*history.
 // query reads all items of a group in one range query, and records one read per item.
 func (s *session) query(ctx context.Context) {
 	partition := s.pool.pickGroup(s.rng, 0)
-	ops := s.beginAll(history.Read, partition)
+	ops := s.beginAll(history.Read, s.pool.groupKeys(partition))
 	var found map[string][]history.Version
 	s.retry(ops[0], func() error {
 		found = make(map[string][]history.Version)
@@ -41,40 +42,94 @@ func (s *session) query(ctx context.Context) {
 	}
 }
 
-// batch reads all items of a group with BatchGet and overwrites them with BatchPut. Items that fail
-// are retried individually.
+// batchDeleter is the part of the client that the oldest supported release lacks.
+type batchDeleter interface {
+	BatchDelete(context.Context, string, []client.Key, ...client.CallOption) []client.PutOutcome
+}
+
+// batch reads several items with BatchGet, and then overwrites or deletes them in another batch.
+// The batches alternate between one partition key and several, and every third one deletes. Items
+// that fail are retried individually.
 func (s *session) batch(ctx context.Context) {
-	partition := s.pool.pickGroup(s.rng, groupItems)
-	ops, keys := s.beginAll(history.Read, partition), make([]client.Key, groupItems)
-	for i, op := range ops {
-		keys[i] = keyOf(op.Key)
+	s.batches++
+	keys := s.pool.pickBatch(s.rng, s.batches%2 == 0)
+	from := s.batchGet(ctx, keys)
+	if deleter, ok := any(s.client).(batchDeleter); ok && s.batches%3 == 0 {
+		s.batchDelete(ctx, deleter, keys)
+	} else {
+		s.batchPut(ctx, keys, from)
 	}
-	items := make([]client.PutItem, groupItems)
-	from := make([]causalContext, groupItems)
-	for i, got := range s.client.BatchGet(ctx, s.Bucket, keys, s.options()...) {
+}
+
+// batchGet reads keys and returns their contexts.
+func (s *session) batchGet(ctx context.Context, keys []history.Key) []causalContext {
+	ops, from := s.beginAll(history.Read, keys), make([]causalContext, len(keys))
+	for i, got := range s.client.BatchGet(ctx, s.Bucket, clientKeys(keys), s.options()...) {
 		if !s.recordAttempt(ops[i], got.Err) {
 			s.retry(ops[i], func() (err error) {
-				got.Result, err = s.client.Get(ctx, s.Bucket, keys[i], s.options()...)
+				got.Result, err = s.client.Get(ctx, s.Bucket, keyOf(keys[i]), s.options()...)
 				return err
 			})
 		}
 		from[i] = s.finishRead(ops[i], got.Result)
+	}
+	return from
+}
+
+// batchPut writes each key with the corresponding context in from.
+func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causalContext) {
+	items := make([]client.PutItem, len(keys))
+	for i, key := range keys {
 		id, err := s.client.NewRequestID()
 		if err != nil {
 			return // nothing was sent
 		}
-		items[i] = client.PutItem{Key: keys[i], Context: from[i].context, RequestID: id}
+		items[i] = client.PutItem{Key: keyOf(key), Context: from[i].context, RequestID: id}
 	}
-	ops = s.beginAll(history.Put, partition)
+	ops := s.beginAll(history.Put, keys)
 	for i, op := range ops {
 		items[i].Value = []byte(op.Value)
 		op.Write, op.Saw, op.Blind = history.IDOf(items[i].RequestID), from[i].saw, from[i].context.IsZero()
 	}
 	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.options()...) {
-		if s.recordAttempt(ops[i], done.Err) {
-			s.finishWrite(ops[i], done.Written)
-		} else {
-			s.send(ctx, ops[i], items[i].RequestID, items[i].Context)
-		}
+		s.finishBatchedWrite(ctx, ops[i], done, items[i].RequestID, items[i].Context)
 	}
+}
+
+// batchDelete deletes all versions of keys. The client chooses the request IDs, so they are known
+// only from the outcomes.
+func (s *session) batchDelete(ctx context.Context, deleter batchDeleter, keys []history.Key) {
+	ops := s.beginAll(history.Delete, keys)
+	for i, done := range deleter.BatchDelete(ctx, s.Bucket, clientKeys(keys), s.options()...) {
+		var id client.RequestID
+		var failure *client.Error
+		if done.Err == nil {
+			id = done.Written.RequestID
+		} else if errors.As(done.Err, &failure) {
+			id = failure.RequestID
+		}
+		if id.IsZero() {
+			continue // nothing was sent
+		}
+		ops[i].Write, ops[i].CoversAll = history.IDOf(id), true
+		s.finishBatchedWrite(ctx, ops[i], done, id, client.Context{})
+	}
+}
+
+// finishBatchedWrite records the outcome of one write in a batch, and retries it if it failed.
+func (s *session) finishBatchedWrite(
+	ctx context.Context, op *history.Op, done client.PutOutcome, id client.RequestID, from client.Context,
+) {
+	if s.recordAttempt(op, done.Err) {
+		s.finishWrite(op, done.Written)
+	} else {
+		s.send(ctx, op, id, from)
+	}
+}
+
+func clientKeys(keys []history.Key) (out []client.Key) {
+	for _, key := range keys {
+		out = append(out, keyOf(key))
+	}
+	return out
 }

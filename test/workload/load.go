@@ -93,12 +93,38 @@ type pool struct {
 
 // pickGroup returns the partition key of a random group and adds writes to its write count.
 func (p *pool) pickGroup(rng *rand.Rand, writes int64) string {
-	g := rng.IntN(numGroups)
+	return p.partitionOf(rng.IntN(numGroups), writes)
+}
+
+// partitionOf returns the current partition key of group g and adds writes to its write count.
+func (p *pool) partitionOf(g int, writes int64) string {
 	n := p.groups[g].Add(writes)
 	return fmt.Sprintf("p%d.%d", g, n/(groupItems*writesPerItem))
 }
 
 func sortKey(i int) string { return fmt.Sprintf("s%d", i) }
+
+// groupKeys returns the items of the group with the given partition key.
+func (p *pool) groupKeys(partition string) (keys []history.Key) {
+	for i := range groupItems {
+		keys = append(keys, history.Key{Bucket: p.bucket, Partition: partition, Sort: sortKey(i)})
+	}
+	return keys
+}
+
+// pickBatch returns the items of a random group or, with spread, one item each of several groups.
+// It counts one write per item.
+func (p *pool) pickBatch(rng *rand.Rand, spread bool) (keys []history.Key) {
+	if !spread {
+		return p.groupKeys(p.pickGroup(rng, groupItems))
+	}
+	first := rng.IntN(numGroups)
+	for i := range groupItems {
+		partition := p.partitionOf((first+i)%numGroups, 1)
+		keys = append(keys, history.Key{Bucket: p.bucket, Partition: partition, Sort: sortKey(i)})
+	}
+	return keys
+}
 
 // pickItem returns a random item and adds writes to its group's write count.
 func (p *pool) pickItem(rng *rand.Rand, writes int64) history.Key {

@@ -26,9 +26,10 @@ type session struct {
 	client *client.Client
 	rng    *rand.Rand
 
-	values int
-	writes int                           // number of register writes
-	last   map[history.Key]causalContext // context returned by the last write of each item
+	values  int
+	batches int                           // number of batch actions; selects the variant of the next one
+	writes  int                           // number of register writes
+	last    map[history.Key]causalContext // context returned by the last write of each item
 }
 
 const (
