@@ -31,6 +31,7 @@ type cluster struct {
 	network *memnet.Network
 	tap     tap // may be nil; must be set before the first dial
 	stalls  stalls
+	batches batchCounts
 	archive *memarchive.Backend
 	members []*member
 }
@@ -61,8 +62,11 @@ type member struct {
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
 	c := &cluster{trace: t, archive: memarchive.New()}
-	if p.Idle > 0 { // a tap decodes every message, so only detours have one
-		c.tap = c.stalls.tap
+	if p.Idle > 0 || p.hasBatches() { // a tap decodes every message, so other plans have none
+		c.tap = func(m message) tapAction {
+			c.batches.count(m)
+			return c.stalls.tap(m)
+		}
 	}
 	c.network = memnet.New(memnet.Options{
 		MinLatency: 200 * time.Microsecond, MaxLatency: 800 * time.Microsecond, Loss: p.GossipLoss,

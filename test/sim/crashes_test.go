@@ -215,7 +215,8 @@ func (m *mover) standIn() {
 		k = m.key(fmt.Sprint("stood-in-for-", i))
 	}
 	m.lose(func(msg message) bool {
-		return !msg.isReply && msg.from == leaver && (msg.kind == "Handoff" || msg.kind == "Write") && m.rounds.c.running(leaver).Epoch().Number < 2
+		return !msg.isReply && msg.from == leaver && (msg.kind == "Handoff" || msg.is("Write")) &&
+			m.rounds.c.running(leaver).Epoch().Number < 2
 	})
 	owners := m.owners(k)
 	h := m.store(leaver).WatermarkStore().ClosedTimestamp() + 1

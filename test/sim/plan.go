@@ -76,6 +76,8 @@ type Session struct {
 	// Hot makes it overwrite one item in quick succession, so that the item evicts request ids, and
 	// retry earlier writes.
 	Hot bool
+	// Batch makes it send BatchGet, BatchPut and BatchDelete requests to random nodes.
+	Batch bool
 	// Library makes the session use the client library instead of calling random nodes directly.
 	Library bool
 	// ByDatacenter selects datacenter-aware consistency levels. R and W are then the minimum quorum
@@ -160,6 +162,9 @@ func NewPlan(seed uint64) *Plan {
 	}
 	p.hotKey(p.rng("hot key"))
 	p.addCorruption(p.rng("at rest"))
+	if seed%batchesEvery == batchesEvery-1 {
+		p.addBatchSessions(p.rng("batches"))
+	}
 	return p
 }
 

@@ -93,7 +93,8 @@ func (p *promises) lose(also ...func(message) bool) {
 // asked are the requests of one node to another, of some kinds or of all; -1 is any node.
 func asked(from, to int, kinds ...string) func(message) bool {
 	return func(m message) bool {
-		return !m.isReply && (from < 0 || m.from == hostID(from)) && (to < 0 || m.to == hostID(to)) && (len(kinds) == 0 || slices.Contains(kinds, m.kind))
+		return !m.isReply && (from < 0 || m.from == hostID(from)) && (to < 0 || m.to == hostID(to)) &&
+			(len(kinds) == 0 || slices.ContainsFunc(kinds, m.is))
 	}
 }
 

@@ -530,6 +530,9 @@ func (r *run) finish() {
 	}
 	st.Crashes, st.Stopped, st.DisksLost, st.Missed = r.in.crashes, r.in.stopped, r.in.disksLost, r.in.missed
 	st.Moves, st.Departed = r.in.moves, r.in.departed
+	if r.plan.hasBatches() {
+		st.BatchRuns, st.WriteBatches, st.DigestBatches = 1, int(r.c.batches.writes.Load()), int(r.c.batches.reads.Load())
+	}
 	h := r.result.History
 	if h == nil {
 		return

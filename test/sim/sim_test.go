@@ -38,6 +38,9 @@ func TestSeeds(t *testing.T) {
 		n = min(n, 2)
 	}
 	all := runSeeds(t, n, func(*Plan) bool { return true }, func(*Plan) {})
+	if all.BatchRuns > 0 {
+		checkBatchesSent(t, all)
+	}
 	if all.Runs >= 200 {
 		checkCoverage(t, all)
 	}
@@ -80,6 +83,9 @@ func checkCoverage(t *testing.T, s Stats) {
 	}
 	if s.Moves < 100 || s.Departed < 20 {
 		t.Errorf("%d changes of the ring and %d nodes that left it: at least 100 and 20 should be", s.Moves, s.Departed)
+	}
+	if s.BatchRuns == 0 {
+		t.Error("no run had batch sessions")
 	}
 	for _, kind := range kinds {
 		if s.Faults[kind] == 0 {

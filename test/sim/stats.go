@@ -37,8 +37,11 @@ type Stats struct {
 	// which the archive could not restore the exact time.
 	Restored, Inexact int
 	// Compared counts client-coordinated reads.
-	Compared  int
-	Simulated time.Duration
+	Compared int
+	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
+	// WriteBatch and ReadDigests peer requests.
+	BatchRuns, WriteBatches, DigestBatches int
+	Simulated                              time.Duration
 }
 
 // Add adds the counters of o to s.
@@ -57,6 +60,9 @@ func (s *Stats) Add(o Stats) {
 	s.Restored += o.Restored
 	s.Inexact += o.Inexact
 	s.Compared += o.Compared
+	s.BatchRuns += o.BatchRuns
+	s.WriteBatches += o.WriteBatches
+	s.DigestBatches += o.DigestBatches
 	s.Moves += o.Moves
 	s.Departed += o.Departed
 	s.Simulated += o.Simulated
@@ -78,6 +84,8 @@ func (s Stats) String() string {
 		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
 	}
 	fmt.Fprintf(&b, ", %d reads compared by clients", s.Compared)
+	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
+		s.BatchRuns, s.WriteBatches, s.DigestBatches)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",
 		s.Crashes, s.Stopped, s.DisksLost, s.HandedOff, s.Moves, s.Departed, s.Restored, s.Inexact)
 	for _, k := range kinds {

@@ -30,6 +30,15 @@ func (m message) String() string {
 	return m.kind
 }
 
+// batchKinds maps the kind of a single-item request to that of its batched form.
+var batchKinds = map[string]string{"Write": "WriteBatch", "Read": "ReadDigests"}
+
+// is reports whether m has the given kind, or is the batched form of that kind.
+func (m message) is(kind string) bool {
+	batched, ok := batchKinds[kind]
+	return m.kind == kind || ok && m.kind == batched
+}
+
 // tapAction is a tap's decision about a message.
 type tapAction int
 

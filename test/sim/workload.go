@@ -106,6 +106,10 @@ func (s *session) run(ctx context.Context) {
 			s.register()
 			continue
 		}
+		if s.Batch {
+			s.batch()
+			continue
+		}
 		if s.Hot {
 			s.hot()
 			continue
@@ -228,14 +232,17 @@ func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
 	return op
 }
 
-func (s *session) put(key history.Key, from causalContext) {
+func (s *session) put(key history.Key, from causalContext) { s.write(s.newPut(key), from) }
+
+// newPut returns a put with a unique value.
+func (s *session) newPut(key history.Key) *history.Op {
 	s.values++
 	op := s.newOp(history.Put, key)
 	op.Value = fmt.Sprintf("v%d-%d", s.index, s.values)
 	if s.ByDatacenter && s.values%3 == 0 {
 		op.Value += strings.Repeat("~", relayedBytes)
 	}
-	s.write(op, from)
+	return op
 }
 
 func (s *session) delete(key history.Key, from causalContext) {
@@ -246,13 +253,19 @@ func (s *session) delete(key history.Key, from causalContext) {
 
 // write issues a new write and keeps it for repeating.
 func (s *session) write(op *history.Op, from causalContext) {
+	id := s.prepareWrite(op, from)
+	s.send(op, id, from.token)
+	s.keep(oldWrite{op: *op, id: id, context: from.token})
+}
+
+// prepareWrite generates a request ID for op, and records it in op together with the context.
+func (s *session) prepareWrite(op *history.Op, from causalContext) causal.RequestID {
 	id := s.requestID()
 	op.Write, op.Saw, op.Blind = history.IDOf(id), from.saw, len(from.token) == 0 && !op.CoversAll
 	if s.bucket.Policy == history.Linear && len(from.saw) > 0 {
 		op.If.LastWrite = from.saw[0] // the context acts as a condition on the last write
 	}
-	s.send(op, id, from.token)
-	s.keep(oldWrite{op: *op, id: id, context: from.token})
+	return id
 }
 
 func (s *session) requestID() causal.RequestID {
@@ -290,8 +303,13 @@ func (s *session) repeat() {
 // send retries a write until its outcome is known or no attempts remain.
 func (s *session) send(op *history.Op, id causal.RequestID, token []byte) {
 	s.log.Begin(op)
-	delete(s.last, op.Key)
 	w, err := s.try(op, func(ctx context.Context) (*pb.PutResponse, error) { return s.sendOnce(ctx, op, id, token) })
+	s.finishWrite(op, w, err)
+}
+
+// finishWrite records the result of a write's last attempt and ends the operation.
+func (s *session) finishWrite(op *history.Op, w *pb.PutResponse, err error) {
+	delete(s.last, op.Key)
 	if err == nil {
 		op.Dot = dotOf(w.GetDot())
 		op.Acks, op.Fallbacks, op.Repeated = int(w.GetAcknowledged()), int(w.GetFallbacks()), w.GetRepeated()
@@ -338,11 +356,14 @@ func (s *session) sendOnce(
 	d, err := kv.Delete(ctx, &pb.DeleteRequest{
 		Bucket: s.Bucket, Key: key, Context: token, RequestId: id[:], Options: o,
 	})
+	return asPutResponse(d), err
+}
+
+func asPutResponse(d *pb.DeleteResponse) *pb.PutResponse {
 	return &pb.PutResponse{
 		Dot: d.GetDot(), Context: d.GetContext(), Acknowledged: d.GetAcknowledged(), Fallbacks: d.GetFallbacks(),
-		Repeated: d.GetRepeated(),
-		Explain:  d.GetExplain(),
-	}, err
+		Repeated: d.GetRepeated(), Explain: d.GetExplain(),
+	}
 }
 
 func keyOf(k history.Key) *pb.ItemKey {
@@ -428,7 +449,11 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 		})
 		return nil, err
 	})
-	var out causalContext
+	return s.finishRead(op, got, err), err == nil
+}
+
+// finishRead records the result of a read's last attempt, ends the operation and returns its context.
+func (s *session) finishRead(op *history.Op, got *pb.GetResponse, err error) (out causalContext) {
 	if err == nil {
 		op.Versions = versionsOf(got.GetVersions())
 		if len(op.Versions) > 0 {
@@ -439,7 +464,7 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 		}
 	}
 	s.log.end(op)
-	return out, err == nil
+	return out
 }
 
 func versionsOf(list []*pb.Version) (out []history.Version) {

@@ -29,6 +29,8 @@ const (
 	hotKeysTest      = "TestHotKeys"
 	linearizableTest = "TestOwnersKeepToOneLine"
 	formerOwnerTest  = "TestFormerOwnerReturns"
+	batchWriteTest   = "TestBatchWriteNeedsQuorum"
+	batchReadTest    = "TestBatchReadComparesDigests"
 )
 
 // Bugs lists all planted bugs.
@@ -104,6 +106,14 @@ var Bugs = []Bug{
 	{
 		Name: "compare-nothing", Seed: 1,
 		Description: "a client-coordinated read ignores digest mismatches between replicas",
+	},
+	{
+		Name: "batch-acks-rejected", Test: batchWriteTest,
+		Description: "a batch counts a replica's rejection toward the write quorum",
+	},
+	{
+		Name: "batch-ignores-digest", Test: batchReadTest,
+		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
 		Name: "lww-by-hlc", Test: tiesTest,

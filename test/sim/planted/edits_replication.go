@@ -40,6 +40,11 @@ var replicationEdits = []edit{
 	replace("client/direct_read_run.go", "bytes.Equal(direct.GetDigest(), digest)",
 		`(bytes.Equal(direct.GetDigest(), digest) || planted.Is("compare-nothing"))`),
 
+	// Batches.
+	extend("coordinator/batch_put.go", "item.failed = true", `&& !planted.Is("batch-acks-rejected")`),
+	replace("coordinator/batch_get.go", "remote.Digest == local[item].Digest",
+		`(remote.Digest == local[item].Digest || planted.Is("batch-ignores-digest"))`),
+
 	// Conflict resolution.
 	insertBefore("coordinator/put.go", "if s.Owner != s.Replica {\n\t\twrite.HintFor",
 		`if planted.Is("break-prefix-closure") && !r.created.IsDuplicate {

@@ -1,0 +1,81 @@
+package sim
+
+import (
+	"testing"
+	"testing/synctest"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// checkBatchesSent fails the test if the batch sessions never reached the coordinator's batch path.
+func checkBatchesSent(t *testing.T, s Stats) {
+	t.Helper()
+	if s.WriteBatches == 0 || s.DigestBatches == 0 {
+		t.Errorf("nodes sent %d WriteBatch and %d ReadDigests requests, want both", s.WriteBatches, s.DigestBatches)
+	}
+}
+
+// rejectWrites returns a tap that counts batches, and makes the given nodes reject replicated
+// writes. It also blocks anti-entropy and hinted handoff.
+func rejectWrites(counts *batchCounts, nodes ...int) tap {
+	return func(m message) tapAction {
+		counts.count(m)
+		for _, node := range nodes {
+			if asked(-1, node, "Write")(m) || asked(-1, -1, antiEntropy...)(m) {
+				return garbleRequest
+			}
+		}
+		return deliver
+	}
+}
+
+// TestBatchWriteNeedsQuorum verifies that a strict batched write fails if only its coordinator
+// stores it.
+func TestBatchWriteNeedsQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, counts := new(watcher), new(batchCounts)
+		r := newRounds(t, 0, w.pass, func(*cluster) {})
+		k := r.put("item")
+		owners := r.owners(k)
+		w.set(rejectWrites(counts, owners[1], owners[2]))
+		resp, err := r.c.kv(owners[0]).BatchPut(t.Context(), &pb.BatchPutRequest{
+			Bucket: "default", Options: &pb.WriteOptions{W: replicas(2), Mode: mode(true)},
+			Items: []*pb.BatchPutItem{{Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: []byte("new")}},
+		})
+		r.must(err)
+		if resp.GetResults()[0].GetError() == nil {
+			t.Error("a write with W=2 was acknowledged although two of three owners rejected it")
+		}
+		if counts.writes.Load() == 0 {
+			t.Error("the coordinator sent no WriteBatch")
+		}
+	})
+}
+
+// TestBatchReadComparesDigests verifies that a batched quorum read sees an acknowledged write that
+// its coordinator missed.
+func TestBatchReadComparesDigests(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, counts := new(watcher), new(batchCounts)
+		r := newRounds(t, 0, w.pass, func(*cluster) {})
+		k := r.put("item")
+		owners, key := r.owners(k), &pb.ItemKey{PartitionKey: k.Partition}
+		w.set(rejectWrites(counts, owners[0]))
+		_, err := r.c.kv(owners[1]).Put(t.Context(), &pb.PutRequest{
+			Bucket: "default", Key: key, Value: []byte("sibling"),
+			Options: &pb.WriteOptions{W: replicas(2), Mode: mode(true)},
+		})
+		r.must(err)
+		resp, err := r.c.kv(owners[0]).BatchGet(t.Context(), &pb.BatchGetRequest{
+			Bucket: "default", Keys: []*pb.ItemKey{key}, Options: &pb.ReadOptions{R: replicas(2), Mode: mode(true)},
+		})
+		got, err := itemResult(resp.GetResults(), 0, err)
+		r.must(err)
+		if n := len(got.GetOk().GetVersions()); n != 2 {
+			t.Errorf("a read with R=2 returned %d versions, want both acknowledged siblings", n)
+		}
+		if counts.reads.Load() == 0 {
+			t.Error("the coordinator sent no ReadDigests")
+		}
+	})
+}
