@@ -64,6 +64,7 @@ func rollingUpgrade(t *testing.T, r release.Release) {
 		tryCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
 		tryCommands(t, c, r, present, fmt.Sprintf("present-%d", i), presentVia...)
 		trySet(t, c, present, true)
+		tryBatches(t, c, fmt.Sprintf("batch-%d", i))
 		if last := i == c.Size()-1; !last && !r.Archive {
 			if got := command(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
 				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
@@ -113,6 +114,7 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
 		l := startLoads(t, c, present)
 		tryCommands(t, c, r, present.starling, "present", 0)
+		tryBatches(t, c, "batch")
 		l.await(t)
 		l.check(t)
 	})
