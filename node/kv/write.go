@@ -285,7 +285,10 @@ func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) 
 	if w.RequestID, err = causal.ParseRequestID(requestID); err != nil {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
 	}
-	if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil || len(token) == 0 {
+	if len(token) == 0 {
+		return nil
+	}
+	if w.Context, err = s.keys.Sealer().Open(w.key, token); err != nil {
 		return err
 	}
 	if ahead := w.Context.MaxHLC().Time().Sub(s.clock.WallTime()); ahead > s.clock.MaxOffset() {
