@@ -194,3 +194,12 @@ func (n *Node) StartVote(
 ) (register.Answer[causal.State], storage.Commit, error) {
 	return n.store.Acceptor().StartVote(ctx, v)
 }
+
+// PeerRequestsSent returns the number of requests that the node has sent to other nodes.
+func (n *Node) PeerRequestsSent() int { return int(metricSource{n}.transportStats().Requests) }
+
+// CallPeer sends a request to another node at the current epoch.
+func (n *Node) CallPeer(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+	req.Epoch = n.peers.EpochNumber()
+	return n.peers.Call(ctx, to, req)
+}

@@ -150,6 +150,7 @@ func TestRights(t *testing.T) {
 		&pb.Grant{To: "app", Right: pb.Right_RIGHT_WRITE, Bucket: "carts", Prefix: []byte("user:")},
 		&pb.Grant{To: "app", Role: "reader"},
 		&pb.Grant{To: "writer", Right: pb.Right_RIGHT_WRITE, Bucket: "carts"},
+		&pb.Grant{To: "cleaner", Right: pb.Right_RIGHT_DELETE, Bucket: "carts", Prefix: []byte("user:")},
 		&pb.Grant{To: "@reader", Right: pb.Right_RIGHT_READ, Bucket: "logs-*"},
 		&pb.Grant{To: "@reader", Role: "reader"}, // of itself
 		&pb.Grant{To: "ops", Right: pb.Right_RIGHT_OPERATE},
@@ -166,6 +167,13 @@ func TestRights(t *testing.T) {
 		}
 		return r
 	}
+	del := func(bucket string, partitions ...string) *pb.BatchDeleteRequest {
+		r := &pb.BatchDeleteRequest{Bucket: bucket}
+		for _, p := range partitions {
+			r.Items = append(r.Items, &pb.BatchDeleteItem{Key: &pb.ItemKey{PartitionKey: []byte(p)}})
+		}
+		return r
+	}
 	for _, c := range []struct {
 		user, method string
 		req          any
@@ -178,6 +186,10 @@ func TestRights(t *testing.T) {
 		{"app", pb.KV_BatchPut_FullMethodName, put("carts", "user:1", "user:2"), true},
 		{"app", pb.KV_BatchPut_FullMethodName, put("carts", "user:1", "admin:2"), false},
 		{"app", pb.KV_BatchPut_FullMethodName, put("carts"), false},
+		{"cleaner", pb.KV_BatchDelete_FullMethodName, del("carts", "user:1", "user:2"), true},
+		{"cleaner", pb.KV_BatchDelete_FullMethodName, del("carts", "user:1", "admin:2"), false},
+		{"cleaner", pb.KV_BatchDelete_FullMethodName, del("logs-1", "user:1"), false},
+		{"writer", pb.KV_BatchDelete_FullMethodName, del("carts", "user:1"), false},
 		{"app", pb.KV_Delete_FullMethodName, &pb.DeleteRequest{Bucket: "carts", Key: &pb.ItemKey{PartitionKey: []byte("user:1")}}, false},
 		{"writer", pb.KV_Put_FullMethodName, &pb.PutRequest{Bucket: "carts"}, true},
 		{"writer", pb.KV_Change_FullMethodName, &pb.ChangeRequest{Bucket: "carts", Action: &pb.ChangeRequest_Put{}}, false},
