@@ -262,8 +262,10 @@ func (b *writeBatch) retry(
 		req.GetDelete().RequestId, req.GetDelete().Context = id, token
 	}
 	b.s.dispatchWrite(ctx, &w, req, func(resp *pb.PutResponse, err error) {
-		if resp.GetDot().GetHlc() != 0 {
-			resp.Repeated = false // this call created the version
+		// PutBatch skips a client's retries, so the request itself is not repeated. The flag must
+		// remain if the version was replaced in the meantime and its expiration time is unknown.
+		if err == nil && (w.TTL == 0 || resp.GetExpiresAtMs() != 0) {
+			resp.Repeated = false
 		}
 		done(resp, err)
 	})
