@@ -60,7 +60,8 @@ func (c *Client) deleteChunk(ctx context.Context, bucket string, keys []Key, o *
 	) ([]batchReply[*pb.DeleteResponse], error) {
 		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeProto(c.opts.datacenter)}
 		for _, w := range group {
-			request.Items = append(request.Items, &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]})
+			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]}
+			request.Items = append(request.Items, item)
 		}
 		return e.sendBatchDelete(ctx, request, opts...)
 	}

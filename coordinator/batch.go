@@ -73,7 +73,8 @@ type BatchState struct {
 	Encoded []byte         // encoding of State, set by the first WriteBatch that sends it
 }
 
-// WriteOutcome is a replica's answer for one write in a batch.
+// WriteOutcome is a replica's answer for one write in a batch. Its values equal those of the
+// protobuf enum of the same name.
 type WriteOutcome uint8
 
 const (

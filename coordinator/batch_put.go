@@ -33,7 +33,7 @@ type PutBatchRequest struct {
 	Writes []BatchWrite
 }
 
-// BatchStatus tells how far PutBatch got with a write.
+// BatchStatus is the outcome of one write in PutBatch.
 type BatchStatus uint8
 
 const (
@@ -298,8 +298,8 @@ func (k *putChunk) isWaiting(skipSloppy bool) bool {
 	return false
 }
 
-// awaitQuorums records answers until no item is waiting or the request ends. timedOut tells whether
-// timeout has already fired, and so does the result.
+// awaitQuorums records answers until no item is waiting or the request ends. The timedOut argument
+// and the result report whether timeout has fired.
 func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, timedOut bool) bool {
 	for len(k.answers) > 0 || k.isWaiting(timedOut) {
 		select {
@@ -317,7 +317,7 @@ func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, t
 	return timedOut
 }
 
-// reportSlowOwners tells the failure detector about the owners that have not acknowledged.
+// reportSlowOwners reports the owners that have not acknowledged to the failure detector.
 func (k *putChunk) reportSlowOwners() {
 	for _, m := range k.messages {
 		if m.outcomes == nil && m.to != k.c.self {

@@ -142,7 +142,9 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 
 // applyPutBatch stages and applies the items for which a version was created, and completes their
 // results. It clears Written if the disk has no space for an item.
-func (s *Store) applyPutBatch(items []*itemUpdate, puts []PutRequest, results []BatchPutResult, stripes []int) (*commit, error) {
+func (s *Store) applyPutBatch(
+	items []*itemUpdate, puts []PutRequest, results []BatchPutResult, stripes []int,
+) (*commit, error) {
 	stateBytes := 0
 	for i := range results {
 		stateBytes += results[i].State.Size()

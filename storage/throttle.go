@@ -83,7 +83,8 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	now := time.Since(t.start)
 	if elapsed := now - time.Duration(t.lastSample.Load()); elapsed >= throttleSampleInterval && t.sampling.TryLock() {
 		t.lastSample.Store(int64(now))
-		t.delayPerKiB.Store(int64(nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))))
+		next := nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))
+		t.delayPerKiB.Store(int64(next))
 		t.sampling.Unlock()
 	}
 	delay := min(time.Duration(t.delayPerKiB.Load()*int64(sizeBytes)>>10), maxWriteDelay)

@@ -113,7 +113,8 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 			"too many items in the batch: %d (maximum %d)", n, maxBatchItems)
 	}
 	b := &writeBatch{
-		s: s, outcomes: make([]writeOutcome, n), writes: make([]coordinator.BatchWrite, 0, n), indexes: make([]int, 0, n),
+		s: s, outcomes: make([]writeOutcome, n),
+		writes: make([]coordinator.BatchWrite, 0, n), indexes: make([]int, 0, n),
 	}
 	if n == 0 || o.GetExplain() {
 		return b, nil

@@ -319,8 +319,9 @@ func (s *Service) dispatchWrite(
 // putRequest returns the coordinator request for w.
 func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
-		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
-		Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate, MayHaveApplied: w.mayHaveApplied,
+		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
+		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
+		MayHaveApplied: w.mayHaveApplied,
 	}
 	if w.ttlUpdate != nil {
 		req.PreRead = preReader{s, w}

@@ -96,7 +96,8 @@ func (s *Service) ServeReadDigests(ctx context.Context, _ ring.NodeID, req *pb.P
 			return nil, err
 		}
 	}
-	reads := s.readBatch(ctx, coordinator.ReadRequest{Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true}, items)
+	read := coordinator.ReadRequest{Group: int(m.GetN()), Epoch: req.GetEpoch(), DigestOnly: true}
+	reads := s.readBatch(ctx, read, items)
 	reply := &pb.ReadDigestsReply{Digests: make([][]byte, len(reads))}
 	for i := range reads {
 		if reads[i].OK {

@@ -51,7 +51,9 @@ func (r *replica) CreateVersions(
 	states := make([]coordinator.BatchState, len(writes))
 	for i := range results {
 		if res := &results[i]; res.Written {
-			states[i] = coordinator.BatchState{Written: true, Item: writes[i].Item, State: res.State, Version: res.Version}
+			states[i] = coordinator.BatchState{
+				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version,
+			}
 		}
 	}
 	notify := func(done func([]coordinator.WriteOutcome, error)) {
@@ -114,7 +116,8 @@ func (p *Replicas) WriteBatch(
 		}
 		outcomes := make([]coordinator.WriteOutcome, len(got))
 		for i, outcome := range got {
-			if outcome == pb.WriteOutcome_WRITE_OUTCOME_STORED || outcome == pb.WriteOutcome_WRITE_OUTCOME_ONLY_VERSION {
+			switch outcome { // an unknown outcome counts as a failure
+			case pb.WriteOutcome_WRITE_OUTCOME_STORED, pb.WriteOutcome_WRITE_OUTCOME_ONLY_VERSION:
 				outcomes[i] = coordinator.WriteOutcome(outcome)
 			}
 		}

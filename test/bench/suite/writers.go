@@ -36,7 +36,7 @@ func (s *suite) openWriter(ctx context.Context, store, dir string) (batchWriter,
 }
 
 // pebbleStores writes each row to three Pebble stores, without a network, versions or a read before
-// the write. It shows what storage alone costs.
+// the write. It measures the cost of storage alone.
 type pebbleStores []*pebble.DB
 
 func openPebbleStores(dir string) (stores pebbleStores, err error) {
