@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -125,7 +126,9 @@ func (e *engine) openDatabase() error {
 	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
 	db, err := pebble.Open(path, po)
 	if err == nil {
-		err = checkBlobs(e.opts.FS, path, db)
+		// Recovery flushes the write-ahead log. If that failed, for example on a full disk, Pebble was
+		// not told, and its new blob files are missing although the log still has their values.
+		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
 	}
 	if err != nil {
 		err = errors.Join(openError(path, err), closeDatabase(db), syncs.close())

@@ -324,6 +324,32 @@ func TestOpenOnFullDisk(t *testing.T) {
 	must(t, s.tryPut(key("b", ""), "x"))
 }
 
+// A start that cannot flush the recovered log must report the full disk. Reporting missing blob files
+// would tell the operator to wipe an intact directory.
+func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
+	mem := vfs.NewCrashableMem()
+	s := open(t, mem)
+	value := strings.Repeat("x", 1<<10) // large enough for a blob file
+	s.put(t, key("a", ""), s.write(value))
+	crashed := mem.CrashClone(vfs.CrashCloneCfg{})
+	mustClose(t, s)
+
+	full := errorfs.Wrap(crashed, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind == errorfs.OpCreate && strings.HasSuffix(op.Path, ".sst") {
+			return syscall.ENOSPC
+		}
+		return nil
+	}))
+	_, err := Open(Options{Dir: "/data/node", FS: full})
+	if !errors.Is(err, syscall.ENOSPC) || errors.As(err, new(*CorruptFileError)) {
+		t.Fatalf("got %v, want ENOSPC", err)
+	}
+	s = open(t, crashed)
+	if got := values(s.get(t, key("a", ""))); got != value {
+		t.Errorf("got %d bytes after space was freed, want %d", len(got), len(value))
+	}
+}
+
 // What an earlier run has left counts as ballast, and is made anew when there is room: it may be a copy without room.
 func TestBallastOfAnotherRun(t *testing.T) {
 	mem := vfs.NewMem()
