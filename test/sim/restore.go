@@ -119,15 +119,12 @@ func (r *run) restoreAll() {
 		return
 	}
 	r.restoreArchiveLinks() // each node reads the archive during a restore
-	overflows := r.verifyArchive()
+	restorable := r.verifyArchive()
 	first := r.log.start.UnixMilli()/1000 + 1
 	at := (first + r.plan.rng("restore").Int64N(now/1000-first)) * 1000
 	r.trace.add(clients, "the archive has everything up to %v; restore %v", time.UnixMilli(last.GetUntilMs()),
 		time.UnixMilli(at))
 	boundary := archive.BoundaryBefore(time.UnixMilli(at))
-	inOverflow := slices.ContainsFunc(overflows, func(lost archive.Spans) bool {
-		return lost.Contains(archive.Span{From: boundary - 1, End: boundary})
-	})
 	h := &history.Run{
 		Buckets: r.result.History.Buckets, Ops: historyUpTo(mergeAttempts(r.log.Ops()), r.log.start, boundary),
 		Crashes: r.in.crashes, DisksLost: r.in.disksLost,
@@ -142,6 +139,9 @@ func (r *run) restoreAll() {
 			r.trace.add(clients, "bucket %s is older than the archive, which has no full backup for that time", b.Name)
 			continue
 		}
+		// After an overflow, a restore may be refused only if verify predicted that for this bucket.
+		times, overflowed := restorable[b.Name]
+		inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
 		if inOverflow && err != nil && strings.Contains(err.Error(), overflowMessage) {
 			r.trace.add(clients, "bucket %s is not restorable at that time because a spool overflowed", b.Name)
 			continue

@@ -16,8 +16,9 @@ import (
 const overflowMessage = "spool overflowed"
 
 // verifyArchive checks that the intact archive is complete, except that a full disk may overflow a
-// node's spool. It returns the times that such overflows make unrestorable.
-func (r *run) verifyArchive() (overflows []archive.Spans) {
+// node's spool. If a spool overflowed, it returns the restorable times of each bucket by name, and
+// otherwise nil.
+func (r *run) verifyArchive() (restorable map[string]archive.Spans) {
 	report, err := verifyStore(r.c.archive, newSeededReader(r.plan.rng("verify")))
 	if err != nil {
 		r.violate("verify the archive: %v", err)
@@ -28,12 +29,15 @@ func (r *run) verifyArchive() (overflows []archive.Spans) {
 		switch {
 		case strings.Contains(p.Description, "has not been taken yet"): // faults can delay full backups
 		case diskFull && strings.Contains(p.Description, overflowMessage):
-			overflows = append(overflows, p.UnrestorableTimes)
+			restorable = make(map[string]archive.Spans)
+			for _, b := range report.Buckets {
+				restorable[b.Name] = b.Restorable
+			}
 		default:
 			r.violate("verify the archive: %s", p.Description)
 		}
 	}
-	return overflows
+	return restorable
 }
 
 // verifyStore reads all objects of an archive that holds one cluster.
