@@ -99,7 +99,7 @@ func (r *run) failArchive() {
 }
 
 // restoreAll waits for the archive to catch up, restores every bucket to a random second, and
-// checks the result.
+// stores the result in r.restored.
 func (r *run) restoreAll() {
 	r.c.archive.Fail(nil)
 	if len(r.in.remaining()) == 1 { // no other node could upload for it
@@ -128,6 +128,7 @@ func (r *run) restoreAll() {
 	h := &history.Run{
 		Buckets: r.result.History.Buckets, Ops: historyUpTo(mergeAttempts(r.log.Ops()), r.log.start, boundary),
 		Crashes: r.in.crashes, DisksLost: r.in.disksLost,
+		PurgedBefore: causal.NewHLC(at-causal.RetryWindow.Milliseconds(), 0), // lowered by checkRestored
 	}
 	h.OwnerChanges = r.ownerChanges(h)
 	for _, b := range r.plan.Buckets {
@@ -162,6 +163,17 @@ func (r *run) restoreAll() {
 			h.Finals = append(h.Finals, history.Final{Key: f.Key, Read: r.matchVersions(f.Key, got, h.Ops, boundary)})
 		}
 	}
+	r.restored = h
+}
+
+// checkRestored runs the checkers on the buckets that restoreAll restored. A full backup lacks the
+// tombstones that were purged before it was taken, so the nodes' disks must have been read first.
+func (r *run) checkRestored() {
+	h := r.restored
+	if h == nil {
+		return
+	}
+	h.PurgedBefore = min(h.PurgedBefore, r.result.History.PurgedBefore)
 	for _, check := range []func(*history.Run) []history.Violation{phantom.Check, durable.Check, siblings.Check,
 		lww.CheckFinals, deleted.Check} {
 		for _, v := range check(h) {
@@ -211,11 +223,16 @@ func (r *run) matchVersions(
 			if op.Key != key || (op.Kind == history.Delete) != found.Tombstone || op.Value != found.Value {
 				continue // values are unique per write
 			}
+			if op.Dot == (causal.Dot{}) {
+				op.Dot = r.observedDot(key, op.Write, at)
+			}
 			_, id := backup.RestoredVersionID(op.Dot, storage.AppendRangeKey(nil, k), k.Bucket,
 				causal.HLC(got.GetCreatedHlc()))
 			same := bytes.Equal(id[:], v.GetRequestId())
 			// A retried delete may have been stored with a timestamp that its client never saw.
-			if same || !found.Tombstone || op.Outcome != history.Done || op.Attempts > 1 {
+			// If several such deletes fit, assume the earliest: later ones may follow the restore time.
+			mayBeIt := found.Write == "unknown" && (op.Outcome != history.Done || op.Attempts > 1)
+			if same || !found.Tombstone || mayBeIt {
 				found.Write = op.Write
 			}
 			if same {
@@ -230,6 +247,19 @@ func (r *run) matchVersions(
 	}
 	slices.SortFunc(out, func(a, b history.Version) int { return a.Dot.Compare(b.Dot) })
 	return out
+}
+
+// observedDot returns the dot, at or before at, with which a read returned a write, or zero. It
+// identifies the tombstone of a delete whose own outcome is unknown.
+func (r *run) observedDot(key history.Key, write history.WriteID, at causal.HLC) causal.Dot {
+	for _, op := range r.result.History.Ops {
+		for _, v := range op.Versions {
+			if op.Key == key && v.Write == write && v.Dot.HLC <= at {
+				return v.Dot
+			}
+		}
+	}
+	return causal.Dot{}
 }
 
 // restoredBucket is a restored bucket and its items.

@@ -55,6 +55,8 @@ func (r *Result) Trace() string { return r.trace.String() }
 
 // run is the state of a running simulation.
 type run struct {
+	restored *history.Run // the history and contents of the restored buckets, or nil
+
 	plan  *Plan
 	trace *trace
 	c     *cluster
@@ -147,6 +149,7 @@ func (r *run) do() {
 	r.stopAll()
 	r.readDisks(owners, (*disk).rawFS,
 		func(k history.Key) bool { return r.inMemoryBucket(k) || !handedOff && r.mustConverge(k) })
+	r.checkRestored()
 }
 
 // mustConverge reports whether an item's replicas must be identical at the end. Without
