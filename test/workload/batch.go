@@ -3,6 +3,8 @@ package workload
 import (
 	"context"
 	"errors"
+	"slices"
+	"strings"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/history"
@@ -48,14 +50,20 @@ type batchDeleter interface {
 }
 
 // batch reads several items with BatchGet, and then overwrites or deletes them in another batch.
-// The batches alternate between one partition key and several, and every third one deletes. Items
-// that fail are retried individually.
+// The batches alternate between one partition key and several. Items that fail are retried
+// individually.
+//
+// Every third batch deletes, but only the items of the first group. A delete of all versions would
+// hide the loss of earlier writes, so the other groups get few of them.
 func (s *session) batch(ctx context.Context) {
 	s.batches++
 	keys := s.pool.pickBatch(s.rng, s.batches%2 == 0)
 	from := s.batchGet(ctx, keys)
-	if deleter, ok := any(s.client).(batchDeleter); ok && s.batches%3 == 0 {
-		s.batchDelete(ctx, deleter, keys)
+	deletable := slices.DeleteFunc(slices.Clone(keys), func(k history.Key) bool {
+		return !strings.HasPrefix(k.Partition, "p0.")
+	})
+	if deleter, ok := any(s.client).(batchDeleter); ok && s.batches%3 == 0 && len(deletable) > 0 {
+		s.batchDelete(ctx, deleter, deletable)
 	} else {
 		s.batchPut(ctx, keys, from)
 	}
