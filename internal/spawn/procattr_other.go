@@ -4,8 +4,8 @@ package spawn
 
 import "syscall"
 
-// dieWithParent is not supported on this platform.
-func dieWithParent() *syscall.SysProcAttr { return nil }
+// dieWithParentAttr is not supported on this platform.
+func dieWithParentAttr() *syscall.SysProcAttr { return nil }
 
-// newProcessGroup is not supported on this platform.
-func newProcessGroup() *syscall.SysProcAttr { return nil }
+// newProcessGroupAttr is not supported on this platform.
+func newProcessGroupAttr() *syscall.SysProcAttr { return nil }

@@ -4,8 +4,8 @@ package spawn
 
 import "syscall"
 
-// dieWithParent is not supported on this platform.
-func dieWithParent() *syscall.SysProcAttr { return nil }
+// dieWithParentAttr is not supported on this platform.
+func dieWithParentAttr() *syscall.SysProcAttr { return nil }
 
-// newProcessGroup returns attributes that shield the child from the terminal's Ctrl-C.
-func newProcessGroup() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
+// newProcessGroupAttr returns attributes that shield the child from the terminal's Ctrl-C.
+func newProcessGroupAttr() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }

@@ -2,5 +2,5 @@
 
 package threads
 
-// Relax does nothing on this system.
-func Relax() error { return nil }
+// RaiseTimerSlack does nothing on this system.
+func RaiseTimerSlack() error { return nil }

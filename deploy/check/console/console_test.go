@@ -174,7 +174,7 @@ func TestRealNodes(t *testing.T) {
 // TestByKeyboard does without a mouse what people do: find an item with siblings, let a node join by the plan that the page shows, and see the move end.
 func TestByKeyboard(t *testing.T) {
 	cluster, _ := realCluster(t)
-	sixth, err := cluster.Server("n6")
+	sixth, err := cluster.NewServer("n6")
 	if err == nil {
 		err = sixth.Start()
 	}

@@ -25,7 +25,7 @@ func (s *set) upgrade(replicas int, interrupted bool) {
 			if err := job.Start(); err != nil {
 				s.t.Fatal(err)
 			}
-			for end := time.Now().Add(time.Minute); !strings.Contains(job.Log(), "The rebalance started"); time.Sleep(10 * time.Millisecond) {
+			for end := time.Now().Add(time.Minute); !strings.Contains(job.ReadLog(), "The rebalance started"); time.Sleep(10 * time.Millisecond) {
 				if time.Now().After(end) || !job.Running() {
 					s.t.Fatalf("%s has not begun to move anything:\n%s", job.Name, job.Tail(20))
 				}

@@ -91,14 +91,14 @@ func (s *set) keep(ctx context.Context, c *container) {
 	defer close(c.gone)
 	grace := time.Duration(*s.spec.Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second
 	for ctx.Err() == nil {
-		starts := strings.Count(c.Log(), "starting node")
+		starts := strings.Count(c.ReadLog(), "starting node")
 		if err := c.Start(); err != nil {
 			s.t.Error(err)
 			return
 		}
 		// SIGTERM kills a process that has not installed its signal handler yet. The handler is in
 		// place before the first log line.
-		for began := time.Now(); c.Running() && strings.Count(c.Log(), "starting node") == starts; {
+		for began := time.Now(); c.Running() && strings.Count(c.ReadLog(), "starting node") == starts; {
 			if time.Since(began) > time.Minute {
 				s.t.Errorf("%s did not log its start within a minute:\n%s", c.Name, c.Tail(10))
 				break
@@ -106,7 +106,7 @@ func (s *set) keep(ctx context.Context, c *container) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		select {
-		case <-c.Ended():
+		case <-c.Exited():
 			if code, err := c.Wait(time.Second); code != 0 || err != nil {
 				s.t.Errorf("%s has crashed with exit code %d, %v:\n%s", c.Name, code, err, c.Tail(10))
 			}

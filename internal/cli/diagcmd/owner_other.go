@@ -2,4 +2,4 @@
 
 package diagcmd
 
-func foreignOwner(string) (name string, other bool) { return "", false }
+func ownedByOtherUser(string) (name string, other bool) { return "", false }

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// RunHelper reports false, because this platform has no helper processes.
-func RunHelper([]string) bool { return false }
+// MaybeRunHelper reports false, because this platform has no helper processes.
+func MaybeRunHelper([]string) bool { return false }
 
 // leaseRunCommand returns a stub, because lease run requires Unix process groups.
 func leaseRunCommand(*cmdenv.Env) *cobra.Command {
