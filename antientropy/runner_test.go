@@ -36,8 +36,8 @@ func TestRunner(t *testing.T) {
 		broken := errors.New("broken")
 		p.fail(func() error { return broken })
 		before := pass(12 * time.Minute)
-		if before.FailedSessions == 0 || !errors.Is(r.peers[asked].lastErr, broken) {
-			t.Errorf("%+v, %+v", before, r.peers[asked])
+		if before.FailedSessions == 0 || !errors.Is(askedPeer(r).lastErr, broken) {
+			t.Errorf("%+v, %v", before, askedPeer(r).lastErr)
 		}
 		if got := pass(2 * time.Minute); got.FailedSessions < before.FailedSessions+2 {
 			t.Errorf("%d and then %d failed: not tried again", before.FailedSessions, got.FailedSessions)
@@ -50,7 +50,7 @@ func TestRunner(t *testing.T) {
 		}
 		p.down.Store(false)
 		r.ScheduleNow(asked)
-		if got := pass(2 * time.Second); got.Sessions != before.Sessions+1 || r.peers[asked].lastErr != nil {
+		if got := pass(2 * time.Second); got.Sessions != before.Sessions+1 || askedPeer(r).lastErr != nil {
 			t.Errorf("after it came back: %+v, before %+v", got, before)
 		}
 		if oldest, ok := r.OldestSyncTime(); !ok || time.Since(oldest) > 3*time.Second {
@@ -123,18 +123,25 @@ func TestWindow(t *testing.T) {
 			got.Fetched+got.Pushed == 20 {
 			t.Errorf("one that was stopped: %+v after %d looks", got, looks.Load())
 		}
-		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || r.peers[asked].lastErr != nil {
-			t.Errorf("%+v", r.peers[asked])
+		if oldest, _ := r.OldestSyncTime(); time.Since(oldest) < time.Minute || askedPeer(r).lastErr != nil {
+			t.Errorf("%+v", askedPeer(r))
 		}
 		if again := pass(time.Hour); again.Sessions != got.Sessions {
 			t.Errorf("it went on: %+v", again)
 		}
 		open.Store(true)
-		if got := pass(2 * time.Second); got.Sessions != 3 || time.Since(r.peers[asked].lastSuccess) > 2*time.Second {
+		if got := pass(2 * time.Second); got.Sessions != 3 || time.Since(askedPeer(r).lastSuccess) > 2*time.Second {
 			t.Errorf("when it opened again: %+v", got)
 		}
 		p.requireEqual()
 		cancel()
 		running.Wait()
 	})
+}
+
+// askedPeer returns a copy of r's state for the peer of the test.
+func askedPeer(r *Runner) peerSchedule {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return *r.peers[asked]
 }
