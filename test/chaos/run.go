@@ -242,6 +242,9 @@ func quiesce(ctx context.Context, c Cluster, run *history.Run, logf func(string,
 		if err := awaitConvergence(ctx, cl); err != nil {
 			addViolation("alike", err)
 		}
+		if err := rereadLinearizable(ctx, cl, run); err != nil {
+			addViolation("readable", err)
+		}
 		logf("all replicas were compared within %v", time.Since(start).Round(time.Millisecond))
 	}
 	if err := c.Terminate(stopTimeout); err != nil {
