@@ -190,11 +190,11 @@ func TestLostReplies(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		l := connect(t, cluster)
 		held := acquire(t, l, "job")
-		lost := 0
+		var lost atomic.Int32
 		for range 5 {
 			cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
 				if method == "Change" {
-					lost++
+					lost.Add(1)
 					return status.Error(codes.Unavailable, "the connection broke")
 				}
 				return nil
@@ -206,8 +206,8 @@ func TestLostReplies(t *testing.T) {
 				t.Fatalf("the lease is lost: %v", context.Cause(held.Context()))
 			}
 		}
-		if lost < 5 {
-			t.Errorf("only %d replies were lost", lost)
+		if lost.Load() < 5 {
+			t.Errorf("only %d replies were lost", lost.Load())
 		}
 		release(t, held)
 		release(t, acquire(t, l, "job", NoWait()))
