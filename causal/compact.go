@@ -136,7 +136,7 @@ func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 // s has passed the checkpoint, which proves that every owner has seen the replacing writes.
 func (p Past) pruneByCheckpoint(s State) Past {
 	checkpoint := p.vectorEntry(checkpointTimeActor)
-	if checkpoint == 0 || checkpoint > PurgeCutoff(s.PurgeLevel, 0) {
+	if checkpoint == 0 || checkpoint > PurgeBefore(s.PurgeLevel, 0) {
 		return p
 	}
 	replaced := p.vectorEntry(checkpointCutoffActor)

@@ -209,11 +209,11 @@ func TestPurge(t *testing.T) {
 	offset := 500 * time.Millisecond
 	at := func(ms int64) HLC { return NewHLC(ms, 3) }
 	level := at(1_000_000)
-	before := PurgeCutoff(level, offset)
+	before := PurgeBefore(level, offset)
 	if want := at(1_000_000 - 60_000 - 500 - 1); before != want {
 		t.Fatalf("before %v, want %v", before, want)
 	}
-	if PurgeCutoff(at(60_500), offset) != 0 || PurgeCutoff(0, offset) != 0 {
+	if PurgeBefore(at(60_500), offset) != 0 || PurgeBefore(0, offset) != 0 {
 		t.Fatal("a level within the margin purges something")
 	}
 	past := NewPast([]Dot{{9, 1}}, nil)

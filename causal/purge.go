@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// PurgeCutoff returns the highest timestamp whose tombstones and causal histories may be purged,
+// PurgeBefore returns the highest timestamp whose tombstones and causal histories may be purged,
 // given the tombstone GC threshold and the maximum clock offset. A write that a tombstone replaced
 // can be retried for RetryWindow. The result lags the threshold by that window plus the offset. The
 // dot of such a retry is then still below the threshold, so merges drop it even without the
 // tombstone.
-func PurgeCutoff(gcThreshold HLC, offset time.Duration) HLC {
+func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 	ms := gcThreshold.Millis() - (RetryWindow + offset).Milliseconds() - 1
 	if ms <= 0 {
 		return 0
@@ -19,7 +19,7 @@ func PurgeCutoff(gcThreshold HLC, offset time.Duration) HLC {
 }
 
 // Purge garbage-collects s. It removes tombstones and causal histories of versions up to cutoff,
-// which must come from [PurgeCutoff], and also those versions that expired by gcThreshold. It
+// which must come from [PurgeBefore], and also those versions that expired by gcThreshold. It
 // returns s and false if there is nothing to remove.
 //
 // A history is removed as a whole, based on its version's timestamp, because a partial history
@@ -58,7 +58,7 @@ func (v *Version) removable(gcThreshold, cutoff HLC) bool {
 	return v.Tombstone || v.Expired(gcThreshold) && v.Touched <= cutoff
 }
 
-// PurgeableAt returns the earliest [PurgeCutoff] cutoff that guarantees that [Purge] removes
+// PurgeableAt returns the earliest [PurgeBefore] cutoff that guarantees that [Purge] removes
 // something from s. It returns zero if s has nothing to purge.
 func (s State) PurgeableAt() HLC {
 	var earliest HLC

@@ -277,12 +277,12 @@ func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC 
 }
 
 // purgeCutoff returns the highest timestamp whose tombstones may be purged in a partition. That is
-// causal.PurgeCutoff, capped at the timestamp up to which the backup archive is complete. It
+// causal.PurgeBefore, capped at the timestamp up to which the backup archive is complete. It
 // returns zero while the partition is rebuilding.
 func (ws *WatermarkStore) purgeCutoff(c Watermarks) causal.HLC {
 	clock := ws.engine.clock.Load()
 	if clock == nil || c.Rebuilding {
 		return 0
 	}
-	return min(causal.PurgeCutoff(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
+	return min(causal.PurgeBefore(c.GCThreshold, clock.MaxOffset()), causal.HLC(ws.engine.segments.archivedUpTo.Load()))
 }

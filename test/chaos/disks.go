@@ -54,7 +54,7 @@ func inspectDisk(dir, name string, r *client.Ring, run *history.Run, finalIndex 
 		run.HintsLeft[name] += int(h.Items)
 	}
 	for _, c := range s.WatermarkStore().All() {
-		run.PurgedBefore = max(run.PurgedBefore, causal.PurgeCutoff(c.GCThreshold, 0))
+		run.PurgedBefore = max(run.PurgedBefore, causal.PurgeBefore(c.GCThreshold, 0))
 	}
 	id := ring.NodeID(s.Identity().NodeID)
 	held := make(map[history.Key]bool)

@@ -471,7 +471,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	defer func() { _ = s.Close() }() // nothing was written
 	for _, claim := range s.WatermarkStore().All() {
 		r.result.History.PurgedBefore = max(r.result.History.PurgedBefore,
-			causal.PurgeCutoff(claim.GCThreshold, m.cfg.MaxClockOffset))
+			causal.PurgeBefore(claim.GCThreshold, m.cfg.MaxClockOffset))
 	}
 	for f := range r.result.History.Finals {
 		final := &r.result.History.Finals[f]

@@ -34,7 +34,7 @@ func ReadFinals(ctx context.Context, cl *client.Client, run *history.Run, opts .
 // zero if all writes are newer. Clients cannot read the threshold, but the clock bounds it. A long
 // repair interval does not rule out GC, because every node restart begins a watermark round.
 func maxGCThreshold(ops []history.Op, now time.Time) causal.HLC {
-	before := causal.PurgeCutoff(causal.NewHLC(now.UnixMilli(), 0), 0)
+	before := causal.PurgeBefore(causal.NewHLC(now.UnixMilli(), 0), 0)
 	if !slices.ContainsFunc(ops, func(op history.Op) bool { return op.Dot.HLC != 0 && op.Dot.HLC <= before }) {
 		return 0
 	}

@@ -6,7 +6,7 @@ var antiEntropyEdits = []edit{
 		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
 
 	// Watermarks and tombstone GC.
-	insertBefore("storage/watermarks.go", "return min(causal.PurgeCutoff(",
+	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
 		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
 	insertAfter("antientropy/watermark/table.go", "max(c.GCThreshold, gcThreshold), true",
