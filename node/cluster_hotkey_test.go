@@ -15,13 +15,12 @@ import (
 
 // Set and Delete are as available as a get and a put at the levels of the request or the bucket.
 func TestSetAndDeleteWithoutQuorum(t *testing.T) {
-	t.Parallel()
 	for name, lose := range map[string]func(*testcluster.Cluster){
 		"crash":     func(c *testcluster.Cluster) { c.Crash(1); c.Crash(2) },
 		"partition": func(c *testcluster.Cluster) { c.Isolate(0) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := testcluster.New(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true})
+			c := testcluster.New(t, testcluster.Options{Nodes: 3})
 			cl, ctx, kv := c.Client(), t.Context(), pb.NewKVClient(c.Conn(0))
 			if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "one", R: client.One, W: client.One}); err != nil {
 				t.Fatal(err)

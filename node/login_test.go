@@ -242,7 +242,6 @@ func TestTokenAuthentication(t *testing.T) {
 
 // TestNewToken has a client go on when the token that it uses expires: its function returns another one.
 func TestNewToken(t *testing.T) {
-	t.Parallel() // the test mostly waits for a token to expire
 	g, ctx := startWithLogins(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	asked := 0
