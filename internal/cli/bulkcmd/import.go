@@ -99,7 +99,7 @@ is still failing after --retry-timeout.`,
 	flags.BoolVar(&f.keepSiblings, "keep-siblings", false,
 		"keep existing versions as siblings instead of replacing them")
 	flags.IntVar(&f.workers, "workers", 4, "number of batches to write concurrently")
-	flags.IntVar(&f.batchSize, "batch", 1000, "number of items per batch")
+	flags.IntVar(&f.batchSize, "batch", 100, "number of items per batch")
 	flags.DurationVar(&f.retryTimeout, "retry-timeout", defaultRetryTimeout,
 		"how long to retry a batch that fails with a temporary error")
 	cmdflag.AddAlias(cmd, "retry-timeout", "patience")
