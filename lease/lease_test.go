@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -217,6 +218,7 @@ func TestLostReplies(t *testing.T) {
 // Programs want the same lease while connections break at random. By their own clocks there are
 // never two holders, and tokens rise.
 func TestNeverTwoHolders(t *testing.T) {
+	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		var (

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 var rewriteArchive = flag.Bool("rewrite-archive", false, "write testdata/archive-1.zip anew: never again once a release writes that format")
@@ -26,6 +27,7 @@ type oldArchive struct {
 
 // TestRestoreOldArchive: an archive that an earlier release wrote is restored as it was then.
 func TestRestoreOldArchive(t *testing.T) {
+	long.Test(t)
 	const file = "testdata/archive-1.zip"
 	if *rewriteArchive {
 		writeOldArchive(t, file)

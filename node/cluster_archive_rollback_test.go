@@ -17,11 +17,13 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // After a disk rollback, the log of the new process spans the time of the previous process but lacks
 // its writes. A restore and verify must both notice if the previous process's log is lost.
 func TestLostLogBeforeADiskRollback(t *testing.T) {
+	long.Test(t)
 	configure := patient(newArchive(t))
 	var cfg config.Config
 	configure(0, &cfg)

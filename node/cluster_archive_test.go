@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // newArchive makes an archive in a directory, and returns what tells nodes of it.
@@ -185,6 +186,7 @@ func TestRestoreToASecond(t *testing.T) {
 // TestRestoreIntoAnotherCluster restores the buckets of a lost cluster into one with a different
 // size and partition count.
 func TestRestoreIntoAnotherCluster(t *testing.T) {
+	long.Test(t)
 	configure := newArchive(t)
 	before := besideOthers(t, testcluster.Options{Configure: configure})
 	before.archiving(true)

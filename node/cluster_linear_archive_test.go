@@ -14,6 +14,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/long"
 )
 
 // changeItem makes a change of a linear bucket, and fails the test if it was refused.
@@ -45,6 +46,7 @@ func (c *cluster) votes(at int, item causal.ItemKey, from uint64, m register.Mes
 // A linearizable bucket is restored to a point in time. The archive must include writes that the
 // coordinator's own replica did not accept, and writes completed by a non-owner.
 func TestRestoreALinearBucket(t *testing.T) {
+	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Configure: newArchive(t)})
 	c.archiving(true)
 	c.archived(0)

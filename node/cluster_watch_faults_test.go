@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // watchAt opens a raw watch stream on one node and reads its first response.
@@ -71,6 +72,7 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 // A watch continues while a member is down. If that member restarts out of reach of the serving
 // node, the watch ends before any checkpoint passes the member's new writes.
 func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
+	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 3, Configure: patient(newArchive(t))})
 	c.archiving(true)
 	c.archived(0)

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // watching keeps what a watch has returned so far.
@@ -184,6 +185,7 @@ func TestWatchMissesNothing(t *testing.T) {
 // TestWatchWhenANodeLeaves checks that the changes of a departed node, which no member has in its
 // log, are read from the archive.
 func TestWatchWhenANodeLeaves(t *testing.T) {
+	long.Test(t)
 	c := besideOthers(t, testcluster.Options{Nodes: 4, Configure: patient(newArchive(t))})
 	c.archiving(true)
 	c.archived(0) // at first each node archives whatever changes, also what others wrote

@@ -28,6 +28,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 )
 
 // lockedBuffer is a log that can be read while a node writes to it.
@@ -242,6 +243,7 @@ func TestTokenAuthentication(t *testing.T) {
 
 // TestNewToken has a client go on when the token that it uses expires: its function returns another one.
 func TestNewToken(t *testing.T) {
+	long.Test(t)
 	g, ctx := startWithLogins(t), t.Context()
 	admin := g.mustOpen(g.admin)
 	asked := 0

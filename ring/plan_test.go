@@ -288,6 +288,7 @@ func TestPlanMovesLittle(t *testing.T) {
 
 // TestPlanChangesMoveLittle changes rings of uneven zones, where the least that counts demand can't always be had.
 func TestPlanChangesMoveLittle(t *testing.T) {
+	long.Test(t)
 	members := testMembers(rand.New(rand.NewPCG(15, 15)), 51, 3)
 	in := PlanInput{Members: members[:50], Partitions: 1024, Replicas: 7}
 	in.Previous = mustPlan(t, in)

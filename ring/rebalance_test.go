@@ -2,6 +2,8 @@ package ring
 
 import (
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 var worldQuorums = []Quorums{{3, 2, 2}, {2, 1, 2}, {2, 2, 1}, {3, 1, 3}, {3, 3, 1}, {1, 1, 1}, {5, 3, 3}, {3, 2, 3}, {3, 3, 3}}
@@ -27,6 +29,7 @@ func TestMovesLoseNothing(t *testing.T) {
 // TestEveryMoveRuleIsNeeded: with any rule taken away a promise is broken before long. For two of
 // them it is not a quorum that suffers but the copies beyond it.
 func TestEveryMoveRuleIsNeeded(t *testing.T) {
+	long.Test(t)
 	for name, c := range map[string]struct {
 		off  broken
 		thin bool

@@ -1,6 +1,10 @@
 package ring
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/starling-db/starling/test/long"
+)
 
 // worldCenters are the nodes of each datacenter, where quorums go by datacenter.
 var worldCenters = [2]uint{1<<(worldNodes/2) - 1, 1<<worldNodes - 1<<(worldNodes/2)}
@@ -85,6 +89,7 @@ var centerQuorums = []Quorums{
 // TestMovesLoseNothingInDatacenters is TestMovesLoseNothing for datacenter-aware consistency
 // levels. Owner lists have a random number of nodes from each datacenter.
 func TestMovesLoseNothingInDatacenters(t *testing.T) {
+	long.Test(t)
 	commits, reads := 0, 0
 	for seed := range uint64(300) {
 		w := newWorld(seed, centerQuorums[seed%uint64(len(centerQuorums))], broken{})

@@ -3,6 +3,8 @@ package ring
 import (
 	"maps"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // worldBucket is the one that the registers are in.
@@ -99,6 +101,7 @@ func spreadWorld(seed uint64, off broken) *world {
 // TestSpreadsLoseNothing is TestResizesLoseNothing for a bucket whose replica counts per datacenter
 // are repeatedly changed or cleared.
 func TestSpreadsLoseNothing(t *testing.T) {
+	long.Test(t)
 	commits, reads, named := 0, 0, 0
 	for seed := range uint64(300) {
 		w := spreadWorld(seed, broken{})

@@ -24,11 +24,13 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestBundle checks that a bundle contains none of a node's keys, values, passwords, tokens and
 // certificates. One record is corrupt, so that the log names a key, and all requests count as slow.
 func TestBundle(t *testing.T) {
+	long.Test(t)
 	dir := t.TempDir()
 	certs, token := filepath.Join(dir, "certs"), filepath.Join(dir, "token")
 	cli{}.must(t, "cert", "init", "--dir", certs, "--cluster", "acme")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 	"github.com/starling-db/starling/test/proctest"
 )
@@ -137,6 +138,7 @@ func TestCompletionScripts(t *testing.T) {
 // TestCompletionInBash runs the completion script and the binary in bash. It emulates
 // bash-completion, which need not be installed.
 func TestCompletionInBash(t *testing.T) {
+	long.Test(t)
 	bash, err := exec.LookPath("bash")
 	if err != nil {
 		t.Skip("no bash to ask")

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
@@ -20,6 +21,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
+	debug.SetGCPercent(300) // at the default, garbage collection takes a fifth of the CPU time
 	// Package spawn starts all processes from one long-lived goroutine.
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"),
 		goleak.Cleanup(func(code int) {

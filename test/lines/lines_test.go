@@ -10,12 +10,14 @@ import (
 	"github.com/starling-db/starling/test/check/linear"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/workload"
 )
 
 // TestLoad runs the workload while a node is lost. The history must be linearizable, and must fail
 // the check once a write's record is altered.
 func TestLoad(t *testing.T) {
+	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 3})
 	var addrs []string
 	for i := range c.Size() {

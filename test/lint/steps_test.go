@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 // fakeGo stands in for the go command. It logs its arguments, and fails if they contain $FAIL.
@@ -51,6 +53,7 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 // TestSteps checks that CI and --rest each run their steps once, and none of the other's. It also
 // checks that a failure of any step fails the script, even if the step runs in the background.
 func TestSteps(t *testing.T) {
+	long.Test(t)
 	type script struct{ command, steps []string }
 	scripts := []script{
 		{[]string{".ci/run"}, []string{

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/starling-db/starling/test/long"
 )
 
 var (
@@ -38,6 +40,7 @@ func explain(r Rules, seed uint64, steps int) string {
 
 // TestSafe runs the model with all rules. The counts show that the runs did what they are about.
 func TestSafe(t *testing.T) {
+	long.Test(t)
 	t.Parallel()
 	seed, res, all := search(AllRules(), 0, seedsOr(10_000), *stepsFlag)
 	if res.Problem != "" {

@@ -7,10 +7,12 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestKillAll kills all nodes at once under load. What they had acknowledged as synced is there when they are back.
 func TestKillAll(t *testing.T) {
+	long.Test(t)
 	c := New(t, Options{})
 	get := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
 	put := append([]client.CallOption{client.WithDurability(client.DurabilitySync)}, get...)
