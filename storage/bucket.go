@@ -52,7 +52,7 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 	b.invalidatesWholeCache, b.droppedBucket = true, &bucket
 	for _, start := range [][]byte{
 		bucketPrefix(itemPrefix, bucket), bucketPrefix(leafPrefix, bucket), bucketPrefix(quarantineIndexPrefix, bucket),
-		bucketPrefix(quarantinePrefix, bucket),
+		bucketPrefix(quarantinePrefix, bucket), bucketPrefix(summaryPrefix, bucket),
 	} {
 		exists, err := s.engine.hasKeys(start, prefixEnd(start))
 		if err == nil && exists {

@@ -130,7 +130,7 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, err
 
 // loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen
 // holds the items that are already loaded, whose staged changes the database does not show yet.
-// seen is nil for a single-item batch.
+// seen may be nil if all items are distinct.
 func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFunc) (*itemUpdate, error) {
 	if err := k.Validate(); err != nil {
 		return nil, err

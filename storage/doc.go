@@ -50,6 +50,7 @@
 //	'q' bucket number                   bytes of quarantined records (quarantine.go)
 //	's' name                            the store's system records (meta.go)
 //	't' bucket leaf                     Merkle leaves (tree.go)
+//	'u' bucket token partition sort     summaries of large items (summary.go)
 //	'v' kind group origin first last    range transfer progress (transfers.go)
 //	'x' bucket token partition sort     index of quarantined items (damage.go)
 //

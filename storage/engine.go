@@ -30,6 +30,7 @@ type engine struct {
 	space           *spaceMonitor
 	valueSeparation *valueSeparation
 	throttle        writeThrottle
+	summaries       summaryState
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // durable upper bound on the clock's timestamps
 
@@ -113,6 +114,10 @@ func (e *engine) openDatabase() error {
 	if err := removeIngestFiles(e.opts.FS, path); err != nil {
 		return err
 	}
+	previousOptions, err := latestOptionsNumber(e.opts.FS, path)
+	if err != nil {
+		return err
+	}
 	syncs, err := readSyncLog(e.opts.FS, path, e.opts.Logger)
 	if err != nil {
 		return err
@@ -129,6 +134,10 @@ func (e *engine) openDatabase() error {
 		// Recovery flushes the write-ahead log. If that failed, for example on a full disk, Pebble was
 		// not told, and its new blob files are missing although the log still has their values.
 		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
+	}
+	if err == nil {
+		e.summaries.previousOptions = previousOptions
+		e.summaries.currentOptions, err = latestOptionsNumber(e.opts.FS, path)
 	}
 	if err != nil {
 		err = errors.Join(openError(path, err), closeDatabase(db), syncs.close())

@@ -48,7 +48,7 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 		return digest, false, c, err
 	}
 	defer s.engine.ops.exit()
-	digest, unvoted, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), s.engine.viewValue)
+	digest, unvoted, err = s.engine.cache.loadDigest(stripeIndex(k.Token), AppendKey(nil, k), s.engine.viewSummary)
 	return digest, unvoted, s.engine.pendingCommit(k), s.engine.trackCorruption(err)
 }
 

@@ -41,6 +41,7 @@ func (t *itemTable) load(k Key, read readFunc) (*itemUpdate, error) {
 		return nil, err
 	}
 	it.new = it.old
+	it.new.isSummary = false
 	return it, nil
 }
 
@@ -84,6 +85,9 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if remove {
 		it.new = record{}
 	}
+	if it.needsOldValues(it.new.state) {
+		return errValuesNotLoaded
+	}
 	if err := t.engine.upgradeFormatForTTLUpdates(it.new.state); err != nil {
 		return err
 	}
@@ -100,6 +104,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		cacheEntry:  cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
 		purgeableAt: it.new.state.PurgeableAt(), existed: it.exists,
 	}
+	var encoded []byte
 	var err error
 	switch {
 	case remove:
@@ -110,18 +115,19 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		err = b.Delete(it.dbKey, nil)
 	case it.skipCache:
 		b.encodeBuf = appendRecord(b.encodeBuf[:0], it.dbKey, &it.new)
-		ch.digest = it.new.state.Digest()
-		err = b.Set(it.dbKey, b.encodeBuf, nil)
+		ch.digest, encoded = it.new.state.Digest(), b.encodeBuf
+		err = b.Set(it.dbKey, encoded, nil)
 	default:
 		ch.keyAndRecord = make([]byte, len(it.dbKey), len(it.dbKey)+recordSize(&it.new))
 		copy(ch.keyAndRecord, it.dbKey)
 		ch.keyAndRecord = appendRecord(ch.keyAndRecord, it.dbKey, &it.new)
-		ch.digest = it.new.state.Digest()
-		err = b.Set(ch.key(), ch.value(), nil)
+		ch.digest, encoded = it.new.state.Digest(), ch.value()
+		err = b.Set(ch.key(), encoded, nil)
 	}
 	if err != nil {
 		return err
 	}
+	t.engine.addSummaryChange(b, it, len(encoded))
 	b.recordChanges = append(b.recordChanges, ch)
 	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a

@@ -25,6 +25,7 @@ const (
 	metaPrefix      = 'm'
 	systemPrefix    = 's'
 	leafPrefix      = 't'
+	summaryPrefix   = 'u'
 	transferPrefix  = 'v'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'

@@ -39,6 +39,11 @@ type PutRequest struct {
 	Epoch uint64
 }
 
+// mayReplaceAll reports whether p is likely to replace all stored versions.
+func (p *PutRequest) mayReplaceAll() bool {
+	return !p.TTLUpdate.IsTouch() && (p.Policy == causal.LastWriteWins || !p.Write.Context.IsZero())
+}
+
 // PutResult is the result of Put.
 type PutResult struct {
 	// State is the item's complete new state, to be sent to the other replicas.
@@ -97,7 +102,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 		return PutResult{}, Commit{}, err
 	}
 	defer s.engine.stripes.unlock(stripe)
-	it, err := s.items.load(p.Key, s.engine.readForWrite)
+	reader := pointReader{engine: s.engine, allowSummary: p.mayReplaceAll()}
+	it, err := s.items.load(p.Key, reader.read)
+	reader.close()
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
@@ -109,13 +116,18 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	s.segments.mu.RLock()
 	defer s.segments.mu.RUnlock()
 	it.segmentLogLocked = true
-	before := it.old.state
 	result, err := s.createVersion(clock, it, p)
+	if it.needsOldValues(result.State) { // includes all errors, which may depend on the old size
+		if err = s.items.loadOldValues(it); err == nil {
+			result, err = s.createVersion(clock, it, p)
+		}
+	}
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
 	result.syncBeforeReplicating = it.new.actorProcessID != s.engine.processID
 	p.Sync = p.Sync || result.syncBeforeReplicating
+	before := it.old.state
 	c, err := s.applyPut(it, p, !result.AlreadyApplied, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err

@@ -28,8 +28,9 @@ type BatchPutResult struct {
 // key. They must have no TTL update and no hint targets, and the same Policy and Sync.
 //
 // PutBatch handles only the common case. It skips a put that is invalid or a retry, that exceeds a
-// limit, that repeats the preceding key, or whose item is corrupt or has a durable actor (see
-// Actors). The caller passes skipped puts to Put, which reports the reason for any failure.
+// limit or that repeats the preceding key, and one whose item is corrupt or has a durable actor (see
+// ActorAllocator). It may skip a put that leaves a large sibling. The caller passes skipped puts to
+// Put, which reports the reason for any failure.
 //
 // The written items are applied atomically. An error means that nothing was written, unless it is a
 // *FailedError. After a *causal.BoundError, the caller may raise the clock's bound and try again.
@@ -82,6 +83,7 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 		if key.Validate() != nil || i > 0 && key.compare(&puts[i-1].Key) == 0 {
 			continue
 		}
+		reader.allowSummary = puts[i].mayReplaceAll()
 		it, err := s.items.load(*key, read)
 		if err != nil {
 			continue
@@ -132,7 +134,8 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
 				return nil, err
 			}
-			results[i] = BatchPutResult{PutResult: result, Written: err == nil && !result.AlreadyApplied}
+			written := err == nil && !result.AlreadyApplied && !it.needsOldValues(result.State)
+			results[i] = BatchPutResult{PutResult: result, Written: written}
 		}
 		if s.segments.lastBoundary.Load() == boundary {
 			return results, nil

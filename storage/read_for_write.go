@@ -24,35 +24,71 @@ func (e *engine) readForWrite(key []byte) ([]byte, error) {
 // Get ignores the Bloom filters of the last level, which holds nearly all keys, so it reads a block
 // for every absent key. An iterator can be configured to use those filters.
 //
-// All reads share one iterator, which does not see later writes, so the caller must hold the
-// latches of all items from the first read on.
+// All reads share one iterator, which does not see later writes, so a writer must hold the latches
+// of all items from the first read on.
 type pointReader struct {
 	engine *engine
-	it     *pebble.Iterator // opened by the first read
+	// allowSummary lets read return the summary of a large record instead of the record.
+	allowSummary bool
+	it           *pebble.Iterator // opened by the first read
 }
 
-func (r *pointReader) read(key []byte) (value []byte, err error) {
-	e := r.engine
-	if e.keyFilter.Load().isAbsent(key) {
+func (r *pointReader) read(key []byte) ([]byte, error) {
+	if r.engine.keyFilter.Load().isAbsent(key) {
 		return nil, nil
 	}
+	return r.lookup(key)
+}
+
+// lookup is read without the key filter, which requires the item's latch.
+func (r *pointReader) lookup(key []byte) (value []byte, err error) {
+	e := r.engine
+	allowSummary := r.allowSummary && e.summaries.inUse.Load()
 	if r.it == nil {
-		if !bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes) {
+		useFilters := bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes)
+		if !useFilters && !allowSummary {
 			return e.read(key)
 		}
-		if r.it, err = e.db.NewIter(&pebble.IterOptions{UseL6Filters: true}); err != nil {
+		if r.it, err = e.db.NewIter(&pebble.IterOptions{UseL6Filters: useFilters}); err != nil {
 			return nil, e.readError(key, err)
 		}
 	}
-	if r.it.SeekPrefixGE(key) && bytes.Equal(r.it.Key(), key) {
-		if value, err = r.it.ValueAndErr(); err == nil {
-			return cloneExact(value), nil
+	found := r.seek(key)
+	if found && allowSummary && r.valueSize() >= e.opts.minSummarizedBytes {
+		if summary, err := r.value(key, r.seek(summaryKey(key))); err != nil || isIntactSummary(key, summary) {
+			return summary, err
 		}
-	} else {
+		found = r.seek(key)
+	}
+	return r.value(key, found)
+}
+
+// isIntactSummary reports whether value is a summary of the item under key, with a valid checksum.
+func isIntactSummary(key, value []byte) bool {
+	_, err := verifyHeader(key, value, summaryFormat)
+	return err == nil
+}
+
+func (r *pointReader) seek(key []byte) bool {
+	return r.it.SeekPrefixGE(key) && bytes.Equal(r.it.Key(), key)
+}
+
+// valueSize returns the size of the current value without reading it.
+func (r *pointReader) valueSize() int {
+	value := r.it.LazyValue()
+	return value.Len()
+}
+
+// value returns a copy of the current value, or nil if the last seek found nothing. Errors refer to
+// key.
+func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
+	if !found {
 		err = r.it.Error()
+	} else if value, err = r.it.ValueAndErr(); err == nil {
+		return cloneExact(value), nil
 	}
 	if err != nil {
-		return nil, e.readError(key, err)
+		return nil, r.engine.readError(key, err)
 	}
 	return nil, nil
 }
@@ -61,4 +97,18 @@ func (r *pointReader) close() {
 	if r.it != nil {
 		_ = r.it.Close() // read has already reported any iterator error
 	}
+}
+
+// viewSummary is like viewValue, but may visit the summary of a large record instead.
+func (e *engine) viewSummary(key []byte, visit func([]byte) error) error {
+	if !e.summaries.inUse.Load() {
+		return e.viewValue(key, visit)
+	}
+	r := pointReader{engine: e, allowSummary: true}
+	defer r.close()
+	value, err := r.lookup(key)
+	if err != nil || value == nil {
+		return err
+	}
+	return visit(value)
 }

@@ -20,6 +20,8 @@ const (
 	// unvotedFormat marks a linearizable item's record whose version this node stored without
 	// casting a Paxos vote for it.
 	unvotedFormat = 3
+	// summaryFormat marks a summary, a record whose values are omitted. See summary.go.
+	summaryFormat = 4
 	// maxHintTargets bounds the hint targets of one record. An item has at most seven owners, or
 	// twice as many during a topology change.
 	maxHintTargets = 64
@@ -36,8 +38,8 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 //	format(1) crc(4) actorProcessID(8) actor(8) count(varint) target* state
 //	target = node(16) kind(1) since(8) epoch(varint)
 //
-// Targets are sorted by node ID. The format is recordFormat, unvotedFormat or quarantinedFormat. In
-// a quarantined record, actorProcessID and actor are 0.
+// Targets are sorted by node ID. The format is one of the four constants above. In a quarantined
+// record, actorProcessID and actor are 0.
 type record struct {
 	// actorProcessID is the ID of the process that generated actor, or the value of
 	// ActorAllocator.durableProcessID if the actor may be reused after a restart. See
@@ -54,6 +56,8 @@ type record struct {
 	// Paxos, so the version does not count as this node's vote. See
 	// register.Register.StoredWithoutVote.
 	unvoted bool
+	// isSummary is set if all values in state are omitted.
+	isSummary bool
 }
 
 // hintTarget is an owner that lacks the record's state. Each target has a corresponding hint.
@@ -88,6 +92,8 @@ func (r *record) format() byte {
 		return quarantinedFormat
 	case r.unvoted:
 		return unvotedFormat
+	case r.isSummary:
+		return summaryFormat
 	}
 	return recordFormat
 }
@@ -118,7 +124,10 @@ func appendRecord(dst, key []byte, r *record) []byte {
 
 // decodeRecord is the inverse of appendRecord. The state's values alias b.
 func decodeRecord(key, b []byte) (record, error) {
-	r := record{quarantined: len(b) > 0 && b[0] == quarantinedFormat, unvoted: len(b) > 0 && b[0] == unvotedFormat}
+	var r record
+	if len(b) > 0 {
+		r = record{quarantined: b[0] == quarantinedFormat, unvoted: b[0] == unvotedFormat, isSummary: b[0] == summaryFormat}
+	}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {
 		return record{}, err

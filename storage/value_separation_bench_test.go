@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"math"
 	"math/rand/v2"
 	"strconv"
 	"syscall"
@@ -146,4 +147,50 @@ func processorTime(b *testing.B) time.Duration {
 	var r syscall.Rusage
 	must(b, syscall.Getrusage(syscall.RUSAGE_SELF, &r))
 	return time.Duration(r.Utime.Nano() + r.Stime.Nano())
+}
+
+// BenchmarkSummaries interleaves uncached digest reads and overwrites of 128 MiB of items in stores
+// with and without summaries.
+func BenchmarkSummaries(b *testing.B) {
+	for _, size := range []int{1 << 10, 4 << 10, 16 << 10, 256 << 10} {
+		items := 128 << 20 / size
+		overwrite := func(b *testing.B, s *testStore, i int) {
+			_, _, err := s.Put(b.Context(), PutRequest{
+				Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+				Write: causal.Write{Value: noise[rand.N(len(noise)-size):][:size]},
+			})
+			must(b, err)
+		}
+		digest := func(b *testing.B, s *testStore, i int) {
+			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(i), ""))
+			must(b, err)
+		}
+		var stores []*testStore
+		for _, minBytes := range []int{math.MaxInt, 1} {
+			s := open(b, vfs.Default, cacheOf(-1), func(o *Options) {
+				o.Dir, o.CacheBytes, o.MemTableBytes = b.TempDir(), 8<<20, 16<<20
+				o.valueSeparation, o.minSummarizedBytes = defaultValueSeparation, minBytes
+			})
+			for i := range items {
+				overwrite(b, s, i)
+			}
+			s.compact(b)
+			stores = append(stores, s)
+		}
+		for op, do := range []func(*testing.B, *testStore, int){digest, overwrite} {
+			for round := range 4 {
+				name := fmt.Sprintf("%dKiB/%s/summaries=%t", size>>10, []string{"digest", "overwrite"}[op], round%2 == 1)
+				b.Run(name, func(b *testing.B) {
+					begun := processorTime(b)
+					for b.Loop() {
+						do(b, stores[round%2], rand.N(items))
+					}
+					b.ReportMetric(float64((processorTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
+				})
+			}
+		}
+		for _, s := range stores {
+			mustClose(b, s)
+		}
+	}
 }

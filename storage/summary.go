@@ -1,0 +1,145 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// A summary is a copy of a large item record without its values, stored under a key of its own. It
+// is all that a replica needs to compute the item's digest, or to apply a write that replaces every
+// stored version, so those operations do not read the old values.
+//
+// Invariant: a record of at least Options.minSummarizedBytes has either a current summary or none.
+// The batch that writes such a record also writes or deletes its summary. A summary left beside a
+// smaller record is never read.
+//
+// Older releases can open the directory, but do not maintain summaries. Pebble writes a newly
+// numbered OPTIONS file whenever it opens a database, so the store records that number under
+// summaryOptionsKey. If the next Open finds another number, an older release may have run in
+// between, and the store deletes all summaries. Each is recreated when its item is next written.
+
+// defaultMinSummarizedBytes is the record size from which a summary saves more than it costs. See
+// BenchmarkSummaries.
+const defaultMinSummarizedBytes = 4 << 10
+
+// summaryState tracks the summaries of a database.
+type summaryState struct {
+	// inUse is false if the database has no summaries, so that reads need not look for one.
+	inUse atomic.Bool
+	// previousOptions and currentOptions are the numbers of Pebble's OPTIONS file before and after
+	// this process opened the database.
+	previousOptions, currentOptions []byte
+}
+
+// summaryChange is a summary that a batch writes or, if value is nil, deletes.
+type summaryChange struct{ key, value []byte }
+
+func summaryKey(itemKey []byte) []byte { return slices.Concat([]byte{summaryPrefix}, itemKey[1:]) }
+
+// latestOptionsNumber returns the highest number of an OPTIONS file in dbDir, in decimal.
+func latestOptionsNumber(fsys vfs.FS, dbDir string) ([]byte, error) {
+	names, err := fsys.List(dbDir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("storage: failed to list %s: %w", dbDir, err)
+	}
+	latest := uint64(0)
+	for _, name := range names {
+		if suffix, ok := strings.CutPrefix(name, "OPTIONS-"); ok {
+			n, _ := strconv.ParseUint(suffix, 10, 64) // 0 unless Pebble wrote the file
+			latest = max(latest, n)
+		}
+	}
+	return strconv.AppendUint(nil, latest, 10), nil
+}
+
+// loadSummaries keeps or deletes the stored summaries during Open.
+func (e *engine) loadSummaries() error {
+	start, end := []byte{summaryPrefix}, []byte{summaryPrefix + 1}
+	if found, err := e.hasKeys(start, end); err != nil || !found {
+		return err
+	}
+	recorded, err := e.readMeta(summaryOptionsKey)
+	if err != nil && !errors.As(err, new(*CorruptRecordError)) {
+		return err
+	}
+	current := bytes.Equal(recorded, e.summaries.previousOptions)
+	e.summaries.inUse.Store(current)
+	return e.commitMeta(context.Background(), true, func(b *batch) error {
+		if !current {
+			return b.DeleteRange(start, end, nil)
+		}
+		return b.setMeta(summaryOptionsKey, e.summaries.currentOptions)
+	})
+}
+
+// addSummaryChange keeps the invariant for an item whose new record has size bytes. size is 0 if
+// the item is removed.
+func (e *engine) addSummaryChange(b *batch, it *itemUpdate, size int) {
+	limit := e.opts.minSummarizedBytes
+	switch {
+	case size >= limit && it.new.canSummarize():
+		summary := it.new
+		summary.isSummary, summary.state.Versions = true, slices.Clone(it.new.state.Versions)
+		for i := range summary.state.Versions {
+			summary.state.Versions[i].Value = nil
+		}
+		b.summaryChanges = append(b.summaryChanges,
+			summaryChange{summaryKey(it.dbKey), appendRecord(nil, it.dbKey, &summary)})
+	case size >= limit || it.old.isSummary || recordSize(&it.old) >= limit:
+		b.summaryChanges = append(b.summaryChanges, summaryChange{key: summaryKey(it.dbKey)})
+	}
+}
+
+// canSummarize reports whether r may have a summary. Hint quotas depend on the size of the old
+// values, and a Paxos acceptor returns them.
+func (r *record) canSummarize() bool {
+	return !r.quarantined && len(r.hintTargets) == 0 &&
+		!slices.ContainsFunc(r.state.Versions, func(v causal.Version) bool { return v.Paxos != nil })
+}
+
+// stageSummaries adds the summary changes to the batch. They follow all items, so that the batch
+// can still be ingested.
+func (e *engine) stageSummaries(b *batch) (err error) {
+	if len(b.summaryChanges) > 0 && !e.summaries.inUse.Swap(true) {
+		err = b.setMeta(summaryOptionsKey, e.summaries.currentOptions)
+	}
+	for _, c := range b.summaryChanges {
+		if c.value == nil {
+			err = errors.Join(err, b.Delete(c.key, nil))
+		} else {
+			err = errors.Join(err, b.Set(c.key, c.value, nil))
+		}
+	}
+	return err
+}
+
+// needsOldValues reports whether the item was loaded from its summary, although storing next
+// requires the old values. That is the case if next keeps an old version, or if it is empty, because
+// continuous backup records the last state of a removed item.
+func (it *itemUpdate) needsOldValues(next causal.State) bool {
+	return it.old.isSummary && (len(next.Versions) == 0 ||
+		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))
+}
+
+// errValuesNotLoaded reports a bug that would otherwise store a version without its value.
+var errValuesNotLoaded = errors.New("storage: internal error: the item's stored values were not loaded")
+
+// loadOldValues replaces the summary from which an item was loaded with its full record.
+func (t *itemTable) loadOldValues(it *itemUpdate) error {
+	r, _, _, err := t.loadRecord(stripeIndex(it.key.Token), it.dbKey, t.engine.read)
+	if err == nil {
+		it.old, it.new.state = r, r.state
+	}
+	return err
+}
