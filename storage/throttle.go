@@ -16,6 +16,10 @@ const (
 	// maxHealthySublevels is the number of L0 sublevels above which compactions are behind. A read
 	// searches every sublevel.
 	maxHealthySublevels = 2
+	// maxHealthyReadAmp is the read amplification (sublevels plus nonempty lower levels) above which
+	// compactions are behind even if L0 has only two sublevels. One sublevel is always healthy,
+	// because each flush creates one.
+	maxHealthyReadAmp = 4
 	// Blob file rewrites are behind if obsolete values exceed both maxHealthyGarbageBytes and
 	// maxHealthyGarbageRatio of all values. Pebble rewrites blob files only when no other compaction
 	// is due, so under constant load the garbage would otherwise grow without bound.
@@ -37,14 +41,15 @@ const (
 // compactionBacklog describes the background work that the LSM tree needs.
 type compactionBacklog struct {
 	sublevels int // in L0
+	readAmp   int
 	// valueBytes is the size of all values in blob files. garbageBytes is the size of the obsolete
 	// ones that Pebble would reclaim if other compactions left it time.
 	valueBytes, garbageBytes uint64
 }
 
 func (b compactionBacklog) isBehind() bool {
-	return b.sublevels > maxHealthySublevels || b.garbageBytes > maxHealthyGarbageBytes &&
-		float64(b.garbageBytes) > maxHealthyGarbageRatio*float64(b.valueBytes)
+	return b.sublevels > maxHealthySublevels || b.sublevels > 1 && b.readAmp > maxHealthyReadAmp ||
+		b.garbageBytes > maxHealthyGarbageBytes && float64(b.garbageBytes) > maxHealthyGarbageRatio*float64(b.valueBytes)
 }
 
 // nextDelayPerKiB returns the write delay that follows current, which was chosen elapsed ago. The
@@ -107,7 +112,7 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
 	flushed := m.Levels[0].BlobBytesFlushed
 	t.youngBytes, t.flushedBytes = uint64(float64(t.youngBytes)*decay)+flushed-t.flushedBytes, flushed
-	b := compactionBacklog{sublevels: int(m.Levels[0].Sublevels), valueBytes: m.BlobFiles.ValueSize}
+	b := compactionBacklog{sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize}
 	if e.valueSeparation.idleFor(rewriteStarvedAfter) {
 		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.youngBytes)
 	}

@@ -16,8 +16,9 @@ var defaultValueSeparation = pebble.ValueSeparationPolicy{
 	// amplification, and separating them would cost an extra block on each uncached read.
 	MinimumSize: 512,
 	// This bounds the number of blob files that a scan of adjacent keys touches. A compaction that
-	// would exceed the bound rewrites the values together.
-	MaxBlobReferenceDepth: 10,
+	// would exceed the bound rewrites the values together. Keys are hashed, so every flush adds a blob
+	// file to every key range, and a low bound would make most compactions copy all their values.
+	MaxBlobReferenceDepth: 1000,
 	// Above this fraction of obsolete values, Pebble rewrites the blob file with the most garbage.
 	TargetGarbageRatio: .3,
 	// Frequently overwritten values soon become garbage. Rewriting a young file would copy them
