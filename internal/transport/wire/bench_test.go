@@ -37,7 +37,15 @@ func samples() map[string]proto.Message {
 		votes.Requests = append(votes.Requests, &pb.PeerRequest{Id: 3000 + i, TimeoutUs: 9_000_000, Epoch: 3, Body: &pb.PeerRequest_Vote{Vote: accept}})
 		votes.Replies = append(votes.Replies, &pb.PeerReply{Id: 3000 + i, Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{Done: true, Promised: ballot}}})
 	}
-	return map[string]proto.Message{"votes": votes, "requests": frame, "replies": answers, "calls": calls, "call replies": replies}
+	batch := &pb.WriteBatch{BucketId: item.BucketId, N: 3}
+	for range 16 {
+		batch.PartitionKeys, batch.SortKeys = append(batch.PartitionKeys, item.PartitionKey), append(batch.SortKeys, nil)
+		batch.States, batch.Timestamps = append(batch.States, value), append(batch.Timestamps, 1<<61)
+	}
+	return map[string]proto.Message{
+		"votes": votes, "requests": frame, "replies": answers, "calls": calls, "call replies": replies,
+		"batch": &pb.Frame{Requests: []*pb.PeerRequest{{Id: 1, Body: &pb.PeerRequest_WriteBatch{WriteBatch: batch}}}},
+	}
 }
 
 // BenchmarkCodec compares this codec with the standard one on frames of eight messages, four of

@@ -93,6 +93,8 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 		m, alloc.m.Body, alloc.body.Read = &alloc.m, &alloc.body, read
 	case r.consumeVoteTag():
 		m = decodeVote(&r)
+	case r.consumeWriteBatchTag():
+		m = decodeWriteBatch(&r)
 	}
 	if m == nil || !r.fullyConsumed() {
 		return nil

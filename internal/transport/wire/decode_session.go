@@ -113,6 +113,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		readVarintField(&in, 5, &put.Versions)
 		in.boolField(6, &put.Repeated)
 		readVarintField(&in, 7, &put.ExpiresAtMs)
+		in.boolField(8, &put.OnlyVersion)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
 	case r.consumeTag(6, lengthDelimited):

@@ -231,6 +231,7 @@ func (w *writer) sessionReply(m *pb.SessionReply) {
 		w.prependHeader(6, end)
 	default:
 		w.prependRaw(put.Unknown())
+		w.boolField(8, put.OnlyVersion)
 		w.varintField(7, uint64(put.ExpiresAtMs))
 		w.boolField(6, put.Repeated)
 		w.varintField(5, uint64(put.Versions))

@@ -10,7 +10,7 @@ import (
 )
 
 // Protobuf wire types, stored in the low three bits of a tag. The remaining bits hold the field
-// number, which is below 16 for all fields here except voteTag.
+// number, which is below 16 for all fields here except voteTag and writeBatchTag.
 const (
 	varint          = byte(protowire.VarintType)
 	fixed64         = byte(protowire.Fixed64Type)

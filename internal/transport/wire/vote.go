@@ -6,8 +6,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply, the
-// only two-byte tag handled here.
+// voteTag is the protobuf tag of the CASPaxos vote (field 100) in PeerRequest and PeerReply.
 var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
 
 // consumeVoteTag is like consumeTag for the two-byte voteTag.

@@ -80,6 +80,9 @@ func fill(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 				fill(r, m.Mutable(f).List().AppendMutable().Message(), depth-1, odd)
 			}
 		case f.IsList():
+			for range r.IntN(4) {
+				m.Mutable(f).List().Append(scalar(r, f))
+			}
 		case f.Message() != nil:
 			fill(r, m.Mutable(f).Message(), depth-1, odd)
 		default:
@@ -119,7 +122,7 @@ func scalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 // reordered, duplicated or truncated.
 func TestRandomMessages(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
-	for i := range 4_000 {
+	for i := range 20_000 {
 		kind := kinds[i%len(kinds)]
 		m := empty(kind)
 		fill(r, m.ProtoReflect(), 5, i%2 == 0)
