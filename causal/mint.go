@@ -80,7 +80,8 @@ const maxLWWRequestIDs = 64
 // overwritten.
 func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 	windowStart := h.Millis() - RetryWindow.Milliseconds()
-	var ids []RequestID
+	var buf [maxLWWRequestIDs + 2]RequestID
+	ids := buf[:0]
 	add := func(r RequestID) {
 		if !r.IsZero() && r != id && r.Millis() >= windowStart {
 			ids = append(ids, r)
@@ -93,12 +94,15 @@ func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 	}
 	addAll(context)
 	for i := range s.Versions {
-		add(s.Versions[i].RequestID)
 		addAll(s.Versions[i].Past)
+		add(s.Versions[i].RequestID) // usually the newest, so ids is already sorted
 	}
-	p := normalizePast(nil, ids)
-	p.requestIDs = p.requestIDs[max(0, len(p.requestIDs)-maxLWWRequestIDs):] // IDs are sorted by time
-	return p
+	if len(ids) == 0 {
+		return Past{}
+	}
+	slices.SortFunc(ids, RequestID.Compare) // by time
+	ids = slices.Compact(ids)
+	return Past{requestIDs: slices.Concat(ids[max(0, len(ids)-maxLWWRequestIDs):])}
 }
 
 // excluding returns p reduced so that it covers neither the dot d nor the request ID id. This keeps

@@ -200,7 +200,7 @@ func (s State) Digest() Digest {
 	if len(s.Versions) == 0 {
 		return d
 	}
-	b := make([]byte, 0, (len(s.Versions)+1)*dotSize) // a ballot has the size of a dot
+	b := make([]byte, 0, 4*dotSize) // stays on the stack unless there are many siblings
 	for i := range s.Versions {
 		b = appendDot(b, s.Versions[i].Dot)
 		if o := s.Versions[i].Paxos; o != nil {

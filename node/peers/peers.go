@@ -104,7 +104,7 @@ func (p *Peers) recordOutcome(
 	end := p.now()
 	outcome := p.ClassifyOutcome(err, req, end.Sub(start))
 	if outcome == membership.OK {
-		p.lastReplyTimes.Store(id, end)
+		p.recordReplyAt(id, end)
 	}
 	// The latency of these requests depends on how much work they involve, not on the peer's
 	// health, so the failure detector is told only if the peer is unreachable.
@@ -171,7 +171,16 @@ func (p *Peers) ClassifyOutcome(err error, req *pb.PeerRequest, elapsed time.Dur
 }
 
 // RecordReply records that node id has just replied.
-func (p *Peers) RecordReply(id ring.NodeID) { p.lastReplyTimes.Store(id, p.now()) }
+func (p *Peers) RecordReply(id ring.NodeID) { p.recordReplyAt(id, p.now()) }
+
+// replyTimeResolution is the precision of lastReplyTimes. Storing every reply's time would allocate.
+const replyTimeResolution = 5 * time.Millisecond
+
+func (p *Peers) recordReplyAt(id ring.NodeID, t time.Time) {
+	if last, ok := p.lastReplyTimes.Load(id); !ok || t.Sub(last.(time.Time)).Abs() >= replyTimeResolution {
+		p.lastReplyTimes.Store(id, t)
+	}
+}
 
 // ReportSlow is called when a replica exceeds the latency budget of a write. Under load, every
 // replica is occasionally slow. The failure detector is therefore told of a timeout only if the

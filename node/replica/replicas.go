@@ -67,35 +67,52 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 	if !req.RelayVia.IsZero() {
 		digest := req.State.Digest()
 		p.peers.StartCall(ctx, req.RelayVia, &pb.PeerRequest{Epoch: req.Epoch, Body: &pb.PeerRequest_Relay{
-			Relay: &pb.RelayState{Digest: digest[:], To: id[:]},
+			Relay: &pb.RelayState{Digest: digest[:], To: bytes.Clone(id[:])},
 		}}, func(_ *pb.PeerReply, err error) { done(err) })
 		return
 	}
 	if req.Encoded == nil {
-		// Encode large states on a worker, because this goroutine may have other replies to
-		// deliver.
 		if req.State.Size() > admission.MaxSmallValueBytes {
-			p.workers.Go(func() {
-				req.Encoded = causal.AppendState(nil, req.State)
-				p.Write(ctx, id, req, done)
-			})
+			p.writeAfterEncoding(ctx, id, req, done)
 			return
 		}
 		req.Encoded = causal.AppendState(nil, req.State)
 	}
-	msg := &pb.WriteState{
-		Item: ItemAddress(req.Item), State: req.Encoded, Conflict: metadata.PolicyToProto(req.Policy),
+	p.peers.StartCall(ctx, id, writeMessage(&req), func(_ *pb.PeerReply, err error) {
+		done(rpcerr.ConvertLateWriteError(err))
+	})
+}
+
+// writeAfterEncoding encodes a large state on a worker and then writes it. The calling goroutine
+// may have other replies to deliver.
+func (p *Replicas) writeAfterEncoding(
+	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
+) {
+	p.workers.Go(func() {
+		req.Encoded = causal.AppendState(nil, req.State)
+		p.Write(ctx, id, req, done)
+	})
+}
+
+// writeMessage returns the peer request for a write whose state is encoded, in one allocation.
+func writeMessage(req *coordinator.WriteRequest) *pb.PeerRequest {
+	var m struct {
+		request pb.PeerRequest
+		body    pb.PeerRequest_Write
+		write   pb.WriteState
+		item    pb.ItemAddress
+	}
+	m.item = pb.ItemAddress{BucketId: req.Item.Bucket, PartitionKey: req.Item.Partition, SortKey: req.Item.Sort}
+	m.write = pb.WriteState{
+		Item: &m.item, State: req.Encoded, Conflict: metadata.PolicyToProto(req.Policy),
 		Durability: durabilityProto(req.Sync), N: uint32(req.Group), Fresh: uint64(req.NewVersionHLC),
 		Relays: uint32(req.NumRelayTargets),
 	}
 	if !req.HintFor.IsZero() {
-		msg.HintFor = req.HintFor[:]
+		m.write.HintFor = bytes.Clone(req.HintFor[:])
 	}
-	p.peers.StartCall(ctx, id, &pb.PeerRequest{
-		Epoch: req.Epoch, Body: &pb.PeerRequest_Write{Write: msg},
-	}, func(_ *pb.PeerReply, err error) {
-		done(rpcerr.ConvertLateWriteError(err))
-	})
+	m.body.Write, m.request.Epoch, m.request.Body = &m.write, req.Epoch, &m.body
+	return &m.request
 }
 
 // Read reads an item from the replica on node id and passes the result to done. For a client

@@ -24,6 +24,9 @@ type Service struct{ *Replicas }
 // NewService returns a Service for the local replica of r.
 func NewService(r *Replicas) *Service { return &Service{r} }
 
+// writeReply acknowledges a write. It is never modified, so all requests share it.
+var writeReply = &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
+
 // ServeWrites merges the writes and hint handoffs of one frame, with one storage batch and one
 // fsync.
 func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*transport.Request) {
@@ -50,7 +53,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			case pending[i].Message.GetHandoff() != nil:
 				pending[i].Reply(&pb.PeerReply{Body: &pb.PeerReply_Handoff{Handoff: &pb.HandoffReply{}}})
 			default:
-				pending[i].Reply(&pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}})
+				pending[i].Reply(writeReply)
 			}
 		}
 	})
