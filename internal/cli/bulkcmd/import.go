@@ -42,6 +42,7 @@ type importFlags struct {
 	workers      int
 	retryTimeout time.Duration
 	batchSize    int
+	batchSizeSet bool // --batch was given, so the size must not change
 }
 
 func importCommand(env *cmdenv.Env) *cobra.Command {
@@ -79,7 +80,7 @@ is still failing after --retry-timeout.`,
 			); err != nil {
 				return err
 			}
-			f.bucket = args[0]
+			f.bucket, f.batchSizeSet = args[0], cmd.Flags().Changed("batch")
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				return runImport(cmd.Context(), env, c, &f, args[1])
 			})
@@ -99,7 +100,8 @@ is still failing after --retry-timeout.`,
 	flags.BoolVar(&f.keepSiblings, "keep-siblings", false,
 		"keep existing versions as siblings instead of replacing them")
 	flags.IntVar(&f.workers, "workers", 4, "number of batches to write concurrently")
-	flags.IntVar(&f.batchSize, "batch", 100, "number of items per batch")
+	flags.IntVar(&f.batchSize, "batch", 100,
+		"number of items per batch; unless this flag is given, batches grow to 1000 items while the cluster is fast")
 	flags.DurationVar(&f.retryTimeout, "retry-timeout", defaultRetryTimeout,
 		"how long to retry a batch that fails with a temporary error")
 	cmdflag.AddAlias(cmd, "retry-timeout", "patience")
@@ -111,7 +113,7 @@ func (f *importFlags) validate(path string) error {
 	switch {
 	case f.keyFields.Sort != "" && f.keyFields.Partition == "":
 		return cmdenv.Usagef("import: --sort-key requires --partition-key")
-	case f.workers < 1 || f.workers > 256 || f.batchSize < 1 || f.batchSize > 1000:
+	case f.workers < 1 || f.workers > 256 || f.batchSize < 1 || f.batchSize > maxBatchRows:
 		return cmdenv.Usagef("import: --workers must be 1 to 256 and --batch must be 1 to 1000 (got %d and %d)",
 			f.workers, f.batchSize)
 	case f.skipRows < 0:

@@ -1,6 +1,7 @@
 package bulkcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -50,6 +51,7 @@ type importer struct {
 	opts      importCallOptions
 	in        *importInput
 	bar       *cmdenv.Progress
+	batchSize *batchSizer
 	shardSeed maphash.Seed
 	// replacesSiblings is set if each written item is read back and, if it has siblings, rewritten
 	// so that only the imported value remains.
@@ -83,6 +85,7 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importC
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
 		shardSeed: maphash.MakeSeed(), checkpoint: newCheckpointTracker(in.resumeLine, in.resumeOffset),
+		batchSize:    newBatchSizer(f.batchSize, f.batchSizeSet, cmp.Or(env.Timeout, importTimeout)),
 		lastSaveTime: time.Now(),
 	}
 }
@@ -112,9 +115,11 @@ func (i *importer) run(ctx context.Context) error {
 		queues[w] = queue
 		group.Go(func() error {
 			for batch := range queue {
+				began := time.Now()
 				if err := i.storeBatch(ctx, batch); err != nil {
 					return err
 				}
+				i.batchSize.record(len(batch), time.Since(began))
 			}
 			return nil
 		})
@@ -135,7 +140,7 @@ func (i *importer) distributeRows(ctx context.Context, r row, queues []chan []ro
 	builders := make([]batchBuilder, len(queues))
 	for {
 		w := maphash.Comparable(i.shardSeed, r.key()) % uint64(len(queues))
-		if full := builders[w].add(r, i.flags.batchSize); full != nil {
+		if full := builders[w].add(r, i.batchSize.limit()); full != nil {
 			if err := sendBatch(ctx, queues[w], full); err != nil {
 				return err
 			}

@@ -1,0 +1,42 @@
+package bulkcmd
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestBatchSizer(t *testing.T) {
+	const ms = time.Millisecond
+	for _, c := range []struct {
+		name    string
+		fixed   bool
+		timeout time.Duration
+		times   []time.Duration
+		want    []int // the size after each batch
+	}{
+		{"fast", false, importTimeout, []time.Duration{ms, ms, ms, ms, ms}, []int{200, 400, 800, 1000, 1000}},
+		{"fixed", true, importTimeout, []time.Duration{ms, time.Minute}, []int{100, 100}},
+		{"moderate, then slow", false, importTimeout, []time.Duration{ms, 500 * ms, 2000 * ms}, []int{200, 200, 100}},
+		{"short timeout", false, 500 * ms, []time.Duration{100 * ms, 50 * ms, 250 * ms}, []int{100, 200, 100}},
+	} {
+		s := newBatchSizer(100, c.fixed, c.timeout)
+		var got []int
+		for _, took := range c.times {
+			s.record(s.limit(), took)
+			got = append(got, s.limit())
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got sizes %v, want %v", c.name, got, c.want)
+		}
+	}
+}
+
+// A batch that was cut short, by its size in bytes or by a repeated key, does not show that a full
+// one would be fast.
+func TestBatchSizerIgnoresSmallBatches(t *testing.T) {
+	s := newBatchSizer(100, false, importTimeout)
+	if s.record(3, time.Millisecond); s.limit() != 100 {
+		t.Errorf("got size %d, want 100", s.limit())
+	}
+}
