@@ -21,7 +21,7 @@ import (
 )
 
 const (
-	// firstScrubDelay is the maximum delay before a new node's first scrub pass.
+	// firstScrubDelay is the maximum delay before the first scrub pass of a node that has items.
 	firstScrubDelay = time.Minute
 	// scrubCheckpointInterval is how often a pass saves its position, which bounds the work
 	// repeated after a restart.
@@ -100,6 +100,11 @@ func (s *Scrubber) LoadProgress() storage.ScrubProgress {
 func (s *Scrubber) Run(ctx context.Context, p storage.ScrubProgress) {
 	if s.opts.Disabled {
 		return
+	}
+	// An empty store is scrubbed at once. Otherwise its first pass would slow down the initial load,
+	// only to verify records that were just written.
+	if buckets, err := s.opts.Store.Buckets(); err == nil && len(buckets) == 0 && p == (storage.ScrubProgress{}) {
+		p.CurrentStartMillis = s.opts.Clock.WallTime().UnixMilli()
 	}
 	for workers.Sleep(ctx, nextPassDelay(p, s.opts.Interval, s.opts.Clock.WallTime())) && ctx.Err() == nil {
 		var err error
