@@ -24,7 +24,7 @@ var (
 	// allWorkloads lists the workloads of the ycsb suite in print order.
 	allWorkloads = []string{"a", "b", "c", "w"}
 	// allMeasurements lists the measurements of all suites in print order.
-	allMeasurements = slices.Concat(allWorkloads, bulkMeasurements, sizeMeasurements)
+	allMeasurements = slices.Concat(allWorkloads, bulkMeasurements, sizeMeasurements, []string{rescanRows})
 )
 
 // flagSuites maps each flag that applies to only some suites to those suites.

@@ -20,6 +20,8 @@ const (
 	scanRows      = "scan"
 	uniformUpdate = "uniform-update"
 	zipfianUpdate = "zipfian-update"
+	// rescanRows repeats scanRows on the current build after the overwrites.
+	rescanRows = "rescan"
 )
 
 // sizeMeasurements lists reads first, so that they do not pay for compactions that updates cause.
@@ -52,7 +54,23 @@ func (s *suite) measureSize(ctx context.Context) error {
 	if s.o.overwrites == 0 || !slices.Contains(s.o.stores, starling) {
 		return nil
 	}
-	return s.turn(ctx, starling, func() error { return s.sustain(ctx, starling, overwritePhase, 1, s.o.overwrites) })
+	return s.turn(ctx, starling, func() error { return s.overwrite(ctx) })
+}
+
+// overwrite overwrites all rows of the current build, and then repeats the scans.
+func (s *suite) overwrite(ctx context.Context) error {
+	err := s.sustain(ctx, starling, overwritePhase, 1, s.o.overwrites)
+	if err != nil || !slices.Contains(s.o.measurements, scanRows) {
+		return err
+	}
+	for i := range s.o.runs {
+		rep, err := s.runAtSize(ctx, starling, scanRows)
+		if err != nil {
+			return err
+		}
+		s.record(i, step{Name: rescanRows, Store: starling, Report: rep})
+	}
+	return nil
 }
 
 // turn resumes a suspended cluster, calls work, and suspends the cluster again.
