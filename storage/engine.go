@@ -114,7 +114,7 @@ func (e *engine) openDatabase() error {
 	if err := removeIngestFiles(e.opts.FS, path); err != nil {
 		return err
 	}
-	previousOptions, err := latestOptionsNumber(e.opts.FS, path)
+	previousMarker, err := e.summaryMarker(path)
 	if err != nil {
 		return err
 	}
@@ -136,8 +136,8 @@ func (e *engine) openDatabase() error {
 		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
 	}
 	if err == nil {
-		e.summaries.previousOptions = previousOptions
-		e.summaries.currentOptions, err = latestOptionsNumber(e.opts.FS, path)
+		e.summaries.previousMarker = previousMarker
+		e.summaries.currentMarker, err = e.summaryMarker(path)
 	}
 	if err != nil {
 		err = errors.Join(openError(path, err), closeDatabase(db), syncs.close())

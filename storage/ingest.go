@@ -16,15 +16,15 @@ import (
 )
 
 // A large batch is much cheaper to ingest as SSTables than to pass through the write-ahead log, the
-// memtable and compactions. The store writes one SSTable for the items and one for their Merkle
-// leaves. Pebble ingests both atomically, and makes them durable before they become visible.
+// memtable and compactions. The store writes one SSTable each for the items, their Merkle leaves
+// and their summaries. Pebble ingests them atomically, and makes them durable before they become
+// visible.
 //
 // Earlier writes may still be unsynced at that point, so a crash can keep the SSTables and lose
 // older data. A Merkle leaf may then count a lost item, which is harmless because leaves are
 // recounted after a crash. A record that has hints or is quarantined could permanently lose its
-// hints or its quarantine index entry, so such records always go through the log. Records other
-// than items are never ingested, so they follow the writes that they depend on in the write-ahead
-// log.
+// hints or its quarantine index entry, so such records always go through the log. So do watermarks
+// and metadata, which must follow the writes that they depend on.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10

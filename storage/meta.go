@@ -36,9 +36,8 @@ var (
 	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime, the upper bound on the modification
 	// time of Merkle leaves that were stored without one.
 	untimedLeavesKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
-	// summaryOptionsKey holds the number of the OPTIONS file of the last process that maintained the
-	// summaries.
-	summaryOptionsKey = []byte{systemPrefix, 'o', 'p', 't', 's'}
+	// summaryMarkerKey identifies the last process that maintained the summaries (see summary.go).
+	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}
 	// cleanShutdownKey exists only after a clean shutdown, and means that the Merkle leaves are
 	// correct.
 	cleanShutdownKey = []byte{systemPrefix, 't', 'r', 'e', 'e'}

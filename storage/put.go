@@ -117,7 +117,8 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	defer s.segments.mu.RUnlock()
 	it.segmentLogLocked = true
 	result, err := s.createVersion(clock, it, p)
-	if it.needsOldValues(result.State) { // includes all errors, which may depend on the old size
+	// A failed call returns an empty state, so it is repeated too: item limits depend on the old size.
+	if it.needsOldValues(result.State) {
 		if err = s.items.loadOldValues(it); err == nil {
 			result, err = s.createVersion(clock, it, p)
 		}

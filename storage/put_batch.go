@@ -29,8 +29,8 @@ type BatchPutResult struct {
 //
 // PutBatch handles only the common case. It skips a put that is invalid or a retry, that exceeds a
 // limit or that repeats the preceding key, and one whose item is corrupt or has a durable actor (see
-// ActorAllocator). It may skip a put that leaves a large sibling. The caller passes skipped puts to
-// Put, which reports the reason for any failure.
+// ActorAllocator). It may skip a put that does not replace every version of a large item. The caller
+// passes skipped puts to Put, which reports the reason for any failure.
 //
 // The written items are applied atomically. An error means that nothing was written, unless it is a
 // *FailedError. After a *causal.BoundError, the caller may raise the clock's bound and try again.
@@ -134,8 +134,10 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 			if _, atBound := errors.AsType[*causal.BoundError](err); atBound {
 				return nil, err
 			}
-			written := err == nil && !result.AlreadyApplied && !it.needsOldValues(result.State)
-			results[i] = BatchPutResult{PutResult: result, Written: written}
+			results[i] = BatchPutResult{}
+			if err == nil && !result.AlreadyApplied && !it.needsOldValues(result.State) {
+				results[i] = BatchPutResult{PutResult: result, Written: true}
+			}
 		}
 		if s.segments.lastBoundary.Load() == boundary {
 			return results, nil

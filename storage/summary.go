@@ -3,6 +3,7 @@ package storage
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,8 +11,6 @@ import (
 	"strconv"
 	"strings"
 	"sync/atomic"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -25,9 +24,9 @@ import (
 // smaller record is never read.
 //
 // Older releases can open the directory, but do not maintain summaries. Pebble writes a newly
-// numbered OPTIONS file whenever it opens a database, so the store records that number under
-// summaryOptionsKey. If the next Open finds another number, an older release may have run in
-// between, and the store deletes all summaries. Each is recreated when its item is next written.
+// numbered OPTIONS file whenever it opens a database, so the store records that number and its size
+// limit under summaryMarkerKey. If the next Open finds another number or uses another limit, it
+// deletes all summaries. Each is recreated when its item is next written.
 
 // defaultMinSummarizedBytes is the record size from which a summary saves more than it costs. See
 // BenchmarkSummaries.
@@ -37,9 +36,9 @@ const defaultMinSummarizedBytes = 4 << 10
 type summaryState struct {
 	// inUse is false if the database has no summaries, so that reads need not look for one.
 	inUse atomic.Bool
-	// previousOptions and currentOptions are the numbers of Pebble's OPTIONS file before and after
-	// this process opened the database.
-	previousOptions, currentOptions []byte
+	// previousMarker and currentMarker are the results of summaryMarker before and after this process
+	// opened the database.
+	previousMarker, currentMarker []byte
 }
 
 // summaryChange is a summary that a batch writes or, if value is nil, deletes.
@@ -47,9 +46,9 @@ type summaryChange struct{ key, value []byte }
 
 func summaryKey(itemKey []byte) []byte { return slices.Concat([]byte{summaryPrefix}, itemKey[1:]) }
 
-// latestOptionsNumber returns the highest number of an OPTIONS file in dbDir, in decimal.
-func latestOptionsNumber(fsys vfs.FS, dbDir string) ([]byte, error) {
-	names, err := fsys.List(dbDir)
+// summaryMarker encodes the highest number of an OPTIONS file in dbDir, and the size limit.
+func (e *engine) summaryMarker(dbDir string) ([]byte, error) {
+	names, err := e.opts.FS.List(dbDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("storage: failed to list %s: %w", dbDir, err)
 	}
@@ -60,7 +59,8 @@ func latestOptionsNumber(fsys vfs.FS, dbDir string) ([]byte, error) {
 			latest = max(latest, n)
 		}
 	}
-	return strconv.AppendUint(nil, latest, 10), nil
+	marker := binary.BigEndian.AppendUint64(nil, latest)
+	return binary.BigEndian.AppendUint64(marker, uint64(e.opts.minSummarizedBytes)), nil
 }
 
 // loadSummaries keeps or deletes the stored summaries during Open.
@@ -69,17 +69,17 @@ func (e *engine) loadSummaries() error {
 	if found, err := e.hasKeys(start, end); err != nil || !found {
 		return err
 	}
-	recorded, err := e.readMeta(summaryOptionsKey)
+	recorded, err := e.readMeta(summaryMarkerKey)
 	if err != nil && !errors.As(err, new(*CorruptRecordError)) {
 		return err
 	}
-	current := bytes.Equal(recorded, e.summaries.previousOptions)
+	current := bytes.Equal(recorded, e.summaries.previousMarker)
 	e.summaries.inUse.Store(current)
 	return e.commitMeta(context.Background(), true, func(b *batch) error {
 		if !current {
 			return b.DeleteRange(start, end, nil)
 		}
-		return b.setMeta(summaryOptionsKey, e.summaries.currentOptions)
+		return b.setMeta(summaryMarkerKey, e.summaries.currentMarker)
 	})
 }
 
@@ -88,7 +88,7 @@ func (e *engine) loadSummaries() error {
 func (e *engine) addSummaryChange(b *batch, it *itemUpdate, size int) {
 	limit := e.opts.minSummarizedBytes
 	switch {
-	case size >= limit && it.new.canSummarize():
+	case size >= limit && it.new.canSummarize() && 2*valueBytes(it.new.state) >= size:
 		summary := it.new
 		summary.isSummary, summary.state.Versions = true, slices.Clone(it.new.state.Versions)
 		for i := range summary.state.Versions {
@@ -99,6 +99,13 @@ func (e *engine) addSummaryChange(b *batch, it *itemUpdate, size int) {
 	case size >= limit || it.old.isSummary || recordSize(&it.old) >= limit:
 		b.summaryChanges = append(b.summaryChanges, summaryChange{key: summaryKey(it.dbKey)})
 	}
+}
+
+func valueBytes(s causal.State) (total int) {
+	for i := range s.Versions {
+		total += len(s.Versions[i].Value)
+	}
+	return total
 }
 
 // canSummarize reports whether r may have a summary. Hint quotas depend on the size of the old
@@ -112,7 +119,7 @@ func (r *record) canSummarize() bool {
 // can still be ingested.
 func (e *engine) stageSummaries(b *batch) (err error) {
 	if len(b.summaryChanges) > 0 && !e.summaries.inUse.Swap(true) {
-		err = b.setMeta(summaryOptionsKey, e.summaries.currentOptions)
+		err = b.setMeta(summaryMarkerKey, e.summaries.currentMarker)
 	}
 	for _, c := range b.summaryChanges {
 		if c.value == nil {

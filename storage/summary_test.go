@@ -17,7 +17,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-func summarizedValue(prefix string) string { return prefix + strings.Repeat(".", defaultMinSummarizedBytes) }
+func summarizedValue(prefix string) string {
+	return prefix + strings.Repeat(".", defaultMinSummarizedBytes)
+}
 
 func withoutSummaries(o *Options) { o.minSummarizedBytes = math.MaxInt }
 
@@ -202,6 +204,16 @@ func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
 	s.wantSummaries(t, 0)
 	s.put(t, key("b", ""), s.write(summarizedValue("b")))
 	s.wantDigest(t, k, newer.state)
+}
+
+// A release with a higher limit would leave the summaries of the records below it unchanged.
+func TestSummariesAreDeletedIfTheLimitChanges(t *testing.T) {
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	s.put(t, key("a", ""), s.write(summarizedValue("v")))
+	s.wantSummaries(t, 1)
+	mustClose(t, s)
+	open(t, fs, withoutSummaries).wantSummaries(t, 0)
 }
 
 func TestCorruptSummaryIsIgnored(t *testing.T) {

@@ -16,9 +16,8 @@ const (
 	// maxHealthySublevels is the number of L0 sublevels above which compactions are behind. A read
 	// searches every sublevel.
 	maxHealthySublevels = 2
-	// maxHealthyReadAmp is the read amplification (sublevels plus nonempty lower levels) above which
-	// compactions are behind even if L0 has only two sublevels. One sublevel is always healthy,
-	// because each flush creates one.
+	// Compactions are also behind if L0 has more than one sublevel and the read amplification
+	// (sublevels plus nonempty lower levels) exceeds maxHealthyReadAmp.
 	maxHealthyReadAmp = 4
 	// Blob file rewrites are behind if obsolete values exceed both maxHealthyGarbageBytes and
 	// maxHealthyGarbageRatio of all values. Pebble rewrites blob files only when no other compaction
