@@ -38,9 +38,10 @@ func decodeWriteBatch(r *reader) *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
 }
 
-// repeatedBytes consumes a repeated bytes field that is expected to have n elements.
+// repeatedBytes consumes a repeated bytes field that is expected to have n elements. The sender
+// controls n, so the initial capacity is limited.
 func (r *reader) repeatedBytes(num byte, n int) [][]byte {
-	values := make([][]byte, 0, n)
+	values := make([][]byte, 0, min(n, 1024))
 	for r.consumeTag(num, lengthDelimited) {
 		values = append(values, r.readBytes())
 	}
