@@ -1,8 +1,10 @@
 package bulkcmd
 
 import (
+	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -39,4 +41,23 @@ func TestBatchSizerIgnoresSmallBatches(t *testing.T) {
 	if s.record(3, time.Millisecond); s.limit() != 100 {
 		t.Errorf("got size %d, want 100", s.limit())
 	}
+}
+
+func TestRetrySplitsAGrownBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		i := &importer{flags: &importFlags{batchSize: 100, retryTimeout: time.Minute}}
+		errs := make([]error, 250)
+		var sizes []int
+		i.retry(t.Context(), len(errs), func(indexes []int) {
+			sizes = append(sizes, len(indexes))
+			for _, n := range indexes {
+				if errs[n] = nil; len(indexes) > 100 {
+					errs[n] = errors.New("timeout")
+				}
+			}
+		}, func(n int) error { return errs[n] })
+		if want := []int{250, 100, 100, 50}; !slices.Equal(sizes, want) || errors.Join(errs...) != nil {
+			t.Errorf("got attempts of %v rows and errors %v, want %v", sizes, errors.Join(errs...), want)
+		}
+	})
 }

@@ -137,9 +137,14 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 	}
 	deadline := time.Now().Add(i.flags.retryTimeout)
 	delays := backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start()
-	for len(indexes) > 0 {
+	for chunkRows := n; len(indexes) > 0; {
 		delay := delays.Next()
-		attempt(indexes)
+		for chunk := range slices.Chunk(indexes, chunkRows) {
+			if attempt(chunk); time.Now().After(deadline) {
+				break
+			}
+		}
+		chunkRows = i.flags.batchSize // a batch that has grown may have failed because of its size
 		indexes = slices.DeleteFunc(indexes, func(n int) bool { return failure(n) == nil || isPermanent(failure(n)) })
 		if len(indexes) > 0 && (time.Now().Add(delay).After(deadline) || !workers.Sleep(ctx, delay)) {
 			return
