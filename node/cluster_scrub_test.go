@@ -198,3 +198,10 @@ func TestDamagedWithoutAnotherOwner(t *testing.T) {
 		t.Error("the log does not say why")
 	}
 }
+
+func TestFirstScrubOfAnEmptyStoreStartsAtOnce(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 1})
+	c.EventuallyWithin(50*time.Second, "the first pass ends before its usual delay of a minute", func() bool {
+		return strings.Contains(c.Log(0), "scrub finished")
+	})
+}
