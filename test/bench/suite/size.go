@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -135,11 +136,14 @@ func (s *suite) profileAtSize(ctx context.Context, name string) error {
 
 // runAtSize takes one measurement of a running cluster.
 func (s *suite) runAtSize(ctx context.Context, store, name string) (_ report, err error) {
+	// A repeated seed would choose the same keys again, and find them in the caches.
+	s.numRunsAtSize++
+	flags := []string{"--skip-load", "--seed", strconv.Itoa(s.numRunsAtSize)}
 	if distribution, ok := strings.CutSuffix(name, "-read"); ok {
-		return s.bench(ctx, store, "c", distribution, "--skip-load")
+		return s.bench(ctx, store, "c", distribution, flags...)
 	}
 	if distribution, ok := strings.CutSuffix(name, "-update"); ok {
-		return s.bench(ctx, store, "w", distribution, "--skip-load")
+		return s.bench(ctx, store, "w", distribution, flags...)
 	}
 	b, err := s.openBucket(ctx, store)
 	if err != nil {

@@ -57,6 +57,8 @@ type suite struct {
 	rounds     []round
 	// loads holds the results of the size suite's load and overwrite phases.
 	loads []sustainedLoad
+	// numRunsAtSize counts the size suite's runs, to give each a seed of its own.
+	numRunsAtSize int
 }
 
 // measure runs the selected suite.
