@@ -71,6 +71,8 @@ type BatchState struct {
 	State   causal.State
 	Version causal.Version // the new version
 	Encoded []byte         // encoding of State, set by the first WriteBatch that sends it
+
+	Predecessor []byte // see CreatedVersion
 }
 
 // WriteOutcome is a replica's answer for one write in a batch. Its values equal those of the

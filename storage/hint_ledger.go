@@ -72,6 +72,12 @@ func (l *hintUsage) add(e hintUsageDelta) {
 	l.totalBytes += e.bytes
 }
 
+func (l *hintUsage) isEmpty() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.targets) == 0
+}
+
 // snapshot returns the totals of each target, sorted by node ID.
 func (l *hintUsage) snapshot() []HintStats {
 	l.mu.Lock()

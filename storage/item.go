@@ -25,6 +25,7 @@ type itemUpdate struct {
 	oldDigest causal.Digest
 	exists    bool
 	dirty     bool // changed by the current batch
+	inferred  bool // old was not read and is empty; see predecessor.go
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
 	segmentLogLocked bool   // the caller holds segments.mu
@@ -143,7 +144,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
 	}
 	// A later change in the same batch starts from the staged record.
-	it.old, it.oldDigest, it.exists = it.new, ch.digest, !remove
+	it.old, it.oldDigest, it.exists, it.inferred = it.new, ch.digest, !remove, false
 	return nil
 }
 

@@ -53,6 +53,8 @@ type PutResult struct {
 	Version causal.Version
 	// AlreadyApplied is set if the request ID was already applied, so no version was created.
 	AlreadyApplied bool
+	// Predecessor, if not nil, lets a replica merge State without reading the item.
+	Predecessor []byte
 
 	// syncBeforeReplicating is set if State must be durable before it leaves this node.
 	syncBeforeReplicating bool
@@ -181,7 +183,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return PutResult{}, err
 	}
 	it.new.state, it.processID = next, s.engine.processID
-	return PutResult{State: next, Version: v}, nil
+	return PutResult{State: next, Version: v, Predecessor: s.predecessor(it, &p)}, nil
 }
 
 // requestTimestamp returns a timestamp that is greater than after, and within causal.RetryWindow of

@@ -131,22 +131,22 @@ func (e *engine) stageSummaries(b *batch) (err error) {
 	return err
 }
 
-// needsOldValues reports whether the item was loaded from its summary, although storing next
-// requires the old values. That is the case if next keeps an old version, or if it is empty, because
+// needsOldValues reports whether the item was loaded without its values, although storing next
+// requires them. That is the case if next keeps an old version, or if it is empty, because
 // continuous backup records the last state of a removed item.
 func (it *itemUpdate) needsOldValues(next causal.State) bool {
-	return it.old.isSummary && (len(next.Versions) == 0 ||
+	return (it.old.isSummary || it.inferred) && (len(next.Versions) == 0 ||
 		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))
 }
 
 // errValuesNotLoaded reports a bug that would otherwise store a version without its value.
 var errValuesNotLoaded = errors.New("storage: internal error: the item's stored values were not loaded")
 
-// loadOldValues replaces the summary from which an item was loaded with its full record.
+// loadOldValues reads the full record of an item that was loaded without its values.
 func (t *itemTable) loadOldValues(it *itemUpdate) error {
-	r, _, _, err := t.loadRecord(stripeIndex(it.key.Token), it.dbKey, t.engine.read)
+	r, digest, exists, err := t.loadRecord(stripeIndex(it.key.Token), it.dbKey, t.engine.read)
 	if err == nil {
-		it.old, it.new.state = r, r.state
+		it.old, it.oldDigest, it.exists, it.inferred, it.new.state = r, digest, exists, false, r.state
 	}
 	return err
 }

@@ -52,7 +52,7 @@ func (r *replica) CreateVersions(
 	for i := range results {
 		if res := &results[i]; res.Written {
 			states[i] = coordinator.BatchState{
-				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version,
+				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version, Predecessor: res.Predecessor,
 			}
 		}
 	}
@@ -107,6 +107,12 @@ func (p *Replicas) WriteBatch(
 	for i, s := range states {
 		m.PartitionKeys[i], m.SortKeys[i], m.States[i] = s.Item.Partition, s.Item.Sort, s.Encoded
 		m.Timestamps[i] = uint64(s.Version.Dot.HLC)
+		if s.Predecessor != nil {
+			if m.Predecessors == nil {
+				m.Predecessors = make([][]byte, n)
+			}
+			m.Predecessors[i] = s.Predecessor
+		}
 	}
 	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
 	p.peers.StartCall(ctx, to, req, func(reply *pb.PeerReply, err error) {
@@ -197,8 +203,11 @@ func (s *Service) decodeBatchMerge(
 	if err != nil || scope.Policy == causal.Linear || s.checkWrite(epoch, w) != nil {
 		return storage.MergeRequest{}, false
 	}
+	if len(m.Predecessors) == len(m.States) {
+		w.Predecessor = m.Predecessors[i]
+	}
 	return storage.MergeRequest{
-		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group,
+		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group, Predecessor: w.Predecessor,
 		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), Batched: true, Sync: scope.Sync, Epoch: scope.Epoch,
 	}, true
 }

@@ -96,6 +96,7 @@ func (r *replica) CreateVersion(
 	}
 	return coordinator.CreatedVersion{
 		State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable,
+		Predecessor: res.Predecessor,
 	}, nil
 }
 
@@ -213,7 +214,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		merges = append(merges, storage.MergeRequest{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
-			SenderProcessID: from,
+			SenderProcessID: from, Predecessor: req.Predecessor,
 		})
 		reqIndex = append(reqIndex, i)
 	}

@@ -106,7 +106,7 @@ func writeMessage(req *coordinator.WriteRequest) *pb.PeerRequest {
 	m.write = pb.WriteState{
 		Item: &m.item, State: req.Encoded, Conflict: metadata.PolicyToProto(req.Policy),
 		Durability: durabilityProto(req.Sync), N: uint32(req.Group), Fresh: uint64(req.NewVersionHLC),
-		Relays: uint32(req.NumRelayTargets),
+		Relays: uint32(req.NumRelayTargets), Predecessor: req.Predecessor,
 	}
 	if !req.HintFor.IsZero() {
 		m.write.HintFor = bytes.Clone(req.HintFor[:])

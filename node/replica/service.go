@@ -69,7 +69,7 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 		address, encoded = w.GetItem(), w.GetState()
 		out.Group, out.Policy, out.Sync = int(w.GetN()), metadata.PolicyFromProto(w.GetConflict()),
 			w.GetDurability() != pb.Durability_DURABILITY_MEMORY
-		out.NewVersionHLC = causal.HLC(w.GetFresh())
+		out.NewVersionHLC, out.Predecessor = causal.HLC(w.GetFresh()), w.GetPredecessor()
 		if n := len(w.GetHintFor()); n != 0 && n != len(out.HintFor) {
 			return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"a node id must be %d bytes, got %d", len(out.HintFor), n)

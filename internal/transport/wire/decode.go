@@ -74,6 +74,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 		readVarintField(&in, 6, &w.N)
 		in.fixed64Field(7, &w.Fresh)
 		readVarintField(&in, 8, &w.Relays)
+		in.bytesField(9, &w.Predecessor)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, w
 	case r.consumeTag(11, lengthDelimited):

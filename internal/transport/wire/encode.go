@@ -133,6 +133,7 @@ func (w *writer) request(m *pb.PeerRequest) {
 		w.vote(vote)
 	case write != nil:
 		w.prependRaw(write.Unknown())
+		w.bytesField(9, write.Predecessor)
 		w.varintField(8, uint64(write.Relays))
 		w.fixed64Field(7, write.Fresh)
 		w.varintField(6, uint64(write.N))

@@ -34,6 +34,7 @@ func decodeWriteBatch(r *reader) *pb.PeerRequest {
 			m.Timestamps[i] = binary.LittleEndian.Uint64(packed[8*i:])
 		}
 	}
+	m.Predecessors = in.repeatedBytes(9, 0)
 	r.endNested(&in)
 	return &pb.PeerRequest{Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
 }

@@ -1,0 +1,49 @@
+package storage
+
+import (
+	"bytes"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/merkle"
+)
+
+// A replica normally reads an item before overwriting it, which costs a disk access if the item is
+// not cached. For a last-write-wins item, the coordinator can make that read unnecessary by sending
+// a predecessor: the hash that the item's Merkle leaf had before the write, followed by the digest of
+// the state that the write replaced. If the replica's leaf has the same hash, both nodes held the
+// same versions of every item in the leaf. The replica then knows that the new version wins, and
+// which digest to subtract from its leaf. Otherwise it reads the item as usual.
+//
+// Items with siblings are always read, so that a wrong leaf can never discard a concurrent write.
+
+const predecessorSize = merkle.HashSize + len(causal.Digest{})
+
+// predecessor returns the predecessor of a put that is about to replace it.old, or nil. The caller
+// must hold the item's latch. Large records have summaries instead, which a replica must maintain.
+func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
+	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists || s.trees.NeedsRecount() ||
+		it.old.isSummary || recordSize(&it.old) >= s.engine.opts.minSummarizedBytes {
+		return nil
+	}
+	leaf := s.engine.merkleLeaves.get(leafIDForItem(it.dbKey))
+	return append(merkle.AppendHashes(make([]byte, 0, predecessorSize), leaf.Hash), it.oldDigest[:]...)
+}
+
+// inferFromPredecessor returns the item that m overwrites, without its old state, or nil if the item
+// must be read. The caller must hold the item's latch, and must not change the item twice in one
+// batch. If the node has any hints, the record may list hint targets, which must be preserved.
+func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
+	if len(m.Predecessor) != predecessorSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
+		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {
+		return nil
+	}
+	leaf := s.engine.merkleLeaves.get(leafID{m.Key.Bucket, uint16(LeafOf(m.Key.Token))})
+	var buf [merkle.HashSize]byte
+	digest, equal := bytes.CutPrefix(m.Predecessor, merkle.AppendHashes(buf[:0], leaf.Hash))
+	if !equal {
+		return nil
+	}
+	return &itemUpdate{
+		key: m.Key, dbKey: AppendKey(nil, m.Key), oldDigest: causal.Digest(digest), exists: true, inferred: true,
+	}
+}

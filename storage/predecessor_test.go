@@ -1,0 +1,120 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// openRecounted opens an uncached store whose Merkle leaves are verified.
+func openRecounted(t *testing.T) *testStore {
+	t.Helper()
+	s := open(t, vfs.NewMem(), cacheOf(-1))
+	_, err := s.MerkleTrees().Recount(t.Context(), LeafRange{All: true}, noDelay)
+	must(t, err)
+	return s
+}
+
+// coordinate writes a value, and returns the merge that replicates the write.
+func (s *testStore) coordinate(t *testing.T, k Key, policy causal.Policy, value string) MergeRequest {
+	t.Helper()
+	r, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: s.write(value)})
+	must(t, err)
+	return MergeRequest{
+		Key: k, Policy: policy, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC, Predecessor: r.Predecessor,
+	}
+}
+
+// The replica's old record is corrupt, so a merge fails if it reads the record.
+func TestPredecessorReplacesRead(t *testing.T) {
+	k := sameLeaf("p", 0)
+	for _, c := range []struct {
+		name     string
+		policy   causal.Policy
+		prepare  func(t *testing.T, coordinator, replica *testStore)
+		wantRead bool
+	}{
+		{"equal leaves", causal.LastWriteWins, func(*testing.T, *testStore, *testStore) {}, false},
+		{"siblings", causal.Siblings, func(*testing.T, *testStore, *testStore) {}, true},
+		{"another item differs", causal.LastWriteWins, func(t *testing.T, _, r *testStore) {
+			r.put(t, sameLeaf("p", 1), r.write("v"))
+		}, true},
+		{"the replica has a hint", causal.LastWriteWins, func(t *testing.T, _, r *testStore) {
+			r.put(t, bucketKey(8, "hinted", ""), r.write("v"), node(1))
+		}, true},
+		{"the replica's leaves are unverified", causal.LastWriteWins, func(_ *testing.T, _, r *testStore) {
+			r.trees.needsRecount.Store(true)
+		}, true},
+		{"the coordinator's leaves are unverified", causal.LastWriteWins, func(_ *testing.T, c, _ *testStore) {
+			c.trees.needsRecount.Store(true)
+		}, true},
+		{"the coordinator has lost the item", causal.LastWriteWins, func(t *testing.T, c, _ *testStore) {
+			must(t, c.FaultInjector().InjectLoss(t.Context(), k, true))
+		}, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			coordinator, replica := openRecounted(t), openRecounted(t)
+			replica.merge(t, coordinator.coordinate(t, k, c.policy, "old"))
+			must(t, replica.FaultInjector().InjectCorruption(t.Context(), k))
+			c.prepare(t, coordinator, replica)
+			err := replica.Merge(t.Context(), []MergeRequest{coordinator.coordinate(t, k, c.policy, "new")})[0]
+			if read := errors.As(err, new(*CorruptRecordError)); read != c.wantRead {
+				t.Fatalf("got error %v; want a read of the old record: %t", err, c.wantRead)
+			}
+			if !c.wantRead {
+				wantValues(t, replica.get(t, k), "new")
+				replica.checkTrees(t)
+			}
+		})
+	}
+}
+
+// Two coordinators write to items of one leaf. Their messages are delayed, repeated and batched. A
+// replica that uses the predecessors must stay equal to one that does not receive them.
+func TestPredecessorsDoNotChangeResults(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 2))
+	coordinators := []*testStore{openRecounted(t), openRecounted(t)}
+	replica, oracle := openRecounted(t), openRecounted(t)
+	var sent, pending []MergeRequest
+	inferred := 0
+	for step := range 2000 {
+		for _, c := range coordinators {
+			c.time.advance(time.Millisecond)
+		}
+		k := sameLeaf("p", rng.IntN(3))
+		m := coordinators[rng.IntN(2)].coordinate(t, k, causal.LastWriteWins, fmt.Sprint(step))
+		sent, pending = append(sent, m), append(pending, m)
+		if rng.IntN(3) == 0 {
+			continue
+		}
+		if rng.IntN(4) == 0 {
+			pending = append(pending, sent[max(0, len(sent)-1-rng.IntN(5))])
+		}
+		rng.Shuffle(len(pending), func(i, j int) { pending[i], pending[j] = pending[j], pending[i] })
+		if len(pending) == 1 && replica.inferFromPredecessor(&pending[0]) != nil {
+			inferred++
+		}
+		for _, s := range append(coordinators, replica) {
+			must(t, errors.Join(s.Merge(t.Context(), pending)...))
+		}
+		for _, m := range pending {
+			m.Predecessor = nil
+			oracle.merge(t, m)
+		}
+		for _, m := range pending {
+			wantValues(t, replica.get(t, m.Key), values(oracle.get(t, m.Key)))
+			wantValues(t, coordinators[0].get(t, m.Key), values(replica.get(t, m.Key)))
+		}
+		pending = nil
+	}
+	replica.checkTrees(t)
+	if inferred < 100 {
+		t.Errorf("only %d merges could use their predecessor", inferred)
+	}
+}
