@@ -6,6 +6,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/workers"
@@ -25,6 +26,8 @@ type corruptKeySet struct {
 	mu   sync.Mutex
 	keys map[string]struct{}
 	wake chan struct{} // capacity 1
+	// everAdded is set once this process has found a corrupt record.
+	everAdded atomic.Bool
 }
 
 func newCorruptKeySet() *corruptKeySet {
@@ -33,6 +36,7 @@ func newCorruptKeySet() *corruptKeySet {
 
 // add records a copy of key, unless the set is full, and signals wake.
 func (d *corruptKeySet) add(key []byte) {
+	d.everAdded.Store(true)
 	d.mu.Lock()
 	if len(d.keys) < maxCorruptKeys {
 		d.keys[string(key)] = struct{}{}

@@ -25,7 +25,7 @@ type itemUpdate struct {
 	oldDigest causal.Digest
 	exists    bool
 	dirty     bool // changed by the current batch
-	inferred  bool // old was not read and is empty; see predecessor.go
+	inferred  bool // the stored record was not read; see predecessor.go
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
 	segmentLogLocked bool   // the caller holds segments.mu

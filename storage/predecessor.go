@@ -14,14 +14,18 @@ import (
 // same versions of every item in the leaf. The replica then knows that the new version wins, and
 // which digest to subtract from its leaf. Otherwise it reads the item as usual.
 //
-// Items with siblings are always read, so that a wrong leaf can never discard a concurrent write.
+// A leaf that wrongly matches could discard a version, so the Siblings policy never relies on this.
 
 const predecessorSize = merkle.HashSize + len(causal.Digest{})
 
 // predecessor returns the predecessor of a put that is about to replace it.old, or nil. The caller
-// must hold the item's latch. Large records have summaries instead, which a replica must maintain.
+// must hold the item's latch.
+//
+// It returns nil for a large record, because the replica must delete its summary. It also does after
+// this process has found corruption, because a leaf may then omit an item that is still cached.
 func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
-	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists || s.trees.NeedsRecount() ||
+	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists ||
+		s.trees.NeedsRecount() || s.engine.corruptKeys.everAdded.Load() ||
 		it.old.isSummary || recordSize(&it.old) >= s.engine.opts.minSummarizedBytes {
 		return nil
 	}
@@ -31,7 +35,7 @@ func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 
 // inferFromPredecessor returns the item that m overwrites, without its old state, or nil if the item
 // must be read. The caller must hold the item's latch, and must not change the item twice in one
-// batch. If the node has any hints, the record may list hint targets, which must be preserved.
+// batch. The result is nil while the node has any hints, because the record may list hint targets.
 func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
 	if len(m.Predecessor) != predecessorSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {

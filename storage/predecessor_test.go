@@ -54,6 +54,12 @@ func TestPredecessorReplacesRead(t *testing.T) {
 		{"the coordinator's leaves are unverified", causal.LastWriteWins, func(_ *testing.T, c, _ *testStore) {
 			c.trees.needsRecount.Store(true)
 		}, true},
+		{"the coordinator has found corruption", causal.LastWriteWins, func(t *testing.T, c, _ *testStore) {
+			other := bucketKey(8, "corrupt", "")
+			c.put(t, other, c.write("v"))
+			must(t, c.FaultInjector().InjectCorruption(t.Context(), other))
+			c.wantNoVote(t, other)
+		}, true},
 		{"the coordinator has lost the item", causal.LastWriteWins, func(t *testing.T, c, _ *testStore) {
 			must(t, c.FaultInjector().InjectLoss(t.Context(), k, true))
 		}, true},

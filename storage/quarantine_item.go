@@ -48,18 +48,20 @@ const minItemKeySize = 1 + 8 + 8
 
 func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (*commit, bool, error) {
 	value, err := q.engine.read(key)
-	if err != nil || value == nil {
+	if err != nil {
 		return nil, false, err
 	}
 	itemKey, keyErr := DecodeKey(key)
-	if _, err := decodeRecord(key, value); err == nil && keyErr == nil {
-		return nil, false, nil
+	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
+		// A write may have replaced the corrupt record without reading it. If a recount had also
+		// removed the record from its leaf, it was subtracted twice.
+		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
 	}
 	if err := q.engine.space.admit(len(key) + len(value)); err != nil {
 		return nil, false, err
 	}
 	b := q.engine.newBatch()
-	actual, err := q.trees.recomputeLeafExcluding(ctx, key)
+	actual, err := q.trees.sumLeafExcluding(ctx, leafIDForItem(key), key)
 	if err == nil {
 		err = q.savedRecords.stage(b, key, value)
 	}
@@ -100,10 +102,23 @@ func (t *itemTable) cachedItem(itemKey Key, key []byte, stripe int) *itemUpdate 
 	return &itemUpdate{key: itemKey, dbKey: key, old: r, oldDigest: k.digest, exists: true, new: r}
 }
 
-// recomputeLeafExcluding recomputes the Merkle leaf that contains excludeKey, omitting that item.
-// The caller must hold the leaf's latch.
-func (mt *MerkleTrees) recomputeLeafExcluding(ctx context.Context, excludeKey []byte) (sum Leaf, err error) {
-	k := leafIDForItem(excludeKey)
+// recomputeLeaf corrects a Merkle leaf if it disagrees with its items. The caller must hold the
+// latches of the leaf and of leafMaintenanceStripe.
+func (mt *MerkleTrees) recomputeLeaf(ctx context.Context, k leafID) error {
+	actual, err := mt.sumLeafExcluding(ctx, k, nil)
+	delta := actual.minus(mt.engine.merkleLeaves.get(k))
+	if err != nil || delta == (Leaf{}) {
+		return err
+	}
+	b := mt.engine.newBatch()
+	b.addLeafDelta(k, delta)
+	_, err = mt.engine.apply(b, false, k.stripe())
+	return err
+}
+
+// sumLeafExcluding computes Merkle leaf k from its items, omitting the one under excludeKey. The
+// caller must hold the leaf's latch.
+func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKey []byte) (sum Leaf, err error) {
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
 	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
 		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {

@@ -243,3 +243,17 @@ func TestIngestedItemsHaveSummaries(t *testing.T) {
 	s.wantSummaries(t, len(merges))
 	s.wantDigest(t, merges[0].Key, merges[0].State)
 }
+
+func TestLeafIsCorrectAfterOverwritingACorruptRecord(t *testing.T) {
+	s, k := open(t, vfs.NewMem(), cacheOf(-1)), key("a", "")
+	w := s.write("new")
+	w.Context = s.put(t, k, s.write(summarizedValue("old"))).State.Context()
+	must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
+	if stats, err := s.MerkleTrees().Recount(t.Context(), LeafRange{All: true}, noDelay); err != nil || stats.CorruptItems != 1 {
+		t.Fatalf("recount: got %+v and error %v, want one corrupt item", stats, err)
+	}
+	s.put(t, k, w)
+	s.quarantineCorrupt(t)
+	wantValues(t, s.get(t, k), "new")
+	s.checkTrees(t)
+}

@@ -132,7 +132,7 @@ func (s *Service) ServeRelay(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	w := request.GetWrite() // shared with other relay requests; do not modify
 	write := &pb.WriteState{
 		Item: w.GetItem(), State: w.GetState(), Conflict: w.GetConflict(),
-		Durability: w.GetDurability(), N: w.GetN(), Fresh: w.GetFresh(),
+		Durability: w.GetDurability(), N: w.GetN(), Fresh: w.GetFresh(), Predecessor: w.GetPredecessor(),
 	}
 	_, err = s.peers.Call(ctx, to, &pb.PeerRequest{
 		Epoch: request.GetEpoch(), Body: &pb.PeerRequest_Write{Write: write},
