@@ -90,7 +90,7 @@ func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpda
 		}
 		loadedBytes += it.old.state.Size()
 		if s.actors.assignActor(ctx, it) == nil && it.new.actorProcessID == s.engine.processID {
-			it.skipCache = !it.exists // a bulk load must not evict the working set
+			it.skipCache = !it.exists && !s.engine.cache.admitsFromBatch(len(puts[i].Write.Value))
 			items[i] = it
 		}
 	}

@@ -322,3 +322,19 @@ func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 		}
 	}
 }
+
+func TestBatchesFillOnlyFreeCacheCapacity(t *testing.T) {
+	const capacity = 16 << 20
+	s := open(t, vfs.NewMem(), cacheOf(capacity))
+	isCached := func(p PutRequest) bool { _, _, _, ok := s.GetCached(p.Key, false); return ok }
+	for i := range 64 { // twice the capacity
+		puts := s.newPuts(fmt.Sprint(i, "-"), MaxBatchPuts, strings.Repeat("v", 1<<10))
+		if s.putBatch(t, puts); i == 0 && !isCached(puts[0]) {
+			t.Error("an empty cache did not admit an item")
+		}
+	}
+	last := s.newPuts("full", MaxBatchPuts, strings.Repeat("v", 1<<10))
+	if s.putBatch(t, last); slices.ContainsFunc(last, isCached) {
+		t.Error("a full cache admitted an item")
+	}
+}
