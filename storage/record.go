@@ -126,7 +126,7 @@ func appendRecord(dst, key []byte, r *record) []byte {
 func decodeRecord(key, b []byte) (record, error) {
 	var r record
 	if len(b) > 0 {
-		r = record{quarantined: b[0] == quarantinedFormat, unvoted: b[0] == unvotedFormat, isSummary: b[0] == summaryFormat}
+		r.quarantined, r.unvoted, r.isSummary = b[0] == quarantinedFormat, b[0] == unvotedFormat, b[0] == summaryFormat
 	}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {

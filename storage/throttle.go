@@ -111,7 +111,9 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())
 	flushed := m.Levels[0].BlobBytesFlushed
 	t.youngBytes, t.flushedBytes = uint64(float64(t.youngBytes)*decay)+flushed-t.flushedBytes, flushed
-	b := compactionBacklog{sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize}
+	b := compactionBacklog{
+		sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize,
+	}
 	if e.valueSeparation.idleFor(rewriteStarvedAfter) {
 		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.youngBytes)
 	}

@@ -52,7 +52,8 @@ func (r *replica) CreateVersions(
 	for i := range results {
 		if res := &results[i]; res.Written {
 			states[i] = coordinator.BatchState{
-				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version, Predecessor: res.Predecessor,
+				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version,
+				Predecessor: res.Predecessor,
 			}
 		}
 	}
