@@ -160,7 +160,9 @@ func (r *run) restoreAll() {
 			if f.Key.Bucket != b.Name {
 				continue
 			}
-			h.Finals = append(h.Finals, history.Final{Key: f.Key, Read: r.matchVersions(f.Key, got, h.Ops, boundary)})
+			read := matchVersions(f.Key, got)
+			r.trace.add(clients, "restored %v: %v", f.Key, read)
+			h.Finals = append(h.Finals, history.Final{Key: f.Key, Read: read})
 		}
 	}
 	r.restored = h
@@ -210,38 +212,21 @@ func historyUpTo(ops []history.Op, start time.Time, at causal.HLC) (out []histor
 	return out
 }
 
-// matchVersions maps the versions of a restored item to the original writes. A restore assigns new
-// dots and request IDs.
-func (r *run) matchVersions(
-	key history.Key, got restoredBucket, ops []history.Op, at causal.HLC,
-) (out []history.Version) {
+// matchVersions maps the versions of a restored item to the original writes. A restore derives new
+// request IDs from the original dots. The archive supplies those dots, because the client of a
+// retried or unanswered write may never have learned them.
+func matchVersions(key history.Key, got restoredBucket) (out []history.Version) {
 	k := storage.Key{Bucket: got.GetId(), Partition: []byte(key.Partition), Sort: []byte(key.Sort)}
 	k.Token = uint64(ring.TokenOf(k.Bucket, k.Partition))
-	for i, v := range got.items[key] {
+	rangeKey := storage.AppendRangeKey(nil, k)
+	for _, v := range got.items[key] {
 		found := history.Version{Write: "unknown", Value: string(v.GetValue()), Tombstone: v.GetTombstone()}
-		for _, op := range ops {
-			if op.Key != key || (op.Kind == history.Delete) != found.Tombstone || op.Value != found.Value {
-				continue // values are unique per write
-			}
-			if op.Dot == (causal.Dot{}) {
-				op.Dot = r.observedDot(key, op.Write, at)
-			}
-			_, id := backup.RestoredVersionID(op.Dot, storage.AppendRangeKey(nil, k), k.Bucket,
-				causal.HLC(got.GetCreatedHlc()))
-			same := bytes.Equal(id[:], v.GetRequestId())
-			// A retried delete may have been stored with a timestamp that its client never saw.
-			// If several such deletes fit, assume the earliest: later ones may follow the restore time.
-			mayBeIt := found.Write == "unknown" && (op.Outcome != history.Done || op.Attempts > 1)
-			if same || !found.Tombstone || mayBeIt {
-				found.Write = op.Write
-			}
-			if same {
-				found.Dot = op.Dot
+		for dot, write := range got.archived {
+			_, id := backup.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(got.GetCreatedHlc()))
+			if bytes.Equal(id[:], v.GetRequestId()) {
+				found.Write, found.Dot = write, dot
 				break
 			}
-		}
-		if found.Dot == (causal.Dot{}) { // it may have been written at any time before the cut
-			found.Dot = causal.Dot{HLC: at, Actor: causal.Actor(i + 1)}
 		}
 		out = append(out, found)
 	}
@@ -249,23 +234,12 @@ func (r *run) matchVersions(
 	return out
 }
 
-// observedDot returns the dot, at or before at, with which a read returned a write, or zero. It
-// identifies the tombstone of a delete whose own outcome is unknown.
-func (r *run) observedDot(key history.Key, write history.WriteID, at causal.HLC) causal.Dot {
-	for _, op := range r.result.History.Ops {
-		for _, v := range op.Versions {
-			if op.Key == key && v.Write == write && v.Dot.HLC <= at {
-				return v.Dot
-			}
-		}
-	}
-	return causal.Dot{}
-}
-
 // restoredBucket is a restored bucket and its items.
 type restoredBucket struct {
 	*pb.Bucket
 	items map[history.Key][]*pb.Version
+	// archived maps the dot of each version in the archive to its write.
+	archived map[causal.Dot]history.WriteID
 }
 
 // restoreBucket restores a bucket and returns its contents. vague is true if the archive could not
@@ -319,5 +293,6 @@ func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, vague 
 		}
 		out.items[f.Key] = got.GetVersions()
 	}
-	return out, resp.GetExactMs() != 0, nil
+	out.archived, err = archivedWrites(r.c.archive)
+	return out, resp.GetExactMs() != 0, err
 }

@@ -2,13 +2,17 @@ package sim
 
 import (
 	"context"
+	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/maintenance"
+	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/memarchive"
 )
 
@@ -54,4 +58,36 @@ func verifyStore(place *memarchive.Backend, rand *seededReader) (*maintenance.Re
 		return new(maintenance.Report), err
 	}
 	return a.Verify(ctx, clusters[0], 1)
+}
+
+// archivedWrites maps the dot of each version in the log objects and full backups of an archive to
+// the write that created the version.
+func archivedWrites(place *memarchive.Backend) (map[causal.Dot]history.WriteID, error) {
+	writes := map[causal.Dot]history.WriteID{}
+	place = place.Clone() // nodes keep uploading and merging objects
+	for _, path := range place.Names() {
+		_, name, _ := strings.Cut(path, "/") // the first element is the cluster's folder
+		if _, ok := archive.ParseName(name); !ok {
+			continue
+		}
+		o, err := archive.Key{7}.Open(name, func(from, size int64) (io.ReadCloser, error) {
+			return place.Read(context.Background(), path, from, size)
+		})
+		if err != nil {
+			return nil, err
+		}
+		for item, err := range o.Items(0, o.NumBlocks()) {
+			if err != nil {
+				return nil, err
+			}
+			state, err := causal.DecodeState(item.State)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", path, err)
+			}
+			for _, v := range state.Versions {
+				writes[v.Dot] = history.IDOf(v.RequestID)
+			}
+		}
+	}
+	return writes, nil
 }
