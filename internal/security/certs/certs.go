@@ -32,6 +32,10 @@ const (
 	NodeCertFile  = "node.crt"
 	NodeKeyFile   = "node.key"
 	JoinTokenFile = "join.token"
+	// SecretCertFile and SecretKeyFile are the names in a Kubernetes TLS Secret, as cert-manager
+	// creates it. They are alternatives to NodeCertFile and NodeKeyFile.
+	SecretCertFile = "tls.crt"
+	SecretKeyFile  = "tls.key"
 )
 
 const (
@@ -189,7 +193,28 @@ func (k *Manager) readDir() (files dirFiles, err error) {
 			return files, err
 		}
 	}
+	if files.needsIssuer() && files[4] == nil {
+		files[2], files[3], err = readSecretPair(k.opts.Dir)
+		return files, err
+	}
 	return files, nil
+}
+
+// readSecretPair reads tls.crt and tls.key. Both results are nil if tls.crt does not exist.
+func readSecretPair(dir string) (cert, key []byte, err error) {
+	if cert, err = os.ReadFile(filepath.Join(dir, SecretCertFile)); errors.Is(err, os.ErrNotExist) {
+		return nil, nil, nil
+	}
+	if err == nil {
+		key, err = identity.ReadSecret(filepath.Join(dir, SecretKeyFile))
+	}
+	if err == nil {
+		_, err = tls.X509KeyPair(cert, key)
+	}
+	if err != nil {
+		return nil, nil, fmt.Errorf("%s and %s: %w", SecretCertFile, SecretKeyFile, err)
+	}
+	return cert, key, nil
 }
 
 // needsIssuer reports whether the directory has neither a node certificate nor the CA key.

@@ -107,6 +107,17 @@ func TestDirectories(t *testing.T) {
 			d.write(NodeCertFile, pair.Cert)
 			d.write(NodeKeyFile, pair.Key)
 		}, ""},
+		{"a Kubernetes TLS Secret", func(d *directory) {
+			pair := d.issue(node(identity.WildcardName), time.Hour)
+			d.write(CAKeyFile, nil)
+			d.write(SecretCertFile, pair.Cert)
+			d.write(SecretKeyFile, pair.Key)
+		}, ""},
+		{"tls.crt without tls.key", func(d *directory) {
+			d.write(CAKeyFile, nil)
+			d.write(SecretCertFile, d.issue(node("n4"), time.Hour).Cert)
+		}, "tls.crt and tls.key: "},
+		{"an unrelated tls.crt beside the CA key", func(d *directory) { d.write(SecretCertFile, d.ca.Cert) }, ""},
 		{"empty", func(d *directory) { d.path = t.TempDir() }, "ca.crt is missing; create a certificate directory with starling cert init"},
 		{"a client's", func(d *directory) { d.write(CAKeyFile, nil) }, "provide either node.crt and node.key, or ca.key"},
 		{"half a pair", func(d *directory) { d.write(NodeCertFile, d.ca.Cert) }, "are required together"},
