@@ -265,6 +265,14 @@ var flagCases = map[string]flagCase{
 		testedIn("dev_test.go", "--dir", "--archive", "--nodes", "--datacenters", "--ephemeral"))},
 	"tour": {args: "--pause -1s", rejects: noCluster + " json raw",
 		flags: testedIn("tour_test.go", "--dir", "--keep", "--pause")},
+	"kubernetes controller": {args: "starling", rejects: noCluster + " json raw", flags: all(
+		probes{"--http-addr portless": "must be host:port", "--host h": "--host requires --issue-certs"},
+		testedIn("../../deploy/helm/templates/controller.yaml", "--issue-certs"))},
+	// Outside a pod, the command fails before it connects to the cluster.
+	"kubernetes prepare": {args: "starling starling --replicas 1", rejects: "json raw", flags: probes{
+		"--replicas 0": "must be at least 1", "--addr a:1": accepted, "--datacenter eu": accepted,
+		"--cert-dir $DIR/certs": accepted, "--token-file $DIR/token": accepted, "--timeout 1m": accepted,
+	}},
 	"man":     {args: "$DIR/rows.csv", rejects: noCluster},
 	"version": {rejects: noCluster},
 	"help":    {rejects: noCluster + " json", flags: probes{"--output raw": accepted}},

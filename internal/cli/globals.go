@@ -39,6 +39,8 @@ var globalFlagsByLocalCommand = map[string][]string{
 	"server":        nil,
 	"tour":          nil,
 	"version":       nil,
+
+	"kubernetes controller": nil,
 }
 
 // unsupportedFormats lists the output formats that a command cannot produce. A command that prints
@@ -63,6 +65,8 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"task show":       {cmdenv.Raw},
 	"task wait":       {cmdenv.Raw},
 	"verify":          {cmdenv.Raw},
+
+	"kubernetes": {cmdenv.JSON, cmdenv.Raw},
 }
 
 // similarFlags maps a global flag to the command-specific flags that a user may have meant instead,

@@ -18,6 +18,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/devcmd"
 	"github.com/starling-db/starling/internal/cli/diagcmd"
 	"github.com/starling-db/starling/internal/cli/itemcmd"
+	"github.com/starling-db/starling/internal/cli/kubecmd"
 	"github.com/starling-db/starling/internal/cli/leasecmd"
 	"github.com/starling-db/starling/internal/cli/repaircmd"
 	"github.com/starling-db/starling/internal/cli/securitycmd"
@@ -87,6 +88,7 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 		benchcmd.New(env),
 		bucketcmd.New(env),
 		clustercmd.New(env),
+		kubecmd.New(env),
 		leasecmd.New(env),
 		servercmd.New(env),
 		taskcmd.New(env),

@@ -156,6 +156,7 @@ var clusterActs = []act{
 // quiet are the commands that have no JSON to print, or, as set has, that of another.
 var quiet = []string{
 	"completion bash", "completion fish", "completion powershell", "completion zsh", "dev", "man", "server", "set", "tour",
+	"kubernetes controller", "kubernetes prepare",
 }
 
 // unplayed lists the commands whose output no script compares.

@@ -67,6 +67,7 @@ var layers = []layer{
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
 	}},
+	{"internal/kube", 3, []string{"internal/security/certs", "internal/security/identity", "internal/workers"}},
 	{"internal/backup/maintenance", 3, []string{
 		"causal", "internal/backup/archive", "internal/backup/history", "internal/backup/store",
 	}},
@@ -143,7 +144,7 @@ var layers = []layer{
 		"internal/backup/maintenance", "internal/backup/store", "internal/bench", "internal/doctor",
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
-		"internal/timespan", "internal/workers",
+		"internal/timespan", "internal/workers", "internal/kube",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

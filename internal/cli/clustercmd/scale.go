@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -60,6 +61,16 @@ the command, the rebalance continues; run the same command again to resume.`,
 	cmd.Flags().BoolVar(&leaveOnly, "leave-only", false, "only remove nodes; do not add any")
 	cmd.Flags().DurationVar(&wait, "wait", 10*time.Minute, "how long to wait for joining nodes to start")
 	return cmd
+}
+
+// Shrink is like "starling cluster scale --leave-only". counts maps the name of each group of
+// nodes to the number of nodes that remain in it, which may be zero.
+func Shrink(ctx context.Context, env *cmdenv.Env, c *client.Client, counts map[string]int) error {
+	s := scaler{env: env, c: c, target: scaleTarget{leaveOnly: true}}
+	for _, name := range slices.Sorted(maps.Keys(counts)) {
+		s.target.sets = append(s.target.sets, nodeSet{name, counts[name]})
+	}
+	return s.run(ctx)
 }
 
 // scaler implements "starling cluster scale". It adds and removes nodes until the cluster's

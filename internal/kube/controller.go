@@ -1,0 +1,186 @@
+package kube
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const (
+	pollInterval = 2 * time.Second
+	// certificateInterval is how often the certificates are checked after a successful check.
+	certificateInterval = time.Minute
+	probeTimeout        = 3 * time.Second
+)
+
+// ControllerOptions configure a Controller.
+type ControllerOptions struct {
+	// Release is the name of the Helm release.
+	Release string
+	// Certificates is nil unless the Controller issues the release's certificates.
+	Certificates *CertificateOptions
+	Log          *slog.Logger
+}
+
+// Controller replaces the outdated pods of a release without taking down more than one node at a
+// time. It keeps no state of its own, so it can be restarted at any point.
+type Controller struct {
+	api    *Client
+	opts   ControllerOptions
+	prober *http.Client
+	// pending describes what the rollout is waiting for. It is "" if the rollout is complete.
+	pending atomic.Pointer[string]
+}
+
+// NewController returns a Controller that does nothing until Run is called.
+func NewController(api *Client, o ControllerOptions) *Controller {
+	// Like the kubelet's probes, the prober sends no credentials and does not verify certificates.
+	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}
+	c := &Controller{api: api, opts: o, prober: &http.Client{Transport: transport, Timeout: probeTimeout}}
+	c.pending.Store(new("starting"))
+	return c
+}
+
+// ServeHTTP is the Controller's readiness probe. It succeeds while all pods of the release are up
+// to date and ready. Helm does not wait for a StatefulSet with the OnDelete strategy, so helm --wait
+// depends on this probe.
+func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if pending := *c.pending.Load(); pending != "" {
+		http.Error(w, pending, http.StatusServiceUnavailable)
+	}
+}
+
+// Run reconciles the release until ctx is done.
+func (c *Controller) Run(ctx context.Context) {
+	var certificatesDue time.Time
+	lastCertErr := ""
+	for ok := true; ok; ok = workers.Sleep(ctx, pollInterval) {
+		if now := time.Now(); c.opts.Certificates != nil && now.After(certificatesDue) {
+			if err := c.reconcileCertificates(ctx, now); err == nil {
+				certificatesDue, lastCertErr = now.Add(certificateInterval), ""
+			} else if err.Error() != lastCertErr && ctx.Err() == nil {
+				lastCertErr = err.Error()
+				c.opts.Log.Error("failed to issue certificates", "error", err)
+			}
+		}
+		pending, err := c.reconcilePods(ctx)
+		if err != nil {
+			pending = err.Error()
+		}
+		switch {
+		case *c.pending.Swap(&pending) == pending || ctx.Err() != nil:
+		case err != nil:
+			c.opts.Log.Warn("rollout failed; retrying", "error", err)
+		case pending == "":
+			c.opts.Log.Info("all pods are up to date and ready")
+		default:
+			c.opts.Log.Info(pending)
+		}
+	}
+}
+
+// reconcilePods takes one step of the rollout. It returns what the rollout is waiting for, or "".
+func (c *Controller) reconcilePods(ctx context.Context) (pending string, err error) {
+	sets, err := list[statefulSet](ctx, c.api, appsAPI, "statefulsets", c.opts.Release)
+	if err != nil {
+		return "", err
+	}
+	if len(sets) == 0 {
+		return "waiting for the StatefulSets of release " + c.opts.Release, nil
+	}
+	for _, s := range sets {
+		if s.Status.ObservedGeneration < s.Metadata.Generation {
+			return "waiting for Kubernetes to process StatefulSet " + s.Metadata.Name, nil
+		}
+		if s.Spec.UpdateStrategy.Type != onDelete {
+			return "waiting for StatefulSet " + s.Metadata.Name + " to use the OnDelete update strategy", nil
+		}
+	}
+	pods, err := list[pod](ctx, c.api, coreAPI, "pods", c.opts.Release)
+	if err != nil {
+		return "", err
+	}
+	step := nextRolloutStep(c.inspect(ctx, sets, pods))
+	if step.waitFor != "" {
+		return "waiting for pod " + step.waitFor + " to become ready", nil
+	}
+	for _, p := range step.replace {
+		pending = "replacing pod " + p.name
+		err = errors.Join(err, c.replace(ctx, p))
+	}
+	return pending, err
+}
+
+// inspect returns the pods that the StatefulSets should have, with the highest ordinal of each
+// StatefulSet first.
+func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
+	for _, s := range sets {
+		for ordinal := s.Spec.Replicas - 1; ordinal >= 0; ordinal-- {
+			found := rolloutPod{name: s.podName(ordinal), health: absent}
+			if i := slices.IndexFunc(pods, func(p pod) bool { return p.Metadata.Name == found.name }); i >= 0 {
+				found.uid = pods[i].Metadata.UID
+				found.outdated = pods[i].Metadata.Labels[revisionLabel] != s.Status.UpdateRevision
+				found.health = c.health(ctx, &pods[i], found.outdated)
+			}
+			out = append(out, found)
+		}
+	}
+	return out
+}
+
+// health classifies a pod. Only for an outdated pod does it matter whether a running node is down.
+func (c *Controller) health(ctx context.Context, p *pod, outdated bool) podHealth {
+	switch {
+	case p.Metadata.DeletionTimestamp != "":
+		return absent
+	case !p.isRunning():
+		return down
+	case p.isReady():
+		return ready
+	case outdated && c.refusesRequests(ctx, p):
+		return down
+	}
+	return unready
+}
+
+// refusesRequests reports whether a node says that it does not serve requests. A node that does not
+// respond may be serving, because the fault may be on the Controller's side.
+func (c *Controller) refusesRequests(ctx context.Context, p *pod) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.httpURL()+"/readyz", nil)
+	if err != nil {
+		return false
+	}
+	resp, err := c.prober.Do(req)
+	if err != nil {
+		return false
+	}
+	_ = resp.Body.Close() // only the status matters
+	return resp.StatusCode == http.StatusServiceUnavailable
+}
+
+// replace deletes a pod unless it has already been replaced. A ready pod is evicted, so that the
+// PodDisruptionBudget serializes the rollout with concurrent node drains. Other pods are deleted
+// directly, because the budget would block their eviction while the release is broken.
+func (c *Controller) replace(ctx context.Context, p rolloutPod) (err error) {
+	options := map[string]any{"preconditions": map[string]string{"uid": p.uid}}
+	if p.health == ready {
+		err = c.api.call(ctx, http.MethodPost, coreAPI, "pods/"+p.name+"/eviction", map[string]any{
+			"apiVersion": "policy/v1", "kind": "Eviction", "metadata": objectMeta{Name: p.name},
+			"deleteOptions": options,
+		}, nil)
+	} else {
+		err = c.api.call(ctx, http.MethodDelete, coreAPI, "pods/"+p.name, options, nil)
+	}
+	if err != nil && !hasStatus(err, http.StatusNotFound) && !hasStatus(err, http.StatusConflict) {
+		return fmt.Errorf("cannot replace pod %s yet: %w", p.name, err)
+	}
+	return nil
+}

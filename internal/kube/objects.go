@@ -1,0 +1,105 @@
+package kube
+
+import (
+	"net"
+	"strconv"
+	"strings"
+)
+
+// The types in this file declare only the fields of Kubernetes objects that the package uses.
+
+const (
+	// nameLabel has the release name as its value on the release's StatefulSets and their pods.
+	nameLabel = "app.kubernetes.io/name"
+	// revisionLabel names the StatefulSet revision from which a pod was created.
+	revisionLabel = "controller-revision-hash"
+	// nodeContainer is the name of the container that runs the server.
+	nodeContainer = "starling"
+	onDelete      = "OnDelete"
+)
+
+type objectMeta struct {
+	Name              string            `json:"name"`
+	UID               string            `json:"uid,omitempty"`
+	ResourceVersion   string            `json:"resourceVersion,omitempty"`
+	Generation        int64             `json:"generation,omitempty"`
+	Labels            map[string]string `json:"labels,omitempty"`
+	DeletionTimestamp string            `json:"deletionTimestamp,omitempty"`
+}
+
+type statefulSet struct {
+	Metadata objectMeta
+	Spec     struct {
+		Replicas       int
+		UpdateStrategy struct{ Type string }
+	}
+	Status struct {
+		ObservedGeneration int64
+		UpdateRevision     string
+	}
+}
+
+func (s *statefulSet) podName(ordinal int) string {
+	return s.Metadata.Name + "-" + strconv.Itoa(ordinal)
+}
+
+type pod struct {
+	Metadata objectMeta
+	Spec     struct {
+		Containers []struct {
+			Name  string
+			Ports []struct {
+				Name          string
+				ContainerPort int
+			}
+			ReadinessProbe struct{ HTTPGet struct{ Scheme string } }
+		}
+	}
+	Status struct {
+		PodIP             string
+		Conditions        []struct{ Type, Status string }
+		ContainerStatuses []struct {
+			Name  string
+			State struct{ Running *struct{} }
+		}
+	}
+}
+
+func (p *pod) isReady() bool {
+	for _, c := range p.Status.Conditions {
+		if c.Type == "Ready" {
+			return c.Status == "True"
+		}
+	}
+	return false
+}
+
+// isRunning reports whether the server's container is running.
+func (p *pod) isRunning() bool {
+	for _, c := range p.Status.ContainerStatuses {
+		if c.Name == nodeContainer {
+			return c.State.Running != nil
+		}
+	}
+	return false
+}
+
+// httpURL returns the base URL of the server's HTTP port, or "" if the pod has none.
+func (p *pod) httpURL() string {
+	for _, c := range p.Spec.Containers {
+		for _, port := range c.Ports {
+			if c.Name == nodeContainer && port.Name == "http" && p.Status.PodIP != "" {
+				return strings.ToLower(c.ReadinessProbe.HTTPGet.Scheme) + "://" +
+					net.JoinHostPort(p.Status.PodIP, strconv.Itoa(port.ContainerPort))
+			}
+		}
+	}
+	return ""
+}
+
+type job struct{ Metadata objectMeta }
+
+type secret struct {
+	Metadata objectMeta        `json:"metadata"`
+	Data     map[string][]byte `json:"data"`
+}

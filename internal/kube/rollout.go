@@ -1,0 +1,61 @@
+package kube
+
+// podHealth classifies a pod by what the cluster would lose if the pod were deleted.
+type podHealth int
+
+const (
+	// absent means that the pod has not been created yet or is terminating.
+	absent podHealth = iota
+	// down means that the node is known not to serve requests, so deleting the pod costs nothing.
+	down
+	// unready means that the pod fails its readiness probe but may still count toward quorums, for
+	// example while it receives the writes that it missed.
+	unready
+	ready
+)
+
+// rolloutPod is a pod that a StatefulSet should have.
+type rolloutPod struct {
+	name, uid string
+	health    podHealth
+	// outdated is set if the pod was created from an older template than the current one.
+	outdated bool
+}
+
+// rolloutStep is the next action of a rollout. The zero value means that the rollout is complete.
+type rolloutStep struct {
+	// replace lists the pods to delete, which their StatefulSets then recreate.
+	replace []rolloutPod
+	// waitFor is the name of a pod that must become ready first.
+	waitFor string
+}
+
+// nextRolloutStep decides which pods to replace, given all pods of a release in rollout order.
+//
+// The invariant is that a node that may be serving is stopped only while all other pods are ready.
+// Outdated pods that are down are replaced at once, so that a new revision can repair a broken one.
+func nextRolloutStep(pods []rolloutPod) (step rolloutStep) {
+	var notReady []rolloutPod
+	for _, p := range pods {
+		if p.outdated && p.health == down {
+			step.replace = append(step.replace, p)
+		}
+		if p.health != ready {
+			notReady = append(notReady, p)
+		}
+	}
+	switch {
+	case len(step.replace) > 0:
+		return step
+	case len(notReady) == 1 && notReady[0].outdated && notReady[0].health == unready:
+		return rolloutStep{replace: notReady}
+	case len(notReady) > 0:
+		return rolloutStep{waitFor: notReady[0].name}
+	}
+	for _, p := range pods {
+		if p.outdated {
+			return rolloutStep{replace: []rolloutPod{p}}
+		}
+	}
+	return rolloutStep{}
+}
