@@ -4,7 +4,7 @@
 #   kubectl apply -n starling -f deploy/kubernetes.yaml
 #
 # First build an image with ./scripts/image, push it to a registry that your cluster can reach, and
-# set it below. To add nodes, see docs/operate/kubernetes.md. Volumes are retained when the
+# set it below, in both places. To add nodes, see docs/operate/kubernetes.md. Volumes are retained when the
 # StatefulSet is deleted or scaled down.
 apiVersion: v1
 kind: Service
@@ -67,6 +67,8 @@ spec:
   replicas: 3
   serviceName: starling-nodes
   podManagementPolicy: Parallel # the initial nodes must start together to bootstrap
+  # The controller below replaces the pods. The null removes the default that an existing StatefulSet has.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {app.kubernetes.io/name: starling}
@@ -129,7 +131,7 @@ spec:
           livenessProbe: # fails only if the storage engine has failed
             httpGet: {path: /healthz, port: http}
             timeoutSeconds: 3
-          readinessProbe: # holds a rolling update until the node has received the writes it missed
+          readinessProbe: # holds a rollout until the node has its data and the writes that it missed
             httpGet: {path: "/readyz?settled", port: http}
             periodSeconds: 5
             timeoutSeconds: 3
@@ -147,3 +149,67 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         resources: {requests: {storage: 100Gi}}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: starling-controller
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: starling-controller
+rules:
+  - {apiGroups: [apps], resources: [statefulsets], verbs: [list]}
+  - {apiGroups: [""], resources: [pods], verbs: [list, delete]}
+  - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: starling-controller
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: starling-controller}
+subjects:
+  - {kind: ServiceAccount, name: starling-controller}
+---
+# The controller replaces outdated pods, each only while all other pods are ready. It is ready while
+# all pods are up to date and ready.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: starling-controller
+spec:
+  replicas: 1
+  strategy: {type: Recreate}
+  progressDeadlineSeconds: 2147483647 # no deadline, because a rollout can take hours
+  selector:
+    matchLabels: {app.kubernetes.io/name: starling-controller}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: starling-controller}
+    spec:
+      enableServiceLinks: false
+      restartPolicy: Always
+      automountServiceAccountToken: true
+      serviceAccountName: starling-controller
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: controller
+          image: registry.example/starling:dev # replace with your image
+          args: [kubernetes, controller, starling]
+          readinessProbe:
+            httpGet: {path: /readyz, port: 7403}
+            initialDelaySeconds: 5
+            periodSeconds: 2
+          resources:
+            requests: {cpu: 10m, memory: 64Mi}
+            limits: {memory: 256Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}

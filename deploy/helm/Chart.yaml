@@ -2,5 +2,5 @@ apiVersion: v2
 name: starling
 description: Starling, a Dynamo-style quorum-replicated key-value database
 type: application
-version: 0.1.0
+version: 0.2.0
 kubeVersion: ">=1.28.0-0"

@@ -1,5 +1,5 @@
-# Number of nodes in the cluster, or in each zone if zones is set. When you lower it, helm upgrade
-# moves data off the departing nodes before it deletes their pods.
+# Number of nodes in the cluster, or in each zone if zones is set. When an upgrade or rollback lowers
+# it, the departing nodes hand off their data before their pods are deleted.
 replicas: 3
 
 # Number of nodes (per zone, if zones is set) that bootstrap the cluster at installation.
@@ -8,6 +8,8 @@ founders: 3
 
 # Container image. Build one with ./scripts/image and push it to a registry that your cluster can reach.
 image: registry.example/starling:dev
+# Secrets for pulling images, such as [{name: registry}].
+imagePullSecrets: []
 
 storage:
   size: 100Gi
@@ -23,18 +25,63 @@ zones: []
 # region as a datacenter. Requires Kubernetes 1.35 or later. Cannot be combined with zones.
 zoneLabels: false
 
+# With "required", each node needs a machine of its own. With "preferred", nodes share a machine if
+# they must, so the loss of that machine can lose data. Use it for test clusters.
+antiAffinity: required
+# Scheduling constraints for all pods of the release.
+nodeSelector: {}
+tolerations: []
+
 tls:
-  # Name of a Secret that contains the files created by starling cert init; empty disables TLS.
-  # To create it: kubectl create secret generic starling-certs --from-file=certs
+  # Require mutual TLS, with certificates that the controller issues and renews. The CA is kept in the
+  # Secret RELEASE-ca, which no pod mounts and which helm uninstall does not delete.
+  enabled: false
+  # Additional host names and IP addresses for the nodes' certificate, such as a load balancer's.
+  hosts: []
+  # Name of a Secret with your own certificates, which the nodes mount whole. Setting it enables TLS.
+  # It needs ca.crt and either tls.crt and tls.key for the URI starling://CLUSTER/node/*, or the files
+  # of starling cert init.
   secret: ""
+  # Name of a Secret with ca.crt and a certificate for starling://CLUSTER/user/admin, which the scaling
+  # and drill Jobs mount. Empty selects tls.secret.
+  adminSecret: ""
 
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 1Gi}
 
 # Additional server settings, such as {cache-bytes: 256MiB}. See docs/reference/configuration.md.
-# Quote the values "on" and "off", which Helm otherwise converts to booleans.
 settings: {}
+
+# Additions to the nodes' pods and to the Service for clients, in Kubernetes syntax.
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+podAnnotations: {}
+serviceAnnotations: {}
+
+# ServiceAccount of the nodes, which need no Kubernetes permissions. Empty selects the namespace's
+# default account or, with create, the release name.
+serviceAccount:
+  name: ""
+  create: false
+  annotations: {}
+
+# The controller replaces outdated pods, one at a time across all zones.
+controller:
+  # If false, you must delete outdated pods yourself.
+  enabled: true
+  # Image for the controller and the hook; empty selects image. Set it if image is a release that lacks
+  # the command starling kubernetes.
+  image: ""
+
+# Create a ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # Name of a Secret whose key "token" is the token of a user with the view permission. Scraping
+  # requires it if TLS is on.
+  tokenSecret: ""
 
 # Create a NetworkPolicy that allows only this release's nodes to reach the peer and gossip ports.
 networkPolicy: true
@@ -52,7 +99,7 @@ backup:
   secret: ""
   # Source of S3 credentials: static (the Secret), web-identity, container or instance.
   credentialsSource: static
-  # Existing ServiceAccount for the nodes, for example one that is bound to an IAM role.
+  # Alternative to serviceAccount.name, for example an account that is bound to an IAM role.
   serviceAccount: ""
   # Also trust the CA certificate that the Secret contains under the name ca.crt.
   privateCA: false

@@ -3,6 +3,7 @@ package helm_test
 import (
 	"os"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -35,7 +36,7 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	}
 	all, err := util.ToRenderValues(chart, given, common.ReleaseOptions{Name: "starling", Namespace: "default", IsInstall: true, Revision: 1}, nil)
 	if err != nil {
-		t.Fatal(err)
+		return nil, err // the values violate the schema
 	}
 	return engine.Render(chart, all)
 }
@@ -60,7 +61,8 @@ func render(t *testing.T, values string) map[string]any {
 	return objects
 }
 
-// TestDefault: deploy/kubernetes.yaml is what the chart comes to by default. Who uses that file scales by hand, and needs no Jobs.
+// TestDefault checks that deploy/kubernetes.yaml equals the chart's default output, except for the
+// parts that only Helm needs.
 func TestDefault(t *testing.T) {
 	text, err := os.ReadFile(root + "/deploy/kubernetes.yaml")
 	if err != nil {
@@ -71,8 +73,9 @@ func TestDefault(t *testing.T) {
 		t.Fatal(err)
 	}
 	got := render(t, "")
+	got["Deployment starling-controller"].(*appsv1.Deployment).Spec.Template.Annotations = nil
 	for name, object := range got {
-		if _, job := object.(*batchv1.Job); job {
+		if _, job := object.(*batchv1.Job); job || strings.HasSuffix(name, "-leave") {
 			delete(got, name)
 		} else if !reflect.DeepEqual(object, want[name]) {
 			a, _ := yaml.Marshal(object)
@@ -85,7 +88,8 @@ func TestDefault(t *testing.T) {
 	}
 }
 
-// TestValues: whatever values say, the server takes its settings, each mount has its volume, and each selector finds its pods alone.
+// TestValues checks for several sets of values that the server accepts its settings, that each mount
+// has a volume, and that each selector matches only its own pods.
 func TestValues(t *testing.T) {
 	for values, want := range map[string]struct {
 		sets, join string
@@ -114,8 +118,9 @@ func TestValues(t *testing.T) {
 				case *batchv1.Job:
 					jobs++
 					args := append([]string{"cluster", "scale"}, strings.Fields(want.sets)...)
-					if o.Annotations["helm.sh/hook"] == "pre-upgrade" {
-						args = append(args, "--leave-only")
+					if o.Annotations["helm.sh/hook"] == "pre-upgrade,pre-rollback" {
+						names := regexp.MustCompile(`=\d+`).ReplaceAllString(want.sets, "")
+						args = strings.Fields("kubernetes prepare starling " + names + " --replicas" + want.sets[len(want.sets)-2:])
 					}
 					if got := o.Spec.Template.Spec.Containers[0].Args; !slices.Equal(got, args) {
 						t.Errorf("%s runs %v", o.Name, got)
@@ -131,12 +136,13 @@ func TestValues(t *testing.T) {
 			}
 		})
 	}
-	if objects := render(t, "scaling: false"); len(objects) != 5 {
-		t.Errorf("without Jobs there are %d objects", len(objects))
+	if objects := render(t, "{scaling: false, controller: {enabled: false}}"); len(objects) != 5 {
+		t.Errorf("without Jobs and controller there are %d objects", len(objects))
 	}
 }
 
-// TestZoneLabels: a node is where its machine is. Where machines have no labels it does not start, for its zone would be wrong for good.
+// TestZoneLabels checks that a node takes its zone from its machine's labels, and refuses to start
+// without them, because its zone cannot be changed later.
 func TestZoneLabels(t *testing.T) {
 	set := render(t, "zoneLabels: true")["StatefulSet starling"].(*appsv1.StatefulSet)
 	for _, test := range []struct{ region, zone, want string }{{"eu", "eu-1a", "eu/eu-1a"}, {"", "", ""}, {"eu", "", ""}, {"", "a", ""}} {
@@ -177,7 +183,7 @@ func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
 	}
 }
 
-// server is the configuration that the second pod of a set has.
+// server returns the configuration of the second pod of a StatefulSet.
 func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	t.Helper()
 	check(t, &set.Spec.Template, "data")
@@ -204,13 +210,13 @@ func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	return c
 }
 
-// check holds a pod to what each has: mounts have volumes, and nothing runs with more rights than it needs.
+// check verifies that each mount of a pod has a volume, and that its containers are unprivileged.
 func check(t *testing.T, pod *corev1.PodTemplateSpec, claims ...string) {
 	t.Helper()
 	for _, v := range pod.Spec.Volumes {
 		claims = append(claims, v.Name)
-		if mode := *v.Secret.DefaultMode; mode != 0o440 { // the server takes no key that everybody may read
-			t.Errorf("volume %s has mode %o", v.Name, mode)
+		if v.Secret != nil && *v.Secret.DefaultMode != 0o440 { // the server rejects a world-readable key
+			t.Errorf("volume %s has mode %o", v.Name, *v.Secret.DefaultMode)
 		}
 	}
 	for _, c := range pod.Spec.Containers {

@@ -1,5 +1,6 @@
 // Package kubernetes parses manifests the way Kubernetes does, for the tests of
-// deploy/kubernetes.yaml and of the Helm chart.
+// deploy/kubernetes.yaml and of the Helm chart. Its long tests run Helm and kubectl against a real
+// control plane, with a model of the kubelet that runs each pod as a local process.
 package kubernetes
 
 import (
@@ -15,6 +16,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 	policyv1 "k8s.io/api/policy/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/yaml"
 )
 
@@ -34,8 +36,13 @@ func Decode(text []byte) (map[string]any, error) {
 			continue // nothing but comments
 		}
 		into, known := map[string]any{
-			"v1 Service": &corev1.Service{}, "apps/v1 StatefulSet": &appsv1.StatefulSet{}, "policy/v1 PodDisruptionBudget": &policyv1.PodDisruptionBudget{},
-			"networking.k8s.io/v1 NetworkPolicy": &networkingv1.NetworkPolicy{}, "batch/v1 Job": &batchv1.Job{},
+			"v1 Service": &corev1.Service{}, "v1 ServiceAccount": &corev1.ServiceAccount{},
+			"apps/v1 StatefulSet": &appsv1.StatefulSet{}, "apps/v1 Deployment": &appsv1.Deployment{},
+			"policy/v1 PodDisruptionBudget":            &policyv1.PodDisruptionBudget{},
+			"rbac.authorization.k8s.io/v1 Role":        &rbacv1.Role{},
+			"rbac.authorization.k8s.io/v1 RoleBinding": &rbacv1.RoleBinding{},
+			"monitoring.coreos.com/v1 ServiceMonitor":  &map[string]any{},
+			"networking.k8s.io/v1 NetworkPolicy":       &networkingv1.NetworkPolicy{}, "batch/v1 Job": &batchv1.Job{},
 			"batch/v1 CronJob": &batchv1.CronJob{},
 		}[head.APIVersion+" "+head.Kind]
 		name := head.Kind + " " + head.Metadata.Name

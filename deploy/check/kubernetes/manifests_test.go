@@ -1,9 +1,6 @@
 package kubernetes_test
 
 import (
-	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"testing"
 	"time"
@@ -18,7 +15,7 @@ import (
 
 const root = "../../.."
 
-// decoded are the objects of deploy/kubernetes.yaml by their names.
+// decoded returns the objects of deploy/kubernetes.yaml, keyed by kind and name.
 func decoded(t *testing.T) map[string]any {
 	t.Helper()
 	text, err := os.ReadFile(root + "/deploy/kubernetes.yaml")
@@ -32,7 +29,7 @@ func decoded(t *testing.T) map[string]any {
 	return all
 }
 
-// environ is what the process of a pod sees.
+// environ returns the environment of a pod's process.
 func environ(t *testing.T, set *appsv1.StatefulSet, p kubernetes.Pod) []string {
 	t.Helper()
 	env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], p)
@@ -42,7 +39,8 @@ func environ(t *testing.T, set *appsv1.StatefulSet, p kubernetes.Pod) []string {
 	return env
 }
 
-// TestManifests: what goes together does, and the server takes the settings.
+// TestManifests checks that the objects refer to each other correctly and that the server accepts
+// its settings.
 func TestManifests(t *testing.T) {
 	all := decoded(t)
 	set, is := all["StatefulSet starling"].(*appsv1.StatefulSet)
@@ -77,29 +75,4 @@ func TestManifests(t *testing.T) {
 	if grace := time.Duration(*set.Spec.Template.Spec.TerminationGracePeriodSeconds) * time.Second; grace < c.DrainTimeout+10*time.Second {
 		t.Errorf("a node is killed after %v, and may take %v to stop", grace, c.DrainTimeout+10*time.Second)
 	}
-}
-
-// TestFounding starts the pods as processes, and asks what the readiness probe asks.
-func TestFounding(t *testing.T) {
-	s := newSet(t)
-	s.scale(int(*s.spec.Spec.Replicas))
-	s.awaitReady()
-}
-
-func awaitOK(t *testing.T, url string) {
-	t.Helper()
-	said := ""
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
-		reply, err := http.Get(url)
-		if err != nil {
-			said = err.Error()
-			continue
-		}
-		text, err := io.ReadAll(reply.Body)
-		_ = reply.Body.Close() // it was read
-		if said = fmt.Sprint(reply.Status, " ", string(text), err); reply.StatusCode == http.StatusOK {
-			return
-		}
-	}
-	t.Errorf("%s: %s", url, said)
 }

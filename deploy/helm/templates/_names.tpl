@@ -20,67 +20,42 @@
 {{- join "," $addresses }}
 {{- end }}
 
-{{/* The pod of a Job that runs starling cluster scale. */}}
-{{- define "starling.scale" -}}
-{{- $args := list "cluster" "scale" }}
-{{- range $name, $zone := include "starling.sets" . | fromYaml }}
-{{- $args = append $args (printf "%s=%d" $name (int $.Values.replicas)) }}
+{{/* The Secrets with the nodes' and the admin user's certificates. Both are empty without TLS. */}}
+{{- define "starling.nodeSecret" -}}
+{{- .Values.tls.secret | default (ternary (print .Release.Name "-node-tls") "" (not (empty .Values.tls.enabled))) }}
 {{- end }}
-{{- if .leaveOnly }}
-{{- $args = append $args "--leave-only" }}
+{{- define "starling.adminSecret" -}}
+{{- if .Values.tls.secret }}
+{{- .Values.tls.adminSecret | default .Values.tls.secret }}
+{{- else if .Values.tls.enabled }}
+{{- .Release.Name }}-admin-tls
 {{- end }}
-{{- include "starling.jobPod" (dict "Release" .Release "Values" .Values "name" "scale" "args" $args "restart" "OnFailure") }}
+{{- end }}
+
+{{/* The nodes' ServiceAccount, or nothing for the namespace's default one. */}}
+{{- define "starling.serviceAccount" -}}
+{{- $account := default dict .Values.serviceAccount }}
+{{- coalesce $account.name (default dict .Values.backup).serviceAccount (ternary .Release.Name "" (not (empty $account.create))) "" | default "" }}
 {{- end }}
 
 {{/*
-The pod of a Job that runs the CLI with args. The pod has its own label, so Services do not route to
-it. If archiveSecret is set, the pod mounts that Secret and gets no access to the cluster.
+The settings value as a JSON object of environment variables. Helm parses on and off as booleans and
+numbers as floats, which the server would reject in their default formats.
 */}}
-{{- define "starling.jobPod" -}}
-{{- $secret := .archiveSecret | default .Values.tls.secret }}
-{{- $volume := ternary "backup" "certs" (not (empty .archiveSecret)) -}}
-metadata:
-  labels: {app.kubernetes.io/name: {{ .Release.Name }}-{{ .name }}}
-spec:
-  restartPolicy: {{ .restart }}
-  enableServiceLinks: false
-  automountServiceAccountToken: false
-  {{- with .serviceAccount }}
-  serviceAccountName: {{ . | quote }}
-  {{- end }}
-  {{- with .gracePeriod }}
-  terminationGracePeriodSeconds: {{ . }}
-  {{- end }}
-  securityContext:
-    runAsNonRoot: true
-    runAsUser: 65532
-    runAsGroup: 65532
-    fsGroup: 65532
-    seccompProfile: {type: RuntimeDefault}
-  containers:
-    - name: {{ .name }}
-      image: {{ .Values.image }}
-      args: {{ toJson .args }}
-      {{- if not .archiveSecret }}
-      env:
-        - name: STARLING_ADDR
-          value: {{ .Release.Name }}:7400
-        {{- if $secret }}
-        - name: STARLING_CERT_DIR
-          value: /certs
-        {{- end }}
-      {{- end }}
-      securityContext:
-        allowPrivilegeEscalation: false
-        readOnlyRootFilesystem: true
-        capabilities: {drop: [ALL]}
-      {{- if $secret }}
-      volumeMounts:
-        - {name: {{ $volume }}, mountPath: /{{ $volume }}, readOnly: true}
-      {{- end }}
-  {{- if $secret }}
-  volumes:
-    - name: {{ $volume }}
-      secret: {secretName: {{ $secret }}, defaultMode: 0440}
-  {{- end }}
+{{- define "starling.settings" -}}
+{{- $variables := dict }}
+{{- range $key, $value := .Values.settings }}
+{{- $text := toString $value }}
+{{- if kindIs "bool" $value }}
+{{- $text = ternary "on" "off" $value }}
+{{- else if kindIs "slice" $value }}
+{{- $text = join "," $value }}
+{{- else if kindIs "float64" $value }}
+{{- $text = toJson $value }}
+{{- end }}
+{{- if not (kindIs "invalid" $value) }}
+{{- $_ := set $variables (print "STARLING_" ($key | upper | replace "-" "_")) $text }}
+{{- end }}
+{{- end }}
+{{- toJson $variables }}
 {{- end }}

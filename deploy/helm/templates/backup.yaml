@@ -21,7 +21,7 @@
 {{- $open = append $open "--archive-ca=/backup/ca.crt" }}
 {{- end }}
 
-{{- $maintenance := dict "archiveSecret" (default $backup.secret $backup.maintenanceSecret) "serviceAccount" (default $backup.serviceAccount $backup.maintenanceServiceAccount) }}
+{{- $maintenance := dict "archiveSecret" (default $backup.secret $backup.maintenanceSecret) "serviceAccount" (default (include "starling.serviceAccount" .) $backup.maintenanceServiceAccount) }}
 {{- $prune := concat (list "backup" "prune") $open (list (print "--keep=" (dig "keep" "7d" $backup)) "--apply") }}
 {{- if $backup.lock }}
 {{- $prune = append $prune (print "--lock=" $backup.lock) }}
@@ -31,7 +31,7 @@
 {{- range list
   (merge (dict "name" "prune" "args" $prune "schedule" (dig "pruneSchedule" "0 3 * * *" $backup)) $maintenance)
   (merge (dict "name" "verify" "args" $verify "schedule" (dig "verifySchedule" "0 15 * * *" $backup)) $maintenance)
-  (dict "name" "drill" "args" $drill "schedule" (dig "drillSchedule" "0 5 * * 0" $backup) "gracePeriod" 90) }}
+  (dict "name" "drill" "args" $drill "schedule" (dig "drillSchedule" "0 5 * * 0" $backup) "gracePeriod" 90 "usesCluster" true) }}
 {{- if .schedule }}
 ---
 apiVersion: batch/v1
@@ -46,7 +46,7 @@ spec:
     spec:
       backoffLimit: 0 # a retry that passes would hide the failure
       activeDeadlineSeconds: 72000 # a run that hangs must not block the next one
-      template: {{- include "starling.jobPod" (dict "Release" $.Release "Values" $.Values "restart" "Never" "name" .name "args" .args "archiveSecret" .archiveSecret "serviceAccount" .serviceAccount "gracePeriod" .gracePeriod) | nindent 8 }}
+      template: {{- include "starling.commandPod" (set (set . "restart" "Never") "root" $) | nindent 8 }}
 {{- end }}
 {{- end }}
 {{- else if or $backup.secret $backup.maintenanceSecret $backup.maintenanceServiceAccount $backup.privateCA }}

@@ -15,6 +15,9 @@ kind: Service
 metadata:
   name: {{ .Release.Name }} # for clients
   labels: {app.kubernetes.io/name: {{ .Release.Name }}}
+  {{- with .Values.serviceAnnotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
 spec:
   selector: {app.kubernetes.io/name: {{ .Release.Name }}}
   ports:

@@ -1,11 +1,20 @@
-{{- if and .Release.IsInstall (lt (int .Values.replicas) (int .Values.founders)) }}
-{{- fail (printf "founders (%d) must not exceed replicas (%d): lower founders or raise replicas" (int .Values.founders) (int .Values.replicas)) }}
-{{- end }}
-{{- if and .Values.zones .Values.zoneLabels }}
-{{- fail "zoneLabels and zones cannot be combined: set only one of them" }}
-{{- end }}
 {{- $backup := default dict .Values.backup }}
 {{- $sets := include "starling.sets" . | fromYaml }}
+{{- $certs := include "starling.nodeSecret" . }}
+{{- $settings := include "starling.settings" . | fromJson }}
+{{- $extraNames := list }}
+{{- range .Values.extraEnv }}
+{{- $extraNames = append $extraNames .name }}
+{{- end }}
+{{- if (default dict .Values.serviceAccount).create }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ include "starling.serviceAccount" . | quote }}
+  {{- with .Values.serviceAccount.annotations }}
+  annotations: {{ toJson . }}
+  {{- end }}
+{{- end }}
 {{- range $name, $zone := $sets }}
 ---
 apiVersion: apps/v1
@@ -17,6 +26,8 @@ spec:
   replicas: {{ $.Values.replicas }}
   serviceName: {{ $.Release.Name }}-nodes
   podManagementPolicy: Parallel # the initial nodes must start together to bootstrap
+  # The controller replaces the pods. The null removes the default that an existing StatefulSet has.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels:
@@ -31,22 +42,27 @@ spec:
         {{- if $zone }}
         app.kubernetes.io/component: {{ $name }}
         {{- end }}
+      {{- with $.Values.podAnnotations }}
+      annotations: {{ toJson . }}
+      {{- end }}
     spec:
-      enableServiceLinks: false
+      {{- include "starling.commonPodSpec" $ | nindent 6 }}
       automountServiceAccountToken: false
-      {{- with $backup.serviceAccount }}
+      {{- with include "starling.serviceAccount" $ }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
       terminationGracePeriodSeconds: 45 # covers --drain-timeout and the rest of a graceful shutdown
-      {{- if $zone }}
-      nodeSelector: {topology.kubernetes.io/zone: {{ $zone | quote }}}
+      {{- with merge (ternary (dict "topology.kubernetes.io/zone" $zone) dict (ne $zone "")) (default dict $.Values.nodeSelector) }}
+      nodeSelector: {{ toJson . }}
       {{- end }}
       affinity:
         podAntiAffinity: # replicas on the same machine would fail together
-          requiredDuringSchedulingIgnoredDuringExecution:
-            - topologyKey: kubernetes.io/hostname
-              labelSelector:
-                matchLabels: {app.kubernetes.io/name: {{ $.Release.Name }}}
+          {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (dict "app.kubernetes.io/name" $.Release.Name)) }}
+          {{- if eq (default "required" $.Values.antiAffinity) "required" }}
+          requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
+          {{- else }}
+          preferredDuringSchedulingIgnoredDuringExecution: [{weight: 100, podAffinityTerm: {{ toJson $term }}}]
+          {{- end }}
       topologySpreadConstraints:
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
@@ -62,61 +78,22 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: starling
-          image: {{ $.Values.image }}
+          image: {{ $.Values.image | quote }}
           env:
-            - name: STARLING_NAME
-              valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            - name: STARLING_CLIENT_ADVERTISE
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: STARLING_PEER_ADVERTISE
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: STARLING_GOSSIP_ADVERTISE
-              valueFrom: {fieldRef: {fieldPath: status.podIP}}
-            - name: STARLING_BOOTSTRAP_EXPECT # nodes added later join the existing cluster instead of bootstrapping
-              value: {{ mul $.Values.founders (len $sets) | quote }}
-            - name: STARLING_JOIN # the first address is the bootstrap node
-              value: {{ include "starling.join" $ }}
-            {{- if not (pick (default dict $.Values.settings) "wipe-and-rejoin" "renew") }}
-            # Lets a node that left the cluster rejoin as a new node if it gets its old volume back.
-            - name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
-              value: "on"
-            {{- end }}
-            {{- if $zone }}
-            - name: STARLING_ZONE
-              value: {{ $zone | quote }}
-            {{- end }}
-            {{- if $.Values.zoneLabels }}
-            - name: NODE_REGION
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
-            - name: NODE_ZONE
-              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
-            - name: STARLING_ZONE # without both labels, the node fails to start rather than join in the wrong zone
-              value: $(NODE_REGION)/$(NODE_ZONE)
-            {{- end }}
-            {{- if $.Values.tls.secret }}
-            - name: STARLING_CERTS
-              value: /certs
-            {{- end }}
-            {{- if $backup.archive }}
-            - name: STARLING_ARCHIVE
-              value: {{ $backup.archive | quote }}
-            - name: STARLING_ARCHIVE_KEY
-              value: /backup/key
-            {{- if eq (default "static" $backup.credentialsSource) "static" }}
-            - name: STARLING_ARCHIVE_CREDENTIALS
-              value: /backup/credentials
-            {{- else }}
-            - name: STARLING_ARCHIVE_CREDENTIALS_SOURCE
-              value: {{ $backup.credentialsSource | quote }}
-            {{- end }}
-            {{- if $backup.privateCA }}
-            - name: STARLING_ARCHIVE_CA
-              value: /backup/ca.crt
+            {{- /* Server-side apply rejects duplicates, so omit the variables that the values override. */}}
+            {{- range include "starling.nodeEnv" (dict "root" $ "zone" $zone) | fromYamlArray }}
+            {{- if not (or (hasKey $settings .name) (has .name $extraNames)) }}
+            - {{ toJson . }}
             {{- end }}
             {{- end }}
-            {{- range $key, $value := $.Values.settings }}
-            - name: STARLING_{{ $key | upper | replace "-" "_" }}
-              value: {{ $value | quote }}
+            {{- range $variable, $value := $settings }}
+            {{- if has $variable $extraNames }}
+            {{- fail (printf "%s is set by both settings and extraEnv: remove one of them" $variable) }}
+            {{- end }}
+            - {{ dict "name" $variable "value" $value | toJson }}
+            {{- end }}
+            {{- range $.Values.extraEnv }}
+            - {{ toJson . }}
             {{- end }}
           ports:
             - {name: client, containerPort: 7400}
@@ -124,7 +101,7 @@ spec:
             - {name: gossip, containerPort: 7402}
             - {name: gossip-udp, containerPort: 7402, protocol: UDP}
             - {name: http, containerPort: 7403}
-          {{- $scheme := ternary ", scheme: HTTPS" "" (ne $.Values.tls.secret "") }}
+          {{- $scheme := ternary ", scheme: HTTPS" "" (and (ne $certs "") (ne (coalesce $settings.STARLING_CLIENT_TLS $settings.STARLING_TLS "require") "off")) }}
           startupProbe:
             httpGet: {path: /healthz, port: http{{ $scheme }}}
             periodSeconds: 5
@@ -133,7 +110,7 @@ spec:
           livenessProbe: # fails only if the storage engine has failed
             httpGet: {path: /healthz, port: http{{ $scheme }}}
             timeoutSeconds: 3
-          readinessProbe: # holds a rolling update until the node has received the writes it missed
+          readinessProbe: # holds a rollout until the node has its data and the writes that it missed
             httpGet: {path: "/readyz?settled", port: http{{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 3
@@ -144,21 +121,27 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data}
-            {{- if $.Values.tls.secret }}
+            {{- if $certs }}
             - {name: certs, mountPath: /certs, readOnly: true}
             {{- end }}
             {{- if $backup.archive }}
             - {name: backup, mountPath: /backup, readOnly: true}
             {{- end }}
-      {{- if or $.Values.tls.secret $backup.archive }}
+            {{- range $.Values.extraVolumeMounts }}
+            - {{ toJson . }}
+            {{- end }}
+      {{- if or $certs $backup.archive $.Values.extraVolumes }}
       volumes:
-        {{- if $.Values.tls.secret }}
+        {{- if $certs }}
         - name: certs
-          secret: {secretName: {{ $.Values.tls.secret }}, defaultMode: 0440}
+          secret: {secretName: {{ $certs | quote }}, defaultMode: 0440}
         {{- end }}
         {{- if $backup.archive }}
         - name: backup
           secret: {secretName: {{ $backup.secret }}, defaultMode: 0440}
+        {{- end }}
+        {{- range $.Values.extraVolumes }}
+        - {{ toJson . }}
         {{- end }}
       {{- end }}
   volumeClaimTemplates:

@@ -1,27 +1,39 @@
 {{- if .Values.scaling }}
-{{- $leave := dict "Release" .Release "Values" .Values "leaveOnly" true }}
-# Moves data off departing nodes before their pods are deleted. If this takes longer than --timeout,
-# the upgrade fails without deleting anything. The rebalance continues, and the next upgrade waits
-# for it to finish.
+{{- $sets := include "starling.sets" . | fromYaml | keys | sortAlpha }}
+{{- $name := print .Release.Name "-leave" }}
+{{- /* A rollback runs the hooks of the revision that it returns to. */}}
+{{- $hook := dict "helm.sh/hook" "pre-upgrade,pre-rollback" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $rules := list
+  (dict "apiGroups" (list "apps") "resources" (list "statefulsets") "verbs" (list "list"))
+  (dict "apiGroups" (list "batch") "resources" (list "jobs") "verbs" (list "list" "delete")) }}
+{{ include "starling.rbac" (dict "name" $name "rules" $rules "annotations" (merge (dict "helm.sh/hook-weight" "-1") $hook)) }}
+---
+# If the revision has fewer pods, this Job moves data off the departing nodes before their pods are
+# deleted. If that takes longer than --timeout, Helm fails without deleting anything. The rebalance
+# continues, and the next attempt waits for it to finish.
+{{- $args := concat (list "kubernetes" "prepare" .Release.Name) $sets (list (print "--replicas=" (int .Values.replicas))) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ .Release.Name }}-leave
-  annotations:
-    helm.sh/hook: pre-upgrade
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+  name: {{ $name }}
+  annotations: {{ toJson $hook }}
 spec:
-  backoffLimit: 20
-  template: {{- include "starling.scale" $leave | nindent 4 }}
+  backoffLimit: 1
+  template: {{- include "starling.commandPod" (dict "root" . "name" "scale" "args" $args "restart" "Never" "image" (default dict .Values.controller).image "serviceAccount" $name "usesAPI" true "usesCluster" true "optionalCerts" true) | nindent 4 }}
 ---
-# Adds new nodes as soon as they are running. A post-upgrade hook would deadlock: helm upgrade --wait
-# runs hooks only after the pods are ready, and a pod is ready only after it has joined. Jobs are
-# immutable, so each revision uses a new name.
-{{- $join := include "starling.scale" . }}
+# This Job adds new nodes as soon as they are running. A post-upgrade hook would deadlock: helm
+# --wait runs hooks only after the pods are ready, and a pod is ready only after it has joined. Jobs
+# are immutable, so each revision uses a new name.
+{{- $args = list "cluster" "scale" }}
+{{- range $sets }}
+{{- $args = append $args (printf "%s=%d" . (int $.Values.replicas)) }}
+{{- end }}
+{{- $join := include "starling.commandPod" (dict "root" . "name" "scale" "args" $args "restart" "OnFailure" "usesCluster" true) }}
 apiVersion: batch/v1
 kind: Job
 metadata:
   name: {{ .Release.Name }}-join-{{ .Release.Revision }}-{{ sha256sum $join | trunc 8 }}
+  labels: {app.kubernetes.io/name: {{ .Release.Name }}-scale}
 spec:
   backoffLimit: 20
   template: {{- $join | nindent 4 }}

@@ -1,0 +1,141 @@
+package helm_test
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+
+	appsv1 "k8s.io/api/apps/v1"
+	batchv1 "k8s.io/api/batch/v1"
+	corev1 "k8s.io/api/core/v1"
+
+	"github.com/starling-db/starling/test/compat/release"
+)
+
+func nodes(objects map[string]any) *appsv1.StatefulSet {
+	return objects["StatefulSet starling"].(*appsv1.StatefulSet)
+}
+
+// podSpecs returns the pod specs of all workloads, by kind and name.
+func podSpecs(objects map[string]any) map[string]*corev1.PodSpec {
+	specs := map[string]*corev1.PodSpec{}
+	for name, object := range objects {
+		switch o := object.(type) {
+		case *appsv1.StatefulSet:
+			specs[name] = &o.Spec.Template.Spec
+		case *appsv1.Deployment:
+			specs[name] = &o.Spec.Template.Spec
+		case *batchv1.Job:
+			specs[name] = &o.Spec.Template.Spec
+		case *batchv1.CronJob:
+			specs[name] = &o.Spec.JobTemplate.Spec.Template.Spec
+		}
+	}
+	return specs
+}
+
+func TestSettingsKeepTheirMeaning(t *testing.T) {
+	set := nodes(render(t, `settings: {pprof: on, console: off, cache-bytes: 268435456, hint-bytes: 1099511627776,
+		trace-sample: 0.00001, scrub-rate: 0, join: ["a:1", "b:1"], hedge: null}`))
+	c := server(t, set)
+	got := fmt.Sprint(c.Pprof, c.Console, int64(c.CacheBytes), int64(c.HintBytes), c.TraceSample, int64(c.ScrubRate), c.Join)
+	if want := "true false 268435456 1099511627776 1e-05 0 [a:1 b:1]"; got != want {
+		t.Errorf("the server has the settings %s, want %s", got, want)
+	}
+	isJoin := func(v corev1.EnvVar) bool { return v.Name == "STARLING_JOIN" }
+	env := set.Spec.Template.Spec.Containers[0].Env
+	if slices.ContainsFunc(env[slices.IndexFunc(env, isJoin)+1:], isJoin) {
+		t.Error("STARLING_JOIN is set twice, which server-side apply rejects")
+	}
+}
+
+func TestPodValues(t *testing.T) {
+	objects := render(t, `{imagePullSecrets: [{name: registry}], tolerations: [{key: db, operator: Exists}],
+		nodeSelector: {pool: db}, podAnnotations: {a: "b: c"}, serviceAnnotations: {d: e},
+		serviceAccount: {create: true, annotations: {role: writer}}, extraEnv: [{name: GOGC, value: "50"}],
+		extraVolumes: [{name: audit, emptyDir: {}}], extraVolumeMounts: [{name: audit, mountPath: /audit}],
+		backup: {archive: "s3://backup", secret: s}}`)
+	specs := podSpecs(objects)
+	for name, spec := range specs {
+		if len(spec.ImagePullSecrets) != 1 || len(spec.Tolerations) != 1 || spec.NodeSelector["pool"] != "db" {
+			t.Errorf("%s lacks the pull secret, the toleration or the node selector: %v", name, spec)
+		}
+	}
+	set := nodes(objects)
+	server(t, set)
+	c := set.Spec.Template.Spec.Containers[0]
+	got := fmt.Sprintln(len(specs), set.Spec.Template.Annotations, objects["Service starling"].(*corev1.Service).Annotations,
+		objects["ServiceAccount starling"].(*corev1.ServiceAccount).Annotations, set.Spec.Template.Spec.ServiceAccountName,
+		specs["CronJob starling-prune"].ServiceAccountName, c.Env[len(c.Env)-1].Value,
+		c.VolumeMounts[len(c.VolumeMounts)-1].MountPath)
+	if want := "7 map[a:b: c] map[d:e] map[role:writer] starling starling 50 /audit\n"; got != want {
+		t.Errorf("got  %swant %s", got, want)
+	}
+}
+
+func TestPodsMountOnlyTheirCertificates(t *testing.T) {
+	for values, want := range map[string][2]string{
+		"tls: {enabled: true}":                     {"starling-node-tls", "starling-admin-tls"},
+		"tls: {secret: nodes, adminSecret: admin}": {"nodes", "admin"},
+		"tls: {secret: certs}":                     {"certs", "certs"},
+	} {
+		for name, spec := range podSpecs(render(t, values)) {
+			var got string
+			for _, v := range spec.Volumes {
+				got += v.Secret.SecretName
+			}
+			kind, _, _ := strings.Cut(name, " ")
+			if want := map[string]string{"StatefulSet": want[0], "Job": want[1]}[kind]; got != want {
+				t.Errorf("%s: %s mounts %q, want %q", values, name, got, want)
+			}
+		}
+	}
+}
+
+func TestServiceMonitor(t *testing.T) {
+	objects := render(t, "{tls: {enabled: true}, serviceMonitor: {enabled: true, tokenSecret: scraper}}")
+	got := fmt.Sprint((*objects["ServiceMonitor starling"].(*map[string]any))["spec"].(map[string]any)["endpoints"])
+	want := "[map[authorization:map[credentials:map[key:token name:scraper]] port:http scheme:https " +
+		"tlsConfig:map[ca:map[secret:map[key:ca.crt name:starling-node-tls]] serverName:starling.default.svc]]]"
+	if got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
+func TestInvalidValues(t *testing.T) {
+	for values, want := range map[string]string{
+		"replica: 5":            "replica",
+		"replicas: 0":           "replicas",
+		"tls: {enable: true}":   "enable",
+		"antiAffinity: soft":    "antiAffinity",
+		"settings: {a: {b: c}}": "settings",
+		"replicas: 2":           "founders (3) must not exceed replicas (2)",
+		"tls: {hosts: [a]}":     "tls.hosts requires tls.enabled",
+		"tls: {adminSecret: a}": "tls.adminSecret requires tls.secret",
+		"{tls: {enabled: true}, controller: {enabled: false}}":                    "tls.enabled requires the controller",
+		"serviceAccount: {annotations: {a: b}}":                                   "requires serviceAccount.create",
+		"{settings: {pprof: on}, extraEnv: [{name: STARLING_PPROF, value: 'x'}]}": "set by both",
+	} {
+		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got error %v, want %q", values, err, want)
+		}
+	}
+}
+
+// TestPreviousValuesFile checks that the previous release's values file selects today's defaults.
+func TestPreviousValuesFile(t *testing.T) {
+	release.Second.Need(t, root)
+	cmd := exec.Command("git", "show", release.Second.Commit+":deploy/helm/values.yaml")
+	cmd.Stderr = os.Stderr
+	values, err := cmd.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := render(t, string(values)), render(t, ""); !reflect.DeepEqual(got, want) {
+		t.Errorf("got\n%v\nwant\n%v", got, want)
+	}
+}

@@ -1,0 +1,105 @@
+//go:build linux
+
+package kubernetes_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/client"
+)
+
+// example returns the shell example in docs/operate/kubernetes.md that contains marker.
+func example(t *testing.T, marker string) string {
+	t.Helper()
+	page, err := os.ReadFile(root + "/docs/operate/kubernetes.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, block := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
+		if strings.Contains(block[1], marker) {
+			return strings.TrimSpace(block[1])
+		}
+	}
+	t.Fatalf("no example contains %q", marker)
+	return ""
+}
+
+// adminTLS follows the documentation to obtain an admin certificate.
+func (ns *namespace) adminTLS() client.Option {
+	ns.t.Helper()
+	ns.run(example(ns.t, "get secret starling-ca"))
+	config, err := client.LoadTLS(ns.dir + "/work/admin")
+	if err != nil {
+		ns.t.Fatal(err)
+	}
+	return client.WithTLS(config)
+}
+
+// TestInstallWithTLS runs the first example of the documentation on a single machine.
+func TestInstallWithTLS(t *testing.T) {
+	ns := newNamespace(t)
+	notes := ns.run(example(t, "helm install") +
+		` --set antiAffinity=preferred --set 'nodeSelector.kubernetes\.io/hostname=a1'`)
+	if strings.Contains(notes, "WARNING") {
+		t.Errorf("the notes have a warning:\n%s", notes)
+	}
+	admin := ns.adminTLS()
+	ns.fail("starling status", "TLS")
+	ns.run(upgrade + " --set replicas=4;" + upgrade + " --set replicas=3") // both Jobs authenticate
+	ns.wantNodes(3, "registry.example/starling:1.2.0", admin)
+
+	for name, s := range ns.nodes() {
+		keys, _ := filepath.Glob(s.root() + "/certs/*.key")
+		if !slices.Equal(keys, []string{s.root() + "/certs/tls.key"}) || s.pod.Spec.NodeName != "a1" {
+			t.Errorf("pod %s runs on %s and has the keys %v", name, s.pod.Spec.NodeName, keys)
+		}
+	}
+	ca, err := os.ReadFile(ns.dir + "/work/certs/ca.crt")
+	roots := x509.NewCertPool()
+	if err != nil || !roots.AppendCertsFromPEM(ca) {
+		t.Fatalf("ca.crt has no certificate: %v", err)
+	}
+	for _, host := range []string{"starling", "starling." + ns.name + ".svc", "starling-1.starling-nodes." + ns.name + ".svc"} {
+		conn, err := tls.Dial("tcp", ns.serviceIP()+":7403", &tls.Config{RootCAs: roots, ServerName: host})
+		if err != nil {
+			t.Fatalf("a client that verifies the host name %s: %v", host, err)
+		}
+		_ = conn.Close()
+	}
+
+	// Without the CA, the controller must not start a new one, which would lock out all clients.
+	ns.run("kubectl delete secret starling-ca; kubectl rollout restart deployment/starling-controller")
+	ns.await("the controller reports the missing CA", func() bool {
+		return ns.logged("starling-controller", "the Secret starling-ca is missing")
+	})
+	ns.fail("kubectl get secret starling-ca", "not found")
+}
+
+// TestEnableTLS turns TLS on in a running release, as the documentation describes.
+func TestEnableTLS(t *testing.T) {
+	ns := newNamespace(t)
+	if notes := ns.run(install); !strings.Contains(notes, "WARNING: TLS is off") {
+		t.Errorf("the notes do not warn that TLS is off:\n%s", notes)
+	}
+	ns.fail(upgrade+" --set tls.enabled=true", "settings.tls=accept")
+	steps := strings.Split(example(t, "settings.tls=accept"), "\n")
+
+	finish, minReady := ns.startLoad(), ns.watchAvailability()
+	ns.run(steps[0])
+	finish()
+	admin := ns.adminTLS()
+	ns.run("starling bucket drop load-siblings --yes; starling bucket drop load-lww --yes")
+	finish = ns.startLoad(admin)
+	ns.run(strings.Join(steps[1:], "\n"))
+	ns.wantNodes(3, newImage, admin)
+	wantReady(t, minReady(), 2)
+	finish()
+	ns.fail("starling status", "TLS")
+}

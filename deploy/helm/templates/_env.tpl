@@ -1,0 +1,53 @@
+{{/* The environment that the chart gives a node, as a YAML list. The argument has root and zone. */}}
+{{- define "starling.nodeEnv" -}}
+{{- $values := .root.Values }}
+{{- $backup := default dict $values.backup }}
+- name: STARLING_NAME
+  valueFrom: {fieldRef: {fieldPath: metadata.name}}
+{{- range list "CLIENT" "PEER" "GOSSIP" }}
+- name: STARLING_{{ . }}_ADVERTISE
+  valueFrom: {fieldRef: {fieldPath: status.podIP}}
+{{- end }}
+- name: STARLING_BOOTSTRAP_EXPECT # nodes added later join the existing cluster instead of bootstrapping
+  value: {{ mul $values.founders (include "starling.sets" .root | fromYaml | len) | quote }}
+- name: STARLING_JOIN # the first address is the bootstrap node
+  value: {{ include "starling.join" .root }}
+{{- if not (hasKey (include "starling.settings" .root | fromJson) "STARLING_WIPE_AND_REJOIN") }}
+# Lets a node that left the cluster rejoin as a new node if it gets its old volume back.
+- name: STARLING_RENEW # alias of STARLING_WIPE_AND_REJOIN that older images also accept
+  value: "on"
+{{- end }}
+{{- if .zone }}
+- name: STARLING_ZONE
+  value: {{ .zone | quote }}
+{{- end }}
+{{- if $values.zoneLabels }}
+- name: NODE_REGION
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/region']"}}
+- name: NODE_ZONE
+  valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
+- name: STARLING_ZONE # without both labels, the node fails to start rather than join in the wrong zone
+  value: $(NODE_REGION)/$(NODE_ZONE)
+{{- end }}
+{{- if include "starling.nodeSecret" .root }}
+- name: STARLING_CERTS
+  value: /certs
+{{- end }}
+{{- if $backup.archive }}
+- name: STARLING_ARCHIVE
+  value: {{ $backup.archive | quote }}
+- name: STARLING_ARCHIVE_KEY
+  value: /backup/key
+{{- if eq (default "static" $backup.credentialsSource) "static" }}
+- name: STARLING_ARCHIVE_CREDENTIALS
+  value: /backup/credentials
+{{- else }}
+- name: STARLING_ARCHIVE_CREDENTIALS_SOURCE
+  value: {{ $backup.credentialsSource | quote }}
+{{- end }}
+{{- if $backup.privateCA }}
+- name: STARLING_ARCHIVE_CA
+  value: /backup/ca.crt
+{{- end }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,26 @@
+{{- $monitor := default dict .Values.serviceMonitor }}
+{{- if $monitor.enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: ServiceMonitor
+metadata:
+  name: {{ .Release.Name }}
+  {{- with $monitor.labels }}
+  labels: {{ toJson . }}
+  {{- end }}
+spec:
+  selector:
+    matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
+  endpoints:
+    - port: http # only the Service for clients has this port, and its name becomes the job label
+      {{- with include "starling.nodeSecret" . }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ $.Release.Name }}.{{ $.Release.Namespace }}.svc
+        ca:
+          secret: {name: {{ . | quote }}, key: ca.crt}
+      {{- end }}
+      {{- with $monitor.tokenSecret }}
+      authorization:
+        credentials: {name: {{ . | quote }}, key: token}
+      {{- end }}
+{{- end }}
