@@ -40,8 +40,9 @@ const (
 
 const (
 	// selfIssuedTTL is the lifetime of a certificate that a node issues to itself. It is renewed
-	// after renewAfter.
-	selfIssuedTTL = 30 * 24 * time.Hour
+	// after renewAfter, when 30 days remain. That must be well before the 14 days at which
+	// starling doctor and the alert rules warn.
+	selfIssuedTTL = issuedCertTTL
 	renewAfter    = selfIssuedTTL / 3 * 2
 	// reloadInterval is how often the directory is checked for changes.
 	reloadInterval = 30 * time.Second
@@ -84,6 +85,7 @@ type certState struct {
 	files      dirFiles
 	trust      identity.TrustPolicy
 	nodeCert   tls.Certificate
+	caExpires  time.Time   // see Validity.CAExpires
 	issuedAt   time.Time   // zero unless this node issued its own certificate
 	enrollment *enrollment // nil unless another node issued the certificate
 }
@@ -288,7 +290,11 @@ func (k *Manager) newCertState(trust identity.TrustPolicy, pair identity.KeyPair
 	if m.nodeCert, err = tls.X509KeyPair(pair.Cert, pair.Key); err != nil {
 		return nil, fmt.Errorf("%s and %s: %w", NodeCertFile, NodeKeyFile, err)
 	}
-	return m, k.verifyOwnCert(m)
+	if err := k.verifyOwnCert(m); err != nil {
+		return nil, err
+	}
+	m.caExpires, err = chainExpiry(m.nodeCert.Certificate, trust)
+	return m, err
 }
 
 // parseTrust returns a policy that trusts the given PEM-encoded CA certificates.
