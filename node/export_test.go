@@ -131,8 +131,9 @@ func (n *Node) VouchFor(ctx context.Context, first, last ring.Token, floor causa
 // DropPartition drops a partition at N=3 as was planned at an epoch.
 func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	first, last := e.PartitionRange(p)
-	return n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first),
+	_, err := n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first),
 		Last: uint64(last)})
+	return err
 }
 
 // Floor is what the node claims at N=3 of the partition that a token is in.

@@ -36,15 +36,25 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 		maxPause = departedCleanupInterval
 	}
 	pauses := backoff.Policy{Min: minCleanupInterval, Max: maxPause}.Start()
+	droppedItems := 0 // since the last summary in the log
 	for workers.Sleep(ctx, backoff.CenteredJitter(pauses.Next(), mv.opts.Rand.Uint64())) {
 		leftovers := LeftoverRanges(e, mv.opts.Self, quorums, mv.HasData)
 		if len(leftovers) > 0 {
 			mv.queryCompletion(ctx, tracker, leftovers)
+		} else if droppedItems > 0 {
+			mv.opts.Logger.Info("finished deleting the token ranges that this node no longer owns",
+				"epoch", e.Number, "items", droppedItems)
+			droppedItems = 0
 		}
 		throttle := mv.cleanupThrottle(ctx)
 		for _, r := range DroppableRanges(e, mv.opts.Self, leftovers, tracker.Facts()) {
-			if err := mv.DropRange(ctx, e, r); err != nil && ctx.Err() == nil &&
-				!errors.Is(err, storage.ErrDropCanceled) {
+			items, err := mv.DropRange(ctx, e, r)
+			if items > 0 && droppedItems == 0 {
+				mv.opts.Logger.Info("started deleting the token ranges that this node no longer owns",
+					"epoch", e.Number, "ranges", len(leftovers))
+			}
+			droppedItems += items
+			if err != nil && ctx.Err() == nil && !errors.Is(err, storage.ErrDropCanceled) {
 				mv.opts.Logger.Warn("failed to delete the data of a token range that this node no longer owns",
 					"partition", r.Partition, "n", r.Group, "error", err)
 			}
@@ -74,25 +84,25 @@ func (mv *Mover) isServingStream() bool {
 // DropRange deletes a range that this node no longer owns. It deletes the range's watermarks first,
 // then its streaming checkpoints and completion records, and finally the items. In this order, a
 // crash cannot leave records that claim the presence of deleted items. It retains items that have
-// pending hints, and stops if the epoch changes.
-func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) error {
+// pending hints, and stops if the epoch changes. It returns the number of deleted items.
+func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, error) {
 	if e.Partitions() == e.Base.Partitions() {
 		if err := mv.opts.Watermarks.ClearRange(ctx, r); err != nil {
-			return err
+			return 0, err
 		}
 	}
 	if err := mv.deleteStreamMarkers(ctx, r); err != nil {
-		return err
+		return 0, err
 	}
 	first, last := r.Leaves()
 	epochUnchanged := func() bool { return mv.opts.Metadata.Epoch().Number == e.Number }
 	result, err := mv.opts.Store.DropRange(ctx, mv.catalog.GroupBuckets(r.Group), first, last, epochUnchanged,
 		mv.cleanupThrottle(ctx))
 	if result.DroppedItems > 0 {
-		mv.opts.Logger.Info("deleted the data of a token range that this node no longer owns",
+		mv.opts.Logger.Debug("deleted the data of a token range that this node no longer owns",
 			"partition", r.Partition, "n", r.Group, "items", result.DroppedItems, "kept", result.SkippedItems)
 	}
-	return err
+	return result.DroppedItems, err
 }
 
 // deleteStreamMarkers deletes the completion markers and checkpoints within a range.

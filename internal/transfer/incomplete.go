@@ -37,3 +37,21 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	}
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
+
+// MissingRanges returns the number of ranges that this node owns, or gains in the current
+// rebalance, and has not finished streaming. It does not count the ranges of which the node has a
+// complete replica and streams again only for the next layout. It reads the completion markers from
+// the store, and returns 0 if the store has failed.
+func (mv *Mover) MissingRanges() (missing int) {
+	snap := mv.opts.Metadata.Snapshot()
+	if !snap.Bootstrapped() || snap.Epoch.Number == 0 {
+		return 0
+	}
+	tasks, _ := mv.pendingTasks(snap.Epoch, snap.DistinctQuorums(), snap.LostNodes(), 0)
+	for _, task := range tasks {
+		if task.State == ReplicaIncoming || !task.SelfIsSource {
+			missing++
+		}
+	}
+	return missing
+}

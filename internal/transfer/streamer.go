@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -43,6 +44,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 	r := &streamRun{
 		streamer: s, epoch: epoch, activeReads: make(map[ring.NodeID]int),
 		sourceBackoffs: make(map[ring.NodeID]sourceBackoff), results: results,
+		lastWarnings: make(map[ring.NodeID]time.Time),
 	}
 	defer func() {
 		cancel()
@@ -76,6 +78,21 @@ type streamRun struct {
 	// batches while further jobs accumulate.
 	jobsToFinalize []*job
 	finalizing     bool
+	lastWarnings   map[ring.NodeID]time.Time // when a failure of each source was last logged as a warning
+}
+
+// failureWarnInterval is the minimum time between warnings about one source. A source that is
+// rebuilding, for example, fails for every range.
+const failureWarnInterval = time.Minute
+
+// failureLogLevel returns the level at which to log a failed read from source.
+func (r *streamRun) failureLogLevel(source ring.NodeID) slog.Level {
+	now := r.streamer.opts.Clock.WallTime()
+	if now.Sub(r.lastWarnings[source]) < failureWarnInterval {
+		return slog.LevelDebug
+	}
+	r.lastWarnings[source] = now
+	return slog.LevelWarn
 }
 
 // pollInterval is how often the loop checks whether an unreachable source has come back.
@@ -198,7 +215,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 		return result.err
 	}
 	r.streamer.stats.recordError(result.err)
-	opts.Logger.Warn("failed to stream a token range from one of its owners",
+	opts.Logger.Log(ctx, r.failureLogLevel(result.source), "failed to stream a token range from one of its owners",
 		"source", opts.Members.Name(result.source), "first", result.job.First, "n", j.Group, "error", result.err)
 	switch {
 	case errors.Is(result.err, errLocalFailure): // another source would not help

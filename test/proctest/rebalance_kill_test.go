@@ -117,7 +117,7 @@ var killStages = []killStage{
 		return strings.Contains(said, fmt.Sprintf(`msg="epoch committed" server=%s epoch=%d `, n.Name, epoch+1))
 	}, nil},
 	{"dropping", func(_ *Node, said string, _ uint64) bool {
-		return strings.Contains(said, "deleted the data of a token range that this node no longer owns")
+		return strings.Contains(said, "started deleting the token ranges that this node no longer owns")
 	}, []string{"split", "remove", "replace", "abort"}},
 	{"gone", func(_ *Node, said string, _ uint64) bool { return strings.Contains(said, `msg="stopping node"`) },
 		[]string{"join", "weight", "zone", "split", "abort", "remove", "replace"}},
