@@ -112,6 +112,33 @@ type NodeStatus struct {
 	// Troubles holds the node's health counters. It is nil if the node did not respond or runs a
 	// version that does not report them.
 	Troubles *NodeTroubles
+	// MissingRanges is the number of token ranges that the node owns, or gains in the current
+	// rebalance, and has not finished streaming. It is 0 if the node did not report it.
+	MissingRanges int
+	// Security holds the node's security settings. It is nil if the node did not respond or runs a
+	// version that does not report them.
+	Security *NodeSecurity
+}
+
+// NodeSecurity describes a node's effective security settings and its certificates.
+type NodeSecurity struct {
+	// TLS is the TLS mode between nodes, and ClientTLS is that of the client and HTTP ports. Each
+	// is "require", "accept" or "off".
+	TLS, ClientTLS string
+	// Auth is true if the node enforces permissions. Insecure is true if the node runs with
+	// --insecure on.
+	Auth, Insecure bool
+	// OpenTo is like [Status.OpenTo], but for this node.
+	OpenTo string
+	// TrustedCAs holds the sorted fingerprints of the CA certificates that the node trusts. A
+	// fingerprint is the first 4 bytes of the certificate's SHA-256 hash, in hexadecimal.
+	TrustedCAs []string
+	// CertificateExpires is when the node's certificate expires, and CAExpires is when the first CA
+	// certificate in its chain expires. Both are zero if the node does not use TLS.
+	CertificateExpires, CAExpires time.Time
+	// CertificateRenews is when the certificate is due for automatic renewal. It is zero if the
+	// node cannot renew the certificate.
+	CertificateRenews time.Time
 }
 
 // NodeTroubles holds a node's health counters, which start at zero when the node starts.
@@ -238,6 +265,24 @@ func nodeStatusFromProto(n *pb.NodeStatus) NodeStatus {
 		OldestHint:       fromMillis(n.OldestHintMs), Silent: fromMillis(n.SilentMs),
 		Latency: time.Duration(n.LatencyUs) * time.Microsecond,
 		Lag:     lagFromProto(n.Lag), Troubles: healthCountersFromProto(n.Troubles),
+		MissingRanges: int(n.MissingRanges), Security: nodeSecurityFromProto(n.Security),
+	}
+}
+
+func nodeSecurityFromProto(s *pb.NodeSecurity) *NodeSecurity {
+	if s == nil {
+		return nil
+	}
+	at := func(unixMs int64) time.Time {
+		if unixMs == 0 {
+			return time.Time{}
+		}
+		return time.UnixMilli(unixMs)
+	}
+	return &NodeSecurity{
+		TLS: s.Tls, ClientTLS: s.ClientTls, Auth: s.Auth, Insecure: s.Insecure, OpenTo: s.OpenTo,
+		TrustedCAs: s.TrustedCas, CertificateExpires: at(s.CertificateExpiresMs), CAExpires: at(s.CaExpiresMs),
+		CertificateRenews: at(s.CertificateRenewsMs),
 	}
 }
 

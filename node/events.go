@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 
 	"github.com/starling-db/starling/antientropy/repair"
@@ -74,6 +75,10 @@ func (r *eventRouter) onMetadataChange() {
 // onGossipUpdate is called whenever gossip reports a change to a node.
 func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	if peer.State != membership.Alive {
+		if peer.Meta.GetStorageFailed() {
+			r.log.Warn("peer stopped after a storage failure", "node", r.view.Name(peer.ID))
+			r.view.RecordStorageFailure(peer.ID)
+		}
 		return
 	}
 	r.pool.ResetBackoff(transport.NodeID(peer.ID))
@@ -89,7 +94,12 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 
 // onHealthChange is called when the failure detector changes a peer's state. It must not block.
 func (r *eventRouter) onHealthChange(c membership.Change) {
-	r.log.Info("peer state changed", "node", r.view.Name(c.Node), "from", c.From, "to", c.To, "why", c.Reason)
+	level := slog.LevelInfo
+	if c.To == membership.Dead && c.From != membership.Left && r.view.Snapshot().IsMember(c.Node) {
+		level = slog.LevelWarn
+	}
+	r.log.Log(context.Background(), level, "peer state changed",
+		"node", r.view.Name(c.Node), "from", c.From, "to", c.To, "why", c.Reason)
 	if c.BecameAlive() {
 		r.pool.ResetBackoff(transport.NodeID(c.Node))
 		r.hintReplayer.Wake(c.Node)

@@ -86,6 +86,7 @@ func (n *Node) shutDown(ctx context.Context) {
 		n.wipeState.pendingHandoffReason, n.wipeState.handoffChecked = n.pendingHandoffReason(), true
 	}
 	n.metadataManager.Close()
+	n.writeFailureMarker()
 	errs = append(errs, n.membership.Close(), n.httpSrv.Close(ctx), n.store.Close(), n.closeTracing(), n.audit.Close())
 	if err := errors.Join(errs...); err != nil && n.err == nil && n.store.Err() == nil {
 		n.log.Warn("stopped with errors", "error", err)

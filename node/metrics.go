@@ -37,6 +37,9 @@ func (m metricSource) Sample() telemetry.Sample {
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
 			n.connRejections.peer.Stats()),
 	}
+	for name, age := range n.view.StorageFailures() {
+		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
+	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()
 	}
@@ -51,7 +54,8 @@ func (m metricSource) nodeStats() telemetry.Node {
 	out.AuditDropped = m.n.audit.Dropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()
 	if certManager := m.n.tls.certs; certManager != nil {
-		out.CertExpiresIn = certManager.Expires().Sub(m.n.opts.Now())
+		v, now := certManager.Validity(), m.n.opts.Now()
+		out.CertExpiresIn, out.CAExpiresIn = v.Expires.Sub(now), v.CAExpires.Sub(now)
 	}
 	if e := m.n.metadataManager.Epoch(); e != nil {
 		out.Epoch = e.Number

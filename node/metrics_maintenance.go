@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"strconv"
 
 	"github.com/starling-db/starling/node/telemetry"
@@ -30,15 +31,35 @@ func (m metricSource) RebalanceStats() telemetry.Rebalance {
 	p, e := m.n.rangeStreamer.StreamProgress(), m.n.metadataManager.Epoch()
 	return telemetry.Rebalance{
 		InProgress: e != nil && e.Joint(), Ranges: p.Ranges, RangesDone: p.Done, Items: p.Items,
-		Bytes: p.Bytes, Errors: p.Errors, BytesRemaining: p.BytesLeft,
+		Bytes: p.Bytes, Errors: p.Errors, BytesRemaining: p.BytesLeft, RangesMissing: m.MissingRanges(),
 	}
 }
 
-// Watermarks returns the watermark lag of every local partition.
+// MissingRanges returns the number of token ranges for which this node lacks the data.
+func (m metricSource) MissingRanges() int { return m.n.rangeStreamer.MissingRanges() }
+
+// RebuildingPartitions returns the number of local replicas that are being rebuilt.
+func (m metricSource) RebuildingPartitions() (count int) {
+	for _, c := range m.n.store.WatermarkStore().All() {
+		if c.Rebuilding {
+			count++
+		}
+	}
+	return count
+}
+
+// Watermarks returns the watermark lag of every partition that this node owns in the current
+// layout. The node can also have watermarks of partitions that it has given up. Repairs do not
+// advance those, so their age is not a lag.
 func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 	parts := m.n.watermarks.LocalPartitions()
 	snap := m.n.metadataManager.Snapshot() // loaded after parts, so that it includes all their groups
+	groups := snap.Groups()
 	for _, p := range parts {
+		if !slices.Contains(groups, p.Group) || p.Partition >= snap.Epoch.Partitions() ||
+			!slices.Contains(snap.Epoch.Owners(p.Partition, p.Group), m.n.id) {
+			continue
+		}
 		out = append(out, telemetry.Watermark{
 			N: snap.GroupName(p.Group), Partition: strconv.Itoa(p.Partition), Age: m.n.watermarks.Lag(p),
 		})
@@ -56,11 +77,7 @@ func (m metricSource) LagStats() telemetry.Lag {
 	for _, w := range m.Watermarks() {
 		out.MaxWatermarkAge = max(out.MaxWatermarkAge, w.Age)
 	}
-	for _, c := range m.n.store.WatermarkStore().All() {
-		if c.Rebuilding {
-			out.RebuildingPartitions++
-		}
-	}
+	out.RebuildingPartitions = m.RebuildingPartitions()
 	out.ItemsPurged, out.ItemsRemoved = m.n.tombstonePurger.Stats()
 	return out
 }

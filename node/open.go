@@ -113,6 +113,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 		return err
 	}
 	n.openAdmin()
+	n.consumeFailureMarker()
 	n.startServers(listeners)
 	return nil
 }

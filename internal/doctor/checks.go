@@ -11,16 +11,6 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-func checkAccess(s *clusterState) (findings []Finding) {
-	if s.status.OpenTo != "" {
-		findings = append(findings, Finding{
-			State: StateFail, Message: s.status.OpenTo + " can read and modify all data without a certificate",
-			Help: "enable mTLS: run starling cert init, and start every node with --certs",
-		})
-	}
-	return findings
-}
-
 // bootstrapFindings returns the findings for a cluster that has not been bootstrapped: the reason
 // why each node is waiting.
 func bootstrapFindings(s *clusterState) (findings []Finding) {
@@ -236,7 +226,25 @@ func checkRing(s *clusterState) (findings []Finding) {
 // maxHintAge is the age at which a hint for a live node indicates that hinted handoff is stuck.
 const maxHintAge = 10 * time.Minute
 
+// missingDataFindings reports the nodes that have not finished streaming their ranges. A rebalance
+// commits once a write quorum has the data, so a new owner can lack it long after the rebalance.
+func missingDataFindings(s *client.Status) (findings []Finding) {
+	for _, n := range s.Nodes {
+		if n.MissingRanges > 0 {
+			findings = append(findings, Finding{
+				State: StateWarn,
+				Message: n.Name + " does not have all of its data yet: it is still streaming " +
+					humanize.Plural(n.MissingRanges, "token range", "token ranges"),
+				Help: "do not stop another node until streaming finishes; " +
+					"for its progress, run starling cluster status",
+			})
+		}
+	}
+	return findings
+}
+
 func checkReplicaSync(s *clusterState) (findings []Finding) {
+	findings = missingDataFindings(s.status)
 	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {
 			findings = append(findings, Finding{

@@ -51,6 +51,13 @@ func Examine(ctx context.Context, c Cluster) ([]Finding, error) {
 	return diagnose(s), nil
 }
 
+// StatusWarnings returns the findings that a table of nodes does not show: nodes that lack their
+// data, certificates that are about to expire, and security settings that differ between nodes.
+// Examine includes the same findings. Their Check field is not set.
+func StatusWarnings(s *client.Status) []Finding {
+	return slices.Concat(missingDataFindings(s), certificateFindings(s), securitySettingFindings(s))
+}
+
 // fetchClusterState fetches the cluster state that diagnose needs.
 func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err error) {
 	if s.status, err = c.Status(ctx); err != nil || len(s.status.ClusterID) == 0 {
@@ -73,6 +80,7 @@ var checks = []struct {
 	okMessage string
 }{
 	{"access", checkAccess, "remote access is disabled, or it is protected by certificates or tokens"},
+	{"certs", checkCertificates, "no node or CA certificate is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
 	{"load", checkLoad, "no node is shedding load"},
 	{"gossip", checkGossip, "no node has received gossip from another cluster"},

@@ -105,8 +105,8 @@ func New(o Options) *Service {
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
-		exposurePolicy: o.ExposurePolicy,
-		bucketHandler:  s.bucketHandler,
+		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
+		bucketHandler: s.bucketHandler,
 	}
 	s.topologyHandler = &topologyHandler{
 		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, state: o.Metadata, view: o.View,

@@ -14,6 +14,8 @@ import (
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/certs"
+	"github.com/starling-db/starling/internal/transfer"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
@@ -47,6 +49,8 @@ type statusHandler struct {
 	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
 	exposurePolicy  *security.ExposurePolicy
+	rangeStreamer   *transfer.Mover
+	certs           *certs.Manager // nil if the node has no certificates
 
 	bucketHandler *bucketHandler
 }
@@ -74,6 +78,7 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 		node.Lag = reports.lags[id]
 		if reply := reports.replies[id]; reply != nil {
 			node.Reason, node.Troubles = reply.GetReason(), reply.GetTroubles()
+			node.MissingRanges, node.Security = reply.GetMissingRanges(), reply.GetSecurity()
 		}
 		resp.Nodes = append(resp.Nodes, node)
 	}
@@ -202,10 +207,13 @@ func (s *statusHandler) LocalHints() []*pb.HintStatus {
 	now := s.clock.WallTime()
 	for _, h := range s.store.HintStore().Stats() {
 		target := ring.NodeID(h.Target)
+		var age time.Duration
+		if h.OldestCreatedAt != 0 { // 0 if the last hint was delivered while Stats ran
+			age = max(0, now.Sub(h.OldestCreatedAt.Time()))
+		}
 		out = append(out, &pb.HintStatus{
 			HolderId: s.self[:], Holder: s.cfg.Name, TargetId: target[:], Target: s.view.Name(target),
-			Items: uint64(h.Items), Bytes: uint64(h.Bytes),
-			OldestMs: max(0, now.Sub(h.OldestCreatedAt.Time())).Milliseconds(),
+			Items: uint64(h.Items), Bytes: uint64(h.Bytes), OldestMs: age.Milliseconds(),
 		})
 	}
 	return out
@@ -247,6 +255,24 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {
 		out.ShedAgoMs = max(time.Since(last), 0).Milliseconds()
+	}
+	return out
+}
+
+// securityStatus returns this node's effective security settings and certificate lifetimes.
+func (s *statusHandler) securityStatus() *pb.NodeSecurity {
+	out := &pb.NodeSecurity{
+		Tls: s.cfg.PeerTLS(), ClientTls: s.cfg.PortTLS(), Auth: s.cfg.Rights(), Insecure: s.cfg.Insecure,
+		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
+	}
+	if s.certs == nil || out.Tls == config.TLSOff && out.ClientTls == config.TLSOff {
+		return out
+	}
+	v := s.certs.Validity()
+	out.TrustedCas = s.certs.TrustedCAs()
+	out.CertificateExpiresMs, out.CaExpiresMs = v.Expires.UnixMilli(), v.CAExpires.UnixMilli()
+	if !v.Renews.IsZero() {
+		out.CertificateRenewsMs = v.Renews.UnixMilli()
 	}
 	return out
 }

@@ -146,6 +146,7 @@ func (s *ServingStatus) GossipMeta() *pb.GossipMeta {
 	s.gossipedReady.Store(ready)
 	meta := &pb.GossipMeta{
 		Attributes: s.state.Self().Proto(), Document: s.state.Fingerprint(), Ready: ready, AutoJoin: s.autoJoin,
+		StorageFailed: !ready && s.store.Err() != nil,
 	}
 	if snap.Bootstrapped() {
 		meta.ClusterId, meta.Epoch = snap.ClusterID[:], snap.Epoch.Number

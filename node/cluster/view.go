@@ -38,7 +38,8 @@ type View struct {
 	hedge        config.Hedge
 	monotonicNow func() time.Duration
 
-	peerReadiness peerReadiness
+	peerReadiness   peerReadiness
+	storageFailures storageFailures
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.
 	connectedJoiners sync.Map      // ring.NodeID -> nil
@@ -51,6 +52,7 @@ func NewView(o Options) *View {
 		self: o.Self, state: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
 		monotonicNow:  o.MonotonicNow,
 		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
+		storageFailures: storageFailures{at: make(map[ring.NodeID]time.Duration)},
 	}
 }
 

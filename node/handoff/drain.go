@@ -17,7 +17,7 @@ type HintLister interface {
 	Hints(context.Context, *pb.HintsRequest) (*pb.HintsResponse, error)
 }
 
-// DrainCheck caches the result of /readyz?settled, which reports whether this node has received
+// DrainCheck is the part of /readyz?settled that reports whether this node has received
 // the writes that it missed while down. A rolling restart waits for this check; otherwise two
 // owners of an item could miss the same write.
 type DrainCheck struct {
@@ -32,12 +32,12 @@ type DrainCheck struct {
 }
 
 const (
-	// maxHintDrainWait is the uptime after which the check always passes, so that an undeliverable
-	// hint cannot block an upgrade forever.
-	maxHintDrainWait = 10 * time.Minute
-	// hintDrainCacheTTL is how long a result is reused. The check needs no authentication, and each
+	// maxSettleWait is the time after which /readyz?settled always passes, so that an undeliverable
+	// hint or a stalled stream cannot block an upgrade forever.
+	maxSettleWait = 10 * time.Minute
+	// settleCacheTTL is how long a result is reused. The check needs no authentication, and each
 	// query contacts all nodes.
-	hintDrainCacheTTL = time.Second
+	settleCacheTTL = time.Second
 )
 
 var errHintsPending = errors.New("other nodes still hold hints for this node")
@@ -53,9 +53,9 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 	defer s.mu.Unlock()
 	now := s.view.MonotonicNow()
 	switch {
-	case now-s.startTime > maxHintDrainWait:
+	case now-s.startTime > maxSettleWait:
 		return nil
-	case s.lastCheckTime == 0 || now-s.lastCheckTime >= hintDrainCacheTTL:
+	case s.lastCheckTime == 0 || now-s.lastCheckTime >= settleCacheTTL:
 		// The result is cached for other callers, so this caller's cancellation must not abort the
 		// query. The query has its own timeout.
 		s.cachedErr = s.checkNoPendingHints(context.WithoutCancel(ctx), now-s.startTime)

@@ -28,6 +28,7 @@ type Sample struct {
 	Scrubs              Scrubs
 	Gossip              Gossip
 	Storage             Storage
+	StorageFailures     []StorageFailure
 	Transport           Transport
 	Streams             []Stream
 	Sessions            Sessions
@@ -68,6 +69,7 @@ type Node struct {
 	ConcurrencyLimit     int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
 	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
 	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
+	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the first CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
 }
 
 // Peers counts the other nodes in one state.
@@ -152,6 +154,7 @@ type Rebalance struct {
 	InProgress     bool   `metric:"ring_moving" help:"1 while a rebalance is in progress."`
 	Ranges         int    `metric:"transfer_ranges" help:"Token ranges that this node must stream from other nodes in the current ring epoch."`
 	RangesDone     int    `metric:"transfer_ranges_done" help:"Token ranges that this node has finished streaming from other nodes in the current ring epoch."`
+	RangesMissing  int    `metric:"transfer_ranges_missing" help:"Token ranges that this node owns, or gains in the current rebalance, and for which it lacks the data."`
 	BytesRemaining int64  `metric:"transfer_bytes_left" help:"Estimated number of bytes that this node still has to stream from other nodes."`
 	Bytes          uint64 `metric:"transfer_bytes_total" help:"Total size, in bytes, of the items that this node received during rebalances."`
 	Items          uint64 `metric:"transfer_items_total" help:"Items streamed to this node during rebalances."`
@@ -207,6 +210,12 @@ type Storage struct {
 	DiskFull            bool          `metric:"disk_full" help:"1 if the node is rejecting writes because free disk space is below the reserved minimum."`
 	DiskFullRejections  uint64        `metric:"disk_full_refusals_total" help:"Writes that this node rejected because its disk was full. Includes writes from both clients and other nodes."`
 	Failed              bool          `metric:"storage_failed" help:"1 if the storage engine has stopped after a fatal disk error."`
+}
+
+// StorageFailure describes a recent storage failure of this node or a peer.
+type StorageFailure struct {
+	Member string        `label:"member"`
+	Age    time.Duration `metric:"storage_failure_age_seconds" help:"Time since this node learned that a member stopped after a disk error. The member's peers report it for an hour, and so does the member after a restart."`
 }
 
 // Transport holds the metrics of requests between nodes.

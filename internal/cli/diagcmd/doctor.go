@@ -16,7 +16,7 @@ func doctorCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
 		Short: "Diagnose cluster problems and suggest fixes",
-		Long: `Check the nodes, ring, buckets and backups for problems, and suggest a fix for each problem. The
+		Long: `Check the nodes, certificates, ring, buckets and backups, and suggest a fix for each problem. The
 command is read-only. Each finding has one of three levels:
 
     ok     the check passed

@@ -62,8 +62,8 @@ port. An HTTP address without a host refers to this machine. The command does no
 configuration file, so pass --http-addr if the address is set there.
 
 During a rolling restart, use --settled to find out when it is safe to restart the next node. A node
-is considered settled once it has caught up on the writes that it missed. If catching up takes
-longer than ten minutes, the node is considered settled anyway.
+is considered settled once it has caught up on the writes that it missed and has streamed or rebuilt
+its replicas. Ten minutes after it starts or joins, the node is considered settled anyway.
 
 For a node that uses TLS, pass --cert-dir, or set STARLING_CERTS to the value that the node uses.`,
 		Example: `  starling health

@@ -10,6 +10,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
@@ -20,7 +21,8 @@ func statusCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Show the state of all nodes",
 		Long: `Show the state, repair lag, ring share and pending hints of every node, as seen by the connected
 node. Nodes with problems are listed first. If a node's repair lag exceeds the warning (yellow) or
-alarm (red) threshold, the reason appears below the table.
+alarm (red) threshold, the reason appears below the table. The command also warns if a node lacks its
+data, a certificate is about to expire, or the nodes differ in their security settings.
 
 LAG is the repair lag: the time since anti-entropy last verified that all replicas of a partition
 hold the same data. The table shows the highest lag among each node's partitions. PENDING HINTS
@@ -92,6 +94,12 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		return cell
 	})
 	showLagWarnings(env, nodes)
+	for i, f := range doctor.StatusWarnings(s) {
+		if i == 0 {
+			fmt.Fprintln(env.Stdout)
+		}
+		fmt.Fprintf(env.Stdout, "%s %s\n", env.Colorize(cmdenv.Yellow, "Warning:"), f.Message)
+	}
 	if s.OpenTo != "" {
 		env.FlushNotef("Warning: %s can read and modify all data without a certificate. To enable mTLS, "+
 			"see starling cert --help.", s.OpenTo)

@@ -37,7 +37,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"partition_lags=Lags? open_to?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
 		"gossip_addr http_addr version partitions share hints_waiting hint_bytes_waiting oldest_hint_ms silent_ms " +
-		"latency_us lag? troubles?",
+		"latency_us lag? troubles? missing_ranges? security?",
+	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
+		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions",

@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -2790,7 +2790,13 @@ type NodeStatus struct {
 	// that does not report lag.
 	Lag *NodeLag `protobuf:"bytes,20,opt,name=lag,proto3" json:"lag,omitempty"`
 	// The node's health counters. Unset under the same conditions as `lag`.
-	Troubles      *NodeTroubles `protobuf:"bytes,21,opt,name=troubles,proto3" json:"troubles,omitempty"`
+	Troubles *NodeTroubles `protobuf:"bytes,21,opt,name=troubles,proto3" json:"troubles,omitempty"`
+	// The number of token ranges that the node owns, or gains in the current rebalance, and has not
+	// finished streaming. 0 if the node did not respond or runs a release that does not report it.
+	MissingRanges uint32 `protobuf:"varint,22,opt,name=missing_ranges,json=missingRanges,proto3" json:"missing_ranges,omitempty"`
+	// The node's security settings and certificate lifetimes. Unset if the node did not respond or
+	// runs a release that does not report them.
+	Security      *NodeSecurity `protobuf:"bytes,23,opt,name=security,proto3" json:"security,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2972,6 +2978,141 @@ func (x *NodeStatus) GetTroubles() *NodeTroubles {
 	return nil
 }
 
+func (x *NodeStatus) GetMissingRanges() uint32 {
+	if x != nil {
+		return x.MissingRanges
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetSecurity() *NodeSecurity {
+	if x != nil {
+		return x.Security
+	}
+	return nil
+}
+
+// NodeSecurity describes a node's effective security settings and its certificates.
+type NodeSecurity struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The TLS mode between nodes: "require", "accept" or "off".
+	Tls string `protobuf:"bytes,1,opt,name=tls,proto3" json:"tls,omitempty"`
+	// The TLS mode of the client and HTTP ports: "require", "accept" or "off".
+	ClientTls string `protobuf:"bytes,2,opt,name=client_tls,json=clientTls,proto3" json:"client_tls,omitempty"`
+	// True if the node enforces permissions.
+	Auth bool `protobuf:"varint,3,opt,name=auth,proto3" json:"auth,omitempty"`
+	// True if the node runs with `--insecure on`.
+	Insecure bool `protobuf:"varint,4,opt,name=insecure,proto3" json:"insecure,omitempty"`
+	// See `StatusResponse.open_to`.
+	OpenTo string `protobuf:"bytes,5,opt,name=open_to,json=openTo,proto3" json:"open_to,omitempty"`
+	// The sorted fingerprints of the CA certificates that the node trusts. A fingerprint is the first
+	// 4 bytes of the certificate's SHA-256 hash, in hexadecimal.
+	TrustedCas []string `protobuf:"bytes,6,rep,name=trusted_cas,json=trustedCas,proto3" json:"trusted_cas,omitempty"`
+	// When the node's certificate expires, in Unix milliseconds. 0 if the node has no certificate.
+	CertificateExpiresMs int64 `protobuf:"varint,7,opt,name=certificate_expires_ms,json=certificateExpiresMs,proto3" json:"certificate_expires_ms,omitempty"`
+	// When the node's certificate is due for automatic renewal, in Unix milliseconds. 0 if the node
+	// cannot renew the certificate.
+	CertificateRenewsMs int64 `protobuf:"varint,8,opt,name=certificate_renews_ms,json=certificateRenewsMs,proto3" json:"certificate_renews_ms,omitempty"`
+	// When the first CA certificate in the chain of the node's certificate expires, in Unix
+	// milliseconds. 0 if the node has no certificate.
+	CaExpiresMs   int64 `protobuf:"varint,9,opt,name=ca_expires_ms,json=caExpiresMs,proto3" json:"ca_expires_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NodeSecurity) Reset() {
+	*x = NodeSecurity{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NodeSecurity) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NodeSecurity) ProtoMessage() {}
+
+func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
+func (*NodeSecurity) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *NodeSecurity) GetTls() string {
+	if x != nil {
+		return x.Tls
+	}
+	return ""
+}
+
+func (x *NodeSecurity) GetClientTls() string {
+	if x != nil {
+		return x.ClientTls
+	}
+	return ""
+}
+
+func (x *NodeSecurity) GetAuth() bool {
+	if x != nil {
+		return x.Auth
+	}
+	return false
+}
+
+func (x *NodeSecurity) GetInsecure() bool {
+	if x != nil {
+		return x.Insecure
+	}
+	return false
+}
+
+func (x *NodeSecurity) GetOpenTo() string {
+	if x != nil {
+		return x.OpenTo
+	}
+	return ""
+}
+
+func (x *NodeSecurity) GetTrustedCas() []string {
+	if x != nil {
+		return x.TrustedCas
+	}
+	return nil
+}
+
+func (x *NodeSecurity) GetCertificateExpiresMs() int64 {
+	if x != nil {
+		return x.CertificateExpiresMs
+	}
+	return 0
+}
+
+func (x *NodeSecurity) GetCertificateRenewsMs() int64 {
+	if x != nil {
+		return x.CertificateRenewsMs
+	}
+	return 0
+}
+
+func (x *NodeSecurity) GetCaExpiresMs() int64 {
+	if x != nil {
+		return x.CaExpiresMs
+	}
+	return 0
+}
+
 // NodeTroubles holds a node's health counters, which count events since the node started.
 type NodeTroubles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2992,7 +3133,7 @@ type NodeTroubles struct {
 
 func (x *NodeTroubles) Reset() {
 	*x = NodeTroubles{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3004,7 +3145,7 @@ func (x *NodeTroubles) String() string {
 func (*NodeTroubles) ProtoMessage() {}
 
 func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3017,7 +3158,7 @@ func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTroubles.ProtoReflect.Descriptor instead.
 func (*NodeTroubles) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeTroubles) GetShed() uint64 {
@@ -3089,7 +3230,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3101,7 +3242,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3114,7 +3255,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -3204,7 +3345,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3216,7 +3357,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3229,7 +3370,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -3289,7 +3430,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3301,7 +3442,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3314,7 +3455,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -3377,7 +3518,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3389,7 +3530,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3402,7 +3543,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -3436,7 +3577,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3448,7 +3589,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3461,7 +3602,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -3525,7 +3666,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3537,7 +3678,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3550,7 +3691,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -3601,7 +3742,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3613,7 +3754,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3626,7 +3767,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -3662,7 +3803,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3674,7 +3815,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3687,7 +3828,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -3747,7 +3888,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3759,7 +3900,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3772,7 +3913,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Placement) GetId() []byte {
@@ -3828,7 +3969,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3840,7 +3981,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3853,7 +3994,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -3876,7 +4017,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3888,7 +4029,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3901,7 +4042,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -3941,7 +4082,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3953,7 +4094,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3966,7 +4107,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -4078,7 +4219,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4090,7 +4231,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4103,7 +4244,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Bucket) GetName() string {
@@ -4250,7 +4391,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4262,7 +4403,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4275,7 +4416,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -4298,7 +4439,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4310,7 +4451,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4323,7 +4464,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -4363,7 +4504,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4375,7 +4516,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4388,7 +4529,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -4451,7 +4592,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4463,7 +4604,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4476,7 +4617,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -4498,7 +4639,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4510,7 +4651,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4523,7 +4664,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -4544,7 +4685,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4556,7 +4697,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4569,7 +4710,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -4590,7 +4731,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4602,7 +4743,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4615,7 +4756,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -4634,7 +4775,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4646,7 +4787,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4659,7 +4800,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -4865,7 +5006,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\b \x03(\v2\x17.starling.v1.NodeStatusR\x05nodes\x12-\n" +
 	"\x04lags\x18\t \x03(\v2\x19.starling.v1.PartitionLagR\x04lags\x12\x17\n" +
 	"\aopen_to\x18\n" +
-	" \x01(\tR\x06openTo\"\x9d\x05\n" +
+	" \x01(\tR\x06openTo\"\xfb\x05\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -4894,7 +5035,21 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"latency_us\x18\x12 \x01(\x03R\tlatencyUs\x12\x16\n" +
 	"\x06reason\x18\x13 \x01(\tR\x06reason\x12&\n" +
 	"\x03lag\x18\x14 \x01(\v2\x14.starling.v1.NodeLagR\x03lag\x125\n" +
-	"\btroubles\x18\x15 \x01(\v2\x19.starling.v1.NodeTroublesR\btroubles\"\xa8\x01\n" +
+	"\btroubles\x18\x15 \x01(\v2\x19.starling.v1.NodeTroublesR\btroubles\x12%\n" +
+	"\x0emissing_ranges\x18\x16 \x01(\rR\rmissingRanges\x125\n" +
+	"\bsecurity\x18\x17 \x01(\v2\x19.starling.v1.NodeSecurityR\bsecurity\"\xb7\x02\n" +
+	"\fNodeSecurity\x12\x10\n" +
+	"\x03tls\x18\x01 \x01(\tR\x03tls\x12\x1d\n" +
+	"\n" +
+	"client_tls\x18\x02 \x01(\tR\tclientTls\x12\x12\n" +
+	"\x04auth\x18\x03 \x01(\bR\x04auth\x12\x1a\n" +
+	"\binsecure\x18\x04 \x01(\bR\binsecure\x12\x17\n" +
+	"\aopen_to\x18\x05 \x01(\tR\x06openTo\x12\x1f\n" +
+	"\vtrusted_cas\x18\x06 \x03(\tR\n" +
+	"trustedCas\x124\n" +
+	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
+	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xa8\x01\n" +
 	"\fNodeTroubles\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
@@ -5125,7 +5280,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 58)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                   // 0: starling.v1.TaskState
 	(Liveness)(0),                    // 1: starling.v1.Liveness
@@ -5165,85 +5320,86 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*StatusRequest)(nil),            // 35: starling.v1.StatusRequest
 	(*StatusResponse)(nil),           // 36: starling.v1.StatusResponse
 	(*NodeStatus)(nil),               // 37: starling.v1.NodeStatus
-	(*NodeTroubles)(nil),             // 38: starling.v1.NodeTroubles
-	(*NodeLag)(nil),                  // 39: starling.v1.NodeLag
-	(*LagFinding)(nil),               // 40: starling.v1.LagFinding
-	(*PartitionLag)(nil),             // 41: starling.v1.PartitionLag
-	(*RingRequest)(nil),              // 42: starling.v1.RingRequest
-	(*RingResponse)(nil),             // 43: starling.v1.RingResponse
-	(*NodeAddress)(nil),              // 44: starling.v1.NodeAddress
-	(*LocateRequest)(nil),            // 45: starling.v1.LocateRequest
-	(*LocateResponse)(nil),           // 46: starling.v1.LocateResponse
-	(*Placement)(nil),                // 47: starling.v1.Placement
-	(*HintsRequest)(nil),             // 48: starling.v1.HintsRequest
-	(*HintsResponse)(nil),            // 49: starling.v1.HintsResponse
-	(*HintStatus)(nil),               // 50: starling.v1.HintStatus
-	(*Bucket)(nil),                   // 51: starling.v1.Bucket
-	(*CreateBucketRequest)(nil),      // 52: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),     // 53: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),       // 54: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),      // 55: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),       // 56: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),      // 57: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),        // 58: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),       // 59: starling.v1.DropBucketResponse
-	nil,                              // 60: starling.v1.Bucket.DatacentersEntry
-	nil,                              // 61: starling.v1.Bucket.NextDatacentersEntry
-	(*Drill)(nil),                    // 62: starling.v1.Drill
-	(*ItemAddress)(nil),              // 63: starling.v1.ItemAddress
-	(*Consistency)(nil),              // 64: starling.v1.Consistency
-	(ConflictPolicy)(0),              // 65: starling.v1.ConflictPolicy
-	(Durability)(0),                  // 66: starling.v1.Durability
-	(*TimeToLive)(nil),               // 67: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),      // 68: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),       // 69: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),      // 70: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),         // 71: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),         // 72: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),           // 73: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),         // 74: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),     // 75: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),       // 76: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),           // 77: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),        // 78: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),      // 79: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),      // 80: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),        // 81: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),        // 82: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),             // 83: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),       // 84: starling.v1.CreateTokenRequest
-	(*SetPasswordRequest)(nil),       // 85: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),              // 86: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),  // 87: starling.v1.ListSlowRequestsRequest
-	(*StageChangesResponse)(nil),     // 88: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 89: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 90: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 91: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 92: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 93: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 94: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 95: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 96: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 97: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 98: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 99: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 100: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 101: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 102: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 103: starling.v1.CreateTokenResponse
-	(*SetPasswordResponse)(nil),      // 104: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 105: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 106: starling.v1.ListSlowRequestsResponse
+	(*NodeSecurity)(nil),             // 38: starling.v1.NodeSecurity
+	(*NodeTroubles)(nil),             // 39: starling.v1.NodeTroubles
+	(*NodeLag)(nil),                  // 40: starling.v1.NodeLag
+	(*LagFinding)(nil),               // 41: starling.v1.LagFinding
+	(*PartitionLag)(nil),             // 42: starling.v1.PartitionLag
+	(*RingRequest)(nil),              // 43: starling.v1.RingRequest
+	(*RingResponse)(nil),             // 44: starling.v1.RingResponse
+	(*NodeAddress)(nil),              // 45: starling.v1.NodeAddress
+	(*LocateRequest)(nil),            // 46: starling.v1.LocateRequest
+	(*LocateResponse)(nil),           // 47: starling.v1.LocateResponse
+	(*Placement)(nil),                // 48: starling.v1.Placement
+	(*HintsRequest)(nil),             // 49: starling.v1.HintsRequest
+	(*HintsResponse)(nil),            // 50: starling.v1.HintsResponse
+	(*HintStatus)(nil),               // 51: starling.v1.HintStatus
+	(*Bucket)(nil),                   // 52: starling.v1.Bucket
+	(*CreateBucketRequest)(nil),      // 53: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),     // 54: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),       // 55: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),      // 56: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),       // 57: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),      // 58: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),        // 59: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),       // 60: starling.v1.DropBucketResponse
+	nil,                              // 61: starling.v1.Bucket.DatacentersEntry
+	nil,                              // 62: starling.v1.Bucket.NextDatacentersEntry
+	(*Drill)(nil),                    // 63: starling.v1.Drill
+	(*ItemAddress)(nil),              // 64: starling.v1.ItemAddress
+	(*Consistency)(nil),              // 65: starling.v1.Consistency
+	(ConflictPolicy)(0),              // 66: starling.v1.ConflictPolicy
+	(Durability)(0),                  // 67: starling.v1.Durability
+	(*TimeToLive)(nil),               // 68: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),      // 69: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),       // 70: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),      // 71: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),         // 72: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),         // 73: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),           // 74: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),         // 75: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),     // 76: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),       // 77: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),           // 78: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),        // 79: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),      // 80: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),      // 81: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),        // 82: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),        // 83: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),             // 84: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),       // 85: starling.v1.CreateTokenRequest
+	(*SetPasswordRequest)(nil),       // 86: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),              // 87: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),  // 88: starling.v1.ListSlowRequestsRequest
+	(*StageChangesResponse)(nil),     // 89: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),      // 90: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),     // 91: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),        // 92: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),        // 93: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),          // 94: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),    // 95: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),      // 96: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),          // 97: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),       // 98: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),     // 99: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),     // 100: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),       // 101: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),       // 102: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),            // 103: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),      // 104: starling.v1.CreateTokenResponse
+	(*SetPasswordResponse)(nil),      // 105: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),             // 106: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil), // 107: starling.v1.ListSlowRequestsResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	62,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	63,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	51,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	52,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
 	17,  // 8: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 9: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 10: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
@@ -5255,118 +5411,119 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 16: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 17: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 18: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	63,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	64,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	37,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	41,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	42,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	1,   // 22: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	39,  // 23: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	38,  // 24: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	2,   // 25: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	40,  // 26: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	41,  // 27: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	2,   // 28: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 29: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	44,  // 30: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	51,  // 31: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	1,   // 32: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	47,  // 33: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 34: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	50,  // 35: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	64,  // 36: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	64,  // 37: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	65,  // 38: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	66,  // 39: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	60,  // 40: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	61,  // 41: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	51,  // 42: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	51,  // 43: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	64,  // 44: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	64,  // 45: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	66,  // 46: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	67,  // 47: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	51,  // 48: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	51,  // 49: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 50: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	42,  // 51: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	45,  // 52: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	48,  // 53: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	52,  // 54: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	54,  // 55: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	56,  // 56: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	58,  // 57: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 58: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 59: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 60: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 61: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 62: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	68,  // 63: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	69,  // 64: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	70,  // 65: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	71,  // 66: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	72,  // 67: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	73,  // 68: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 69: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 70: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 71: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 72: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 73: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	74,  // 74: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	75,  // 75: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	76,  // 76: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	77,  // 77: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	78,  // 78: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	79,  // 79: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	80,  // 80: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	81,  // 81: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	82,  // 82: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	83,  // 83: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	84,  // 84: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	85,  // 85: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	86,  // 86: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	87,  // 87: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	36,  // 88: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	43,  // 89: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	46,  // 90: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	49,  // 91: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	53,  // 92: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	55,  // 93: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	57,  // 94: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	59,  // 95: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 96: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 97: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 98: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 99: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 100: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	88,  // 101: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	89,  // 102: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	90,  // 103: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	91,  // 104: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	92,  // 105: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	93,  // 106: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 107: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 108: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 109: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 110: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 111: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 112: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	94,  // 113: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	95,  // 114: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	96,  // 115: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	97,  // 116: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	98,  // 117: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	99,  // 118: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	100, // 119: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	101, // 120: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	102, // 121: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	103, // 122: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	104, // 123: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	105, // 124: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	106, // 125: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	88,  // [88:126] is the sub-list for method output_type
-	50,  // [50:88] is the sub-list for method input_type
-	50,  // [50:50] is the sub-list for extension type_name
-	50,  // [50:50] is the sub-list for extension extendee
-	0,   // [0:50] is the sub-list for field type_name
+	40,  // 23: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	39,  // 24: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	38,  // 25: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	2,   // 26: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	41,  // 27: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	42,  // 28: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	2,   // 29: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 30: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	45,  // 31: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	52,  // 32: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	1,   // 33: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	48,  // 34: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 35: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	51,  // 36: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	65,  // 37: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	65,  // 38: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	66,  // 39: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	67,  // 40: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	61,  // 41: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	62,  // 42: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	52,  // 43: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	52,  // 44: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	65,  // 45: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	65,  // 46: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	67,  // 47: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	68,  // 48: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	52,  // 49: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	52,  // 50: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 51: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	43,  // 52: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	46,  // 53: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	49,  // 54: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	53,  // 55: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	55,  // 56: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	57,  // 57: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	59,  // 58: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 59: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 60: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 61: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 62: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 63: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	69,  // 64: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	70,  // 65: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	71,  // 66: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	72,  // 67: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	73,  // 68: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	74,  // 69: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 70: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 71: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 72: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 73: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 74: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	75,  // 75: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	76,  // 76: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	77,  // 77: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	78,  // 78: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	79,  // 79: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	80,  // 80: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	81,  // 81: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	82,  // 82: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	83,  // 83: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	84,  // 84: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	85,  // 85: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	86,  // 86: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	87,  // 87: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	88,  // 88: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	36,  // 89: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	44,  // 90: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	47,  // 91: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	50,  // 92: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	54,  // 93: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	56,  // 94: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	58,  // 95: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	60,  // 96: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 97: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 98: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 99: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 100: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 101: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	89,  // 102: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	90,  // 103: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	91,  // 104: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	92,  // 105: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	93,  // 106: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	94,  // 107: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 108: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 109: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 110: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 111: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 112: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 113: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	95,  // 114: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	96,  // 115: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	97,  // 116: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	98,  // 117: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	99,  // 118: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	100, // 119: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	101, // 120: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	102, // 121: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	103, // 122: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	104, // 123: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	105, // 124: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	106, // 125: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	107, // 126: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	89,  // [89:127] is the sub-list for method output_type
+	51,  // [51:89] is the sub-list for method input_type
+	51,  // [51:51] is the sub-list for extension type_name
+	51,  // [51:51] is the sub-list for extension extendee
+	0,   // [0:51] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -5383,17 +5540,17 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_sign_proto_init()
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[35].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[38].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[47].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   58,
+			NumMessages:   59,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

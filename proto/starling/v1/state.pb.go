@@ -999,7 +999,9 @@ type GossipMeta struct {
 	// True if the node is leaving intentionally.
 	Leaving bool `protobuf:"varint,6,opt,name=leaving,proto3" json:"leaving,omitempty"`
 	// True if the node requests to be added to the ring automatically.
-	AutoJoin      bool `protobuf:"varint,7,opt,name=auto_join,json=autoJoin,proto3" json:"auto_join,omitempty"`
+	AutoJoin bool `protobuf:"varint,7,opt,name=auto_join,json=autoJoin,proto3" json:"auto_join,omitempty"`
+	// True if the node is stopping because its storage has failed. Never set together with `ready`.
+	StorageFailed bool `protobuf:"varint,8,opt,name=storage_failed,json=storageFailed,proto3" json:"storage_failed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1079,6 +1081,13 @@ func (x *GossipMeta) GetLeaving() bool {
 func (x *GossipMeta) GetAutoJoin() bool {
 	if x != nil {
 		return x.AutoJoin
+	}
+	return false
+}
+
+func (x *GossipMeta) GetStorageFailed() bool {
+	if x != nil {
+		return x.StorageFailed
 	}
 	return false
 }
@@ -1267,7 +1276,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"generation\x12\x18\n" +
 	"\aversion\x18\t \x01(\tR\aversion\x12\x14\n" +
 	"\x05knows\x18\n" +
-	" \x01(\rR\x05knows\"\xe7\x01\n" +
+	" \x01(\rR\x05knows\"\x8e\x02\n" +
 	"\n" +
 	"GossipMeta\x12;\n" +
 	"\n" +
@@ -1279,7 +1288,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\bdocument\x18\x04 \x01(\x06R\bdocument\x12\x14\n" +
 	"\x05ready\x18\x05 \x01(\bR\x05ready\x12\x18\n" +
 	"\aleaving\x18\x06 \x01(\bR\aleaving\x12\x1b\n" +
-	"\tauto_join\x18\a \x01(\bR\bautoJoin\"b\n" +
+	"\tauto_join\x18\a \x01(\bR\bautoJoin\x12%\n" +
+	"\x0estorage_failed\x18\b \x01(\bR\rstorageFailed\"b\n" +
 	"\x04Vote\x12\x1f\n" +
 	"\vproposal_id\x18\x01 \x01(\fR\n" +
 	"proposalId\x12\x1d\n" +

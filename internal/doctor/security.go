@@ -1,0 +1,140 @@
+package doctor
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/humanize"
+)
+
+func checkAccess(s *clusterState) (findings []Finding) {
+	openTo := s.status.OpenTo
+	for _, n := range s.status.Nodes {
+		if openTo == "" && n.Security != nil {
+			openTo = n.Security.OpenTo
+		}
+	}
+	if openTo != "" {
+		findings = append(findings, Finding{
+			State: StateFail, Message: openTo + " can read and modify all data without a certificate",
+			Help: "enable mTLS: run starling cert init, and start every node with --certs",
+		})
+	}
+	return append(findings, securitySettingFindings(s.status)...)
+}
+
+const sameSettingHelp = "restart the nodes with the same setting, one at a time; " +
+	"until then, the node with the weakest setting determines who can access the data"
+
+// securitySettings lists the settings that must be equal on all nodes. value returns "" for a node
+// to which the setting does not apply.
+var securitySettings = []struct {
+	name  string
+	value func(*client.NodeSecurity) string
+	help  string
+}{
+	{"--tls", func(s *client.NodeSecurity) string { return s.TLS }, sameSettingHelp},
+	{"--client-tls", func(s *client.NodeSecurity) string { return s.ClientTLS }, sameSettingHelp},
+	{"whether they enforce permissions (--auth)", func(s *client.NodeSecurity) string { return onOff(s.Auth) },
+		sameSettingHelp},
+	{"--insecure", func(s *client.NodeSecurity) string { return onOff(s.Insecure) }, sameSettingHelp},
+	{"the CAs that they trust", func(s *client.NodeSecurity) string { return strings.Join(s.TrustedCAs, "+") },
+		"finish the CA rotation by copying the same ca.crt to every node"},
+}
+
+func onOff(on bool) string {
+	if on {
+		return "on"
+	}
+	return "off"
+}
+
+// securitySettingFindings reports each security setting that differs between nodes. It skips the
+// nodes that do not report their settings.
+func securitySettingFindings(s *client.Status) (findings []Finding) {
+	for _, setting := range securitySettings {
+		nodesByValue := map[string][]string{}
+		for _, n := range s.Nodes {
+			if n.Security == nil {
+				continue
+			}
+			if value := setting.value(n.Security); value != "" {
+				nodesByValue[value] = append(nodesByValue[value], n.Name)
+			}
+		}
+		if len(nodesByValue) < 2 {
+			continue
+		}
+		var parts []string
+		for _, value := range slices.Sorted(maps.Keys(nodesByValue)) {
+			parts = append(parts, value+": "+joinNames(nodesByValue[value]))
+		}
+		findings = append(findings, Finding{
+			State: StateWarn, Message: "nodes differ in " + setting.name + " (" + strings.Join(parts, "; ") + ")",
+			Help: setting.help,
+		})
+	}
+	return findings
+}
+
+const (
+	day = 24 * time.Hour
+	// expiryWarning is how long before its expiration a certificate is reported. The alert
+	// StarlingCertificateExpires and starling cert show use the same threshold.
+	expiryWarning = 14 * day
+	// renewalGrace is how long a renewal may be overdue before it is reported. Nodes retry twice a
+	// minute, so this covers a restart of the nodes that have the CA key.
+	renewalGrace = time.Hour
+)
+
+func checkCertificates(s *clusterState) []Finding { return certificateFindings(s.status) }
+
+// certificateFindings reports the CAs and node certificates that are about to expire, and the
+// certificates whose automatic renewal is overdue.
+func certificateFindings(s *client.Status) (findings []Finding) {
+	nodesByCAExpiry := map[int64][]string{}
+	for _, n := range s.Nodes {
+		c := n.Security
+		if c == nil || c.CertificateExpires.IsZero() {
+			continue
+		}
+		if c.CAExpires.Sub(s.Time) < expiryWarning {
+			nodesByCAExpiry[c.CAExpires.Unix()] = append(nodesByCAExpiry[c.CAExpires.Unix()], n.Name)
+		}
+		f := expiryFinding("the certificate of "+n.Name, c.CertificateExpires, s.Time)
+		switch {
+		case !c.CertificateExpires.Before(c.CAExpires): // only a new CA can extend the certificate
+		case !c.CertificateRenews.IsZero() && s.Time.Sub(c.CertificateRenews) > renewalGrace:
+			f.Message += ", and its automatic renewal is overdue"
+			f.Help = "see the log of " + n.Name + " for the reason; renewal needs a running node that has ca.key"
+			findings = append(findings, f)
+		case c.CertificateExpires.Sub(s.Time) < expiryWarning:
+			f.Help = "run starling cert node " + n.Name + " or use your own CA, " +
+				"and copy the new certificate and key to the node's --certs directory"
+			findings = append(findings, f)
+		}
+	}
+	for _, expires := range slices.Sorted(maps.Keys(nodesByCAExpiry)) {
+		f := expiryFinding("the CA certificate of "+joinNames(nodesByCAExpiry[expires]), time.Unix(expires, 0), s.Time)
+		f.Help = "rotate the CA, as described in docs/operate/security.md#rotate-the-ca"
+		findings = append(findings, f)
+	}
+	return findings
+}
+
+// expiryFinding returns a finding, without advice, that states when a certificate expires.
+func expiryFinding(subject string, expires, now time.Time) Finding {
+	date := expires.UTC().Format(time.RFC3339)
+	left := expires.Sub(now)
+	if left <= 0 {
+		return Finding{State: StateFail, Message: subject + " expired at " + date}
+	}
+	in := humanize.Plural(int(left/day), "day", "days")
+	if left < 2*day {
+		in = humanize.Duration(left.Round(time.Second))
+	}
+	return Finding{State: StateWarn, Message: subject + " expires in " + in + " (" + date + ")"}
+}

@@ -1,0 +1,43 @@
+package cluster
+
+import (
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/ring"
+)
+
+// storageFailureRetention is how long a storage failure is reported.
+const storageFailureRetention = time.Hour
+
+// storageFailures records which nodes recently stopped after a storage failure. Such a node exits
+// before its metrics can be scraped, so its peers and its next process report the failure.
+type storageFailures struct {
+	mu sync.Mutex
+	at map[ring.NodeID]time.Duration // readings of Options.MonotonicNow
+}
+
+// RecordStorageFailure records that a node, which may be the local one, has stopped after a
+// storage failure.
+func (v *View) RecordStorageFailure(id ring.NodeID) {
+	f := &v.storageFailures
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.at[id] = v.monotonicNow()
+}
+
+// StorageFailures returns the age of each storage failure of the last hour, by node name.
+func (v *View) StorageFailures() map[string]time.Duration {
+	f, ages := &v.storageFailures, map[string]time.Duration{}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id, at := range f.at {
+		name, age := v.Name(id), v.monotonicNow()-at
+		if age > storageFailureRetention {
+			delete(f.at, id)
+		} else if other, found := ages[name]; !found || age < other { // a replacement can reuse a name
+			ages[name] = age
+		}
+	}
+	return ages
+}

@@ -1,0 +1,121 @@
+package node_test
+
+import (
+	"fmt"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node/config"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestDiagnosticsDuringJoin adds a node whose streaming stalls, so that the rebalance commits while
+// the node lacks its data. It then lets the node finish.
+func TestDiagnosticsDuringJoin(t *testing.T) {
+	long.Test(t)
+	const joiner, partitions = 3, 64
+	c := besideOthers(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
+		if cfg.Partitions, cfg.RepairInterval = partitions, time.Second; i == joiner {
+			cfg.AutoJoin, cfg.TransferRate = true, 1
+		}
+	}})
+	for i := range 150 { // some partitions stay empty
+		c.put(0, &pb.PutRequest{
+			Key: key(fmt.Sprint(i), ""), Value: make([]byte, 2000), Options: &pb.WriteOptions{W: all},
+		})
+	}
+	c.awaitLowWatermarks()
+	c.Start(joiner)
+	c.Eventually("the rebalance commits", func() bool {
+		e := c.Node(joiner).Ring()
+		return e != nil && e.Number == 2
+	})
+	cl := c.Client()
+	lacking := func() (names []string) {
+		s, err := cl.Status(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, n := range s.Nodes {
+			if n.MissingRanges > 0 {
+				names = append(names, n.Name)
+			}
+		}
+		return names
+	}
+	c.Eventually("only the new node lacks data", func() bool {
+		return slices.Equal(lacking(), []string{c.Name(joiner)})
+	})
+	for i := range c.Size() {
+		if code, body := c.ask(i, "/readyz?settled"); (code == http.StatusOK) != (i != joiner) {
+			t.Errorf("%s: /readyz?settled returned %d: %s", c.Name(i), code, body)
+		}
+	}
+	if code, body := c.ask(joiner, "/readyz"); code != http.StatusOK {
+		t.Errorf("/readyz returned %d: %s", code, body)
+	}
+
+	c.Stop(joiner)
+	c.Configure(joiner, func(cfg *config.Config) { cfg.TransferRate = 0 })
+	c.bring(joiner)
+	c.Eventually("the new node is settled", func() bool {
+		code, _ := c.ask(joiner, "/readyz?settled")
+		return code == http.StatusOK && len(lacking()) == 0
+	})
+	for i := range joiner {
+		c.Eventually("the old owner deletes its ranges", func() bool {
+			return strings.Contains(c.Log(i), "finished deleting the token ranges")
+		})
+		if lines := regexp.MustCompile(`level=INFO.*no longer owns`).FindAllString(c.Log(i), -1); len(lines) != 2 {
+			t.Errorf("%s logged %d lines about the deletion, want 2", c.Name(i), len(lines))
+		}
+		// The lag of a partition that the node has given up would grow forever and trigger an alert.
+		_, metrics := c.ask(i, "/metrics")
+		if got := strings.Count(metrics, "\nstarling_watermark_age_seconds{"); got != partitions*3/4 {
+			t.Errorf("%s reports the lag of %d partitions, but owns %d", c.Name(i), got, partitions*3/4)
+		}
+	}
+}
+
+// awaitLowWatermarks waits until every partition has a low watermark on all of its owners.
+func (c *cluster) awaitLowWatermarks() {
+	c.t.Helper()
+	c.Eventually("every partition has a low watermark", func() bool {
+		e := c.Node(0).Ring()
+		for p := range e.Partitions() {
+			first, _ := e.PartitionRange(p)
+			for i := range 3 {
+				if c.Node(i).Floor(first) == 0 {
+					return false
+				}
+			}
+		}
+		return true
+	})
+}
+
+// TestDeathIsLoggedAsWarning checks the level at which a member logs a peer's graceful stop and a
+// peer's death.
+func TestDeathIsLoggedAsWarning(t *testing.T) {
+	long.Test(t)
+	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	for _, test := range []struct {
+		node         int
+		stop         func(int)
+		state, level string
+	}{{1, c.Stop, "left", "INFO"}, {2, c.Isolate, "dead", "WARN"}} {
+		test.stop(test.node)
+		line := regexp.MustCompile(
+			`level=(\w+) msg="peer state changed".* node=` + c.Name(test.node) + ` .*to=` + test.state)
+		c.Eventually("the change is logged", func() bool { return line.MatchString(c.Log(0)) })
+		if level := line.FindStringSubmatch(c.Log(0))[1]; level != test.level {
+			t.Errorf("the change to %s was logged at level %s, want %s", test.state, level, test.level)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package handoff
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/ring"
+)
+
+// Cluster is the part of a node's view of the cluster that a DataCheck uses.
+type Cluster interface {
+	Self() ring.NodeID
+	Snapshot() *metadata.Snapshot
+	MonotonicNow() time.Duration
+}
+
+// Replicas reports the local replicas that lack data.
+type Replicas interface {
+	// MissingRanges returns the number of token ranges that the node has not finished streaming.
+	MissingRanges() int
+	// RebuildingPartitions returns the number of replicas that the node is rebuilding.
+	RebuildingPartitions() int
+}
+
+// DataCheck is the part of /readyz?settled that reports whether this node has the data that it
+// owns. It fails for at most maxSettleWait after the node starts or becomes a member.
+//
+// Once a member has passed the check, it always passes. When a node leaves, all other members gain
+// ranges at the same time, and a readiness probe would otherwise take all of them out of service.
+type DataCheck struct {
+	cluster  Cluster
+	replicas Replicas
+
+	// memberSince is when the node became a member or started as one, on the monotonic clock. It is
+	// nil while the node is not a member.
+	memberSince atomic.Pointer[time.Duration]
+
+	mu        sync.Mutex
+	passedFor *time.Duration // the value of memberSince when the check passed
+	checkedAt time.Duration  // when cachedErr was computed, on the monotonic clock
+	cachedErr error
+}
+
+// ErrDataMissing is wrapped by the errors of DataCheck.Check. Its message reveals no details.
+var ErrDataMissing = errors.New("this node does not have all of its data yet")
+
+// NewDataCheck returns the check for a node that starts now.
+func NewDataCheck(c Cluster, r Replicas) *DataCheck { return &DataCheck{cluster: c, replicas: r} }
+
+// OnMetadataChange must be called once at the start and after each change to the cluster metadata.
+// It does not block.
+func (d *DataCheck) OnMetadataChange() {
+	if d.cluster.Snapshot().IsMember(d.cluster.Self()) {
+		d.memberSince.CompareAndSwap(nil, new(d.cluster.MonotonicNow()))
+	} else {
+		d.memberSince.Store(nil)
+	}
+}
+
+// Check returns an error while the node is streaming or rebuilding replicas.
+func (d *DataCheck) Check() error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	since, now := d.memberSince.Load(), d.cluster.MonotonicNow()
+	if since == nil || since == d.passedFor || now-*since > maxSettleWait {
+		return nil
+	}
+	if d.cachedErr == nil || now-d.checkedAt >= settleCacheTTL {
+		if d.cachedErr, d.checkedAt = d.checkReplicas(), now; d.cachedErr == nil {
+			d.passedFor = since
+		}
+	}
+	return d.cachedErr
+}
+
+func (d *DataCheck) checkReplicas() error {
+	if n := d.replicas.MissingRanges(); n > 0 {
+		return fmt.Errorf("%w (token ranges left to stream: %d)", ErrDataMissing, n)
+	}
+	if n := d.replicas.RebuildingPartitions(); n > 0 {
+		return fmt.Errorf("%w (partitions left to rebuild: %d)", ErrDataMissing, n)
+	}
+	return nil
+}

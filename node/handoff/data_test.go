@@ -1,0 +1,63 @@
+package handoff
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/ring"
+)
+
+// nodeState implements Cluster and Replicas with values that a test sets.
+type nodeState struct {
+	snap                metadata.Snapshot
+	now                 time.Duration
+	missing, rebuilding int
+}
+
+func (n *nodeState) Self() ring.NodeID            { return ring.NodeID{1} }
+func (n *nodeState) Snapshot() *metadata.Snapshot { return &n.snap }
+func (n *nodeState) MonotonicNow() time.Duration  { return n.now }
+func (n *nodeState) MissingRanges() int           { return n.missing }
+func (n *nodeState) RebuildingPartitions() int    { return n.rebuilding }
+
+func TestDataCheck(t *testing.T) {
+	layout, err := ring.Plan(ring.PlanInput{
+		Members: []ring.Member{{ID: ring.NodeID{1}, Zone: "a", Weight: 1}}, Partitions: 16, Replicas: 1,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	type step struct {
+		at                  time.Duration
+		member              bool
+		missing, rebuilding int
+		fails               bool
+	}
+	const minute, hour = time.Minute, time.Hour
+	for name, steps := range map[string][]step{
+		"streaming ends":    {{0, true, 2, 0, true}, {minute, true, 1, 0, true}, {2 * minute, true, 0, 0, false}},
+		"a rebuild ends":    {{0, true, 0, 3, true}, {minute, true, 0, 0, false}},
+		"streaming stalls":  {{0, true, 2, 0, true}, {10 * minute, true, 2, 0, true}, {11 * minute, true, 2, 0, false}},
+		"a later rebalance": {{0, true, 0, 0, false}, {minute, true, 5, 0, false}},
+		"a late join": {
+			{0, false, 0, 0, false}, {hour, true, 2, 0, true}, {hour + 10*minute, true, 2, 0, true},
+			{hour + 11*minute, true, 2, 0, false},
+		},
+		"a second join": {{0, true, 0, 0, false}, {minute, false, 0, 0, false}, {hour, true, 2, 0, true}},
+	} {
+		n := &nodeState{}
+		check := NewDataCheck(n, n)
+		for _, s := range steps {
+			n.now, n.missing, n.rebuilding, n.snap.Epoch = s.at, s.missing, s.rebuilding, nil
+			if s.member {
+				n.snap.Epoch = ring.Genesis(layout)
+			}
+			check.OnMetadataChange()
+			if err := check.Check(); errors.Is(err, ErrDataMissing) != s.fails {
+				t.Errorf("%s: at %v, got %v, want failure: %t", name, s.at, err, s.fails)
+			}
+		}
+	}
+}

@@ -1,0 +1,38 @@
+//go:build unix
+
+package proctest
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestSecurityWarnings asks the first node about a second node that has --auth off and a third
+// whose certificate is about to expire. The first two nodes renew their own certificates.
+func TestSecurityWarnings(t *testing.T) {
+	long.Test(t)
+	c := prepare(t, Options{Nodes: 3})
+	certs := c.makeCerts("init", "--cluster", c.Name)
+	for i, args := range [][]string{
+		{"--certs", certs},
+		{"--certs", certs, "--auth", "off"},
+		{"--certs", c.makeCerts("node", "n3", "--dir", certs, "--days", "5")},
+	} {
+		c.Node(i).Args = append(c.Node(i).Args, args...)
+	}
+	c.Restart(c.All()...)
+	for _, command := range []string{"status", "doctor"} {
+		var out string
+		c.Within(WaitTimeout, command+" warns and succeeds", func() bool {
+			var err error
+			out, err = c.starling(command, "--cert-dir", certs)
+			return err == nil && strings.Contains(out, "(--auth) (off: n2; on: n1, n3)") &&
+				strings.Contains(out, "the certificate of n3 expires in 4 days")
+		}, func() string { return out })
+		if strings.Count(out, "expires") != 1 || strings.Count(out, "differ") != 1 {
+			t.Errorf("%s printed other warnings:\n%s", command, out)
+		}
+	}
+}
