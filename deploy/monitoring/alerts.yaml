@@ -42,7 +42,10 @@ groups:
 
       # Nodes
       - alert: StarlingNodesDown
-        expr: count by (job) (up{job="starling"} == 0) > 1
+        # Service discovery can drop a node that is down, so the nodes' own view counts too.
+        expr: |
+          count by (job) (up{job="starling"} == 0) > 1
+            or min by (job) (sum by (job, instance) (starling_peers{state=~"dead|left"})) > 1
         for: 1m
         labels: {severity: page}
         annotations:
@@ -56,11 +59,11 @@ groups:
           summary: 'Node {{ $labels.instance }} is down or unreachable'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingnodedown
       - alert: StarlingMemberDead
-        expr: max by (job) (starling_peers{state="dead"}) > 0
+        expr: max by (job) (starling_peers{state=~"dead|left"}) > 0
         for: 10m
         labels: {severity: ticket}
         annotations:
-          summary: 'A cluster member has been marked dead by its peers'
+          summary: 'A cluster member is dead or has stopped, according to its peers'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingmemberdead
       - alert: StarlingNotReady
         expr: starling_ready == 0
@@ -92,17 +95,24 @@ groups:
           summary: 'Node {{ $labels.instance }} is rejecting writes because its disk is full'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfull
       - alert: StarlingDiskFullSoon
-        expr: predict_linear(starling_disk_free_bytes[6h], 86400) < 0 and starling_disk_free_bytes > 0
-        for: 1h
+        # The shorter window ends the alert when growth stops, such as after an import.
+        expr: |
+          predict_linear(starling_disk_free_bytes[6h], 86400) < 0
+            and predict_linear(starling_disk_free_bytes[1h], 86400) < 0 and starling_disk_free_bytes > 0
+        for: 2h
         labels: {severity: ticket}
         annotations:
           summary: 'The disk of node {{ $labels.instance }} is projected to fill within a day'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfullsoon
       - alert: StarlingStorageFailed
-        expr: max_over_time(starling_storage_failed[10m]) == 1
+        # The node usually exits before it is scraped. Its peers report the failure, and so does the
+        # node after a restart. Older releases report only starling_storage_failed.
+        expr: |
+          min by (job, member) (starling_storage_failure_age_seconds) < 600
+            or on (job) max_over_time(starling_storage_failed[10m]) == 1
         labels: {severity: ticket}
         annotations:
-          summary: 'Node {{ $labels.instance }} stopped after a disk error'
+          summary: 'Node {{ or $labels.member $labels.instance }} stopped after a disk error'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingstoragefailed
       - alert: StarlingDiskSlow
         expr: rate(starling_storage_fsync_seconds_total[5m]) / rate(starling_storage_fsyncs_total[5m]) > 0.05
@@ -112,13 +122,17 @@ groups:
           summary: 'Average fsync latency on node {{ $labels.instance }} is {{ $value | humanizeDuration }}'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskslow
       - alert: StarlingCompactionLate
-        expr: min_over_time(starling_storage_l0_files[10m]) > 20
+        expr: starling_storage_l0_files > 20
+        for: 10m
         labels: {severity: ticket}
         annotations:
           summary: 'Compaction on node {{ $labels.instance }} is not keeping up with writes'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingcompactionlate
       - alert: StarlingRecordsDamaged
-        expr: increase(starling_scrub_damaged_total[1d]) > 0
+        # increase() misses the records that a node finds between its start and its first scrape.
+        expr: |
+          increase(starling_scrub_damaged_total[1d]) > 0
+            or starling_scrub_damaged_total > 0 and time() - process_start_time_seconds < 86400
         labels: {severity: ticket}
         annotations:
           summary: 'Corrupt records were found on node {{ $labels.instance }}'
@@ -159,27 +173,35 @@ groups:
           summary: 'Replicas on node {{ $labels.instance }} were last confirmed to be in sync {{ $value | humanizeDuration }} ago'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingreplicasnotcompared
       - alert: StarlingMoveStands
+        # A new owner can still be streaming after the rebalance has committed. The offset excludes
+        # nodes with less than an hour of samples.
         expr: |
-          min_over_time(starling_ring_moving[1h]) == 1 and on (job) sum by (job) (increase(starling_transfer_bytes_total[10m])) == 0
+          (min_over_time(starling_ring_moving[1h]) == 1 or min_over_time(starling_transfer_ranges_missing[1h]) > 0)
+            and starling_ring_moving offset 1h
+            and on (job) sum by (job) (increase(starling_transfer_bytes_total[10m])) == 0
         for: 10m
         labels: {severity: ticket}
         annotations:
           summary: 'A rebalance has been running for over an hour and is no longer streaming data'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingmovestands
 
-      # Access
+      # Access. Nodes renew their own certificates 30 days before expiry. The metrics are 0 without TLS.
       - alert: StarlingCertificateExpiresSoon
-        expr: starling_certificate_expires_seconds < 3 * 86400 and starling_certificate_expires_seconds != 0
+        expr: |
+          (starling_ca_expires_seconds != 0) < starling_certificate_expires_seconds < 3 * 86400
+            or (starling_certificate_expires_seconds != 0) < 3 * 86400
         labels: {severity: page}
         annotations:
-          summary: 'The certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          summary: 'The certificate or CA of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingcertificateexpiressoon
       - alert: StarlingCertificateExpires
-        expr: starling_certificate_expires_seconds < 14 * 86400 and starling_certificate_expires_seconds != 0
+        expr: |
+          (starling_ca_expires_seconds != 0) < starling_certificate_expires_seconds < 14 * 86400
+            or (starling_certificate_expires_seconds != 0) < 14 * 86400
         for: 1h
         labels: {severity: ticket}
         annotations:
-          summary: 'The certificate of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          summary: 'The certificate or CA of node {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingcertificateexpires
       - alert: StarlingAuditDropped
         expr: increase(starling_audit_dropped_total[10m]) > 0
@@ -224,7 +246,8 @@ groups:
           summary: 'Node {{ $labels.instance }} has {{ $value | humanize1024 }}B of changes waiting for upload to the archive'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingspoolfills
       - alert: StarlingBaseOld
-        expr: min_over_time(starling_archive_base_age_seconds[1h]) > 2 * 86400
+        expr: starling_archive_base_age_seconds > 2 * 86400
+        for: 1h # a node that takes over a partition reports a high age until its first full backup
         labels: {severity: ticket}
         annotations:
           summary: 'The latest full backup of a partition is {{ $value | humanizeDuration }} old, which slows restores'

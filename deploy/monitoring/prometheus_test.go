@@ -148,7 +148,8 @@ var grouped = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 
 // labelsExist: a label in "by (…)" that a metric doesn't have changes nothing, and nobody notices.
 func (w *watched) labelsExist() {
-	known := map[string]bool{"job": true, "instance": true, "name": true, "target": true} // a healthy cluster keeps no hints, which have a target
+	// A healthy cluster has no hints (label target) and no storage failures (label member).
+	known := map[string]bool{"job": true, "instance": true, "name": true, "target": true, "member": true}
 	for _, label := range []string{"le", "verb", "state", "version"} {
 		values, err := w.ask(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
 		known[label] = err == nil && len(values) == 1

@@ -1,0 +1,179 @@
+//go:build unix
+
+package monitoring_test
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/probe"
+	"github.com/starling-db/starling/test/proctest"
+)
+
+// recorder scrapes real nodes for a replay of all alert rules.
+type recorder struct {
+	replay
+	t       *testing.T
+	c       *proctest.Cluster
+	used    map[string]bool // the metrics that the rules use
+	scrapes int
+}
+
+func newRecorder(t *testing.T, c *proctest.Cluster) *recorder {
+	r := &recorder{t: t, c: c, used: map[string]bool{"up": true}}
+	r.replay = replay{name: "recorded", step: minute, samples: map[string][]float64{}}
+	for _, rule := range alerts(t).Groups[0].Rules {
+		for _, name := range metricName.FindAllString(rule.Expr, -1) {
+			r.used[name] = true
+		}
+	}
+	return r
+}
+
+// phase scrapes the nodes once and extends the samples over some minutes, during which the age of
+// a storage failure grows. It returns the indexes of the first and last sample.
+func (r *recorder) phase(minutes int) (first, last int) {
+	first, r.scrapes = r.scrapes, r.scrapes+minutes
+	for _, n := range r.c.Servers {
+		metrics := map[string]float64{"up": 0}
+		if n.Running() {
+			var err error
+			if metrics, err = probe.Metrics(r.t.Context(), n); err != nil {
+				r.t.Fatal(err)
+			}
+			metrics["up"] = 1
+		}
+		for series, v := range metrics {
+			name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
+			if !r.used[name] {
+				continue
+			}
+			series = fmt.Sprintf(`%s{job="starling",instance=%q,%s}`, name, n.Name, labels)
+			values, step := padded(r.samples[series], first), 0.0
+			if name == "starling_storage_failure_age_seconds" {
+				if step = 60; !math.IsNaN(values[first-1]) {
+					v = values[first-1] + step
+				}
+			}
+			r.samples[series] = append(values, ramp(v, step, minutes)...)
+		}
+	}
+	for series, values := range r.samples {
+		r.samples[series] = padded(values, r.scrapes)
+	}
+	return first, r.scrapes - 1
+}
+
+func padded(values []float64, n int) []float64 { return append(values, hold(absent, n-len(values))...) }
+
+// expectAfter records a phase, and requires that exactly the given alerts fire at its end.
+func (r *recorder) expectAfter(minutes int, alerts ...string) {
+	_, last := r.phase(minutes)
+	r.expect(last, last, alerts...)
+}
+
+// awaitMetric waits until a series of node i has a value of at least 1.
+func (r *recorder) awaitMetric(i int, series string) {
+	r.t.Helper()
+	r.c.Within(proctest.WaitTimeout, series, func() bool {
+		metrics, _ := probe.Metrics(r.t.Context(), r.c.Node(i)) // a failed scrape is retried
+		return metrics[series] >= 1
+	})
+}
+
+// failStorage makes the storage of node i fail by moving its database, waits for the node to exit,
+// and moves the database back.
+func (r *recorder) failStorage(i int) {
+	n := r.c.Node(i)
+	db := filepath.Join(n.Dir, "db")
+	if err := os.Rename(db, db+".moved"); err != nil {
+		r.t.Fatal(err)
+	}
+	if code, err := n.Wait(proctest.WaitTimeout); err != nil || code != 1 {
+		r.t.Fatalf("%s exited with code %d, %v; want code 1", n.Name, code, err)
+	}
+	if err := os.Rename(db+".moved", db); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *recorder) restart(nodes ...int) {
+	r.c.Restart(nodes...)
+	r.c.WaitReady()
+}
+
+func (r *recorder) starling(args ...string) {
+	cmd := exec.CommandContext(r.t.Context(), r.c.Binary, args...)
+	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+r.c.Node(0).Client)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		r.t.Fatalf("starling %q: %v: %s", args, err, out)
+	}
+}
+
+// TestAlertsOnRealCluster evaluates all rules on the metrics of real nodes as they restart, stop,
+// die, lose their storage and fill their disks.
+func TestAlertsOnRealCluster(t *testing.T) {
+	long.Test(t)
+	c := proctest.New(t, proctest.Options{Nodes: 3})
+	r := newRecorder(t, c)
+	r.phase(70)
+	r.starling("bench", "--load-only", "--items", "200")
+	r.phase(1)
+	c.Terminate(proctest.WaitTimeout, 2)
+	r.starling("set", "hinted", "value")
+	r.phase(2)
+	r.restart(2)
+	_, last := r.phase(30)
+	r.expect(0, last)
+
+	c.Terminate(proctest.WaitTimeout, 2)
+	r.expectAfter(15, "StarlingNodeDown", "StarlingMemberDead")
+	c.Kill9(1)
+	r.expectAfter(3, "StarlingNodeDown", "StarlingMemberDead", "StarlingNodesDown")
+	r.restart(1, 2)
+	r.expectAfter(15)
+
+	r.failStorage(2)
+	r.awaitMetric(0, `starling_storage_failure_age_seconds{member="n3"}`)
+	r.expectAfter(2, "StarlingStorageFailed")
+	r.restart(2)
+	r.expectAfter(15)
+
+	c.Terminate(proctest.WaitTimeout, 1)
+	args := c.Node(1).Args
+	c.Node(1).Args = append(args[:len(args):len(args)], "--disk-reserve", "1000000GiB")
+	r.restart(1)
+	r.expectAfter(2, "StarlingDiskFull")
+	c.Terminate(proctest.WaitTimeout, 1)
+	c.Node(1).Args = args
+	r.restart(1)
+	r.expectAfter(2)
+	runReplays(t, &r.replay)
+}
+
+// TestStorageFailureWithoutPeers checks that a node reports its storage failure after a restart,
+// and only after the first restart.
+func TestStorageFailureWithoutPeers(t *testing.T) {
+	long.Test(t)
+	c := proctest.New(t, proctest.Options{Nodes: 1})
+	r := newRecorder(t, c)
+	r.expectAfter(5)
+	r.failStorage(0)
+	r.phase(1)
+	r.restart(0)
+	r.expectAfter(2, "StarlingStorageFailed")
+	r.expectAfter(15)
+	c.Terminate(time.Minute, 0)
+	r.phase(1)
+	r.restart(0)
+	r.expectAfter(2)
+	runReplays(t, &r.replay)
+}
