@@ -3,6 +3,7 @@ package lease
 import (
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/starling-db/starling/client"
 )
@@ -69,10 +70,14 @@ func (e *LostError) Unwrap() error { return e.Err }
 
 func describeHolder(i *Info) string {
 	text := fmt.Sprintf(" with token %016x", i.Token)
-	if i.Label != "" {
-		text = " by " + i.Label + text
+	if i.Label == "" {
+		return text
 	}
-	return text
+	// Another client chose the label, and the message may be printed on a terminal or in a log.
+	if quoted := strconv.Quote(i.Label); quoted != `"`+i.Label+`"` {
+		return " by " + quoted + text
+	}
+	return " by " + i.Label + text
 }
 
 // invalidArgumentError reports an invalid option. It matches client.ErrInvalidArgument.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // bootstrapFindings returns the findings for a cluster that has not been bootstrapped: the reason
@@ -167,7 +168,8 @@ func checkReplicas(s *clusterState) (findings []Finding) {
 			findings = append(findings, Finding{
 				State:   StateWarn,
 				Message: "bucket " + b.Name + " has a replication factor of 1, so a single disk failure loses data",
-				Help:    "run starling cluster replicas " + b.Name + " 3, then run starling cluster plan",
+				Help: "run starling cluster replicas " + shellquote.Positional(b.Name, "3") +
+					", then run starling cluster plan",
 			})
 		}
 	}
@@ -265,7 +267,8 @@ func checkReplicaSync(s *clusterState) (findings []Finding) {
 			}
 			findings = append(findings, Finding{
 				State: state, Message: n.Name + ": " + f.String(),
-				Help: "for details on each partition, run starling status --partitions --addr " + n.ClientAddr,
+				Help: "for details on each partition, run starling status --partitions --addr " +
+					shellquote.Word(n.ClientAddr),
 			})
 		}
 	}

@@ -24,6 +24,7 @@ var layers = []layer{
 	{"internal/heap", 0, nil},
 	{"internal/merkle", 0, nil},
 	{"internal/rows", 0, nil},
+	{"internal/shellquote", 0, nil},
 	{"internal/spawn", 0, nil},
 	{"internal/strict", 0, nil},
 	{"internal/sysmem", 0, nil},
@@ -73,7 +74,7 @@ var layers = []layer{
 	}},
 	{"internal/security/auth", 3, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/metadata", "internal/security/identity",
-		"internal/security/keyring", "internal/security/secret", "internal/workers",
+		"internal/security/keyring", "internal/security/secret", "internal/shellquote", "internal/workers",
 	}},
 	{"internal/transport", 3, []string{
 		"proto", "internal/backoff", "internal/security/tlsconn", "internal/transport/frames",
@@ -111,7 +112,7 @@ var layers = []layer{
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
-		"internal/heap", "internal/sysmem",
+		"internal/heap", "internal/shellquote", "internal/sysmem",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
@@ -123,17 +124,19 @@ var layers = []layer{
 	{"client/typed", 9, []string{"client"}},
 	{"internal/humanize", 9, []string{"client"}},
 
-	{"internal/doctor", 10, []string{"client", "internal/humanize"}},
+	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
 	// The console is a client of its node. The binary passes it in through node.Options.
 	{"node/console", 11, []string{"internal/doctor", "client", "ring", "internal/humanize"}},
 	{"examples", 10, []string{"client", "lease"}},
 
 	// The packages that all commands share must not depend on a command or on the server.
-	{"internal/cli/render", 11, []string{"client", "lease", "internal/doctor", "internal/humanize"}},
+	{"internal/cli/render", 11, []string{
+		"client", "lease", "internal/doctor", "internal/humanize", "internal/shellquote",
+	}},
 	{"internal/cli/cmdenv", 12, []string{
 		"client", "lease", "internal/cli/render", "internal/security/identity", "internal/security/secret",
-		"internal/workers",
+		"internal/shellquote", "internal/workers",
 	}},
 	{"internal/cli/cmdflag", 13, []string{
 		"client", "internal/cli/cmdenv", "internal/cli/render", "internal/timespan", "internal/timestamp",
@@ -144,7 +147,7 @@ var layers = []layer{
 		"internal/backup/maintenance", "internal/backup/store", "internal/bench", "internal/doctor",
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
-		"internal/timespan", "internal/workers", "internal/kube",
+		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 func drillCommand(env *cmdenv.Env) *cobra.Command {
@@ -79,7 +80,8 @@ func dropTempBucket(ctx context.Context, c *client.Client, bucket string) error 
 	if err == nil || errors.Is(err, client.ErrUnknownBucket) {
 		return nil
 	}
-	return fmt.Errorf("failed to drop the drill's temporary bucket (run starling bucket drop %s): %w", bucket, err)
+	return fmt.Errorf("failed to drop the drill's temporary bucket (run starling bucket drop %s): %w",
+		shellquote.Positional(bucket), err)
 }
 
 func drillRow(d client.Drill) []any {

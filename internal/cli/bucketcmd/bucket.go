@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // New returns the bucket command.
@@ -101,8 +102,8 @@ restore drills, by the metrics and by starling backup status.`,
 				}
 				if datacenters != nil {
 					return cmdenv.Usagef("cannot set replicas per datacenter when creating a bucket: "+
-						"create it with -n %d, then run starling cluster replicas %s %s",
-						n, args[0], f.replicas)
+						"create it with -n %d, then run starling cluster replicas %s",
+						n, shellquote.Positional(args[0], f.replicas))
 				}
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {

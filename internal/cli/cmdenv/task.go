@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // AwaitTask shows a progress bar until a task ends. If the user interrupts the wait, AwaitTask
@@ -19,12 +20,13 @@ func (env *Env) AwaitTask(
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil {
 		bar.Finish()
 		env.Notef("The task continues in the background. Wait for it with starling task wait %s, "+
-			"or cancel it with starling task cancel %s", id, id)
+			"or cancel it with starling task cancel %[1]s", shellquote.Positional(id))
 		return nil, &SilentError{Code: ExitFailed}
 	}
 	if err != nil && !errors.Is(err, client.ErrUnknownTask) {
 		bar.Finish()
-		env.Notef("The task may still be running. To see its state, run starling task show %s", id)
+		env.Notef("The task may still be running. To see its state, run starling task show %s",
+			shellquote.Positional(id))
 	}
 	return t, err
 }

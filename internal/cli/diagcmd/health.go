@@ -26,6 +26,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
+	"github.com/starling-db/starling/internal/shellquote"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 )
@@ -205,7 +206,8 @@ func probeGRPC(ctx context.Context, addr string, tlsConfig *tls.Config) (respons
 		return "", fmt.Errorf("%w from %s: %w", errNoResponse, addr, err)
 	}
 	if reply.GetStatus() != healthpb.HealthCheckResponse_SERVING {
-		return "", fmt.Errorf("the node at %s is not ready; to see why, run starling status --addr %s", addr, addr)
+		return "", fmt.Errorf("the node at %s is not ready; to see why, run starling status --addr %s",
+			addr, shellquote.Word(addr))
 	}
 	return "ready", nil
 }

@@ -1,13 +1,13 @@
 package itemcmd
 
 import (
-	"bytes"
 	"context"
 	"strings"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // commandLine builds a starling command line to suggest to the user. It consists of the subcommand
@@ -61,10 +61,7 @@ func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucke
 		}
 		if len(page.Items) > 0 {
 			words := append([]string{"starling query"}, clusterFlags(env)...)
-			if bytes.HasPrefix(key.Partition, []byte("-")) {
-				words = append(words, "--")
-			}
-			words = append(words, render.ShellQuote([]byte(bucket)), render.ShellQuote(key.Partition))
+			words = append(words, shellquote.Positional(bucket, string(key.Partition)))
 			return "The items with this partition key have sort keys. Use --sort to select an item. " +
 				"To list the items, run:\n  " + strings.Join(words, " ")
 		}

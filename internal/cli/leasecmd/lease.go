@@ -245,8 +245,8 @@ func showLeases(env *cmdenv.Env, list ...lease.Info) error {
 	}
 	t := render.NewTable("LEASE", "TOKEN", "HOLDER", "TTL", "SINCE", "EXPIRES")
 	for _, i := range list {
-		t.Add(i.Name, humanize.Hex(i.Token), cmp.Or(i.Label, "-"), i.TTL, humanize.Time(i.Since),
-			humanize.Time(i.Expires))
+		t.Add(humanize.Printable([]byte(i.Name)), humanize.Hex(i.Token),
+			humanize.Printable([]byte(cmp.Or(i.Label, "-"))), i.TTL, humanize.Time(i.Since), humanize.Time(i.Expires))
 	}
 	t.Write(env.Stdout, nil)
 	return nil

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // checkFullyRevoked checks that a revocation was complete. It returns an error if the named user or
@@ -67,13 +67,12 @@ func matchesBucket(pattern, bucket string) bool {
 
 // revokeCommandLine returns the command line that revokes a grant.
 func revokeCommandLine(g client.Grant) string {
-	line := "starling user revoke " + render.ShellQuote([]byte(g.To)) +
-		" " + render.ShellQuote([]byte(permissionText(g)))
+	var flags []string
 	if g.Bucket != "" {
-		line += " --bucket " + render.ShellQuote([]byte(g.Bucket))
+		flags = append(flags, "--bucket", g.Bucket)
 	}
 	if len(g.Prefix) > 0 {
-		line += " --prefix " + render.ShellQuote(g.Prefix)
+		flags = append(flags, "--prefix", string(g.Prefix))
 	}
-	return line
+	return shellquote.Command("starling user revoke", []string{g.To, permissionText(g)}, flags...)
 }

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/starling-db/starling/internal/shellquote"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -76,8 +77,9 @@ func (b Bucket) checkQuorums(n int) error {
 func (v *View) toResize(c *pb.RingChange, next *ring.Layout) (ring.Resize, error) {
 	b, err := v.findBucket(c)
 	if err != nil {
-		return ring.Resize{}, refusef("bucket %s was dropped after its replication factor change was staged; unstage the change (starling cluster unstage bucket/%s)",
-			c.GetBucket(), c.GetBucket())
+		return ring.Resize{}, refusef("bucket %s was dropped after its replication factor change was staged; "+
+			"unstage the change (starling cluster unstage %s)",
+			c.GetBucket(), shellquote.Word("bucket/"+c.GetBucket()))
 	}
 	if n := int(c.GetN()); n > len(next.Members()) {
 		return ring.Resize{}, refusef("bucket %s cannot have %d replicas because the cluster would have only %d nodes",

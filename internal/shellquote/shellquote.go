@@ -1,0 +1,72 @@
+// Package shellquote quotes the arguments of command lines that are suggested to the user.
+package shellquote
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+	"unicode/utf8"
+)
+
+// Word quotes s as one shell argument. It uses no quotes if none are needed, and single quotes for
+// other printable text. If s contains unprintable characters, it uses $'...' with hex escapes, so
+// the result is always safe to print on a terminal. No quoting can pass a NUL byte to a command.
+func Word(s string) string {
+	safe, printable := s != "", utf8.ValidString(s)
+	for _, r := range s {
+		safe = safe && isShellSafe(r)
+		printable = printable && unicode.IsPrint(r)
+	}
+	switch {
+	case safe:
+		return s
+	case printable:
+		return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
+	}
+	var quoted strings.Builder
+	for _, c := range []byte(s) {
+		if c >= ' ' && c <= '~' && c != '\'' && c != '\\' {
+			quoted.WriteByte(c)
+		} else {
+			fmt.Fprintf(&quoted, `\x%02x`, c)
+		}
+	}
+	return "$'" + quoted.String() + "'"
+}
+
+// Positional quotes the positional arguments of a command. If one of them would be parsed as a
+// flag, the result starts with "--", so the command's flags must precede it.
+func Positional(args ...string) string {
+	var words []string
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		words = append(words, "--")
+	}
+	for _, arg := range args {
+		words = append(words, Word(arg))
+	}
+	return strings.Join(words, " ")
+}
+
+// Command returns the command line that consists of command, which is not quoted, the positional
+// arguments and the flags. Each flag name and each flag value is one element of flags.
+func Command(command string, args []string, flags ...string) string {
+	var quotedFlags strings.Builder
+	for _, flag := range flags {
+		quotedFlags.WriteString(" " + Word(flag))
+	}
+	positional := Positional(args...)
+	if strings.HasPrefix(positional, "-- ") {
+		return command + quotedFlags.String() + " " + positional
+	}
+	return command + " " + positional + quotedFlags.String()
+}
+
+// isShellSafe reports whether r needs no quoting in any shell.
+func isShellSafe(r rune) bool {
+	switch {
+	case r >= 'a' && r <= 'z', r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+		return true
+	}
+	return strings.ContainsRune("-_.,:/@%+=", r)
+}

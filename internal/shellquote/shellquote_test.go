@@ -1,0 +1,32 @@
+package shellquote
+
+import (
+	"os/exec"
+	"testing"
+)
+
+func TestShellWords(t *testing.T) {
+	bash, err := exec.LookPath("bash")
+	if err != nil {
+		t.Skip("no bash to ask")
+	}
+	for _, word := range []string{
+		"plain-1.2_x:/@%+=,", "", "two words", "it's", "$HOME `id` \"x\" \\", "é☃", "tab\tnl\n'q'\\",
+		"\xff\x01z", "-", "*?[a]{b,c}~#!",
+	} {
+		out, err := exec.Command(bash, "-c", "printf %s "+Word(word)).Output()
+		if err != nil || string(out) != word {
+			t.Errorf("%q becomes %s, which is %q to a shell (%v)", word, Word(word), out, err)
+		}
+	}
+}
+
+func TestPositional(t *testing.T) {
+	for want, args := range map[string][]string{
+		"carts 3": {"carts", "3"}, "'my carts' 3": {"my carts", "3"}, "-- '--force;' 3": {"--force;", "3"},
+	} {
+		if got := Positional(args...); got != want {
+			t.Errorf("Positional(%q) = %s, want %s", args, got, want)
+		}
+	}
+}
