@@ -1,7 +1,6 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"io"
@@ -161,15 +160,13 @@ func (s *changeStream) yieldExistingItems(
 	// A quorum read sees all writes that precede the feed, regardless of the bucket's default
 	// level.
 	opts := append(append([]CallOption{R(Quorum)}, s.rawCallOpts...), WithResolver(nil))
-	for page, err := range s.client.Scan(ctx, s.bucket, ScanOptions{}, opts...) {
+	for page, err := range s.client.Scan(ctx, s.bucket, ScanOptions{Prefix: s.options.Prefix}, opts...) {
 		if err != nil {
 			return false, err
 		}
 		var changes Changes
 		for _, item := range page.Items {
-			if bytes.HasPrefix(item.Key.Partition, s.options.Prefix) {
-				changes.Events = append(changes.Events, Event{Key: item.Key, Versions: item.Versions})
-			}
+			changes.Events = append(changes.Events, Event{Key: item.Key, Versions: item.Versions})
 		}
 		if len(changes.Events) > 0 && !yield(changes, nil) {
 			return false, nil

@@ -168,6 +168,9 @@ type Ring struct {
 	Buckets []Bucket
 	// Time is the current time on the responding node.
 	Time time.Time
+	// ClusterID is the 16-byte cluster ID. It is empty if the responding node is too old to report
+	// it.
+	ClusterID []byte
 }
 
 // RingNode holds the information that clients need to route requests to a node.
@@ -309,7 +312,7 @@ func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
 		return nil, &Error{Op: "ring", Code: codes.Internal, Message: "failed to decode the ring: " + err.Error()}
 	}
 	return &Ring{
-		Number: reply.Number, Epoch: t.epoch, Time: time.UnixMilli(reply.ServerTimeMs),
+		Number: reply.Number, Epoch: t.epoch, Time: time.UnixMilli(reply.ServerTimeMs), ClusterID: reply.ClusterId,
 		Buckets: mapSlice(reply.Buckets, bucketFromProto),
 		Nodes: mapSlice(reply.Nodes, func(n *pb.NodeAddress) RingNode {
 			return RingNode{

@@ -14,6 +14,9 @@ type Token struct {
 	text secret.Text
 	// Expires is the time after which nodes reject the token.
 	Expires time.Time
+	// ID identifies the token in the audit log and for [Client.RevokeToken]. It is not secret. It
+	// is empty if the issuing node is too old to report it.
+	ID string
 }
 
 // Text returns the secret, for use with [WithToken] or in an "Authorization: Bearer" header on the
@@ -32,7 +35,7 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 	if err != nil {
 		return Token{}, err
 	}
-	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs)}, nil
+	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
 }
 
 // CreateToken issues a token for user that is valid for ttl, at most 366 days. Users can create
@@ -40,8 +43,8 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 // that authenticates with a token cannot create one that outlives it.
 //
 // A token is invalidated early when the user's password changes, when all of the user's permissions
-// are revoked, or after [Client.ChangeKeys]. Possible errors include [ErrPermission] and
-// [ErrInvalidArgument].
+// are revoked, by [Client.RevokeToken], or after [Client.ChangeKeys]. Possible errors include
+// [ErrPermission] and [ErrInvalidArgument].
 //
 // Supported options: [Timeout].
 func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration, opts ...CallOption) (Token, error) {
@@ -51,7 +54,22 @@ func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration
 	if err != nil {
 		return Token{}, err
 	}
-	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs)}, nil
+	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
+}
+
+// RevokeToken invalidates one token and all tokens that were created with it, and returns its ID.
+// token is a [Token.ID] or a [Token.Text]. Revoking another user's token by its ID requires
+// [PermissionAdmin]. The revocation reaches all reachable nodes within seconds.
+//
+// RevokeToken fails without effect until all nodes run a release that supports it. Afterward, older
+// releases can no longer join the cluster. Possible errors include [ErrPermission] and
+// [ErrInvalidArgument].
+//
+// Supported options: [Timeout].
+func (c *Client) RevokeToken(ctx context.Context, token string, opts ...CallOption) (id string, err error) {
+	op := c.opts.tlsOnlyCall("revoke a token", kindRead, opts) // idempotent
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RevokeToken, &pb.RevokeTokenRequest{Token: token})
+	return reply.GetId(), err
 }
 
 // SetPassword sets a user's password, which must be 12 to 1,024 bytes long. An empty password

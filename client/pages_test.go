@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // stored is more than fits on one page of a server unless asked.
@@ -174,6 +175,37 @@ func TestScanIsLeftEarly(t *testing.T) {
 		fill(t, c)
 		for range c.Scan(t.Context(), bucket, client.ScanOptions{}) {
 			break
+		}
+	})
+}
+
+// Older nodes ignore the prefix of a scan, and count the other items toward its limit.
+func TestScanPrefixOnOlderNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 1)
+		c := open(t, cluster)
+		for i := range 40 {
+			if _, err := c.Put(t.Context(), bucket, client.NewKey(fmt.Sprint(i%4, ":", i), ""), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		cluster.Intercept(func(_ context.Context, _ string, request any) error {
+			if scan, ok := request.(*pb.ScanRequest); ok {
+				scan.Prefix = nil
+			}
+			return nil
+		})
+		for limit, want := range map[int]int{0: 10, 7: 7, 15: 10} {
+			got, prefix := 0, []byte("1:")
+			pages := c.Scan(t.Context(), bucket, client.ScanOptions{Prefix: prefix, Limit: limit})
+			for item, err := range client.Items(pages) {
+				if got++; err != nil || !bytes.HasPrefix(item.Key.Partition, prefix) {
+					t.Fatalf("limit %d: got %v, %v", limit, item.Key, err)
+				}
+			}
+			if got != want {
+				t.Errorf("limit %d: got %d items, want %d", limit, got, want)
+			}
 		}
 	})
 }

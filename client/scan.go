@@ -1,10 +1,12 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"iter"
+	"slices"
 
 	"google.golang.org/grpc"
 
@@ -19,6 +21,9 @@ type ScanOptions struct {
 	Limit int
 	// KeysOnly omits values and contexts from the results.
 	KeysOnly bool
+	// Prefix restricts the scan to partition keys with this prefix, and requires the read
+	// permission only on that prefix. The nodes still read the whole bucket.
+	Prefix []byte
 }
 
 // Scan returns an iterator over all items in a bucket, in pages. The order is the same on every
@@ -68,6 +73,9 @@ type scanStream struct {
 	cancel context.CancelFunc
 	// finished is true after the last page.
 	finished bool
+	// prefixIgnored is true if the stream has returned an item without the prefix, as older nodes
+	// do. Such items count toward the stream's limit, so the stream may end early.
+	prefixIgnored bool
 }
 
 // next returns the next page, io.EOF after the last, or the error that ended the scan.
@@ -84,11 +92,18 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
+	if reply == nil && r.prefixIgnored && r.options.Limit > 0 {
+		r.close()
+		return r.next(ctx)
+	}
 	if reply == nil {
 		r.finished = true
 		return Page{}, io.EOF
 	}
-	items := itemsFromProto(reply.GetItems())
+	items := slices.DeleteFunc(itemsFromProto(reply.GetItems()), func(item Item) bool {
+		return !bytes.HasPrefix(item.Key.Partition, r.options.Prefix)
+	})
+	r.prefixIgnored = r.prefixIgnored || len(items) < len(reply.GetItems())
 	page := Page{Items: items, Resume: reply.GetResumeToken(), Progress: reply.GetProgress()}
 	if !r.options.KeysOnly {
 		page.Items = r.client.opts.resolverFor(r.bucket, r.callOpts).resolveItems(op.opName, items)
@@ -120,7 +135,8 @@ func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.
 		ctx, r.cancel = context.WithCancel(scanCtx)
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
 			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(max(r.options.Limit, 0)),
-			KeysOnly: r.options.KeysOnly, Options: r.callOpts.readProto(r.client.opts.datacenter),
+			KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,
+			Options: r.callOpts.readProto(r.client.opts.datacenter),
 		})
 		if err != nil {
 			r.close()
@@ -146,5 +162,5 @@ func (r *scanStream) close() {
 	if r.cancel != nil {
 		r.cancel()
 	}
-	r.stream, r.cancel = nil, nil
+	r.stream, r.cancel, r.prefixIgnored = nil, nil, false
 }

@@ -21,6 +21,7 @@ func (n *Node) jobs() []job {
 		n.backup.Run,
 		func(ctx context.Context) { n.exposurePolicy.WarnLoop(ctx, n.status.Ready(), n.log) },
 		n.accessControl.Run,
+		n.accessControl.RunRevocationExpiry,
 		func(ctx context.Context) { n.sharedKeys.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.ProbeJoinersLoop(ctx, n.prober) },
 		func(ctx context.Context) {

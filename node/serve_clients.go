@@ -63,7 +63,7 @@ func newClientServer(
 		grpc.StreamInterceptor(gate.StreamInterceptor),
 	)
 	srv.RegisterService(gate.KVServiceDesc(), items)
-	pb.RegisterClusterServer(srv, cluster)
+	srv.RegisterService(gate.ClusterServiceDesc(), cluster)
 	s := &clientServer{Server: srv, health: health.NewServer(), kv: items}
 	healthpb.RegisterHealthServer(srv, s.health)
 	s.setServing(false)

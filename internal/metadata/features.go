@@ -44,8 +44,11 @@ const (
 	// change no stored data, so the cluster never requires this level.
 	FeatureBatches uint32 = 6
 
+	// FeatureTokenRevocation means that nodes store and enforce the revocations of single tokens.
+	FeatureTokenRevocation uint32 = 7
+
 	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureBatches
+	FeatureLevel = FeatureTokenRevocation
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
@@ -107,6 +110,12 @@ func (m *Manager) EnableTouchFeature(ctx context.Context) error {
 		return nil
 	}
 	return m.enableFeature(ctx, FeatureTouch)
+}
+
+// EnableTokenRevocation returns a *UnsupportedFeatureError unless all nodes enforce the revocations
+// of single tokens. After it has succeeded once, older nodes can no longer join.
+func (m *Manager) EnableTokenRevocation(ctx context.Context) error {
+	return m.enableFeature(ctx, FeatureTokenRevocation)
 }
 
 // CheckCompatible returns a *UnsupportedFeatureError if the node lacks a feature that the cluster

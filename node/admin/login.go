@@ -29,7 +29,8 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
-	return &pb.LoginResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli()}, nil
+	admission.AuditTokenID(ctx, token.ID)
+	return &pb.LoginResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}, nil
 }
 
 // CreateToken issues a bearer token for a user.
@@ -42,16 +43,43 @@ func (s *securityHandler) CreateToken(
 	}
 	// Clamp the TTL so that the conversion cannot overflow.
 	ttl := time.Duration(min(max(req.GetTtlMs(), 0), 2*auth.MaxTokenTTL.Milliseconds())) * time.Millisecond
-	if until := caller.Expires; !until.IsZero() && ttl <= auth.MaxTokenTTL && s.clock.WallTime().Add(ttl).After(until) {
+	now := s.clock.WallTime()
+	if until := caller.Expires; !until.IsZero() && ttl <= auth.MaxTokenTTL && now.Add(ttl).After(until) {
 		return nil, errForbidden("the new token must not outlive the token used to request it "+
 			"(the current token expires at %s); request a shorter lifetime, or connect with a certificate",
 			until.UTC().Format(time.RFC3339))
 	}
-	token, err := s.access.Manager().NewToken(req.GetUser(), s.clock.WallTime(), ttl)
+	token, err := s.access.Manager().NewChildToken(req.GetUser(), caller.Token.Reveal(), now, ttl)
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
-	return &pb.CreateTokenResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli()}, nil
+	admission.AuditTokenID(ctx, token.ID)
+	return &pb.CreateTokenResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}, nil
+}
+
+// RevokeToken invalidates one token and the tokens that were created with it.
+func (s *securityHandler) RevokeToken(
+	ctx context.Context, req *pb.RevokeTokenRequest,
+) (*pb.RevokeTokenResponse, error) {
+	caller, _, err := s.authorizeCredentialChange(ctx, pb.Cluster_RevokeToken_FullMethodName, req)
+	if err != nil {
+		return nil, err
+	}
+	manager := s.access.Manager()
+	id, err := manager.ResolveTokenID(req.GetToken(), s.clock.WallTime())
+	if err != nil {
+		return nil, loginRPCError(err)
+	}
+	admission.AuditTokenID(ctx, id)
+	if err := s.state.EnableTokenRevocation(ctx); err != nil { // older nodes would keep accepting the token
+		return nil, rpcerr.FromBucketError(fmt.Errorf("the token was not revoked: %w; "+
+			"to invalidate all of the user's tokens instead, change or remove the user's password", err))
+	}
+	byAdmin := manager.Permissions().Allows(caller.Name, auth.Requirement{Right: pb.Right_RIGHT_ADMIN})
+	if err := manager.RevokeToken(id, byAdmin); err != nil {
+		return nil, loginRPCError(err)
+	}
+	return &pb.RevokeTokenResponse{Id: id}, nil
 }
 
 // SetPassword sets or removes a user's password.
@@ -112,10 +140,11 @@ func loginRPCError(err error) error {
 		return &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED, Message: err.Error()}
 	case errors.Is(err, auth.ErrNoKeys):
 		return rpcerr.NotReady("%v", err)
-	case errors.Is(err, auth.ErrPasswordConflict):
+	case errors.Is(err, auth.ErrPasswordConflict), errors.Is(err, auth.ErrTokenChain):
 		return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_FORBIDDEN, Message: err.Error()}
 	case errors.Is(err, auth.ErrPasswordLength), errors.Is(err, auth.ErrTokenTTL),
-		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrUserName):
+		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrUserName),
+		errors.Is(err, auth.ErrTokenID), errors.Is(err, auth.ErrTooManyRevocations):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
 	return rpcerr.From(err)

@@ -3,6 +3,8 @@ package admission
 import (
 	"context"
 	"errors"
+	"log/slog"
+	"path"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -11,6 +13,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -32,6 +36,8 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_StartRepair_FullMethodName: noAuditTarget,
 	pb.Cluster_CancelTask_FullMethodName: auditTargetFunc(wholeRequest[*pb.CancelTaskRequest],
 		(*pb.CancelTaskRequest).GetId),
+	pb.Cluster_Compare_FullMethodName:         noAuditTarget,
+	pb.Cluster_RecordDrill_FullMethodName:     noAuditTarget,
 	pb.Cluster_SetArchiving_FullMethodName:    noAuditTarget,
 	pb.Cluster_StartFullBackup_FullMethodName: noAuditTarget,
 	pb.Cluster_Disturb_FullMethodName: auditTargetFunc(wholeRequest[*pb.DisturbRequest],
@@ -45,6 +51,7 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_Login_FullMethodName:        auditTargetFunc(wholeRequest[*pb.LoginRequest], (*pb.LoginRequest).GetUser),
 	pb.Cluster_CreateToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.CreateTokenRequest],
 		(*pb.CreateTokenRequest).GetUser),
+	pb.Cluster_RevokeToken_FullMethodName: auditTargetFunc(wholeRequest[*pb.RevokeTokenRequest], formatRevokedToken),
 	pb.Cluster_SetPassword_FullMethodName: auditTargetFunc(wholeRequest[*pb.SetPasswordRequest],
 		(*pb.SetPasswordRequest).GetUser),
 	pb.Cluster_Sign_FullMethodName: func(any) string { return "node certificate" },
@@ -76,6 +83,15 @@ func formatUndo(r *pb.StartUndoRequest) string {
 	return r.GetBucket() + " from " + formatTime(r.GetFromMs()) + " to " + formatTime(r.GetToMs())
 }
 
+// formatRevokedToken returns the token ID that a request names. It omits anything else, which may
+// be a secret.
+func formatRevokedToken(r *pb.RevokeTokenRequest) string {
+	if auth.IsTokenID(r.GetToken()) {
+		return r.GetToken()
+	}
+	return ""
+}
+
 func formatPermissionChange(r *pb.ChangeRightsRequest) string {
 	verb, names := "grant", []string{}
 	if r.GetRevoke() {
@@ -94,29 +110,80 @@ func formatPermissionChange(r *pb.ChangeRightsRequest) string {
 	return verb + " " + strings.Join(names, ", ")
 }
 
+// isReadOnly reports whether a request to an audited method changes nothing, such as a dry run.
+func isReadOnly(req any) bool {
+	switch r := req.(type) {
+	case *pb.RestoreBucketRequest:
+		return !r.GetApply() && !r.GetCancel()
+	case *pb.RestoreClusterRequest:
+		return !r.GetApply()
+	case *pb.StartUndoRequest:
+		return !r.GetApply()
+	case *pb.CompareRequest:
+		return r.GetLook()
+	case *pb.SignRequest:
+		return len(r.GetPublicKey()) == 0
+	}
+	return false
+}
+
 // audit writes an audit log entry for a completed call, if its method is audited.
 func (g *Gate) audit(ctx context.Context, method string, req any, err error) {
-	target, ok := auditTargetByMethod[method]
-	// Skip methods that are not audited, and dry runs of a bucket restore.
-	if r, restore := req.(*pb.RestoreBucketRequest); !ok || restore && !r.GetApply() && !r.GetCancel() {
+	if _, audited := auditTargetByMethod[method]; !audited {
 		return
 	}
-	if r, restore := req.(*pb.RestoreClusterRequest); restore && !r.GetApply() { // a dry run
-		return
+	switch {
+	case err != nil && slices.Contains(unauthenticatedMethods, method):
+		g.recordDenial(ctx, method, err) // rate-limited, so that unauthenticated callers cannot flood the log
+		if c := tlsconn.FromContext(ctx); c != nil && c.Identity.Kind == identity.User {
+			g.auditRefusal(ctx, method, req, err)
+		}
+	case err != nil && rpcerr.From(err).Reason == pb.Reason_REASON_FORBIDDEN:
+		g.auditRefusal(ctx, method, req, err)
+	case isReadOnly(req):
+	case err != nil:
+		g.writeAuditEntry(ctx, slog.LevelInfo, method, req, "outcome", rpcerr.ReasonName(rpcerr.From(err).Reason))
+	default:
+		g.writeAuditEntry(ctx, slog.LevelInfo, method, req, "outcome", "done")
 	}
-	if r, undo := req.(*pb.StartUndoRequest); undo && !r.GetApply() { // a dry run
-		return
+}
+
+// writeAuditEntry writes the entry of one call. result holds the attributes of its outcome.
+func (g *Gate) writeAuditEntry(ctx context.Context, level slog.Level, method string, req any, result ...any) {
+	event, target := method, "" // an HTTP route
+	if strings.HasPrefix(method, "/") {
+		event = path.Base(method)
 	}
-	if r, sign := req.(*pb.SignRequest); sign && len(r.GetPublicKey()) == 0 { // nothing is signed
-		return
-	}
-	outcome := "done"
-	if err != nil {
-		outcome = rpcerr.ReasonName(rpcerr.From(err).Reason)
+	if format, ok := auditTargetByMethod[method]; ok {
+		target = rpcerr.Truncate(format(req), maxAuditFieldBytes)
 	}
 	user, addr := callerInfo(ctx)
-	g.opts.AuditLog.Info("audit", "event", method[strings.LastIndexByte(method, '/')+1:],
-		"target", rpcerr.Truncate(target(req), maxAuditFieldBytes), "user", user, "addr", addr, "outcome", outcome)
+	attrs := append([]any{"event", event, "target", target, "user", user, "addr", addr}, result...)
+	if id, ok := ctx.Value(auditTokenIDKey{}).(*string); ok && *id != "" {
+		attrs = append(attrs, "token_id", *id)
+	}
+	g.opts.AuditLog.Log(ctx, level, "audit", g.appendCallerTokenID(ctx, attrs)...)
+}
+
+// appendCallerTokenID appends the ID of the call's bearer token, if it has one, to log attributes.
+func (g *Gate) appendCallerTokenID(ctx context.Context, attrs []any) []any {
+	if token := bearerToken(ctx); token != "" {
+		if id := g.opts.Access.TokenID(token); id != "" {
+			return append(attrs, "caller_token_id", id)
+		}
+	}
+	return attrs
+}
+
+// auditTokenIDKey is the context key for a *string that AuditTokenID sets.
+type auditTokenIDKey struct{}
+
+// AuditTokenID adds the ID of the token that a call issues or revokes to the call's audit entry.
+// The handler must call it before it returns.
+func AuditTokenID(ctx context.Context, id string) {
+	if slot, ok := ctx.Value(auditTokenIDKey{}).(*string); ok {
+		*slot = id
+	}
 }
 
 // callerInfo returns the caller's user name and remote address. Each is empty if unknown.
@@ -145,8 +212,10 @@ func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string
 	r.numSinceLastEntry.Add(1)
 	r.limiter.Do(func() {
 		user, addr := callerInfo(ctx)
-		g.opts.AuditLog.Warn("audit", "event", event, "target", method, "user", user, "addr", addr,
-			"why", rpcerr.Truncate(cause.Error(), maxAuditFieldBytes), "since_last_line", r.numSinceLastEntry.Swap(0))
+		g.opts.AuditLog.Warn("audit", g.appendCallerTokenID(ctx, []any{
+			"event", event, "target", method, "user", user, "addr", addr,
+			"why", denialReason(cause), "since_last_line", r.numSinceLastEntry.Swap(0),
+		})...)
 	})
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/identity"
+	"github.com/starling-db/starling/internal/security/secret"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -98,10 +99,11 @@ func (g *Gate) RequireTLS(ctx context.Context) (addr string, err error) {
 	return c.RemoteAddr().String(), nil
 }
 
-// Caller identifies an authenticated caller. Expires is the expiration time of its token, or zero
-// if it authenticated with a certificate.
+// Caller identifies an authenticated caller. Token and Expires are its token and the token's
+// expiration time. Both are zero if it authenticated with a certificate.
 type Caller struct {
 	Name, Addr string
+	Token      secret.Text
 	Expires    time.Time
 }
 
@@ -117,7 +119,7 @@ func (g *Gate) RequireUser(ctx context.Context) (Caller, error) {
 	}
 	c := Caller{Name: user, Addr: addr}
 	if token := bearerToken(ctx); token != "" {
-		c.Expires = auth.TokenExpires(token)
+		c.Token, c.Expires = secret.New(token), auth.TokenExpires(token)
 	}
 	return c, nil
 }
@@ -163,6 +165,7 @@ func (g *Gate) authorize(ctx context.Context, method string, req any) (context.C
 	}
 	if err := g.opts.Access.Authorize(ctx, user, method, req); err != nil {
 		g.recordDenial(ctx, method, err)
+		g.auditRefusal(ctx, method, req, err)
 		return ctx, &rpcerr.Fault{
 			Code: codes.PermissionDenied, Reason: pb.Reason_REASON_FORBIDDEN, Message: err.Error(),
 		}

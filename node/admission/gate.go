@@ -42,6 +42,7 @@ type Gate struct {
 	undecodedRequestPool   *inflight.MemoryPool  // memory for large requests that have not been decoded yet
 	adaptiveLimit          *adaptive.Limiter     // adaptive concurrency limit for short requests
 	denials, dryRunDenials denialLog
+	refusals               refusalBudget
 	numWaitChangeCalls     atomic.Int64 // WaitChange calls in flight
 	numShed, lastShedNanos atomic.Int64 // count of overload rejections, and the last one's Unix time in ns
 }
@@ -94,6 +95,8 @@ type Access interface {
 	// VerifyToken returns the user that a bearer token belongs to, or an error if the token is
 	// invalid.
 	VerifyToken(token string) (user string, err error)
+	// TokenID returns the ID of a token, or "" if this cluster did not issue it.
+	TokenID(token string) string
 	// Authorize returns an error if user may not make the call. It may query other nodes.
 	Authorize(ctx context.Context, user, method string, req any) error
 	// AuthorizeLocally is like Authorize but never blocks.
@@ -160,14 +163,10 @@ func (g *Gate) Enter(ctx context.Context, method string, req any) (_ context.Con
 			return nil, nil, err
 		}
 	}
-	ctx, cancel := g.WithRequestDeadline(ctx)
+	ctx, cancel := g.WithRequestDeadline(context.WithValue(ctx, auditTokenIDKey{}, new(string)))
 	return ctx, func(err error) error {
 		cancel()
-		if err != nil && (method == pb.Cluster_Login_FullMethodName || method == pb.Cluster_Sign_FullMethodName) {
-			g.recordDenial(ctx, method, err) // rate-limited, so that unauthenticated callers cannot flood the log
-		} else {
-			g.audit(ctx, method, req, err)
-		}
+		g.audit(ctx, method, req, err)
 		return err
 	}, nil
 }

@@ -229,6 +229,9 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream,
 	}
+	if scan.filter, err = newPrefixFilter(req); err != nil {
+		return err
+	}
 	scan.pageTokenFingerprint = scanFingerprint(b.ID)
 	if len(req.GetResumeToken()) > 0 {
 		last, err := decodePageToken(scan.pageTokenFingerprint, req.GetResumeToken())
@@ -265,9 +268,10 @@ type scan struct {
 	pageRequest          coordinator.PageRequest
 	pageTokenFingerprint []byte
 	keysOnly             bool
-	remainingItems       uint64     // items left before the limit; 0 if there is no limit
-	startToken           ring.Token // ring token at which the next partition starts or resumes
-	lastKey              []byte     // key to resume after; nil to start at startToken
+	filter               *prefixFilter // nil if the scan has no prefix
+	remainingItems       uint64        // items left before the limit; 0 if there is no limit
+	startToken           ring.Token    // ring token at which the next partition starts or resumes
+	lastKey              []byte        // key to resume after; nil to start at startToken
 	stream               grpc.ServerStream
 }
 
@@ -283,10 +287,13 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 	}
 	for {
 		read.LimitItems = scanPageItems
-		if s.remainingItems > 0 {
+		send := s.sendPage
+		if s.filter != nil {
+			send = s.sendMatches
+		} else if s.remainingItems > 0 {
 			read.LimitItems = int(min(s.remainingItems, scanPageItems))
 		}
-		page, sent, err := s.sendPage(&admission.Call{Context: ctx}, read)
+		page, sent, err := send(&admission.Call{Context: ctx}, read)
 		if err != nil {
 			return false, err
 		}
@@ -299,7 +306,7 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 			s.startToken = page.PartitionEndToken + 1
 			return page.PartitionEndToken < math.MaxUint64, nil
 		}
-		if sent == 0 { // every item was deleted or expired, so read further ahead
+		if len(page.Items) == 0 { // every item was deleted or expired, so read further ahead
 			read.OverfetchItems = min(max(8*read.OverfetchItems, read.LimitItems), maxQueryLimit)
 		}
 		resumeAfter(&read, page.LastKey)
@@ -310,6 +317,11 @@ func (s *scan) sendPartition(ctx context.Context) (more bool, err error) {
 
 // maxKeySuffix is a key suffix that sorts after every key with the same ring token.
 var maxKeySuffix = []byte{0xff, 0xff}
+
+// partitionEndPosition returns the scan position after the ring partition of page.
+func partitionEndPosition(page coordinator.Page) []byte {
+	return append(binary.BigEndian.AppendUint64(nil, uint64(page.PartitionEndToken)), maxKeySuffix...)
+}
 
 // sendPage reads one page, sends its items and returns their count. It also sends empty pages,
 // which report the scan's progress to the client.
@@ -331,8 +343,7 @@ func (s *scan) sendPage(
 	}
 	position := page.LastKey
 	if page.Done {
-		position = binary.BigEndian.AppendUint64(nil, uint64(page.PartitionEndToken))
-		position = append(position, maxKeySuffix...)
+		position = partitionEndPosition(page)
 	}
 	reply := &pb.ScanResponse{
 		Items: items, ResumeToken: encodePageToken(s.pageTokenFingerprint, position),

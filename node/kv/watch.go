@@ -15,7 +15,6 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
-	"github.com/starling-db/starling/storage"
 )
 
 const (
@@ -99,16 +98,15 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 func (s *Service) watchStartTimestamp(
 	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest,
 ) (causal.HLC, error) {
+	if err := validateKeyPrefix(req.GetPrefix()); err != nil {
+		return 0, err
+	}
 	var from time.Time
 	margin := time.Duration(0)
 	switch {
 	case req.GetFromMs() < 0, req.GetFromMs() > 0 && req.GetBeforeScan():
 		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"invalid from_ms: must be a non-negative Unix time in milliseconds, and must be 0 if before_scan is set")
-	case len(req.GetPrefix()) > storage.MaxPartitionKeyBytes:
-		return 0, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"the key prefix is too long: %d bytes (maximum %d)", len(req.GetPrefix()),
-			storage.MaxPartitionKeyBytes)
 	case req.GetFromMs() > 0:
 		from = time.UnixMilli(req.GetFromMs())
 	case req.GetBeforeScan():

@@ -19,6 +19,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/clockguard"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
@@ -31,6 +32,9 @@ import (
 
 // catchUpTimeout is how long SyncFromPeer waits for each peer.
 const catchUpTimeout = 2 * time.Second
+
+// revocationExpiryInterval is how often a node drops the revocations of expired tokens.
+const revocationExpiryInterval = 10 * time.Second
 
 // Options holds the dependencies of Access and Keys.
 type Options struct {
@@ -100,6 +104,21 @@ func (a *Access) VerifyToken(token string) (string, error) {
 		return "", errRequiresPeerTLS("tokens")
 	}
 	return a.manager.VerifyToken(token, a.opts.Now())
+}
+
+// TokenID returns the ID of a token, or "" if this cluster did not issue it.
+func (a *Access) TokenID(token string) string { return a.manager.TokenID(token, a.opts.Now()) }
+
+// RunRevocationExpiry drops the revocations of expired tokens until ctx is canceled.
+func (a *Access) RunRevocationExpiry(ctx context.Context) {
+	for workers.Sleep(ctx, revocationExpiryInterval) {
+		if a.opts.Status.NotReadyReason() != "" { // the clock may be wrong
+			continue
+		}
+		if err := a.manager.DropExpiredRevocations(a.opts.Now()); err != nil {
+			a.opts.Log.Warn("failed to drop the revocations of expired tokens", "error", err)
+		}
+	}
 }
 
 // PasswordAuthenticator returns the password authenticator. It fails if peer connections are not

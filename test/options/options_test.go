@@ -75,6 +75,7 @@ var honored = map[string]string{
 	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "", "Recover": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
+	"RevokeToken":  "",
 	"CheckArchive": "", "StartFullBackup": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "",

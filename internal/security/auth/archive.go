@@ -161,7 +161,8 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 		if err != nil {
 			return nil, err
 		}
-		next := Document{entries: maps.Clone(d.entries), keys: d.keys, passwords: mergePasswords(d.passwords, nil)}
+		next := d.withEntries(maps.Clone(d.entries))
+		next.passwords = mergePasswords(d.passwords, nil)
 		local := collectLocalNames(d)
 		for _, g := range b.grants {
 			if g.bucketID != 0 {

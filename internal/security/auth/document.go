@@ -25,14 +25,15 @@ const maxDocumentBytes = 4 << 20
 var ErrDocumentTooLarge = fmt.Errorf("too many permissions: the permission list is limited to %d MiB",
 	maxDocumentBytes>>20)
 
-// Document holds a node's copy of the grants, the password hashes and the cluster's shared keys. It
-// is immutable: operations return a new Document.
+// Document holds a node's copy of the grants, the password hashes, the token revocations and the
+// cluster's shared keys. It is immutable: operations return a new Document.
 type Document struct {
-	entries     map[grant]grantState
-	keys        keyring.Ring
-	passwords   map[string]passwordState // by user name
-	bytes       []byte
-	fingerprint uint64
+	entries       map[grant]grantState
+	keys          keyring.Ring
+	passwords     map[string]passwordState // by user name
+	revokedTokens []string                 // sorted token IDs
+	bytes         []byte
+	fingerprint   uint64
 }
 
 // grant identifies a permission or role that can be granted to a user or role.
@@ -108,7 +109,8 @@ func vectorGreater(a, b map[ring.NodeID]uint64) bool {
 // withEncoding returns a copy of d with its encoding and fingerprint filled in. The encoding is
 // stored on disk and sent to other nodes.
 func (d Document) withEncoding() (*Document, error) {
-	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords)}
+	wire := &pb.AccessDocument{Keys: d.keys.Proto(), Passwords: passwordsToProto(d.passwords),
+		RevokedTokens: d.revokedTokens}
 	for _, g := range d.sortedGrants() {
 		e := d.entries[g]
 		wire.Entries = append(wire.Entries, &pb.AccessEntry{
@@ -152,7 +154,8 @@ func decode(raw []byte) (*Document, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Document{entries: entries, keys: keys, passwords: passwords}.withEncoding()
+	return Document{entries: entries, keys: keys, passwords: passwords,
+		revokedTokens: sortedUnion(wire.GetRevokedTokens(), nil)}.withEncoding()
 }
 
 func revocationsToProto(counts map[ring.NodeID]uint64) (out []*pb.Revocations) {
@@ -203,7 +206,8 @@ func (d *Document) merge(o *Document) (*Document, error) {
 		entries[g] = entries[g].merge(e)
 	}
 	next, err := Document{entries: entries, keys: d.keys.Union(o.keys...),
-		passwords: mergePasswords(d.passwords, o.passwords)}.withEncoding()
+		passwords:     mergePasswords(d.passwords, o.passwords),
+		revokedTokens: sortedUnion(d.revokedTokens, o.revokedTokens)}.withEncoding()
 	if err != nil || next.fingerprint == d.fingerprint {
 		return d, err
 	}
@@ -220,7 +224,7 @@ func (d *Document) withGrant(g grant, at causal.HLC) (*Document, error) {
 
 // withEntries returns a copy of d with different entries. The caller must encode the result.
 func (d *Document) withEntries(entries map[grant]grantState) Document {
-	return Document{entries: entries, keys: d.keys, passwords: d.passwords}
+	return Document{entries: entries, keys: d.keys, passwords: d.passwords, revokedTokens: d.revokedTokens}
 }
 
 // withEncodingWithinLimit is encode for changes that add access, and returns ErrDocumentTooLarge if

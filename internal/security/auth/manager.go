@@ -52,17 +52,25 @@ type Manager struct {
 	opts    Options
 	mu      sync.Mutex // serializes updates, including their disk writes
 	current atomic.Pointer[snapshot]
+	// revocationCutoffMs is the expiration time, in Unix milliseconds, below which revoked tokens
+	// are not stored. It is guarded by mu.
+	revocationCutoffMs int64
 }
 
 // snapshot is an immutable Document together with the lookup data that is derived from it.
 type snapshot struct {
-	doc         *Document
-	permissions *Permissions
-	tokenKeys   [][]byte // HMAC keys, one for each key in doc.keys
+	doc           *Document
+	permissions   *Permissions
+	tokenKeys     [][]byte // HMAC keys, one for each key in doc.keys
+	revokedTokens map[tokenRef]bool
 }
 
 func newSnapshot(d *Document) *snapshot {
-	return &snapshot{d, d.permissions(), deriveTokenKeys(d.keys)}
+	revoked := make(map[tokenRef]bool, len(d.revokedTokens))
+	for _, id := range d.revokedTokens {
+		revoked[refOf(id)] = true
+	}
+	return &snapshot{d, d.permissions(), deriveTokenKeys(d.keys), revoked}
 }
 
 // Open returns a Manager for the Document stored on disk.
@@ -95,7 +103,13 @@ func (m *Manager) Merge(raw []byte) error {
 	if err != nil {
 		return err
 	}
-	return m.update(func(d *Document) (*Document, error) { return d.merge(other) })
+	return m.update(func(d *Document) (*Document, error) {
+		unexpired, err := other.withoutRevocationsBefore(m.revocationCutoffMs)
+		if err != nil {
+			return nil, err
+		}
+		return d.merge(unexpired)
+	})
 }
 
 // Keys returns the cluster's shared keys.
@@ -115,7 +129,9 @@ func (m *Manager) RotateKeys(now time.Time, random io.Reader) error {
 		if d.keys.RotationInProgress(now) {
 			return nil, ErrRotationInProgress
 		}
-		return Document{entries: d.entries, keys: d.keys.Union(key), passwords: d.passwords}.withEncoding()
+		next := *d
+		next.keys = d.keys.Union(key)
+		return next.withEncoding()
 	})
 }
 

@@ -1,7 +1,7 @@
 package auth
 
 import (
-	"fmt"
+	"errors"
 	"strings"
 
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
@@ -9,31 +9,6 @@ import (
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
-
-// DeniedError is returned if a user lacks the permission for a call.
-type DeniedError struct {
-	User string
-	// Missing is the missing permission. It is zero if no user may make the call.
-	Missing Requirement
-}
-
-// Error names the missing permission and the command that grants it.
-func (e *DeniedError) Error() string {
-	if e.Missing.Right == 0 {
-		return fmt.Sprintf("user %s is not permitted to perform this operation", e.User)
-	}
-	right := permissionName(e.Missing.Right)
-	if e.Missing.Bucket == "" {
-		return fmt.Sprintf("user %s lacks the %s permission on the cluster; to grant it, run: starling user grant %s %s",
-			e.User, right, e.User, right)
-	}
-	bucket := e.Missing.Bucket
-	if e.Missing.BucketID == 0 {
-		bucket = "'" + bucket + "*'" // only a pattern can match a bucket that does not exist yet
-	}
-	return fmt.Sprintf("user %s lacks the %s permission on bucket %q; to grant it, run: starling user grant %s %s --bucket %s",
-		e.User, right, e.Missing.Bucket, e.User, right, bucket)
-}
 
 // permissionNames maps permissions to their user-facing names.
 var permissionNames = map[pb.Right]string{
@@ -123,10 +98,20 @@ func requestRule[R any](needs func(R, *permissionCheck)) rule {
 // partitionKeyer is an element of a batch request that names a partition.
 type partitionKeyer interface{ GetPartitionKey() []byte }
 
-// requireBatch requires a permission on every key, or on the whole bucket if the batch is empty.
+// requirePrefix requires a permission on all partition keys with a prefix, which may be empty.
+func (check *permissionCheck) requirePrefix(right pb.Right, bucket string, prefix []byte) {
+	if len(prefix) == 0 {
+		check.requireBucket(right, bucket)
+		return
+	}
+	check.requirePartition(right, bucket, prefix)
+}
+
+// requireBatch requires a permission on every key. An empty batch requires it on the empty key,
+// which only a grant without a prefix covers.
 func requireBatch[K partitionKeyer](check *permissionCheck, right pb.Right, bucket string, keys []K) {
 	if len(keys) == 0 {
-		check.requireBucket(right, bucket)
+		check.requirePartition(right, bucket, nil)
 	}
 	for _, key := range keys {
 		check.requirePartition(right, bucket, key.GetPartitionKey())
@@ -205,14 +190,10 @@ var rules = map[string]rule{
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPartitionKey())
 	}),
 	pb.KV_Scan_FullMethodName: requestRule(func(r *pb.ScanRequest, check *permissionCheck) {
-		check.requireBucket(pb.Right_RIGHT_READ, r.GetBucket())
+		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
 	pb.KV_Watch_FullMethodName: requestRule(func(r *pb.WatchRequest, check *permissionCheck) {
-		if len(r.GetPrefix()) == 0 {
-			check.requireBucket(pb.Right_RIGHT_READ, r.GetBucket())
-			return
-		}
-		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
+		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
 	pb.KV_Session_FullMethodName: anyUser, // each call in a session is checked separately
 
@@ -270,6 +251,13 @@ var rules = map[string]rule{
 	pb.Cluster_CreateToken_FullMethodName: requestRule(func(r *pb.CreateTokenRequest, check *permissionCheck) {
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
+	pb.Cluster_RevokeToken_FullMethodName: requestRule(func(r *pb.RevokeTokenRequest, check *permissionCheck) {
+		// A caller that presents the token itself needs no permission, because it could
+		// authenticate as the token's user.
+		if id, ok := parseTokenID(r.GetToken()); ok {
+			check.requireSelfOrAdmin(id.user)
+		}
+	}),
 	pb.Cluster_SetPassword_FullMethodName: requestRule(func(r *pb.SetPasswordRequest, check *permissionCheck) {
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
@@ -295,4 +283,11 @@ func (r *Permissions) Authorize(user, method string, req any, buckets Buckets) e
 		return &DeniedError{User: user, Missing: check.missing}
 	}
 	return nil
+}
+
+// RequiresClusterPermission reports whether a method requires the same cluster-wide permission for
+// every request. Authorize accepts a nil request for such a method.
+func RequiresClusterPermission(method string) bool {
+	denied, ok := errors.AsType[*DeniedError](new(Permissions).Authorize("", method, nil, nil))
+	return ok && denied.Missing.Right != 0
 }

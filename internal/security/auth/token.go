@@ -2,8 +2,10 @@ package auth
 
 import (
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,8 +32,10 @@ const (
 
 // Errors from issuing and verifying tokens.
 var (
-	ErrNoKeys       = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
-	ErrTokenTTL     = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
+	ErrNoKeys     = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
+	ErrTokenTTL   = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
+	ErrTokenChain = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
+		"and cannot create another; log in again, or connect with a certificate", maxTokenAncestors+1)
 	errUnknownToken = errors.New(
 		"the token was not issued by this cluster, or the cluster's keys have since been rotated")
 	errTokenRevoked     = errors.New("the user's password or permissions have changed since the token was issued")
@@ -43,6 +47,8 @@ var (
 type Token struct {
 	Text    secret.Text
 	Expires time.Time
+	// ID identifies the token in revocations and in the audit log. It is not secret.
+	ID string
 }
 
 // tokenEncoding is strict so that a token has only one encoding and an altered token is invalid.
@@ -65,6 +71,13 @@ func computeMAC(key, claims []byte) []byte {
 
 // NewToken issues a token for user that expires after ttl.
 func (m *Manager) NewToken(user string, now time.Time, ttl time.Duration) (Token, error) {
+	return m.NewChildToken(user, "", now, ttl)
+}
+
+// NewChildToken is like NewToken for a caller that authenticated with the token parent, if parent
+// is not empty. Revoking parent also revokes the new token. The caller must ensure that the new
+// token does not outlive parent, because the revocation is dropped after parent expires.
+func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Duration) (Token, error) {
 	if err := validateUserName(user); err != nil {
 		return Token{}, err
 	}
@@ -72,12 +85,23 @@ func (m *Manager) NewToken(user string, now time.Time, ttl time.Duration) (Token
 		return Token{}, ErrTokenTTL
 	}
 	p := m.current.Load()
-	return p.issueToken(user, now.Add(ttl), now)
+	var ancestors []byte
+	if parent != "" {
+		t, err := p.parseToken(parent, now)
+		if err != nil {
+			return Token{}, err
+		}
+		ref := refOf(t.id())
+		if ancestors = append(t.claims.GetAncestors(), ref[:]...); len(ancestors) > maxTokenAncestors*tokenRefBytes {
+			return Token{}, ErrTokenChain
+		}
+	}
+	return p.issueToken(user, ancestors, now.Add(ttl), now)
 }
 
 // issueToken returns a token that is bound to the current version of the user's password. Any later
 // password change invalidates it.
-func (p *snapshot) issueToken(user string, expires, now time.Time) (Token, error) {
+func (p *snapshot) issueToken(user string, ancestors []byte, expires, now time.Time) (Token, error) {
 	stored := p.doc.passwords[user]
 	switch {
 	case len(p.tokenKeys) == 0:
@@ -89,13 +113,16 @@ func (p *snapshot) issueToken(user string, expires, now time.Time) (Token, error
 	if key, ok := p.doc.keys.Active(now); ok {
 		keyIndex = slices.Index(p.doc.keys, key)
 	}
-	claims, err := proto.Marshal(&pb.TokenClaims{User: user, KnownHlc: stored.lastChangeHLC(),
-		ExpiresMs: expires.UnixMilli()})
+	var nonce [8]byte
+	_, _ = rand.Read(nonce[:]) // never fails
+	claims := &pb.TokenClaims{User: user, KnownHlc: stored.lastChangeHLC(), ExpiresMs: expires.UnixMilli(),
+		Nonce: binary.BigEndian.Uint64(nonce[:]), Ancestors: ancestors}
+	payload, err := proto.Marshal(claims)
 	if err != nil {
 		return Token{}, err
 	}
-	text := TokenPrefix + tokenEncoding.EncodeToString(append(claims, computeMAC(p.tokenKeys[keyIndex], claims)...))
-	return Token{secret.New(text), time.UnixMilli(expires.UnixMilli())}, nil
+	text := TokenPrefix + tokenEncoding.EncodeToString(append(payload, computeMAC(p.tokenKeys[keyIndex], payload)...))
+	return Token{secret.New(text), time.UnixMilli(expires.UnixMilli()), (&parsedToken{claims, payload}).id()}, nil
 }
 
 // TokenExpires returns the expiration time of a token that VerifyToken has accepted.
@@ -108,33 +135,66 @@ func TokenExpires(text string) time.Time {
 	return time.UnixMilli(claims.GetExpiresMs())
 }
 
-// VerifyToken returns the user that a token authenticates, or the reason that it is invalid.
-func (m *Manager) VerifyToken(text string, now time.Time) (user string, err error) {
-	p := m.current.Load()
+// parsedToken is a token that this cluster issued. It may be expired or revoked.
+type parsedToken struct {
+	claims  *pb.TokenClaims
+	payload []byte // the encoded claims
+}
+
+func (t *parsedToken) id() string {
+	sum := sha256.Sum256(t.payload)
+	return tokenID{t.claims.GetExpiresMs(), [8]byte(sum[:8]), t.claims.GetUser()}.String()
+}
+
+// parseToken verifies a token's MAC and decodes its claims.
+func (p *snapshot) parseToken(text string, now time.Time) (*parsedToken, error) {
 	encoded, ok := strings.CutPrefix(text, TokenPrefix)
 	// Reject line breaks explicitly, because the base64 decoder silently skips them.
 	if !ok || len(text) > maxTokenLen || strings.ContainsAny(encoded, "\r\n") {
-		return "", errUnknownToken
+		return nil, errUnknownToken
 	}
 	raw, err := tokenEncoding.DecodeString(encoded)
 	if err != nil || len(raw) < sha256.Size {
-		return "", errUnknownToken
+		return nil, errUnknownToken
 	}
 	payload, mac := raw[:len(raw)-sha256.Size], raw[len(raw)-sha256.Size:]
 	valid := p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
 	if !slices.ContainsFunc(valid, func(key []byte) bool { return hmac.Equal(computeMAC(key, payload), mac) }) {
-		return "", errUnknownToken
+		return nil, errUnknownToken
 	}
-	var claims pb.TokenClaims
-	if err := proto.Unmarshal(payload, &claims); err != nil {
-		return "", errUnknownToken
+	claims := new(pb.TokenClaims)
+	if proto.Unmarshal(payload, claims) != nil || len(claims.GetAncestors())%tokenRefBytes != 0 {
+		return nil, errUnknownToken
 	}
-	password := p.doc.passwords[claims.GetUser()]
-	switch expires := time.UnixMilli(claims.GetExpiresMs()); {
+	return &parsedToken{claims, payload}, nil
+}
+
+// TokenID returns the ID of a token, even an expired or revoked one. It returns "" if text is not a
+// token of this cluster.
+func (m *Manager) TokenID(text string, now time.Time) string {
+	t, err := m.current.Load().parseToken(text, now)
+	if err != nil {
+		return ""
+	}
+	return t.id()
+}
+
+// VerifyToken returns the user that a token authenticates, or the reason that it is invalid.
+func (m *Manager) VerifyToken(text string, now time.Time) (user string, err error) {
+	p := m.current.Load()
+	t, err := p.parseToken(text, now)
+	if err != nil {
+		return "", err
+	}
+	password := p.doc.passwords[t.claims.GetUser()]
+	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
 	case !now.Before(expires):
 		return "", fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
-	case claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
+	case t.claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
 		return "", errTokenRevoked
 	}
-	return claims.GetUser(), nil
+	if err := p.checkNotRevoked(t); err != nil {
+		return "", err
+	}
+	return t.claims.GetUser(), nil
 }

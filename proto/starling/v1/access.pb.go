@@ -459,7 +459,9 @@ type AccessDocument struct {
 	// The secrets that all nodes share.
 	Keys []*SharedKey `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
 	// The users' password hashes.
-	Passwords     []*UserPassword `protobuf:"bytes,3,rep,name=passwords,proto3" json:"passwords,omitempty"`
+	Passwords []*UserPassword `protobuf:"bytes,3,rep,name=passwords,proto3" json:"passwords,omitempty"`
+	// The sorted IDs of the revoked tokens. An ID is removed an hour after its token expires.
+	RevokedTokens []string `protobuf:"bytes,45,rep,name=revoked_tokens,json=revokedTokens,proto3" json:"revoked_tokens,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -511,6 +513,13 @@ func (x *AccessDocument) GetKeys() []*SharedKey {
 func (x *AccessDocument) GetPasswords() []*UserPassword {
 	if x != nil {
 		return x.Passwords
+	}
+	return nil
+}
+
+func (x *AccessDocument) GetRevokedTokens() []string {
+	if x != nil {
+		return x.RevokedTokens
 	}
 	return nil
 }
@@ -897,11 +906,12 @@ const file_starling_v1_access_proto_rawDesc = "" +
 	"\x0frefused_from_ms\x18\x02 \x01(\x03R\rrefusedFromMs\"\x13\n" +
 	"\x11ListRightsRequest\"@\n" +
 	"\x12ListRightsResponse\x12*\n" +
-	"\x06grants\x18\x01 \x03(\v2\x12.starling.v1.GrantR\x06grants\"\xa9\x01\n" +
+	"\x06grants\x18\x01 \x03(\v2\x12.starling.v1.GrantR\x06grants\"\xd0\x01\n" +
 	"\x0eAccessDocument\x122\n" +
 	"\aentries\x18\x01 \x03(\v2\x18.starling.v1.AccessEntryR\aentries\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.starling.v1.SharedKeyR\x04keys\x127\n" +
-	"\tpasswords\x18\x03 \x03(\v2\x19.starling.v1.UserPasswordR\tpasswords\"<\n" +
+	"\tpasswords\x18\x03 \x03(\v2\x19.starling.v1.UserPasswordR\tpasswords\x12%\n" +
+	"\x0erevoked_tokens\x18- \x03(\tR\rrevokedTokens\"<\n" +
 	"\tSharedKey\x12\x17\n" +
 	"\amade_ms\x18\x01 \x01(\x03R\x06madeMs\x12\x16\n" +
 	"\x06secret\x18\x02 \x01(\fR\x06secret\"\xd7\x01\n" +

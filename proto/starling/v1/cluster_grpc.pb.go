@@ -56,6 +56,7 @@ const (
 	Cluster_ChangeKeys_FullMethodName       = "/starling.v1.Cluster/ChangeKeys"
 	Cluster_Login_FullMethodName            = "/starling.v1.Cluster/Login"
 	Cluster_CreateToken_FullMethodName      = "/starling.v1.Cluster/CreateToken"
+	Cluster_RevokeToken_FullMethodName      = "/starling.v1.Cluster/RevokeToken"
 	Cluster_SetPassword_FullMethodName      = "/starling.v1.Cluster/SetPassword"
 	Cluster_Sign_FullMethodName             = "/starling.v1.Cluster/Sign"
 	Cluster_ListSlowRequests_FullMethodName = "/starling.v1.Cluster/ListSlowRequests"
@@ -167,6 +168,9 @@ type ClusterClient interface {
 	Login(ctx context.Context, in *LoginRequest, opts ...grpc.CallOption) (*LoginResponse, error)
 	// CreateToken creates a bearer token for an application.
 	CreateToken(ctx context.Context, in *CreateTokenRequest, opts ...grpc.CallOption) (*CreateTokenResponse, error)
+	// RevokeToken invalidates one bearer token and the tokens that were created with it. It requires
+	// feature level 7.
+	RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error)
 	// SetPassword sets or removes a user's password, and invalidates all of that user's tokens.
 	SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error)
 	// Sign issues a new certificate for the node whose current certificate the caller presents. The
@@ -534,6 +538,16 @@ func (c *clusterClient) CreateToken(ctx context.Context, in *CreateTokenRequest,
 	return out, nil
 }
 
+func (c *clusterClient) RevokeToken(ctx context.Context, in *RevokeTokenRequest, opts ...grpc.CallOption) (*RevokeTokenResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(RevokeTokenResponse)
+	err := c.cc.Invoke(ctx, Cluster_RevokeToken_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *clusterClient) SetPassword(ctx context.Context, in *SetPasswordRequest, opts ...grpc.CallOption) (*SetPasswordResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(SetPasswordResponse)
@@ -670,6 +684,9 @@ type ClusterServer interface {
 	Login(context.Context, *LoginRequest) (*LoginResponse, error)
 	// CreateToken creates a bearer token for an application.
 	CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error)
+	// RevokeToken invalidates one bearer token and the tokens that were created with it. It requires
+	// feature level 7.
+	RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error)
 	// SetPassword sets or removes a user's password, and invalidates all of that user's tokens.
 	SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error)
 	// Sign issues a new certificate for the node whose current certificate the caller presents. The
@@ -791,6 +808,9 @@ func (UnimplementedClusterServer) Login(context.Context, *LoginRequest) (*LoginR
 }
 func (UnimplementedClusterServer) CreateToken(context.Context, *CreateTokenRequest) (*CreateTokenResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CreateToken not implemented")
+}
+func (UnimplementedClusterServer) RevokeToken(context.Context, *RevokeTokenRequest) (*RevokeTokenResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RevokeToken not implemented")
 }
 func (UnimplementedClusterServer) SetPassword(context.Context, *SetPasswordRequest) (*SetPasswordResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SetPassword not implemented")
@@ -1452,6 +1472,24 @@ func _Cluster_CreateToken_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_RevokeToken_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(RevokeTokenRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).RevokeToken(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_RevokeToken_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).RevokeToken(ctx, req.(*RevokeTokenRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Cluster_SetPassword_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(SetPasswordRequest)
 	if err := dec(in); err != nil {
@@ -1652,6 +1690,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CreateToken",
 			Handler:    _Cluster_CreateToken_Handler,
+		},
+		{
+			MethodName: "RevokeToken",
+			Handler:    _Cluster_RevokeToken_Handler,
 		},
 		{
 			MethodName: "SetPassword",

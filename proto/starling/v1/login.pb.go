@@ -85,7 +85,9 @@ type LoginResponse struct {
 	// as the metadata `authorization: Bearer slt1_...`. The HTTP port accepts the same header.
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
-	ExpiresMs     int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// The token's ID, which is not secret. Older releases leave it empty.
+	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -132,6 +134,13 @@ func (x *LoginResponse) GetExpiresMs() int64 {
 		return x.ExpiresMs
 	}
 	return 0
+}
+
+func (x *LoginResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
 }
 
 // The request message for `Cluster.CreateToken`.
@@ -197,7 +206,9 @@ type CreateTokenResponse struct {
 	// The bearer token. Use it in the same way as `LoginResponse.token`.
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
-	ExpiresMs     int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// The token's ID, which is not secret. Older releases leave it empty.
+	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -246,6 +257,106 @@ func (x *CreateTokenResponse) GetExpiresMs() int64 {
 	return 0
 }
 
+func (x *CreateTokenResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+// The request message for `Cluster.RevokeToken`.
+type RevokeTokenRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the token, or the token itself. Revoking another user's token by its ID requires the
+	// admin permission.
+	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeTokenRequest) Reset() {
+	*x = RevokeTokenRequest{}
+	mi := &file_starling_v1_login_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeTokenRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeTokenRequest) ProtoMessage() {}
+
+func (x *RevokeTokenRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_login_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeTokenRequest.ProtoReflect.Descriptor instead.
+func (*RevokeTokenRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_login_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *RevokeTokenRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+// The response message for `Cluster.RevokeToken`.
+type RevokeTokenResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The ID of the revoked token.
+	Id            string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RevokeTokenResponse) Reset() {
+	*x = RevokeTokenResponse{}
+	mi := &file_starling_v1_login_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RevokeTokenResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RevokeTokenResponse) ProtoMessage() {}
+
+func (x *RevokeTokenResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_login_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RevokeTokenResponse.ProtoReflect.Descriptor instead.
+func (*RevokeTokenResponse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_login_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *RevokeTokenResponse) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
 // The request message for `Cluster.SetPassword`.
 type SetPasswordRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -263,7 +374,7 @@ type SetPasswordRequest struct {
 
 func (x *SetPasswordRequest) Reset() {
 	*x = SetPasswordRequest{}
-	mi := &file_starling_v1_login_proto_msgTypes[4]
+	mi := &file_starling_v1_login_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -275,7 +386,7 @@ func (x *SetPasswordRequest) String() string {
 func (*SetPasswordRequest) ProtoMessage() {}
 
 func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_login_proto_msgTypes[4]
+	mi := &file_starling_v1_login_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -288,7 +399,7 @@ func (x *SetPasswordRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordRequest.ProtoReflect.Descriptor instead.
 func (*SetPasswordRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_login_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_login_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SetPasswordRequest) GetUser() string {
@@ -321,7 +432,7 @@ type SetPasswordResponse struct {
 
 func (x *SetPasswordResponse) Reset() {
 	*x = SetPasswordResponse{}
-	mi := &file_starling_v1_login_proto_msgTypes[5]
+	mi := &file_starling_v1_login_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -333,7 +444,7 @@ func (x *SetPasswordResponse) String() string {
 func (*SetPasswordResponse) ProtoMessage() {}
 
 func (x *SetPasswordResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_login_proto_msgTypes[5]
+	mi := &file_starling_v1_login_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -346,7 +457,7 @@ func (x *SetPasswordResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetPasswordResponse.ProtoReflect.Descriptor instead.
 func (*SetPasswordResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_login_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_login_proto_rawDescGZIP(), []int{7}
 }
 
 // TokenClaims is the payload of a bearer token. A 32-byte message authentication code follows it in
@@ -359,14 +470,19 @@ type TokenClaims struct {
 	// change invalidates the token.
 	KnownHlc uint64 `protobuf:"fixed64,2,opt,name=known_hlc,json=knownHlc,proto3" json:"known_hlc,omitempty"`
 	// When the token expires, in Unix milliseconds.
-	ExpiresMs     int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	ExpiresMs int64 `protobuf:"varint,3,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
+	// A random number that distinguishes tokens whose other claims are equal.
+	Nonce uint64 `protobuf:"fixed64,45,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	// The first 12 bytes of the SHA-256 of the ID of each token from which this one descends,
+	// concatenated. Revoking any of those tokens invalidates this one.
+	Ancestors     []byte `protobuf:"bytes,46,opt,name=ancestors,proto3" json:"ancestors,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TokenClaims) Reset() {
 	*x = TokenClaims{}
-	mi := &file_starling_v1_login_proto_msgTypes[6]
+	mi := &file_starling_v1_login_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +494,7 @@ func (x *TokenClaims) String() string {
 func (*TokenClaims) ProtoMessage() {}
 
 func (x *TokenClaims) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_login_proto_msgTypes[6]
+	mi := &file_starling_v1_login_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +507,7 @@ func (x *TokenClaims) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TokenClaims.ProtoReflect.Descriptor instead.
 func (*TokenClaims) Descriptor() ([]byte, []int) {
-	return file_starling_v1_login_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_login_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *TokenClaims) GetUser() string {
@@ -415,6 +531,20 @@ func (x *TokenClaims) GetExpiresMs() int64 {
 	return 0
 }
 
+func (x *TokenClaims) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
+	}
+	return 0
+}
+
+func (x *TokenClaims) GetAncestors() []byte {
+	if x != nil {
+		return x.Ancestors
+	}
+	return nil
+}
+
 var File_starling_v1_login_proto protoreflect.FileDescriptor
 
 const file_starling_v1_login_proto_rawDesc = "" +
@@ -422,28 +552,36 @@ const file_starling_v1_login_proto_rawDesc = "" +
 	"\x17starling/v1/login.proto\x12\vstarling.v1\">\n" +
 	"\fLoginRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
-	"\bpassword\x18\x02 \x01(\tR\bpassword\"D\n" +
+	"\bpassword\x18\x02 \x01(\tR\bpassword\"T\n" +
 	"\rLoginResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\"?\n" +
+	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x0e\n" +
+	"\x02id\x18- \x01(\tR\x02id\"?\n" +
 	"\x12CreateTokenRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x15\n" +
-	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"J\n" +
+	"\x06ttl_ms\x18\x02 \x01(\x03R\x05ttlMs\"Z\n" +
 	"\x13CreateTokenResponse\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\"^\n" +
+	"expires_ms\x18\x02 \x01(\x03R\texpiresMs\x12\x0e\n" +
+	"\x02id\x18- \x01(\tR\x02id\"*\n" +
+	"\x12RevokeTokenRequest\x12\x14\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"%\n" +
+	"\x13RevokeTokenResponse\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\"^\n" +
 	"\x12SetPasswordRequest\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1a\n" +
 	"\bpassword\x18\x02 \x01(\tR\bpassword\x12\x18\n" +
 	"\apresent\x18\x03 \x01(\tR\apresent\"\x15\n" +
-	"\x13SetPasswordResponse\"]\n" +
+	"\x13SetPasswordResponse\"\x91\x01\n" +
 	"\vTokenClaims\x12\x12\n" +
 	"\x04user\x18\x01 \x01(\tR\x04user\x12\x1b\n" +
 	"\tknown_hlc\x18\x02 \x01(\x06R\bknownHlc\x12\x1d\n" +
 	"\n" +
-	"expires_ms\x18\x03 \x01(\x03R\texpiresMsB\xa0\x01\n" +
+	"expires_ms\x18\x03 \x01(\x03R\texpiresMs\x12\x14\n" +
+	"\x05nonce\x18- \x01(\x06R\x05nonce\x12\x1c\n" +
+	"\tancestors\x18. \x01(\fR\tancestorsB\xa0\x01\n" +
 	"!io.github.starling_db.starling.v1B\n" +
 	"LoginProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
@@ -459,15 +597,17 @@ func file_starling_v1_login_proto_rawDescGZIP() []byte {
 	return file_starling_v1_login_proto_rawDescData
 }
 
-var file_starling_v1_login_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_starling_v1_login_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_starling_v1_login_proto_goTypes = []any{
 	(*LoginRequest)(nil),        // 0: starling.v1.LoginRequest
 	(*LoginResponse)(nil),       // 1: starling.v1.LoginResponse
 	(*CreateTokenRequest)(nil),  // 2: starling.v1.CreateTokenRequest
 	(*CreateTokenResponse)(nil), // 3: starling.v1.CreateTokenResponse
-	(*SetPasswordRequest)(nil),  // 4: starling.v1.SetPasswordRequest
-	(*SetPasswordResponse)(nil), // 5: starling.v1.SetPasswordResponse
-	(*TokenClaims)(nil),         // 6: starling.v1.TokenClaims
+	(*RevokeTokenRequest)(nil),  // 4: starling.v1.RevokeTokenRequest
+	(*RevokeTokenResponse)(nil), // 5: starling.v1.RevokeTokenResponse
+	(*SetPasswordRequest)(nil),  // 6: starling.v1.SetPasswordRequest
+	(*SetPasswordResponse)(nil), // 7: starling.v1.SetPasswordResponse
+	(*TokenClaims)(nil),         // 8: starling.v1.TokenClaims
 }
 var file_starling_v1_login_proto_depIdxs = []int32{
 	0, // [0:0] is the sub-list for method output_type
@@ -488,7 +628,7 @@ func file_starling_v1_login_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_login_proto_rawDesc), len(file_starling_v1_login_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

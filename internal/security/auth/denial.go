@@ -1,0 +1,70 @@
+package auth
+
+import (
+	"bytes"
+	"fmt"
+	"strings"
+
+	"github.com/starling-db/starling/internal/shellquote"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// maxSuggestedPrefixBytes limits the key that an error message repeats. A longer key gets no
+// suggestion, because a truncated prefix would grant access to more keys.
+const maxSuggestedPrefixBytes = 256
+
+// DeniedError is returned if a user lacks the permission for a call.
+type DeniedError struct {
+	User string
+	// Missing is the missing permission. It is zero if no user may make the call.
+	Missing Requirement
+}
+
+// Error names the missing permission and explains how to obtain it. The text may contain the
+// request's key, so logs must use Summary instead.
+func (e *DeniedError) Error() string {
+	if e.Missing.Right == 0 {
+		return e.Summary()
+	}
+	return e.Summary() + "; " + e.advice()
+}
+
+// Summary names the missing permission. It contains no item key.
+func (e *DeniedError) Summary() string {
+	switch right := permissionName(e.Missing.Right); {
+	case e.Missing.Right == 0:
+		return fmt.Sprintf("user %s is not permitted to perform this operation", e.User)
+	case e.Missing.Bucket == "":
+		return fmt.Sprintf("user %s lacks the %s permission on the cluster", e.User, right)
+	default:
+		return fmt.Sprintf("user %s lacks the %s permission on bucket %q", e.User, right, e.Missing.Bucket)
+	}
+}
+
+// advice suggests the narrowest grant that allows the call. It suggests no command if that grant
+// would also cover other buckets, unrelated keys or all administration.
+func (e *DeniedError) advice() string {
+	m := e.Missing
+	grant := func(flags ...string) string {
+		return shellquote.Command("starling user grant", []string{e.User, permissionName(m.Right)}, flags...)
+	}
+	switch {
+	case m.Right == pb.Right_RIGHT_ADMIN:
+		return "ask an administrator to perform the operation"
+	case m.Bucket == "":
+		return "to grant it, run: " + grant()
+	case m.BucketID == 0:
+		return "the bucket does not exist, so ask an administrator to create it"
+	case strings.Contains(m.Bucket, "*"):
+		return "a grant cannot name this bucket alone, because '*' in a grant is a wildcard"
+	case m.WholeBucket && m.Right == pb.Right_RIGHT_READ:
+		return "a permission on a key prefix requires a request for that prefix (--prefix); " +
+			"to grant it on the whole bucket, run: " + grant("--bucket", m.Bucket)
+	case m.WholeBucket:
+		return "to grant it, run: " + grant("--bucket", m.Bucket)
+	case len(m.Partition) == 0 || len(m.Partition) > maxSuggestedPrefixBytes || bytes.IndexByte(m.Partition, 0) >= 0:
+		return "ask an administrator to grant it"
+	}
+	return "to grant it on the keys that start with the requested key, run: " +
+		grant("--bucket", m.Bucket, "--prefix", string(m.Partition))
+}

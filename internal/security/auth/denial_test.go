@@ -1,0 +1,43 @@
+package auth
+
+import (
+	"strings"
+	"testing"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+func TestSuggestedGrants(t *testing.T) {
+	buckets := bucketIDs{"carts": 1, "my carts; id": 2, "logs*": 3}
+	get := func(bucket, key string) any {
+		return &pb.GetRequest{Bucket: bucket, Key: &pb.ItemKey{PartitionKey: []byte(key)}}
+	}
+	const getMethod, scanMethod = pb.KV_Get_FullMethodName, pb.KV_Scan_FullMethodName
+	for _, c := range []struct {
+		user, method string
+		req          any
+		want         string // the arguments of starling user grant; empty if nothing may be suggested
+	}{
+		{"app", getMethod, get("carts", "t1:a"), "app read --bucket carts --prefix t1:a"},
+		{"-app", getMethod, get("carts", "a"), "--bucket carts --prefix a -- -app read"},
+		{"app", getMethod, get("my carts; id", "$(id)"), "app read --bucket 'my carts; id' --prefix '$(id)'"},
+		{"app", getMethod, get("carts", "\x1b[2J"), `app read --bucket carts --prefix $'\x1b[2J'`},
+		{"app", getMethod, get("carts", "a\x00b"), ""},
+		{"app", getMethod, get("carts", ""), ""},
+		{"app", getMethod, get("carts", strings.Repeat("k", 1000)), ""},
+		{"app", getMethod, get("logs*", "a"), ""},
+		{"app", getMethod, get("cart", "a"), ""},
+		{"app", pb.KV_BatchGet_FullMethodName, &pb.BatchGetRequest{Bucket: "carts"}, ""},
+		{"app", scanMethod, &pb.ScanRequest{Bucket: "carts"}, "app read --bucket carts"},
+		{"app", scanMethod, &pb.ScanRequest{Bucket: "carts", Prefix: []byte("p")}, "app read --bucket carts --prefix p"},
+		{"app", pb.Cluster_CreateBucket_FullMethodName, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "c"}}, ""},
+		{"app", pb.Cluster_DropBucket_FullMethodName, &pb.DropBucketRequest{Name: "carts"}, "app manage --bucket carts"},
+		{"app", pb.Cluster_Status_FullMethodName, nil, "app view"},
+		{"app", pb.Cluster_ListRights_FullMethodName, nil, ""},
+	} {
+		err := new(Permissions).Authorize(c.user, c.method, c.req, buckets)
+		if _, got, _ := strings.Cut(err.Error(), "starling user grant "); got != c.want {
+			t.Errorf("%s %v: got %q, want a grant of %q", c.method, c.req, err, c.want)
+		}
+	}
+}

@@ -1,0 +1,77 @@
+package admission
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc"
+
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/transport/frames"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// maxUnauthorizedRequestBytes is the size up to which an administrative request is decoded before
+// it is authorized. Some permissions depend on the request, and the audit entry of a refused call
+// names its target. A decoded message can take a hundred times its encoded size.
+const maxUnauthorizedRequestBytes = 64 << 10
+
+// ClusterServiceDesc returns the Cluster service descriptor with its handlers wrapped, so that a
+// caller is authenticated before its request is received, and authorized before a large request is
+// decoded.
+func (g *Gate) ClusterServiceDesc() *grpc.ServiceDesc {
+	desc := pb.Cluster_ServiceDesc
+	desc.Methods = slices.Clone(desc.Methods)
+	for i := range desc.Methods {
+		handle, method := desc.Methods[i].Handler, "/"+desc.ServiceName+"/"+desc.Methods[i].MethodName
+		desc.Methods[i].Handler = func(srv any, ctx context.Context, receive func(any) error,
+			in grpc.UnaryServerInterceptor) (any, error) {
+			return handle(srv, ctx, func(req any) error { return g.receiveAdminRequest(ctx, method, req, receive) }, in)
+		}
+	}
+	return &desc
+}
+
+func (g *Gate) receiveAdminRequest(ctx context.Context, method string, req any, receive func(any) error) error {
+	if err := g.checkClusterID(ctx); err != nil {
+		return err
+	}
+	user, err := g.authenticateOrDeny(ctx, method)
+	if err != nil {
+		return err
+	}
+	if err := g.authorizeRequestSize(ctx, user, method, declaredRequestSize(ctx)); err != nil {
+		return err
+	}
+	var raw frames.RawMessage
+	if err := receive(&raw); err != nil {
+		return err
+	}
+	defer raw.Free()
+	if err := g.authorizeRequestSize(ctx, user, method, raw.Len()); err != nil {
+		return err
+	}
+	if err := raw.Decode(req); err != nil {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "failed to decode the request: %v", err)
+	}
+	return nil
+}
+
+// authorizeRequestSize returns an error unless the request is small, or the caller is known to be
+// authorized whatever the request contains. The other methods have no valid large requests.
+func (g *Gate) authorizeRequestSize(ctx context.Context, user, method string, size int) error {
+	if size <= maxUnauthorizedRequestBytes {
+		return nil
+	}
+	if auth.RequiresClusterPermission(method) {
+		_, err := g.authorize(ctx, method, nil)
+		return err
+	}
+	err := rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the request is too large: %d bytes (maximum %d)",
+		size, maxUnauthorizedRequestBytes)
+	if user != "" {
+		g.auditRefusal(context.WithValue(ctx, callerKey{}, user), method, nil, err)
+	}
+	return err
+}

@@ -1,0 +1,68 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/auth"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Limits on the audit entries for refused administrative calls in one denialLogInterval. The limit
+// per user keeps one user's flood from hiding the refusals of others. Refusals above the limits
+// are only counted, in the entries of denialLog.
+const (
+	maxRefusalEntriesPerUser = 100
+	maxRefusalEntries        = 1000
+)
+
+// refusalBudget is a fixed-window rate limiter for audit entries. It is safe for concurrent use.
+type refusalBudget struct {
+	mu          sync.Mutex
+	windowStart time.Time
+	total       int
+	byUser      map[string]int // has at most maxRefusalEntries keys
+}
+
+// take reports whether another refusal of user may be logged, and counts it if so.
+func (b *refusalBudget) take(user string, now time.Time) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.byUser == nil || now.Sub(b.windowStart).Abs() >= denialLogInterval {
+		b.windowStart, b.total, b.byUser = now, 0, make(map[string]int)
+	}
+	if b.total >= maxRefusalEntries || b.byUser[user] >= maxRefusalEntriesPerUser {
+		return false
+	}
+	b.total++
+	b.byUser[user]++
+	return true
+}
+
+// auditRefusal writes an audit entry for a call that an authenticated user was refused, unless it
+// is a data request. req is nil if the request was not decoded.
+func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause error) {
+	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
+		!g.refusals.take(callerName(ctx), g.opts.Now()) {
+		return
+	}
+	outcome := pb.Reason_REASON_FORBIDDEN
+	if f, ok := errors.AsType[*rpcerr.Fault](cause); ok {
+		outcome = f.Reason
+	}
+	g.writeAuditEntry(ctx, slog.LevelWarn, method, req,
+		"outcome", rpcerr.ReasonName(outcome), "why", denialReason(cause))
+}
+
+// denialReason returns the text that is logged for a refusal. It contains no item key.
+func denialReason(cause error) string {
+	if denied, ok := errors.AsType[*auth.DeniedError](cause); ok {
+		return rpcerr.Truncate(denied.Summary(), maxAuditFieldBytes)
+	}
+	return rpcerr.Truncate(cause.Error(), maxAuditFieldBytes)
+}
