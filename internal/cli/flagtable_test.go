@@ -137,6 +137,7 @@ var flagCases = map[string]flagCase{
 		bucketArgument)},
 	"export": {args: "counts", flags: all(bucketArgument, readProbes,
 		testedIn("import_export_test.go", "--file", "--state", "--resume", "--force"),
+		testedIn("permissions_test.go", "--prefix"),
 		testedIn("testdata/scenarios/listing.txt", "--siblings"))},
 	"bench": {args: "--items 1 --load-only", flags: all(readProbes, writeProbes, probes{
 		"--bucket other": onItem, "--replicas 7": "choose another --bucket", "--seed 2": accepted,
@@ -207,6 +208,8 @@ var flagCases = map[string]flagCase{
 	"user password": {args: "app", flags: probes{"--remove": accepted}},
 	"login":         {args: "app --cert-dir $DIR/anybody"},
 	"logout":        {args: "--cert-dir $DIR/anybody", rejects: "addr datacenter token-file timeout"},
+
+	"user revoke-token": {args: "01a3185c50001f0e6b52c7d9a4e3b7c1@app"},
 
 	"backup enable":  {},
 	"backup disable": {},

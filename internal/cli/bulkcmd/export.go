@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
@@ -24,6 +25,7 @@ const exportStateSuffix = ".starling-export"
 
 type exportFlags struct {
 	bucket      string
+	prefix      string
 	consistency cmdflag.Consistency
 	outputPath  string
 	statePath   string
@@ -61,6 +63,7 @@ To continue an interrupted export to a file, run the same command with --resume.
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.outputPath, "file", "", "write to this file instead of stdout")
+	flags.StringVar(&f.prefix, "prefix", "", "export only items whose partition key has this prefix")
 	flags.StringVar(&f.statePath, "state", "",
 		"file that records the export's progress (default FILE"+exportStateSuffix+")")
 	flags.BoolVar(&f.resume, "resume", false, "resume an interrupted export if there is one (requires --file)")
@@ -116,7 +119,8 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		e.conflictPolicy = bucket.Conflict.String()
 	}
 	e.bar = env.NewProgress("exporting", progressSteps, false)
-	err = e.run(c.Scan(ctx, f.bucket, client.ScanOptions{Resume: out.state.Resume}, opts...))
+	scan := client.ScanOptions{Resume: out.state.Resume, Prefix: out.state.Prefix}
+	err = e.run(c.Scan(ctx, f.bucket, scan, opts...))
 	e.bar.Finish()
 	err = errors.Join(err, out.finish(err == nil))
 	if !e.writeFullItems && env.Output == "" && out.state.Records > 0 {
@@ -144,6 +148,7 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 type exportState struct {
 	Cluster  string `json:"cluster_id"` // in hex; a scan token is valid only in its own cluster
 	Bucket   string `json:"bucket"`
+	Prefix   []byte `json:"prefix,omitempty"`
 	Siblings string `json:"siblings"`
 	Format   string `json:"format"`
 	// Full is set if the export switched from bare values to whole items in JSON because a value
@@ -169,7 +174,9 @@ type exportOutput struct {
 
 func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
 	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
-	o.state = exportState{Cluster: cluster, Bucket: f.bucket, Siblings: f.siblings, Format: env.Output.String()}
+	o.state = exportState{
+		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), Siblings: f.siblings, Format: env.Output.String(),
+	}
 	if f.outputPath == "" {
 		return o, nil
 	}
@@ -213,6 +220,10 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 		return true, fmt.Errorf(
 			"export: state file %s belongs to a different export (cluster %s, bucket %s, --siblings %s, -o %s)",
 			o.stateFile.path, old.Cluster, old.Bucket, cmp.Or(old.Siblings, "not set"), old.Format)
+	}
+	if string(old.Prefix) != f.prefix {
+		return true, fmt.Errorf("export: state file %s belongs to a different export (--prefix %s)",
+			o.stateFile.path, render.ShellQuote(old.Prefix))
 	}
 	file, err := os.OpenFile(f.outputPath, os.O_WRONLY, 0)
 	if err != nil {

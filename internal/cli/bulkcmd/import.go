@@ -173,6 +173,14 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 // clusterID returns the cluster's ID in hex. State files record the ID, so that an import or export
 // is never resumed against a different cluster.
 func clusterID(ctx context.Context, c *client.Client) (string, error) {
+	ring, err := c.Ring(ctx)
+	if err != nil {
+		return "", err
+	}
+	if len(ring.ClusterID) > 0 {
+		return hex.EncodeToString(ring.ClusterID), nil
+	}
+	// Older nodes report the ID only in their status, which requires the view permission.
 	status, err := c.Status(ctx, client.LocalOnly())
 	if err != nil {
 		return "", err

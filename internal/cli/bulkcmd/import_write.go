@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backoff"
 	"github.com/starling-db/starling/internal/workers"
@@ -145,7 +147,10 @@ func (i *importer) retry(ctx context.Context, n int, attempt func(indexes []int)
 			}
 		}
 		chunkRows = i.flags.batchSize // a batch that has grown may have failed because of its size
-		indexes = slices.DeleteFunc(indexes, func(n int) bool { return failure(n) == nil || isPermanent(failure(n)) })
+		indexes = slices.DeleteFunc(indexes, func(n int) bool {
+			// A missing permission is not a fault of the row, so the import can resume at that row.
+			return failure(n) == nil || isPermanent(failure(n)) || errors.Is(failure(n), client.ErrPermission)
+		})
 		if len(indexes) > 0 && (time.Now().Add(delay).After(deadline) || !workers.Sleep(ctx, delay)) {
 			return
 		}
@@ -173,9 +178,11 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 		}
 	}
 	var rewrites []client.PutItem
-	var origins []int
+	var origins, unreadable []int
 	for k, o := range i.getWithRetry(ctx, keys) {
 		switch {
+		case errors.Is(o.Err, client.ErrPermission):
+			unreadable = append(unreadable, indexes[k])
 		case o.Err != nil:
 			outcomes[indexes[k]] = client.PutOutcome{Err: o.Err}
 		case o.Result.Siblings() || outcomes[indexes[k]].Written.Versions > 1: // reads omit expired siblings
@@ -185,10 +192,44 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 			origins = append(origins, indexes[k])
 		}
 	}
-	replaced := 0
+	replaced := i.overwriteUnreadable(ctx, items, unreadable, outcomes)
 	for k, o := range i.putWithRetry(ctx, rewrites) {
 		outcomes[origins[k]] = o
 		if o.Err == nil {
+			replaced++
+		}
+	}
+	return replaced
+}
+
+// maxConcurrentOverwrites limits the calls in flight of one overwriteUnreadable call.
+const maxConcurrentOverwrites = 16
+
+// overwriteUnreadable is the form of replaceSiblings for the items at indexes, which the user may
+// write but not read. It uses Set, for which the node reads the item on the user's behalf.
+func (i *importer) overwriteUnreadable(
+	ctx context.Context, items []client.PutItem, indexes []int, outcomes []client.PutOutcome,
+) (replaced int) {
+	errs := make([]error, len(indexes))
+	i.retry(ctx, len(indexes), func(pending []int) {
+		var group errgroup.Group
+		group.SetLimit(maxConcurrentOverwrites)
+		for _, k := range pending {
+			item, opts := &items[indexes[k]], i.opts.write
+			if item.TTL != 0 {
+				opts = append(slices.Clone(opts), client.TTL(item.TTL))
+			}
+			group.Go(func() error {
+				_, errs[k] = i.client.Set(ctx, i.flags.bucket, item.Key, item.Value, opts...)
+				return nil
+			})
+		}
+		_ = group.Wait() // errs holds the errors
+	}, func(k int) error { return errs[k] })
+	for k, n := range indexes {
+		if errs[k] != nil {
+			outcomes[n] = client.PutOutcome{Err: errs[k]}
+		} else if outcomes[n].Written.Versions > 1 {
 			replaced++
 		}
 	}

@@ -2,6 +2,7 @@ package cmdenv
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,15 +12,18 @@ import (
 )
 
 // A node learns about a new bucket through gossip, and does not list the bucket until then.
-// FindBucket polls up to maxBucketPolls times, bucketPollInterval apart.
+// FindBucket polls up to maxBucketPolls times, bucketPollInterval apart. If the user may not ask
+// whether the bucket exists, FindBucket assumes after unconfirmedBucketPolls that it does not.
 const (
-	maxBucketPolls     = 100
-	bucketPollInterval = 50 * time.Millisecond
+	unconfirmedBucketPolls = 20
+	maxBucketPolls         = 100
+	bucketPollInterval     = 50 * time.Millisecond
 )
 
 // FindBucket returns the bucket with this name, or nil if there is none.
 func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Bucket, error) {
-	for range maxBucketPolls {
+	locateDenied := false // Locate requires the view permission
+	for poll := range maxBucketPolls {
 		buckets, err := c.ListBuckets(ctx)
 		if err != nil {
 			return nil, err
@@ -29,7 +33,11 @@ func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Buc
 		}
 		// The connected node does not list the bucket. Use Locate to find out whether it exists,
 		// because Locate consults a majority of the members before it reports an unknown bucket.
-		if _, err := c.Locate(ctx, name, []byte(name)); name == "" || err != nil {
+		if !locateDenied {
+			_, err = c.Locate(ctx, name, []byte(name))
+			locateDenied = errors.Is(err, client.ErrPermission)
+		}
+		if name == "" || err != nil && !locateDenied || locateDenied && poll >= unconfirmedBucketPolls {
 			return nil, nil
 		}
 		if !workers.Sleep(ctx, bucketPollInterval) {

@@ -1,7 +1,6 @@
 package itemcmd
 
 import (
-	"bytes"
 	"context"
 	"iter"
 	"slices"
@@ -74,8 +73,8 @@ func scanCommand(env *cmdenv.Env) *cobra.Command {
 otherwise arbitrary. A scan does not read from a snapshot: it returns every item that exists for the
 whole scan, and may or may not return items that are created or deleted while it runs.
 
---prefix filters on the client, so the whole bucket is still read. To read related items
-efficiently, store them under one partition key and use starling query.
+With --prefix, you need permission to read only that prefix, but the nodes still read the whole
+bucket. To read related items efficiently, store them under one partition key and use starling query.
 
 -o raw prints only the values. With --keys-only it prints one key per line, with a tab between the
 partition key and the sort key.`,
@@ -94,13 +93,8 @@ partition key and the sort key.`,
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 				l := pagePrinter{env: env, bucket: f.bucket, showPartitionKeys: true, showValues: !keysOnly}
-				if prefix == "" {
-					return l.show(c.Scan(ctx, f.bucket, client.ScanOptions{Limit: limit, KeysOnly: keysOnly}, opts...))
-				}
-				// Apply the limit after filtering: the scan's own limit would count items that do
-				// not match.
-				return l.show(filterPrefix([]byte(prefix), limit,
-					c.Scan(ctx, f.bucket, client.ScanOptions{KeysOnly: keysOnly}, opts...)))
+				o := client.ScanOptions{Limit: limit, KeysOnly: keysOnly, Prefix: []byte(prefix)}
+				return l.show(c.Scan(ctx, f.bucket, o, opts...))
 			})
 		},
 	}
@@ -109,26 +103,6 @@ partition key and the sort key.`,
 	cmd.Flags().BoolVar(&keysOnly, "keys-only", false, "return keys without values")
 	f.AddReadFlags(cmd)
 	return cmd
-}
-
-// filterPrefix filters pages to the first limit items whose partition key has the prefix. A limit
-// of 0 means no limit.
-func filterPrefix(prefix []byte, limit int, pages iter.Seq2[client.Page, error]) iter.Seq2[client.Page, error] {
-	return func(yield func(client.Page, error) bool) {
-		remaining := limit
-		for page, err := range pages {
-			page.Items = slices.DeleteFunc(page.Items, func(i client.Item) bool {
-				return !bytes.HasPrefix(i.Key.Partition, prefix)
-			})
-			if limit > 0 {
-				page.Items = page.Items[:min(remaining, len(page.Items))]
-				remaining -= len(page.Items)
-			}
-			if !yield(page, err) || limit > 0 && remaining == 0 {
-				return
-			}
-		}
-	}
 }
 
 // pagePrinter prints the pages of a query or scan as they arrive.

@@ -53,6 +53,7 @@ password, or reads it from the first line of stdin.`,
 					return err
 				}
 				env.Notef("Logged in as %s until %s.", args[0], token.Expires.Local().Format("Mon 15:04"))
+				noteTokenID(env, token)
 				return nil
 			})
 		},
@@ -64,7 +65,7 @@ func logoutCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "logout",
 		Short: "Delete the saved login token",
 		Long: `Delete the token that starling login saved on this machine. The token itself remains valid until it
-expires. To invalidate all tokens of a user, change the user's password.`,
+expires. To invalidate it, use starling user revoke-token.`,
 		Example: `  starling logout --cert-dir shop`,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -153,9 +154,9 @@ func userTokenCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "token NAME",
 		Short: "Create an access token for a program",
 		Long: `Create and print an access token, which a program can use to authenticate instead of a client
-certificate. Pass it to starling commands with --token-file. The token becomes invalid before it
-expires if you change the user's password, run starling user revoke NAME, or run
-starling cluster rotate-keys.
+certificate. Pass it to starling commands with --token-file. The token's ID, which
+starling user revoke-token accepts, is printed on stderr. The token also becomes invalid if you change
+the user's password, run starling user revoke NAME, or run starling cluster rotate-keys.
 
 Users can create tokens for themselves. Creating a token for another user requires the admin
 permission. To create a token that is valid for longer than a login (12 hours), you must
@@ -169,14 +170,58 @@ authenticate with a certificate.`,
 				return err
 			}
 			if env.Output == cmdenv.JSON {
-				return env.WriteJSON(map[string]string{"token": token.Text(), "expires": humanize.Time(token.Expires)})
+				return env.WriteJSON(map[string]string{
+					"token": token.Text(), "expires": humanize.Time(token.Expires), "id": token.ID,
+				})
 			}
+			noteTokenID(env, token)
 			_, err = fmt.Fprintln(env.Stdout, token.Text())
 			return err
 		}),
 	}
 	cmd.Flags().DurationVar(&ttl, "ttl", 90*24*time.Hour, "how long the token is valid, at most 8784h (366 days)")
 	return cmd
+}
+
+// noteTokenID prints a new token's ID on stderr, because scripts read the token from stdout.
+func noteTokenID(env *cmdenv.Env, token client.Token) {
+	if token.ID != "" {
+		env.Notef("Token ID: %s", token.ID)
+	}
+}
+
+func userRevokeTokenCommand(env *cmdenv.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "revoke-token ID",
+		Short: "Revoke a single token",
+		Long: `Revoke one token, together with the tokens that were created with it. The user's other tokens remain
+valid. A token's ID is printed when the token is created, and appears in the audit log. If ID is -,
+the command reads the token itself from stdin.
+
+Revoking another user's token by its ID requires the admin permission. The command fails until all
+nodes run a release that supports it, and afterward older releases can no longer join the cluster.`,
+		Example: `  starling user revoke-token 01a3185c50001f0e6b52c7d9a4e3b7c1@prometheus
+  starling user revoke-token - < prometheus.token`,
+		Args: cobra.ExactArgs(1),
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			token := secret.New(args[0])
+			if args[0] == "-" {
+				var err error
+				if token, err = env.ReadPassword(ctx, "Token: "); err != nil {
+					return err
+				}
+			}
+			id, err := c.RevokeToken(ctx, token.Reveal())
+			if err != nil {
+				return err
+			}
+			if env.Output == cmdenv.JSON {
+				return env.WriteJSON(map[string]string{"id": id})
+			}
+			_, err = fmt.Fprintln(env.Stdout, "revoked", id)
+			return err
+		}),
+	}
 }
 
 // readNewPassword reads a new password. On a terminal, it asks for confirmation.
