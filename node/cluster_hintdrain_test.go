@@ -39,3 +39,20 @@ func TestSettled(t *testing.T) {
 		}
 	}
 }
+
+// TestConnected checks that /readyz?connected fails only if most members do not answer.
+func TestConnected(t *testing.T) {
+	c := besideOthers(t, testcluster.Options{Nodes: 3})
+	c.Stop(2)
+	c.Eventually("two of three members suffice", func() bool {
+		code, _ := c.ask(0, "/readyz?connected")
+		return code == http.StatusOK
+	})
+	c.Stop(1)
+	c.Eventually("the isolated node is settled but not connected", func() bool {
+		settled, _ := c.ask(0, "/readyz?settled")
+		connected, body := c.ask(0, "/readyz?connected")
+		return settled == http.StatusOK && connected == http.StatusServiceUnavailable &&
+			strings.Contains(body, "cannot reach most members")
+	})
+}

@@ -8,7 +8,8 @@ founders: 3
 
 # Container image. Build one with ./scripts/image and push it to a registry that your cluster can reach.
 image: registry.example/starling:dev
-# Secrets for pulling images, such as [{name: registry}].
+# Secrets for pulling images, such as [{name: registry}]. The controller and the hook have their own
+# ServiceAccounts, so they do not use the pull secrets of the default account.
 imagePullSecrets: []
 
 storage:
@@ -40,7 +41,7 @@ tls:
   hosts: []
   # Name of a Secret with your own certificates, which the nodes mount whole. Setting it enables TLS.
   # It needs ca.crt and either tls.crt and tls.key for the URI starling://CLUSTER/node/*, or the files
-  # of starling cert init.
+  # of starling cert init. For serviceMonitor, tls.crt must list the name RELEASE.NAMESPACE.svc.
   secret: ""
   # Name of a Secret with ca.crt and a certificate for starling://CLUSTER/user/admin, which the scaling
   # and drill Jobs mount. Empty selects tls.secret.

@@ -110,7 +110,7 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 	}
 	step := nextRolloutStep(c.inspect(ctx, sets, pods))
 	if step.waitFor != "" {
-		return "waiting for pod " + step.waitFor + " to become ready", nil
+		return "waiting for pod " + step.waitFor + " to become ready and reach the other nodes", nil
 	}
 	for _, p := range step.replace {
 		pending = "replacing pod " + p.name
@@ -122,39 +122,58 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 // inspect returns the pods that the StatefulSets should have, with the highest ordinal of each
 // StatefulSet first.
 func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod) (out []rolloutPod) {
+	byName := make(map[string]*pod, len(pods))
+	for i := range pods {
+		byName[pods[i].Metadata.Name] = &pods[i]
+	}
 	for _, s := range sets {
 		for ordinal := s.Spec.Replicas - 1; ordinal >= 0; ordinal-- {
 			found := rolloutPod{name: s.podName(ordinal), health: absent}
-			if i := slices.IndexFunc(pods, func(p pod) bool { return p.Metadata.Name == found.name }); i >= 0 {
-				found.uid = pods[i].Metadata.UID
-				found.outdated = pods[i].Metadata.Labels[revisionLabel] != s.Status.UpdateRevision
-				found.health = c.health(ctx, &pods[i], found.outdated)
+			if p := byName[found.name]; p != nil {
+				found.uid, found.health = p.Metadata.UID, health(p)
+				found.outdated = p.Metadata.Labels[revisionLabel] != s.Status.UpdateRevision
 			}
 			out = append(out, found)
 		}
 	}
+	if slices.ContainsFunc(out, func(p rolloutPod) bool { return p.outdated }) {
+		workers.ParallelFor(len(out), func(i int) {
+			out[i].health = c.refineHealth(ctx, byName[out[i].name], out[i].health)
+		})
+	}
 	return out
 }
 
-// health classifies a pod. Only for an outdated pod does it matter whether a running node is down.
-func (c *Controller) health(ctx context.Context, p *pod, outdated bool) podHealth {
+// health classifies a pod from its status alone.
+func health(p *pod) podHealth {
 	switch {
 	case p.Metadata.DeletionTimestamp != "":
 		return absent
-	case !p.isRunning():
+	case !p.isStarted():
 		return down
 	case p.isReady():
 		return ready
-	case outdated && c.refusesRequests(ctx, p):
-		return down
 	}
 	return unready
 }
 
-// refusesRequests reports whether a node says that it does not serve requests. A node that does not
-// respond may be serving, because the fault may be on the Controller's side.
-func (c *Controller) refusesRequests(ctx context.Context, p *pod) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.httpURL()+"/readyz", nil)
+// refineHealth asks a node for what its pod's status does not show. An unready node may serve no
+// requests at all. A ready node may be cut off from the cluster, for example by a revision with the
+// wrong CA, which must not spread to the next pod.
+func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) podHealth {
+	switch {
+	case h == unready && c.failsProbe(ctx, p, "/readyz"):
+		return down
+	case h == ready && c.failsProbe(ctx, p, "/readyz?connected"):
+		return unready
+	}
+	return h
+}
+
+// failsProbe reports whether a node answers a probe negatively. No response is not a failure,
+// because the fault may be on the Controller's side.
+func (c *Controller) failsProbe(ctx context.Context, p *pod, path string) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.httpURL()+path, nil)
 	if err != nil {
 		return false
 	}

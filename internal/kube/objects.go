@@ -59,8 +59,8 @@ type pod struct {
 		PodIP             string
 		Conditions        []struct{ Type, Status string }
 		ContainerStatuses []struct {
-			Name  string
-			State struct{ Running *struct{} }
+			Name    string
+			Started bool
 		}
 	}
 }
@@ -74,11 +74,11 @@ func (p *pod) isReady() bool {
 	return false
 }
 
-// isRunning reports whether the server's container is running.
-func (p *pod) isRunning() bool {
+// isStarted reports whether the server's container is running and has passed its startup probe.
+func (p *pod) isStarted() bool {
 	for _, c := range p.Status.ContainerStatuses {
 		if c.Name == nodeContainer {
-			return c.State.Running != nil
+			return c.Started
 		}
 	}
 	return false

@@ -8,8 +8,8 @@ const (
 	absent podHealth = iota
 	// down means that the node is known not to serve requests, so deleting the pod costs nothing.
 	down
-	// unready means that the pod fails its readiness probe but may still count toward quorums, for
-	// example while it receives the writes that it missed.
+	// unready means that the node is not fully available but may still count toward quorums, for
+	// example while it receives the writes that it missed or is cut off from most members.
 	unready
 	ready
 )

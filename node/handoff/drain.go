@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,7 +29,10 @@ type DrainCheck struct {
 
 	mu            sync.Mutex
 	lastCheckTime time.Duration // when peers were last queried, on the monotonic clock
-	cachedErr     error         // result of the last query
+	// cached and cachedErr are the result of the last query, which began at cachedUptime.
+	cached       *pb.HintsResponse
+	cachedErr    error
+	cachedUptime time.Duration
 }
 
 const (
@@ -40,7 +44,10 @@ const (
 	settleCacheTTL = time.Second
 )
 
-var errHintsPending = errors.New("other nodes still hold hints for this node")
+var (
+	errHintsPending = errors.New("other nodes still hold hints for this node")
+	errIsolated     = errors.New("this node cannot reach most members of the cluster")
+)
 
 // NewDrainCheck returns the check for a node that starts now.
 func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *DrainCheck {
@@ -49,31 +56,54 @@ func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *
 
 // Check returns an error while other nodes may hold hints for this node from before it started.
 func (s *DrainCheck) Check(ctx context.Context) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	now := s.view.MonotonicNow()
-	switch {
-	case now-s.startTime > maxSettleWait:
+	if s.view.MonotonicNow()-s.startTime > maxSettleWait {
 		return nil
-	case s.lastCheckTime == 0 || now-s.lastCheckTime >= settleCacheTTL:
-		// The result is cached for other callers, so this caller's cancellation must not abort the
-		// query. The query has its own timeout.
-		s.cachedErr = s.checkNoPendingHints(context.WithoutCancel(ctx), now-s.startTime)
-		s.lastCheckTime = s.view.MonotonicNow()
 	}
-	if s.cachedErr != nil && !s.gate.IsAuthenticated(ctx) {
+	resp, uptime, err := s.query(ctx)
+	if err == nil {
+		err = s.checkNoPendingHints(resp, uptime)
+	}
+	if err != nil && !s.gate.IsAuthenticated(ctx) {
 		return errHintsPending // hide node names from unauthenticated callers
 	}
-	return s.cachedErr
+	return err
+}
+
+// CheckConnected implements /readyz?connected. It returns an error if most members do not answer
+// this node. An isolated node passes Check, because it skips members that it considers dead.
+func (s *DrainCheck) CheckConnected(ctx context.Context) error {
+	resp, _, err := s.query(ctx)
+	if err != nil {
+		return errIsolated
+	}
+	members, missing := s.view.Snapshot().Members(), 0
+	for _, m := range members {
+		if slices.Contains(resp.GetMissing(), s.view.Name(m.ID)) {
+			missing++
+		}
+	}
+	if 2*missing > len(members) {
+		return errIsolated
+	}
+	return nil
+}
+
+// query returns the members' recent hint reports, and this node's uptime when it asked for them.
+func (s *DrainCheck) query(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if now := s.view.MonotonicNow(); s.lastCheckTime == 0 || now-s.lastCheckTime >= settleCacheTTL {
+		// The result is cached for other callers, so this caller's cancellation must not abort the
+		// query. The query has its own timeout.
+		s.cached, s.cachedErr = s.hints.Hints(context.WithoutCancel(ctx), &pb.HintsRequest{})
+		s.cachedUptime, s.lastCheckTime = now-s.startTime, s.view.MonotonicNow()
+	}
+	return s.cached, s.cachedUptime, s.cachedErr
 }
 
 // checkNoPendingHints returns an error if a peer holds hints for this node from before it started,
 // or if a live member does not respond.
-func (s *DrainCheck) checkNoPendingHints(ctx context.Context, uptime time.Duration) error {
-	resp, err := s.hints.Hints(ctx, &pb.HintsRequest{})
-	if err != nil {
-		return err
-	}
+func (s *DrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
 	self := s.view.Self()
 	for _, h := range resp.GetHints() {
 		if string(h.GetTargetId()) == string(self[:]) && time.Duration(h.GetOldestMs())*time.Millisecond > uptime {

@@ -108,8 +108,8 @@ func TestServiceMonitor(t *testing.T) {
 
 func TestInvalidValues(t *testing.T) {
 	for values, want := range map[string]string{
-		"replica: 5":            "replica",
-		"replicas: 0":           "replicas",
+		"zoneLabels: 5":         "zoneLabels",
+		"replicas: -1":          "replicas",
 		"tls: {enable: true}":   "enable",
 		"antiAffinity: soft":    "antiAffinity",
 		"settings: {a: {b: c}}": "settings",
@@ -122,6 +122,17 @@ func TestInvalidValues(t *testing.T) {
 	} {
 		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want %q", values, err, want)
+		}
+	}
+}
+
+// TestUnknownValues checks that a key that earlier charts ignored causes a warning, not an error.
+func TestUnknownValues(t *testing.T) {
+	for values, want := range map[string]bool{"": false, "{replica: 5, storage: {mode: x}}": true} {
+		files, err := renderFiles(t, values)
+		notes := files["starling/templates/NOTES.txt"]
+		if err != nil || strings.Contains(notes, "does not use") != want || want && !strings.Contains(notes, ": replica") {
+			t.Errorf("%q: got error %v and the notes\n%s", values, err, notes)
 		}
 	}
 }

@@ -27,8 +27,8 @@ import (
 )
 
 // sandbox models the kubelet for one pod. The pod's only container is a process in a chroot, with a
-// new loopback address in place of a network namespace. Liveness probes, resource limits and
-// updates of mounted Secrets are not modeled.
+// new loopback address in place of a network namespace. Restarts after failed probes, resource
+// limits and updates of mounted Secrets are not modeled.
 type sandbox struct {
 	ns  *namespace
 	pod *corev1.Pod // as it was scheduled
@@ -40,6 +40,7 @@ type sandbox struct {
 	ready, terminating bool
 
 	restarts int32
+	started  bool // whether the running container has passed its startup probe
 }
 
 // restartDelay replaces the kubelet's exponential backoff, which starts at 10 seconds.
@@ -185,6 +186,8 @@ func (s *sandbox) volumeFiles(ctx context.Context, v corev1.Volume) (map[string]
 func (s *sandbox) supervise(ctx context.Context, cmd *exec.Cmd) int {
 	running := corev1.ContainerState{Running: &corev1.ContainerStateRunning{StartedAt: metav1.Now()}}
 	probe := s.container().ReadinessProbe
+	s.started = s.container().StartupProbe == nil
+	defer func() { s.started = false }()
 	s.report(corev1.PodRunning, running, probe == nil)
 	exited := make(chan struct{})
 	go func() {
@@ -206,7 +209,11 @@ func (s *sandbox) supervise(ctx context.Context, cmd *exec.Cmd) int {
 			s.ns.t.Errorf("pod %s did not stop within its grace period", s.pod.Name)
 			_ = cmd.Process.Kill()
 		case <-next:
-			if failures++; s.probe(probe) {
+			if !s.started && s.probe(s.container().StartupProbe) {
+				s.started = true
+				s.report(corev1.PodRunning, running, false)
+			}
+			if failures++; s.started && s.probe(probe) {
 				failures = 0
 			}
 			if now := failures == 0 || ready && failures < probe.FailureThreshold; now != ready {
@@ -250,6 +257,7 @@ func (s *sandbox) report(phase corev1.PodPhase, state corev1.ContainerState, rea
 			p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodScheduled, Status: "True"}, condition}
 			p.Status.ContainerStatuses = []corev1.ContainerStatus{{
 				Name: s.container().Name, Image: s.container().Image, State: state, Ready: ready, RestartCount: s.restarts,
+				Started: &s.started,
 			}}
 			_, err = pods.UpdateStatus(context.Background(), p, metav1.UpdateOptions{})
 		}

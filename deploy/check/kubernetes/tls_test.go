@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/client"
 )
@@ -89,6 +90,7 @@ func TestEnableTLS(t *testing.T) {
 		t.Errorf("the notes do not warn that TLS is off:\n%s", notes)
 	}
 	ns.fail(upgrade+" --set tls.enabled=true", "settings.tls=accept")
+	ns.fail(upgrade+" --set tls.enabled=true,settings.tls=accept,replicas=4", "use two upgrades")
 	steps := strings.Split(example(t, "settings.tls=accept"), "\n")
 
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
@@ -102,4 +104,34 @@ func TestEnableTLS(t *testing.T) {
 	wantReady(t, minReady(), 2)
 	finish()
 	ns.fail("starling status", "TLS")
+}
+
+// TestChangeCA checks that a revision with another CA stops at its first pod, although that pod
+// becomes ready. It then moves the release's CA to tls.enabled, as the documentation describes.
+func TestChangeCA(t *testing.T) {
+	ns := newNamespace(t)
+	ns.run(`for dir in certs other; do
+		starling cert init --dir $dir && kubectl create secret generic $dir --from-file=$dir
+	done;` + install + " --set tls.secret=certs")
+	config, err := client.LoadTLS(ns.dir + "/work/certs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	before, minReady := ns.nodes(), ns.watchAvailability()
+	ns.run("helm upgrade starling deploy/helm --set tls.secret=other")
+	ns.await("the first new pod is ready", func() bool {
+		return ns.nodes()["starling-2"] != before["starling-2"] && len(ns.endpoints()) == 3
+	})
+	time.Sleep(10 * time.Second) // several passes of the controller, none of which may stop a node
+	ns.run("helm rollback starling --wait")
+	if now := ns.nodes(); now["starling-0"] != before["starling-0"] || now["starling-1"] != before["starling-1"] {
+		t.Fatal("the revision with the wrong CA reached a second pod")
+	}
+
+	finish := ns.startLoad(client.WithTLS(config))
+	ns.fail(upgrade+" --set tls.enabled=true,tls.secret=", "first copy ca.crt and ca.key")
+	ns.run(example(t, "create secret generic starling-ca"))
+	ns.wantNodes(3, newImage, client.WithTLS(config))
+	wantReady(t, minReady(), 2)
+	finish()
 }

@@ -36,7 +36,7 @@ func TestUpgradeWithZones(t *testing.T) {
 	if !maps.Equal(ns.nodes(), before) {
 		t.Error("a new chart with the same values restarted nodes")
 	}
-	ns.run(upgrade + " --set image=" + newImage)
+	ns.run(upgrade + " --set controller.image=,image=" + newImage)
 	ns.wantNodes(3, newImage)
 	wantReady(t, minReady(), 2)
 	finish()
@@ -87,7 +87,10 @@ func TestRepair(t *testing.T) {
 	ns := newNamespace(t)
 	ns.run("helm install starling deploy/helm" + threeZones + brokenSetting)
 	ns.await("the nodes crash", func() bool { return ns.logged("starling-a-0", "lots") })
-	ns.run(upgrade + " --set settings.cache-bytes=16MiB")
+	// With this revision the nodes run, but the probes do not reach them.
+	ns.run("helm upgrade starling deploy/helm --set settings.http-addr=:8080" + threeZones)
+	ns.await("the nodes run", func() bool { return ns.logged("starling-a-0", "msg=ready") })
+	ns.run("helm upgrade starling deploy/helm --wait --reset-values" + threeZones)
 	ns.wantNodes(3, newImage)
 
 	finish, minReady := ns.startLoad(), ns.watchAvailability()

@@ -20,15 +20,21 @@
 {{- join "," $addresses }}
 {{- end }}
 
-{{/* The Secrets with the nodes' and the admin user's certificates. Both are empty without TLS. */}}
+{{/* The Secret with the nodes' certificates, or nothing without TLS. */}}
 {{- define "starling.nodeSecret" -}}
 {{- .Values.tls.secret | default (ternary (print .Release.Name "-node-tls") "" (not (empty .Values.tls.enabled))) }}
 {{- end }}
+
+{{/* The TLS mode of the client and HTTP ports: require, accept or off. */}}
+{{- define "starling.clientTLS" -}}
+{{- $settings := include "starling.settings" . | fromJson }}
+{{- ternary (coalesce $settings.STARLING_CLIENT_TLS $settings.STARLING_TLS "require") "off" (ne (include "starling.nodeSecret" .) "") }}
+{{- end }}
+
+{{/* The Secret with the admin user's certificate, or nothing if clients do not use TLS. */}}
 {{- define "starling.adminSecret" -}}
-{{- if .Values.tls.secret }}
-{{- .Values.tls.adminSecret | default .Values.tls.secret }}
-{{- else if .Values.tls.enabled }}
-{{- .Release.Name }}-admin-tls
+{{- if ne (include "starling.clientTLS" .) "off" }}
+{{- coalesce .Values.tls.adminSecret .Values.tls.secret (print .Release.Name "-admin-tls") }}
 {{- end }}
 {{- end }}
 

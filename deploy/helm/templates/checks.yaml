@@ -22,18 +22,29 @@
 {{- fail "backup.serviceAccount cannot be combined with serviceAccount: set only one of them" }}
 {{- end }}
 
-{{- /* A node that requires TLS and a node without TLS cannot connect, so each change needs a step between. */}}
-{{- $mode := (include "starling.settings" . | fromJson).STARLING_TLS | default (ternary "require" "off" (ne (include "starling.nodeSecret" .) "")) }}
+{{- /* The remaining checks compare the values with the running release. */}}
+{{- $env := include "starling.settings" . | fromJson }}
+{{- range .Values.extraEnv }}
+{{- $_ := set $env .name .value }}
+{{- end }}
+{{- $certs := include "starling.nodeSecret" . }}
+{{- $mode := $env.STARLING_TLS | default (ternary "off" "require" (empty (or $certs $env.STARLING_CERTS))) }}
 {{- range $name, $_ := include "starling.sets" . | fromYaml }}
 {{- $live := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name }}
 {{- if dig "status" "readyReplicas" 0 $live }}
-{{- $env := dict }}
+{{- $liveEnv := dict }}
 {{- range (first $live.spec.template.spec.containers).env }}
-{{- $_ := set $env .name .value }}
+{{- $_ := set $liveEnv .name .value }}
 {{- end }}
-{{- $liveMode := $env.STARLING_TLS | default (ternary "require" "off" (not (empty $env.STARLING_CERTS))) }}
+{{- $liveMode := $liveEnv.STARLING_TLS | default (ternary "off" "require" (empty $liveEnv.STARLING_CERTS)) }}
 {{- if has (print $liveMode " " $mode) (list "off require" "require off") }}
 {{- fail (printf "changing TLS from %s to %s in one upgrade would split the running cluster: first upgrade with TLS enabled and settings.tls=accept (see docs/operate/kubernetes.md)" $liveMode $mode) }}
+{{- end }}
+{{- if and (eq $liveMode "off") (ne $mode "off") (ne (int $live.spec.replicas) (int $.Values.replicas)) }}
+{{- fail "replicas cannot change in the upgrade that enables TLS, because the scaling Jobs could not connect: use two upgrades" }}
+{{- end }}
+{{- if and (ne $liveMode "off") $.Values.tls.enabled (not $.Values.tls.secret) (not (lookup "v1" "Secret" $.Release.Namespace (print $.Release.Name "-ca"))) (not (lookup "v1" "Secret" $.Release.Namespace $certs)) }}
+{{- fail (printf "a new CA would split the running cluster: first copy ca.crt and ca.key into the Secret %s-ca (see docs/operate/kubernetes.md)" $.Release.Name) }}
 {{- end }}
 {{- end }}
 {{- end }}

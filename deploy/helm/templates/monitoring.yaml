@@ -12,12 +12,12 @@ spec:
     matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
   endpoints:
     - port: http # only the Service for clients has this port, and its name becomes the job label
-      {{- with include "starling.nodeSecret" . }}
+      {{- if ne (include "starling.clientTLS" .) "off" }}
       scheme: https
       tlsConfig:
         serverName: {{ $.Release.Name }}.{{ $.Release.Namespace }}.svc
         ca:
-          secret: {name: {{ . | quote }}, key: ca.crt}
+          secret: {name: {{ include "starling.nodeSecret" . | quote }}, key: ca.crt}
       {{- end }}
       {{- with $monitor.tokenSecret }}
       authorization:

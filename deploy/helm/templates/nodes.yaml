@@ -101,7 +101,7 @@ spec:
             - {name: gossip, containerPort: 7402}
             - {name: gossip-udp, containerPort: 7402, protocol: UDP}
             - {name: http, containerPort: 7403}
-          {{- $scheme := ternary ", scheme: HTTPS" "" (and (ne $certs "") (ne (coalesce $settings.STARLING_CLIENT_TLS $settings.STARLING_TLS "require") "off")) }}
+          {{- $scheme := ternary ", scheme: HTTPS" "" (ne (include "starling.clientTLS" $) "off") }}
           startupProbe:
             httpGet: {path: /healthz, port: http{{ $scheme }}}
             periodSeconds: 5
