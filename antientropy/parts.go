@@ -30,7 +30,7 @@ func ParseParts(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
 				"invalid replication group %d: the ring has %d groups", parts.GetN(), epoch.Columns())
 		}
 		for _, p := range parts.GetPartitions() {
-			if int(p) >= epoch.Partitions() {
+			if int64(p) >= int64(epoch.Partitions()) {
 				return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 					"partition %d is out of range: the ring has %d partitions", p, epoch.Partitions())
 			}

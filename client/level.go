@@ -136,7 +136,7 @@ func (l Level) proto() *pb.Consistency {
 func levelFromProto(c *pb.Consistency) Level {
 	switch kind := c.GetKind().(type) {
 	case *pb.Consistency_Replicas:
-		return Level(kind.Replicas)
+		return Level(min(kind.Replicas, math.MaxInt32)) // negative values are named levels
 	case *pb.Consistency_Level:
 		for _, named := range levelNames {
 			if kind.Level == named.wire {
@@ -245,4 +245,4 @@ func (c Conflict) proto() pb.ConflictPolicy { return pb.ConflictPolicy(c) }
 
 // saturateUint32 converts n to uint32, saturating so that the server rejects an oversized count.
 // Truncation could turn it into a valid one.
-func saturateUint32(n int) uint32 { return uint32(min(max(n, 0), math.MaxUint32)) }
+func saturateUint32(n int) uint32 { return uint32(min(max(int64(n), 0), math.MaxUint32)) }

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync/atomic"
 
@@ -195,7 +196,7 @@ func decodeWatermarks(key, value []byte) (bits int, c Watermarks, err error) {
 	if len(key) != watermarkKeySize {
 		return 0, c, fmt.Errorf("invalid key length: %d bytes", len(key))
 	}
-	bits, c.Group, c.Partition = int(key[1]), int(key[2]), int(binary.BigEndian.Uint32(key[3:]))
+	bits, c.Group, c.Partition = int(key[1]), int(key[2]), int(min(binary.BigEndian.Uint32(key[3:]), math.MaxInt32))
 	body, err := verifyHeader(key, value, watermarkFormat)
 	if err != nil {
 		return bits, c, err

@@ -83,7 +83,7 @@ func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.Spo
 		if from != nil && from.GetFile() == pos.File {
 			pos.Block, pos.Item = from.GetBlock(), from.GetItem()
 		}
-		for ; int(pos.Block) < len(f.BlockSizes); pos.Block, pos.Item = pos.Block+1, 0 {
+		for ; int64(pos.Block) < int64(len(f.BlockSizes)); pos.Block, pos.Item = pos.Block+1, 0 {
 			if r.numBlocks == maxReplyBlocks {
 				r.reply.More = true
 				return nil

@@ -35,7 +35,7 @@ func (s *backupHandler) RecordDrill(ctx context.Context, req *pb.RecordDrillRequ
 
 // ListDrills returns reports of drills from the archive.
 func (s *backupHandler) ListDrills(ctx context.Context, req *pb.ListDrillsRequest) (*pb.ListDrillsResponse, error) {
-	limit := min(int(cmp.Or(req.GetLimit(), defaultDrillListLimit)), maxDrillListLimit)
+	limit := int(min(cmp.Or(req.GetLimit(), defaultDrillListLimit), maxDrillListLimit))
 	drills, err := s.backup.Drills.List(ctx, req.GetCluster(), limit)
 	if err != nil {
 		return nil, archiveRPCError(err)

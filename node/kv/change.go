@@ -202,7 +202,7 @@ var conditionalWriteRejections = [...]struct {
 	coordinator.NotANumber: {pb.Reason_REASON_PRECONDITION_FAILED, "the item's value is not a 64-bit integer"},
 	coordinator.IncrementOverflow: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"the new counter value overflows a 64-bit integer: the value must be between " +
-			strconv.Itoa(math.MinInt64) + " and " + strconv.Itoa(math.MaxInt64)},
+			strconv.FormatInt(math.MinInt64, 10) + " and " + strconv.FormatInt(math.MaxInt64, 10)},
 	coordinator.PreviouslyRefused: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"write condition not met on an earlier attempt of this request"},
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"math"
 	"sync/atomic"
 	"time"
 
@@ -130,7 +131,7 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	}
 	readReq := coordinator.ReadRequest{
 		Item: item, Group: int(m.GetN()), DigestOnly: m.GetDigestOnly(), Epoch: req.Message.GetEpoch(),
-		MaxBytes: int(m.GetMostBytes()),
+		MaxBytes: int(min(m.GetMostBytes(), math.MaxInt32)),
 	}
 	var replied atomic.Bool
 	handled := s.replica.read(readReq, readOptions{m.GetRebuilding(), cachedOnly},
@@ -185,7 +186,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		Start: m.GetStart(), End: m.GetEnd(),
 		Reverse: m.GetReverse(), LimitItems: int(clampLimit(uint64(m.GetLimitItems()), maxRangeItems)),
 		LimitBytes: int64(clampLimit(m.GetLimitBytes(), maxRangeBytes)), Epoch: req.GetEpoch(),
-		MaxItemBytes: int(m.GetMostItemBytes()),
+		MaxItemBytes: int(min(m.GetMostItemBytes(), math.MaxInt32)),
 	})
 	if err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package history
 import (
 	"context"
 	"fmt"
-	"sort"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -97,17 +96,21 @@ func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.
 // far more objects than the caller needs.
 func searchLogStart(ctx context.Context, s *store.Store, process string, since causal.HLC) (string, error) {
 	since = archive.BoundaryBefore(since.Next().Time().Add(-maxEndSkew))
-	name := func(number int) string { return fmt.Sprintf("%s%010d", process, number) }
-	var searchErr error
-	number := sort.Search(1<<32, func(i int) bool {
-		if searchErr != nil {
-			return true
+	name := func(number int64) string { return fmt.Sprintf("%s%010d", process, number) }
+	low, high := int64(0), int64(1<<32) // too large for sort.Search on 32-bit platforms
+	for low < high {
+		middle := (low + high) / 2
+		n, err := nextLog(ctx, s, process, name(middle))
+		if err != nil {
+			return "", err
 		}
-		n, err := nextLog(ctx, s, process, name(i))
-		searchErr = err
-		return n == nil || n.End > since
-	})
-	return name(number), searchErr
+		if n == nil || n.End > since {
+			high = middle
+		} else {
+			low = middle + 1
+		}
+	}
+	return name(low), nil
 }
 
 // nextLog returns the first valid object name with the prefix that sorts after the given name, or

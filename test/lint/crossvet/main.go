@@ -26,14 +26,20 @@ import (
 	"golang.org/x/tools/go/packages"
 )
 
-// target is a module directory and the operating system to check it for.
+// target is a module directory and the platform to check it for.
 type target struct {
-	dir, goos string
-	tests     bool
+	dir, goos, goarch string
+	tests             bool
 }
 
-// targets complement go vet ./... on Linux. The tests run only on Unix.
-var targets = []target{{".", "darwin", true}, {".", "windows", false}, {"deploy/check", "linux", true}}
+// targets complement go vet ./... on Linux. The tests run only on 64-bit Unix. linux/386 stands for
+// all platforms on which int has 32 bits.
+var targets = []target{
+	{".", "darwin", "arm64", true},
+	{".", "windows", "amd64", false},
+	{".", "linux", "386", false},
+	{"deploy/check", "linux", "amd64", true},
+}
 
 // analyzers are those of go vet. The suite in x/tools is newer, and has two more.
 var analyzers = slices.DeleteFunc(slices.Clone(vet.Suite), func(a *analysis.Analyzer) bool {
@@ -61,7 +67,7 @@ func check(root string, targets []target) error {
 			err = analyze(pkgs)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s for %s:\n%w", t.dir, t.goos, err))
+			errs = append(errs, fmt.Errorf("%s for %s/%s:\n%w", t.dir, t.goos, t.goarch, err))
 		}
 		for _, p := range pkgs {
 			for _, file := range p.GoFiles {
@@ -96,7 +102,7 @@ func load(root string, t target) ([]*packages.Package, error) {
 	pkgs, err := packages.Load(&packages.Config{
 		Mode:  packages.LoadAllSyntax | packages.NeedModule,
 		Dir:   dir,
-		Env:   append(os.Environ(), "GOOS="+t.goos, "CGO_ENABLED=0"),
+		Env:   append(os.Environ(), "GOOS="+t.goos, "GOARCH="+t.goarch, "CGO_ENABLED=0"),
 		Tests: t.tests,
 		ParseFile: func(files *token.FileSet, name string, text []byte) (*ast.File, error) {
 			if strings.HasPrefix(name, dir+string(filepath.Separator)) {

@@ -1,0 +1,25 @@
+package antientropy
+
+import (
+	"math"
+	"testing"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// TestParsePartsChecksRange includes partition numbers that are negative as a 32-bit int.
+func TestParsePartsChecksRange(t *testing.T) {
+	layout, err := ring.Plan(ring.PlanInput{
+		Members: []ring.Member{{ID: ring.NodeID{1}, Zone: "a", Weight: 1}}, Partitions: 4, Replicas: 1,
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for partition, valid := range map[uint32]bool{3: true, 4: false, 1 << 31: false, math.MaxUint32: false} {
+		_, err := ParseParts(ring.Genesis(layout), []*pb.Parts{{N: 1, Partitions: []uint32{partition}}})
+		if (err == nil) != valid {
+			t.Errorf("partition %d: got error %v, want valid = %t", partition, err, valid)
+		}
+	}
+}
