@@ -47,6 +47,9 @@ func (m *Manager) Bootstrap(ctx context.Context) error {
 // advanceBootstrap executes one bootstrap step. It returns only errors that a retry cannot fix.
 func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 	s := b.bootstrapView()
+	if seed := b.meta.opts.FirstSeed; seed != nil && s.awaitsBootstrapNode() && seed.IsSelf(ctx) {
+		b.isFirstSeed, s.isBootstrapNode = true, true
+	}
 	next, members, status := s.plan()
 	b.setBootstrapStatus(status)
 	switch next {
@@ -67,7 +70,7 @@ func (b *bootstrapper) advanceBootstrap(ctx context.Context) error {
 func (b *bootstrapper) bootstrapView() bootstrapView {
 	o := &b.meta.opts
 	s := bootstrapView{
-		self: o.ID, isBootstrapNode: o.IsBootstrapNode, expectedMembers: o.ExpectedMembers,
+		self: o.ID, isBootstrapNode: o.IsBootstrapNode || b.isFirstSeed, expectedMembers: o.ExpectedMembers,
 		autoJoin: o.AutoJoin, hasSeeds: o.HasSeeds, hasClusterID: o.ClusterID != [16]byte{},
 		declinedNodes: b.declinedNodes, proposedMembers: b.proposedMembers(),
 	}

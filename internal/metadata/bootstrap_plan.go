@@ -77,6 +77,12 @@ type bootstrapView struct {
 	proposedMembers []NodeAttributes
 }
 
+// awaitsBootstrapNode reports whether this node expects another node to bootstrap the cluster.
+func (s bootstrapView) awaitsBootstrapNode() bool {
+	return !s.isBootstrapNode && s.expectedMembers > 1 && !s.hasClusterID &&
+		!slices.ContainsFunc(s.candidates, func(c Candidate) bool { return c.Bootstrapped })
+}
+
 // plan returns the next step and a human-readable status. members is set only for stepPropose.
 func (s bootstrapView) plan() (next bootstrapStep, members []Candidate, status string) {
 	switch {

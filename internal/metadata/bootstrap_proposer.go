@@ -26,6 +26,8 @@ type bootstrapper struct {
 	meta   *Manager
 	status atomic.Pointer[string] // see Manager.BootstrapStatus
 
+	isFirstSeed bool // Options.FirstSeed has resolved to this node
+
 	proposal     *pb.Vote // nil if no proposal has been made
 	doc          *Document
 	abandonedIDs [][]byte

@@ -135,6 +135,29 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 	return len(got)
 }
 
+// lateSeed is a first --join address whose DNS record the test controls.
+type lateSeed struct{ resolves bool }
+
+func (s *lateSeed) IsSelf(context.Context) bool { return s.resolves }
+
+func TestBootstrapWhenFirstSeedResolvesLate(t *testing.T) {
+	seed := &lateSeed{}
+	c := newCluster(t, 3, func(o *Options) {
+		o.ExpectedMembers, o.IsBootstrapNode = 3, false
+		if o.ID == nodeID(0) {
+			o.FirstSeed = seed
+		}
+	})
+	for _, seed.resolves = range []bool{false, true} {
+		for range 4 {
+			takeStep(t, c, 0)
+		}
+		if got := c.node(0).Snapshot().Bootstrapped(); got != seed.resolves {
+			t.Fatalf("name resolves: %t; bootstrapped: %t (%s)", seed.resolves, got, c.node(0).BootstrapStatus())
+		}
+	}
+}
+
 func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0) })
 	ctx := t.Context()

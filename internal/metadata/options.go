@@ -73,6 +73,9 @@ type Options struct {
 	HasSeeds bool
 	// IsBootstrapNode is true if this node proposes the bootstrap; see IsBootstrapNode.
 	IsBootstrapNode bool
+	// FirstSeed, if not nil, is consulted while the node waits for the bootstrap node. A node whose
+	// DNS record appears after it has started learns only then that it is the bootstrap node.
+	FirstSeed FirstSeed
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
 	// BootstrapInterval is the time between bootstrap steps. The default is 250 ms.
@@ -90,6 +93,12 @@ type Options struct {
 	CheckBootstrap func(members []Candidate) error
 	// Logger receives log messages. The default discards them.
 	Logger *slog.Logger
+}
+
+// FirstSeed is the first address in --join.
+type FirstSeed interface {
+	// IsSelf reports whether the address currently resolves to this node.
+	IsSelf(ctx context.Context) bool
 }
 
 // EnsureDefaults sets unset fields to their defaults.
