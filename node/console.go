@@ -66,7 +66,9 @@ func localHostnames(c config.Config) (hosts []string) {
 	if name, err := os.Hostname(); err == nil {
 		hosts = append(hosts, name)
 	}
-	for _, addr := range []string{c.ClientAdvertise, c.PeerAdvertise, c.GossipAdvertise, c.HTTPAddr, c.ClientAddr} {
+	for _, addr := range []string{
+		c.ClientAdvertise, c.PeerAdvertise, c.GossipAdvertise, c.HTTPAdvertise, c.HTTPAddr, c.ClientAddr,
+	} {
 		host, _, _ := strings.Cut(addr, ":")
 		if host != "" && !slices.Contains(hosts, host) {
 			hosts = append(hosts, host)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/fault"
@@ -20,7 +21,7 @@ type listeners struct {
 	client, peer, http net.Listener
 	gossip             memberlist.Transport
 	// The addresses that clients and peers are told to dial.
-	clientAdvertise, peerAdvertise, gossipAdvertise string
+	clientAdvertise, peerAdvertise, gossipAdvertise, httpAdvertise string
 }
 
 // enableFaultInjection wraps the listeners and the gossip transport so that faults can be injected
@@ -71,18 +72,8 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 		}
 		undo.add(l.gossip.Shutdown)
 	}
-	for _, advertise := range []struct {
-		bound, override string
-		to              *string
-	}{
-		{n.addrs.Client, n.cfg.ClientAdvertise, &l.clientAdvertise},
-		{n.addrs.Peer, n.cfg.PeerAdvertise, &l.peerAdvertise},
-		{n.addrs.Gossip, n.cfg.GossipAdvertise, &l.gossipAdvertise},
-	} {
-		var err error
-		if *advertise.to, err = config.Advertise(advertise.bound, advertise.override, net.InterfaceAddrs); err != nil {
-			return nil, err
-		}
+	if err := l.chooseAdvertised(n.addrs, n.cfg); err != nil {
+		return nil, err
 	}
 	if n.cfg.Drills != config.DrillsOff {
 		l.enableFaultInjection(n.faults)
@@ -90,6 +81,25 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 		n.opts.Dial = n.faults.WrapDial(n.opts.Dial)
 	}
 	return l, nil
+}
+
+// chooseAdvertised sets the advertised addresses for the bound ones.
+func (l *listeners) chooseAdvertised(bound Addrs, cfg config.Config) (err error) {
+	for _, advertise := range []struct {
+		bound, override string
+		to              *string
+	}{
+		{bound.Client, cfg.ClientAdvertise, &l.clientAdvertise},
+		{bound.Peer, cfg.PeerAdvertise, &l.peerAdvertise},
+		{bound.Gossip, cfg.GossipAdvertise, &l.gossipAdvertise},
+	} {
+		if *advertise.to, err = config.Advertise(advertise.bound, advertise.override, net.InterfaceAddrs); err != nil {
+			return err
+		}
+	}
+	httpAddr := nodehttp.Addr(bound.HTTP, l.clientAdvertise, l.peerAdvertise)
+	l.httpAdvertise, err = config.Advertise(httpAddr, cfg.HTTPAdvertise, net.InterfaceAddrs)
+	return err
 }
 
 func ignoreClosed(err error) error {
@@ -104,7 +114,7 @@ func (n *Node) selfAttributes(l *listeners) metadata.NodeAttributes {
 	return metadata.NodeAttributes{
 		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, ClientAddr: l.clientAdvertise,
 		PeerAddr: l.peerAdvertise, GossipAddr: l.gossipAdvertise,
-		HTTPAddr: n.addrs.HTTP, Version: Version, FeatureLevel: metadata.FeatureLevel,
+		HTTPAddr: l.httpAdvertise, Version: Version, FeatureLevel: metadata.FeatureLevel,
 	}
 }
 

@@ -202,6 +202,42 @@ func TestAnonymousBundle(t *testing.T) {
 	}
 }
 
+// TestAdvertisedHTTPAddress checks the address of an HTTP port that listens on all interfaces.
+func TestAdvertisedHTTPAddress(t *testing.T) {
+	c := config.Default()
+	c.Name, c.Dir, c.BootstrapExpect = "a", t.TempDir(), 1
+	c.ClientAddr, c.PeerAddr, c.GossipAddr, c.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", ":0"
+	n, _ := startNode(t, c)
+	cli{}.must(t, "health", "--addr", n.Client, "--wait", "1m")
+	want := `"http_addr":"127.0.0.1` + n.HTTP[strings.LastIndex(n.HTTP, ":"):] + `"`
+	if got := (cli{}).must(t, "status", "-o", "json", "--addr", n.Client); !strings.Contains(got, want) {
+		t.Errorf("want %s in %s", want, got)
+	}
+}
+
+// TestBundleOmitsNodeAtWrongAddress checks that the pages of one node are not filed under the name
+// of another node that advertises the same HTTP address.
+func TestBundleOmitsNodeAtWrongAddress(t *testing.T) {
+	var shared string
+	c := testcluster.New(t, testcluster.Options{Nodes: 2, Configure: func(i int, cfg *config.Config) {
+		if i == 0 {
+			shared = cfg.HTTPAddr
+		}
+		cfg.HTTPAdvertise = shared
+	}})
+	path := filepath.Join(t.TempDir(), "starling.zip")
+	cli{}.must(t, "debug", "bundle", path, "--addr", c.ClientAddr(0))
+	files := readZip(t, path)
+	for file := range files {
+		if strings.HasPrefix(file, "nodes/"+c.Name(1)) {
+			t.Errorf("the bundle contains %s", file)
+		}
+	}
+	if files["nodes/"+c.Name(0)+"/log.txt"] == "" || !strings.Contains(files["missing.txt"], "did not identify itself") {
+		t.Errorf("files: %q; missing.txt: %s", slices.Sorted(maps.Keys(files)), files["missing.txt"])
+	}
+}
+
 func readZip(t *testing.T, path string) map[string]string {
 	t.Helper()
 	r, err := zip.OpenReader(path)

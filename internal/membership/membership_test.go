@@ -231,6 +231,23 @@ func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	}
 }
 
+// TestHTTPHostOmittedIfMetaTooLong checks that a long host name in the derived HTTP address does not
+// prevent a node from starting.
+func TestHTTPHostOmittedIfMetaTooLong(t *testing.T) {
+	id := nodeID(1)
+	for length, omitted := range map[int]bool{60: false, 120: true} {
+		host := strings.Repeat("h", length)
+		meta := &pb.GossipMeta{Attributes: &pb.NodeAttributes{
+			Id: id[:], ClientAddr: host + ":7400", PeerAddr: host + ":7401", GossipAddr: host + ":7402",
+			HttpAddr: host + ":7403", Knows: 1,
+		}}
+		got, err := fitMetaToSizeLimit(id, meta)
+		if a := got.GetAttributes(); err != nil || (a.GetHttpAddr() == ":7403") != omitted || a.GetKnows() != 1 {
+			t.Errorf("host of %d bytes: got %v, %v", length, a, err)
+		}
+	}
+}
+
 func TestLeaveAfterContextEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := startPeer(t, lan(), 1, peerOptions{})

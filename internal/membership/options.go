@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
+	"net"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -148,10 +149,18 @@ func (e *MetaTooLongError) Error() string {
 }
 
 // fitMetaToSizeLimit validates meta and returns the metadata to gossip. If meta is too large,
-// fitMetaToSizeLimit omits the node's feature level. Older releases do not gossip that field, and a
-// node whose metadata fit the limit before an upgrade must still start after it.
+// fitMetaToSizeLimit omits the host of the HTTP address and then the feature level; peers find both
+// in the cluster metadata. Older releases gossip at most a listen address and no feature level, and
+// a node whose metadata fit the limit before an upgrade must still start after it.
 func fitMetaToSizeLimit(id ring.NodeID, meta *pb.GossipMeta) (*pb.GossipMeta, error) {
 	err := checkMeta(id, meta)
+	if _, long := errors.AsType[*MetaTooLongError](err); long {
+		if _, port, splitErr := net.SplitHostPort(meta.GetAttributes().GetHttpAddr()); splitErr == nil {
+			meta = proto.CloneOf(meta)
+			meta.Attributes.HttpAddr = ":" + port
+			err = checkMeta(id, meta)
+		}
+	}
 	if _, long := errors.AsType[*MetaTooLongError](err); long && meta.GetAttributes().GetKnows() > 0 {
 		meta = proto.CloneOf(meta)
 		meta.Attributes.Knows = 0

@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/transfer"
@@ -95,7 +96,8 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 	a := s.view.Attributes(id)
 	out := &pb.NodeStatus{
 		Id: id[:], Name: a.Name, Zone: a.Zone, ClientAddr: a.ClientAddr, PeerAddr: a.PeerAddr, GossipAddr: a.GossipAddr,
-		HttpAddr: a.HTTPAddr, Version: a.Version, Liveness: s.liveness(id), Member: snap.IsMember(id),
+		HttpAddr: nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr), // older nodes advertise their listen address
+		Version:  a.Version, Liveness: s.liveness(id), Member: snap.IsMember(id),
 		LatencyUs: s.detector.Latency(id).Microseconds(),
 	}
 	if snap.Bootstrapped() {

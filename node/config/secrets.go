@@ -44,7 +44,7 @@ func withoutPassword(text string) string {
 func Named() []string {
 	return []string{
 		"name", "dir", "zone", "client-addr", "peer-addr", "gossip-addr", "http-addr", "client-advertise",
-		"peer-advertise", "gossip-advertise",
+		"peer-advertise", "gossip-advertise", "http-advertise",
 		"certs", "join", "cluster", "archive", "archive-key", "archive-credentials",
 		"archive-credentials-source", "archive-ca",
 		"audit-log", "trace-endpoint",

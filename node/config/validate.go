@@ -150,7 +150,12 @@ func (c Config) checkAddresses() error {
 	errs = append(errs,
 		wrapSetting("client-advertise", checkAdvertised(c.ClientAdvertise)),
 		wrapSetting("peer-advertise", checkAdvertised(c.PeerAdvertise)),
-		wrapSetting("gossip-advertise", checkAdvertised(c.GossipAdvertise)))
+		wrapSetting("gossip-advertise", checkAdvertised(c.GossipAdvertise)),
+		wrapSetting("http-advertise", checkAdvertised(c.HTTPAdvertise)),
+		wrapSetting("http-advertise", checkHostName(hostName(c.HTTPAdvertise))))
+	for _, name := range c.OwnHostNames() {
+		errs = append(errs, wrapSetting(name.Setting, checkHostName(name.Host)))
+	}
 	for _, addr := range c.Join {
 		errs = append(errs, wrapSetting("join", checkDialAddress(addr)))
 	}

@@ -23,6 +23,7 @@ var layers = []layer{
 	{"internal/backoff", 0, nil},
 	{"internal/heap", 0, nil},
 	{"internal/merkle", 0, nil},
+	{"internal/nodehttp", 0, nil},
 	{"internal/rows", 0, nil},
 	{"internal/shellquote", 0, nil},
 	{"internal/spawn", 0, nil},
@@ -112,7 +113,7 @@ var layers = []layer{
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
-		"internal/heap", "internal/shellquote", "internal/sysmem",
+		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
@@ -136,7 +137,7 @@ var layers = []layer{
 	}},
 	{"internal/cli/cmdenv", 12, []string{
 		"client", "lease", "internal/cli/render", "internal/security/identity", "internal/security/secret",
-		"internal/shellquote", "internal/workers",
+		"internal/shellquote", "internal/workers", "internal/nodehttp",
 	}},
 	{"internal/cli/cmdflag", 13, []string{
 		"client", "internal/cli/cmdenv", "internal/cli/render", "internal/timespan", "internal/timestamp",
@@ -147,7 +148,7 @@ var layers = []layer{
 		"internal/backup/maintenance", "internal/backup/store", "internal/bench", "internal/doctor",
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
-		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube",
+		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

@@ -3,12 +3,12 @@ package benchcmd
 import (
 	"bytes"
 	"context"
-	"net"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/bench"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/nodehttp"
 )
 
 // maxMetricsBytes limits the size of one node's metrics page, in bytes.
@@ -28,12 +28,12 @@ type metricsScraper struct {
 // newMetricsScraper returns a scraper for the nodes that are alive or suspect.
 func newMetricsScraper(ctx context.Context, c *client.Client, env *cmdenv.Env) *metricsScraper {
 	b := &metricsScraper{}
-	if b.http, b.err = env.NewHTTPClient(scrapeTimeout); b.err != nil {
-		return b
-	}
 	s, err := c.Status(ctx)
 	if err != nil {
 		b.err = err
+		return b
+	}
+	if b.http, b.err = env.NewHTTPClient(s.Cluster, scrapeTimeout); b.err != nil {
 		return b
 	}
 	for _, n := range s.Nodes {
@@ -50,19 +50,19 @@ func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.NodeSample 
 	out := make([]bench.NodeSample, len(b.nodes))
 	for i, n := range b.nodes {
 		out[i].Node = n.Name
-		out[i].Host, _, _ = net.SplitHostPort(n.HTTPAddr)
-		out[i].First, out[i].Err = b.fetchMetrics(ctx, n.HTTPAddr)
+		out[i].Host = nodehttp.Host(nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr))
+		out[i].First, out[i].Err = b.fetchMetrics(ctx, n)
 	}
 	for i, n := range b.nodes {
 		if out[i].Err == nil {
-			out[i].Second, out[i].Err = b.fetchMetrics(ctx, n.HTTPAddr)
+			out[i].Second, out[i].Err = b.fetchMetrics(ctx, n)
 		}
 	}
 	return out
 }
 
-func (b *metricsScraper) fetchMetrics(ctx context.Context, addr string) (bench.Metrics, error) {
-	page, err := b.http.Get(ctx, addr, "/metrics", maxMetricsBytes)
+func (b *metricsScraper) fetchMetrics(ctx context.Context, n client.NodeStatus) (bench.Metrics, error) {
+	page, err := b.http.Get(ctx, n, "/metrics", maxMetricsBytes)
 	if err != nil {
 		return nil, err
 	}

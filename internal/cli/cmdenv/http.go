@@ -2,6 +2,7 @@ package cmdenv
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -9,22 +10,25 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/nodehttp"
 )
 
 // HTTPClient is a client for the nodes' HTTP ports that uses the command's certificate or token.
 type HTTPClient struct {
-	client *http.Client
-	scheme string
-	token  string
+	client  *http.Client
+	scheme  string
+	token   string
+	cluster string
 }
 
-// NewHTTPClient returns an HTTP client with the given time limit for each request.
-// Call it after Connect, which loads the token.
-func (env *Env) NewHTTPClient(timeout time.Duration) (*HTTPClient, error) {
+// NewHTTPClient returns an HTTP client for the nodes of the named cluster, with the given time limit
+// for each request. Call it after Connect, which loads the token.
+func (env *Env) NewHTTPClient(cluster string, timeout time.Duration) (*HTTPClient, error) {
 	// Keep-alives are disabled because each node receives only a few requests.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
 		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", token: env.token.Reveal(),
+		cluster: cluster,
 	}
 	if env.CertDir == "" {
 		return p, nil
@@ -35,26 +39,69 @@ func (env *Env) NewHTTPClient(timeout time.Duration) (*HTTPClient, error) {
 	return p, err
 }
 
-// Get fetches a path from a node and returns the body, truncated to maxBytes.
-func (p *HTTPClient) Get(ctx context.Context, addr, path string, maxBytes int64) (body []byte, err error) {
-	if addr == "" {
+// Get fetches a path from node n and returns the body, truncated to maxBytes. If the HTTP status is
+// not 200, Get returns both the body and an error. It returns no body if another node may have
+// answered, as happens when n advertises a loopback address or its address has been reused.
+func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, maxBytes int64) ([]byte, error) {
+	if n.HTTPAddr == "" {
 		return nil, errors.New("the node has no HTTP port")
 	}
+	addr := nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr)
+	header, body, err := p.fetch(ctx, addr, path, maxBytes)
+	if header == nil {
+		return nil, err
+	}
+	if !p.answeredBy(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
+		return nil, fmt.Errorf("the server at %s did not identify itself as this node; "+
+			"check the node's --http-addr and --http-advertise", addr)
+	}
+	return body, err
+}
+
+// maxNodeReportBytes limits the size of the /debug/node page.
+const maxNodeReportBytes = 1 << 20
+
+// answeredBy reports whether a response from addr that carried the given node ID came from n.
+func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, id string) bool {
+	if id != "" {
+		return id == n.ID.String()
+	}
+	// Older releases send no ID but report their name.
+	header, body, err := p.fetch(ctx, addr, "/debug/node", maxNodeReportBytes)
+	if header == nil {
+		return false
+	}
+	if err == nil {
+		var report struct {
+			Name     string
+			Settings struct{ Cluster string }
+		}
+		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.cluster
+	}
+	// The node is too old to have that page, or the user may not read it. A live node's address is
+	// still unambiguous, unless it is a loopback address and the node may be on another machine.
+	return n.Liveness == client.Alive && (!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
+}
+
+// fetch sends one request. header is nil if there was no response.
+func (p *HTTPClient) fetch(
+	ctx context.Context, addr, path string, maxBytes int64,
+) (header http.Header, body []byte, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.scheme+"://"+addr+path, nil)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if p.token != "" {
 		request.Header.Set("Authorization", "Bearer "+p.token)
 	}
 	reply, err := p.client.Do(request)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	defer func() { err = errors.Join(err, reply.Body.Close()) }()
 	body, err = io.ReadAll(io.LimitReader(reply.Body, maxBytes))
 	if reply.StatusCode != http.StatusOK {
 		err = errors.Join(fmt.Errorf("%s at %s: %s", path, addr, reply.Status), err)
 	}
-	return body, err
+	return reply.Header, body, err
 }

@@ -61,7 +61,7 @@ func writeBundle(
 	if err != nil {
 		return 0, err
 	}
-	httpClient, err := env.NewHTTPClient(bundleNodeTimeout)
+	httpClient, err := env.NewHTTPClient(status.Cluster, bundleNodeTimeout)
 	if err != nil {
 		return 0, err
 	}
@@ -166,7 +166,7 @@ func (b *bundle) fetchNode(
 	pages = make(map[string][]byte)
 	remaining := int64(maxBundleBytesPerNode)
 	for _, p := range b.pages() {
-		text, err := httpClient.Get(ctx, n.HTTPAddr, p.path, remaining)
+		text, err := httpClient.Get(ctx, n, p.path, remaining)
 		switch {
 		case err != nil && p.path == "/readyz" && len(text) > 0: // the body explains why the node is not ready
 			pages[p.file] = text

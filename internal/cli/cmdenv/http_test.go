@@ -1,0 +1,63 @@
+package cmdenv
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/nodehttp"
+)
+
+// TestHTTPClientVerifiesNode requests a page of node b from servers that identify themselves as the
+// current release and as older releases do.
+func TestHTTPClientVerifiesNode(t *testing.T) {
+	id, otherID := client.NodeID{1}, client.NodeID{2}
+	report := func(name, cluster string) string {
+		return fmt.Sprintf(`{"name":%q,"settings":{"cluster":%q}}`, name, cluster)
+	}
+	const local, remote = "127.0.0.1:7401", "192.0.2.1:7401" // peer addresses, which are never dialed
+	for name, c := range map[string]struct {
+		header, report, peerAddr string
+		liveness                 client.Liveness
+		accepted                 bool
+	}{
+		"same ID":                     {id.String(), "", remote, client.Dead, true},
+		"same name but another ID":    {otherID.String(), report("b", "shop"), local, client.Alive, false},
+		"no ID, same name":            {"", report("b", "shop"), remote, client.Alive, true},
+		"no ID, another name":         {"", report("a", "shop"), local, client.Alive, false},
+		"no ID, another cluster":      {"", report("b", "dev"), local, client.Alive, false},
+		"anonymous, local cluster":    {"", "", local, client.Alive, true},
+		"anonymous, node is remote":   {"", "", remote, client.Alive, false},
+		"anonymous, node is not live": {"", "", local, client.Dead, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if c.header != "" {
+					w.Header().Set(nodehttp.IDHeader, c.header)
+				}
+				switch {
+				case r.URL.Path == "/readyz":
+					http.Error(w, "starting", http.StatusServiceUnavailable)
+				case c.report == "":
+					http.NotFound(w, r)
+				default:
+					_, _ = fmt.Fprint(w, c.report)
+				}
+			}))
+			defer server.Close()
+			p, err := new(Env).NewHTTPClient("shop", time.Minute)
+			if err != nil {
+				t.Fatal(err)
+			}
+			body, err := p.Get(t.Context(), client.NodeStatus{
+				ID: id, Name: "b", HTTPAddr: server.Listener.Addr().String(), PeerAddr: c.peerAddr, Liveness: c.liveness,
+			}, "/readyz", 100)
+			if err == nil || (string(body) == "starting\n") != c.accepted {
+				t.Errorf("got %q, %v; want accepted = %t", body, err, c.accepted)
+			}
+		})
+	}
+}
