@@ -1,3 +1,3 @@
 // Package servercmd implements starling server, which runs one node. It handles process-wide
-// concerns: signals, logging, garbage collector tuning and systemd notifications.
+// concerns: signals, crashes, logging, garbage collector tuning and systemd notifications.
 package servercmd

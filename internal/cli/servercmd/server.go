@@ -61,6 +61,9 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	lines := telemetry.NewLineWriter(env.Err, func(w io.Writer) *slog.Logger { return telemetry.NewLogger(w, c) })
 	defer lines.Close()
 	log := telemetry.NewLogger(lines, c)
+	if err := abortOnCrash(env.Getenv("GOTRACEBACK")); err != nil {
+		log.Warn("failed to disable core dumps; a crash may write data and keys to a core file", "error", err)
+	}
 	c, err := c.SizeCaches(heap.ServerGCPercent(), log)
 	if err != nil {
 		return startError(c, log, err)
@@ -96,9 +99,16 @@ func runNode(
 	hangup <-chan os.Signal,
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
-	n, err := node.Start(ctx, node.Options{Config: c, Logger: log, Console: NewConsole})
+	n, err := startWhenResolvable(ctx, node.Options{Config: c, Logger: log, Console: NewConsole})
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		log.Info("node stopped during startup", "reason", context.Cause(ctx))
+		return false, nil
+	}
 	if err != nil {
 		return false, startError(c, log, err)
+	}
+	if err := recordCrashes(c.Dir, log); err != nil {
+		log.Warn("failed to open the crash report file", "error", err)
 	}
 	for running := true; running; {
 		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a

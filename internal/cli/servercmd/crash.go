@@ -1,0 +1,67 @@
+package servercmd
+
+import (
+	"errors"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"runtime/debug"
+	"strings"
+)
+
+const (
+	// crashFile is the file in the data directory that receives a copy of the runtime's crash report.
+	crashFile = "crash.txt"
+	// maxLoggedCrashBytes limits the part of a crash report that the next start logs.
+	maxLoggedCrashBytes = 8 << 10
+)
+
+// abortOnCrash makes a panic, a fatal error or a fatal signal end the process with SIGABRT. By
+// default the runtime exits with 2, which is also the exit code for an invalid setting, after which
+// systemd does not restart the node.
+//
+// A core dump would contain items and private keys, so abortOnCrash disables core dumps unless
+// gotraceback, the value of GOTRACEBACK, requests them. The process aborts even if that fails.
+func abortOnCrash(gotraceback string) error {
+	debug.SetTraceback("crash")
+	if gotraceback == "crash" {
+		return nil
+	}
+	return disableCoreDumps()
+}
+
+// recordCrashes logs the failing stack of the previous process if it crashed, and arranges for this
+// process to record its own crash. The caller must hold the lock on the data directory.
+//
+// When the runtime aborts, it prints every goroutine after the failing one. On a busy node that is
+// thousands of lines, which can push the failing stack out of a rotated log.
+func recordCrashes(dir string, log *slog.Logger) (err error) {
+	// The file descriptor is shared with the runtime. O_APPEND makes it ignore the offset of the read.
+	file, err := os.OpenFile(filepath.Join(dir, crashFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, file.Close()) }()
+	report, err := io.ReadAll(io.LimitReader(file, maxLoggedCrashBytes))
+	if err != nil {
+		return err
+	}
+	if len(report) > 0 {
+		log.Error("the previous run of this node crashed", "stack", failingStack(string(report)))
+		if err := os.Truncate(file.Name(), 0); err != nil {
+			return err
+		}
+	}
+	return debug.SetCrashOutput(file, debug.CrashOptions{})
+}
+
+// failingStack returns a crash report up to the end of its first goroutine, which is the failing one.
+func failingStack(report string) string {
+	if start := strings.Index(report, "\ngoroutine "); start >= 0 {
+		if length := strings.Index(report[start:], "\n\n"); length >= 0 {
+			report = report[:start+length]
+		}
+	}
+	return strings.TrimSpace(report)
+}
