@@ -68,6 +68,12 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + " is " + humanize.NodeState(n), Help: adviceFor(n.Reason),
 			})
+		case n.Troubles == nil && n.Lag == nil: // the oldest releases report only their lag
+			findings = append(findings, Finding{
+				State:   StateWarn,
+				Message: n.Name + " is alive but did not respond, so its data, load and settings were not checked",
+				Help:    "check the node's log, and that other nodes can reach its peer port",
+			})
 		}
 	}
 	if numDown > 1 {

@@ -15,6 +15,7 @@ func healthyState() clusterState {
 	node := func(name, zone string) client.NodeStatus {
 		return client.NodeStatus{
 			Name: name, Zone: zone, Member: true, Liveness: client.Alive, Ready: true, Version: "1.4",
+			Troubles: &client.NodeTroubles{}, Security: &client.NodeSecurity{},
 		}
 	}
 	return clusterState{

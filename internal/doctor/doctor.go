@@ -80,7 +80,7 @@ var checks = []struct {
 	okMessage string
 }{
 	{"access", checkAccess, "remote access is disabled, or it is protected by certificates or tokens"},
-	{"certs", checkCertificates, "no node or CA certificate is about to expire"},
+	{"certs", checkCertificates, "no certificate or CA of a live node is about to expire"},
 	{"nodes", checkNodes, "all nodes are alive and ready"},
 	{"load", checkLoad, "no node is shedding load"},
 	{"gossip", checkGossip, "no node has received gossip from another cluster"},

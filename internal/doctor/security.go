@@ -38,10 +38,10 @@ var securitySettings = []struct {
 }{
 	{"--tls", func(s *client.NodeSecurity) string { return s.TLS }, sameSettingHelp},
 	{"--client-tls", func(s *client.NodeSecurity) string { return s.ClientTLS }, sameSettingHelp},
-	{"whether they enforce permissions (--auth)", func(s *client.NodeSecurity) string { return onOff(s.Auth) },
+	{"permission enforcement (--auth)", func(s *client.NodeSecurity) string { return onOff(s.Auth) },
 		sameSettingHelp},
 	{"--insecure", func(s *client.NodeSecurity) string { return onOff(s.Insecure) }, sameSettingHelp},
-	{"the CAs that they trust", func(s *client.NodeSecurity) string { return strings.Join(s.TrustedCAs, "+") },
+	{"trusted CAs", func(s *client.NodeSecurity) string { return strings.Join(s.TrustedCAs, "+") },
 		"finish the CA rotation by copying the same ca.crt to every node"},
 }
 
@@ -90,7 +90,25 @@ const (
 	renewalGrace = time.Hour
 )
 
-func checkCertificates(s *clusterState) []Finding { return certificateFindings(s.status) }
+// checkCertificates also names the live members that did not report their certificates.
+// StatusWarnings omits them, because a status requested with client.LocalOnly has no peer reports.
+func checkCertificates(s *clusterState) []Finding {
+	findings := certificateFindings(s.status)
+	var unchecked []string
+	for _, n := range s.status.Nodes {
+		if n.Member && n.Liveness == client.Alive && n.Security == nil {
+			unchecked = append(unchecked, n.Name)
+		}
+	}
+	if len(unchecked) > 0 {
+		findings = append(findings, Finding{
+			State:   StateWarn,
+			Message: "the certificates of " + joinNames(unchecked) + " were not checked (older release or no response)",
+			Help:    "if the cluster uses TLS, run starling cert show on each of those nodes",
+		})
+	}
+	return findings
+}
 
 // certificateFindings reports the CAs and node certificates that are about to expire, and the
 // certificates whose automatic renewal is overdue.

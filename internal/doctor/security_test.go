@@ -42,7 +42,6 @@ func TestStatusWarnings(t *testing.T) {
 		want   string // the check, the state and the start of the message
 	}{
 		"healthy":            {func(*client.NodeStatus) {}, ""},
-		"older release":      {func(n *client.NodeStatus) { n.Security = nil }, ""},
 		"renewal is due":     {certificate(30*day-time.Minute, far, true), ""},
 		"fixed, 15 days":     {certificate(15*day, far, false), ""},
 		"fixed, 13 days":     {certificate(13*day, far, false), "certs look the certificate of b expires in 13 days"},
@@ -61,14 +60,14 @@ func TestStatusWarnings(t *testing.T) {
 		},
 		"auth": {
 			func(n *client.NodeStatus) { n.Security.Auth = false },
-			"access look nodes differ in whether they enforce permissions (--auth) (off: b; on: a, c)",
+			"access look nodes differ in permission enforcement (--auth) (off: b; on: a, c)",
 		},
 		"insecure": {
 			func(n *client.NodeStatus) { n.Security.Insecure = true }, "access look nodes differ in --insecure",
 		},
 		"trusted CAs": {
 			func(n *client.NodeStatus) { n.Security.TrustedCAs = []string{"aa", "bb"} },
-			"access look nodes differ in the CAs that they trust (aa: a, c; aa+bb: b)",
+			"access look nodes differ in trusted CAs (aa: a, c; aa+bb: b)",
 		},
 		"missing data": {
 			func(n *client.NodeStatus) { n.MissingRanges = 7 },
@@ -97,5 +96,35 @@ func TestAnotherNodeIsOpen(t *testing.T) {
 	s.status.Nodes[1].Security.OpenTo = "anyone who can reach node b"
 	if f := diagnose(s)[0]; f.State != StateFail || !strings.HasPrefix(f.Message, "anyone who can reach node b") {
 		t.Errorf("got %+v, want a failure that names node b", f)
+	}
+}
+
+// TestUncheckedNodes removes parts of node b's report. The checks must name b. StatusWarnings must
+// not, because it also receives statuses that were requested with client.LocalOnly.
+func TestUncheckedNodes(t *testing.T) {
+	for name, test := range map[string]struct {
+		troubles *client.NodeTroubles
+		lag      *client.Lag
+		want     []string // the checks that warn
+	}{
+		"no response":                {nil, nil, []string{"certs", "nodes"}},
+		"release without security":   {&client.NodeTroubles{}, &client.Lag{}, []string{"certs"}},
+		"release with only lag data": {nil, &client.Lag{}, []string{"certs"}},
+	} {
+		s := securedState()
+		b := &s.status.Nodes[1]
+		b.Security, b.Troubles, b.Lag = nil, test.troubles, test.lag
+		var got []string
+		for _, f := range diagnose(s) {
+			if f.State == StateWarn && slices.Contains(strings.Fields(f.Message), "b") {
+				got = append(got, f.Check)
+			}
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("%s: checks %v warn about b, want %v", name, got, test.want)
+		}
+		if warnings := StatusWarnings(s.status); len(warnings) > 0 {
+			t.Errorf("%s: got status warnings %+v, want none", name, warnings)
+		}
 	}
 }
