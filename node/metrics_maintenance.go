@@ -31,12 +31,14 @@ func (m metricSource) RebalanceStats() telemetry.Rebalance {
 	p, e := m.n.rangeStreamer.StreamProgress(), m.n.metadataManager.Epoch()
 	return telemetry.Rebalance{
 		InProgress: e != nil && e.Joint(), Ranges: p.Ranges, RangesDone: p.Done, Items: p.Items,
-		Bytes: p.Bytes, Errors: p.Errors, BytesRemaining: p.BytesLeft, RangesMissing: m.MissingRanges(),
+		Bytes: p.Bytes, Errors: p.Errors, BytesRemaining: p.BytesLeft,
+		RangesMissing: m.n.rangeStreamer.MissingRanges().Total,
 	}
 }
 
-// MissingRanges returns the number of token ranges for which this node lacks the data.
-func (m metricSource) MissingRanges() int { return m.n.rangeStreamer.MissingRanges() }
+// MissingRequiredRanges returns the number of token ranges that this node must stream before it is
+// settled.
+func (m metricSource) MissingRequiredRanges() int { return m.n.rangeStreamer.MissingRanges().Required }
 
 // RebuildingPartitions returns the number of local replicas that are being rebuilt.
 func (m metricSource) RebuildingPartitions() (count int) {
@@ -49,7 +51,7 @@ func (m metricSource) RebuildingPartitions() (count int) {
 }
 
 // Watermarks returns the watermark lag of every partition that this node owns in the current
-// layout. The node can also have watermarks of partitions that it has given up. Repairs do not
+// layout. The node can also have watermarks of partitions that it no longer owns. Repairs do not
 // advance those, so their age is not a lag.
 func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 	parts := m.n.watermarks.LocalPartitions()

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // incompleteSet holds the partitions that this node owns in an epoch's current layout but had not
@@ -38,20 +39,46 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
 
-// MissingRanges returns the number of ranges that this node owns, or gains in the current
-// rebalance, and has not finished streaming. It does not count the ranges of which the node has a
-// complete replica and streams again only for the next layout. It reads the completion markers from
-// the store, and returns 0 if the store has failed.
-func (mv *Mover) MissingRanges() (missing int) {
+// Missing counts the ranges for which a node lacks the data. It excludes the ranges of which the
+// node has a complete replica and streams again only for the next layout.
+type Missing struct {
+	// Total counts the ranges that the node owns or gains in the current rebalance.
+	Total int
+	// Required counts the ranges that the node needs in order to be settled. A joining node needs
+	// all ranges that it gains. Any other node needs only those that it owns in the current layout,
+	// because all members can gain ranges at once, as when a node leaves.
+	Required int
+}
+
+// MissingRanges counts the ranges that this node has not finished streaming. It reads the
+// completion markers from the store, and returns zero counts if the store has failed.
+func (mv *Mover) MissingRanges() Missing {
 	snap := mv.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 {
-		return 0
+		return Missing{}
 	}
-	tasks, _ := mv.pendingTasks(snap.Epoch, snap.DistinctQuorums(), snap.LostNodes(), 0)
-	for _, task := range tasks {
-		if task.State == ReplicaIncoming || !task.SelfIsSource {
-			missing++
+	complete, err := mv.opts.Store.TransferLog().Completed()
+	if err != nil {
+		return Missing{}
+	}
+	return countMissing(snap.Epoch, mv.opts.Self, snap.DistinctQuorums(), complete)
+}
+
+func countMissing(
+	e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, complete []storage.CompletedTransfer,
+) (m Missing) {
+	markers := indexMarkers(complete)
+	_, inBase := e.Base.Member(self)
+	for _, task := range Plan(e, self, quorums, complete, func(ring.NodeID) bool { return false }, 0) {
+		// task.State cannot identify complete replicas, because it is ReplicaUnaligned during a split.
+		p := e.PartitionOf(ring.Token(task.First))
+		if task.SelfIsSource && ownerHasData(e, p, task.Group, task.NumRequiredSources, markers) {
+			continue
+		}
+		m.Total++
+		if task.SelfIsSource || !inBase {
+			m.Required++
 		}
 	}
-	return missing
+	return m
 }

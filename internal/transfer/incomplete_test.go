@@ -79,3 +79,34 @@ func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []r
 	}
 	return stable, joint, committed, members
 }
+
+func TestCountMissing(t *testing.T) {
+	epoch := must[*ring.Epoch](t)
+	first := layout(t, 1, 4, nil, 1, 2, 3)
+	joining := epoch(ring.Genesis(first).Begin(layout(t, 2, 4, first, 2, 3, 4)))
+	joined := epoch(joining.Commit())
+	splitting := epoch(joined.Begin(must[*ring.Layout](t)(ring.Split(joined.Base, 8, 3))))
+	streamed := done(Plan(joined, id(4), majority, nil, nobody, 0))
+	// Each of four nodes owns three of the four partitions, and gains the last one when node 1 leaves.
+	// After the commit, it must have streamed all three partitions whose owners changed.
+	four := layout(t, 1, 4, nil, 1, 2, 3, 4)
+	leaving := epoch(ring.Genesis(four).Begin(layout(t, 2, 4, four, 2, 3, 4)))
+	for name, test := range map[string]struct {
+		e        *ring.Epoch
+		self     int
+		complete []storage.CompletedTransfer
+		want     Missing
+	}{
+		"joiner":                    {joining, 4, nil, Missing{4, 4}},
+		"owner during a join":       {joining, 2, nil, Missing{}},
+		"joiner after the commit":   {joined, 4, streamed[:1], Missing{3, 3}},
+		"member during a leave":     {leaving, 2, nil, Missing{1, 0}},
+		"member after a leave":      {epoch(leaving.Commit()), 2, nil, Missing{3, 3}},
+		"incomplete during a split": {splitting, 4, streamed[:1], Missing{6, 6}},
+		"complete during a split":   {splitting, 4, streamed, Missing{}},
+	} {
+		if got := countMissing(test.e, id(test.self), majority, test.complete); got != test.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
+		}
+	}
+}

@@ -114,8 +114,15 @@ func (mv *Mover) pendingTasks(
 	return tasks, nil
 }
 
-// StreamProgress returns the streamer's progress.
-func (mv *Mover) StreamProgress() Progress { return mv.streamer.Progress() }
+// StreamProgress returns the streamer's progress. It reports no ranges for an unfinished stream that
+// a later epoch no longer needs, as after an aborted rebalance.
+func (mv *Mover) StreamProgress() Progress {
+	p := mv.streamer.Progress()
+	if mv.plannedEpoch.Load() > mv.streamingEpoch.Load() && p.Done < p.Ranges {
+		p.Ranges, p.Done, p.BytesLeft = 0, 0, 0
+	}
+	return p
+}
 
 // Progress returns this node's progress on the current epoch.
 func (mv *Mover) Progress() *pb.MoveProgress {

@@ -129,10 +129,16 @@ func replicaState(e *ring.Epoch, p, group int, owner bool, need int, markers mar
 		return ReplicaUnaligned
 	case !owner:
 		return ReplicaIncoming
-	case e.Origin(p, group) == 0 || markers.covers(partitionRange(e, p, group, e.Origin(p, group)), need):
+	case ownerHasData(e, p, group, need, markers):
 		return ReplicaComplete
 	}
 	return ReplicaIncoming
+}
+
+// ownerHasData reports whether an owner of partition p in the current layout has all of its data.
+func ownerHasData(e *ring.Epoch, p, group, need int, markers markerIndex) bool {
+	origin := e.Origin(p, group)
+	return origin == 0 || markers.covers(partitionRange(e, p, group, origin), need)
 }
 
 // requiredSources returns how many owners of partition p a node must read to have every

@@ -151,7 +151,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 	out := &pb.ListHintsReply{Hints: s.LocalHints()}
 	if m.GetLag() {
 		out.Reason, out.Troubles = s.unavailableReason(), s.healthCounters()
-		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges()), s.securityStatus()
+		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
 	}
 	if m.GetLag() && s.state.Snapshot().Bootstrapped() {
 		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localFailureReasons())

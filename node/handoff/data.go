@@ -20,8 +20,9 @@ type Cluster interface {
 
 // Replicas reports the local replicas that lack data.
 type Replicas interface {
-	// MissingRanges returns the number of token ranges that the node has not finished streaming.
-	MissingRanges() int
+	// MissingRequiredRanges returns the number of token ranges that the node has not finished
+	// streaming and that it owns in the current layout, or gains by joining.
+	MissingRequiredRanges() int
 	// RebuildingPartitions returns the number of replicas that the node is rebuilding.
 	RebuildingPartitions() int
 }
@@ -29,8 +30,9 @@ type Replicas interface {
 // DataCheck is the part of /readyz?settled that reports whether this node has the data that it
 // owns. It fails for at most maxSettleWait after the node starts or becomes a member.
 //
-// Once a member has passed the check, it always passes. When a node leaves, all other members gain
-// ranges at the same time, and a readiness probe would otherwise take all of them out of service.
+// Once a member has streamed its ranges, only a rebuild can fail the check. A rebalance can commit
+// while many members are still streaming, and a readiness probe would otherwise take all of them out
+// of service.
 type DataCheck struct {
 	cluster  Cluster
 	replicas Replicas
@@ -39,10 +41,10 @@ type DataCheck struct {
 	// nil while the node is not a member.
 	memberSince atomic.Pointer[time.Duration]
 
-	mu        sync.Mutex
-	passedFor *time.Duration // the value of memberSince when the check passed
-	checkedAt time.Duration  // when cachedErr was computed, on the monotonic clock
-	cachedErr error
+	mu          sync.Mutex
+	streamedFor *time.Duration // the value of memberSince when the node had streamed its ranges
+	cachedUntil time.Duration  // when cachedErr expires, on the monotonic clock
+	cachedErr   error
 }
 
 // ErrDataMissing is wrapped by the errors of DataCheck.Check. Its message reveals no details.
@@ -66,20 +68,22 @@ func (d *DataCheck) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, now := d.memberSince.Load(), d.cluster.MonotonicNow()
-	if since == nil || since == d.passedFor || now-*since > maxSettleWait {
+	if since == nil || now-*since > maxSettleWait {
 		return nil
 	}
-	if d.cachedErr == nil || now-d.checkedAt >= settleCacheTTL {
-		if d.cachedErr, d.checkedAt = d.checkReplicas(), now; d.cachedErr == nil {
-			d.passedFor = since
-		}
+	// Do not reuse a success from an earlier membership.
+	if now >= d.cachedUntil || d.cachedErr == nil && since != d.streamedFor {
+		d.cachedErr, d.cachedUntil = d.checkReplicas(since), now+settleCacheTTL
 	}
 	return d.cachedErr
 }
 
-func (d *DataCheck) checkReplicas() error {
-	if n := d.replicas.MissingRanges(); n > 0 {
-		return fmt.Errorf("%w (token ranges left to stream: %d)", ErrDataMissing, n)
+func (d *DataCheck) checkReplicas(since *time.Duration) error {
+	if since != d.streamedFor {
+		if n := d.replicas.MissingRequiredRanges(); n > 0 {
+			return fmt.Errorf("%w (token ranges left to stream: %d)", ErrDataMissing, n)
+		}
+		d.streamedFor = since
 	}
 	if n := d.replicas.RebuildingPartitions(); n > 0 {
 		return fmt.Errorf("%w (partitions left to rebuild: %d)", ErrDataMissing, n)

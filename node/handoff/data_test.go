@@ -19,7 +19,7 @@ type nodeState struct {
 func (n *nodeState) Self() ring.NodeID            { return ring.NodeID{1} }
 func (n *nodeState) Snapshot() *metadata.Snapshot { return &n.snap }
 func (n *nodeState) MonotonicNow() time.Duration  { return n.now }
-func (n *nodeState) MissingRanges() int           { return n.missing }
+func (n *nodeState) MissingRequiredRanges() int   { return n.missing }
 func (n *nodeState) RebuildingPartitions() int    { return n.rebuilding }
 
 func TestDataCheck(t *testing.T) {
@@ -41,6 +41,10 @@ func TestDataCheck(t *testing.T) {
 		"a rebuild ends":    {{0, true, 0, 3, true}, {minute, true, 0, 0, false}},
 		"streaming stalls":  {{0, true, 2, 0, true}, {10 * minute, true, 2, 0, true}, {11 * minute, true, 2, 0, false}},
 		"a later rebalance": {{0, true, 0, 0, false}, {minute, true, 5, 0, false}},
+		"a later rebuild": {
+			{0, true, 0, 0, false}, {minute, true, 0, 3, true}, {2 * minute, true, 5, 0, false},
+			{11 * minute, true, 0, 3, false},
+		},
 		"a late join": {
 			{0, false, 0, 0, false}, {hour, true, 2, 0, true}, {hour + 10*minute, true, 2, 0, true},
 			{hour + 11*minute, true, 2, 0, false},
