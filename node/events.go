@@ -77,7 +77,7 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 	if peer.State != membership.Alive {
 		if peer.Meta.GetStorageFailed() {
 			r.log.Warn("peer stopped after a storage failure", "node", r.view.Name(peer.ID))
-			r.view.RecordStorageFailure(peer.ID)
+			r.view.RecordStorageFailure(peer.ID, 0)
 		}
 		return
 	}

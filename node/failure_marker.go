@@ -1,35 +1,35 @@
 package node
 
-import "github.com/cockroachdb/pebble/v2/vfs"
+import (
+	"time"
 
-// failureMarkerFile is an empty file in the data directory. It tells the next process that this one
-// stopped after a storage failure. Peers also learn of the failure through gossip, which covers a
-// disk that no longer accepts the marker.
-const failureMarkerFile = "FAILED"
+	"github.com/starling-db/starling/storage"
+)
 
-// writeFailureMarker creates the marker if the storage has failed.
+// failureMarkerTimeout bounds the write of the failure marker, because the failed disk may hang.
+const failureMarkerTimeout = 2 * time.Second
+
+// writeFailureMarker records in the data directory that the storage has failed, if it has. Peers
+// also learn of the failure through gossip, which covers a disk that no longer accepts the marker.
 func (n *Node) writeFailureMarker() {
 	if n.store.Err() == nil {
 		return
 	}
-	f, err := n.opts.FS.Create(n.opts.FS.PathJoin(n.cfg.Dir, failureMarkerFile), vfs.WriteCategoryUnspecified)
-	if err == nil {
-		err = f.Close()
-	}
-	if err != nil {
+	if err := storage.WriteFailureMarker(n.opts.FS, n.cfg.Dir, failureMarkerTimeout); err != nil {
 		n.log.Debug("failed to record the storage failure in the data directory", "error", err)
 	}
 }
 
 // consumeFailureMarker reports the storage failure of the previous process, if there was one.
 func (n *Node) consumeFailureMarker() {
-	path := n.opts.FS.PathJoin(n.cfg.Dir, failureMarkerFile)
-	if _, err := n.opts.FS.Stat(path); err != nil {
+	failedAt, err := storage.ConsumeFailureMarker(n.opts.FS, n.cfg.Dir)
+	if err != nil {
+		n.log.Warn("failed to read or delete the storage failure marker", "error", err)
+	}
+	if failedAt.IsZero() {
 		return
 	}
-	n.log.Warn("the previous process of this node stopped after a storage failure; check the disk", "dir", n.cfg.Dir)
-	n.view.RecordStorageFailure(n.id)
-	if err := n.opts.FS.Remove(path); err != nil {
-		n.log.Warn("failed to delete the storage failure marker", "error", err)
-	}
+	n.log.Warn("the previous process of this node stopped after a storage failure; check the disk",
+		"dir", n.cfg.Dir, "failed_at", failedAt)
+	n.view.RecordStorageFailure(n.id, max(0, n.opts.Now().Sub(failedAt)))
 }

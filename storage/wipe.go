@@ -60,7 +60,8 @@ func (d *directory) finishWipe() error {
 		return err
 	}
 	err := errors.Join(d.fs.RemoveAll(d.fs.PathJoin(d.path, databaseDir)),
-		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)))
+		d.fs.RemoveAll(d.fs.PathJoin(d.path, ballastFile)),
+		d.fs.RemoveAll(d.fs.PathJoin(d.path, failureMarkerFile)))
 	if err == nil {
 		err = syncDir(d.fs, d.path)
 	}

@@ -17,13 +17,13 @@ type storageFailures struct {
 	at map[ring.NodeID]time.Duration // readings of Options.MonotonicNow
 }
 
-// RecordStorageFailure records that a node, which may be the local one, has stopped after a
-// storage failure.
-func (v *View) RecordStorageFailure(id ring.NodeID) {
+// RecordStorageFailure records that a node, which may be the local one, stopped after a storage
+// failure that has the given age.
+func (v *View) RecordStorageFailure(id ring.NodeID, age time.Duration) {
 	f := &v.storageFailures
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.at[id] = v.monotonicNow()
+	f.at[id] = v.monotonicNow() - age
 }
 
 // StorageFailures returns the age of each storage failure of the last hour, by node name.

@@ -1,0 +1,48 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// failureMarkerFile is an empty file in the data directory. It records that a process stopped after
+// a storage failure, and its modification time records when.
+const failureMarkerFile = "FAILED"
+
+// WriteFailureMarker durably creates the failure marker in dir. File operations cannot be canceled,
+// so after the timeout it returns an error and leaves the write running.
+func WriteFailureMarker(fsys vfs.FS, dir string, timeout time.Duration) error {
+	done := make(chan error, 1)
+	go func() {
+		f, err := fsys.Create(fsys.PathJoin(dir, failureMarkerFile), vfs.WriteCategoryUnspecified)
+		if err == nil {
+			err = errors.Join(f.Sync(), f.Close(), syncDir(fsys, dir))
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-time.After(timeout):
+		return fmt.Errorf("storage: the disk did not respond within %v", timeout)
+	}
+}
+
+// ConsumeFailureMarker deletes the failure marker in dir and returns when it was written, even if
+// the deletion fails. It returns the zero time if there is no marker.
+func ConsumeFailureMarker(fsys vfs.FS, dir string) (failedAt time.Time, err error) {
+	path := fsys.PathJoin(dir, failureMarkerFile)
+	switch info, err := fsys.Stat(path); {
+	case errors.Is(err, fs.ErrNotExist):
+		return time.Time{}, nil
+	case err != nil:
+		return time.Time{}, err
+	default:
+		failedAt = info.ModTime()
+	}
+	return failedAt, errors.Join(fsys.Remove(path), syncDir(fsys, dir))
+}
