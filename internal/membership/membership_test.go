@@ -221,6 +221,11 @@ func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	for checkMeta(id, full(longest+1, 0)) == nil {
 		longest++
 	}
+	failed := full(longest, 0)
+	failed.StorageFailed = true
+	if err := checkMeta(id, failed); err != nil {
+		t.Errorf("the longest name does not fit after a storage failure: %v", err)
+	}
 	for name, want := range map[int]uint32{longest - 2: 1, longest - 1: 0, longest: 0} {
 		if got, err := fitMetaToSizeLimit(id, full(name, 1)); err != nil || got.GetAttributes().GetKnows() != want {
 			t.Errorf("a name of %d bytes, at most %d: it says %d, %v", name, longest, got.GetAttributes().GetKnows(), err)

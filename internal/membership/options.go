@@ -181,6 +181,7 @@ func checkMeta(id ring.NodeID, meta *pb.GossipMeta) error {
 	worst.Epoch, worst.Document = ^uint64(0), ^uint64(0)
 	worst.Attributes.Generation = ^uint64(0)
 	worst.Ready, worst.Leaving = true, true
+	worst.StorageFailed = false // it has the same size as Ready, and is never set together with it
 	if n := proto.Size(worst); n > memberlist.MetaMaxSize {
 		return &MetaTooLongError{Size: n, Limit: memberlist.MetaMaxSize}
 	}
