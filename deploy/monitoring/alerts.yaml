@@ -95,11 +95,17 @@ groups:
           summary: 'Node {{ $labels.instance }} is rejecting writes because its disk is full'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskfull
       - alert: StarlingDiskFullSoon
-        # The shorter window ends the alert when growth stops, such as after an import.
+        # The disk fills within an hour, or within a day if growth has lasted for two hours or has
+        # stopped and resumed. A finished import meets neither condition.
         expr: |
-          predict_linear(starling_disk_free_bytes[6h], 86400) < 0
-            and predict_linear(starling_disk_free_bytes[1h], 86400) < 0 and starling_disk_free_bytes > 0
-        for: 2h
+          (
+            predict_linear(starling_disk_free_bytes[30m], 3600) < 0
+              or predict_linear(starling_disk_free_bytes[6h], 86400) < 0 and (
+                count_over_time((predict_linear(starling_disk_free_bytes[1h], 86400) < 0)[2h:10m]) >= 12
+                  or changes((predict_linear(starling_disk_free_bytes[1h], 86400) < bool 0)[12h:10m]) >= 3
+              )
+          ) and starling_disk_free_bytes > 0
+        for: 5m
         labels: {severity: ticket}
         annotations:
           summary: 'The disk of node {{ $labels.instance }} is projected to fill within a day'
@@ -109,7 +115,7 @@ groups:
         # node after a restart. Older releases report only starling_storage_failed.
         expr: |
           min by (job, member) (starling_storage_failure_age_seconds) < 600
-            or on (job) max_over_time(starling_storage_failed[10m]) == 1
+            or max_over_time(starling_storage_failed[10m]) == 1
         labels: {severity: ticket}
         annotations:
           summary: 'Node {{ or $labels.member $labels.instance }} stopped after a disk error'

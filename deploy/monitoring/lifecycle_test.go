@@ -49,6 +49,14 @@ func hold(value float64, n int) pattern { return ramp(value, 0, n) }
 
 func then(patterns ...pattern) pattern { return slices.Concat(patterns...) }
 
+// sawtooth returns seven ramps of 18 values. Each ramp starts drift above the previous one.
+func sawtooth(first, step, drift float64) (p pattern) {
+	for _, start := range ramp(first, drift, 7) {
+		p = append(p, ramp(start, step, 18)...)
+	}
+	return p
+}
+
 // restarts returns the pattern of a node that is down for two samples in every twenty.
 func restarts(value float64) pattern { return then(hold(value, 18), hold(absent, 2)) }
 
@@ -111,6 +119,16 @@ var lifeCycles = []lifeCycle{
 	{"StarlingDiskFull", minute, 20, single("starling_disk_full", restarts(0), is(1))},
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import fills a fifth of a new disk in half an hour
 		"starling_disk_free_bytes", then(ramp(1000, -33, 6), ramp(800, -0.01, 114)), ramp(798, -3, 120), is(2000),
+	}}},
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import on an idle disk; later, a burst every 150 minutes
+		"starling_disk_free_bytes", then(hold(1200, 30), ramp(1200, -33, 6), hold(1000, 84)),
+		then(hold(880, 30), hold(760, 30), hold(640, 30), hold(520, 30)), is(2000),
+	}}},
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // compactions reclaim all growth; later, only part of it
+		"starling_disk_free_bytes", sawtooth(1000, -4, 0), sawtooth(1000, -10, -60), is(2000),
+	}}},
+	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // the disk is half-way to filling in 100 minutes
+		"starling_disk_free_bytes", is(1000), then(hold(1000, 108), ramp(1000, -50, 12)), is(2000),
 	}}},
 	{"StarlingStorageFailed", minute, 20, []signal{ // the node is never scraped while its storage has failed
 		{"starling_storage_failed", restarts(0), then(hold(0, 15), hold(absent, 5)), nil},
@@ -234,6 +252,20 @@ func TestAlertsFire(t *testing.T) {
 		replays = append(replays, r)
 	}
 	runReplays(t, replays...)
+}
+
+// TestStorageFailuresInMixedCluster checks that the failure of a current node does not hide that of
+// a node with an older release.
+func TestStorageFailuresInMixedCluster(t *testing.T) {
+	long.Test(t)
+	runReplays(t, &replay{
+		name: "mixed", alert: "StarlingStorageFailed", step: minute,
+		samples: map[string][]float64{
+			`starling_storage_failure_age_seconds{job="starling",instance="b",member="a"}`: ramp(20, 60, 3),
+			`starling_storage_failed{job="starling",instance="old"}`:                       is(0, 1, absent),
+		},
+		expectations: []string{"  - {expr: count(ALERTS), eval_time: 2m, exp_samples: [{labels: '{}', value: 2}]}\n"},
+	})
 }
 
 var metricName = regexp.MustCompile(`starling_\w+`)
