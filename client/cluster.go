@@ -133,8 +133,8 @@ type NodeSecurity struct {
 	// TrustedCAs holds the sorted fingerprints of the CA certificates that the node trusts. A
 	// fingerprint is the first 4 bytes of the certificate's SHA-256 hash, in hexadecimal.
 	TrustedCAs []string
-	// CertificateExpires is when the node's certificate expires, and CAExpires is when the first CA
-	// certificate in its chain expires. Both are zero if the node does not use TLS.
+	// CertificateExpires is when the node's certificate expires, and CAExpires is when the
+	// earliest-expiring CA certificate in its chain does. Both are zero if the node does not use TLS.
 	CertificateExpires, CAExpires time.Time
 	// CertificateRenews is when the certificate is due for automatic renewal. It is zero if the
 	// node cannot renew the certificate.

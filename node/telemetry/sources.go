@@ -69,7 +69,7 @@ type Node struct {
 	ConcurrencyLimit     int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
 	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
 	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
-	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the first CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
+	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
 }
 
 // Peers counts the other nodes in one state.
@@ -215,7 +215,7 @@ type Storage struct {
 // StorageFailure describes a recent storage failure of this node or a peer.
 type StorageFailure struct {
 	Member string        `label:"member"`
-	Age    time.Duration `metric:"storage_failure_age_seconds" help:"Time since this node learned that a member stopped after a disk error. The member's peers report it for an hour, and so does the member after a restart."`
+	Age    time.Duration `metric:"storage_failure_age_seconds" help:"Time since a member stopped after a disk error. The member's peers report it for an hour, and so does the member after a restart."`
 }
 
 // Transport holds the metrics of requests between nodes.

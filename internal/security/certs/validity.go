@@ -63,7 +63,7 @@ func chainExpiry(der [][]byte, trust identity.TrustPolicy) (latest time.Time, er
 }
 
 // TrustedCAs returns the sorted fingerprints of the trusted CA certificates. A fingerprint is the
-// first 4 bytes of the SHA-256 hash, which is enough for an operator to tell the CAs apart.
+// first 4 bytes of the SHA-256 hash, which is enough for an operator to distinguish the CAs.
 func (k *Manager) TrustedCAs() (fingerprints []string) {
 	s := k.current.Load()
 	text := s.files[0]

@@ -3013,8 +3013,8 @@ type NodeSecurity struct {
 	// When the node's certificate is due for automatic renewal, in Unix milliseconds. 0 if the node
 	// cannot renew the certificate.
 	CertificateRenewsMs int64 `protobuf:"varint,8,opt,name=certificate_renews_ms,json=certificateRenewsMs,proto3" json:"certificate_renews_ms,omitempty"`
-	// When the first CA certificate in the chain of the node's certificate expires, in Unix
-	// milliseconds. 0 if the node has no certificate.
+	// When the earliest-expiring CA certificate in the chain of the node's certificate expires, in
+	// Unix milliseconds. 0 if the node has no certificate.
 	CaExpiresMs   int64 `protobuf:"varint,9,opt,name=ca_expires_ms,json=caExpiresMs,proto3" json:"ca_expires_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
