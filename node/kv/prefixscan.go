@@ -3,13 +3,18 @@ package kv
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
+	"errors"
+	"slices"
 	"time"
+
+	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -32,14 +37,21 @@ type prefixFilter struct {
 	lastSent  time.Time
 }
 
-// newPrefixFilter returns the filter of a request, or nil if the request has no prefix.
-func newPrefixFilter(req *pb.ScanRequest) (*prefixFilter, error) {
+// newPrefixFilter returns the filter of a scan that begins at start, or nil if it has no prefix.
+func newPrefixFilter(req *pb.ScanRequest, start ring.Token) (*prefixFilter, error) {
 	if err := validateKeyPrefix(req.GetPrefix()); err != nil || len(req.GetPrefix()) == 0 {
 		return nil, err
 	}
-	return &prefixFilter{
-		prefix: req.GetPrefix(), next: &pb.ScanResponse{ResumeToken: req.GetResumeToken()}, lastSent: time.Now(),
-	}, nil
+	next := &pb.ScanResponse{ResumeToken: req.GetResumeToken(), Progress: float64(start) / (1 << 64)}
+	return &prefixFilter{prefix: req.GetPrefix(), next: next, lastSent: time.Now()}, nil
+}
+
+// takeResponse returns the assembled response and starts an empty one at the same position.
+func (f *prefixFilter) takeResponse() *pb.ScanResponse {
+	reply := f.next
+	f.next, f.nextBytes = &pb.ScanResponse{ResumeToken: reply.ResumeToken, Progress: reply.Progress}, 0
+	f.lastSent = time.Now()
+	return reply
 }
 
 func validateKeyPrefix(prefix []byte) error {
@@ -50,45 +62,52 @@ func validateKeyPrefix(prefix []byte) error {
 	return nil
 }
 
-// sendMatches is the form of sendPage for a scan with a prefix. It returns the unfiltered page and
+// sendMatches is like sendPage, but for a scan with a prefix. It returns the unfiltered page and
 // the number of matching items, some of which may be sent with a later page.
 func (s *scan) sendMatches(
 	call *admission.Call, read coordinator.PageRequest,
 ) (page coordinator.Page, matched int, err error) {
-	f, sentLarge := s.filter, false
-	defer func() {
-		if err != nil || !sentLarge { // a large response releases the quota once it has been sent
-			call.Quota.Release()
-		}
-	}()
-	flush := func() error {
-		reply := f.next
-		sentLarge = sentLarge || f.nextBytes > admission.LargeMessageBytes
-		f.next, f.nextBytes = &pb.ScanResponse{ResumeToken: reply.ResumeToken, Progress: reply.Progress}, 0
-		f.lastSent = time.Now()
-		return s.stream.SendMsg(call.WrapReply(reply, admission.SlowReaderTimeout))
-	}
 	if page, err = s.readPage(call, read); err != nil {
-		return page, 0, s.redact(err)
+		err = redact(err)
+	} else {
+		matched, err = s.filterPage(call, page)
+	}
+	if err != nil {
+		call.Quota.Release()
+	}
+	return page, matched, err
+}
+
+// filterPage adds the matching items of page to the next response, sends the responses that are
+// due, and returns the number of matches. Unless it fails, it releases the page's memory quota, but
+// not before the page's last response has been sent.
+func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched int, _ error) {
+	f := s.filter
+	sendLast := func() error {
+		return s.stream.SendMsg(call.WrapReply(f.takeResponse(), admission.SlowReaderTimeout))
 	}
 	for _, stored := range page.Items {
 		item, size, err := s.matchItem(stored, &page)
 		if err != nil {
-			return page, 0, s.redact(err)
+			return 0, redact(err)
 		}
 		if item == nil {
 			continue
 		}
 		if len(f.next.Items) == scanPageItems || f.nextBytes > 0 && f.nextBytes+size > admission.LargeMessageBytes {
-			if err := flush(); err != nil {
-				return page, 0, err
+			// The rest of the page still needs the quota, so only a slow reader releases it here.
+			timer := time.AfterFunc(admission.SlowReaderTimeout, call.Quota.Release)
+			err := s.stream.SendMsg(f.takeResponse())
+			timer.Stop()
+			if err != nil {
+				return 0, err
 			}
 		}
 		f.next.Items, f.nextBytes = append(f.next.Items, item), f.nextBytes+size
 		f.next.ResumeToken = encodePageToken(s.pageTokenFingerprint, stored.Key)
 		f.next.Progress = float64(binary.BigEndian.Uint64(stored.Key)) / (1 << 64)
 		if matched++; uint64(matched) == s.remainingItems {
-			return page, matched, flush()
+			return matched, sendLast()
 		}
 	}
 	if page.Done {
@@ -97,9 +116,10 @@ func (s *scan) sendMatches(
 		f.next.Progress = scanProgress(position, page)
 	}
 	if page.Done || f.nextBytes > admission.LargeMessageBytes || time.Since(f.lastSent) >= prefixScanHeartbeat {
-		err = flush()
+		return matched, sendLast()
 	}
-	return page, matched, err
+	call.Quota.Release()
+	return matched, nil
 }
 
 // matchItem converts an item of page to a response item and returns its encoded size. The item is
@@ -117,13 +137,35 @@ func (s *scan) matchItem(stored coordinator.RangeItem, page *coordinator.Page) (
 	return items[0], size, nil
 }
 
-// redact removes the details from the error of a page read, because they can describe an item
-// outside the prefix, such as its size or the ring token of a corrupt record.
-func (s *scan) redact(err error) error {
-	f := rpcerr.From(err)
-	if f.Reason == pb.Reason_REASON_UNKNOWN_BUCKET {
-		return f
+// redact removes the parts of a page read's error that can describe an item outside the prefix,
+// such as its size or the ring token of a corrupt record. A quorum error keeps its counts and its
+// list of failed nodes.
+func redact(err error) error {
+	if q, ok := errors.AsType[*coordinator.QuorumError](err); ok {
+		redacted := *q
+		redacted.Causes = slices.Clone(q.Causes)
+		for i, cause := range q.Causes {
+			redacted.Causes[i].Err = redact(cause.Err)
+		}
+		if q.Err != nil {
+			redacted.Err = redact(q.Err)
+		}
+		return &redacted
 	}
-	return &rpcerr.Fault{Code: f.Code, Reason: f.Reason, Message: fmt.Sprintf(
-		"failed to read bucket %s; a scan without a prefix reports the details", rpcerr.QuoteTruncated(s.bucket.Name))}
+	_, unreachable := errors.AsType[*transport.UnreachableError](err)
+	_, overloaded := errors.AsType[*transport.OverloadError](err)
+	_, refused := errors.AsType[*transport.HelloRefusedError](err)
+	_, expired := errors.AsType[*transport.ExpiredError](err)
+	_, clock := errors.AsType[*transport.ClockError](err)
+	_, stale := errors.AsType[*coordinator.StaleEpochError](err)
+	if unreachable || overloaded || refused || expired || clock || stale {
+		return err
+	}
+	// Storage errors, including corruption, have the code Internal.
+	f := rpcerr.From(err)
+	if f.Code != codes.Internal && f.Reason != pb.Reason_REASON_VALUE_TOO_LARGE {
+		return err
+	}
+	return &rpcerr.Fault{Code: f.Code, Reason: f.Reason,
+		Message: "failed to read an item (details are omitted because it may be outside the prefix)"}
 }

@@ -229,9 +229,6 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream,
 	}
-	if scan.filter, err = newPrefixFilter(req); err != nil {
-		return err
-	}
 	scan.pageTokenFingerprint = scanFingerprint(b.ID)
 	if len(req.GetResumeToken()) > 0 {
 		last, err := decodePageToken(scan.pageTokenFingerprint, req.GetResumeToken())
@@ -252,6 +249,9 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 			}
 			scan.lastKey, scan.startToken = nil, scan.startToken+1
 		}
+	}
+	if scan.filter, err = newPrefixFilter(req, scan.startToken); err != nil {
+		return err
 	}
 	for {
 		if more, err := scan.sendPartition(ctx); err != nil || !more {
