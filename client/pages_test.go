@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"sync/atomic"
@@ -189,22 +190,37 @@ func TestScanPrefixOnOlderNodes(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		var streams atomic.Int32
 		cluster.Intercept(func(_ context.Context, _ string, request any) error {
 			if scan, ok := request.(*pb.ScanRequest); ok {
 				scan.Prefix = nil
+				streams.Add(1)
 			}
 			return nil
 		})
-		for limit, want := range map[int]int{0: 10, 7: 7, 15: 10} {
-			got, prefix := 0, []byte("1:")
-			pages := c.Scan(t.Context(), bucket, client.ScanOptions{Prefix: prefix, Limit: limit})
-			for item, err := range client.Items(pages) {
-				if got++; err != nil || !bytes.HasPrefix(item.Key.Partition, prefix) {
-					t.Fatalf("limit %d: got %v, %v", limit, item.Key, err)
+		for _, limit := range []int{0, 1, 2, 7, 15} {
+			// Each scan resumes the previous one, so together they must return every match once.
+			options, seen := client.ScanOptions{Prefix: []byte("1:"), Limit: limit}, map[string]bool{}
+			for len(seen) < 10 {
+				got, want := 0, min(cmp.Or(limit, 10), 10-len(seen))
+				streams.Store(0)
+				for page, err := range c.Scan(t.Context(), bucket, options) {
+					if err != nil {
+						t.Fatal(err)
+					}
+					for _, item := range page.Items {
+						key := string(item.Key.Partition)
+						if seen[key] || !bytes.HasPrefix(item.Key.Partition, options.Prefix) {
+							t.Fatalf("limit %d: unexpected item %s", limit, key)
+						}
+						seen[key] = true
+					}
+					got, options.Resume = got+len(page.Items), page.Resume
 				}
-			}
-			if got != want {
-				t.Errorf("limit %d: got %d items, want %d", limit, got, want)
+				if got != want || streams.Load() > 3 {
+					t.Fatalf("limit %d: got %d items in %d streams, want %d in at most 3",
+						limit, got, streams.Load(), want)
+				}
 			}
 		}
 	})

@@ -22,7 +22,8 @@ type ScanOptions struct {
 	// KeysOnly omits values and contexts from the results.
 	KeysOnly bool
 	// Prefix restricts the scan to partition keys with this prefix, and requires the read
-	// permission only on that prefix. The nodes still read the whole bucket.
+	// permission only on that prefix. The nodes still read the whole bucket. An empty page may
+	// repeat the previous resume token, so do not start a new scan for each page.
 	Prefix []byte
 }
 
@@ -73,9 +74,14 @@ type scanStream struct {
 	cancel context.CancelFunc
 	// finished is true after the last page.
 	finished bool
-	// prefixIgnored is true if the stream has returned an item without the prefix, as older nodes
-	// do. Such items count toward the stream's limit, so the stream may end early.
+	// prefixIgnored is true once a node has returned an item without the prefix, as older nodes do.
+	// Such items count toward a stream's limit, so later streams omit the scan's limit.
 	prefixIgnored bool
+	// rereadItems, if nonzero, is the limit of a stream that rereads the start of a page that had
+	// more matches than the scan's limit allows.
+	rereadItems int
+	// limited is true if the stream was opened with a limit.
+	limited bool
 }
 
 // next returns the next page, io.EOF after the last, or the error that ended the scan.
@@ -92,8 +98,9 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	if reply == nil && r.prefixIgnored && r.options.Limit > 0 {
+	if reply == nil && r.prefixIgnored && r.limited {
 		r.close()
+		r.rereadItems = 0
 		return r.next(ctx)
 	}
 	if reply == nil {
@@ -104,6 +111,13 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 		return !bytes.HasPrefix(item.Key.Partition, r.options.Prefix)
 	})
 	r.prefixIgnored = r.prefixIgnored || len(items) < len(reply.GetItems())
+	if limit := r.options.Limit; r.prefixIgnored && limit > 0 && len(items) > limit {
+		// The page's resume token would skip the surplus items, so have the node end the page at
+		// the last item within the limit.
+		r.close()
+		r.rereadItems = countThroughMatch(reply.GetItems(), r.options.Prefix, limit)
+		return r.next(ctx)
+	}
 	page := Page{Items: items, Resume: reply.GetResumeToken(), Progress: reply.GetProgress()}
 	if !r.options.KeysOnly {
 		page.Items = r.client.opts.resolverFor(r.bucket, r.callOpts).resolveItems(op.opName, items)
@@ -115,6 +129,19 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 		r.finished = r.options.Limit <= 0
 	}
 	return page, nil
+}
+
+// countThroughMatch returns the number of items up to and including the nth one whose partition key
+// has the prefix.
+func countThroughMatch(items []*pb.Item, prefix []byte, n int) int {
+	for i, item := range items {
+		if bytes.HasPrefix(item.GetKey().GetPartitionKey(), prefix) {
+			if n--; n == 0 {
+				return i + 1
+			}
+		}
+	}
+	return len(items)
 }
 
 // valuesContext is a context that takes its values from another context, so that a stream carries
@@ -133,8 +160,13 @@ func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.
 	if r.stream == nil {
 		var ctx context.Context
 		ctx, r.cancel = context.WithCancel(scanCtx)
+		limit := max(r.options.Limit, 0)
+		if r.prefixIgnored {
+			limit = r.rereadItems
+		}
+		r.limited = limit > 0
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
-			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(max(r.options.Limit, 0)),
+			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(limit),
 			KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,
 			Options: r.callOpts.readProto(r.client.opts.datacenter),
 		})
@@ -162,5 +194,5 @@ func (r *scanStream) close() {
 	if r.cancel != nil {
 		r.cancel()
 	}
-	r.stream, r.cancel, r.prefixIgnored = nil, nil, false
+	r.stream, r.cancel = nil, nil
 }
