@@ -71,6 +71,19 @@ func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 			t.Errorf("%s of the bucket: %+v", command, r)
 		}
 	}
+
+	file := filepath.Join(t.TempDir(), "out")
+	if err := os.WriteFile(file, []byte("earlier export"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r = tenant.run(t, "export", "default", "--file", file, "--force")
+	if got, err := os.ReadFile(file); r.code != cmdenv.ExitPermission || string(got) != "earlier export" {
+		t.Errorf("after a refused export (%+v), the file contains %q: %v", r, got, err)
+	}
+	tenant.must(t, "export", "default", "--file", file, "--force", "--prefix", "t1:")
+	if got, err := os.ReadFile(file); string(got) != row {
+		t.Errorf("after an export with --force, the file contains %q: %v", got, err)
+	}
 }
 
 // A user with permission on a prefix watches it until the token is revoked.

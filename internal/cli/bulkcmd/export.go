@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"iter"
 	"os"
 	"time"
 
@@ -107,6 +108,14 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
+	var pages iter.Seq2[client.Page, error]
+	if f.force { // keep the existing file until the scan has returned a page
+		next, stop := iter.Pull2(c.Scan(ctx, f.bucket, client.ScanOptions{Prefix: []byte(f.prefix)}, opts...))
+		defer stop()
+		if pages, err = prefetchPage(next); err != nil {
+			return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
+		}
+	}
 	out, err := openExport(env, f, cluster)
 	if err != nil {
 		return err
@@ -119,8 +128,10 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		e.conflictPolicy = bucket.Conflict.String()
 	}
 	e.bar = env.NewProgress("exporting", progressSteps, false)
-	scan := client.ScanOptions{Resume: out.state.Resume, Prefix: out.state.Prefix}
-	err = e.run(c.Scan(ctx, f.bucket, scan, opts...))
+	if pages == nil {
+		pages = c.Scan(ctx, f.bucket, client.ScanOptions{Resume: out.state.Resume, Prefix: out.state.Prefix}, opts...)
+	}
+	err = e.run(pages)
 	e.bar.Finish()
 	err = errors.Join(err, out.finish(err == nil))
 	if !e.writeFullItems && env.Output == "" && out.state.Records > 0 {
@@ -142,6 +153,19 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
 	}
 	return nil
+}
+
+// prefetchPage waits for the first page of a scan, and returns an iterator over all of its pages.
+func prefetchPage(next func() (client.Page, error, bool)) (iter.Seq2[client.Page, error], error) {
+	page, err, ok := next()
+	if err != nil {
+		return nil, err
+	}
+	return func(yield func(client.Page, error) bool) {
+		for ok && yield(page, err) {
+			page, err, ok = next()
+		}
+	}, nil
 }
 
 // exportState records the progress of an export.

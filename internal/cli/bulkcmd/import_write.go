@@ -205,7 +205,7 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 // maxConcurrentOverwrites limits the calls in flight of one overwriteUnreadable call.
 const maxConcurrentOverwrites = 16
 
-// overwriteUnreadable is the form of replaceSiblings for the items at indexes, which the user may
+// overwriteUnreadable is like replaceSiblings, but for the items at indexes, which the user may
 // write but not read. It uses Set, for which the node reads the item on the user's behalf.
 func (i *importer) overwriteUnreadable(
 	ctx context.Context, items []client.PutItem, indexes []int, outcomes []client.PutOutcome,
