@@ -58,7 +58,7 @@ func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration
 }
 
 // RevokeToken invalidates one token and all tokens that were created with it, and returns its ID.
-// token is a [Token.ID] or a [Token.Text]. Revoking another user's token by its ID requires
+// token is a [Token.ID] or a [Token.Text]. An ID, or a token that is no longer valid, requires
 // [PermissionAdmin]. The revocation reaches all reachable nodes within seconds.
 //
 // RevokeToken fails without effect until all nodes run a release that supports it. Afterward, older

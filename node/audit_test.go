@@ -112,6 +112,9 @@ func TestRevokeToken(t *testing.T) {
 	if _, err := bob.RevokeToken(ctx, stolen.ID); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("another user revokes the token: %v", err)
 	}
+	if _, err := ann.RevokeToken(ctx, stolen.ID); !errors.Is(err, client.ErrPermission) {
+		t.Errorf("a user without the admin permission revokes an ID: %v", err)
+	}
 	if _, err := admin.RevokeToken(ctx, stolen.Text()+"A"); !errors.Is(err, client.ErrInvalidArgument) {
 		t.Errorf("a damaged token is revoked: %v", err)
 	}
@@ -121,7 +124,7 @@ func TestRevokeToken(t *testing.T) {
 	if err := g.metadataManager.SetSelf(ctx, older); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ann.RevokeToken(ctx, stolen.ID); err == nil || !strings.Contains(err.Error(), "nodes first: n1") {
+	if _, err := ann.RevokeToken(ctx, stolen.Text()); err == nil || !strings.Contains(err.Error(), "nodes first: n1") {
 		t.Errorf("with a member that would ignore the revocation: %v", err)
 	}
 	if err := g.metadataManager.SetSelf(ctx, current); err != nil {
@@ -131,7 +134,7 @@ func TestRevokeToken(t *testing.T) {
 		t.Fatalf("a session before the revocation: %v, %v", code, err)
 	}
 
-	if id, err := ann.RevokeToken(ctx, stolen.ID); id != stolen.ID || err != nil {
+	if id, err := ann.RevokeToken(ctx, stolen.Text()); id != stolen.ID || err != nil {
 		t.Fatalf("RevokeToken(%s) = %s, %v", stolen.ID, id, err)
 	}
 	if code, err := open.get("default"); code != codes.Unauthenticated && status.Code(err) != codes.Unauthenticated {

@@ -66,7 +66,8 @@ func (s *securityHandler) RevokeToken(
 		return nil, err
 	}
 	manager := s.access.Manager()
-	id, err := manager.ResolveTokenID(req.GetToken(), s.clock.WallTime())
+	byAdmin := manager.Permissions().Allows(caller.Name, auth.Requirement{Right: pb.Right_RIGHT_ADMIN})
+	id, err := manager.ResolveTokenID(req.GetToken(), byAdmin, s.clock.WallTime())
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
@@ -75,7 +76,6 @@ func (s *securityHandler) RevokeToken(
 		return nil, rpcerr.FromBucketError(fmt.Errorf("the token was not revoked: %w; "+
 			"to invalidate all of the user's tokens instead, change or remove the user's password", err))
 	}
-	byAdmin := manager.Permissions().Allows(caller.Name, auth.Requirement{Right: pb.Right_RIGHT_ADMIN})
 	if err := manager.RevokeToken(id, byAdmin); err != nil {
 		return nil, loginRPCError(err)
 	}
@@ -138,6 +138,8 @@ func loginRPCError(err error) error {
 		}
 	case throttled, errors.Is(err, auth.ErrTooManyLogins):
 		return &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED, Message: err.Error()}
+	case errors.Is(err, auth.ErrRevokeNeedsAdmin):
+		return errForbidden("%v", err)
 	case errors.Is(err, auth.ErrNoKeys):
 		return rpcerr.NotReady("%v", err)
 	case errors.Is(err, auth.ErrPasswordConflict), errors.Is(err, auth.ErrTokenChain):

@@ -12,10 +12,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxUnauthorizedRequestBytes is the size up to which an administrative request is decoded before
+// maxPreAuthRequestBytes is the size up to which an administrative request is decoded before
 // it is authorized. Some permissions depend on the request, and the audit entry of a refused call
 // names its target. A decoded message can take a hundred times its encoded size.
-const maxUnauthorizedRequestBytes = 64 << 10
+const maxPreAuthRequestBytes = 64 << 10
 
 // ClusterServiceDesc returns the Cluster service descriptor with its handlers wrapped, so that a
 // caller is authenticated before its request is received, and authorized before a large request is
@@ -61,7 +61,7 @@ func (g *Gate) receiveAdminRequest(ctx context.Context, method string, req any, 
 // authorizeRequestSize returns an error unless the request is small, or the caller is known to be
 // authorized whatever the request contains. The other methods have no valid large requests.
 func (g *Gate) authorizeRequestSize(ctx context.Context, user, method string, size int) error {
-	if size <= maxUnauthorizedRequestBytes {
+	if size <= maxPreAuthRequestBytes {
 		return nil
 	}
 	if auth.RequiresClusterPermission(method) {
@@ -69,7 +69,7 @@ func (g *Gate) authorizeRequestSize(ctx context.Context, user, method string, si
 		return err
 	}
 	err := rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the request is too large: %d bytes (maximum %d)",
-		size, maxUnauthorizedRequestBytes)
+		size, maxPreAuthRequestBytes)
 	if user != "" {
 		g.auditRefusal(context.WithValue(ctx, callerKey{}, user), method, nil, err)
 	}

@@ -65,7 +65,7 @@ func logoutCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "logout",
 		Short: "Delete the saved login token",
 		Long: `Delete the token that starling login saved on this machine. The token itself remains valid until it
-expires. To invalidate it, use starling user revoke-token.`,
+expires. An administrator can invalidate it with starling user revoke-token.`,
 		Example: `  starling logout --cert-dir shop`,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
@@ -198,7 +198,7 @@ func userRevokeTokenCommand(env *cmdenv.Env) *cobra.Command {
 valid. A token's ID is printed when the token is created, and appears in the audit log. If ID is -,
 the command reads the token itself from stdin.
 
-Revoking another user's token by its ID requires the admin permission. The command fails until all
+Revoking a token by its ID requires the admin permission. The command fails until all
 nodes run a release that supports it, and afterward older releases can no longer join the cluster.`,
 		Example: `  starling user revoke-token 01a3185c50001f0e6b52c7d9a4e3b7c1@prometheus
   starling user revoke-token - < prometheus.token`,

@@ -9,7 +9,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxSuggestedPrefixBytes limits the key that an error message repeats. A longer key gets no
+// maxSuggestedPrefixBytes limits the prefix that an error message repeats. A longer one gets no
 // suggestion, because a truncated prefix would grant access to more keys.
 const maxSuggestedPrefixBytes = 256
 
@@ -21,7 +21,7 @@ type DeniedError struct {
 }
 
 // Error names the missing permission and explains how to obtain it. The text may contain the
-// request's key, so logs must use Summary instead.
+// request's key prefix, so logs must use Summary instead.
 func (e *DeniedError) Error() string {
 	if e.Missing.Right == 0 {
 		return e.Summary()
@@ -58,13 +58,13 @@ func (e *DeniedError) advice() string {
 	case strings.Contains(m.Bucket, "*"):
 		return "a grant cannot name this bucket alone, because '*' in a grant is a wildcard"
 	case m.WholeBucket && m.Right == pb.Right_RIGHT_READ:
-		return "a permission on a key prefix requires a request for that prefix (--prefix); " +
+		return "if you have a prefix grant, pass --prefix; " +
 			"to grant it on the whole bucket, run: " + grant("--bucket", m.Bucket)
 	case m.WholeBucket:
 		return "to grant it, run: " + grant("--bucket", m.Bucket)
-	case len(m.Partition) == 0 || len(m.Partition) > maxSuggestedPrefixBytes || bytes.IndexByte(m.Partition, 0) >= 0:
-		return "ask an administrator to grant it"
+	case !m.IsPrefix || len(m.Partition) > maxSuggestedPrefixBytes || bytes.IndexByte(m.Partition, 0) >= 0:
+		return "an administrator can grant it on a key prefix or on the bucket"
 	}
-	return "to grant it on the keys that start with the requested key, run: " +
+	return "to grant it on the requested prefix, run: " +
 		grant("--bucket", m.Bucket, "--prefix", string(m.Partition))
 }

@@ -12,21 +12,24 @@ func TestSuggestedGrants(t *testing.T) {
 	get := func(bucket, key string) any {
 		return &pb.GetRequest{Bucket: bucket, Key: &pb.ItemKey{PartitionKey: []byte(key)}}
 	}
+	scan := func(bucket, prefix string) any { return &pb.ScanRequest{Bucket: bucket, Prefix: []byte(prefix)} }
 	const getMethod, scanMethod = pb.KV_Get_FullMethodName, pb.KV_Scan_FullMethodName
 	for _, c := range []struct {
 		user, method string
 		req          any
 		want         string // the arguments of starling user grant; empty if nothing may be suggested
 	}{
-		{"app", getMethod, get("carts", "t1:a"), "app read --bucket carts --prefix t1:a"},
-		{"-app", getMethod, get("carts", "a"), "--bucket carts --prefix a -- -app read"},
-		{"app", getMethod, get("my carts; id", "$(id)"), "app read --bucket 'my carts; id' --prefix '$(id)'"},
-		{"app", getMethod, get("carts", "\x1b[2J"), `app read --bucket carts --prefix $'\x1b[2J'`},
-		{"app", getMethod, get("carts", "a\x00b"), ""},
-		{"app", getMethod, get("carts", ""), ""},
-		{"app", getMethod, get("carts", strings.Repeat("k", 1000)), ""},
-		{"app", getMethod, get("logs*", "a"), ""},
-		{"app", getMethod, get("cart", "a"), ""},
+		{"app", getMethod, get("carts", "user:1"), ""},
+		{"app", pb.KV_Query_FullMethodName, &pb.QueryRequest{Bucket: "carts", PartitionKey: []byte("user:1")}, ""},
+		{"app", pb.KV_Watch_FullMethodName, &pb.WatchRequest{Bucket: "carts", Prefix: []byte("p")},
+			"app read --bucket carts --prefix p"},
+		{"-app", scanMethod, scan("carts", "a"), "--bucket carts --prefix a -- -app read"},
+		{"app", scanMethod, scan("my carts; id", "$(id)"), "app read --bucket 'my carts; id' --prefix '$(id)'"},
+		{"app", scanMethod, scan("carts", "\x1b[2J"), `app read --bucket carts --prefix $'\x1b[2J'`},
+		{"app", scanMethod, scan("carts", "a\x00b"), ""},
+		{"app", scanMethod, scan("carts", strings.Repeat("k", 1000)), ""},
+		{"app", scanMethod, scan("logs*", "a"), ""},
+		{"app", scanMethod, scan("cart", "a"), ""},
 		{"app", pb.KV_BatchGet_FullMethodName, &pb.BatchGetRequest{Bucket: "carts"}, ""},
 		{"app", scanMethod, &pb.ScanRequest{Bucket: "carts"}, "app read --bucket carts"},
 		{"app", scanMethod, &pb.ScanRequest{Bucket: "carts", Prefix: []byte("p")}, "app read --bucket carts --prefix p"},

@@ -23,6 +23,8 @@ type Requirement struct {
 	// access any partition.
 	Partition   []byte
 	WholeBucket bool
+	// IsPrefix is true if the call accesses every partition key that starts with Partition.
+	IsPrefix bool
 }
 
 // Permissions holds each user's effective grants, with roles expanded. It is immutable.

@@ -31,13 +31,14 @@ var (
 	// ErrTokenID does not repeat the input, which may be a mistyped secret.
 	ErrTokenID = errors.New(
 		"the argument is neither a token ID nor a token of this cluster; check that it was copied completely")
+	ErrRevokeNeedsAdmin   = errors.New("revoking a token ID or an invalid token requires the admin permission")
 	ErrTooManyRevocations = errors.New("too many unexpired tokens have been revoked individually; " +
 		"change or remove the user's password to invalidate all of the user's tokens (starling user password)")
 )
 
 // tokenID is the public identifier of a token. It is derived from the claims, so tokens of older
-// releases have an ID too. It contains the user and the expiration time, so a node can authorize
-// and expire a revocation without a record of the token.
+// releases have an ID too. It contains the user and the expiration time, so a node can count
+// and expire revocations without a record of the token.
 type tokenID struct {
 	expiresMs  int64
 	claimsHash [8]byte
@@ -99,16 +100,27 @@ func (p *snapshot) checkNotRevoked(t *parsedToken) error {
 	return nil
 }
 
-// ResolveTokenID returns the ID that text denotes. text is a token ID or a token of this cluster;
-// any other text yields ErrTokenID.
-func (m *Manager) ResolveTokenID(text string, now time.Time) (string, error) {
+// ResolveTokenID returns the ID of the token that a caller asks to revoke. An administrator may
+// pass an ID or any token of this cluster. Other users must pass a valid token, or a revoked one so
+// that a retry succeeds; an invalid token yields ErrRevokeNeedsAdmin, because its descendants may
+// belong to other users. Any other text yields ErrTokenID.
+func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (string, error) {
 	if id, ok := parseTokenID(text); ok && id.expiresMs <= now.Add(MaxTokenTTL+revocationRetention).UnixMilli() {
+		if !byAdmin {
+			return "", ErrRevokeNeedsAdmin
+		}
 		return text, nil
 	}
-	if id := m.TokenID(text, now); id != "" {
-		return id, nil
+	id := m.TokenID(text, now)
+	if id == "" {
+		return "", ErrTokenID
 	}
-	return "", ErrTokenID
+	if !byAdmin && !m.current.Load().revokedTokens[refOf(id)] {
+		if _, err := m.VerifyToken(text, now); err != nil {
+			return "", fmt.Errorf("%w: %w", ErrRevokeNeedsAdmin, err)
+		}
+	}
+	return id, nil
 }
 
 // RevokeToken invalidates the token with the given ID and all tokens that descend from it. byAdmin

@@ -58,7 +58,7 @@ func TestRevokeTokenOfOlderRelease(t *testing.T) {
 	noError(t, err)
 	token := "slt1_" + tokenEncoding.EncodeToString(append(claims, computeMAC(m.Keys()[0].Derive("logins"), claims)...))
 	m.wantHolder(t, "before the revocation", token, noon, "app")
-	id, err := m.ResolveTokenID(token, noon)
+	id, err := m.ResolveTokenID(token, false, noon)
 	noError(t, err)
 	noError(t, m.RevokeToken(id, false))
 	m.wantHolder(t, "after the revocation", token, noon, "")
@@ -83,7 +83,7 @@ func TestInvalidTokenIDs(t *testing.T) {
 	var clock causal.HLC
 	m := newKeyed(t, 1, &clock)
 	id := tokenID{expiresMs: noon.UnixMilli(), user: "app"}.String()
-	if got, err := m.ResolveTokenID(id, noon); got != id || err != nil {
+	if got, err := m.ResolveTokenID(id, true, noon); got != id || err != nil {
 		t.Fatalf("ResolveTokenID(%s) = %s, %v", id, got, err)
 	}
 	invalid := []string{
@@ -96,8 +96,35 @@ func TestInvalidTokenIDs(t *testing.T) {
 		}
 	}
 	for _, text := range invalid {
-		if _, err := m.ResolveTokenID(text, noon); !errors.Is(err, ErrTokenID) {
+		if _, err := m.ResolveTokenID(text, true, noon); !errors.Is(err, ErrTokenID) {
 			t.Errorf("ResolveTokenID(%q): got %v, want ErrTokenID", text, err)
+		}
+	}
+}
+
+func TestOnlyAdminsRevokeWithoutValidToken(t *testing.T) {
+	var clock causal.HLC
+	m := newKeyed(t, 1, &clock)
+	superseded := m.mustToken(t, "ann", noon, time.Hour)
+	noError(t, m.SetPassword("ann", ""))
+	revoked := m.mustToken(t, "app", noon, time.Hour)
+	noError(t, m.RevokeToken(m.TokenID(revoked, noon), false))
+	for name, c := range map[string]struct {
+		text string
+		want error
+	}{
+		"valid token":      {m.mustToken(t, "app", noon, time.Hour), nil},
+		"retry":            {revoked, nil},
+		"made-up ID":       {tokenID{expiresMs: noon.UnixMilli(), user: "app"}.String(), ErrRevokeNeedsAdmin},
+		"expired token":    {m.mustToken(t, "app", noon, time.Second), ErrRevokeNeedsAdmin},
+		"password changed": {superseded, ErrRevokeNeedsAdmin},
+	} {
+		now := noon.Add(time.Minute)
+		if _, err := m.ResolveTokenID(c.text, false, now); !errors.Is(err, c.want) {
+			t.Errorf("%s: got %v, want %v", name, err, c.want)
+		}
+		if _, err := m.ResolveTokenID(c.text, true, now); err != nil {
+			t.Errorf("%s, as an administrator: %v", name, err)
 		}
 	}
 }

@@ -104,7 +104,10 @@ func (check *permissionCheck) requirePrefix(right pb.Right, bucket string, prefi
 		check.requireBucket(right, bucket)
 		return
 	}
-	check.requirePartition(right, bucket, prefix)
+	bucket = normalizeBucket(bucket)
+	check.require(Requirement{
+		Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: prefix, IsPrefix: true,
+	})
 }
 
 // requireBatch requires a permission on every key. An empty batch requires it on the empty key,
@@ -252,10 +255,11 @@ var rules = map[string]rule{
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
 	pb.Cluster_RevokeToken_FullMethodName: requestRule(func(r *pb.RevokeTokenRequest, check *permissionCheck) {
-		// A caller that presents the token itself needs no permission, because it could
-		// authenticate as the token's user.
-		if id, ok := parseTokenID(r.GetToken()); ok {
-			check.requireSelfOrAdmin(id.user)
+		// An ID can be made up, so it proves nothing. A caller that presents a valid token needs no
+		// permission, because it could authenticate as the token's user. Manager.ResolveTokenID
+		// checks that the token is valid.
+		if IsTokenID(r.GetToken()) {
+			check.requireCluster(pb.Right_RIGHT_ADMIN)
 		}
 	}),
 	pb.Cluster_SetPassword_FullMethodName: requestRule(func(r *pb.SetPasswordRequest, check *permissionCheck) {

@@ -267,8 +267,8 @@ func (x *CreateTokenResponse) GetId() string {
 // The request message for `Cluster.RevokeToken`.
 type RevokeTokenRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The ID of the token, or the token itself. Revoking another user's token by its ID requires the
-	// admin permission.
+	// The ID of the token, or the token itself. An ID, or a token that is no longer valid, requires
+	// the admin permission.
 	Token         string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
