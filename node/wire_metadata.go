@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net"
-	"time"
 
 	"github.com/starling-db/starling/antientropy/gc"
 	"github.com/starling-db/starling/antientropy/watermark"
@@ -24,11 +23,13 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 		Self: n.id, Now: n.opts.Now, SlowReplyThreshold: 4 * n.cfg.SlowReplica,
 	})
 	n.gossipTable = membership.NewTable()
-	seed := firstSeed{n.cfg.BootstrapExpect, n.cfg.Join, l.gossipAdvertise}
+	seed := &metadata.SeedResolver{
+		Resolver: net.DefaultResolver, Expect: n.cfg.BootstrapExpect, Join: n.cfg.Join, GossipAddr: l.gossipAdvertise,
+	}
 	manager, err := metadata.New(metadata.Options{
 		ID: n.id, Cluster: n.cfg.Cluster, ClusterID: n.store.Identity().ClusterID,
 		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
-		HasSeeds: len(n.cfg.Join) > 0, IsBootstrapNode: seed.IsSelf(ctx), FirstSeed: seed,
+		HasSeeds: len(n.cfg.Join) > 0, IsBootstrapNode: seed.IsSelfAtStartup(ctx), FirstSeed: seed,
 		Partitions: n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
 		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},
 		CheckBootstrap: func(members []metadata.Candidate) error { return security.ValidateBootstrap(n.cfg, members) },
@@ -43,22 +44,6 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 		Hedge: n.cfg.Hedge, MonotonicNow: n.opts.Elapsed,
 	})
 	return nil
-}
-
-// seedLookupTimeout limits one DNS lookup of the first --join address.
-const seedLookupTimeout = 10 * time.Second
-
-// firstSeed implements metadata.FirstSeed with the system resolver.
-type firstSeed struct {
-	expect     int
-	join       []string
-	gossipAddr string
-}
-
-func (s firstSeed) IsSelf(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
-	defer cancel()
-	return metadata.IsBootstrapNode(ctx, s.expect, s.join, s.gossipAddr, net.DefaultResolver.LookupHost)
 }
 
 // localData implements metadata.LocalData by combining two components that manage this node's

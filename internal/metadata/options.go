@@ -97,7 +97,7 @@ type Options struct {
 
 // FirstSeed is the first address in --join.
 type FirstSeed interface {
-	// IsSelf reports whether the address currently resolves to this node.
+	// IsSelf reports whether the address is now known to refer to this node and to no other.
 	IsSelf(ctx context.Context) bool
 }
 

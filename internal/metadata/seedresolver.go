@@ -1,0 +1,79 @@
+package metadata
+
+import (
+	"context"
+	"net"
+	"slices"
+	"time"
+)
+
+const (
+	// seedLookupTimeout limits one DNS lookup of the first --join address.
+	seedLookupTimeout = 10 * time.Second
+	// seedLookupInterval is the minimum time between lookups.
+	seedLookupInterval = time.Second
+	// seedConfirmations is the number of answers in which a late name must resolve only to this node.
+	// One answer is not enough, because a DNS server may return one of several records in rotation.
+	seedConfirmations = 3
+)
+
+// HostResolver looks up host names. *net.Resolver implements it.
+type HostResolver interface {
+	LookupHost(ctx context.Context, host string) ([]string, error)
+}
+
+// SeedResolver implements FirstSeed with DNS. It is not safe for concurrent use.
+//
+// Two bootstrap nodes can split the votes or form two clusters. SeedResolver therefore repeats the
+// lookup only for a name that did not resolve at startup, and stops as soon as an answer shows that
+// the name may refer to another node.
+type SeedResolver struct {
+	Resolver   HostResolver
+	Expect     int
+	Join       []string
+	GossipAddr string
+
+	nextLookup    time.Time
+	ambiguous     bool // an answer has included another node
+	confirmations int
+}
+
+// IsSelfAtStartup reports whether this node is the bootstrap node; see IsBootstrapNode.
+func (r *SeedResolver) IsSelfAtStartup(ctx context.Context) bool {
+	return IsBootstrapNode(ctx, r.Expect, r.Join, r.GossipAddr, r.lookup)
+}
+
+// IsSelf implements FirstSeed.
+func (r *SeedResolver) IsSelf(ctx context.Context) bool {
+	if r.ambiguous || time.Now().Before(r.nextLookup) {
+		return false
+	}
+	if IsBootstrapNode(ctx, r.Expect, r.Join, r.GossipAddr, r.lookup) {
+		r.confirmations++
+	}
+	return !r.ambiguous && r.confirmations >= seedConfirmations
+}
+
+func (r *SeedResolver) lookup(ctx context.Context, host string) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
+	defer cancel()
+	ips, err := r.Resolver.LookupHost(ctx, host)
+	r.nextLookup = time.Now().Add(seedLookupInterval)
+	if ownHost, _, _ := net.SplitHostPort(r.GossipAddr); err == nil && !isOnlyHost(ips, ownHost) {
+		r.ambiguous = true
+	}
+	return ips, err
+}
+
+// isOnlyHost reports whether ips contains ownIP and at most one address of each family.
+func isOnlyHost(ips []string, ownIP string) bool {
+	ipByFamily := make(map[bool]string)
+	for _, ip := range ips {
+		isV4 := net.ParseIP(ip).To4() != nil
+		if other, ok := ipByFamily[isV4]; ok && other != ip {
+			return false
+		}
+		ipByFamily[isV4] = ip
+	}
+	return slices.Contains(ips, ownIP)
+}
