@@ -38,17 +38,19 @@ func hostName(addr string) string {
 	return host
 }
 
-// hostNameSyntax matches dot-separated DNS labels. Like Go's resolver, it allows underscores.
-var hostNameSyntax = regexp.MustCompile(`^(\w([\w-]{0,61}\w)?(\.|$))+$`)
+// hostNameSyntax matches dot-separated labels. It is more lenient than DNS, because the resolver also
+// finds names in /etc/hosts, such as a 64-character container ID.
+var hostNameSyntax = regexp.MustCompile(`^([\pL\pM\pN_-]+(\.|$))+$`)
 
 // maxHostNameBytes is the maximum length of a DNS name without its final dot.
 const maxHostNameBytes = 253
 
-// checkHostName rejects a name that can never resolve, so that the server does not wait for it. A
-// name that has only digits and dots is a mistyped IP address.
+// checkHostName rejects a malformed name, so that the server does not wait for it. Several labels
+// that have only digits are a mistyped IP address; a single one can be a container's host name.
 func checkHostName(host string) error {
-	if host == "" || len(strings.TrimSuffix(host, ".")) <= maxHostNameBytes && hostNameSyntax.MatchString(host) &&
-		strings.Trim(host, "0123456789.") != "" {
+	name := strings.TrimSuffix(host, ".")
+	mistypedIP := strings.Contains(name, ".") && strings.Trim(name, "0123456789.") == ""
+	if host == "" || len(name) <= maxHostNameBytes && hostNameSyntax.MatchString(host) && !mistypedIP {
 		return nil
 	}
 	return fmt.Errorf("invalid host %q: must be a host name or an IP address", truncate(host))

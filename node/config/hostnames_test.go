@@ -20,7 +20,9 @@ func TestMalformedHostsAreInvalid(t *testing.T) {
 	for addr, valid := range map[string]bool{
 		"db-0.nodes.svc.": true, "compose_n1_1:7402": true, "3f2a9c": true, "fd00::1": true, "[fd00::1]:1": true,
 		"10.0.0.256": false, "$(POD_NAME).nodes": false, ".nodes": false, "a..b": false, "a b": false, "a:b:1": false,
-		"-a": false, "[fd00::1]": false, strings.Repeat("a", 64): false, strings.Repeat("a.", 127) + "a": false,
+		"[fd00::1]": false, strings.Repeat("a.", 127) + "a": false, "10.0.0.256.": false,
+		"123456789012": true, "123456789012.:7402": true, "1.nodes": true, "_a_.b": true, "db-": true, "büro": true,
+		strings.Repeat("a", 64): true, "fe80::1%eth0": true, "[fe80::1%eth0.100]:7402": true,
 	} {
 		gossip, web := Default(), Default()
 		gossip.GossipAdvertise, web.HTTPAdvertise = addr, addr
