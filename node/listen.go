@@ -83,7 +83,7 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 	return l, nil
 }
 
-// chooseAdvertised sets the advertised addresses for the bound ones.
+// chooseAdvertised derives the advertised addresses from the bound addresses.
 func (l *listeners) chooseAdvertised(bound Addrs, cfg config.Config) (err error) {
 	for _, advertise := range []struct {
 		bound, override string

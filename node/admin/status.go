@@ -96,9 +96,8 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 	a := s.view.Attributes(id)
 	out := &pb.NodeStatus{
 		Id: id[:], Name: a.Name, Zone: a.Zone, ClientAddr: a.ClientAddr, PeerAddr: a.PeerAddr, GossipAddr: a.GossipAddr,
-		HttpAddr: nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr), // older nodes advertise their listen address
-		Version:  a.Version, Liveness: s.liveness(id), Member: snap.IsMember(id),
-		LatencyUs: s.detector.Latency(id).Microseconds(),
+		HttpAddr: httpAddr(a, snap.Nodes[id].HTTPAddr), Version: a.Version, Liveness: s.liveness(id),
+		Member: snap.IsMember(id), LatencyUs: s.detector.Latency(id).Microseconds(),
 	}
 	if snap.Bootstrapped() {
 		partitions, share := snap.Epoch.Base.Share(id, min(assumedReplicationFactor, len(snap.Members())))
@@ -121,6 +120,15 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 		}
 	}
 	return out
+}
+
+// httpAddr returns the address of a node's HTTP port. stored is the address in the cluster metadata,
+// which has the host that a node omits from oversized gossip metadata.
+func httpAddr(a metadata.NodeAttributes, stored string) string {
+	if a.HTTPAddr != "" && nodehttp.Host(a.HTTPAddr) == "" {
+		a.HTTPAddr = cmp.Or(stored, a.HTTPAddr)
+	}
+	return nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr) // older nodes advertise their listen address
 }
 
 // unavailableReason returns why this node rejects some or all requests, or "" if it accepts them.

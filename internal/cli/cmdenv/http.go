@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"time"
 
@@ -19,16 +20,23 @@ type HTTPClient struct {
 	scheme  string
 	token   string
 	cluster string
+	// nodesByAddr counts the nodes that may be reachable at each HTTP address.
+	nodesByAddr map[string]int
 }
 
 // NewHTTPClient returns an HTTP client for the nodes of the named cluster, with the given time limit
 // for each request. Call it after Connect, which loads the token.
-func (env *Env) NewHTTPClient(cluster string, timeout time.Duration) (*HTTPClient, error) {
+func (env *Env) NewHTTPClient(cluster string, nodes []client.NodeStatus, timeout time.Duration) (*HTTPClient, error) {
 	// Keep-alives are disabled because each node receives only a few requests.
 	transport := &http.Transport{DisableKeepAlives: true, DisableCompression: true}
 	p := &HTTPClient{
 		client: &http.Client{Timeout: timeout, Transport: transport}, scheme: "http", token: env.token.Reveal(),
-		cluster: cluster,
+		cluster: cluster, nodesByAddr: make(map[string]int),
+	}
+	for _, n := range nodes {
+		for _, addr := range httpAddrs(n) {
+			p.nodesByAddr[addr]++
+		}
 	}
 	if env.CertDir == "" {
 		return p, nil
@@ -46,16 +54,32 @@ func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, 
 	if n.HTTPAddr == "" {
 		return nil, errors.New("the node has no HTTP port")
 	}
+	var errs []error
+	for _, addr := range httpAddrs(n) {
+		header, body, err := p.fetch(ctx, addr, path, maxBytes)
+		if header != nil {
+			if p.answeredBy(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
+				return body, err
+			}
+			err = fmt.Errorf("the server at %s did not identify itself as this node; "+
+				"check the node's --http-addr and --http-advertise", addr)
+		}
+		errs = append(errs, err)
+	}
+	return nil, errs[0] // the error for the advertised address
+}
+
+// httpAddrs returns the addresses at which to try the HTTP port of n, in order. An address on the
+// client host is followed by one on the peer host, because several nodes may share a client host
+// that forwards a different port to each.
+func httpAddrs(n client.NodeStatus) []string {
 	addr := nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr)
-	header, body, err := p.fetch(ctx, addr, path, maxBytes)
-	if header == nil {
-		return nil, err
+	host, port, err := net.SplitHostPort(addr)
+	peerHost := nodehttp.Host(n.PeerAddr)
+	if err != nil || host != nodehttp.Host(n.ClientAddr) || peerHost == host || peerHost == "" {
+		return []string{addr}
 	}
-	if !p.answeredBy(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
-		return nil, fmt.Errorf("the server at %s did not identify itself as this node; "+
-			"check the node's --http-addr and --http-advertise", addr)
-	}
-	return body, err
+	return []string{addr, net.JoinHostPort(peerHost, port)}
 }
 
 // maxNodeReportBytes limits the size of the /debug/node page.
@@ -79,8 +103,10 @@ func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, 
 		return json.Unmarshal(body, &report) == nil && report.Name == n.Name && report.Settings.Cluster == p.cluster
 	}
 	// The node is too old to have that page, or the user may not read it. A live node's address is
-	// still unambiguous, unless it is a loopback address and the node may be on another machine.
-	return n.Liveness == client.Alive && (!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
+	// still unambiguous, unless nodes share it, or it is a loopback address and the node may be on
+	// another machine.
+	return n.Liveness == client.Alive && p.nodesByAddr[addr] <= 1 &&
+		(!nodehttp.IsLoopback(addr) || nodehttp.IsLoopback(n.PeerAddr))
 }
 
 // fetch sends one request. header is nil if there was no response.

@@ -2,6 +2,7 @@ package cmdenv
 
 import (
 	"fmt"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"testing"
@@ -48,7 +49,7 @@ func TestHTTPClientVerifiesNode(t *testing.T) {
 				}
 			}))
 			defer server.Close()
-			p, err := new(Env).NewHTTPClient("shop", time.Minute)
+			p, err := new(Env).NewHTTPClient("shop", nil, time.Minute)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -59,5 +60,51 @@ func TestHTTPClientVerifiesNode(t *testing.T) {
 				t.Errorf("got %q, %v; want accepted = %t", body, err, c.accepted)
 			}
 		})
+	}
+}
+
+// TestHTTPClientWithSharedClientHost checks that each node's page comes from that node when the
+// nodes advertise the same HTTP address, at which only the first one answers.
+func TestHTTPClientWithSharedClientHost(t *testing.T) {
+	for _, sendsID := range []bool{true, false} {
+		var nodes []client.NodeStatus
+		port := "0"
+		for i, host := range []string{"127.0.0.1", "127.0.0.2", "127.0.0.3"} {
+			l, err := net.Listen("tcp", net.JoinHostPort(host, port))
+			if err != nil {
+				t.Skipf("the test needs several loopback addresses: %v", err)
+			}
+			_, port, _ = net.SplitHostPort(l.Addr().String())
+			n := client.NodeStatus{
+				ID: client.NodeID{byte(i + 1)}, Name: host, Liveness: client.Alive, HTTPAddr: "127.0.0.1:" + port,
+				ClientAddr: fmt.Sprintf("127.0.0.1:74%d0", i), PeerAddr: host + ":7401",
+			}
+			nodes = append(nodes, n)
+			handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if sendsID {
+					w.Header().Set(nodehttp.IDHeader, n.ID.String())
+				}
+				if r.URL.Path != "/metrics" {
+					w.WriteHeader(http.StatusNotFound)
+				}
+				_, _ = fmt.Fprint(w, n.Name)
+			})
+			server := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+			server.Start()
+			t.Cleanup(server.Close)
+		}
+		p, err := new(Env).NewHTTPClient("shop", nodes, time.Minute)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i, n := range nodes {
+			want := n.Name
+			if i == 0 && !sendsID { // this node has only the shared address
+				want = ""
+			}
+			if body, err := p.Get(t.Context(), n, "/metrics", 100); string(body) != want || (err != nil) != (want == "") {
+				t.Errorf("node %s, sends ID: %t: got %q, %v; want %q", n.Name, sendsID, body, err, want)
+			}
+		}
 	}
 }

@@ -61,7 +61,7 @@ func writeBundle(
 	if err != nil {
 		return 0, err
 	}
-	httpClient, err := env.NewHTTPClient(status.Cluster, bundleNodeTimeout)
+	httpClient, err := env.NewHTTPClient(status.Cluster, status.Nodes, bundleNodeTimeout)
 	if err != nil {
 		return 0, err
 	}
