@@ -3,6 +3,7 @@ package servercmd
 import (
 	"errors"
 	"io"
+	"io/fs"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -13,6 +14,8 @@ import (
 const (
 	// crashFile is the file in the data directory that receives a copy of the runtime's crash report.
 	crashFile = "crash.txt"
+	// previousCrashFile holds the complete report of the latest crash after the next start.
+	previousCrashFile = "crash.previous.txt"
 	// maxLoggedCrashBytes limits the part of a crash report that the next start logs.
 	maxLoggedCrashBytes = 8 << 10
 )
@@ -36,24 +39,37 @@ func abortOnCrash(gotraceback string) error {
 //
 // When the runtime aborts, it prints every goroutine after the failing one. On a busy node that is
 // thousands of lines, which can push the failing stack out of a rotated log.
-func recordCrashes(dir string, log *slog.Logger) (err error) {
-	// The file descriptor is shared with the runtime. O_APPEND makes it ignore the offset of the read.
-	file, err := os.OpenFile(filepath.Join(dir, crashFile), os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+func recordCrashes(dir string, log *slog.Logger) error {
+	path := filepath.Join(dir, crashFile)
+	report, err := readCrashReport(path)
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, file.Close()) }()
-	report, err := io.ReadAll(io.LimitReader(file, maxLoggedCrashBytes))
-	if err != nil {
-		return err
-	}
-	if len(report) > 0 {
-		log.Error("the previous run of this node crashed", "stack", failingStack(string(report)))
-		if err := os.Truncate(file.Name(), 0); err != nil {
+	if report != "" {
+		previous := filepath.Join(dir, previousCrashFile)
+		log.Error("the previous run of this node crashed", "report", previous, "stack", failingStack(report))
+		if err := os.Rename(path, previous); err != nil {
 			return err
 		}
 	}
-	return debug.SetCrashOutput(file, debug.CrashOptions{})
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(debug.SetCrashOutput(file, debug.CrashOptions{}), file.Close())
+}
+
+// readCrashReport returns the start of the report at path, or "" if there is none.
+func readCrashReport(path string) (string, error) {
+	file, err := os.Open(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	report, err := io.ReadAll(io.LimitReader(file, maxLoggedCrashBytes))
+	return string(report), errors.Join(err, file.Close())
 }
 
 // failingStack returns a crash report up to the end of its first goroutine, which is the failing one.

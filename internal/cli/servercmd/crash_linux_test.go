@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"sync"
 	"syscall"
@@ -90,11 +91,18 @@ func TestCrash(t *testing.T) {
 			if !bytes.Contains(out, []byte(c.dumpable)) {
 				t.Errorf("want %s:\n%.200s", c.dumpable, out)
 			}
+			report, err := os.ReadFile(filepath.Join(cmd.Dir, crashFile))
+			if err != nil {
+				t.Fatal(err)
+			}
 			var log strings.Builder
 			for range 2 {
 				if err := recordCrashes(cmd.Dir, slog.New(slog.NewTextHandler(&log, nil))); err != nil {
 					t.Fatal(err)
 				}
+			}
+			if kept, err := os.ReadFile(filepath.Join(cmd.Dir, previousCrashFile)); !bytes.Equal(kept, report) {
+				t.Errorf("kept %d of the report's %d bytes: %v", len(kept), len(report), err)
 			}
 			text := log.String()
 			if strings.Count(text, "\n") != 1 || strings.Count(text, " gp=") != 1 || !strings.Contains(text, c.logged) {

@@ -107,7 +107,7 @@ func runNode(
 	if err != nil {
 		return false, startError(c, log, err)
 	}
-	if err := recordCrashes(c.Dir, log); err != nil {
+	if err := recordCrashes(c.Dir, n.Logger()); err != nil {
 		log.Warn("failed to open the crash report file", "error", err)
 	}
 	for running := true; running; {
