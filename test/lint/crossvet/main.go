@@ -32,7 +32,7 @@ type target struct {
 	tests             bool
 }
 
-// targets complement go vet ./... on Linux. The tests run only on 64-bit Unix. linux/386 stands for
+// targets complement go vet ./... on Linux. The tests run only on 64-bit Unix. linux/386 represents
 // all platforms on which int has 32 bits.
 var targets = []target{
 	{".", "darwin", "arm64", true},
