@@ -13,11 +13,15 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
+	// turnstile lets one new request at a time wait for sem. A request that grows its reservation skips
+	// the turnstile, because it keeps its data in memory while it waits. At the end of a long queue,
+	// any number of such requests could accumulate.
+	turnstile *semaphore.Weighted
 }
 
 // NewMemoryPool returns a pool with the given capacity in bytes.
 func NewMemoryPool(bytes int64) *MemoryPool {
-	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes)}
+	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes), turnstile: semaphore.NewWeighted(1)}
 }
 
 // Reservation is one request's reservation in a MemoryPool. The zero value is an empty quota. It is
@@ -89,10 +93,11 @@ func (s *Reservation) Waiting() bool {
 // acquireLocked replaces the reservation with one of the given size. s.mu must be held, and is
 // released during the wait.
 func (s *Reservation) acquireLocked(ctx context.Context, pool *MemoryPool, bytes int64) error {
+	isNew := s.bytes == 0
 	s.releaseLocked()
 	s.growDone = make(chan struct{})
 	s.mu.Unlock()
-	err := pool.sem.Acquire(ctx, bytes)
+	err := pool.acquire(ctx, bytes, isNew)
 	s.mu.Lock()
 	close(s.growDone)
 	s.growDone = nil
@@ -127,6 +132,16 @@ func (s *Reservation) Release() {
 	defer s.mu.Unlock()
 	s.frozen = true
 	s.releaseLocked()
+}
+
+func (r *MemoryPool) acquire(ctx context.Context, bytes int64, isNew bool) error {
+	if isNew {
+		if err := r.turnstile.Acquire(ctx, 1); err != nil {
+			return err
+		}
+		defer r.turnstile.Release(1)
+	}
+	return r.sem.Acquire(ctx, bytes)
 }
 
 func (r *MemoryPool) overloadError(bytes int64) error {

@@ -149,3 +149,29 @@ func TestQuotasStayWithinPool(t *testing.T) {
 		t.Errorf("%d bytes are left at the end", left)
 	}
 }
+
+// A request that grows its reservation keeps its data in memory, so at most one new request precedes it.
+func TestGrowingRequestSkipsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pool := NewMemoryPool(100)
+		admitted := make(chan *Reservation)
+		wait := func(r *Reservation) {
+			go func() { mustGrow(t, r, pool, 100); admitted <- r }()
+			synctest.Wait()
+		}
+		var growing Reservation
+		mustGrow(t, &growing, pool, 50)
+		queue := make([]Reservation, 3)
+		for i := range queue {
+			wait(&queue[i])
+		}
+		wait(&growing)
+		for i, want := range []*Reservation{&queue[0], &growing, &queue[1], &queue[2]} {
+			got := <-admitted
+			if got != want {
+				t.Errorf("the wrong request was admitted in position %d", i)
+			}
+			got.Release()
+		}
+	})
+}
