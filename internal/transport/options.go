@@ -97,7 +97,7 @@ type Options struct {
 	Limits
 }
 
-// Limits bound the transport's queues and memory use. Nodes use DefaultLimits.
+// Limits bound the transport's queues and memory use.
 type Limits struct {
 	// FrameBytes and FrameRequests limit the size and message count of a frame. A message larger
 	// than FrameBytes gets its own frame. FrameRequests must not exceed MaxFrameItems.
@@ -116,7 +116,7 @@ type Limits struct {
 	QueuedReplyBytes int
 }
 
-// DefaultLimits are the limits that nodes use.
+// DefaultLimits are the limits of a node without a memory limit.
 var DefaultLimits = Limits{
 	FrameBytes: 1 << 20, FrameRequests: 1024,
 	QueueLength: 4096, QueueBytes: 128 << 20, StreamInFlight: 4096,

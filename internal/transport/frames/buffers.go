@@ -8,7 +8,8 @@ import (
 )
 
 const (
-	// Buffers of 2^minBufferLog2 to 2^maxBufferLog2 bytes are pooled.
+	// Buffers of 2^minBufferLog2 to 2^maxBufferLog2 bytes are pooled. The maximum must not exceed
+	// wire.MaxCopiedBytes, because decoded messages alias larger buffers.
 	minBufferLog2 = 10
 	maxBufferLog2 = 20
 )

@@ -42,7 +42,7 @@ const (
 // it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
 // wire but about a hundred in memory.
 type Incoming interface {
-	// Receive decodes a frame. It must not keep b. An error ends the stream.
+	// Receive decodes a frame. It must not keep b, except through wire.Unmarshal. An error ends the stream.
 	Receive(b []byte) error
 }
 
@@ -59,8 +59,8 @@ type RawMessage struct{ data mem.BufferSlice }
 // Len returns the encoded size in bytes.
 func (a *RawMessage) Len() int { return a.data.Len() }
 
-// Decode unmarshals the message into v with gRPC's default codec.
-func (a *RawMessage) Decode(v any) error { return encoding.GetCodecV2("proto").Unmarshal(a.data, v) }
+// Decode unmarshals the message into v, which is a protobuf message or an Incoming.
+func (a *RawMessage) Decode(v any) error { return NewCodec().Unmarshal(a.data, v) }
 
 // Free releases the message's buffers.
 func (a *RawMessage) Free() {
@@ -125,12 +125,25 @@ func encode(m proto.Message) (mem.BufferSlice, error) {
 		b := make([]byte, size)
 		return mem.BufferSlice{mem.SliceBuffer(b)}, wire.Encode(b, m)
 	}
+	if _, isPeerFrame := m.(*pb.Frame); isPeerFrame && size > wire.MaxCopiedBytes {
+		return encodeWithoutCopying(m)
+	}
 	b := buffers.Get(size)
 	if err := wire.Encode(*b, m); err != nil {
 		buffers.Put(b)
 		return nil, err
 	}
 	return mem.BufferSlice{mem.NewBuffer(b, &buffers)}, nil
+}
+
+// encodeWithoutCopying marshals a frame into buffers that alias its large item states. Encoded states
+// are immutable, and the messages to all replicas share one.
+func encodeWithoutCopying(m proto.Message) (data mem.BufferSlice, err error) {
+	parts, err := wire.EncodeParts(m)
+	for _, part := range parts {
+		data = append(data, mem.SliceBuffer(part))
+	}
+	return data, err
 }
 
 // Unmarshal decodes a message, or delegates to v if it is an Incoming. gRPC has already limited the

@@ -6,9 +6,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Unmarshal is equivalent to proto.Unmarshal and does not retain b. The fields of one request or
-// reply share memory, but different requests and replies never do, so retaining a key or value pins
-// only its own message.
+// Unmarshal is equivalent to proto.Unmarshal. The fields of one request or reply share memory, but
+// different requests and replies never do, so retaining a key or value pins only its own message.
+// The exception is a request or reply above MaxCopiedBytes, which may alias b. The caller must
+// therefore not reuse a b above that size.
 func Unmarshal(b []byte, m proto.Message) error {
 	proto.Reset(m)
 	r := reader{b: b}

@@ -26,6 +26,21 @@ func Encode(b []byte, m proto.Message) error {
 	return w.err
 }
 
+// EncodeParts returns the encoding of m as consecutive parts. It does not copy large item states: a
+// part aliases each of them, so they must not be modified while the parts are in use.
+func EncodeParts(m proto.Message) ([][]byte, error) {
+	sizer := writer{borrow: true}
+	sizer.encode(m)
+	w := writer{
+		b: make([]byte, sizer.borrowedBytes-sizer.pos), pos: -sizer.pos,
+		borrow: true, borrowedBytes: -sizer.borrowedBytes,
+	}
+	w.encode(m)
+	parts := append(w.parts, w.b)
+	slices.Reverse(parts)
+	return parts, w.err
+}
+
 func (w *writer) encode(m proto.Message) {
 	switch m := m.(type) {
 	case *pb.Frame:

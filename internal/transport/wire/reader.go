@@ -112,8 +112,15 @@ func (r *reader) stringField(num byte, v *string) {
 	}
 }
 
-// cloneNested returns a reader over a copy of a nested message. The decoded fields alias that copy.
-func (r *reader) cloneNested() reader { return reader{b: bytes.Clone(r.readBytes())} }
+// cloneNested returns a reader over a copy of a nested message. The decoded fields alias that copy. A
+// large message is not copied; see Unmarshal.
+func (r *reader) cloneNested() reader {
+	b := r.readBytes()
+	if len(b) <= MaxCopiedBytes {
+		b = bytes.Clone(b)
+	}
+	return reader{b: b}
+}
 
 // endNested marks r as failed unless the nested reader in is complete.
 func (r *reader) endNested(in *reader) { r.failUnless(in.fullyConsumed()) }

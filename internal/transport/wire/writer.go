@@ -14,9 +14,21 @@ import (
 // Zero-valued fields are omitted.
 type writer struct {
 	b   []byte // output buffer of the exact size; nil when sizing
-	pos int    // start of the written bytes in b; when sizing, the negated size
+	pos int    // start of the written bytes in the message; when sizing, the negated size
 	err error
+
+	// If borrow is set, large byte fields are left out of b; see EncodeParts. borrowedBytes is the size
+	// of those that precede pos or, when sizing, the negated size of those that follow it.
+	borrow        bool
+	borrowedBytes int
+	parts         [][]byte // the message from the first borrowed field on, last part first
 }
+
+// MaxCopiedBytes is the size above which EncodeParts and Unmarshal alias data instead of copying it.
+const MaxCopiedBytes = 1 << 20
+
+// written returns the part of b from the current position on.
+func (w *writer) written() []byte { return w.b[w.pos-w.borrowedBytes:] }
 
 func (w *writer) varintField(num byte, v uint64) {
 	if v != 0 {
@@ -37,7 +49,7 @@ func (w *writer) fixed64Field(num byte, v uint64) {
 	}
 	w.pos -= 8
 	if w.b != nil {
-		binary.LittleEndian.PutUint64(w.b[w.pos:], v)
+		binary.LittleEndian.PutUint64(w.written(), v)
 	}
 	w.tag(num, fixed64)
 }
@@ -64,7 +76,7 @@ func (w *writer) stringField(num byte, v string) {
 	}
 	end := w.pos
 	if w.pos -= len(v); w.b != nil {
-		copy(w.b[w.pos:], v)
+		copy(w.written(), v)
 	}
 	w.prependHeader(num, end)
 }
@@ -89,16 +101,23 @@ func (w *writer) prependHeader(num byte, end int) {
 }
 
 func (w *writer) prependRaw(v []byte) {
+	if w.borrow && len(v) > MaxCopiedBytes {
+		if w.b != nil {
+			w.parts, w.b = append(w.parts, w.written(), v), w.b[:w.pos-w.borrowedBytes]
+		}
+		w.pos, w.borrowedBytes = w.pos-len(v), w.borrowedBytes-len(v)
+		return
+	}
 	w.pos -= len(v)
 	if w.b != nil {
-		copy(w.b[w.pos:], v)
+		copy(w.written(), v)
 	}
 }
 
 func (w *writer) varint(v uint64) {
 	w.pos -= protowire.SizeVarint(v)
 	if w.b != nil {
-		binary.PutUvarint(w.b[w.pos:], v)
+		binary.PutUvarint(w.written(), v)
 	}
 }
 
@@ -106,7 +125,7 @@ func (w *writer) varint(v uint64) {
 func (w *writer) tag(num, kind byte) {
 	w.pos--
 	if w.b != nil {
-		w.b[w.pos] = num<<3 | kind
+		w.written()[0] = num<<3 | kind
 	}
 }
 
@@ -119,7 +138,7 @@ func (w *writer) marshalStandard(m proto.Message) {
 	if w.b == nil {
 		return
 	}
-	b, err := o.MarshalAppend(w.b[w.pos:w.pos:w.pos+size], m)
+	b, err := o.MarshalAppend(w.written()[:0:size], m)
 	if err == nil && len(b) != size {
 		err = errors.New("message was modified while it was being encoded")
 	}
