@@ -13,6 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -40,6 +41,7 @@ type engine struct {
 	randMu      sync.Mutex
 	stripes     *stripes
 	corruptKeys *corruptKeySet
+	recordLoads *semaphore.Weighted // enforces Options.RecordLoadBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
@@ -63,7 +65,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), recordLoads: semaphore.NewWeighted(o.RecordLoadBytes),
 		cache: newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), commits: make(chan *commit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),

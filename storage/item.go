@@ -105,6 +105,9 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		cacheEntry:  cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
 		purgeableAt: it.new.state.PurgeableAt(), existed: it.exists,
 	}
+	if err := b.reserve(it.newSize()); err != nil {
+		return err
+	}
 	var encoded []byte
 	var err error
 	switch {

@@ -179,10 +179,7 @@ func (e *engine) read(key []byte) (b []byte, err error) { return e.readUpTo(key,
 // readUpTo is like read, but returns *TooLargeError for a value larger than maxBytes. Zero means no
 // limit.
 func (e *engine) readUpTo(key []byte, maxBytes int) (b []byte, err error) {
-	err = e.viewValue(key, func(value []byte) error {
-		if maxBytes > 0 && len(value) > maxBytes {
-			return &TooLargeError{Bytes: len(value)}
-		}
+	err = e.viewValueUpTo(key, maxBytes, func(value []byte) error {
 		b = cloneExact(value)
 		return nil
 	})
@@ -199,6 +196,15 @@ func cloneExact(value []byte) []byte {
 
 // viewValue calls visit with the value under key, if there is one. visit must not retain the value.
 func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
+	return e.viewValueUpTo(key, 0, visit)
+}
+
+// viewValueUpTo is like viewValue, but returns *TooLargeError for a value larger than maxBytes. Zero
+// means no limit.
+func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) error) error {
+	if e.opts.RecordLoadBytes > 0 {
+		return e.viewWithinBudget(key, maxBytes, visit)
+	}
 	value, closer, err := e.db.Get(key)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
@@ -209,6 +215,9 @@ func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 	// Every value has a header, so an empty value means that Pebble failed to read the blob file.
 	if len(value) == 0 {
 		return e.readError(key, cmp.Or(closer.Close(), errEmptyValue))
+	}
+	if maxBytes > 0 && len(value) > maxBytes {
+		return errors.Join(&TooLargeError{Bytes: len(value)}, closer.Close())
 	}
 	return errors.Join(visit(value), closer.Close())
 }

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/cockroachdb/pebble/v2"
+
 	"github.com/starling-db/starling/causal"
 )
 
@@ -66,16 +68,22 @@ func (s *Store) collectRange(
 ) (items []RangeItem, exhausted bool, err error) {
 	exhausted = true
 	size := int64(0)
-	err = s.engine.forEachRecordIn(ctx, s.engine.db, lower, upper, r.Reverse, func(key, value []byte) (bool, error) {
-		size += int64(len(key) + len(value))
+	err = s.engine.walk(ctx, s.engine.db, lower, upper, r.Reverse, func(it *pebble.Iterator) (bool, error) {
+		// Check the limits before loading the value, which may be large.
+		key, lazy := it.Key(), it.LazyValue()
+		size += int64(len(key) + lazy.Len())
 		full := r.LimitItems > 0 && len(items) == r.LimitItems || r.LimitBytes > 0 && size > r.LimitBytes
-		large := r.MaxItemBytes > 0 && len(value) > r.MaxItemBytes
+		large := r.MaxItemBytes > 0 && lazy.Len() > r.MaxItemBytes
 		switch {
 		case len(items) > 0 && (full || large):
 			exhausted = false
 			return false, nil
 		case large:
-			return false, &TooLargeError{Bytes: len(value)}
+			return false, &TooLargeError{Bytes: lazy.Len()}
+		}
+		value, err := it.ValueAndErr()
+		if err != nil {
+			return false, s.engine.readError(key, err)
 		}
 		item, err := rangeItem(key, value)
 		if err != nil {

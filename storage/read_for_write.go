@@ -82,15 +82,11 @@ func (r *pointReader) valueSize() int {
 // value returns a copy of the current value, or nil if the last seek found nothing. Errors refer to
 // key.
 func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
-	if !found {
-		err = r.it.Error()
-	} else if value, err = r.it.ValueAndErr(); err == nil {
-		return cloneExact(value), nil
-	}
-	if err != nil {
-		return nil, r.engine.readError(key, err)
-	}
-	return nil, nil
+	err = r.view(key, found, func(b []byte) error {
+		value = cloneExact(b)
+		return nil
+	})
+	return value, err
 }
 
 func (r *pointReader) close() {

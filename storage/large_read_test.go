@@ -1,0 +1,94 @@
+package storage
+
+import (
+	"errors"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+const largeValueBytes = 4 << 20
+
+// openWithLargeItem returns a store with a load budget, and the key of a large item in a blob file.
+func openWithLargeItem(t *testing.T) (*testStore, Key) {
+	s := open(t, vfs.NewMem(), func(o *Options) { o.RecordLoadBytes, o.CacheBytes = 2<<20, 1<<20 })
+	k := key("large", "")
+	s.put(t, k, s.write(strings.Repeat("v", largeValueBytes)))
+	if err := s.engine.db.Flush(); err != nil {
+		t.Fatal(err)
+	}
+	return s, k
+}
+
+func TestSizeOfLargeRecordIsKnownWithoutLoading(t *testing.T) {
+	s, k := openWithLargeItem(t)
+	reported := func(err error) int {
+		if tooLarge, ok := errors.AsType[*TooLargeError](err); ok {
+			return tooLarge.Bytes
+		}
+		return 0
+	}
+	for name, size := range map[string]func() int{
+		"RecordSize": func() int { return s.RecordSize(k) },
+		"StartGet": func() int {
+			_, _, _, err := s.StartGet(k, 1<<20)
+			return reported(err)
+		},
+		"Range": func() int {
+			_, _, err := s.Range(t.Context(), RangeRequest{Bucket: k.Bucket, MaxItemBytes: 1 << 20})
+			return reported(err)
+		},
+	} {
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		got := size()
+		runtime.ReadMemStats(&after)
+		allocated := after.TotalAlloc - before.TotalAlloc
+		if got < largeValueBytes || got > largeValueBytes+200 || allocated >= largeValueBytes {
+			t.Errorf("%s reported %d bytes and allocated %d", name, got, allocated)
+		}
+	}
+	if got := s.RecordSize(key("absent", "")); got != 0 {
+		t.Errorf("an absent item has %d bytes", got)
+	}
+}
+
+func TestLargeLoadsWaitForBudget(t *testing.T) {
+	s, k := openWithLargeItem(t)
+	s.put(t, key("small", ""), s.write("v"))
+	if !s.engine.recordLoads.TryAcquire(1) {
+		t.Fatal("the budget is in use")
+	}
+	loaded := make(chan int, 1)
+	go func() {
+		state, _ := s.Get(t.Context(), k) // a failure yields an empty state
+		loaded <- valueBytes(state)
+	}()
+	// TryAcquire fails once a read is waiting.
+	for len(loaded) == 0 && s.engine.recordLoads.TryAcquire(0) {
+		time.Sleep(time.Millisecond)
+	}
+	if len(loaded) > 0 {
+		t.Error("the large read did not wait")
+	}
+	if small, err := s.engine.read(AppendKey(nil, key("small", ""))); small == nil {
+		t.Errorf("a small read failed meanwhile: %v", err)
+	}
+	s.engine.recordLoads.Release(1)
+	if got := <-loaded; got != largeValueBytes {
+		t.Errorf("read %d bytes, want %d", got, largeValueBytes)
+	}
+}
+
+func TestBatchOfLargeRecordIsNotDoubled(t *testing.T) {
+	b := open(t, vfs.NewMem()).engine.newBatch()
+	err := errors.Join(b.Set([]byte("a"), nil, nil), b.reserve(largeValueBytes),
+		b.Set([]byte("b"), make([]byte, largeValueBytes), nil))
+	if got := cap(b.Repr()); err != nil || b.Count() != 2 || got > largeValueBytes*11/10 {
+		t.Errorf("the batch has %d records and a capacity of %d bytes: %v", b.Count(), got, err)
+	}
+	_ = b.Close()
+}
