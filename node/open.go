@@ -56,6 +56,7 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	}
 	n := &Node{
 		audit: audit, recentLogs: lines, opts: o, cfg: o.Config, log: o.Logger,
+		memory:     o.Config.MemoryBudget(o.MemoryLimit),
 		done:       make(chan struct{}),
 		fatalErrCh: make(chan error, 1),
 		metrics:    telemetry.NewMetrics(Version),

@@ -26,9 +26,8 @@ const (
 	maxClientMessageBytes = 64 << 20
 
 	// The flow control windows are static, because gRPC's dynamic sizing sends a ping with nearly
-	// every burst of frames.
-	clientStreamWindowBytes = 4 << 20
-	clientConnWindowBytes   = 16 << 20
+	// every burst of frames. The stream window is config.MemoryBudget.StreamWindow.
+	clientConnWindowBytes = 16 << 20
 
 	clientBufferBytes = 64 << 10
 )
@@ -40,12 +39,18 @@ type clientServer struct {
 	kv     *kv.Service
 }
 
+// clientMessageLimit returns the maximum size of a client's message.
+func clientMessageLimit(cfg config.Config) int {
+	return max(maxClientMessageBytes, 2*int(cfg.MaxValueBytes))
+}
+
 func newClientServer(
-	cfg config.Config, tls *tlsconn.Layer, gate *admission.Gate, items *kv.Service, cluster pb.ClusterServer,
+	cfg config.Config, memory config.MemoryBudget, tls *tlsconn.Layer, gate *admission.Gate, items *kv.Service,
+	cluster pb.ClusterServer,
 ) *clientServer {
 	srv := grpc.NewServer(
 		grpc.Creds(tls.Credentials()),
-		grpc.MaxRecvMsgSize(max(maxClientMessageBytes, 2*int(cfg.MaxValueBytes))),
+		grpc.MaxRecvMsgSize(clientMessageLimit(cfg)),
 		grpc.MaxConcurrentStreams(maxClientStreams),
 		grpc.MaxHeaderListSize(16<<10),
 		grpc.ConnectionTimeout(5*time.Second),
@@ -55,7 +60,7 @@ func newClientServer(
 		grpc.KeepaliveParams(keepalive.ServerParameters{Time: 30 * time.Second, Timeout: 10 * time.Second}),
 		grpc.WaitForHandlers(true),
 		grpc.ForceServerCodecV2(frames.NewCodec()), // lets sessions inspect messages before decoding
-		grpc.StaticStreamWindowSize(clientStreamWindowBytes),
+		grpc.StaticStreamWindowSize(int32(memory.StreamWindow)),
 		grpc.StaticConnWindowSize(clientConnWindowBytes),
 		grpc.ReadBufferSize(clientBufferBytes),
 		grpc.WriteBufferSize(clientBufferBytes),

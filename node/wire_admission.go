@@ -10,8 +10,8 @@ import (
 func (n *Node) openAdmission() {
 	n.admission = admission.New(admission.Options{
 		NodeName: n.cfg.Name, RequestTimeout: n.cfg.RequestTimeout, MaxInFlight: n.cfg.MaxInFlight,
-		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes),
-		MemoryPool:       inflight.NewMemoryPool(int64(n.cfg.MaxInFlightBytes)), Now: n.opts.Now, Metrics: n.metrics,
+		MaxInFlightBytes: int64(n.cfg.MaxInFlightBytes), MaxMessageBytes: clientMessageLimit(n.cfg), Memory: n.memory,
+		MemoryPool: inflight.NewMemoryPool(int64(n.memory.LargeRequests)), Now: n.opts.Now, Metrics: n.metrics,
 		Log: n.log, AuditLog: n.audit.Logger,
 		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy,
 		Latency:            n.backgroundBudget,

@@ -15,6 +15,9 @@ import (
 
 // transportOptions returns the options that both ends of the peer transport share.
 func (n *Node) transportOptions() transport.Options {
+	limits := transport.DefaultLimits
+	limits.ServerBytes, limits.QueueBytes = int(n.memory.PeerRequests), int(n.memory.PeerQueue)
+	limits.QueuedReplyBytes = int(n.memory.PeerReplies)
 	return transport.Options{
 		Self: localIdentity{cluster: n.cfg.Cluster, name: n.cfg.Name, id: n.id,
 			metadataManager: n.metadataManager},
@@ -22,7 +25,7 @@ func (n *Node) transportOptions() transport.Options {
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
 		ProcessID:    n.store.ProcessID(),
 		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposurePolicy,
-		Rand: n.opts.Rand, Logger: n.log, Limits: transport.DefaultLimits,
+		Rand: n.opts.Rand, Logger: n.log, Limits: limits,
 	}
 }
 

@@ -39,6 +39,8 @@ type Options struct {
 	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
 	// that the test can drive each step. See node.Options.ManualMoves.
 	ManualMoves bool
+	// MemoryLimit is each node's node.Options.MemoryLimit.
+	MemoryLimit config.Bytes
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in

@@ -28,6 +28,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -40,6 +41,10 @@ type Gate struct {
 	inFlightLimiter        *inflight.Gate
 	userLimits             *inflight.UserLimiter // per-user concurrency limits
 	undecodedRequestPool   *inflight.MemoryPool  // memory for large requests that have not been decoded yet
+	forwardedPool          *inflight.MemoryPool  // see config.MemoryBudget.Forwarded
+	peerReadPool           *inflight.MemoryPool  // see config.MemoryBudget.PeerReplies
+	waitingRequests        *inflight.Gate        // see config.MemoryBudget.WaitingRequests
+	smallRequests          *inflight.Gate        // see config.MemoryBudget.SmallRequests
 	adaptiveLimit          *adaptive.Limiter     // adaptive concurrency limit for short requests
 	denials, dryRunDenials denialLog
 	refusals               refusalBudget
@@ -54,6 +59,10 @@ type Options struct {
 	// MaxInFlight and MaxInFlightBytes are the --max-in-flight and --max-in-flight-bytes settings.
 	MaxInFlight      int
 	MaxInFlightBytes int64
+	// MaxMessageBytes is the maximum size of a client's message.
+	MaxMessageBytes int
+	// Memory holds the bounds on the memory of requests.
+	Memory config.MemoryBudget
 	// MemoryPool provides the memory quotas of large requests.
 	MemoryPool     *inflight.MemoryPool
 	Now            func() time.Time
@@ -122,7 +131,11 @@ func New(o Options) *Gate {
 		opts:                 o,
 		inFlightLimiter:      inflight.New(int64(o.MaxInFlight), o.MaxInFlightBytes),
 		userLimits:           inflight.NewUserLimiter(),
-		undecodedRequestPool: inflight.NewMemoryPool(o.MaxInFlightBytes),
+		undecodedRequestPool: inflight.NewMemoryPool(int64(o.Memory.Receiving)),
+		forwardedPool:        inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
+		peerReadPool:         inflight.NewMemoryPool(int64(o.Memory.PeerReplies)),
+		waitingRequests:      inflight.New(int64(o.Memory.WaitingRequests), 0),
+		smallRequests:        inflight.New(int64(o.MaxInFlight), int64(o.Memory.SmallRequests)),
 		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
@@ -347,7 +360,7 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 // short is set (see isShortRequest), the request also counts against the adaptive concurrency
 // limit. On success, the caller must call release with the request's result. call may be nil.
 func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(error), err error) {
-	free, err := g.inFlightLimiter.TryAcquire(int64(size))
+	free, err := g.tryAcquire(size)
 	if err != nil {
 		return nil, g.RejectOverloaded(err)
 	}

@@ -4,15 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/heap"
 	"github.com/starling-db/starling/internal/limit/adaptive"
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -144,12 +143,59 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 	switch {
 	case c == nil:
 		return nil
-	case c.RejectLargeReads:
+	case c.RejectLargeReads || ctx.Value(rejectLargeReadsKey{}) != nil:
 		return TooLargeForSessionError(size)
 	}
 	c.requestedMemoryQuota.Store(true)
 	c.limiterPermit.End(adaptive.Failed)
 	return g.waitForQuota(ctx, c, &c.Quota, g.opts.MemoryPool, quotaBytes(size))
+}
+
+type rejectLargeReadsKey struct{}
+
+// WithoutLargeReads returns a context in which ReserveMemory fails as it does for a call with
+// RejectLargeReads. A request's quota covers one large item, so a request that reads many items
+// concurrently uses this context and then reads the large ones in sequence.
+func WithoutLargeReads(ctx context.Context) context.Context {
+	return context.WithValue(ctx, rejectLargeReadsKey{}, true)
+}
+
+// ReserveForwarded blocks until a write that another node forwarded has a quota for an item of size
+// bytes, if it needs one. The caller must release call.Quota.
+//
+// The quota does not come from the pool of client requests. Those hold their quota while they are
+// forwarded, so two nodes with full pools would wait for each other.
+func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, size int) error {
+	if !g.HasMemoryLimit() || size <= LargeMessageBytes {
+		return nil
+	}
+	return g.waitForQuota(ctx, call, &call.Quota, g.forwardedPool, quotaBytes(size))
+}
+
+// ReservePeerRead blocks until the node has memory to read a large item of size bytes for another
+// node. The memory stays reserved until ctx ends.
+func (g *Gate) ReservePeerRead(ctx context.Context, size int) error {
+	call := &Call{Context: ctx, Forwarded: true}
+	context.AfterFunc(ctx, call.Quota.Release)
+	return g.waitForQuota(ctx, call, &call.Quota, g.peerReadPool, int64(size))
+}
+
+// HasMemoryLimit reports whether the node runs under a memory limit.
+func (g *Gate) HasMemoryLimit() bool { return g.opts.Memory.Limit > 0 }
+
+// tryAcquire counts a request with size bytes of values as in flight, or fails immediately.
+func (g *Gate) tryAcquire(size int) (release func(), err error) {
+	release, err = g.inFlightLimiter.TryAcquire(int64(size))
+	if err != nil || !g.HasMemoryLimit() || size == 0 || size > LargeMessageBytes {
+		return release, err
+	}
+	releaseSmall, err := g.smallRequests.TryAcquire(int64(size))
+	if err != nil {
+		release()
+		return nil, err
+	}
+	releaseAll := release
+	return func() { releaseSmall(); releaseAll() }, nil
 }
 
 // TryReserveMemory is the non-blocking form of ReserveMemory. It reports whether it succeeded.
@@ -181,6 +227,9 @@ func (g *Gate) waitForQuota(
 	defer context.AfterFunc(ctx, cancel)()
 	start := time.Now()
 	err := quota.Grow(wait, pool, bytes)
+	if err == nil && g.HasMemoryLimit() {
+		heap.MakeRoom(bytes)
+	}
 	c.recordQuotaWait(time.Since(start))
 	if err != nil && !errors.Is(err, inflight.ErrReservationFrozen) {
 		return g.RejectOverloaded(err)
@@ -227,59 +276,6 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 		}
 	}
 	return &desc
-}
-
-// receiveRequest reads and decodes a request. Large requests that are being received or are waiting
-// for their quota share undecodedRequestPool, a second pool of size --max-in-flight-bytes. A
-// request counts against that pool while it is being received only if the client declared its size
-// in the gRPC metadata.
-func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
-	var declaredQuota, actualQuota inflight.Reservation
-	defer declaredQuota.Release()
-	defer actualQuota.Release()
-	if size := declaredRequestSize(call); size > LargeMessageBytes {
-		if err := g.CheckServing(); err != nil {
-			return err
-		}
-		if err := g.waitForQuota(call, call, &declaredQuota, g.undecodedRequestPool,
-			receiveAmplification*int64(size)); err != nil {
-			return err
-		}
-		// Release the quota at the deadline, in case the request body never arrives.
-		defer time.AfterFunc(call.timeLeft(g.opts.RequestTimeout), declaredQuota.Release).Stop()
-	}
-	var arrived frames.RawMessage
-	if err := receive(&arrived); err != nil {
-		return err
-	}
-	defer arrived.Free()
-	if size := arrived.Len(); size > LargeMessageBytes {
-		// TryGrow can fail if the client did not declare the size, or sent the request so slowly
-		// that the quota expired.
-		if need := receiveAmplification * int64(size); !declaredQuota.TryGrow(g.undecodedRequestPool, need) {
-			declaredQuota.Release()
-			if err := g.waitForQuota(call, call, &actualQuota, g.undecodedRequestPool, need); err != nil {
-				return err
-			}
-		}
-		if err := g.ReserveMemory(call, size); err != nil {
-			return err
-		}
-	}
-	if err := arrived.Decode(req); err != nil {
-		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "failed to decode the request: %v", err)
-	}
-	return nil
-}
-
-// declaredRequestSize returns the request size that the client declared in its gRPC metadata, or 0.
-func declaredRequestSize(ctx context.Context) int {
-	values := metadata.ValueFromIncomingContext(ctx, frames.RequestSizeHeader)
-	if len(values) == 0 {
-		return 0
-	}
-	bytes, _ := strconv.Atoi(values[0])
-	return bytes
 }
 
 // RetryMethodKey is a key in an error's metadata. Its value names the RPC with which the client

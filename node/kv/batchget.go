@@ -55,10 +55,26 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		}
 	}
 	budget.resetEstimate() // the remaining items may be the large ones
-	s.workers.ParallelFor(len(remaining), func(k int) {
-		get := &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[remaining[k]], Options: req.GetOptions()}
-		read(remaining[k], func() (*pb.GetResponse, error) { return s.Get(ctx, get) })
-	})
+	// readItem reports whether the item was too large to read in ctx.
+	readItem := func(ctx context.Context, i int) (tooLarge bool) {
+		get := &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()}
+		read(i, func() (*pb.GetResponse, error) {
+			item, err := s.Get(ctx, get)
+			tooLarge = err != nil && rpcerr.From(err).Metadata[admission.RetryMethodKey] != ""
+			return item, err
+		})
+		return tooLarge
+	}
+	concurrentCtx, isLarge := ctx, make([]bool, len(remaining))
+	if s.memory.Limit > 0 {
+		concurrentCtx = admission.WithoutLargeReads(ctx)
+	}
+	s.workers.ParallelFor(len(remaining), func(k int) { isLarge[k] = readItem(concurrentCtx, remaining[k]) })
+	for k, i := range remaining {
+		if isLarge[k] {
+			readItem(ctx, i)
+		}
+	}
 	return resp, nil
 }
 

@@ -40,6 +40,9 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 		return
 	}
 	ch, err := s.validateConditionalWrite(ctx, req)
+	if err == nil {
+		err = s.reserveForStoredItem(ctx, ch.key)
+	}
 	if err != nil {
 		done(nil, err)
 		return

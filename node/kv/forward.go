@@ -8,6 +8,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
@@ -134,6 +135,10 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		return nil, err
 	}
 	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()))
+	defer call.Quota.Release()
+	reserve := func(item causal.ItemKey) error {
+		return s.gate.ReserveForwarded(ctx, call, max(size, s.storedBytes(item)))
+	}
 	release, err := s.gate.ReserveCapacity(nil, size, size <= admission.MaxSmallValueBytes)
 	if err != nil {
 		return nil, err
@@ -155,6 +160,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	switch req := m.GetRequest().(type) {
 	case *pb.Forward_Change:
 		ch, err := s.validateConditionalWrite(ctx, req.Change)
+		if err == nil {
+			err = reserve(ch.key)
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -171,6 +179,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		w, err = s.parseTouch(ctx, req.Touch)
 	default:
 		err = errors.New("the forwarded request is empty")
+	}
+	if err == nil {
+		err = reserve(w.key)
 	}
 	if err != nil {
 		return nil, err

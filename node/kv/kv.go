@@ -33,7 +33,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 	start := s.coordinator.StartGet
 	if get.Policy == causal.Linear && get.R == ring.Majority {
 		start = func(ctx context.Context, get coordinator.GetRequest, done func(coordinator.GetResult, error)) {
-			s.workers.Go(func() { done(s.coordinator.GetLinearizable(ctx, get)) })
+			s.workers.Go(func() { done(s.getLinearizable(ctx, get)) })
 		}
 	}
 	start(ctx, get, func(res coordinator.GetResult, err error) {

@@ -38,7 +38,7 @@ func (s *Service) ReadState(
 	get := s.coordinator.Get
 	switch b.Policy {
 	case causal.Linear:
-		get = s.coordinator.GetLinearizable
+		get = s.getLinearizable
 	default:
 		all := req
 		all.R = b.N

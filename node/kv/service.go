@@ -32,6 +32,7 @@ type Service struct {
 	pb.UnimplementedKVServer
 
 	cfg           config.Config
+	memory        config.MemoryBudget
 	self          ring.NodeID
 	rand          io.Reader
 	clock         *causal.Clock
@@ -75,6 +76,8 @@ type Options struct {
 	// begins.
 	Ready    <-chan struct{}
 	Stopping context.Context
+	// Memory holds the bounds on the memory of requests.
+	Memory config.MemoryBudget
 }
 
 // Cluster is the node's view of the cluster.
@@ -108,7 +111,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.Metadata, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
-		stopping: o.Stopping,
+		stopping: o.Stopping, memory: o.Memory,
 	}
 }
 
@@ -116,6 +119,33 @@ func New(o Options) *Service {
 // its size. This is allowed only once all members support it.
 func (s *Service) canEvictRequestIDs() bool {
 	return s.state.Snapshot().MembersSupport(metadata.FeatureBoundedHistory)
+}
+
+// reserveForStoredItem blocks until the request has a memory quota for the stored versions of an item,
+// if they need one. Writes and Paxos rounds transfer an item's whole state without asking for its
+// size first, so even a small request can use much memory.
+func (s *Service) reserveForStoredItem(ctx context.Context, item causal.ItemKey) error {
+	if size := s.storedBytes(item); size > admission.LargeMessageBytes {
+		return s.gate.ReserveMemory(ctx, size)
+	}
+	return nil
+}
+
+// storedBytes returns the size of the local replica of an item. Without a memory limit, it skips the
+// lookup and returns 0.
+func (s *Service) storedBytes(item causal.ItemKey) int {
+	if s.memory.Limit == 0 {
+		return 0
+	}
+	return s.replicas.StoredBytes(item)
+}
+
+// getLinearizable is Coordinator.GetLinearizable with a memory quota.
+func (s *Service) getLinearizable(ctx context.Context, get coordinator.GetRequest) (coordinator.GetResult, error) {
+	if err := s.reserveForStoredItem(ctx, get.Item); err != nil {
+		return coordinator.GetResult{}, err
+	}
+	return s.coordinator.GetLinearizable(ctx, get)
 }
 
 // runInlineIfSmall runs f, which builds a reply from size bytes of state. Large replies are built

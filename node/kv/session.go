@@ -29,11 +29,7 @@ const (
 	maxFieldsPerCall     = 8 // maximum protobuf fields per call
 	maxSessionItemBytes  = admission.LargeMessageBytes
 	maxSessionReplyBytes = 32 << 20
-	// maxNodeReplyBytes limits the total size of queued and in-transit replies across all sessions.
-	// Without it, a client could multiply the per-session limit by opening many sessions and
-	// reading from none.
-	maxNodeReplyBytes = 256 << 20
-	maxSessionTimeout = time.Hour
+	maxSessionTimeout    = time.Hour
 )
 
 // session serves one Session stream, which multiplexes many calls.
@@ -96,8 +92,8 @@ func (s *Service) Session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb
 }
 
 // run serves the session until the stream fails or the session has drained. Draining starts when
-// the client half-closes the stream or the node begins to stop. readLoop and writeLoop exit shortly
-// after run returns, when gRPC closes the stream.
+// the client half-closes the stream, a large frame is not admitted or the node begins to stop.
+// readLoop and writeLoop exit shortly after run returns, when gRPC closes the stream.
 func (s *session) run() error {
 	defer s.shutdown()
 	svc := s.kv
@@ -109,7 +105,9 @@ func (s *session) run() error {
 	for {
 		select {
 		case err := <-readErr:
-			if err != nil {
+			if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Reason != pb.Reason_REASON_INVALID_ARGUMENT {
+				drainErr = err // a large frame was not admitted, but the earlier calls can finish
+			} else if err != nil {
 				return err
 			}
 			s.drain()
@@ -153,22 +151,45 @@ func (s *session) shutdown() {
 // readLoop receives frames and starts their calls. It returns nil when the client half-closes the
 // stream, and an error if the stream fails or a frame is invalid.
 func (s *session) readLoop() error {
+	reader := s.kv.gate.MessageReader(s.ctx)
 	for frames.WaitWhileFull(s.ctx, s.wakeReader, s.queueFull) {
-		var in sessionFrame
-		if err := s.stream.RecvMsg(&in); err != nil {
-			if errors.Is(err, io.EOF) {
-				return nil
-			}
+		requests, reserved, err := s.receiveFrame(reader)
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
 			return err
 		}
-		if in.err != nil {
-			return in.err
-		}
 		s.kv.sessionCounts.frames.Add(1)
-		s.kv.sessionCounts.calls.Add(uint64(len(in.requests)))
-		s.startCalls(in.requests)
+		s.kv.sessionCounts.calls.Add(uint64(len(requests)))
+		if reserved == nil {
+			s.startCalls(requests)
+		} else if admitted := s.admit(requests); len(admitted) > 0 {
+			now := time.Now()
+			s.kv.workers.Go(func() { s.startCall(reserved, admitted[0], now) })
+		} else {
+			reserved.Quota.Release()
+		}
 	}
 	return status.FromContextError(s.ctx.Err()).Err()
+}
+
+// receiveFrame returns the calls of the next frame. If reader is not nil, a large frame first waits
+// for memory. Such a frame has at most one call, and reserved holds the memory quota for it.
+func (s *session) receiveFrame(
+	reader *frames.MessageReader,
+) (requests []*pb.SessionRequest, reserved *admission.Call, err error) {
+	var in sessionFrame
+	if reader == nil {
+		err = s.stream.RecvMsg(&in)
+		return in.requests, nil, cmp.Or(err, in.err)
+	}
+	call := s.newCall()
+	err = s.kv.gate.ReceiveMessage(call, reader, &in)
+	if err = cmp.Or(err, in.err); err != nil || in.size <= maxSessionFrameBytes {
+		call.Quota.Release()
+		return in.requests, nil, err
+	}
+	return in.requests, call, nil
 }
 
 // queueFull reports whether readLoop must pause until some replies have been sent.
@@ -189,9 +210,9 @@ func (s *session) startCalls(requests []*pb.SessionRequest) {
 			continue
 		}
 		if isRead(m) && s.kv.buckets.HasBucket(cmp.Or(m.GetGet().GetBucket(), m.GetOwn().GetBucket())) {
-			s.startCall(m, now)
+			s.startCall(s.newCall(), m, now)
 		} else {
-			s.kv.workers.Go(func() { s.startCall(m, now) })
+			s.kv.workers.Go(func() { s.startCall(s.newCall(), m, now) })
 		}
 	}
 }
@@ -262,9 +283,11 @@ func (s *session) checkCallLocked(m *pb.SessionRequest) error {
 	return nil
 }
 
+func (s *session) newCall() *admission.Call { return &admission.Call{Context: s.ctx} }
+
 // startCall executes an admitted call with the same semantics as the corresponding unary RPC.
-func (s *session) startCall(m *pb.SessionRequest, receivedAt time.Time) {
-	call := &admission.Call{Context: s.ctx, RejectLargeReads: m.GetGet() != nil, Traceparent: m.GetTraceparent()}
+func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, receivedAt time.Time) {
+	call.RejectLargeReads, call.Traceparent = m.GetGet() != nil, m.GetTraceparent()
 	if m.GetTimeoutUs() > 0 {
 		timeout := min(m.GetTimeoutUs(), uint64(maxSessionTimeout.Microseconds()))
 		call.ReportedDeadline = receivedAt.Add(time.Duration(timeout) * time.Microsecond)

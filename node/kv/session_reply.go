@@ -39,7 +39,7 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
 	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
-	nodeFull := out.size > tinyReplyBytes && nodeBytes.Load()+int64(out.size) > maxNodeReplyBytes
+	nodeFull := out.size > tinyReplyBytes && nodeBytes.Load()+int64(out.size) > int64(s.kv.memory.SessionReplies)
 	if sessionFull || nodeFull {
 		out = queuedErrorReply(m, replyBufferFullError(m))
 	}
@@ -125,12 +125,14 @@ func (s *session) nextFrame() (frame *pb.SessionReplies, size int, drained bool)
 // gRPC's generic one.
 type sessionFrame struct {
 	requests []*pb.SessionRequest
+	size     int // encoded size in bytes
 	err      error
 }
 
 // Receive implements frames.Incoming.
 func (f *sessionFrame) Receive(b []byte) error {
 	var err error
+	f.size = len(b)
 	if f.requests, err = decodeCalls(b); err != nil {
 		f.err = rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "invalid session frame: %v", err)
 	}

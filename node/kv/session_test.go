@@ -9,14 +9,17 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/node/admission"
+	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+const maxNodeReplyBytes = 256 << 20
+
 // newTestSession is a session without a stream.
 func newTestSession(t *testing.T) *session {
 	gate := admission.New(admission.Options{Metrics: telemetry.NewMetrics("test"), Now: time.Now})
-	s := &session{kv: &Service{gate: gate, stopping: t.Context()}, inFlight: make(map[uint64]struct{}), wakeWriter: make(chan struct{}, 1), wakeReader: make(chan struct{}, 1)}
+	s := &session{kv: &Service{gate: gate, stopping: t.Context(), memory: config.MemoryBudget{SessionReplies: maxNodeReplyBytes}}, inFlight: make(map[uint64]struct{}), wakeWriter: make(chan struct{}, 1), wakeReader: make(chan struct{}, 1)}
 	s.ctx, s.cancel = context.WithCancel(t.Context())
 	t.Cleanup(s.cancel)
 	return s
@@ -155,7 +158,7 @@ func TestSessionRepliesAreBounded(t *testing.T) {
 
 // So do those of many sessions together, however little each holds; a session that ends gives back what it held.
 func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
-	node := new(Service)
+	node := &Service{memory: config.MemoryBudget{SessionReplies: maxNodeReplyBytes}}
 	var all []*session
 	refused := 0
 	for len(all) < 12 {

@@ -303,6 +303,10 @@ func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) 
 func (s *Service) dispatchWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
+	if err := s.reserveForStoredItem(ctx, w.key); err != nil {
+		done(nil, err)
+		return
+	}
 	if w.idRetriesLeft > 0 {
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}

@@ -155,6 +155,15 @@ func (p *Replicas) readReplica(
 	p.ReadRemote(ctx, id, req, false, done)
 }
 
+// StoredBytes returns the size of the local replica of an item, or 0 if there is none. Without a memory
+// limit, it skips the lookup and returns 0.
+func (p *Replicas) StoredBytes(item causal.ItemKey) int {
+	if !p.gate.HasMemoryLimit() {
+		return 0
+	}
+	return p.store.RecordSize(StorageKey(item))
+}
+
 // ReadCached reads an item from the local replica if it is cached and durable. Otherwise it returns
 // false. It never blocks.
 func (p *Replicas) ReadCached(req coordinator.ReadRequest) (coordinator.ReadReply, bool) {

@@ -123,6 +123,9 @@ func (s *Service) ServeCachedRead(req *transport.Request) bool { return s.read(r
 func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 	m := req.Message.GetRead()
 	item, err := s.parseReadKey(m)
+	if err == nil && !cachedOnly && !m.GetDigestOnly() && m.GetMostBytes() == 0 {
+		err = s.reserveRead(req, item)
+	}
 	if err != nil {
 		if !cachedOnly {
 			req.Fail(rpcerr.ToPeer(err))
@@ -154,6 +157,15 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 		context.AfterFunc(req.Context(), func() { req.Fail(rpcerr.ToPeer(req.Context().Err())) })
 	}
 	return handled
+}
+
+// reserveRead blocks until the node has memory to read item for a peer, if the node has a memory limit
+// and the item is large. The memory is released when req is answered.
+func (s *Service) reserveRead(req *transport.Request, item causal.ItemKey) error {
+	if size := s.StoredBytes(item); size > admission.LargeMessageBytes {
+		return s.gate.ReservePeerRead(req.Context(), size)
+	}
+	return nil
 }
 
 func replyRead(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {

@@ -149,6 +149,7 @@ var layers = []layer{
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
 		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
+		"internal/sysmem",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

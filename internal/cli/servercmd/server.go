@@ -17,6 +17,7 @@ import (
 
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/heap"
+	"github.com/starling-db/starling/internal/sysmem"
 	"github.com/starling-db/starling/internal/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
@@ -68,6 +69,8 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err != nil {
 		return startError(c, log, err)
 	}
+	memory := sysmem.Read().Cgroup
+	defer applyMemoryLimit(c, memory, os.Getenv("GOMEMLIMIT") != "", log)()
 	var background sync.WaitGroup
 	defer background.Wait()
 	if !heap.ConfiguredByEnv() {
@@ -81,7 +84,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	systemd := newSystemdNotifier(env, log)
 	defer systemd.close()
 	for {
-		wiped, err := runNode(ctx, env, c, log, systemd, hangup)
+		wiped, err := runNode(ctx, env, c, config.Bytes(memory.Bytes), log, systemd, hangup)
 		if !wiped || err != nil {
 			return err
 		}
@@ -95,11 +98,12 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 // runNode runs a node until ctx is done or the node stops. wiped is true if the node had left the
 // cluster and its data directory was wiped so that it can rejoin.
 func runNode(
-	ctx context.Context, env *cmdenv.Env, c config.Config, log *slog.Logger, systemd *systemdNotifier,
-	hangup <-chan os.Signal,
+	ctx context.Context, env *cmdenv.Env, c config.Config, memoryLimit config.Bytes, log *slog.Logger,
+	systemd *systemdNotifier, hangup <-chan os.Signal,
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
-	n, err := startWhenResolvable(ctx, node.Options{Config: c, Logger: log, Console: NewConsole})
+	n, err := startWhenResolvable(ctx,
+		node.Options{Config: c, Logger: log, Console: NewConsole, MemoryLimit: memoryLimit})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("node stopped during startup", "reason", context.Cause(ctx))
 		return false, nil

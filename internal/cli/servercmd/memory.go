@@ -1,0 +1,41 @@
+package servercmd
+
+import (
+	"log/slog"
+	"math"
+	"runtime/debug"
+
+	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/node/config"
+)
+
+// applyMemoryLimit fits the Go runtime into the process's memory limit, if it has one, and logs the
+// budget that the node derives from that limit. It keeps a soft limit that GOMEMLIMIT has set. The
+// caller must call restore when the node has stopped.
+func applyMemoryLimit(c config.Config, limit sysmem.Limit, hasGOMEMLIMIT bool, log *slog.Logger) (restore func()) {
+	if limit.Bytes == 0 {
+		return func() {}
+	}
+	budget := c.MemoryBudget(config.Bytes(limit.Bytes))
+	previous := debug.SetMemoryLimit(-1) // a negative argument only reads
+	goLimit := "off"
+	if !hasGOMEMLIMIT {
+		debug.SetMemoryLimit(int64(budget.GoLimit))
+	}
+	if soft := debug.SetMemoryLimit(-1); soft < math.MaxInt64 {
+		goLimit = wholeMiB(config.Bytes(soft))
+	}
+	log.Info("derived the memory budget from the memory limit",
+		"limit", wholeMiB(budget.Limit), "source", limit.Source, "go_limit", goLimit, "budget", budget)
+	if budget.Shortfall > 0 {
+		log.Warn("the caches and memtables leave too little of the memory limit for requests, so the node may be "+
+			"killed under load; raise the limit, or lower --cache-bytes, --item-cache-bytes, --memtable-bytes or "+
+			"--max-value-bytes",
+			"limit", wholeMiB(budget.Limit), "caches_and_memtables", wholeMiB(c.HeapTarget()),
+			"shortfall", wholeMiB(budget.Shortfall))
+	}
+	return func() { debug.SetMemoryLimit(previous) }
+}
+
+// wholeMiB formats a size, rounded up to a multiple of 1 MiB.
+func wholeMiB(size config.Bytes) string { return ((size + 1<<20 - 1) >> 20 << 20).String() }

@@ -1,0 +1,47 @@
+package servercmd
+
+import (
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/node/config"
+)
+
+func TestApplyMemoryLimit(t *testing.T) {
+	const initial = 3000 << 20
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(initial))
+	for _, c := range []struct {
+		name          string
+		limit         uint64
+		hasGOMEMLIMIT bool
+		wantSoftLimit int64
+		wantLog       []string // one substring for each line
+	}{
+		{"no limit", 0, false, initial, nil},
+		{"limit", 1000 << 20, false, 800 << 20, []string{"limit=1000MiB source=cgroup go_limit=800MiB budget.large"}},
+		{"GOMEMLIMIT", 1000 << 20, true, initial, []string{"go_limit=3000MiB"}},
+		{"caches too large", 250 << 20, false, 200 << 20,
+			[]string{"go_limit=200MiB", "caches_and_memtables=216MiB shortfall=144MiB"}},
+	} {
+		var out strings.Builder
+		restore := applyMemoryLimit(config.Default(), sysmem.Limit{Bytes: c.limit, Source: "cgroup"},
+			c.hasGOMEMLIMIT, slog.New(slog.NewTextHandler(&out, nil)))
+		if got := debug.SetMemoryLimit(-1); got != c.wantSoftLimit {
+			t.Errorf("%s: the soft limit is %d, want %d", c.name, got, c.wantSoftLimit)
+		}
+		restore()
+		if got := debug.SetMemoryLimit(-1); got != initial {
+			t.Errorf("%s: the soft limit was restored to %d", c.name, got)
+		}
+		ok := strings.Count(out.String(), "\n") == len(c.wantLog)
+		for _, want := range c.wantLog {
+			ok = ok && strings.Contains(out.String(), want)
+		}
+		if !ok {
+			t.Errorf("%s: got log %q, want lines with %q", c.name, out.String(), c.wantLog)
+		}
+	}
+}

@@ -1,0 +1,122 @@
+package admission
+
+import (
+	"context"
+	"errors"
+	"io"
+	"strconv"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/transport/frames"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// MessageReader returns a reader that reports the size of each message before receiving it. It
+// returns nil if the node has no memory limit or the call that ctx belongs to does not support that.
+func (g *Gate) MessageReader(ctx context.Context) *frames.MessageReader {
+	if !g.HasMemoryLimit() {
+		return nil
+	}
+	return frames.NewMessageReader(ctx)
+}
+
+// receiveRequest reads and decodes the request of a unary call. Under a memory limit, the size of a
+// request is known before it is received. Otherwise it is known only if the client declared it in
+// the gRPC metadata.
+func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
+	r := g.MessageReader(call)
+	if r == nil {
+		return g.receive(call, declaredRequestSize(call), req, func(m *frames.RawMessage) error { return receive(m) })
+	}
+	err := g.ReceiveMessage(call, r, req)
+	if err == nil {
+		if _, err = r.NextSize(g.opts.MaxMessageBytes); errors.Is(err, io.EOF) {
+			return nil
+		}
+	}
+	if err == nil || errors.Is(err, io.EOF) {
+		return status.Error(codes.Internal, "a unary call must have exactly one request message")
+	}
+	return err
+}
+
+// ReceiveMessage reads the next message from r and decodes it into m. If the message is large, call
+// holds a memory quota afterward, even if decoding fails. ReceiveMessage returns io.EOF at the end
+// of the stream. After any error, r is unusable.
+func (g *Gate) ReceiveMessage(call *Call, r *frames.MessageReader, m any) error {
+	size, err := r.NextSize(g.opts.MaxMessageBytes)
+	if err != nil {
+		return err
+	}
+	return g.receive(call, size, m, r.ReadBody)
+}
+
+// receive reads a message of the expected size (0 if unknown) and decodes it into req. Large
+// requests that are being received or are waiting for their quota share undecodedRequestPool. A
+// request counts against that pool while it is being received only if its size is known.
+func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.RawMessage) error) error {
+	var expectedQuota, actualQuota inflight.Reservation
+	defer expectedQuota.Release()
+	defer actualQuota.Release()
+	if expectedSize > LargeMessageBytes {
+		if err := g.waitToReceive(call, &expectedQuota, expectedSize); err != nil {
+			return err
+		}
+		// Release the quota at the deadline, in case the request body never arrives.
+		defer time.AfterFunc(call.timeLeft(g.opts.RequestTimeout), expectedQuota.Release).Stop()
+	}
+	var arrived frames.RawMessage
+	if err := read(&arrived); err != nil {
+		return err
+	}
+	defer arrived.Free()
+	if size := arrived.Len(); size > LargeMessageBytes {
+		// TryGrow can fail if the size was unknown, or the client sent the request so slowly that the
+		// quota expired.
+		if need := receiveAmplification * int64(size); !expectedQuota.TryGrow(g.undecodedRequestPool, need) {
+			expectedQuota.Release()
+			if err := g.waitForQuota(call, call, &actualQuota, g.undecodedRequestPool, need); err != nil {
+				return err
+			}
+		}
+		if err := g.ReserveMemory(call, size); err != nil {
+			return err
+		}
+	}
+	if err := arrived.Decode(req); err != nil {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "failed to decode the request: %v", err)
+	}
+	return nil
+}
+
+// waitToReceive blocks until quota covers the receive buffers of a large request. The client fills
+// the stream's flow control window meanwhile, so a memory limit also bounds the waiting requests.
+func (g *Gate) waitToReceive(call *Call, quota *inflight.Reservation, size int) error {
+	if err := g.CheckServing(); err != nil {
+		return err
+	}
+	if g.HasMemoryLimit() {
+		release, err := g.waitingRequests.TryAcquire(0)
+		if err != nil {
+			return g.RejectOverloaded(err)
+		}
+		defer release()
+	}
+	return g.waitForQuota(call, call, quota, g.undecodedRequestPool, receiveAmplification*int64(size))
+}
+
+// declaredRequestSize returns the request size that the client declared in its gRPC metadata, or 0.
+func declaredRequestSize(ctx context.Context) int {
+	values := metadata.ValueFromIncomingContext(ctx, frames.RequestSizeHeader)
+	if len(values) == 0 {
+		return 0
+	}
+	bytes, _ := strconv.Atoi(values[0])
+	return bytes
+}
