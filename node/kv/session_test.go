@@ -19,7 +19,10 @@ const maxNodeReplyBytes = 256 << 20
 // newTestSession is a session without a stream.
 func newTestSession(t *testing.T) *session {
 	gate := admission.New(admission.Options{Metrics: telemetry.NewMetrics("test"), Now: time.Now})
-	s := &session{kv: &Service{gate: gate, stopping: t.Context(), memory: config.MemoryBudget{SessionReplies: maxNodeReplyBytes}}, inFlight: make(map[uint64]struct{}), wakeWriter: make(chan struct{}, 1), wakeReader: make(chan struct{}, 1)}
+	s := &session{
+		kv:       &Service{gate: gate, stopping: t.Context(), memory: config.Default().MemoryBudget(0)},
+		inFlight: make(map[uint64]struct{}), wakeWriter: make(chan struct{}, 1), wakeReader: make(chan struct{}, 1),
+	}
 	s.ctx, s.cancel = context.WithCancel(t.Context())
 	t.Cleanup(s.cancel)
 	return s

@@ -150,7 +150,7 @@ func startLimitedNodes(t *testing.T, image string, count int, flags []string) []
 		n.id = mustDocker(t, append([]string{
 			"run", "--detach", "--network", "host", "--memory", *memoryLimit, "--memory-swap", *memoryLimit, image,
 			"server", "--name", n.name, "--client-addr", n.addrs.Client, "--peer-addr", n.addrs.Peer,
-			"--gossip-addr", n.addrs.Gossip, "--http-addr", n.addrs.HTTP, "--pprof", "on",
+			"--gossip-addr", n.addrs.Gossip, "--http-addr", n.addrs.HTTP,
 		}, flags...)...)
 		t.Cleanup(func() {
 			t.Logf("%s: peak resident memory: %s", n.name, n.peakResident(t))
