@@ -97,7 +97,7 @@ func TestEnableTLS(t *testing.T) {
 	ns.run(steps[0])
 	finish()
 	admin := ns.adminTLS()
-	ns.run("starling bucket drop load-siblings --yes; starling bucket drop load-lww --yes")
+	ns.run("starling bucket drop load-siblings; starling bucket drop load-lww")
 	finish = ns.startLoad(admin)
 	ns.run(strings.Join(steps[1:], "\n"))
 	ns.wantNodes(3, newImage, admin)
