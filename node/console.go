@@ -12,11 +12,10 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Inside gives the web console in-process access to a node's services, metrics and settings.
+// Inside gives the web console in-process access to a node's services and settings.
 type Inside struct {
 	// Conn calls the Cluster and KV services in-process, with the same admission checks as the
 	// client port. A call's context must derive from an HTTP request, which identifies the caller.
@@ -29,8 +28,6 @@ type Inside struct {
 	Rights bool
 	// Hosts lists the known host names of this machine.
 	Hosts []string
-	// History returns the node's metric samples for the last hour.
-	History func() []telemetry.HistorySample
 	// Cluster and Node are the names of the cluster and of the node.
 	Cluster, Node string
 }
@@ -40,9 +37,7 @@ func (n *Node) newConsole() http.Handler {
 	if n.opts.Console == nil || !n.cfg.Console {
 		return nil
 	}
-	n.metricsHistory = telemetry.NewHistory(n.metrics, metricSource{n})
 	return n.opts.Console(Inside{
-		History: n.metricsHistory.Samples,
 		Conn: inprocess.NewConn(n.admission.UnaryInterceptor,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),

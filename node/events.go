@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/metadata/propagation"
 	"github.com/starling-db/starling/internal/transport"
+	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/topology"
 )
@@ -38,6 +39,7 @@ type eventRouter struct {
 	watermarks      *watermark.Table
 	scrubber        *scrub.Scrubber
 	archiver        *backup.Archiver
+	activity        *activity.Recorder
 }
 
 func newEventRouter(n *Node) *eventRouter {
@@ -47,7 +49,7 @@ func newEventRouter(n *Node) *eventRouter {
 		topology:       n.topology,
 		repairSessions: n.repairSessions, watermarkRounds: n.watermarkRounds, watermarks: n.watermarks,
 		scrubber: n.scrubber,
-		archiver: n.backup.Archiver,
+		archiver: n.backup.Archiver, activity: n.activity,
 	}
 }
 
@@ -100,6 +102,7 @@ func (r *eventRouter) onHealthChange(c membership.Change) {
 	}
 	r.log.Log(context.Background(), level, "peer state changed",
 		"node", r.view.Name(c.Node), "from", c.From, "to", c.To, "why", c.Reason)
+	r.activity.RecordPeerState(r.view.Name(c.Node), c.To)
 	if c.BecameAlive() {
 		r.pool.ResetBackoff(transport.NodeID(c.Node))
 		r.hintReplayer.Wake(c.Node)

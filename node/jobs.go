@@ -67,8 +67,8 @@ func (n *Node) jobs() []job {
 	if n.traceExporter != nil {
 		jobs = append(jobs, n.traceExporter.Run)
 	}
-	if n.metricsHistory != nil {
-		jobs = append(jobs, func(ctx context.Context) { n.metricsHistory.Run(ctx, n.opts.Now) })
+	if n.opts.Console != nil { // even with --console off, because other nodes' consoles chart the samples
+		jobs = append(jobs, func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) })
 	}
 	return jobs
 }

@@ -119,6 +119,3 @@ func (m metricSource) streamStats() []telemetry.Stream {
 		{Stream: "bulk", Sent: bulk.BytesSent, Received: bulk.BytesReceived},
 	}
 }
-
-// DiskBytes returns the disk space used by the data.
-func (m metricSource) DiskBytes() uint64 { return uint64(m.n.store.Metrics().DiskBytes) }

@@ -134,6 +134,11 @@ func (h peerHandlers) listSlowRequests(context.Context, ring.NodeID, *pb.PeerReq
 	return &pb.PeerReply{Body: &pb.PeerReply_ListSlowRequests{ListSlowRequests: h.n.admin.LocalSlowRequests()}}, nil
 }
 
+func (h peerHandlers) readActivity(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	reply, err := h.n.admin.LocalActivity(m.GetReadActivity())
+	return &pb.PeerReply{Body: &pb.PeerReply_ReadActivity{ReadActivity: reply}}, err
+}
+
 func (h peerHandlers) getTask(ctx context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := h.n.admin.GetLocalTask(ctx, m.GetGetTask())
 	return &pb.PeerReply{Body: &pb.PeerReply_GetTask{GetTask: reply}}, err

@@ -4,6 +4,7 @@ import (
 	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/undo"
 	"github.com/starling-db/starling/internal/task"
+	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admin"
 )
 
@@ -15,10 +16,11 @@ func (n *Node) openAdmin() {
 		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoKV, Tasks: n.tasks,
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
+	n.activity = activity.NewRecorder(n.cfg.Name, Version, n.opts.Now)
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stopping,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
-		SlowLog: n.slowLog, Faults: n.faults,
+		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
 		Detector: n.failureDetector,
 		Peers:    n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,

@@ -95,13 +95,14 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 	base := "https://" + addrs.HTTP
 	for user, want := range map[string]map[string]string{ // the expected content of each page
 		"ann": {
-			"/": "Nodes ready", "/nodes/n1": addrs.Gossip, "/ring": "Partitions by state",
+			"/": "Nodes ready", "/events": "started, version", "/nodes": `expires"><span class="amount ">in `,
+			"/nodes/n1": addrs.Gossip, "/ring": "Partitions by state",
 			"/key?key=greeting": "lacks the read permission on bucket", "/access": "lacks the admin permission",
 		},
 		"bob": {
 			"/": "lacks the view permission", "/nodes/n1": "lacks the view permission",
 			"/ring": "lacks the view permission", "/key?key=greeting": "<pre tabindex=\"0\" aria-label=\"Value",
-			"/buckets": "default",
+			"/buckets": "default", "/events": "lacks the view permission",
 		},
 	} {
 		b := browser(t, certs)

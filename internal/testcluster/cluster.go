@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	mathrand "math/rand/v2"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -41,6 +42,8 @@ type Options struct {
 	ManualMoves bool
 	// MemoryLimit is each node's node.Options.MemoryLimit.
 	MemoryLimit config.Bytes
+	// Console is passed to each node. See node.Options.Console.
+	Console func(node.Inside) http.Handler
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in

@@ -29,9 +29,10 @@ func (c *Cluster) TryStart(i int) error {
 	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
 	o := node.Options{
 		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.o.ManualMoves, MemoryLimit: c.o.MemoryLimit,
-		Now:    func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
-		Listen: m.listen,
-		Dial:   func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
+		Console: c.o.Console,
+		Now:     func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
+		Listen:  m.listen,
+		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -23,6 +23,7 @@ import (
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/task"
 	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/node/activity"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/cluster"
 	"github.com/starling-db/starling/node/config"
@@ -49,6 +50,7 @@ type Service struct {
 	*taskHandler
 	*securityHandler
 	*faultHandler
+	*activityHandler
 }
 
 // Options holds the dependencies of a Service. All fields are required, except for Certs.
@@ -67,6 +69,7 @@ type Options struct {
 	Tasks     *task.Registry
 	SlowLog   *slowlog.Recorder
 	Faults    *fault.Injector
+	Activity  *activity.Recorder
 
 	// Membership and topology.
 	Metadata       *metadata.Manager
@@ -119,6 +122,10 @@ func New(o Options) *Service {
 	}
 	s.faultHandler = &faultHandler{
 		cfg: o.Config, faults: o.Faults, state: o.Metadata, statusHandler: s.statusHandler,
+	}
+	s.activityHandler = &activityHandler{
+		recorder: o.Activity, store: o.Store, clock: o.Clock, view: o.View, peers: o.Peers,
+		watermarks: o.Watermarks, certs: o.Certs, statusHandler: s.statusHandler,
 	}
 	s.backupHandler = &backupHandler{
 		cfg: o.Config, log: o.Log, state: o.Metadata, buckets: o.Buckets, backup: o.Backup, access: o.Access,

@@ -214,7 +214,7 @@ var allowedWhenNotReady = []string{
 	pb.Cluster_ListBuckets_FullMethodName, pb.Cluster_Recover_FullMethodName,
 	pb.Cluster_Login_FullMethodName, pb.Cluster_Sign_FullMethodName,
 	pb.Cluster_ListTasks_FullMethodName, pb.Cluster_GetTask_FullMethodName, pb.Cluster_CancelTask_FullMethodName,
-	pb.Cluster_ListSlowRequests_FullMethodName,
+	pb.Cluster_ListSlowRequests_FullMethodName, pb.Cluster_GetActivity_FullMethodName,
 	healthpb.Health_Check_FullMethodName, healthpb.Health_List_FullMethodName, healthpb.Health_Watch_FullMethodName,
 	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName,
 	oldreflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName,

@@ -18,6 +18,7 @@ type backupsPage struct {
 	Since      string           // the start of the restorable period that ends at Restore
 	Lost       string           // the current data loss window
 	Warning    string           // a problem that the archive check found, or its error
+	Advice     string           // how to fix the problem in Warning
 	Late       []laggingNodeRow // the nodes that are delaying the archive
 	LateMore   int              // the number of such nodes that are not listed
 	Objectives []objectiveRow
@@ -59,7 +60,7 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 		State: badge{classOK, "archiving is healthy"},
 	}
 	body.applyArchiveCheck(a.Check)
-	for _, n := range a.Nodes {
+	for _, n := range sortedByName(a.Nodes, func(n client.ArchivingNode) string { return n.Name }) {
 		if n.Problem == "" && n.Name != a.HeldBackBy {
 			continue
 		}
@@ -115,8 +116,8 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 	}
 	if check.Problem != "" {
 		p.State = badge{classCritical, "the latest writes cannot be restored"}
-		p.Warning = "The archive is incomplete, and " + check.Problem +
-			". To make new writes restorable, run starling backup now."
+		p.Warning = "The archive is incomplete, and " + check.Problem + "."
+		p.Advice = "To make new writes restorable, run starling backup now."
 	}
 }
 

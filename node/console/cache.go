@@ -46,12 +46,12 @@ func (k *cache[T]) get(
 	return value, nil
 }
 
-// clusterStatus returns the cluster status. Liveness is the local node's current view, while repair
-// lag and hint counts come from the other nodes and may be cached for a few seconds. The cache is
-// shared by all users. That is safe because the uncached local call comes first and requires the
-// same permission.
+// clusterStatus returns the cluster status, with the nodes sorted by name. Liveness is the local
+// node's current view, while the fields that other nodes report may be cached for a few seconds. The
+// cache is shared by all users. That is safe because the uncached local call comes first and
+// requires the same permission.
 func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
-	s, err := c.Cluster.Status(ctx, client.LocalOnly())
+	s, err := c.sortedLocalStatus(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -66,12 +66,15 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 	for i := range all.Nodes {
 		byID[all.Nodes[i].ID] = &all.Nodes[i]
 	}
-	for i := range s.Nodes {
-		n := &s.Nodes[i]
-		if old := byID[n.ID]; old != nil {
-			n.Lag, n.HintsWaiting, n.HintBytesWaiting, n.OldestHint = old.Lag, old.HintsWaiting,
-				old.HintBytesWaiting, old.OldestHint
+	for i, local := range s.Nodes {
+		reported := byID[local.ID]
+		if reported == nil {
+			continue
 		}
+		n := *reported
+		n.Liveness, n.Ready, n.Member, n.Silent = local.Liveness, local.Ready, local.Member, local.Silent
+		n.Latency = local.Latency
+		s.Nodes[i] = n
 	}
 	return s, nil
 }
@@ -80,11 +83,21 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 // display the status still store it in pageLayout.Status, which makes them refresh automatically.
 // Callers have already checked the user's permissions.
 func (c *console) localStatus(ctx context.Context) *client.Status {
-	s, err := c.Cluster.Status(ctx, client.LocalOnly())
+	s, err := c.sortedLocalStatus(ctx)
 	if err != nil {
 		return nil
 	}
 	return s
+}
+
+// sortedLocalStatus returns the local node's view of the cluster, with the nodes sorted by name.
+func (c *console) sortedLocalStatus(ctx context.Context) (*client.Status, error) {
+	s, err := c.Cluster.Status(ctx, client.LocalOnly())
+	if err != nil {
+		return nil, err
+	}
+	s.Nodes = sortedByName(s.Nodes, func(n client.NodeStatus) string { return n.Name })
+	return s, nil
 }
 
 // statusFingerprint returns a hash of s that changes whenever the ring or a node's state changes.
@@ -109,7 +122,7 @@ func boolToByte(b bool) byte {
 // serveFingerprint serves the hash of the cluster state. Open pages poll it every second and
 // refresh when it changes.
 func (c *console) serveFingerprint(w http.ResponseWriter, r *http.Request) {
-	s, err := c.Cluster.Status(r.Context(), client.LocalOnly())
+	s, err := c.sortedLocalStatus(r.Context())
 	if err != nil {
 		http.Error(w, errorMessage(err), http.StatusForbidden)
 		return

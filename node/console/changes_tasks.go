@@ -61,11 +61,15 @@ func (c *console) loadChangesPage(r *http.Request) (pageLayout, string, error) {
 		f.Commands = []string{"starling cluster plan", "starling cluster apply"}
 		if body.Plan, err = c.Cluster.PlanChanges(r.Context()); err != nil {
 			body.PlanProblem = errorMessage(err)
+		} else {
+			for i := range body.Plan.ByN {
+				group := &body.Plan.ByN[i]
+				group.Nodes = sortedByName(group.Nodes, func(n client.PlannedNode) string { return n.Name })
+			}
 		}
 	}
-	members := d.Members
+	members := sortedByName(d.Members, func(m client.RingMember) string { return m.Name })
 	if d.Moving { // list the members with the most remaining work first
-		members = slices.Clone(members)
 		slices.SortStableFunc(members, func(a, b client.RingMember) int {
 			return cmp.Compare(remainingRanges(b), remainingRanges(a))
 		})
@@ -148,7 +152,7 @@ func (c *console) loadTasksPage(r *http.Request) (pageLayout, string, error) {
 	from, to, previous, next := paginate(r.URL, len(tasks.Tasks))
 	body := taskList{
 		First: from + 1, Last: to, All: len(tasks.Tasks), Previous: previous, Next: next,
-		Missing: joinTruncated(tasks.Missing),
+		Missing: joinTruncated(slices.SortedFunc(slices.Values(tasks.Missing), compareNames)),
 	}
 	if body.MayChange = c.acceptsChangesFrom(r); body.MayChange {
 		buckets, err := c.Cluster.ListBuckets(r.Context())
@@ -194,7 +198,7 @@ func (c *console) loadTaskPage(r *http.Request) (pageLayout, string, error) {
 	if err != nil {
 		return f, "", err
 	}
-	f.Title, f.Commands = "Task "+t.ID, []string{"starling task show " + t.ID}
+	f.Title, f.Commands = "Task "+t.ID, []string{"starling task show " + shellQuote([]byte(t.ID))}
 	body := taskPage{
 		taskRow: newTaskRow(t, c.Now()), MayCancel: t.State == client.TaskRunning && c.acceptsChangesFrom(r),
 		Error: t.Error, LeftOut: t.PartsLeftOut,

@@ -2,51 +2,44 @@ package console
 
 import (
 	"fmt"
+	"math"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// MetricsSample is a sample of the local node's metrics over an interval of a few seconds.
-type MetricsSample struct {
-	// End is the end of the interval.
-	End time.Time
-	// Requests is the number of client requests per second. Failed is the number per second that
-	// were rejected or failed.
-	Requests, Failed float64
-	// Typical and Slow are the p50 and p99 request latencies.
-	Typical, Slow time.Duration
-	// DiskBytes is the size of the node's data on disk.
-	DiskBytes uint64
-}
-
-// Chart dimensions.
 const (
-	chartWidth, chartHeight = 600, 100
-	// minChartSpan is the minimum time span of a chart. A shorter span would exaggerate the
-	// fluctuations of a node that has just started.
-	minChartSpan = 5 * time.Minute
+	// chartWidth and chartHeight are the size of the plot area in SVG units.
+	chartWidth, chartHeight = 900, 200
 	// maxChartRows is the maximum number of rows in a chart's data table.
 	maxChartRows = 6
+	// noData stands for a value that a node did not report.
+	noData = "no data"
 )
 
 // chart is a time series chart with one or two lines. It includes a text summary and a data table
 // for accessibility.
 type chart struct {
-	Title string
-	// From and Until are the labels of the time axis.
-	From, Until string
-	Lines       []chartLine
-	Rows        []chartRow
+	Title          string
+	XTicks, YTicks []axisTick
+	// Incomplete is an SVG path that covers the intervals for which only some nodes have data.
+	Incomplete string
+	Lines      []chartLine
+	Rows       []chartRow
 }
 
-// chartLine is one series of a chart. Now and Max are its latest and peak values, formatted for
-// display. Class is its CSS class, and Path is its SVG path.
+// axisTick is an axis label. Position is its distance from the left or top edge, as a percentage.
+type axisTick struct{ Position, Label string }
+
+// chartLine is one series of a chart. Latest and Peak are formatted for display; Peak is empty if
+// the series has no values. Class is its CSS class, and Path is its SVG path.
 type chartLine struct {
-	Class, Name, Now, Max string
-	Path                  string
+	Class, Name, Latest, Peak string
+	Path                      string
 }
 
 type chartRow struct {
@@ -54,77 +47,191 @@ type chartRow struct {
 	Values []string // the maximum of each series since the previous row
 }
 
-// series describes one line of a chart and how to extract its value from a metrics sample.
+// series describes one line of a chart. Its value function returns NaN for an unknown value.
 type series struct {
-	class, name  string
-	extractValue func(MetricsSample) float64
+	class, name string
+	value       func(*client.ActivityInterval) float64
 }
 
-// charts builds the request rate, latency and disk usage charts.
-func charts(moments []MetricsSample) []chart {
-	if len(moments) < 2 {
+// unit describes the values on a vertical axis.
+type unit struct {
+	// base is the factor between prefixes, and minTop is the lowest value at the top of the axis.
+	base, minTop float64
+	format       func(float64) string
+}
+
+var (
+	rateUnit    = unit{1000, 1, formatNumber}
+	coresUnit   = unit{1000, .1, formatNumber}
+	latencyUnit = unit{1000, float64(time.Millisecond), func(v float64) string { return formatLatency(time.Duration(v)) }}
+	bytesUnit   = unit{1024, 1 << 20, func(v float64) string {
+		return strings.Replace(humanize.Bytes(uint64(v)), ".0 ", " ", 1)
+	}}
+)
+
+// axisTop returns a round value that is at least peak, and whose half is also round.
+func (u unit) axisTop(peak float64) float64 {
+	peak, prefix := max(peak, u.minTop), 1.0
+	for peak > 1000*prefix {
+		prefix *= u.base
+	}
+	decade := prefix * math.Pow(10, math.Floor(math.Log10(peak/prefix)))
+	for _, factor := range []float64{1, 2, 3, 4, 6, 8} {
+		if factor*decade >= peak {
+			return factor * decade
+		}
+	}
+	return 10 * decade
+}
+
+// newCharts builds the charts of an activity report. It returns nil if no interval has data. The
+// time axis has a label at every multiple of tick.
+func newCharts(a *client.Activity, tick time.Duration) []chart {
+	if !slices.ContainsFunc(a.Intervals, func(i client.ActivityInterval) bool { return i.Nodes > 0 }) {
 		return nil
 	}
-	rate := func(v float64) string {
-		if v >= 100 {
-			return formatInt(int64(v))
+	type interval = *client.ActivityInterval
+	latency := func(i interval, d time.Duration) float64 {
+		if i.RequestRate == 0 {
+			return math.NaN()
 		}
-		return strconv.FormatFloat(v, 'f', 1, 64)
+		return float64(d)
 	}
-	span := func(v float64) string { return time.Duration(v).Round(10 * time.Microsecond).String() }
-	size := func(v float64) string { return humanize.Bytes(uint64(v)) }
+	p := plot{a, tick}
 	return []chart{
-		newChart("Requests per second", moments, rate,
-			series{"first", "total", func(m MetricsSample) float64 { return m.Requests }},
-			series{"bad", "rejected or failed", func(m MetricsSample) float64 { return m.Failed }}),
-		newChart("Latency", moments, span, series{"first", "p50",
-			func(m MetricsSample) float64 { return float64(m.Typical) }},
-			series{"look", "p99", func(m MetricsSample) float64 { return float64(m.Slow) }}),
-		newChart("Disk usage", moments, size,
-			series{"first", "data", func(m MetricsSample) float64 { return float64(m.DiskBytes) }}),
+		p.chart("Requests per second", rateUnit,
+			series{"first", "total", func(i interval) float64 { return i.RequestRate }},
+			series{"failures", "rejected or failed", func(i interval) float64 { return i.FailureRate }}),
+		p.chart("Request latency", latencyUnit,
+			series{"first", "p50", func(i interval) float64 { return latency(i, i.P50) }},
+			series{"second", "p99", func(i interval) float64 { return latency(i, i.P99) }}),
+		p.chart("CPU", coresUnit,
+			series{"first", "cores in use", func(i interval) float64 { return valueOrNaN(i.CPUCores) }}),
+		p.chart("Memory", bytesUnit,
+			series{"first", "resident", func(i interval) float64 { return valueOrNaN(i.MemoryBytes) }}),
+		p.chart("Data on disk", bytesUnit,
+			series{"first", "all replicas", func(i interval) float64 { return float64(i.DiskBytes) }}),
 	}
 }
 
-func newChart(title string, moments []MetricsSample, text func(float64) string, allSeries ...series) chart {
-	end := moments[len(moments)-1].End
-	length := max(end.Sub(moments[0].End), minChartSpan)
-	c := chart{Title: title, From: formatTimeOfDay(end.Add(-length)), Until: formatTimeOfDay(end)}
-	top := 0.0
-	for _, f := range allSeries {
-		for _, m := range moments {
-			top = max(top, f.extractValue(m))
-		}
+func valueOrNaN[N uint64 | float64](n *N) float64 {
+	if n == nil {
+		return math.NaN()
 	}
-	for _, f := range allSeries {
-		var path strings.Builder
-		peak := 0.0
-		for i, m := range moments {
-			v := f.extractValue(m)
-			peak = max(peak, v)
-			x, y := chartWidth*(1-float64(end.Sub(m.End))/float64(length)), 0.0
-			if top > 0 {
-				y = v / top
+	return float64(*n)
+}
+
+// plot holds what the charts of one report share. The report has at least one interval.
+type plot struct {
+	*client.Activity
+	tick time.Duration
+}
+
+func (p plot) chart(title string, u unit, allSeries ...series) chart {
+	values, highest := make([][]float64, len(allSeries)), 0.0
+	for k, s := range allSeries {
+		for i := range p.Intervals {
+			v := math.NaN()
+			if p.Intervals[i].Nodes > 0 {
+				v = s.value(&p.Intervals[i])
 			}
-			fmt.Fprintf(&path, "%c%.0f %.0f", "ML"[min(i, 1)], max(x, 0), chartHeight-2-(chartHeight-6)*y)
+			values[k] = append(values[k], v)
 		}
-		c.Lines = append(c.Lines,
-			chartLine{f.class, f.name, text(f.extractValue(moments[len(moments)-1])), text(peak), path.String()})
+		highest = peak(append(values[k], highest))
 	}
-	step := (len(moments) + maxChartRows - 1) / maxChartRows
-	for from := 0; from < len(moments); from += step {
-		part := moments[from:min(from+step, len(moments))]
-		row := chartRow{Time: formatTimeOfDay(part[len(part)-1].End)}
-		for _, f := range allSeries {
-			peak := 0.0
-			for _, m := range part {
-				peak = max(peak, f.extractValue(m))
-			}
-			row.Values = append(row.Values, text(peak))
+	top := u.axisTop(highest)
+	c := chart{
+		Title: title, XTicks: p.timeTicks(), Incomplete: p.incompletePath(), Rows: p.rows(u, values),
+		YTicks: []axisTick{{"0%", u.format(top)}, {"50%", u.format(top / 2)}, {"100%", "0"}},
+	}
+	last := len(p.Intervals) - 1
+	for k, s := range allSeries {
+		line := chartLine{Class: s.class, Name: s.name, Latest: u.text(values[k][last]), Path: p.path(values[k], top)}
+		if v := peak(values[k]); !math.IsNaN(v) {
+			line.Peak = u.format(v)
 		}
-		c.Rows = append(c.Rows, row)
+		c.Lines = append(c.Lines, line)
 	}
 	return c
 }
 
-// formatTimeOfDay formats t as a time of day in UTC.
-func formatTimeOfDay(t time.Time) string { return t.UTC().Format("15:04:05") }
+// text formats a value that may be unknown.
+func (u unit) text(v float64) string {
+	if math.IsNaN(v) {
+		return noData
+	}
+	return u.format(v)
+}
+
+// peak returns the highest known value, or NaN if there is none.
+func peak(values []float64) float64 {
+	highest := math.NaN()
+	for _, v := range values {
+		if math.IsNaN(highest) || v > highest {
+			highest = v
+		}
+	}
+	return highest
+}
+
+// bounds returns the times at the left and right edges.
+func (p plot) bounds() (start, end time.Time) {
+	return p.Intervals[0].End.Add(-p.Step), p.Intervals[len(p.Intervals)-1].End
+}
+
+// x returns the horizontal position of t, from 0 to 1.
+func (p plot) x(t time.Time) float64 {
+	start, end := p.bounds()
+	return float64(t.Sub(start)) / float64(end.Sub(start))
+}
+
+func (p plot) timeTicks() (ticks []axisTick) {
+	start, end := p.bounds()
+	for t := start.Truncate(p.tick).Add(p.tick); !t.After(end); t = t.Add(p.tick) {
+		ticks = append(ticks, axisTick{strconv.FormatFloat(100*p.x(t), 'f', 1, 64) + "%", formatTime(t, "15:04")})
+	}
+	return ticks
+}
+
+// path returns an SVG path with a gap at each unknown value. Each segment starts with a line of
+// length zero, so that an isolated value appears as a dot.
+func (p plot) path(values []float64, top float64) string {
+	var path strings.Builder
+	for i, v := range values {
+		if math.IsNaN(v) {
+			continue
+		}
+		format := "L%.0f %.0f"
+		if i == 0 || math.IsNaN(values[i-1]) {
+			format = "M%.0f %.0fh0"
+		}
+		fmt.Fprintf(&path, format, chartWidth*p.x(p.Intervals[i].End), chartHeight*(1-v/top))
+	}
+	return path.String()
+}
+
+func (p plot) incompletePath() string {
+	var path strings.Builder
+	from, _ := p.bounds()
+	for _, i := range p.Intervals {
+		if i.Nodes > 0 && i.Nodes < len(p.Nodes) {
+			left, right := chartWidth*p.x(from), chartWidth*p.x(i.End)
+			fmt.Fprintf(&path, "M%.0f 0H%.0fV%dH%.0fz", left, right, chartHeight, left)
+		}
+		from = i.End
+	}
+	return path.String()
+}
+
+func (p plot) rows(u unit, values [][]float64) (rows []chartRow) {
+	size := (len(p.Intervals) + maxChartRows - 1) / maxChartRows
+	for from := 0; from < len(p.Intervals); from += size {
+		to := min(from+size, len(p.Intervals))
+		row := chartRow{Time: formatTime(p.Intervals[to-1].End, time.TimeOnly)}
+		for _, line := range values {
+			row.Values = append(row.Values, u.text(peak(line[from:to])))
+		}
+		rows = append(rows, row)
+	}
+	return rows
+}

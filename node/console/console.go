@@ -20,6 +20,7 @@ import (
 // Cluster is the part of the client API that the console uses. *client.Client implements it.
 type Cluster interface {
 	Status(context.Context, ...client.CallOption) (*client.Status, error)
+	Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error)
 	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	PlanChanges(context.Context, ...client.CallOption) (*client.RingPlan, error)
@@ -44,8 +45,6 @@ type Cluster interface {
 // Options holds the console's configuration and dependencies.
 type Options struct {
 	Cluster Cluster
-	// History returns the node's metrics for the last hour, oldest first.
-	History func() []MetricsSample
 	// IsEncrypted reports whether the connection of a request is encrypted.
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
@@ -65,6 +64,9 @@ type console struct {
 	Options
 	statusCache   cache[*client.Status]
 	findingsCache cache[[]doctor.Finding]
+	eventsCache   cache[[]event] // the events of the ring and of tasks
+	// activityCaches has one entry for each of chartRanges.
+	activityCaches map[string]*cache[*client.Activity]
 	// downloadSem is a semaphore that limits concurrent downloads. Each value stays in memory until
 	// the browser, which may be slow, has received it.
 	downloadSem chan struct{}
@@ -80,12 +82,16 @@ func New(o Options) http.Handler {
 	}
 	c := &console{
 		Options: o, statusCache: newCache[*client.Status](), findingsCache: newCache[[]doctor.Finding](),
+		eventsCache: newCache[[]event](), activityCaches: make(map[string]*cache[*client.Activity]),
 		downloadSem: make(chan struct{}, maxDownloads),
+	}
+	for _, r := range chartRanges {
+		c.activityCaches[r.Name] = new(newCache[*client.Activity]())
 	}
 	mux := http.NewServeMux()
 	for pattern, p := range map[string]pageLoader{
 		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage,
-		"GET /ring":    c.loadRingPage,
+		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage,
 		"GET /buckets": c.loadBucketsPage, "GET /key": c.loadKeyPage,
 		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
 		"GET /backups": c.loadBackupsPage,

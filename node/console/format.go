@@ -1,6 +1,7 @@
 package console
 
 import (
+	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -19,6 +20,40 @@ func formatDuration(d time.Duration) string {
 		text = strings.TrimSuffix(text, "0m")
 	}
 	return text
+}
+
+// formatAge formats a duration in its largest unit, rounded down. Up to two days, it uses hours and
+// minutes.
+func formatAge(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d < time.Second:
+		return "0s"
+	case d < time.Minute:
+		return formatDuration(d.Truncate(time.Second))
+	case d < 2*day:
+		return formatDuration(d.Truncate(time.Minute))
+	}
+	return pluralize(int(d/day), "day", "days")
+}
+
+// formatNumber formats a non-negative number with at least two significant digits.
+func formatNumber(v float64) string {
+	switch {
+	case v >= 10:
+		return formatInt(int64(math.Round(v)))
+	case v > 0 && v < .001:
+		return "<0.001"
+	}
+	return strconv.FormatFloat(v, 'g', 2, 64)
+}
+
+// formatLatency formats a latency in milliseconds or seconds.
+func formatLatency(d time.Duration) string {
+	if d >= time.Second {
+		return formatNumber(d.Seconds()) + " s"
+	}
+	return formatNumber(d.Seconds()*1e3) + " ms"
 }
 
 // formatInt formats n with thousands separators.

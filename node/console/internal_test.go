@@ -86,31 +86,14 @@ func TestPlainNumbers(t *testing.T) {
 		{formatDuration(10 * time.Second), "10s"}, {formatDuration(0), ""}, {formatDuration(time.Hour + time.Second), "1h0m1s"},
 		{formatInt(0), "0"}, {formatInt(999), "999"}, {formatInt(1000), "1,000"},
 		{formatInt(-123456), "-123,456"}, {formatInt(1234567), "1,234,567"},
+		{formatAge(0), "0s"}, {formatAge(5*time.Minute + 18*time.Second), "5m"}, {formatAge(71 * time.Hour), "2 days"},
+		{formatNumber(0), "0"}, {formatNumber(9.99), "10"}, {formatNumber(.0123), "0.012"},
+		{formatNumber(1e-5), "<0.001"}, {formatNumber(1234.5), "1,235"},
+		{formatLatency(150 * time.Microsecond), "0.15 ms"}, {formatLatency(1500 * time.Millisecond), "1.5 s"},
 		{pluralize(1, "node", "nodes"), "1 node"},
 	} {
 		if c[0] != c[1] {
 			t.Errorf("%q, want %q", c[0], c[1])
 		}
-	}
-}
-
-// TestCharts draws one rising series and one that stays at zero.
-func TestCharts(t *testing.T) {
-	var moments []MetricsSample
-	for i := range 61 {
-		moments = append(moments, MetricsSample{End: time.Unix(int64(i*10), 0), Requests: float64(i)})
-	}
-	if all := charts(moments[:1]); all != nil {
-		t.Errorf("a single moment makes %v", all)
-	}
-	c := charts(moments)[0]
-	all, failed := c.Lines[0], c.Lines[1]
-	if c.From != "00:00:00" || c.Until != "00:10:00" || all.Now != "60.0" || all.Max != "60.0" ||
-		failed.Max != "0.0" || len(c.Rows) != maxChartRows || c.Rows[0].Values[0] != "10.0" {
-		t.Errorf("%+v", c)
-	}
-	if !strings.HasPrefix(all.Path, "M0 98L10 96") || !strings.HasSuffix(all.Path, "L600 4") ||
-		!strings.HasSuffix(failed.Path, "L600 98") {
-		t.Errorf("%s, %s", all.Path, failed.Path)
 	}
 }

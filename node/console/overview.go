@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/http"
@@ -13,7 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// maxListedNodes is the number of nodes that the overview lists, least healthy first.
+// maxListedNodes is the number of nodes that the overview lists.
 const maxListedNodes = 10
 
 // overviewPage is the data of the Overview page.
@@ -27,8 +26,8 @@ type overviewPage struct {
 	Nodes   []nodeRow
 	More    int // the number of nodes that are not listed
 	Zones   []zoneRow
-	Charts  []chart // the local node's metrics
-	Node    string
+	Load    loadSection
+	Events  eventList
 }
 
 // statTile is a summary tile: a labeled value with an optional note.
@@ -47,26 +46,49 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 	if err != nil {
 		return pageLayout{}, "", err
 	}
-	body := overviewPage{Zones: zoneRows(s.Nodes), Charts: charts(c.History()), Node: c.Node}
-	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
-		body.Tiles = statTiles(s)
+	span := selectedRange(r)
+	a := c.clusterActivity(r.Context(), s, span)
+	body := overviewPage{
+		Zones: zoneRows(s.Nodes), Load: newLoadSection("Cluster load", a, span, s),
+		Events: c.clusterEvents(r.Context(), s, a, maxListedEvents),
 	}
-	examine := func(ctx context.Context) ([]doctor.Finding, error) { return doctor.Examine(ctx, c.Cluster) }
-	found, err := c.findingsCache.get(r.Context(), c.Now(), statusFingerprint(s), examine)
+	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
+		body.Tiles = statTiles(s, a)
+	}
+	found, err := c.findings(r.Context(), s)
 	if err != nil {
 		body.Unknown = errorMessage(err)
 	}
 	body.Failing, body.Passing = groupFindings(found)
 	body.Headline = healthHeadline(found, body.Unknown)
-	nodes := humanize.LeastHealthyFirst(s.Nodes)
-	body.More = max(len(nodes)-maxListedNodes, 0)
-	for i := range nodes[:len(nodes)-body.More] {
-		body.Nodes = append(body.Nodes, newNodeRow(&nodes[i]))
+	for _, n := range overviewNodes(s.Nodes) {
+		body.Nodes = append(body.Nodes, newNodeRow(&n, a.resources[n.ID], c.Now()))
 	}
+	body.More = len(s.Nodes) - len(body.Nodes)
 	return pageLayout{
 		Title: "Overview", MenuPath: "/", Commands: []string{"starling doctor", "starling status"}, Body: body,
 		Status: s,
 	}, "overview", nil
+}
+
+// findings returns the cached results of the health checks.
+func (c *console) findings(ctx context.Context, s *client.Status) ([]doctor.Finding, error) {
+	return c.findingsCache.get(ctx, c.Now(), statusFingerprint(s),
+		func(ctx context.Context) ([]doctor.Finding, error) { return doctor.Examine(ctx, c.Cluster) })
+}
+
+// overviewNodes selects up to maxListedNodes from nodes that are sorted by name, and keeps that
+// order. It prefers the least healthy nodes, and fills the remaining places by name.
+func overviewNodes(nodes []client.NodeStatus) []client.NodeStatus {
+	selected := slices.DeleteFunc(humanize.LeastHealthyFirst(nodes),
+		func(n client.NodeStatus) bool { return !isUnhealthy(&n) })
+	for i := range nodes {
+		if !isUnhealthy(&nodes[i]) {
+			selected = append(selected, nodes[i])
+		}
+	}
+	return sortedByName(selected[:min(len(selected), maxListedNodes)],
+		func(n client.NodeStatus) string { return n.Name })
 }
 
 // maxListedFindings is the number of findings shown per check. In a large cluster, many nodes can
@@ -127,14 +149,14 @@ func healthHeadline(found []doctor.Finding, unknown string) badge {
 	return badge{classOK, "Cluster is healthy"}
 }
 
-func statTiles(s *client.Status) []statTile {
+func statTiles(s *client.Status, a activityReport) []statTile {
 	members, serving := 0, 0
 	var hints uint64
-	var oldest, lag time.Duration
+	var oldest time.Duration
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
 		hints += n.HintsWaiting
-		oldest, lag = max(oldest, n.OldestHint), max(lag, humanize.MaxRepairLag(n.Lag))
+		oldest = max(oldest, n.OldestHint)
 		if n.Member {
 			members++
 			if n.Liveness == client.Alive && n.Ready {
@@ -151,7 +173,7 @@ func statTiles(s *client.Status) []statTile {
 	}
 	waiting := statTile{Name: "Pending hints", Value: formatInt(hints)}
 	if hints > 0 {
-		waiting.Note = "oldest: " + cmp.Or(formatDuration(oldest), "0s")
+		waiting.Note = "oldest " + formatAge(oldest)
 	}
 	return []statTile{
 		nodes,
@@ -159,12 +181,48 @@ func statTiles(s *client.Status) []statTile {
 			Name: "Ring", Value: pluralize(s.Partitions, "partition", "partitions"),
 			Note: fmt.Sprintf("epoch %d", s.Epoch),
 		},
-		{
-			Name: "Last full repair", Value: cmp.Or(formatDuration(lag), "0s") + " ago",
-			Note: "for the partition with the highest repair lag",
-		},
+		repairTile(s, a),
 		waiting,
 	}
+}
+
+// repairTile shows the oldest last full repair among the nodes that report one.
+func repairTile(s *client.Status, a activityReport) statTile {
+	var oldest time.Duration
+	repaired, unrepaired, unknown := 0, 0, 0
+	severity := client.Green
+	for i := range s.Nodes {
+		n := &s.Nodes[i]
+		if !n.Member || n.Lag != nil && n.Lag.Worst == nil {
+			continue
+		}
+		severity = max(severity, humanize.LagSeverity(*n))
+		switch r := a.resources[n.ID]; {
+		case r == nil:
+			unknown++
+		case r.LastFullRepairAge == nil:
+			unrepaired++
+		default:
+			repaired++
+			oldest = max(oldest, *r.LastFullRepairAge)
+		}
+	}
+	tile := statTile{Name: "Last full repair", Value: noData}
+	if severity > client.Green {
+		tile.Class = severityClasses[severity]
+	}
+	switch {
+	case unrepaired > 0:
+		tile.Value, tile.Note = "not yet", "first repair pending on "+pluralize(unrepaired, "node", "nodes")
+	case repaired > 0:
+		tile.Value, tile.Note = formatAge(oldest)+" ago", "of the least recently repaired partition"
+	default:
+		return tile
+	}
+	if unknown > 0 {
+		tile.Note += "; no data from " + pluralize(unknown, "node", "nodes")
+	}
+	return tile
 }
 
 // zoneRows counts the members in each zone. It returns nil if there is only one zone.
@@ -187,6 +245,6 @@ func zoneRows(nodes []client.NodeStatus) (rows []zoneRow) {
 	if len(rows) < 2 {
 		return nil
 	}
-	slices.SortFunc(rows, func(a, b zoneRow) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(rows, func(a, b zoneRow) int { return compareNames(a.Name, b.Name) })
 	return rows
 }

@@ -65,7 +65,6 @@ func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 			chosen = n.ID
 		}
 	}
-	slices.Sort(body.Nodes)
 	group := selectBucket(ringInfo, &body)
 	up := func(id client.NodeID) bool { n := nodes[id]; return n != nil && n.Liveness == client.Alive && n.Ready }
 	body.Map = newRingMap(e, group, up, chosen)

@@ -78,7 +78,7 @@ var honored = map[string]string{
 	"RevokeToken":  "",
 	"CheckArchive": "", "StartFullBackup": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
-	"StartUndo": "", "UndoItems": "",
+	"StartUndo": "", "UndoItems": "", "Activity": "",
 }
 
 // sample is an option with the JSON that it must add to a request.

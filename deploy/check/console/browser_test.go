@@ -37,7 +37,13 @@ func openBrowser(t *testing.T) *browser {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 8*time.Minute)
 	t.Cleanup(cancel)
-	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:], chromedp.ExecPath("chromium"), chromedp.NoSandbox, chromedp.DisableGPU)...) // root needs that
+	ctx, cancel = chromedp.NewExecAllocator(ctx, append(chromedp.DefaultExecAllocatorOptions[:],
+		chromedp.ExecPath("chromium"), chromedp.DisableGPU,
+		chromedp.NoSandbox, // required when running as root
+		// Keep the browser's own background requests off the network.
+		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"),
+		chromedp.Flag("no-proxy-server", true), chromedp.Flag("disable-component-update", true),
+	)...)
 	t.Cleanup(cancel)
 	ctx, cancel = chromedp.NewContext(ctx)
 	t.Cleanup(cancel)
@@ -93,10 +99,12 @@ func ask[T any](b *browser, expression string) T {
 	return value
 }
 
+const viewportHeight = 800
+
 // look sets how the reader looks at pages.
 func (b *browser) look(scheme string, width int64) {
 	b.Helper()
-	b.do(chromedp.EmulateViewport(width, 1500))
+	b.do(chromedp.EmulateViewport(width, viewportHeight))
 	_, err := chromedp.Call(b.ctx, emulation.SetEmulatedMedia, emulation.SetEmulatedMediaParams{
 		Features: []*emulation.MediaFeature{{Name: "prefers-color-scheme", Value: scheme}, {Name: "prefers-reduced-motion", Value: "reduce"}},
 	})
@@ -115,9 +123,12 @@ func (b *browser) open(url string) []string {
 	return append(ask[[]string](b, checks), b.complaints()...)
 }
 
-// keep writes a picture of what the browser shows.
+// keep saves a screenshot of up to 3,000 pixels of the page.
 func (b *browser) keep(name string) {
 	b.Helper()
+	width := ask[int64](b, `innerWidth`)
+	b.do(chromedp.EmulateViewport(width, ask[int64](b, `Math.min(document.documentElement.scrollHeight, 3000)`)))
+	defer b.do(chromedp.EmulateViewport(width, viewportHeight))
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	if err == nil {
 		err = os.WriteFile(filepath.Join(b.ArtifactDir(), name+".png"), picture, 0o600)
@@ -133,6 +144,8 @@ const controls = `[...document.querySelectorAll('a[href],button,summary,input,se
 // touch goes over the whole page by the tabulator, and returns the controls that this does not reach, or that have no name.
 func (b *browser) touch() (faults []string) {
 	b.Helper()
+	// Pause the automatic refresh, which would replace the controls that have been visited.
+	ask[bool](b, `delete document.querySelector('main')?.dataset.number`)
 	count := ask[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))
 	for _, missed := range ask[[]string](b, controls+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {

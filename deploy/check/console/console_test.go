@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/cdproto/input"
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
@@ -25,13 +26,14 @@ import (
 var pages = map[string]string{
 	"overview": "/", "nodes": "/nodes", "node": "/nodes/NODE", "ring": "/ring?node=NODE&partition=7", "buckets": "/buckets", "key": "/key",
 	"item": "/key?key=cart:42", "changes": "/changes", "tasks": "/tasks", "backups": "/backups", "access": "/access?name=team", "nowhere": "/nodes?name=nobody",
+	"events": "/events",
 }
 
-// checkPages shows all pages in all ways.
+// checkPages checks every page in both color schemes, at desktop and phone widths.
 func checkPages(t *testing.T, base, node string, more map[string]string) {
 	b := openBrowser(t)
-	for _, scheme := range []string{"light", "dark"} {
-		for _, width := range []int64{1280, 360} {
+	for scheme, widths := range map[string][]int64{"light": {1280, 390}, "dark": {1280, 360}} {
+		for _, width := range widths {
 			b.look(scheme, width)
 			for _, some := range []map[string]string{pages, more} {
 				for name, path := range some {
@@ -141,7 +143,7 @@ func TestRealNodes(t *testing.T) {
 	if faults := b.open(base + "/"); len(faults) > 0 {
 		t.Error(faults)
 	}
-	if shown := ask[int](b, `document.querySelectorAll('table tbody tr').length`); shown != 5 {
+	if shown := ask[int](b, `document.querySelectorAll('.nodes tbody tr').length`); shown != 5 {
 		t.Errorf("the page shows %d nodes", shown)
 	}
 	cluster.Servers[4].Kill()
@@ -168,7 +170,47 @@ func TestRealNodes(t *testing.T) {
 	if faults := b.complaints(); len(faults) > 0 {
 		t.Error(faults)
 	}
-	checkPages(t, base, "n5", nil)
+	for deadline := time.Now().Add(time.Minute); !ask[bool](b, `document.querySelector('.plot') !== null`); {
+		if time.Now().After(deadline) {
+			t.Fatal("the overview has no charts")
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+	checkPages(t, base, "n5", map[string]string{"peer": "/nodes/n2"})
+}
+
+// TestCopyCommand copies a command with the keyboard and pastes it into a form. It covers both the
+// Clipboard API and the fallback for pages that are served over plain HTTP.
+func TestCopyCommand(t *testing.T) {
+	c, err := manynodes.New(5, 16)
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := httptest.NewServer(console.New(c.Console()))
+	t.Cleanup(server.Close)
+	b := openBrowser(t)
+	for _, test := range []struct{ path, prepare, want string }{
+		{"/nodes", `true`, "starling status"},
+		{"/access", `delete Navigator.prototype.clipboard`, "starling user list"},
+	} {
+		b.do(chromedp.Navigate(server.URL + test.path))
+		ask[bool](b, test.prepare)
+		ask[bool](b, `document.querySelector('footer .copy').focus(), true`)
+		b.do(chromedp.KeyEvent(kb.Enter))
+		for deadline := time.Now().Add(10 * time.Second); ask[string](b, `document.activeElement.textContent`) != "Copied"; {
+			if time.Now().After(deadline) {
+				t.Fatalf("%s: the button does not confirm the copy", test.path)
+			}
+		}
+		ask[bool](b, `document.querySelector('input[name="name"]').focus(), true`)
+		paste := input.DispatchKeyEventParams{Type: "keyDown", Commands: []string{"paste"}}
+		if _, err := chromedp.Call(b.ctx, input.DispatchKeyEvent, paste); err != nil {
+			t.Fatal(err)
+		}
+		if got := ask[string](b, `document.activeElement.value`); got != test.want {
+			t.Errorf("%s: pasted %q, want %q", test.path, got, test.want)
+		}
+	}
 }
 
 // TestByKeyboard does without a mouse what people do: find an item with siblings, let a node join by the plan that the page shows, and see the move end.

@@ -13,11 +13,5 @@ func NewConsole(inside node.Inside) http.Handler {
 	return console.New(console.Options{
 		Cluster: client.Through(inside.Conn), IsEncrypted: inside.Private, User: inside.User,
 		EnforcePermissions: inside.Rights, Hosts: inside.Hosts, ClusterName: inside.Cluster, Node: inside.Node,
-		History: func() (all []console.MetricsSample) {
-			for _, m := range inside.History() {
-				all = append(all, console.MetricsSample(m))
-			}
-			return all
-		},
 	})
 }

@@ -224,6 +224,7 @@ var rules = map[string]rule{
 	pb.Cluster_ListDrills_FullMethodName:      clusterRule(pb.Right_RIGHT_VIEW),
 	// The view permission suffices because slow request entries contain no item keys.
 	pb.Cluster_ListSlowRequests_FullMethodName: clusterRule(pb.Right_RIGHT_VIEW),
+	pb.Cluster_GetActivity_FullMethodName:      clusterRule(pb.Right_RIGHT_VIEW),
 
 	pb.Cluster_Compare_FullMethodName:         clusterRule(pb.Right_RIGHT_OPERATE),
 	pb.Cluster_StartRepair_FullMethodName:     clusterRule(pb.Right_RIGHT_OPERATE),

@@ -14,6 +14,7 @@ function paint(theme) {
 }
 
 paint(stored()); // apply the theme before the first paint
+document.documentElement.classList.add('scripted'); // reveals the copy buttons
 
 function offerThemes() {
   const button = document.getElementById('theme');
@@ -68,7 +69,8 @@ async function swap(main) {
   document.title = page.title;
   if (place < 0) return;
   const now = [...main.querySelectorAll('a,button,summary,[tabindex]')];
-  const same = now.find((one) => link && one.getAttribute('href') === link) || now[place];
+  const isSame = (one) => one && link && one.getAttribute('href') === link;
+  const same = isSame(now[place]) ? now[place] : now.find(isSame) || now[place];
   if (same) same.focus({ preventScroll: true });
 }
 
@@ -104,9 +106,27 @@ function chooseCells(event) {
   location.assign(to);
 }
 
+// copyCommand copies the command next to the clicked button. The Clipboard API is unavailable over
+// plain HTTP, so the fallback selects the command and copies the selection.
+async function copyCommand(event) {
+  const button = event.target.closest && event.target.closest('button.copy');
+  if (!button) return;
+  const code = button.previousElementSibling;
+  try {
+    await navigator.clipboard.writeText(code.textContent);
+  } catch {
+    getSelection().selectAllChildren(code);
+    if (!document.execCommand('copy')) return; // the user can copy the selection
+    getSelection().removeAllRanges();
+  }
+  button.textContent = 'Copied';
+  setTimeout(() => { button.textContent = 'Copy'; }, 2000);
+}
+
 document.addEventListener('DOMContentLoaded', () => {
   offerThemes();
   document.addEventListener('click', chooseCells);
+  document.addEventListener('click', copyCommand);
   const main = document.getElementById('main');
   if (main.dataset.number) follow();
 });

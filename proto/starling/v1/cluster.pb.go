@@ -4807,7 +4807,7 @@ var File_starling_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x17starling/v1/drill.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x16starling/v1/undo.proto\"%\n" +
+	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x16starling/v1/undo.proto\"%\n" +
 	"\x13SetArchivingRequest\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\"\x16\n" +
 	"\x14SetArchivingResponse\".\n" +
@@ -5220,7 +5220,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\x92\x18\n" +
+	"\fSEVERITY_RED\x10\x032\xe4\x18\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
@@ -5265,7 +5265,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vRevokeToken\x12\x1f.starling.v1.RevokeTokenRequest\x1a .starling.v1.RevokeTokenResponse\x12P\n" +
 	"\vSetPassword\x12\x1f.starling.v1.SetPasswordRequest\x1a .starling.v1.SetPasswordResponse\x12;\n" +
 	"\x04Sign\x12\x18.starling.v1.SignRequest\x1a\x19.starling.v1.SignResponse\x12_\n" +
-	"\x10ListSlowRequests\x12$.starling.v1.ListSlowRequestsRequest\x1a%.starling.v1.ListSlowRequestsResponseB\xa2\x01\n" +
+	"\x10ListSlowRequests\x12$.starling.v1.ListSlowRequestsRequest\x1a%.starling.v1.ListSlowRequestsResponse\x12P\n" +
+	"\vGetActivity\x12\x1f.starling.v1.GetActivityRequest\x1a .starling.v1.GetActivityResponseB\xa2\x01\n" +
 	"!io.github.starling_db.starling.v1B\fClusterProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -5373,26 +5374,28 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*SetPasswordRequest)(nil),       // 87: starling.v1.SetPasswordRequest
 	(*SignRequest)(nil),              // 88: starling.v1.SignRequest
 	(*ListSlowRequestsRequest)(nil),  // 89: starling.v1.ListSlowRequestsRequest
-	(*StageChangesResponse)(nil),     // 90: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 91: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 92: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 93: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 94: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 95: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 96: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 97: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 98: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 99: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 100: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 101: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 102: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 103: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 104: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 105: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),      // 106: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),      // 107: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 108: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 109: starling.v1.ListSlowRequestsResponse
+	(*GetActivityRequest)(nil),       // 90: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),     // 91: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),      // 92: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),     // 93: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),        // 94: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),        // 95: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),          // 96: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),    // 97: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),      // 98: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),          // 99: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),       // 100: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),     // 101: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),     // 102: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),       // 103: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),       // 104: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),            // 105: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),      // 106: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),      // 107: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),      // 108: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),             // 109: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil), // 110: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),      // 111: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -5485,47 +5488,49 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	87,  // 87: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
 	88,  // 88: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
 	89,  // 89: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	36,  // 90: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	44,  // 91: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	47,  // 92: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	50,  // 93: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	54,  // 94: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	56,  // 95: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	58,  // 96: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	60,  // 97: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 98: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 99: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 100: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 101: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 102: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	90,  // 103: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	91,  // 104: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	92,  // 105: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	93,  // 106: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	94,  // 107: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	95,  // 108: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 109: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 110: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 111: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 112: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 113: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 114: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	96,  // 115: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	97,  // 116: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	98,  // 117: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	99,  // 118: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	100, // 119: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	101, // 120: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	102, // 121: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	103, // 122: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	104, // 123: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	105, // 124: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	106, // 125: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	107, // 126: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	108, // 127: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	109, // 128: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	90,  // [90:129] is the sub-list for method output_type
-	51,  // [51:90] is the sub-list for method input_type
+	90,  // 90: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 91: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	44,  // 92: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	47,  // 93: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	50,  // 94: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	54,  // 95: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	56,  // 96: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	58,  // 97: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	60,  // 98: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 99: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 100: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 101: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 102: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 103: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	91,  // 104: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	92,  // 105: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	93,  // 106: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	94,  // 107: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	95,  // 108: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	96,  // 109: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 110: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 111: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 112: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 113: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 114: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 115: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	97,  // 116: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	98,  // 117: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	99,  // 118: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	100, // 119: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	101, // 120: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	102, // 121: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	103, // 122: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	104, // 123: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	105, // 124: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	106, // 125: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	107, // 126: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	108, // 127: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	109, // 128: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	110, // 129: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	111, // 130: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	91,  // [91:131] is the sub-list for method output_type
+	51,  // [51:91] is the sub-list for method input_type
 	51,  // [51:51] is the sub-list for extension type_name
 	51,  // [51:51] is the sub-list for extension extendee
 	0,   // [0:51] is the sub-list for field type_name
@@ -5537,6 +5542,7 @@ func file_starling_v1_cluster_proto_init() {
 		return
 	}
 	file_starling_v1_access_proto_init()
+	file_starling_v1_activity_proto_init()
 	file_starling_v1_drill_proto_init()
 	file_starling_v1_item_proto_init()
 	file_starling_v1_kv_proto_init()

@@ -60,6 +60,7 @@ const (
 	Cluster_SetPassword_FullMethodName      = "/starling.v1.Cluster/SetPassword"
 	Cluster_Sign_FullMethodName             = "/starling.v1.Cluster/Sign"
 	Cluster_ListSlowRequests_FullMethodName = "/starling.v1.Cluster/ListSlowRequests"
+	Cluster_GetActivity_FullMethodName      = "/starling.v1.Cluster/GetActivity"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -178,6 +179,9 @@ type ClusterClient interface {
 	Sign(ctx context.Context, in *SignRequest, opts ...grpc.CallOption) (*SignResponse, error)
 	// ListSlowRequests lists the requests that took longer than `--slow-request` on any live node.
 	ListSlowRequests(ctx context.Context, in *ListSlowRequestsRequest, opts ...grpc.CallOption) (*ListSlowRequestsResponse, error)
+	// GetActivity returns the recent load, resource usage and events of all members, or of one node.
+	// It waits for at most one second for other nodes.
+	GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error)
 }
 
 type clusterClient struct {
@@ -578,6 +582,16 @@ func (c *clusterClient) ListSlowRequests(ctx context.Context, in *ListSlowReques
 	return out, nil
 }
 
+func (c *clusterClient) GetActivity(ctx context.Context, in *GetActivityRequest, opts ...grpc.CallOption) (*GetActivityResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(GetActivityResponse)
+	err := c.cc.Invoke(ctx, Cluster_GetActivity_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // ClusterServer is the server API for Cluster service.
 // All implementations must embed UnimplementedClusterServer
 // for forward compatibility.
@@ -694,6 +708,9 @@ type ClusterServer interface {
 	Sign(context.Context, *SignRequest) (*SignResponse, error)
 	// ListSlowRequests lists the requests that took longer than `--slow-request` on any live node.
 	ListSlowRequests(context.Context, *ListSlowRequestsRequest) (*ListSlowRequestsResponse, error)
+	// GetActivity returns the recent load, resource usage and events of all members, or of one node.
+	// It waits for at most one second for other nodes.
+	GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error)
 	mustEmbedUnimplementedClusterServer()
 }
 
@@ -820,6 +837,9 @@ func (UnimplementedClusterServer) Sign(context.Context, *SignRequest) (*SignResp
 }
 func (UnimplementedClusterServer) ListSlowRequests(context.Context, *ListSlowRequestsRequest) (*ListSlowRequestsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListSlowRequests not implemented")
+}
+func (UnimplementedClusterServer) GetActivity(context.Context, *GetActivityRequest) (*GetActivityResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method GetActivity not implemented")
 }
 func (UnimplementedClusterServer) mustEmbedUnimplementedClusterServer() {}
 func (UnimplementedClusterServer) testEmbeddedByValue()                 {}
@@ -1544,6 +1564,24 @@ func _Cluster_ListSlowRequests_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Cluster_GetActivity_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(GetActivityRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).GetActivity(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_GetActivity_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).GetActivity(ctx, req.(*GetActivityRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Cluster_ServiceDesc is the grpc.ServiceDesc for Cluster service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -1706,6 +1744,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ListSlowRequests",
 			Handler:    _Cluster_ListSlowRequests_Handler,
+		},
+		{
+			MethodName: "GetActivity",
+			Handler:    _Cluster_GetActivity_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

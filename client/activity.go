@@ -1,0 +1,129 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// ActivityScope selects the data that [Client.Activity] returns.
+type ActivityScope struct {
+	// Node is the name of one node, or empty for all members.
+	Node string
+	// Range is the length of the history, up to 24 hours. Zero omits the history.
+	Range time.Duration
+}
+
+// Activity is the recent load, resource usage and events of one or more nodes. Nodes hold this data
+// in memory, so a restart clears it.
+type Activity struct {
+	// Intervals holds up to 90 consecutive intervals, oldest first, combined over Nodes.
+	Intervals []ActivityInterval
+	// Step is the length of each interval. The last interval may be shorter.
+	Step time.Duration
+	// Nodes describes the nodes that responded.
+	Nodes []NodeResources
+	// Events holds up to 100 events, newest first.
+	Events []NodeEvent
+	// Missing lists the names of the nodes that did not respond, or whose release does not report
+	// activity.
+	Missing []string
+}
+
+// ActivityInterval summarizes the activity of one or more nodes during an interval.
+type ActivityInterval struct {
+	// End is the end of the interval.
+	End time.Time
+	// Nodes is the number of nodes that have data for the interval. If it is zero, the remaining
+	// fields are unknown.
+	Nodes int
+	// RequestRate is the number of client requests per second, excluding watches. FailureRate is
+	// the number per second that were rejected or failed.
+	RequestRate, FailureRate float64
+	// P50 and P99 are latency percentiles, estimated from the merged histograms of the nodes. They
+	// are zero if there were no requests.
+	P50, P99 time.Duration
+	// CPUCores is the total CPU time per second, or nil if it is unknown.
+	CPUCores *float64
+	// MemoryBytes is the total resident memory, or nil if it is unknown.
+	MemoryBytes *uint64
+	// DiskBytes is the total disk space used by the data.
+	DiskBytes uint64
+}
+
+// NodeResources describes a node's current resource usage, certificate and repair state. A pointer
+// is nil if the node cannot measure the value.
+type NodeResources struct {
+	// ID is the node's ID.
+	ID NodeID
+	// Name is the node's name.
+	Name string
+	// CPUCores is the CPU time that the process used per second, over about ten seconds.
+	CPUCores *float64
+	// MemoryBytes is the resident memory of the process. MemoryLimitBytes is the limit of its
+	// cgroup or, without one, the machine's memory.
+	MemoryBytes, MemoryLimitBytes *uint64
+	// DiskFreeBytes is the free space on the disk that holds the data directory.
+	DiskFreeBytes *uint64
+	// DiskFull is true if the node rejects writes because its disk is nearly full.
+	DiskFull bool
+	// CertificateExpires is zero if the node has no certificate.
+	CertificateExpires time.Time
+	// LastFullRepairAge is the time since the least recently repaired of the node's partitions was
+	// fully repaired. It is nil if the node owns no partitions, or if one has never been fully
+	// repaired.
+	LastFullRepairAge *time.Duration
+}
+
+// NodeEvent is a change in the state of a node, such as a start or a failure.
+type NodeEvent struct {
+	// Time is when the event was recorded.
+	Time time.Time
+	// Node is the name of the node that the event concerns, and Message describes the event.
+	Node, Message string
+	// Warning is true if the event is the start of a problem.
+	Warning bool
+}
+
+// Activity returns the recent load, resource usage and events of all members, or of one node. It
+// returns [ErrUnknownNode] if no node has the given name.
+//
+// Supported option: [Timeout].
+func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...CallOption) (*Activity, error) {
+	req := &pb.GetActivityRequest{Node: scope.Node, RangeMs: scope.Range.Milliseconds()}
+	reply, err := invokeCluster(ctx, c, adminCall("activity", kindRead, opts), pb.ClusterClient.GetActivity, req)
+	if err != nil {
+		return nil, err
+	}
+	return &Activity{
+		Intervals: mapSlice(reply.Intervals, activityIntervalFromProto), Step: fromMillis(reply.StepMs),
+		Nodes: mapSlice(reply.Nodes, nodeResourcesFromProto), Missing: reply.Missing,
+		Events: mapSlice(reply.Events, func(e *pb.NodeEvent) NodeEvent {
+			return NodeEvent{Time: time.UnixMilli(e.TimeMs), Node: e.Node, Message: e.Message, Warning: e.Warning}
+		}),
+	}, nil
+}
+
+func activityIntervalFromProto(i *pb.ActivityInterval) ActivityInterval {
+	return ActivityInterval{
+		End: time.UnixMilli(i.EndMs), Nodes: int(i.Nodes), RequestRate: i.RequestRate, FailureRate: i.FailureRate,
+		P50: fromMicros(i.P50Us), P99: fromMicros(i.P99Us),
+		CPUCores: i.CpuCores, MemoryBytes: i.MemoryBytes, DiskBytes: i.DiskBytes,
+	}
+}
+
+func nodeResourcesFromProto(r *pb.NodeResources) NodeResources {
+	out := NodeResources{
+		Name: r.Name, CPUCores: r.CpuCores, MemoryBytes: r.MemoryBytes, MemoryLimitBytes: r.MemoryLimitBytes,
+		DiskFreeBytes: r.DiskFreeBytes, DiskFull: r.DiskFull,
+	}
+	copy(out.ID[:], r.Id)
+	if r.CertificateExpiresMs != 0 {
+		out.CertificateExpires = time.UnixMilli(r.CertificateExpiresMs)
+	}
+	if r.LastFullRepairAgeMs != nil {
+		out.LastFullRepairAge = new(fromMillis(*r.LastFullRepairAgeMs))
+	}
+	return out
+}

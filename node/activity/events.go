@@ -1,0 +1,71 @@
+package activity
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/internal/membership"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Bounds on the events of a node and of a response.
+const (
+	maxEvents       = 100
+	maxMessageBytes = 400
+)
+
+// Events returns the events that concern the named node, or all events if node is empty, oldest
+// first. The caller must not modify the events.
+func (r *Recorder) Events(node string) []*pb.NodeEvent {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(r.events), func(e *pb.NodeEvent) bool {
+		return node != "" && e.GetNode() != node
+	})
+}
+
+// RecordPeerState records that a peer died, left or came back. It ignores suspicion, which is
+// frequent under load, and the discovery of live peers at startup. Calls must not be concurrent.
+func (r *Recorder) RecordPeerState(peer string, state membership.State) {
+	switch state {
+	case membership.Dead:
+		r.recordEvent(peer, "marked dead by "+r.node, true)
+	case membership.Left:
+		r.recordEvent(peer, "shut down", true)
+	case membership.Alive:
+		if earlier := r.Events(peer); len(earlier) > 0 && earlier[len(earlier)-1].GetWarning() {
+			r.recordEvent(peer, "reachable again from "+r.node, false)
+		}
+	case membership.Suspect:
+	}
+}
+
+// recordStateChange records the differences between two consecutive states of this node. It ignores
+// changes to the text of a problem, which may contain measurements.
+func (r *Recorder) recordStateChange(before, after State) {
+	switch {
+	case before.Problem == "" && after.Problem != "":
+		r.recordEvent(r.node, "not fully available: "+after.Problem, true)
+	case before.Problem != "" && after.Problem == "":
+		r.recordEvent(r.node, "fully available", false)
+	}
+	if !after.CertificateExpires.Equal(before.CertificateExpires) {
+		r.recordEvent(r.node,
+			"loaded a new certificate, valid until "+after.CertificateExpires.UTC().Format(time.DateOnly), false)
+	}
+}
+
+func (r *Recorder) recordEvent(node, message string, warning bool) {
+	if len(message) > maxMessageBytes {
+		message = message[:maxMessageBytes] + "..."
+	}
+	message = strings.ToValidUTF8(message, "") // protobuf rejects invalid strings
+	e := &pb.NodeEvent{TimeMs: r.now().UnixMilli(), Node: node, Message: message, Warning: warning}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if len(r.events) == maxEvents {
+		r.events = slices.Delete(r.events, 0, 1)
+	}
+	r.events = append(r.events, e)
+}

@@ -1,0 +1,86 @@
+package activity
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/node/telemetry"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Merger combines the replies of several nodes. It sums their latency histograms before it computes
+// percentiles, because percentiles cannot be averaged. It is not safe for concurrent use.
+type Merger struct {
+	intervals []*pb.ActivityInterval
+	latencies []telemetry.LatencyHistogram // one per interval
+	stepMs    int64
+	nodes     []*pb.NodeResources
+	events    []*pb.NodeEvent
+}
+
+// NewMerger returns a Merger for replies that cover w.
+func NewMerger(w Window) *Merger {
+	m := &Merger{stepMs: w.stepMs, latencies: make([]telemetry.LatencyHistogram, w.numIntervals())}
+	for i := range int64(w.numIntervals()) {
+		m.intervals = append(m.intervals, &pb.ActivityInterval{EndMs: min(w.startMs+(i+1)*w.stepMs, w.endMs)})
+	}
+	return m
+}
+
+// Add merges the reply of one node. It ignores malformed intervals.
+func (m *Merger) Add(reply *pb.ReadActivityReply) {
+	if reply.GetResources() != nil {
+		m.nodes = append(m.nodes, reply.GetResources())
+	}
+	m.AddEvents(reply.GetEvents())
+	for _, t := range reply.GetIntervals() {
+		if t.GetIndex() >= uint32(len(m.intervals)) || t.GetObservedMs() <= 0 ||
+			len(t.GetLatencyCounts()) != len(telemetry.LatencyHistogram{}) {
+			continue
+		}
+		latency := (*telemetry.LatencyHistogram)(t.GetLatencyCounts())
+		m.latencies[t.GetIndex()].Add(latency)
+		sum, seconds := m.intervals[t.GetIndex()], float64(t.GetObservedMs())/1e3
+		sum.RequestRate += float64(latency.Count()) / seconds
+		sum.FailureRate += float64(t.GetFailures()) / seconds
+		sum.DiskBytes += t.GetDiskBytes()
+		var cpu *float64
+		if t.CpuUs != nil {
+			cpu = proto.Float64(float64(t.GetCpuUs()) / 1e6 / seconds)
+		}
+		if sum.Nodes++; sum.Nodes == 1 {
+			sum.CpuCores, sum.MemoryBytes = cpu, t.MemoryBytes
+		} else {
+			sum.CpuCores, sum.MemoryBytes = addKnown(sum.CpuCores, cpu), addKnown(sum.MemoryBytes, t.MemoryBytes)
+		}
+	}
+}
+
+// addKnown returns the sum of two optional values, or nil if either is unknown.
+func addKnown[N uint64 | float64](a, b *N) *N {
+	if a == nil || b == nil {
+		return nil
+	}
+	return new(*a + *b)
+}
+
+// AddEvents merges events that are ordered oldest first, and keeps the newest maxEvents.
+func (m *Merger) AddEvents(events []*pb.NodeEvent) {
+	for _, e := range slices.Backward(events) {
+		m.events = append(m.events, e)
+	}
+	slices.SortStableFunc(m.events, func(a, b *pb.NodeEvent) int { return cmp.Compare(b.GetTimeMs(), a.GetTimeMs()) })
+	m.events = m.events[:min(len(m.events), maxEvents)]
+}
+
+// Response returns the merged replies.
+func (m *Merger) Response() *pb.GetActivityResponse {
+	for i, interval := range m.intervals {
+		interval.P50Us = uint64(m.latencies[i].Quantile(.5).Microseconds())
+		interval.P99Us = uint64(m.latencies[i].Quantile(.99).Microseconds())
+	}
+	slices.SortFunc(m.nodes, func(a, b *pb.NodeResources) int { return cmp.Compare(a.GetName(), b.GetName()) })
+	return &pb.GetActivityResponse{StepMs: m.stepMs, Intervals: m.intervals, Nodes: m.nodes, Events: m.events}
+}

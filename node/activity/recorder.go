@@ -1,0 +1,165 @@
+// Package activity records a node's recent load and events in bounded memory, and merges the
+// records of several nodes for the charts of the web console. The records do not survive a restart.
+package activity
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/node/telemetry"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// A Recorder takes a sample every sampleInterval and retains maxSamples of them, in about 2 MB.
+const (
+	sampleInterval = 10 * time.Second
+	maxRange       = 24 * time.Hour
+	maxSamples     = int(maxRange / sampleInterval)
+)
+
+// sample holds the measurements of one sampleInterval, or the sum of several samples.
+type sample struct {
+	// endMs is the multiple of sampleInterval that is closest to the end of the sample, in Unix
+	// milliseconds. It aligns the samples of different nodes.
+	endMs int64
+	// observed is the measured length of the sample. It differs from sampleInterval after startup
+	// and after a stall.
+	observed  time.Duration
+	requests  telemetry.RequestTotals
+	process   processUsage
+	diskBytes uint64
+}
+
+// add sums the counters of two samples, and keeps the higher value of each gauge.
+func (s *sample) add(other *sample) {
+	s.observed += other.observed
+	s.requests.Latency.Add(&other.requests.Latency)
+	s.requests.Failures += other.requests.Failures
+	s.process.cpu += other.process.cpu
+	s.process.hasCPU = other.process.hasCPU
+	s.process.residentBytes = max(s.process.residentBytes, other.process.residentBytes)
+	s.diskBytes = max(s.diskBytes, other.diskBytes)
+}
+
+// State is the part of a node's state that a Recorder polls.
+type State struct {
+	// DiskBytes is the disk space used by the data.
+	DiskBytes uint64
+	// Problem is the reason why the node rejects some or all requests, or "" if it accepts them.
+	Problem string
+	// CertificateExpires is zero if the node has no certificate.
+	CertificateExpires time.Time
+}
+
+// Source reports the current state of the node.
+type Source interface{ ActivityState() State }
+
+// Recorder holds the recent samples and events of one node. It is safe for concurrent use.
+type Recorder struct {
+	node string
+	now  func() time.Time
+
+	mu      sync.Mutex
+	samples []sample // a ring buffer of up to maxSamples elements
+	latest  int      // the index of the latest sample
+	events  []*pb.NodeEvent
+}
+
+// NewRecorder returns a recorder whose only event is the start of the named node.
+func NewRecorder(node, version string, now func() time.Time) *Recorder {
+	r := &Recorder{node: node, now: now, latest: -1}
+	r.recordEvent(node, "started, version "+version, false)
+	return r
+}
+
+// Run takes a sample at every multiple of sampleInterval until ctx is canceled.
+func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source Source) {
+	numRunning.Add(1)
+	defer numRunning.Add(-1)
+	began, requests, process := time.Now(), metrics.RequestTotals(), readProcessUsage()
+	state := State{CertificateExpires: source.ActivityState().CertificateExpires}
+	for {
+		now := r.now()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(now.Round(sampleInterval).Add(sampleInterval).Sub(now)):
+		}
+		ended, newRequests, newProcess := time.Now(), metrics.RequestTotals(), readProcessUsage()
+		newState := source.ActivityState()
+		s := sample{
+			endMs: r.now().Round(sampleInterval).UnixMilli(), observed: ended.Sub(began),
+			requests: newRequests.Since(requests), process: newProcess, diskBytes: newState.DiskBytes,
+		}
+		s.process.cpu -= process.cpu
+		s.process = s.process.nodeShare()
+		r.recordSample(s)
+		r.recordStateChange(state, newState)
+		began, requests, process, state = ended, newRequests, newProcess, newState
+	}
+}
+
+func (r *Recorder) recordSample(s sample) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.latest = (r.latest + 1) % maxSamples
+	if r.latest == len(r.samples) {
+		r.samples = append(r.samples, s)
+	} else {
+		r.samples[r.latest] = s
+	}
+}
+
+// Totals sums the samples in each interval of w. It omits the intervals that have no samples.
+func (r *Recorder) Totals(w Window) (out []*pb.ActivityTotals) {
+	sums := make([]sample, w.numIntervals())
+	r.mu.Lock()
+	for i := range r.samples {
+		if s := &r.samples[i]; s.endMs > w.startMs && s.endMs <= w.endMs {
+			sums[(s.endMs-w.startMs-1)/w.stepMs].add(s)
+		}
+	}
+	r.mu.Unlock()
+	for i := range sums {
+		s := &sums[i]
+		if s.observed == 0 {
+			continue
+		}
+		t := &pb.ActivityTotals{
+			Index: uint32(i), ObservedMs: s.observed.Milliseconds(), LatencyCounts: s.requests.Latency[:],
+			Failures: s.requests.Failures, MemoryBytes: unsetIfZero(s.process.residentBytes), DiskBytes: s.diskBytes,
+		}
+		if s.process.hasCPU {
+			t.CpuUs = proto.Uint64(uint64(s.process.cpu.Microseconds()))
+		}
+		out = append(out, t)
+	}
+	return out
+}
+
+// ProcessResources returns a message in which only the CPU and memory fields are set.
+func (r *Recorder) ProcessResources() *pb.NodeResources {
+	limits := sysmem.Read()
+	out := &pb.NodeResources{
+		MemoryBytes:      unsetIfZero(readProcessUsage().nodeShare().residentBytes),
+		MemoryLimitBytes: unsetIfZero(limits.Machine.Min(limits.Cgroup).Bytes),
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.latest >= 0 && r.samples[r.latest].process.hasCPU {
+		s := &r.samples[r.latest]
+		out.CpuCores = proto.Float64(s.process.cpu.Seconds() / s.observed.Seconds())
+	}
+	return out
+}
+
+func unsetIfZero(n uint64) *uint64 {
+	if n == 0 {
+		return nil
+	}
+	return &n
+}

@@ -1,0 +1,60 @@
+package activity
+
+import (
+	"fmt"
+	"time"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	// maxIntervals bounds the size of a reply.
+	maxIntervals = 90
+	// settleTime is how long after the nominal end of a sample all nodes are expected to have
+	// recorded it, despite clock skew and scheduling delays.
+	settleTime = 2 * time.Second
+)
+
+// steps lists the interval lengths. The last one divides maxRange into at most maxIntervals.
+var steps = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
+
+// Window is a period divided into at most maxIntervals intervals of equal length. Each interval
+// excludes its start and includes its end. The end of the window may cut the last interval short.
+type Window struct{ startMs, endMs, stepMs int64 }
+
+// NewWindow returns a window of about lengthMs that ends with the latest sample that all nodes have
+// taken at now. Intervals start at multiples of their length, so that they stay the same from one
+// call to the next.
+func NewWindow(now time.Time, lengthMs int64) (Window, error) {
+	if lengthMs < 0 || lengthMs > maxRange.Milliseconds() {
+		return Window{}, fmt.Errorf("the range is %d ms, but must be between 0 and 24 hours", lengthMs)
+	}
+	w := Window{endMs: now.Add(-settleTime).Truncate(sampleInterval).UnixMilli()}
+	for _, step := range steps {
+		if w.stepMs = step.Milliseconds(); lengthMs <= maxIntervals*w.stepMs {
+			break
+		}
+	}
+	w.startMs = min((divideUp(w.endMs, w.stepMs)-divideUp(lengthMs, w.stepMs))*w.stepMs, w.endMs)
+	return w, nil
+}
+
+// WindowFromProto validates the window in a peer's request.
+func WindowFromProto(m *pb.ReadActivity) (Window, error) {
+	w := Window{m.GetStartMs(), m.GetEndMs(), m.GetStepMs()}
+	if w.stepMs <= 0 || w.stepMs > maxRange.Milliseconds() || w.startMs < 0 || w.endMs < w.startMs ||
+		w.endMs-w.startMs > maxIntervals*w.stepMs {
+		return Window{}, fmt.Errorf("the range from %d to %d ms in steps of %d ms must have 0 to %d intervals",
+			w.startMs, w.endMs, w.stepMs, maxIntervals)
+	}
+	return w, nil
+}
+
+// Proto returns the peer request for w.
+func (w Window) Proto() *pb.ReadActivity {
+	return &pb.ReadActivity{StartMs: w.startMs, EndMs: w.endMs, StepMs: w.stepMs}
+}
+
+func (w Window) numIntervals() int { return int(divideUp(w.endMs-w.startMs, w.stepMs)) }
+
+func divideUp(a, b int64) int64 { return (a + b - 1) / b }

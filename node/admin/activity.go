@@ -1,0 +1,144 @@
+package admin
+
+import (
+	"context"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/antientropy"
+	"github.com/starling-db/starling/antientropy/watermark"
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/certs"
+	"github.com/starling-db/starling/node/activity"
+	"github.com/starling-db/starling/node/cluster"
+	"github.com/starling-db/starling/node/peers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// activityHandler reports the recent load, resource usage and events of nodes.
+type activityHandler struct {
+	recorder   *activity.Recorder
+	store      *storage.Store
+	clock      *causal.Clock
+	view       *cluster.View
+	peers      *peers.Peers
+	watermarks *watermark.Table
+	certs      *certs.Manager // nil if the node has no certificates
+
+	statusHandler *statusHandler
+}
+
+// GetActivity merges the activity of all members that respond, or reports that of one node.
+//
+// A node reports only the events that concern itself. Events about the liveness of peers come from
+// this node alone, because every member records its own copy of them.
+func (s *activityHandler) GetActivity(
+	ctx context.Context, req *pb.GetActivityRequest,
+) (*pb.GetActivityResponse, error) {
+	w, err := activity.NewWindow(s.clock.WallTime(), req.GetRangeMs())
+	if err != nil {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
+	}
+	merger, name := activity.NewMerger(w), req.GetNode()
+	merger.AddEvents(s.recorder.Events(name))
+	request := &pb.PeerRequest{Body: &pb.PeerRequest_ReadActivity{ReadActivity: w.Proto()}}
+	var missing []string
+	switch name {
+	case "":
+		merger.Add(s.localLoad(w))
+		missing = s.peers.Broadcast(ctx, s.view, request,
+			func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetReadActivity()) })
+	case s.view.Name(s.view.Self()):
+		merger.Add(s.localLoad(w))
+	default:
+		id, err := s.nodeNamed(name)
+		if err != nil {
+			return nil, err
+		}
+		if reply, ok := s.callIfAlive(ctx, id, request); ok {
+			merger.Add(reply.GetReadActivity())
+		} else {
+			missing = []string{name}
+		}
+	}
+	out := merger.Response()
+	out.Missing = missing
+	return out, nil
+}
+
+// nodeNamed returns the ID of a known node. It prefers a member to another node of the same name.
+func (s *activityHandler) nodeNamed(name string) (ring.NodeID, error) {
+	snap := s.view.Snapshot()
+	if id, ok := snap.MemberNamed(name); ok {
+		return id, nil
+	}
+	known := s.view.KnownNodes(snap)
+	if i := slices.IndexFunc(known, func(id ring.NodeID) bool { return s.view.Name(id) == name }); i >= 0 {
+		return known[i], nil
+	}
+	return ring.NodeID{}, &rpcerr.Fault{
+		Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_NODE,
+		Message: "no node is named " + rpcerr.QuoteTruncated(name),
+	}
+}
+
+// callIfAlive sends a request to one node, with the timeout of a broadcast.
+func (s *activityHandler) callIfAlive(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, bool) {
+	if !s.view.Alive(id) {
+		return nil, false
+	}
+	ctx, cancel := context.WithTimeout(ctx, peers.BroadcastTimeout)
+	defer cancel()
+	reply, err := s.peers.Call(ctx, id, req)
+	return reply, err == nil
+}
+
+// LocalActivity returns this node's history, resource usage and events.
+func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityReply, error) {
+	w, err := activity.WindowFromProto(req)
+	if err != nil {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
+	}
+	reply := s.localLoad(w)
+	reply.Events = s.recorder.Events(reply.GetResources().GetName())
+	return reply, nil
+}
+
+// localLoad returns this node's history and resource usage, without events.
+func (s *activityHandler) localLoad(w activity.Window) *pb.ReadActivityReply {
+	self, space, r := s.view.Self(), s.store.Space(), s.recorder.ProcessResources()
+	r.Id, r.Name, r.DiskFull, r.LastFullRepairAgeMs = self[:], s.view.Name(self), space.Full, s.lastFullRepairAgeMs()
+	if space.Free > 0 || space.Full {
+		r.DiskFreeBytes = &space.Free
+	}
+	if s.certs != nil {
+		r.CertificateExpiresMs = s.certs.Expires().UnixMilli()
+	}
+	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r}
+}
+
+// lastFullRepairAgeMs returns the highest repair lag of this node's partitions. It returns nil if a
+// partition has no low watermark, because the lag of that partition counts from the node's start.
+func (s *activityHandler) lastFullRepairAgeMs() *int64 {
+	lags := s.statusHandler.partitionLags(nil)
+	if len(lags) == 0 || slices.ContainsFunc(lags, func(l *pb.PartitionLag) bool {
+		p := antientropy.GroupPartition{Group: int(l.GetColumn()), Partition: int(l.GetPartition())}
+		return s.watermarks.Get(p).LowWatermark == 0
+	}) {
+		return nil
+	}
+	return new(lags[0].GetAgeMs())
+}
+
+// ActivityState implements activity.Source.
+func (s *activityHandler) ActivityState() activity.State {
+	state := activity.State{DiskBytes: s.store.Metrics().DiskBytes, Problem: s.statusHandler.unavailableReason()}
+	if s.certs != nil {
+		state.CertificateExpires = s.certs.Expires()
+	}
+	return state
+}

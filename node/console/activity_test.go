@@ -1,0 +1,192 @@
+package console_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/console"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/manynodes"
+)
+
+// textMismatch returns the first text that a page lacks, or "". A text that starts with "!" must be
+// absent instead.
+func textMismatch(page string, texts []string) string {
+	for _, text := range texts {
+		if rest, absent := strings.CutPrefix(text, "!"); strings.Contains(page, rest) == absent {
+			return text
+		}
+	}
+	return ""
+}
+
+func wantText(t *testing.T, h http.Handler, path string, texts ...string) {
+	t.Helper()
+	page := ask(h, "GET", path).Body.String()
+	if text := textMismatch(page, texts); text != "" {
+		t.Errorf("%s does not match %q:\n%s", path, text, page)
+	}
+}
+
+// realConsole is the console of n1 in a cluster of three real nodes.
+type realConsole struct {
+	*testcluster.Cluster
+	t  *testing.T
+	n1 *client.Client
+}
+
+func newRealConsole(t *testing.T, repairInterval time.Duration) realConsole {
+	c := testcluster.New(t, testcluster.Options{
+		Nodes: 3, Console: func(node.Inside) http.Handler { return http.NotFoundHandler() },
+		Configure: func(i int, cfg *config.Config) {
+			cfg.Console, cfg.RepairInterval, cfg.DiskReserve = i == 0, repairInterval, 64<<20
+		},
+	})
+	return realConsole{c, t, client.Through(c.Conn(0))}
+}
+
+// waitForText polls a page until it matches. Each attempt uses a new handler to bypass the caches.
+func (c realConsole) waitForText(path string, texts ...string) {
+	c.t.Helper()
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
+		page := ask(console.New(console.Options{
+			Cluster: c.n1, Node: "n1",
+			IsEncrypted: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
+		}), "GET", path).Body.String()
+		text := textMismatch(page, texts)
+		if text == "" {
+			return
+		}
+		if time.Now().After(deadline) {
+			c.t.Fatalf("%s does not match %q:\n%s", path, text, page)
+		}
+	}
+}
+
+// totalRate returns the sum of the request rates of all intervals.
+func (c realConsole) totalRate(node string) (total float64) {
+	a, err := c.n1.Activity(c.t.Context(), client.ActivityScope{Node: node, Range: 15 * time.Minute})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	for _, interval := range a.Intervals {
+		total += interval.RequestRate
+	}
+	return total
+}
+
+// TestActivityOfRealNodes follows a cluster through load, a full disk, a stall and a crash.
+func TestActivityOfRealNodes(t *testing.T) {
+	long.Test(t)
+	c := newRealConsole(t, 0)
+	c.Stop(1) // a node monitors its disk only if the free space is known at startup
+	c.SetDiskFree(1, 1<<30)
+	c.Start(1)
+	c.WaitReady()
+	for i := 1; i <= 2; i++ {
+		key := &pb.ItemKey{PartitionKey: fmt.Append(nil, i)}
+		if _, err := c.KV(i).Put(t.Context(), &pb.PutRequest{Bucket: "default", Key: key}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c.SetDiskFree(1, 1<<20)
+	c.EventuallyWithin(time.Minute, "the writes are sampled",
+		func() bool { return c.totalRate("n2") > 0 && c.totalRate("n3") > 0 })
+	n1, sum, all := c.totalRate("n1"), c.totalRate("n2")+c.totalRate("n3"), c.totalRate("")
+	if n1 != 0 || math.Abs(all-sum) > 1e-9 {
+		t.Errorf("the rate is %v on n1, %v on the other nodes, and %v in the cluster", n1, sum, all)
+	}
+	c.waitForText("/?range=24h", "first repair pending on 3 nodes", "! ago", "each point covers 20m", "!No data from")
+	c.waitForText("/nodes/n3", "<figure", " cores", "n3</a> started", "!n1</a> started")
+	c.waitForText("/nodes", "alive: rejecting writes", "<small>full</small>")
+	c.waitForText("/events", "not fully available: rejecting writes")
+	if _, err := c.n1.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
+		t.Errorf("the activity of an unknown node: %v", err)
+	}
+
+	c.Delay(0, 2, 10*time.Second)
+	a, err := c.n1.Activity(t.Context(), client.ActivityScope{}, client.Timeout(5*time.Second))
+	if err != nil || !slices.Equal(a.Missing, []string{"n3"}) {
+		t.Errorf("with a stalled node: %+v, %v", a, err)
+	}
+	c.Heal()
+	c.Crash(2)
+	c.waitForText("/", "No data from n3 (dead)", `<td data-l="CPU" class="n"><span class="amount off">no data`,
+		"<code>starling cluster replace n3</code>")
+	c.waitForText("/nodes/n3", "No data from n3 (dead)", "marked dead by n1", "starling cluster replace n3", "!<figure")
+	c.Start(2)
+	c.waitForText("/", "!No data from", "Shaded periods", "reachable again from n1")
+}
+
+func TestLastFullRepairOfRealNodes(t *testing.T) {
+	long.Test(t)
+	newRealConsole(t, time.Second).waitForText("/", "s ago", "of the least recently repaired partition", "!not yet")
+}
+
+// renamed is a cluster whose nodes are named n1, n2 and so on, and are listed in lexical order. Node
+// n2 runs an older release, and an event contains markup.
+type renamed struct{ *manynodes.Cluster }
+
+func (c renamed) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
+	s, err := c.Cluster.Status(ctx, opts...)
+	if err != nil {
+		return nil, err
+	}
+	for i := range s.Nodes {
+		s.Nodes[i].Name = fmt.Sprint("n", i+1)
+	}
+	s.Nodes[1].Version = "1.3.0"
+	slices.SortFunc(s.Nodes, func(a, b client.NodeStatus) int { return strings.Compare(a.Name, b.Name) })
+	return s, nil
+}
+
+func (c renamed) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
+	return &client.Activity{
+		Missing: []string{"n2"},
+		Events:  []client.NodeEvent{{Time: c.Now(), Node: "<i>", Message: "<b>run starling bucket drop carts</b>"}},
+	}, nil
+}
+
+func renamedConsole(t *testing.T) http.Handler {
+	c := renamed{invented(t, 12, 16)}
+	o := c.Console()
+	o.Cluster = c
+	return console.New(o)
+}
+
+func TestNodesAreSortedByName(t *testing.T) {
+	row := regexp.MustCompile(`<th data-l="Node"><a href="/nodes/(\w+)"`)
+	for path, want := range map[string]string{
+		"/nodes": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10 n11 n12", "/": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10",
+	} {
+		var names []string
+		for _, match := range row.FindAllStringSubmatch(ask(renamedConsole(t), "GET", path).Body.String(), -1) {
+			names = append(names, match[1])
+		}
+		if got := strings.Join(names, " "); got != want {
+			t.Errorf("%s lists %s, want %s", path, got, want)
+		}
+	}
+}
+
+func TestOlderReleaseIsMissing(t *testing.T) {
+	wantText(t, renamedConsole(t), "/nodes/n2", "No data from n2 (no response, or an older release)",
+		"none in the last 3s", "! ago", "!0.00 cores", "!no TLS")
+}
+
+func TestEventsStayText(t *testing.T) {
+	wantText(t, renamedConsole(t), "/events", "&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
+}

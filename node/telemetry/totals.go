@@ -1,0 +1,109 @@
+package telemetry
+
+import (
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	dto "github.com/prometheus/client_model/go"
+)
+
+// LatencyHistogram counts requests by latency. Element i counts the requests in the bucket whose
+// upper bound is latencyBucketBounds[i], and the last element counts all slower requests. Nodes
+// exchange these counts, so the bounds are part of the peer protocol.
+type LatencyHistogram [17]uint64
+
+// Add adds the counts of other to h.
+func (h *LatencyHistogram) Add(other *LatencyHistogram) {
+	for i, n := range other {
+		h[i] += n
+	}
+}
+
+// Count returns the number of requests.
+func (h *LatencyHistogram) Count() (total uint64) {
+	for _, n := range h {
+		total += n
+	}
+	return total
+}
+
+// Quantile estimates the q-quantile by linear interpolation within a bucket, as Prometheus does. It
+// returns 0 for an empty histogram, and never more than the highest finite bound.
+func (h *LatencyHistogram) Quantile(q float64) time.Duration {
+	rank := q * float64(h.Count())
+	if rank <= 0 {
+		return 0
+	}
+	lower := 0.0
+	for i, upper := range latencyBucketBounds {
+		n := float64(h[i])
+		if rank <= n {
+			lower += (upper - lower) * rank / n
+			break
+		}
+		lower, rank = upper, rank-n
+	}
+	return time.Duration(lower * float64(time.Second))
+}
+
+// RequestTotals holds cumulative counts of client requests.
+type RequestTotals struct {
+	Latency LatencyHistogram
+	// Failures counts the requests that were rejected or failed.
+	Failures uint64
+}
+
+// Since returns the requests between an earlier reading and t.
+func (t RequestTotals) Since(before RequestTotals) RequestTotals {
+	t.Failures -= before.Failures
+	for i, n := range before.Latency {
+		t.Latency[i] -= n
+	}
+	return t
+}
+
+// RequestTotals returns the client requests since the node started. It omits digest requests, which
+// would count a client-coordinated read once per replica, and watches, which wait for changes and
+// therefore have no meaningful latency.
+func (m *Metrics) RequestTotals() (t RequestTotals) {
+	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest") && !hasLabel(d, "verb", "watch") }
+	forEachMetric(m.requests, func(d *dto.Metric) {
+		if counted(d) && !hasLabel(d, "result", "ok") {
+			t.Failures += uint64(d.GetCounter().GetValue())
+		}
+	})
+	forEachMetric(m.latency, func(d *dto.Metric) {
+		if !counted(d) {
+			return
+		}
+		var faster uint64
+		for i, b := range d.GetHistogram().GetBucket() {
+			t.Latency[i] += b.GetCumulativeCount() - faster
+			faster = b.GetCumulativeCount()
+		}
+		t.Latency[len(latencyBucketBounds)] += d.GetHistogram().GetSampleCount() - faster
+	})
+	return t
+}
+
+func hasLabel(d *dto.Metric, name, value string) bool {
+	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {
+		return l.GetName() == name && l.GetValue() == value
+	})
+}
+
+// forEachMetric reads all metrics of a collector.
+func forEachMetric(c prometheus.Collector, read func(*dto.Metric)) {
+	all := make(chan prometheus.Metric)
+	go func() { // finishes before forEachMetric returns
+		c.Collect(all)
+		close(all)
+	}()
+	for m := range all {
+		var d dto.Metric
+		if m.Write(&d) == nil {
+			read(&d)
+		}
+	}
+}

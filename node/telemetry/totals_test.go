@@ -1,0 +1,42 @@
+package telemetry
+
+import (
+	"slices"
+	"testing"
+	"time"
+)
+
+// Nodes of different releases merge their histograms bucket by bucket.
+func TestLatencyBoundsMatchPeerProtocol(t *testing.T) {
+	want := []float64{.0002, .0005, .001, .002, .005, .01, .02, .05, .1, .2, .5, 1, 2, 5, 10, 30}
+	if !slices.Equal(latencyBucketBounds, want) || len(LatencyHistogram{}) != len(want)+1 {
+		t.Errorf("the bounds are %v, but ActivityTotals.latency_counts specifies %v", latencyBucketBounds, want)
+	}
+}
+
+func TestRequestTotals(t *testing.T) {
+	m := NewMetrics("test")
+	m.RecordRequest("get", "quorum", "TIMEOUT", time.Second)
+	before := m.RequestTotals()
+	for range 8 {
+		m.RecordRequest("get", "quorum", "ok", 1500*time.Microsecond)
+		m.RecordRequest("digest", "quorum", "ok", time.Microsecond)
+		m.RecordRequest("watch", "default", "CANCELED", 20*time.Second)
+	}
+	m.RecordRequest("put", "quorum", "OVERLOADED", 150*time.Millisecond)
+	m.RecordRequest("scan", "one", "ok", time.Minute)
+	got := m.RequestTotals().Since(before)
+	if want := (RequestTotals{LatencyHistogram{3: 8, 9: 1, 16: 1}, 1}); got != want {
+		t.Fatalf("got %v, want %v", got, want)
+	}
+	for q, want := range map[float64]time.Duration{
+		.5: 1625 * time.Microsecond, .85: 150 * time.Millisecond, .99: 30 * time.Second,
+	} {
+		if got := got.Latency.Quantile(q).Round(time.Microsecond); got != want {
+			t.Errorf("quantile %v is %v, want %v", q, got, want)
+		}
+	}
+	if got := new(LatencyHistogram).Quantile(.5); got != 0 {
+		t.Errorf("the median of no requests is %v", got)
+	}
+}

@@ -1,0 +1,54 @@
+package manynodes
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/starling-db/starling/client"
+)
+
+// Activity returns a wavy load with a gap, in which some nodes have no history for the first
+// intervals. Nodes that are not alive are missing.
+func (c *Cluster) Activity(
+	_ context.Context, scope client.ActivityScope, _ ...client.CallOption,
+) (*client.Activity, error) {
+	const intervals = 90
+	a := &client.Activity{Step: scope.Range / intervals}
+	for i, n := range c.nodes {
+		if scope.Node != "" && scope.Node != n.Name {
+			continue
+		}
+		if n.Liveness == client.Dead && len(a.Events) < 100 {
+			a.Events = append(a.Events, client.NodeEvent{
+				Time: c.now.Add(-n.Silent), Node: n.Name, Message: "marked dead by " + c.nodes[0].Name, Warning: true,
+			})
+		}
+		if n.Liveness != client.Alive {
+			a.Missing = append(a.Missing, n.Name)
+			continue
+		}
+		r := client.NodeResources{
+			ID: n.ID, Name: n.Name, CPUCores: new(1.5 + float64(i%7)/4), MemoryBytes: new(uint64(900+i) << 23),
+			MemoryLimitBytes: new(uint64(16 << 30)), DiskFreeBytes: new(uint64(400+i) << 30),
+			CertificateExpires: c.now.Add(time.Duration(i%30*24-7) * time.Hour), LastFullRepairAge: &n.Lag.Worst.Age,
+		}
+		if n.Reason != "" {
+			r.DiskFreeBytes, r.DiskFull = new(uint64(811<<20)), true
+		}
+		a.Nodes = append(a.Nodes, r)
+	}
+	for i := range intervals {
+		interval := client.ActivityInterval{End: c.now.Add(time.Duration(i+1-intervals) * a.Step)}
+		if i/4 != 10 {
+			interval.Nodes = len(a.Nodes) - max(10-i, 0)*len(a.Nodes)/20
+		}
+		nodes, wave := float64(interval.Nodes), 1+math.Sin(float64(i)/8)*.6+math.Sin(float64(i))*.1
+		interval.RequestRate, interval.FailureRate = 1200*wave*nodes, float64(i%30/27*90)*nodes
+		interval.P50, interval.P99 = time.Duration(900e3*wave), time.Duration(7e6*wave)
+		interval.CPUCores, interval.MemoryBytes = new(2*wave*nodes), new(uint64(nodes)*uint64(900+i)<<23)
+		interval.DiskBytes = uint64(nodes) * (uint64(i)<<27 + 1<<38)
+		a.Intervals = append(a.Intervals, interval)
+	}
+	return a, nil
+}
