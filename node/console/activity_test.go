@@ -111,7 +111,7 @@ func TestActivityOfRealNodes(t *testing.T) {
 	}
 	c.waitForText("/?range=24h", "first repair pending on 3 nodes", "! ago", "each point covers 20m", "!No data from")
 	c.waitForText("/nodes/n3", "<figure", " cores", "n3</a> started", "!n1</a> started")
-	c.waitForText("/nodes", "alive: rejecting writes", "<small>full</small>")
+	c.waitForText("/nodes", "1 node is unhealthy", "alive: rejecting writes", "<small>full</small>")
 	c.waitForText("/events", "not fully available: rejecting writes")
 	if _, err := c.n1.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
 		t.Errorf("the activity of an unknown node: %v", err)

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
@@ -61,7 +62,7 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 	}
 	body.applyArchiveCheck(a.Check)
 	for _, n := range sortedByName(a.Nodes, func(n client.ArchivingNode) string { return n.Name }) {
-		if n.Problem == "" && n.Name != a.HeldBackBy {
+		if n.Problem == "" && (n.Name != a.HeldBackBy || a.Loss <= doctor.MaxBackupLag) {
 			continue
 		}
 		if len(body.Late) == maxListedNodes {
@@ -148,6 +149,7 @@ type accessPage struct {
 	Name               string // the text by which the rows are filtered
 	First, Last, Found int    // the page shows rows First to Last of Found matches
 	Previous, Next     string // links to the adjacent pages
+	Enforced           bool   // whether this node enforces permissions
 }
 
 type grantRow struct{ Grantee, Permission, Scope string }
@@ -178,6 +180,6 @@ func (c *console) loadAccessPage(r *http.Request) (pageLayout, string, error) {
 	}
 	slices.SortStableFunc(rows, func(a, b grantRow) int { return cmp.Compare(a.Grantee, b.Grantee) })
 	from, to, previous, next := paginate(r.URL, len(rows))
-	f.Body = accessPage{rows[from:to], name, from + 1, to, len(rows), previous, next}
+	f.Body = accessPage{rows[from:to], name, from + 1, to, len(rows), previous, next, c.EnforcePermissions}
 	return f, "access", nil
 }

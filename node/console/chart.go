@@ -98,7 +98,7 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 		return float64(d)
 	}
 	p := plot{a, tick}
-	return []chart{
+	charts := []chart{
 		p.chart("Requests per second", rateUnit,
 			series{"first", "total", func(i interval) float64 { return i.RequestRate }},
 			series{"failures", "rejected or failed", func(i interval) float64 { return i.FailureRate }}),
@@ -112,6 +112,12 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 		p.chart("Data on disk", bytesUnit,
 			series{"first", "all replicas", func(i interval) float64 { return float64(i.DiskBytes) }}),
 	}
+	if latest := a.Intervals[len(a.Intervals)-1]; latest.Nodes > 0 && latest.RequestRate == 0 {
+		for i := range charts[1].Lines { // the latency is undefined, but no node is missing
+			charts[1].Lines[i].Latest = "no requests"
+		}
+	}
+	return charts
 }
 
 func valueOrNaN[N uint64 | float64](n *N) float64 {

@@ -23,7 +23,7 @@ func TestChartsLeaveGapsForUnknownValues(t *testing.T) {
 	requests, latency, cpu := charts[0], charts[1], charts[2]
 	for _, c := range [][2]chartLine{
 		{requests.Lines[0], {"first", "total", "0", "29", "M225 100h0M675 7h0L900 200"}},
-		{latency.Lines[1], {"second", "p99", noData, "7 ms", "M225 25h0M675 100h0"}},
+		{latency.Lines[1], {"second", "p99", "no requests", "7 ms", "M225 25h0M675 100h0"}},
 		{cpu.Lines[0], {"first", "cores in use", noData, "", ""}},
 	} {
 		if c[0] != c[1] {

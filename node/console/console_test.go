@@ -406,6 +406,33 @@ func (linearizable) ListBuckets(context.Context, ...client.CallOption) ([]client
 	return []client.Bucket{{Name: "locks", N: 3, Conflict: client.ConflictLinearizable}}, nil
 }
 
+func TestAccessPageStatesEnforcement(t *testing.T) {
+	o := invented(t, 5, 16).Console()
+	wantText(t, console.New(o), "/access", "does not enforce permissions")
+	o.EnforcePermissions = true
+	wantText(t, console.New(o), "/access", "!does not enforce permissions")
+}
+
+// archiving is a cluster whose archive trails by loss, although no node reports an error.
+type archiving struct {
+	*manynodes.Cluster
+	loss time.Duration
+}
+
+func (c archiving) CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error) {
+	return &client.Archive{On: true, Loss: c.loss, HeldBackBy: "n3", Nodes: []client.ArchivingNode{{Name: "n3"}}}, nil
+}
+
+// One node is always the furthest behind, which matters only if the archive is late.
+func TestBackupsPageBlamesOnlyLateNodes(t *testing.T) {
+	for loss, want := range map[time.Duration]string{time.Second: "!Nodes delaying", time.Hour: "Nodes delaying"} {
+		c := invented(t, 5, 16)
+		o := c.Console()
+		o.Cluster = archiving{c, loss}
+		wantText(t, console.New(o), "/backups", want)
+	}
+}
+
 // TestForms checks the action of each form. Without permissions, only loopback clients may submit one.
 func TestForms(t *testing.T) {
 	a := &acting{Cluster: invented(t, 5, 16)}

@@ -74,10 +74,10 @@ func pluralize[N int | int64 | uint64](n N, one, many string) string {
 }
 
 // formatMinute formats t in UTC with minute precision.
-func formatMinute(t time.Time) string { return formatTime(t, "2006-01-02 15:04") }
+func formatMinute(t time.Time) string { return formatTime(t, "2006-01-02 15:04 UTC") }
 
 // formatSecond formats t in UTC with second precision.
-func formatSecond(t time.Time) string { return formatTime(t, "2006-01-02 15:04:05") }
+func formatSecond(t time.Time) string { return formatTime(t, "2006-01-02 15:04:05 UTC") }
 
 func formatTime(t time.Time, form string) string {
 	if t.IsZero() || t.Unix() <= 0 {
