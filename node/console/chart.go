@@ -63,8 +63,10 @@ type unit struct {
 var (
 	rateUnit    = unit{1000, 1, formatNumber}
 	coresUnit   = unit{1000, .1, formatNumber}
-	latencyUnit = unit{1000, float64(time.Millisecond), func(v float64) string { return formatLatency(time.Duration(v)) }}
-	bytesUnit   = unit{1024, 1 << 20, func(v float64) string {
+	latencyUnit = unit{1000, float64(time.Millisecond), func(v float64) string {
+		return formatLatency(time.Duration(v))
+	}}
+	bytesUnit = unit{1024, 1 << 20, func(v float64) string {
 		return strings.Replace(humanize.Bytes(uint64(v)), ".0 ", " ", 1)
 	}}
 )
@@ -127,7 +129,8 @@ func valueOrNaN[N uint64 | float64](n *N) float64 {
 	return float64(*n)
 }
 
-// plot holds what the charts of one report share. The report has at least one interval.
+// plot holds the report and the tick spacing that all charts share. The report has at least one
+// interval.
 type plot struct {
 	*client.Activity
 	tick time.Duration

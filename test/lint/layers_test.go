@@ -161,7 +161,7 @@ var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
-	"node/heartbeat", "node/security", "node/handoff",
+	"node/heartbeat", "node/security", "node/handoff", "node/activity",
 	"node/topology", "node/kv", "node/admin", "node", "node/console",
 }
 

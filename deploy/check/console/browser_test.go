@@ -144,8 +144,8 @@ const controls = `[...document.querySelectorAll('a[href],button,summary,input,se
 // touch goes over the whole page by the tabulator, and returns the controls that this does not reach, or that have no name.
 func (b *browser) touch() (faults []string) {
 	b.Helper()
-	// Pause the automatic refresh, which would replace the controls that have been visited.
-	ask[bool](b, `delete document.querySelector('main')?.dataset.number`)
+	// Keep the automatic refresh, even one in flight, from replacing the controls that were visited.
+	ask[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
 	count := ask[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))
 	for _, missed := range ask[[]string](b, controls+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {

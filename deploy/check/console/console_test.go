@@ -197,7 +197,8 @@ func TestCopyCommand(t *testing.T) {
 		ask[bool](b, test.prepare)
 		ask[bool](b, `document.querySelector('footer .copy').focus(), true`)
 		b.do(chromedp.KeyEvent(kb.Enter))
-		for deadline := time.Now().Add(10 * time.Second); ask[string](b, `document.activeElement.textContent`) != "Copied"; {
+		deadline := time.Now().Add(10 * time.Second)
+		for ask[string](b, `document.activeElement.textContent`) != "Copied" {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s: the button does not confirm the copy", test.path)
 			}
