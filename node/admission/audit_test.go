@@ -13,7 +13,7 @@ import (
 func TestEveryAdministrativeMethodIsAudited(t *testing.T) {
 	readOnly := []string{
 		"Status", "Ring", "Locate", "Hints", "ListBuckets", "ListTasks", "GetTask", "PlanChanges", "DescribeArchive",
-		"ListUndoItems", "ListDrills", "DescribeRing", "ListRights", "ListSlowRequests",
+		"ListUndoItems", "ListDrills", "DescribeRing", "ListRights", "ListSlowRequests", "GetActivity",
 	}
 	for _, m := range pb.Cluster_ServiceDesc.Methods {
 		_, audited := auditTargetByMethod["/"+pb.Cluster_ServiceDesc.ServiceName+"/"+m.MethodName]
