@@ -35,6 +35,8 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 	kv, large, value := c.KV(0), key("large", ""), bytes.Repeat([]byte("v"), 2<<20)
 	c.put(0, &pb.PutRequest{Key: large, Value: value})
 	c.put(0, &pb.PutRequest{Bucket: "linear", Key: large, Value: value})
+	doomed := key("doomed", "")
+	c.put(0, &pb.PutRequest{Key: doomed, Value: value})
 	calls := map[string]func(ctx context.Context) error{
 		"small sibling": func(ctx context.Context) error {
 			_, err := kv.Put(ctx, &pb.PutRequest{Key: large, Value: []byte("v")})
@@ -50,6 +52,13 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 		},
 		"batch get": func(ctx context.Context) error {
 			got, err := kv.BatchGet(ctx, &pb.BatchGetRequest{Keys: []*pb.ItemKey{large}})
+			if err != nil {
+				return err
+			}
+			return status.ErrorProto(got.GetResults()[0].GetError())
+		},
+		"batch delete": func(ctx context.Context) error {
+			got, err := kv.BatchDelete(ctx, &pb.BatchDeleteRequest{Items: []*pb.BatchDeleteItem{{Key: doomed}}})
 			if err != nil {
 				return err
 			}

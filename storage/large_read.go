@@ -19,8 +19,12 @@ func (s *Store) RecordSize(k Key) int {
 	}
 	defer e.ops.exit()
 	key := AppendKey(make([]byte, 0, 128), k)
-	if entry, _, ok := e.cache.get(stripeIndex(k.Token), key, false); ok {
-		return len(entry.value())
+	if size, ok := e.cache.recordSize(stripeIndex(k.Token), key); ok {
+		return size
+	}
+	// Without the latch, the filter can miss a concurrent write, but so can the lookup below.
+	if e.keyFilter.Load().isAbsent(key) {
+		return 0
 	}
 	it, err := e.db.NewIter(&pebble.IterOptions{
 		UseL6Filters: bloomFiltersFitCache(e.merkleLeaves.numItems.Load(), e.opts.CacheBytes),

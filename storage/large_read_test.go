@@ -92,3 +92,15 @@ func TestBatchOfLargeRecordIsNotDoubled(t *testing.T) {
 	}
 	_ = b.Close()
 }
+
+func TestRecordSizeIsNotACacheHit(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("small", "")
+	s.put(t, k, s.write("v"))
+	if _, err := s.Get(t.Context(), k); err != nil {
+		t.Fatal(err)
+	}
+	before := s.engine.cache.hits.Load()
+	if size := s.RecordSize(k); size == 0 || s.engine.cache.hits.Load() != before {
+		t.Errorf("got %d bytes and %d cache hits", size, s.engine.cache.hits.Load()-before)
+	}
+}

@@ -53,10 +53,10 @@ func ServerGCPercent() int {
 	return minGCPercent
 }
 
-// MakeRoom blocks for a garbage collection if the heap could otherwise not grow by size bytes within
+// CollectIfNeeded runs a garbage collection if the heap could otherwise not grow by size bytes within
 // the soft memory limit. The runtime alone lets large allocations outpace a collection and exceed the
 // limit, especially when CPU is scarce.
-func MakeRoom(size int64) {
+func CollectIfNeeded(size int64) {
 	samples := []metrics.Sample{{Name: "/memory/classes/heap/objects:bytes"}, {Name: "/gc/gomemlimit:bytes"}}
 	metrics.Read(samples)
 	if samples[0].Value.Uint64()+uint64(size) > samples[1].Value.Uint64() {

@@ -80,12 +80,12 @@ func TestServerGCPercent(t *testing.T) {
 	}
 }
 
-func TestMakeRoomCollectsOnlyNearLimit(t *testing.T) {
+func TestCollectIfNeededCollectsOnlyNearLimit(t *testing.T) {
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(1 << 30))
 	for size, want := range map[int64]uint32{1 << 20: 0, 1 << 30: 1} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		MakeRoom(size)
+		CollectIfNeeded(size)
 		runtime.ReadMemStats(&after)
 		if got := after.NumForcedGC - before.NumForcedGC; got != want {
 			t.Errorf("making room for %d bytes ran %d collections, want %d", size, got, want)

@@ -44,6 +44,7 @@ type Gate struct {
 	forwardedPool          *inflight.MemoryPool  // see config.MemoryBudget.Forwarded
 	peerReadPool           *inflight.MemoryPool  // see config.MemoryBudget.PeerReplies
 	waitingRequests        *inflight.Gate        // see config.MemoryBudget.WaitingRequests
+	waitingForwarded       *inflight.Gate        // see maxWaitingForwardedBytes
 	smallRequests          *inflight.Gate        // see config.MemoryBudget.SmallRequests
 	adaptiveLimit          *adaptive.Limiter     // adaptive concurrency limit for short requests
 	denials, dryRunDenials denialLog
@@ -135,6 +136,7 @@ func New(o Options) *Gate {
 		forwardedPool:        inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
 		peerReadPool:         inflight.NewMemoryPool(int64(o.Memory.PeerReplies)),
 		waitingRequests:      inflight.New(int64(o.Memory.WaitingRequests), 0),
+		waitingForwarded:     inflight.New(int64(o.MaxInFlight), maxWaitingForwardedBytes(o)),
 		smallRequests:        inflight.New(int64(o.MaxInFlight), int64(o.Memory.SmallRequests)),
 		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},

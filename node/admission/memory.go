@@ -160,17 +160,27 @@ func WithoutLargeReads(ctx context.Context) context.Context {
 	return context.WithValue(ctx, rejectLargeReadsKey{}, true)
 }
 
-// ReserveForwarded blocks until a write that another node forwarded has a quota for an item of size
-// bytes, if it needs one. The caller must release call.Quota.
+// ReserveForwarded blocks until a write that another node forwarded has a quota for its value or for
+// the stored item, if it needs one. The caller must release call.Quota.
 //
 // The quota does not come from the pool of client requests. Those hold their quota while they are
 // forwarded, so two nodes with full pools would wait for each other.
-func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, size int) error {
+func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, storedBytes int) error {
+	size := max(valueBytes, storedBytes)
 	if !g.HasMemoryLimit() || size <= LargeMessageBytes {
 		return nil
 	}
+	release, err := g.waitingForwarded.TryAcquire(min(int64(valueBytes), maxWaitingForwardedBytes(g.opts)))
+	if err != nil {
+		return g.RejectOverloaded(err)
+	}
+	defer release()
 	return g.waitForQuota(ctx, call, &call.Quota, g.forwardedPool, quotaBytes(size))
 }
+
+// maxWaitingForwardedBytes bounds the values of the forwarded writes that wait for a quota. They count
+// as peer requests meanwhile, and must leave capacity for replica writes.
+func maxWaitingForwardedBytes(o Options) int64 { return int64(o.Memory.PeerRequests) / 2 }
 
 // ReservePeerRead blocks until the node has memory to read a large item of size bytes for another
 // node. The memory stays reserved until ctx ends.
@@ -225,10 +235,10 @@ func (g *Gate) waitForQuota(
 	wait, cancel := context.WithTimeout(context.WithoutCancel(ctx), left/2)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
-	start := time.Now()
+	start, before := time.Now(), quota.Bytes()
 	err := quota.Grow(wait, pool, bytes)
-	if err == nil && g.HasMemoryLimit() {
-		heap.MakeRoom(bytes)
+	if err == nil && g.HasMemoryLimit() && quota.Bytes() > before {
+		heap.CollectIfNeeded(bytes)
 	}
 	c.recordQuotaWait(time.Since(start))
 	if err != nil && !errors.Is(err, inflight.ErrReservationFrozen) {
@@ -281,6 +291,11 @@ func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
 // RetryMethodKey is a key in an error's metadata. Its value names the RPC with which the client
 // should retry a call that failed on a Session stream.
 const RetryMethodKey = "ask_again_by"
+
+// IsLargeReadRejection reports whether a call failed because its context does not allow large reads.
+func IsLargeReadRejection(err error) bool {
+	return err != nil && rpcerr.From(err).Metadata[RetryMethodKey] != ""
+}
 
 // TooLargeForSessionError returns the error that redirects the read of a large item to a separate
 // Get call, where it does not delay the session's other calls.

@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -34,17 +35,27 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 	if r == nil {
 		return g.receive(call, declaredRequestSize(call), req, func(m *frames.RawMessage) error { return receive(m) })
 	}
-	err := g.ReceiveMessage(call, r, req)
-	if err == nil {
-		if _, err = r.NextSize(g.opts.MaxMessageBytes); errors.Is(err, io.EOF) {
+	size, err := r.NextSize(g.opts.MaxMessageBytes)
+	if errors.Is(err, io.EOF) {
+		return errNotOneMessage
+	} else if err != nil {
+		return err
+	}
+	// Wait for the half-close as part of the read, so that a stalled client holds no memory quota.
+	return g.receive(call, size, req, func(m *frames.RawMessage) error {
+		if err := r.ReadBody(m); err != nil {
+			return err
+		}
+		_, err := r.NextSize(g.opts.MaxMessageBytes)
+		if errors.Is(err, io.EOF) {
 			return nil
 		}
-	}
-	if err == nil || errors.Is(err, io.EOF) {
-		return status.Error(codes.Internal, "a unary call must have exactly one request message")
-	}
-	return err
+		m.Free()
+		return cmp.Or(err, errNotOneMessage)
+	})
 }
+
+var errNotOneMessage = status.Error(codes.Internal, "a unary call must have exactly one request message")
 
 // ReceiveMessage reads the next message from r and decodes it into m. If the message is large, call
 // holds a memory quota afterward, even if decoding fails. ReceiveMessage returns io.EOF at the end

@@ -6,6 +6,7 @@ import (
 	"log/slog"
 	"math"
 	"runtime/debug"
+	"strconv"
 	"strings"
 
 	"github.com/starling-db/starling/internal/sysmem"
@@ -22,6 +23,8 @@ const (
 	// minGCHeadroom is the least heap growth between collections, in percent, that automatic sizes
 	// allow for. It also applies with GOGC=off, where only GOMEMLIMIT triggers collections.
 	minGCHeadroom = 25
+	// maxMemory32Bit is the memory that a 32-bit process can address on all operating systems.
+	maxMemory32Bit = 2 << 30
 )
 
 // parseCacheSize parses "auto" or a size.
@@ -71,6 +74,9 @@ func availableMemory() sysmem.Limit {
 	memory := system.Machine.Min(system.Cgroup)
 	if limit := debug.SetMemoryLimit(-1); limit < math.MaxInt64 { // a negative argument only reads
 		memory = memory.Min(sysmem.Limit{Bytes: uint64(limit), Source: "GOMEMLIMIT"})
+	}
+	if strconv.IntSize == 32 && memory.Bytes > maxMemory32Bit {
+		memory = sysmem.Limit{Bytes: maxMemory32Bit, Source: "32-bit address space"}
 	}
 	return memory
 }

@@ -16,8 +16,8 @@ type MemoryBudget struct {
 	// Limit is the hard limit on the memory of the process, and GoLimit is the soft limit for the Go
 	// runtime. Both are 0 if the process has no limit.
 	Limit, GoLimit Bytes
-	// Shortfall is the memory that is missing below GoLimit to fill the caches and memtables, and to
-	// serve a value of the maximum size as well.
+	// Shortfall is the amount by which the required memory exceeds GoLimit. The required memory holds
+	// the full caches and memtables and a write of the maximum size.
 	Shortfall Bytes
 
 	// LargeRequests bounds the memory quotas of client requests that read or write more than 1 MiB.
@@ -29,9 +29,10 @@ type MemoryBudget struct {
 	// SessionReplies bounds the unsent replies of all sessions. Without it, a client could multiply the
 	// per-session limit by opening many sessions and reading from none.
 	SessionReplies Bytes
-	// PeerRequests bounds the requests that the node serves for all peers. PeerQueue bounds the
-	// requests to one peer, and PeerReplies bounds the unsent replies to one peer. Under a memory limit,
-	// PeerReplies also bounds the large items that are being read for all peers.
+	// PeerRequests bounds the requests that the node serves for all peers. Under a memory limit,
+	// forwarded writes that wait for a quota may use half of it. PeerQueue bounds the requests on each
+	// peer connection, and PeerReplies bounds the unsent replies on each. Under a memory limit, a
+	// separate pool of size PeerReplies bounds the large items that are being read for all peers.
 	PeerRequests, PeerQueue, PeerReplies Bytes
 
 	// The remaining bounds exist only under a memory limit, and are 0 otherwise.
@@ -52,10 +53,12 @@ const (
 	// copiesPerLargeWrite estimates the copies of a value that exist while one write is received,
 	// stored and replicated.
 	copiesPerLargeWrite = 8
-	// minStreamWindow is the smallest window that gRPC accepts.
-	minStreamWindow Bytes = 64 << 10
-	// minWaitingRequests is the number of waiting requests for which the stream window is sized.
-	minWaitingRequests = 128
+
+	// The following minimums keep a low limit from slowing or rejecting ordinary traffic.
+	minStreamWindow    Bytes = 256 << 10
+	minWaitingRequests       = 64
+	minSmallRequests   Bytes = 8 << 20
+	minSessionReplies  Bytes = 48 << 20 // exceeds the 32 MiB that one session may queue
 )
 
 // MemoryBudget returns the bounds for a node whose process may use limit bytes. A limit of 0 means
@@ -64,7 +67,11 @@ const (
 //
 // A fifth of the limit is left to the kernel (socket buffers and dirty pages count toward a cgroup's
 // limit) and to allocations that outpace the garbage collector. The caches and memtables come next.
-// The bounds divide the remainder, in 32 shares.
+// The bounds divide the remainder into 32 shares, and their minimums can add to that.
+//
+// The budget is an estimate that relies on the bounds not all being reached at once. It counts
+// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads and the
+// relay buffer.
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{
@@ -85,10 +92,11 @@ func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 
 	b.LargeRequests = min(b.LargeRequests, 8*share)
 	b.Receiving = min(b.Receiving, 4*share)
-	b.StreamWindow = min(b.StreamWindow, max(2*share/minWaitingRequests, minStreamWindow))
-	b.WaitingRequests = int(min(2*share/b.StreamWindow, 1<<20))
-	b.SmallRequests = share
-	b.SessionReplies = min(b.SessionReplies, share)
+	// The window limits a session's throughput, so it grows faster until it reaches 1 MiB.
+	b.StreamWindow = min(b.StreamWindow, max(share/64, min(share/16, 1<<20), minStreamWindow))
+	b.WaitingRequests = int(min(max(2*share/b.StreamWindow, minWaitingRequests), 1<<20))
+	b.SmallRequests = max(share, minSmallRequests)
+	b.SessionReplies = min(b.SessionReplies, max(share, minSessionReplies))
 	b.Forwarded = 2 * share
 	b.RecordLoads = 2 * share
 	b.PeerRequests = min(b.PeerRequests, max(5*share, largestMessage))

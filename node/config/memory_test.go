@@ -11,9 +11,9 @@ func TestMemoryBudget(t *testing.T) {
 		},
 		1024 * mib: {
 			Limit: 1024 * mib, GoLimit: 858_993_460,
-			LargeRequests: 144 * mib, Receiving: 72 * mib, StreamWindow: 288 << 10, SessionReplies: 18 * mib,
+			LargeRequests: 144 * mib, Receiving: 72 * mib, StreamWindow: mib, SessionReplies: 48 * mib,
 			PeerRequests: 90 * mib, PeerQueue: 72 * mib, PeerReplies: 54 * mib,
-			WaitingRequests: 128, SmallRequests: 18 * mib, Forwarded: 36 * mib, RecordLoads: 36 * mib,
+			WaitingRequests: 64, SmallRequests: 18 * mib, Forwarded: 36 * mib, RecordLoads: 36 * mib,
 		},
 	} {
 		if got := Default().MemoryBudget(limit); got != want {
@@ -23,7 +23,7 @@ func TestMemoryBudget(t *testing.T) {
 }
 
 // For any limit, the bounds stay usable and do not exceed those without a limit. From 1 GiB, they fit
-// below the soft limit together with the caches.
+// below the soft limit together with the caches, except for up to 64 MiB that the minimums add.
 func TestMemoryBudgetInvariants(t *testing.T) {
 	c := Default()
 	unlimited := c.MemoryBudget(0)
@@ -34,7 +34,7 @@ func TestMemoryBudgetInvariants(t *testing.T) {
 		for name, v := range map[string]struct{ least, got, most Bytes }{
 			"LargeRequests":  {4 << 20, b.LargeRequests, unlimited.LargeRequests},
 			"Receiving":      {2 << 20, b.Receiving, unlimited.Receiving},
-			"SessionReplies": {2 << 20, b.SessionReplies, unlimited.SessionReplies},
+			"SessionReplies": {48 << 20, b.SessionReplies, unlimited.SessionReplies},
 			"PeerRequests":   {c.MaxStateBytes, b.PeerRequests, unlimited.PeerRequests},
 			"PeerQueue":      {c.MaxStateBytes, b.PeerQueue, unlimited.PeerQueue},
 			"PeerReplies":    {c.MaxStateBytes, b.PeerReplies, unlimited.PeerReplies},
@@ -43,10 +43,10 @@ func TestMemoryBudgetInvariants(t *testing.T) {
 				t.Errorf("limit %s: %s is %s, want %s to %s", limit, name, v.got, v.least, v.most)
 			}
 		}
-		if b.SmallRequests < 1<<20 || b.WaitingRequests < 64 || b.StreamWindow < 64<<10 || b.GoLimit > limit {
+		if b.SmallRequests < 8<<20 || b.WaitingRequests < 64 || b.StreamWindow < 256<<10 || b.GoLimit > limit {
 			t.Errorf("limit %s: unusable budget %+v", limit, b)
 		}
-		if limit >= 1<<30 && (total > b.GoLimit || b.Shortfall > 0) {
+		if limit >= 1<<30 && (total > b.GoLimit+64<<20 || b.Shortfall > 0) {
 			t.Errorf("limit %s: the bounds total %s and the shortfall is %s", limit, total, b.Shortfall)
 		}
 	}

@@ -60,7 +60,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 		get := &pb.GetRequest{Bucket: req.GetBucket(), Key: req.GetKeys()[i], Options: req.GetOptions()}
 		read(i, func() (*pb.GetResponse, error) {
 			item, err := s.Get(ctx, get)
-			tooLarge = err != nil && rpcerr.From(err).Metadata[admission.RetryMethodKey] != ""
+			tooLarge = admission.IsLargeReadRejection(err)
 			return item, err
 		})
 		return tooLarge

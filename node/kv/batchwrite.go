@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -224,7 +225,8 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 }
 
 // runRemaining concurrently executes the incomplete items like single requests. request returns
-// the single request for an item.
+// the single request for an item. Under a memory limit, writes to large stored items run in sequence,
+// because the request's quota covers only one of them.
 func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.Forward) {
 	var remaining []int
 	for i := range b.outcomes {
@@ -232,8 +234,8 @@ func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.F
 			remaining = append(remaining, i)
 		}
 	}
-	b.s.workers.ParallelFor(len(remaining), func(k int) {
-		o, req := &b.outcomes[remaining[k]], request(remaining[k])
+	execute := func(ctx context.Context, i int) {
+		o, req := &b.outcomes[i], request(i)
 		o.response, o.err = workers.Await(func(done func(*pb.PutResponse, error)) {
 			switch {
 			case o.attempted != nil:
@@ -246,7 +248,17 @@ func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.F
 				})
 			}
 		})
-	})
+	}
+	concurrentCtx := ctx
+	if b.s.memory.Limit > 0 {
+		concurrentCtx = admission.WithoutLargeReads(ctx)
+	}
+	b.s.workers.ParallelFor(len(remaining), func(k int) { execute(concurrentCtx, remaining[k]) })
+	for _, i := range remaining {
+		if admission.IsLargeReadRejection(b.outcomes[i].err) {
+			execute(ctx, i)
+		}
+	}
 }
 
 // retry dispatches a write that PutBatch attempted. It keeps the request ID and causal context of

@@ -41,7 +41,7 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 	}
 	ch, err := s.validateConditionalWrite(ctx, req)
 	if err == nil {
-		err = s.reserveForStoredItem(ctx, ch.key)
+		err = s.reserveForStoredItem(ctx, ch.key, ch.bucket.Group)
 	}
 	if err != nil {
 		done(nil, err)

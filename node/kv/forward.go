@@ -136,8 +136,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	}
 	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()))
 	defer call.Quota.Release()
-	reserve := func(item causal.ItemKey) error {
-		return s.gate.ReserveForwarded(ctx, call, max(size, s.storedBytes(item)))
+	reserve := func(item causal.ItemKey, group int) error {
+		return s.gate.ReserveForwarded(ctx, call, size, s.storedBytes(item, group))
 	}
 	release, err := s.gate.ReserveCapacity(nil, size, size <= admission.MaxSmallValueBytes)
 	if err != nil {
@@ -161,7 +161,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	case *pb.Forward_Change:
 		ch, err := s.validateConditionalWrite(ctx, req.Change)
 		if err == nil {
-			err = reserve(ch.key)
+			err = reserve(ch.key, ch.bucket.Group)
 		}
 		if err != nil {
 			return nil, err
@@ -181,7 +181,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		err = errors.New("the forwarded request is empty")
 	}
 	if err == nil {
-		err = reserve(w.key)
+		err = reserve(w.key, w.bucket.Group)
 	}
 	if err != nil {
 		return nil, err

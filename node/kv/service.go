@@ -124,17 +124,21 @@ func (s *Service) canEvictRequestIDs() bool {
 // reserveForStoredItem blocks until the request has a memory quota for the stored versions of an item,
 // if they need one. Writes and Paxos rounds transfer an item's whole state without asking for its
 // size first, so even a small request can use much memory.
-func (s *Service) reserveForStoredItem(ctx context.Context, item causal.ItemKey) error {
-	if size := s.storedBytes(item); size > admission.LargeMessageBytes {
+func (s *Service) reserveForStoredItem(ctx context.Context, item causal.ItemKey, group int) error {
+	if size := s.storedBytes(item, group); size > admission.LargeMessageBytes {
 		return s.gate.ReserveMemory(ctx, size)
 	}
 	return nil
 }
 
-// storedBytes returns the size of the local replica of an item. Without a memory limit, it skips the
-// lookup and returns 0.
-func (s *Service) storedBytes(item causal.ItemKey) int {
+// storedBytes returns the size of the local replica of an item. It skips the lookup and returns 0 if
+// the node has no memory limit or does not own the item.
+func (s *Service) storedBytes(item causal.ItemKey, group int) int {
 	if s.memory.Limit == 0 {
+		return 0
+	}
+	epoch, token := s.cluster.Epoch(), ring.Token(replica.StorageKey(item).Token)
+	if epoch == nil || !epoch.IsOwner(epoch.PartitionOf(token), group, s.self) {
 		return 0
 	}
 	return s.replicas.StoredBytes(item)
@@ -142,7 +146,7 @@ func (s *Service) storedBytes(item causal.ItemKey) int {
 
 // getLinearizable is Coordinator.GetLinearizable with a memory quota.
 func (s *Service) getLinearizable(ctx context.Context, get coordinator.GetRequest) (coordinator.GetResult, error) {
-	if err := s.reserveForStoredItem(ctx, get.Item); err != nil {
+	if err := s.reserveForStoredItem(ctx, get.Item, get.Group); err != nil {
 		return coordinator.GetResult{}, err
 	}
 	return s.coordinator.GetLinearizable(ctx, get)

@@ -26,7 +26,7 @@ const (
 )
 
 // enqueueReply queues the reply to an admitted call. It substitutes an error if the reply exceeds a
-// size limit.
+// size limit. A session with an empty queue can always queue one reply.
 func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	out := queuedReply{reply: reply, size: wire.Size(reply), admitted: true}
 	if isRead(m) && out.size > maxSessionItemBytes {
@@ -39,7 +39,13 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
 	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
-	nodeFull := out.size > tinyReplyBytes && nodeBytes.Load()+int64(out.size) > int64(s.kv.memory.SessionReplies)
+	// The last quarter of the node's limit is reserved for sessions that hold at most an eighth of it.
+	// A session can thus queue a burst of replies, but one that stalls does not fail the others.
+	nodeLimit := int64(s.kv.memory.SessionReplies)
+	if s.queuedBytes+out.size > int(nodeLimit/8) && out.size > smallReplyBytes {
+		nodeLimit -= nodeLimit / 4
+	}
+	nodeFull := out.size > tinyReplyBytes && s.queuedBytes > 0 && nodeBytes.Load()+int64(out.size) > nodeLimit
 	if sessionFull || nodeFull {
 		out = queuedErrorReply(m, replyBufferFullError(m))
 	}

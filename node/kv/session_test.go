@@ -177,7 +177,9 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 			}
 		}
 	}
-	if held := node.queuedReplyBytes.Load(); held > maxNodeReplyBytes+int64(refused)*smallReplyBytes || held < maxNodeReplyBytes*9/10 {
+	const firstReplies = 2 * 901 << 10 // the last two sessions find the node full
+	if held := node.queuedReplyBytes.Load(); held > maxNodeReplyBytes+int64(refused)*smallReplyBytes+firstReplies ||
+		held < maxNodeReplyBytes*9/10 {
 		t.Errorf("%d bytes wait, of %d", held, maxNodeReplyBytes)
 	}
 	if want := 12*30 - maxNodeReplyBytes/(900<<10); refused < want-2 || refused > want+2 {
@@ -190,6 +192,37 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 	}
 	if held := node.queuedReplyBytes.Load(); held != 0 {
 		t.Errorf("%d bytes wait for sessions that have ended", held)
+	}
+}
+
+// Under a memory limit, one session can queue a full burst, and stalled sessions do not fail others.
+func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
+	node := &Service{memory: config.Default().MemoryBudget(1 << 30)}
+	const replyBytes = 100 << 10
+	queue := func(calls int) (accepted int) {
+		s := newTestSession(t)
+		s.kv = node
+		get := &pb.SessionReply_Get{Get: &pb.GetResponse{Context: make([]byte, replyBytes)}}
+		for _, c := range s.admit(gets(0, maxSessionCalls)[:calls]) {
+			s.enqueueReply(c, &pb.SessionReply{Id: c.GetId(), Body: get})
+		}
+		for _, out := range s.replyQueue {
+			if reasonOfReply(out.reply) == fineReply {
+				accepted++
+			}
+		}
+		return accepted
+	}
+	if got, want := queue(maxSessionCalls), maxSessionReplyBytes/replyBytes; got != want {
+		t.Errorf("the first session queued %d replies, want %d", got, want)
+	}
+	queue(maxSessionCalls)
+	if got := queue(50); got != 50 {
+		t.Errorf("beside two stalled sessions, a session queued %d of 50 replies", got)
+	}
+	node.queuedReplyBytes.Store(int64(node.memory.SessionReplies))
+	if got := queue(2); got != 1 {
+		t.Errorf("on a full node, a session queued %d replies, want 1", got)
 	}
 }
 

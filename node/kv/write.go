@@ -5,6 +5,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
@@ -303,7 +305,10 @@ func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) 
 func (s *Service) dispatchWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
-	if err := s.reserveForStoredItem(ctx, w.key); err != nil {
+	if err := s.reserveForStoredItem(ctx, w.key, w.bucket.Group); err != nil {
+		if w.mayHaveApplied {
+			err = asOutcomeUnknown(err)
+		}
 		done(nil, err)
 		return
 	}
@@ -318,6 +323,15 @@ func (s *Service) dispatchWrite(
 		}
 		s.finishPut(ctx, w, res, err, done)
 	})
+}
+
+// asOutcomeUnknown converts the rejection of a write that an earlier attempt may have applied.
+func asOutcomeUnknown(err error) error {
+	f := rpcerr.From(err)
+	return &rpcerr.Fault{
+		Code: codes.Unavailable, Reason: pb.Reason_REASON_OUTCOME_UNKNOWN, Metadata: f.Metadata,
+		Message: "the write may have been applied, and its retry failed: " + f.Message,
+	}
 }
 
 // putRequest returns the coordinator request for w.

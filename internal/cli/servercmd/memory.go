@@ -10,17 +10,23 @@ import (
 )
 
 // applyMemoryLimit fits the Go runtime into the process's memory limit, if it has one, and logs the
-// budget that the node derives from that limit. It keeps a soft limit that GOMEMLIMIT has set. The
-// caller must call restore when the node has stopped.
-func applyMemoryLimit(c config.Config, limit sysmem.Limit, hasGOMEMLIMIT bool, log *slog.Logger) (restore func()) {
+// budget that the node derives from that limit. It keeps a soft limit that GOMEMLIMIT has set, and
+// lowers the budget to fit it. nodeLimit is the value for node.Options.MemoryLimit. The caller must
+// call restore when the node has stopped.
+func applyMemoryLimit(
+	c config.Config, limit sysmem.Limit, hasGOMEMLIMIT bool, log *slog.Logger,
+) (nodeLimit config.Bytes, restore func()) {
 	if limit.Bytes == 0 {
-		return func() {}
+		return 0, func() {}
 	}
 	budget := c.MemoryBudget(config.Bytes(limit.Bytes))
 	previous := debug.SetMemoryLimit(-1) // a negative argument only reads
 	goLimit := "off"
 	if !hasGOMEMLIMIT {
-		debug.SetMemoryLimit(int64(budget.GoLimit))
+		// A soft limit that full caches reach would make the garbage collector run continuously.
+		debug.SetMemoryLimit(int64(max(budget.GoLimit, c.HeapTarget()+c.HeapTarget()/4)))
+	} else if soft := config.Bytes(previous); soft < budget.GoLimit {
+		budget, limit.Source = c.MemoryBudget(max(soft+soft/4, 1)), "GOMEMLIMIT" // GoLimit is 4/5 of Limit
 	}
 	if soft := debug.SetMemoryLimit(-1); soft < math.MaxInt64 {
 		goLimit = wholeMiB(config.Bytes(soft))
@@ -34,7 +40,11 @@ func applyMemoryLimit(c config.Config, limit sysmem.Limit, hasGOMEMLIMIT bool, l
 			"limit", wholeMiB(budget.Limit), "caches_and_memtables", wholeMiB(c.HeapTarget()),
 			"shortfall", wholeMiB(budget.Shortfall))
 	}
-	return func() { debug.SetMemoryLimit(previous) }
+	if c.MaxInFlightBytes != config.Default().MaxInFlightBytes && budget.LargeRequests < c.MaxInFlightBytes {
+		log.Warn("the memory limit lowers --max-in-flight-bytes for large requests; raise the limit or lower "+
+			"the cache sizes", "configured", c.MaxInFlightBytes.String(), "effective", budget.LargeRequests.String())
+	}
+	return budget.Limit, func() { debug.SetMemoryLimit(previous) }
 }
 
 // wholeMiB formats a size, rounded up to a multiple of 1 MiB.

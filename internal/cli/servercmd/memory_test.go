@@ -23,11 +23,11 @@ func TestApplyMemoryLimit(t *testing.T) {
 		{"no limit", 0, false, initial, nil},
 		{"limit", 1000 << 20, false, 800 << 20, []string{"limit=1000MiB source=cgroup go_limit=800MiB budget.large"}},
 		{"GOMEMLIMIT", 1000 << 20, true, initial, []string{"go_limit=3000MiB"}},
-		{"caches too large", 250 << 20, false, 200 << 20,
-			[]string{"go_limit=200MiB", "caches_and_memtables=216MiB shortfall=144MiB"}},
+		{"caches too large", 250 << 20, false, 270 << 20,
+			[]string{"go_limit=270MiB", "caches_and_memtables=216MiB shortfall=144MiB"}},
 	} {
 		var out strings.Builder
-		restore := applyMemoryLimit(config.Default(), sysmem.Limit{Bytes: c.limit, Source: "cgroup"},
+		_, restore := applyMemoryLimit(config.Default(), sysmem.Limit{Bytes: c.limit, Source: "cgroup"},
 			c.hasGOMEMLIMIT, slog.New(slog.NewTextHandler(&out, nil)))
 		if got := debug.SetMemoryLimit(-1); got != c.wantSoftLimit {
 			t.Errorf("%s: the soft limit is %d, want %d", c.name, got, c.wantSoftLimit)
@@ -43,5 +43,17 @@ func TestApplyMemoryLimit(t *testing.T) {
 		if !ok {
 			t.Errorf("%s: got log %q, want lines with %q", c.name, out.String(), c.wantLog)
 		}
+	}
+}
+
+func TestBudgetFollowsGOMEMLIMITAndWarnsOfLoweredSetting(t *testing.T) {
+	defer debug.SetMemoryLimit(debug.SetMemoryLimit(800 << 20))
+	c := config.Default()
+	c.MaxInFlightBytes = 512 << 20
+	var out strings.Builder
+	limit, restore := applyMemoryLimit(c, sysmem.Limit{Bytes: 8 << 30}, true, slog.New(slog.NewTextHandler(&out, nil)))
+	restore()
+	if limit != 1000<<20 || !strings.Contains(out.String(), "configured=512MiB effective=144MiB") {
+		t.Errorf("got a limit of %s and log %q", limit, out.String())
 	}
 }

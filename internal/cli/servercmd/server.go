@@ -69,8 +69,8 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if err != nil {
 		return startError(c, log, err)
 	}
-	memory := sysmem.Read().Cgroup
-	defer applyMemoryLimit(c, memory, os.Getenv("GOMEMLIMIT") != "", log)()
+	memoryLimit, restoreSoftLimit := applyMemoryLimit(c, sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
+	defer restoreSoftLimit()
 	var background sync.WaitGroup
 	defer background.Wait()
 	if !heap.ConfiguredByEnv() {
@@ -84,7 +84,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	systemd := newSystemdNotifier(env, log)
 	defer systemd.close()
 	for {
-		wiped, err := runNode(ctx, env, c, config.Bytes(memory.Bytes), log, systemd, hangup)
+		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
 		if !wiped || err != nil {
 			return err
 		}

@@ -83,6 +83,13 @@ func (s *Reservation) TryGrow(pool *MemoryPool, bytes int64) bool {
 	return true
 }
 
+// Bytes returns the size of the reservation.
+func (s *Reservation) Bytes() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.bytes
+}
+
 // Waiting reports whether a Grow call is currently waiting for the pool.
 func (s *Reservation) Waiting() bool {
 	s.mu.Lock()

@@ -112,6 +112,9 @@ type KVClient interface {
 	// reads (`OwnRequest`). Each call behaves like its unary form, with these differences:
 	//   - Replies are batched into frames and arrive in completion order, not in request order.
 	//   - A failed call reports its error in its own reply, and the stream stays open.
+	//   - On a node with a memory limit, a frame above 1 MiB waits for memory and delays later frames.
+	//     If it gets none, the server completes the calls in flight and ends the stream with
+	//     OVERLOADED. Use unary calls for large values.
 	//   - Each call carries its own timeout. Calls cannot be canceled; a client that stops waiting
 	//     should ignore the reply.
 	//   - When the client closes its side of the stream, the server completes the calls in flight and
@@ -357,6 +360,9 @@ type KVServer interface {
 	// reads (`OwnRequest`). Each call behaves like its unary form, with these differences:
 	//   - Replies are batched into frames and arrive in completion order, not in request order.
 	//   - A failed call reports its error in its own reply, and the stream stays open.
+	//   - On a node with a memory limit, a frame above 1 MiB waits for memory and delays later frames.
+	//     If it gets none, the server completes the calls in flight and ends the stream with
+	//     OVERLOADED. Use unary calls for large values.
 	//   - Each call carries its own timeout. Calls cannot be canceled; a client that stops waiting
 	//     should ignore the reply.
 	//   - When the client closes its side of the stream, the server completes the calls in flight and
