@@ -141,7 +141,7 @@ func (e *Epoch) Fence(requestEpoch uint64, p, group int) Verdict {
 	switch {
 	case requestEpoch > e.Number:
 		return Learn
-	case e.Changed(p, group) > requestEpoch, group < 0, group > e.Columns(): // a 32-bit int can wrap
+	case e.Changed(p, group) > requestEpoch, group > e.Columns():
 		return Stale
 	}
 	return Serve

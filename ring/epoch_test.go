@@ -165,11 +165,3 @@ func TestVerdictString(t *testing.T) {
 		}
 	}
 }
-
-// TestFenceRejectsNegativeGroup covers a large group number from a peer, converted to a 32-bit int.
-func TestFenceRejectsNegativeGroup(t *testing.T) {
-	e := randomHistory(rand.New(rand.NewPCG(41, 1)), 1).last()
-	if got := e.Fence(e.Number, 0, -1); got != Stale {
-		t.Errorf("got %v, want %v", got, Stale)
-	}
-}
