@@ -103,8 +103,7 @@ func flagsHelp(cmd *cobra.Command, terminal bool) string {
 	})
 	text := "Flags:\n" + described.FlagUsagesWrapped(maxHelpWidth)
 	if others.HasFlags() {
-		text += wrapText("More flags: " + flagNames(others) + " (for details, run " + cmd.CommandPath() +
-			" --help | less)")
+		text += wrapText("More flags: " + flagNames(others) + " (details: " + cmd.CommandPath() + " --help | less)")
 	}
 	return text
 }

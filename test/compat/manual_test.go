@@ -34,14 +34,16 @@ func manual(t *testing.T, binary string) map[string][]string {
 	all := make(map[string][]string)
 	for _, page := range pages {
 		stem := strings.TrimSuffix(page, ".1")
-		if slices.ContainsFunc(pages, func(other string) bool { return strings.HasPrefix(other, stem+"-") }) {
+		name := strings.ReplaceAll(strings.TrimPrefix(filepath.Base(stem), "starling-"), "-", " ")
+		// A longer page name may also belong to a sibling, such as revoke-token next to revoke.
+		if slices.ContainsFunc(pages, func(other string) bool { return strings.HasPrefix(other, stem+"-") }) &&
+			strings.Contains(command(t, binary, "", strings.Fields(name+" --help")...).stdout, name+" [command]") {
 			continue
 		}
 		text, err := os.ReadFile(page)
 		if err != nil {
 			t.Fatal(err)
 		}
-		name := strings.ReplaceAll(strings.TrimPrefix(filepath.Base(stem), "starling-"), "-", " ")
 		all[name] = nil
 		for _, found := range option.FindAllStringSubmatch(string(text), -1) {
 			all[name] = append(all[name], strings.TrimSpace(found[2]+" "+found[1]))

@@ -164,7 +164,7 @@ var unplayed = []string{
 	"backup list", "backup now", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user password",
-	"user revoke", "user token", "watch",
+	"user revoke", "user revoke-token", "user token", "watch",
 }
 
 // stage is the cluster that the script is played on.
