@@ -38,8 +38,10 @@ type ActivityInterval struct {
 	// Nodes is the number of nodes that have data for the interval. If it is zero, the remaining
 	// fields are unknown.
 	Nodes int
+	// Partial is true if a node has data for only part of the interval.
+	Partial bool
 	// RequestRate is the number of client requests per second, excluding watches. FailureRate is
-	// the number per second that were rejected or failed.
+	// the number per second that were rejected or failed, excluding unmet write conditions.
 	RequestRate, FailureRate float64
 	// P50 and P99 are latency percentiles, estimated from the merged histograms of the nodes. They
 	// are zero if there were no requests.
@@ -71,9 +73,11 @@ type NodeResources struct {
 	// CertificateExpires is zero if the node has no certificate.
 	CertificateExpires time.Time
 	// LastFullRepairAge is the time since the least recently repaired of the node's partitions was
-	// fully repaired. It is nil if the node owns no partitions, or if one has never been fully
-	// repaired.
+	// fully repaired. It ignores partitions that have never been fully repaired, and is nil if there
+	// are no others.
 	LastFullRepairAge *time.Duration
+	// UnrepairedPartitions is the number of the node's partitions that have never been fully repaired.
+	UnrepairedPartitions int
 }
 
 // NodeEvent is a change in the state of a node, such as a start or a failure.
@@ -108,7 +112,7 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 func activityIntervalFromProto(i *pb.ActivityInterval) ActivityInterval {
 	return ActivityInterval{
 		End: time.UnixMilli(i.EndMs), Nodes: int(i.Nodes), RequestRate: i.RequestRate, FailureRate: i.FailureRate,
-		P50: fromMicros(i.P50Us), P99: fromMicros(i.P99Us),
+		P50: fromMicros(i.P50Us), P99: fromMicros(i.P99Us), Partial: i.Partial,
 		CPUCores: i.CpuCores, MemoryBytes: i.MemoryBytes, DiskBytes: i.DiskBytes,
 	}
 }
@@ -116,7 +120,7 @@ func activityIntervalFromProto(i *pb.ActivityInterval) ActivityInterval {
 func nodeResourcesFromProto(r *pb.NodeResources) NodeResources {
 	out := NodeResources{
 		Name: r.Name, CPUCores: r.CpuCores, MemoryBytes: r.MemoryBytes, MemoryLimitBytes: r.MemoryLimitBytes,
-		DiskFreeBytes: r.DiskFreeBytes, DiskFull: r.DiskFull,
+		DiskFreeBytes: r.DiskFreeBytes, DiskFull: r.DiskFull, UnrepairedPartitions: int(r.UnrepairedPartitions),
 	}
 	copy(out.ID[:], r.Id)
 	if r.CertificateExpiresMs != 0 {

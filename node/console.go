@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -28,6 +29,10 @@ type Inside struct {
 	Rights bool
 	// Hosts lists the known host names of this machine.
 	Hosts []string
+	// History returns the node's activity during the last hour, oldest first.
+	//
+	// Deprecated: Call Cluster.GetActivity on Conn instead.
+	History func() []telemetry.Moment
 	// Cluster and Node are the names of the cluster and of the node.
 	Cluster, Node string
 }
@@ -52,7 +57,8 @@ func (n *Node) newConsole() http.Handler {
 			}
 			return caller.Name
 		},
-		Rights: n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
+		History: n.activity.Moments,
+		Rights:  n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
 	})
 }
 

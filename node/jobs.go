@@ -30,6 +30,8 @@ func (n *Node) jobs() []job {
 			}
 		},
 		n.becomeReady,
+		// A node without a console also takes samples, because other nodes' consoles chart them.
+		func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) },
 		func(ctx context.Context) {
 			select {
 			case <-ctx.Done():
@@ -66,9 +68,6 @@ func (n *Node) jobs() []job {
 	}
 	if n.traceExporter != nil {
 		jobs = append(jobs, n.traceExporter.Run)
-	}
-	if n.opts.Console != nil { // even with --console off, because other nodes' consoles chart the samples
-		jobs = append(jobs, func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) })
 	}
 	return jobs
 }

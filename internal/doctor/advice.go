@@ -10,7 +10,7 @@ import (
 // downNodeAdvice returns the advice for a member that is down.
 func downNodeAdvice(name string) string {
 	return "restart the node (if it fails to start, run starling doctor node on its machine); " +
-		"if the node's data is lost, run starling cluster replace " + name
+		"if the node's data is lost, run starling cluster replace " + quoteArgs(name)
 }
 
 // adviceByReason maps the reasons why a node is not ready, or fails to start, to advice. adviceFor
@@ -85,13 +85,13 @@ func StartupFinding(dir string, err error) Finding {
 	}
 	if errors.Is(err, os.ErrPermission) {
 		return Finding{
-			"start", StateFail, err.Error(),
-			"change the owner of " + dir + " and of the certificates to the user that runs the node",
+			Check: "start", State: StateFail, Message: err.Error(),
+			Help: "change the owner of " + dir + " and of the certificates to the user that runs the node",
 		}
 	}
 	help := adviceFor(err.Error())
 	if help == defaultAdvice {
 		help = "" // the error already includes advice
 	}
-	return Finding{"start", StateFail, err.Error(), help}
+	return Finding{Check: "start", State: StateFail, Message: err.Error(), Help: help}
 }

@@ -68,24 +68,29 @@ func checkBackups(s *clusterState) (findings []Finding) {
 		})
 	}
 	findings = checkRestorable(s.archive.Check)
-	var problems []string
+	var problems []Finding
 	for _, n := range s.archive.Nodes {
 		if n.Problem != "" {
-			problems = append(problems, "node "+n.Name+" has a backup problem: "+n.Problem)
+			problems = append(problems, Finding{
+				Message: "node " + n.Name + " has a backup problem: " + n.Problem, Nodes: []string{n.Name},
+			})
 		}
 	}
 	if s.archive.Loss > MaxBackupLag && len(problems) == 0 {
-		problems = append(problems, "the last "+humanize.Duration(s.archive.Loss)+" of changes have not been archived")
+		problems = append(problems, Finding{
+			Message: "the last " + humanize.Duration(s.archive.Loss) + " of changes have not been archived",
+		})
 	}
 	for _, w := range s.archive.Wishes {
 		if !w.Met() {
-			problems = append(problems, "bucket "+w.Bucket+" does not meet its recovery objective (RPO or RTO)")
+			problems = append(problems, Finding{
+				Message: "bucket " + w.Bucket + " does not meet its recovery objective (RPO or RTO)",
+			})
 		}
 	}
 	for _, problem := range problems {
-		findings = append(findings, Finding{
-			State: StateFail, Message: problem, Help: "for details, run starling backup status",
-		})
+		problem.State, problem.Help = StateFail, "for details, run starling backup status"
+		findings = append(findings, problem)
 	}
 	switch d := s.archive.LastDrill; {
 	case d == nil:

@@ -9,7 +9,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
-	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // bootstrapFindings returns the findings for a cluster that has not been bootstrapped: the reason
@@ -18,15 +17,17 @@ func bootstrapFindings(s *clusterState) (findings []Finding) {
 	for _, n := range s.status.Nodes {
 		if n.Reason != "" {
 			findings = append(findings, Finding{
-				"cluster", StateFail, "the cluster is not bootstrapped yet; " + n.Name + " reports: " + n.Reason,
-				adviceFor(n.Reason),
+				Check: "cluster", State: StateFail,
+				Message: "the cluster is not bootstrapped yet; " + n.Name + " reports: " + n.Reason,
+				Help:    adviceFor(n.Reason),
+				Nodes:   []string{n.Name},
 			})
 		}
 	}
 	if len(findings) == 0 {
 		findings = []Finding{{
-			"cluster", StateFail, "the cluster is not bootstrapped yet",
-			"run starling health --http-addr HOST:7403 for each node to see why that node is waiting",
+			Check: "cluster", State: StateFail, Message: "the cluster is not bootstrapped yet",
+			Help: "run starling health --http-addr HOST:7403 for each node to see why that node is waiting",
 		}}
 	}
 	return findings
@@ -42,7 +43,9 @@ func checkNodes(s *clusterState) (findings []Finding) {
 		case !n.Member && n.Liveness == client.Alive:
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " is running but is not a member of the cluster",
-				Help: "to add the node, run starling cluster join " + n.Name + ", then run starling cluster plan",
+				Help: "to add the node, run starling cluster join " + quoteArgs(n.Name) +
+					", then run starling cluster plan",
+				Nodes: []string{n.Name},
 			})
 		case !n.Member:
 		case n.Liveness == client.Dead:
@@ -52,27 +55,32 @@ func checkNodes(s *clusterState) (findings []Finding) {
 			}
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + state + "; other nodes are storing hints for it",
-				Help: downNodeAdvice(n.Name),
+				Help:  downNodeAdvice(n.Name),
+				Nodes: []string{n.Name},
 			})
 		case n.Liveness == client.Left:
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " has stopped; other nodes are storing hints for it",
-				Help: downNodeAdvice(n.Name),
+				Help:  downNodeAdvice(n.Name),
+				Nodes: []string{n.Name},
 			})
 		case n.Liveness != client.Alive:
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " is " + humanize.NodeState(n),
-				Help: "check that the node is running and that other nodes can reach its gossip and peer ports",
+				Help:  "check that the node is running and that other nodes can reach its gossip and peer ports",
+				Nodes: []string{n.Name},
 			})
 		case !n.Ready || n.Reason != "":
 			findings = append(findings, Finding{
 				State: StateFail, Message: n.Name + " is " + humanize.NodeState(n), Help: adviceFor(n.Reason),
+				Nodes: []string{n.Name},
 			})
 		case n.Troubles == nil && n.Lag == nil: // the oldest releases report only their lag
 			findings = append(findings, Finding{
 				State:   StateWarn,
 				Message: n.Name + " is alive but did not respond, so its data, load and settings were not checked",
 				Help:    "check the node's log, and that other nodes can reach its peer port",
+				Nodes:   []string{n.Name},
 			})
 		}
 	}
@@ -99,6 +107,7 @@ func checkLoad(s *clusterState) (findings []Finding) {
 				State: StateFail, Message: n.Name + " is overloaded and is rejecting requests (load shedding)",
 				Help: "if the node's CPU or disk is saturated, add nodes; otherwise, " +
 					"increase the node's --max-in-flight",
+				Nodes: []string{n.Name},
 			})
 		}
 		if t.Stalls > 0 {
@@ -107,6 +116,7 @@ func checkLoad(s *clusterState) (findings []Finding) {
 					n.Name, humanize.Plural(int(t.Stalls), "process stall", "process stalls")),
 				Help: "check whether the node's machine is being paused (for example, " +
 					"for VM snapshots) or is swapping because it is low on memory",
+				Nodes: []string{n.Name},
 			})
 		}
 	}
@@ -121,12 +131,14 @@ func checkGossip(s *clusterState) (findings []Finding) {
 				State: StateWarn, Message: "nodes of another cluster are trying to gossip with " + n.Name,
 				Help: "give all nodes of a cluster the same --cluster name, " +
 					"and list only nodes of that cluster in --join",
+				Nodes: []string{n.Name},
 			})
 		}
 		if t.RejectedNodes > 0 {
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " has rejected a node that it discovered through gossip",
-				Help: "see the log of " + n.Name + " to find out which node was rejected and why",
+				Help:  "see the log of " + n.Name + " to find out which node was rejected and why",
+				Nodes: []string{n.Name},
 			})
 		}
 	}
@@ -143,15 +155,18 @@ func checkVersions(s *clusterState) (findings []Finding) {
 	if len(nodesByVersion) < 2 {
 		return nil
 	}
-	var parts []string
+	var parts, nodes []string
 	for version, names := range nodesByVersion {
 		slices.Sort(names)
+		nodes = append(nodes, names...)
 		parts = append(parts, version+": "+strings.Join(names, ", "))
 	}
 	slices.Sort(parts)
+	slices.Sort(nodes)
 	return append(findings, Finding{
 		State: StateWarn, Message: "nodes run different Starling versions (" + strings.Join(parts, "; ") + ")",
-		Help: "finish the rolling upgrade by restarting the remaining nodes with the new version, one at a time",
+		Help:  "finish the rolling upgrade by restarting the remaining nodes with the new version, one at a time",
+		Nodes: nodes,
 	})
 }
 
@@ -174,7 +189,7 @@ func checkReplicas(s *clusterState) (findings []Finding) {
 			findings = append(findings, Finding{
 				State:   StateWarn,
 				Message: "bucket " + b.Name + " has a replication factor of 1, so a single disk failure loses data",
-				Help: "run starling cluster replicas " + shellquote.Positional(b.Name, "3") +
+				Help: "run starling cluster replicas " + quoteArgs(b.Name, "3") +
 					", then run starling cluster plan",
 			})
 		}
@@ -214,7 +229,9 @@ func checkRing(s *clusterState) (findings []Finding) {
 			findings = append(findings, Finding{
 				State:   StateWarn,
 				Message: m.Name + " has left the cluster but has not confirmed that it handed off all of its data",
-				Help:    "restart the node or, if it has failed permanently, run starling cluster skip " + m.Name,
+				Help: "restart the node or, if it has failed permanently, run starling cluster skip " +
+					quoteArgs(m.Name),
+				Nodes: []string{m.Name},
 			})
 		}
 	}
@@ -245,6 +262,7 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 					humanize.Plural(n.MissingRanges, "token range", "token ranges"),
 				Help: "do not stop another node until streaming finishes; " +
 					"for its progress, run starling cluster status",
+				Nodes: []string{n.Name},
 			})
 		}
 	}
@@ -261,6 +279,7 @@ func checkReplicaSync(s *clusterState) (findings []Finding) {
 					n.Name, humanize.Duration(n.OldestHint)),
 				Help: "run starling hints to find the nodes that store the hints, " +
 					"and check the logs of those nodes for hinted handoff errors",
+				Nodes: []string{n.Name},
 			})
 		}
 		if n.Lag == nil {
@@ -274,7 +293,8 @@ func checkReplicaSync(s *clusterState) (findings []Finding) {
 			findings = append(findings, Finding{
 				State: state, Message: n.Name + ": " + f.String(),
 				Help: "for details on each partition, run starling status --partitions --addr " +
-					shellquote.Word(n.ClientAddr),
+					quoteArgs(n.ClientAddr),
+				Nodes: []string{n.Name},
 			})
 		}
 	}

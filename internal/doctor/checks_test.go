@@ -158,6 +158,11 @@ func TestDiagnose(t *testing.T) {
 		if f.Check != test.check || f.State != test.state {
 			t.Errorf("%s: the first finding is %+v", test.says, f)
 		}
+		for _, n := range s.status.Nodes {
+			if strings.HasPrefix(f.Message, n.Name+" is ") && f.Check != "ring" && !slices.Contains(f.Nodes, n.Name) {
+				t.Errorf("%+v does not list node %s", f, n.Name)
+			}
+		}
 		rest := f.Message + " " + f.Help
 		for word := range strings.FieldsSeq(test.says) {
 			_, after, found := strings.Cut(rest, word)

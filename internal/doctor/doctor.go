@@ -14,6 +14,8 @@ type Finding struct {
 	Check, State string
 	// Message describes the result. Help optionally suggests a fix, usually with a command to run.
 	Message, Help string
+	// Nodes lists the names of all nodes that the finding concerns, even if Message omits some.
+	Nodes []string
 }
 
 // States of a finding. These values appear in JSON and raw output, and are CSS classes of the

@@ -68,13 +68,14 @@ func securitySettingFindings(s *client.Status) (findings []Finding) {
 		if len(nodesByValue) < 2 {
 			continue
 		}
-		var parts []string
+		var parts, nodes []string
 		for _, value := range slices.Sorted(maps.Keys(nodesByValue)) {
 			parts = append(parts, value+": "+joinNames(nodesByValue[value]))
+			nodes = append(nodes, nodesByValue[value]...)
 		}
 		findings = append(findings, Finding{
 			State: StateWarn, Message: "nodes differ in " + setting.name + " (" + strings.Join(parts, "; ") + ")",
-			Help: setting.help,
+			Help: setting.help, Nodes: nodes,
 		})
 	}
 	return findings
@@ -105,6 +106,7 @@ func checkCertificates(s *clusterState) []Finding {
 			State:   StateWarn,
 			Message: "the certificates of " + joinNames(unchecked) + " were not checked (older release or no response)",
 			Help:    "if the cluster uses TLS, run starling cert show on each of those nodes",
+			Nodes:   unchecked,
 		})
 	}
 	return findings
@@ -123,6 +125,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 			nodesByCAExpiry[c.CAExpires.Unix()] = append(nodesByCAExpiry[c.CAExpires.Unix()], n.Name)
 		}
 		f := expiryFinding("the certificate of "+n.Name, c.CertificateExpires, s.Time)
+		f.Nodes = []string{n.Name}
 		switch {
 		case !c.CertificateExpires.Before(c.CAExpires): // only a new CA can extend the certificate
 		case !c.CertificateRenews.IsZero() && s.Time.Sub(c.CertificateRenews) > renewalGrace:
@@ -130,7 +133,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 			f.Help = "see the log of " + n.Name + " for the reason; renewal needs a running node that has ca.key"
 			findings = append(findings, f)
 		case c.CertificateExpires.Sub(s.Time) < expiryWarning:
-			f.Help = "run starling cert node " + n.Name + " or use your own CA, " +
+			f.Help = "run starling cert node " + quoteArgs(n.Name) + " or use your own CA, " +
 				"and copy the new certificate and key to the node's --certs directory"
 			findings = append(findings, f)
 		}
@@ -138,6 +141,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 	for _, expires := range slices.Sorted(maps.Keys(nodesByCAExpiry)) {
 		f := expiryFinding("the CA certificate of "+joinNames(nodesByCAExpiry[expires]), time.Unix(expires, 0), s.Time)
 		f.Help = "rotate the CA, as described in docs/operate/security.md#rotate-the-ca"
+		f.Nodes = nodesByCAExpiry[expires]
 		findings = append(findings, f)
 	}
 	return findings

@@ -72,6 +72,7 @@ func TestMergeUsesHistograms(t *testing.T) {
 	}})
 	m.Add(&pb.ReadActivityReply{Intervals: []*pb.ActivityTotals{
 		{Index: 2, ObservedMs: 5000, LatencyCounts: slow[:], Failures: 5, CpuUs: proto.Uint64(5e6), DiskBytes: 2},
+		{Index: 1, ObservedMs: 20_000, LatencyCounts: make([]uint64, len(busy)), EarlyRejections: 40},
 		// The remaining intervals are malformed.
 		{Index: 3, ObservedMs: 1, LatencyCounts: slow[:]},
 		{Index: 0, LatencyCounts: slow[:]},
@@ -80,10 +81,10 @@ func TestMergeUsesHistograms(t *testing.T) {
 	end := noon.Add(-sampleInterval).UnixMilli()
 	want := &pb.GetActivityResponse{StepMs: 10_000, Intervals: []*pb.ActivityInterval{
 		{EndMs: end - 20_000},
-		{EndMs: end - 10_000, Nodes: 1},
+		{EndMs: end - 10_000, Nodes: 2, RequestRate: 2, FailureRate: 2},
 		{
-			EndMs: end, Nodes: 2, RequestRate: 100.5, FailureRate: 1, P50Us: 1502, P99Us: 1994,
-			CpuCores: proto.Float64(1.5), DiskBytes: 3,
+			EndMs: end, Nodes: 2, RequestRate: 100, FailureRate: .5, P50Us: 1502, P99Us: 1994,
+			CpuCores: proto.Float64(1), DiskBytes: 3, Partial: true,
 		},
 	}}
 	if got := m.Response(); !proto.Equal(got, want) {
@@ -101,6 +102,11 @@ func TestHistoryIsBounded(t *testing.T) {
 	totals := r.Totals(mustWindow(t, noon.Add(settleTime), maxRange))
 	if len(r.samples) != maxSamples || len(totals) != 72 || totals[71].GetDiskBytes() != uint64(2*maxSamples+6) {
 		t.Fatalf("%d samples in %d intervals", len(r.samples), len(totals))
+	}
+	moments := r.Moments()
+	if last := moments[len(moments)-1]; len(moments) != 360 || !last.End.Equal(noon) || last.Requests != .1 ||
+		last.DiskBytes != moments[0].DiskBytes+359 {
+		t.Errorf("%d moments, from %+v to %+v", len(moments), moments[0], last)
 	}
 	for _, interval := range totals {
 		if interval.GetLatencyCounts()[0] != 120 || interval.GetObservedMs() != 1_200_000 {
@@ -150,12 +156,13 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 		for _, interval := range intervals {
 			rates = append(rates, interval.GetRequestRate())
 		}
-		if !slices.Equal(rates, []float64{0, 10, 8, 8, 8}) || intervals[0].GetNodes() != 0 ||
+		if !slices.Equal(rates, []float64{0, 8, 8, 8, 8}) || !intervals[1].GetPartial() ||
+			intervals[2].GetPartial() || intervals[0].GetNodes() != 0 ||
 			intervals[4].GetDiskBytes() != 4711 {
 			t.Errorf("intervals: %v", intervals)
 		}
 		want := []string{
-			"n1 started, version 1.2", "n1 not fully available: 9 MiB free", "n1 fully available",
+			"n1 started, version 1.2", "n1 degraded: 9 MiB free", "n1 recovered",
 			"n1 loaded a new certificate, valid until 2026-03-14",
 		}
 		if got := messages(r.Events("")); !slices.Equal(got, want) {
@@ -175,6 +182,16 @@ func TestPeerEvents(t *testing.T) {
 	want := []string{"n2 marked dead by n1", "n2 reachable again from n1", "n2 shut down"}
 	if got := messages(r.Events("n2")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestPeerEventsDoNotEvictOwnEvents(t *testing.T) {
+	r := NewRecorder("n1", "test", func() time.Time { return noon })
+	for range 2 * maxEvents {
+		r.RecordPeerState("n2", membership.Dead)
+	}
+	if own, peer := len(r.Events("n1")), len(r.Events("n2")); own != 1 || peer != maxEvents {
+		t.Errorf("got %d own events and %d peer events", own, peer)
 	}
 }
 

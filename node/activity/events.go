@@ -1,6 +1,7 @@
 package activity
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -9,7 +10,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Bounds on the events of a node and of a response.
+// Bounds on the events in each buffer and in a response.
 const (
 	maxEvents       = 100
 	maxMessageBytes = 400
@@ -20,9 +21,11 @@ const (
 func (r *Recorder) Events(node string) []*pb.NodeEvent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(r.events), func(e *pb.NodeEvent) bool {
+	events := slices.DeleteFunc(slices.Concat(r.events, r.peerEvents), func(e *pb.NodeEvent) bool {
 		return node != "" && e.GetNode() != node
 	})
+	slices.SortStableFunc(events, func(a, b *pb.NodeEvent) int { return cmp.Compare(a.GetTimeMs(), b.GetTimeMs()) })
+	return events
 }
 
 // RecordPeerState records that a peer died, left or came back. It ignores suspicion, which is
@@ -46,9 +49,9 @@ func (r *Recorder) RecordPeerState(peer string, state membership.State) {
 func (r *Recorder) recordStateChange(before, after State) {
 	switch {
 	case before.Problem == "" && after.Problem != "":
-		r.recordEvent(r.node, "not fully available: "+after.Problem, true)
+		r.recordEvent(r.node, "degraded: "+after.Problem, true)
 	case before.Problem != "" && after.Problem == "":
-		r.recordEvent(r.node, "fully available", false)
+		r.recordEvent(r.node, "recovered", false)
 	}
 	if !after.CertificateExpires.Equal(before.CertificateExpires) {
 		r.recordEvent(r.node,
@@ -64,8 +67,12 @@ func (r *Recorder) recordEvent(node, message string, warning bool) {
 	e := &pb.NodeEvent{TimeMs: r.now().UnixMilli(), Node: node, Message: message, Warning: warning}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.events) == maxEvents {
-		r.events = slices.Delete(r.events, 0, 1)
+	buffer := &r.events
+	if node != r.node {
+		buffer = &r.peerEvents
 	}
-	r.events = append(r.events, e)
+	if len(*buffer) == maxEvents {
+		*buffer = slices.Delete(*buffer, 0, 1)
+	}
+	*buffer = append(*buffer, e)
 }

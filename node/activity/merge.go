@@ -10,19 +10,23 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+// maxUnobservedMs is how much of an interval a node may miss, because of scheduling delays, before
+// the interval counts as partial.
+const maxUnobservedMs = 1000
+
 // Merger combines the replies of several nodes. It sums their latency histograms before it computes
 // percentiles, because percentiles cannot be averaged. It is not safe for concurrent use.
 type Merger struct {
 	intervals []*pb.ActivityInterval
 	latencies []telemetry.LatencyHistogram // one per interval
-	stepMs    int64
+	window    Window
 	nodes     []*pb.NodeResources
 	events    []*pb.NodeEvent
 }
 
 // NewMerger returns a Merger for replies that cover w.
 func NewMerger(w Window) *Merger {
-	m := &Merger{stepMs: w.stepMs, latencies: make([]telemetry.LatencyHistogram, w.numIntervals())}
+	m := &Merger{window: w, latencies: make([]telemetry.LatencyHistogram, w.numIntervals())}
 	for i := range int64(w.numIntervals()) {
 		m.intervals = append(m.intervals, &pb.ActivityInterval{EndMs: min(w.startMs+(i+1)*w.stepMs, w.endMs)})
 	}
@@ -42,9 +46,14 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		}
 		latency := (*telemetry.LatencyHistogram)(t.GetLatencyCounts())
 		m.latencies[t.GetIndex()].Add(latency)
-		sum, seconds := m.intervals[t.GetIndex()], float64(t.GetObservedMs())/1e3
-		sum.RequestRate += float64(latency.Count()) / seconds
-		sum.FailureRate += float64(t.GetFailures()) / seconds
+		sum := m.intervals[t.GetIndex()]
+		lengthMs := sum.GetEndMs() - m.window.startMs - int64(t.GetIndex())*m.window.stepMs
+		sum.Partial = sum.Partial || lengthMs-t.GetObservedMs() > maxUnobservedMs
+		// Rates are not extrapolated to the time that the node missed, when other nodes may have
+		// served its clients. After a stall, a sample is longer than its interval.
+		seconds := float64(max(t.GetObservedMs(), lengthMs)) / 1e3
+		sum.RequestRate += float64(latency.Count()+t.GetEarlyRejections()) / seconds
+		sum.FailureRate += float64(t.GetFailures()+t.GetEarlyRejections()) / seconds
 		sum.DiskBytes += t.GetDiskBytes()
 		var cpu *float64
 		if t.CpuUs != nil {
@@ -82,5 +91,5 @@ func (m *Merger) Response() *pb.GetActivityResponse {
 		interval.P99Us = uint64(m.latencies[i].Quantile(.99).Microseconds())
 	}
 	slices.SortFunc(m.nodes, func(a, b *pb.NodeResources) int { return cmp.Compare(a.GetName(), b.GetName()) })
-	return &pb.GetActivityResponse{StepMs: m.stepMs, Intervals: m.intervals, Nodes: m.nodes, Events: m.events}
+	return &pb.GetActivityResponse{StepMs: m.window.stepMs, Intervals: m.intervals, Nodes: m.nodes, Events: m.events}
 }

@@ -32,6 +32,8 @@ type sample struct {
 	requests  telemetry.RequestTotals
 	process   processUsage
 	diskBytes uint64
+	// earlyRejections counts the requests that were shed before admission.
+	earlyRejections uint64
 }
 
 // add sums the counters of two samples, and keeps the higher value of each gauge.
@@ -39,6 +41,7 @@ func (s *sample) add(other *sample) {
 	s.observed += other.observed
 	s.requests.Latency.Add(&other.requests.Latency)
 	s.requests.Failures += other.requests.Failures
+	s.earlyRejections += other.earlyRejections
 	s.process.cpu += other.process.cpu
 	s.process.hasCPU = other.process.hasCPU
 	s.process.residentBytes = max(s.process.residentBytes, other.process.residentBytes)
@@ -66,7 +69,8 @@ type Recorder struct {
 	mu      sync.Mutex
 	samples []sample // a ring buffer of up to maxSamples elements
 	latest  int      // the index of the latest sample
-	events  []*pb.NodeEvent
+	// The events of peers have their own buffer, so that they cannot evict those of this node.
+	events, peerEvents []*pb.NodeEvent
 }
 
 // NewRecorder returns a recorder whose only event is the start of the named node.
@@ -95,6 +99,7 @@ func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source S
 			endMs: r.now().Round(sampleInterval).UnixMilli(), observed: ended.Sub(began),
 			requests: newRequests.Since(requests), process: newProcess, diskBytes: newState.DiskBytes,
 		}
+		s.earlyRejections = s.requests.EarlyRejections()
 		s.process.cpu -= process.cpu
 		s.process = s.process.nodeShare()
 		r.recordSample(s)
@@ -132,11 +137,29 @@ func (r *Recorder) Totals(w Window) (out []*pb.ActivityTotals) {
 		t := &pb.ActivityTotals{
 			Index: uint32(i), ObservedMs: s.observed.Milliseconds(), LatencyCounts: s.requests.Latency[:],
 			Failures: s.requests.Failures, MemoryBytes: unsetIfZero(s.process.residentBytes), DiskBytes: s.diskBytes,
+			EarlyRejections: s.earlyRejections,
 		}
 		if s.process.hasCPU {
 			t.CpuUs = proto.Uint64(uint64(s.process.cpu.Microseconds()))
 		}
 		out = append(out, t)
+	}
+	return out
+}
+
+// Moments returns the samples of the last hour, oldest first.
+func (r *Recorder) Moments() (out []telemetry.Moment) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for age := min(len(r.samples), int(time.Hour/sampleInterval)) - 1; age >= 0; age-- {
+		s := &r.samples[(r.latest-age+maxSamples)%maxSamples]
+		latency, seconds := &s.requests.Latency, s.observed.Seconds()
+		out = append(out, telemetry.Moment{
+			End: time.UnixMilli(s.endMs), DiskBytes: s.diskBytes,
+			Requests: float64(latency.Count()+s.earlyRejections) / seconds,
+			Failed:   float64(s.requests.Failures+s.earlyRejections) / seconds,
+			Typical:  latency.Quantile(.5), Slow: latency.Quantile(.99),
+		})
 	}
 	return out
 }

@@ -111,7 +111,8 @@ func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityR
 // localLoad returns this node's history and resource usage, without events.
 func (s *activityHandler) localLoad(w activity.Window) *pb.ReadActivityReply {
 	self, space, r := s.view.Self(), s.store.Space(), s.recorder.ProcessResources()
-	r.Id, r.Name, r.DiskFull, r.LastFullRepairAgeMs = self[:], s.view.Name(self), space.Full, s.lastFullRepairAgeMs()
+	r.Id, r.Name, r.DiskFull = self[:], s.view.Name(self), space.Full
+	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.lastFullRepair()
 	if space.Free > 0 || space.Full {
 		r.DiskFreeBytes = &space.Free
 	}
@@ -121,17 +122,18 @@ func (s *activityHandler) localLoad(w activity.Window) *pb.ReadActivityReply {
 	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r}
 }
 
-// lastFullRepairAgeMs returns the highest repair lag of this node's partitions. It returns nil if a
-// partition has no low watermark, because the lag of that partition counts from the node's start.
-func (s *activityHandler) lastFullRepairAgeMs() *int64 {
-	lags := s.statusHandler.partitionLags(nil)
-	if len(lags) == 0 || slices.ContainsFunc(lags, func(l *pb.PartitionLag) bool {
+// lastFullRepair returns the highest repair lag of this node's partitions, or nil if none has a low
+// watermark. It only counts the partitions without one, because their lag does not date a repair.
+func (s *activityHandler) lastFullRepair() (ageMs *int64, unrepaired uint32) {
+	for _, l := range s.statusHandler.partitionLags(nil) { // highest lag first
 		p := antientropy.GroupPartition{Group: int(l.GetColumn()), Partition: int(l.GetPartition())}
-		return s.watermarks.Get(p).LowWatermark == 0
-	}) {
-		return nil
+		if s.watermarks.Get(p).LowWatermark == 0 {
+			unrepaired++
+		} else if ageMs == nil {
+			ageMs = new(l.GetAgeMs())
+		}
 	}
-	return new(lags[0].GetAgeMs())
+	return ageMs, unrepaired
 }
 
 // ActivityState implements activity.Source.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
-	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/console"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -50,9 +49,9 @@ type realConsole struct {
 
 func newRealConsole(t *testing.T, repairInterval time.Duration) realConsole {
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: 3, Console: func(node.Inside) http.Handler { return http.NotFoundHandler() },
-		Configure: func(i int, cfg *config.Config) {
-			cfg.Console, cfg.RepairInterval, cfg.DiskReserve = i == 0, repairInterval, 64<<20
+		Nodes: 3, // the nodes have no console of their own
+		Configure: func(_ int, cfg *config.Config) {
+			cfg.RepairInterval, cfg.DiskReserve = repairInterval, 64<<20
 		},
 	})
 	return realConsole{c, t, client.Through(c.Conn(0))}
@@ -112,7 +111,7 @@ func TestActivityOfRealNodes(t *testing.T) {
 	c.waitForText("/?range=24h", "first repair pending on 3 nodes", "! ago", "each point covers 20m", "!No data from")
 	c.waitForText("/nodes/n3", "<figure", " cores", "n3</a> started", "!n1</a> started")
 	c.waitForText("/nodes", "1 node is unhealthy", "alive: rejecting writes", "<small>full</small>")
-	c.waitForText("/events", "not fully available: rejecting writes")
+	c.waitForText("/events", "degraded: rejecting writes")
 	if _, err := c.n1.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
 		t.Errorf("the activity of an unknown node: %v", err)
 	}
@@ -133,7 +132,7 @@ func TestActivityOfRealNodes(t *testing.T) {
 
 func TestLastFullRepairOfRealNodes(t *testing.T) {
 	long.Test(t)
-	newRealConsole(t, time.Second).waitForText("/", "s ago", "of the least recently repaired partition", "!not yet")
+	newRealConsole(t, time.Second).waitForText("/", "s ago", "oldest across all partitions", "!not yet")
 }
 
 // renamed is a cluster whose nodes are named n1, n2 and so on, and are listed in lexical order. Node
@@ -184,7 +183,27 @@ func TestNodesAreSortedByName(t *testing.T) {
 
 func TestOlderReleaseIsMissing(t *testing.T) {
 	wantText(t, renamedConsole(t), "/nodes/n2", "No data from n2 (no response, or an older release)",
-		"none in the last 3s", "! ago", "!0.00 cores", "!no TLS")
+		"repair lag 3s", "The list may be incomplete: no data from n2",
+		"! ago", "!0.00 cores", "!no TLS")
+}
+
+// silent is a cluster in which node n2 does not report its activity.
+type silent struct{ renamed }
+
+func (silent) Activity(context.Context, client.ActivityScope, ...client.CallOption) (*client.Activity, error) {
+	return &client.Activity{Missing: []string{"n2"}}, nil
+}
+
+func TestMissingEventsAreUnknown(t *testing.T) {
+	c := silent{renamed{invented(t, 12, 16)}}
+	o := c.Console()
+	o.Cluster = c
+	wantText(t, console.New(o), "/nodes/n2", "The list may be incomplete", "!no recent events")
+}
+
+func TestPlaceholdersHaveNoCopyButton(t *testing.T) {
+	wantText(t, renamedConsole(t), "/ring", "<code>starling ring KEY</code></span>",
+		"<code>starling cluster status</code><button")
 }
 
 func TestEventsStayText(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // changesPage is the data of the Changes page, which shows the rebalance in progress or the plan
@@ -198,7 +199,7 @@ func (c *console) loadTaskPage(r *http.Request) (pageLayout, string, error) {
 	if err != nil {
 		return f, "", err
 	}
-	f.Title, f.Commands = "Task "+t.ID, []string{"starling task show " + shellQuote([]byte(t.ID))}
+	f.Title, f.Commands = "Task "+t.ID, []string{"starling task show " + shellquote.Positional(t.ID)}
 	body := taskPage{
 		taskRow: newTaskRow(t, c.Now()), MayCancel: t.State == client.TaskRunning && c.acceptsChangesFrom(r),
 		Error: t.Error, LeftOut: t.PartsLeftOut,

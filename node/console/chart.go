@@ -26,7 +26,7 @@ const (
 type chart struct {
 	Title          string
 	XTicks, YTicks []axisTick
-	// Incomplete is an SVG path that covers the intervals for which only some nodes have data.
+	// Incomplete is an SVG path that covers the intervals for which some data is missing.
 	Incomplete string
 	Lines      []chartLine
 	Rows       []chartRow
@@ -99,6 +99,10 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 		}
 		return float64(d)
 	}
+	diskLabel := "data size"
+	if len(a.Nodes)+len(a.Missing) > 1 {
+		diskLabel = "all replicas"
+	}
 	p := plot{a, tick}
 	charts := []chart{
 		p.chart("Requests per second", rateUnit,
@@ -112,7 +116,7 @@ func newCharts(a *client.Activity, tick time.Duration) []chart {
 		p.chart("Memory", bytesUnit,
 			series{"first", "resident", func(i interval) float64 { return valueOrNaN(i.MemoryBytes) }}),
 		p.chart("Data on disk", bytesUnit,
-			series{"first", "all replicas", func(i interval) float64 { return float64(i.DiskBytes) }}),
+			series{"first", diskLabel, func(i interval) float64 { return float64(i.DiskBytes) }}),
 	}
 	if latest := a.Intervals[len(a.Intervals)-1]; latest.Nodes > 0 && latest.RequestRate == 0 {
 		for i := range charts[1].Lines { // the latency is undefined, but no node is missing
@@ -223,7 +227,7 @@ func (p plot) incompletePath() string {
 	var path strings.Builder
 	from, _ := p.bounds()
 	for _, i := range p.Intervals {
-		if i.Nodes > 0 && i.Nodes < len(p.Nodes) {
+		if i.Partial || i.Nodes > 0 && i.Nodes < len(p.Nodes) {
 			left, right := chartWidth*p.x(from), chartWidth*p.x(i.End)
 			fmt.Fprintf(&path, "M%.0f 0H%.0fV%dH%.0fz", left, right, chartHeight, left)
 		}

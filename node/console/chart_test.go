@@ -37,6 +37,11 @@ func TestChartsLeaveGapsForUnknownValues(t *testing.T) {
 	if requests.Incomplete != "M0 0H225V200H0z" || requests.Rows[1].Values[0] != noData {
 		t.Errorf("the shaded area is %q, and the rows are %v", requests.Incomplete, requests.Rows)
 	}
+	a.Nodes, a.Intervals[3].Partial = a.Nodes[:1], true
+	if disk := newCharts(a, time.Minute)[4]; disk.Incomplete != "M675 0H900V200H675z" ||
+		disk.Lines[0].Name != "data size" {
+		t.Errorf("the disk chart of one node is %+v", disk)
+	}
 	a.Intervals = a.Intervals[1:2]
 	if charts := newCharts(a, time.Minute); charts != nil {
 		t.Errorf("a report without samples has the charts %v", charts)

@@ -37,10 +37,12 @@ func TestArguments(t *testing.T) {
 		"cart:42":                           {"default", client.NewKey("cart:42", "")},
 		"'two words' --bucket b --sort a/b": {"b", client.NewKey("two words", "a/b")},
 		`'it'\''s'`:                         {"default", client.NewKey("it's", "")},
-		`'$(reboot)' --sort '-x'`:           {"default", client.NewKey("$(reboot)", "-x")},
-		"\"$(printf '\\000\\377')\"":        {"default", client.NewKey("\x00\xff", "")},
+		`'$(reboot)' --sort -x`:             {"default", client.NewKey("$(reboot)", "-x")},
+		"--bucket b -- --addr=x":            {"b", client.NewKey("--addr=x", "")},
+		`$'a\x0a'`:                          {"default", client.NewKey("a\n", "")},
+		"KEY --sort SORT":                   {"default", client.NewKey("\x00\xff", "a\x00")},
 	} {
-		if got := itemCLIArgs(of.bucket, of.key); got != want {
+		if got := itemCommand("get", of.bucket, of.key, nil); got != "starling get "+want {
 			t.Errorf("%s, want %s", got, want)
 		}
 	}

@@ -77,10 +77,10 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 		body.Asked = true
 		key, err := parseKey(body.Key, body.Sort, body.Form)
 		if err == nil {
-			f.Commands = []string{"starling get " + itemCLIArgs(body.Bucket, key) + " --explain", "starling query " +
-				itemCLIArgs(
-					body.Bucket, client.Key{Partition: key.Partition},
-				)}
+			f.Commands = []string{
+				itemCommand("get", body.Bucket, key, nil, "--explain"),
+				itemCommand("query", body.Bucket, client.Key{Partition: key.Partition}, nil),
+			}
 			err = c.readItem(r, &body, key)
 		}
 		if isUnauthenticated(err) {
@@ -160,7 +160,7 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		body.Versions = append(body.Versions, view)
 	}
 	if body.Siblings {
-		body.Resolve = "starling put " + itemCLIArgs(body.Bucket, key) + " VALUE --context " + result.Context.String()
+		body.Resolve = itemCommand("put", body.Bucket, key, []string{"VALUE"}, "--context", result.Context.String())
 	}
 	if result.Explain != nil {
 		body.Trace = newTraceView(result.Explain)
@@ -260,41 +260,4 @@ func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	http.Error(w, "This version of the item no longer exists. Reload the item's page.", http.StatusNotFound)
-}
-
-// itemCLIArgs returns the command-line arguments that identify an item.
-func itemCLIArgs(bucket string, key client.Key) string {
-	out := shellQuote(key.Partition)
-	if bucket != "default" {
-		out += " --bucket " + shellQuote([]byte(bucket))
-	}
-	if len(key.Sort) > 0 {
-		out += " --sort " + shellQuote(key.Sort)
-	}
-	return out
-}
-
-// shellQuote quotes word for use as a single shell argument.
-func shellQuote(word []byte) string {
-	plain := func(r rune) bool {
-		return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' ||
-			strings.ContainsRune("_-./:@%+,", r)
-	}
-	switch text := string(word); {
-	case !isPrintableKey(word):
-		return "\"$(printf '" + octalEscape(word) + "')\""
-	case text != "" && strings.TrimFunc(text, plain) == "" && text[0] != '-':
-		return text
-	default:
-		return "'" + strings.ReplaceAll(text, "'", `'\''`) + "'"
-	}
-}
-
-// octalEscape encodes every byte as an octal escape for printf(1).
-func octalEscape(word []byte) string {
-	var out strings.Builder
-	for _, b := range word {
-		fmt.Fprintf(&out, `\%03o`, b)
-	}
-	return out.String()
 }

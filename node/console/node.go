@@ -5,11 +5,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
 )
 
 // nodePage is the data of a node's detail page.
@@ -59,7 +59,10 @@ func (c *console) loadNodePage(r *http.Request) (pageLayout, string, error) {
 	body := nodePage{
 		nodeRow: newNodeRow(n, a.resources[n.ID], c.Now()), Member: n.Member, Address: nodeAddresses(n),
 		Load:   newLoadSection("Load", a, span, s),
-		Events: eventList{Events: nodeEvents(a.Events[:min(len(a.Events), maxListedEvents)])},
+		Events: eventList{Events: nodeEvents(a.Events[:min(len(a.Events), maxListedEvents)]), Problem: a.Problem},
+	}
+	if len(a.Missing) > 0 {
+		body.Events.Problem = "no data from " + body.Load.Missing
 	}
 	found, _ := c.findings(r.Context(), s) // the overview reports a failure of the health checks
 	body.Failing, _ = groupFindings(nodeFindings(n, found))
@@ -82,7 +85,9 @@ func (c *console) loadNodePage(r *http.Request) (pageLayout, string, error) {
 	}
 	return pageLayout{
 		Title: "Node " + n.Name, MenuPath: "/nodes", Status: s, Body: body,
-		Commands: []string{"starling status --partitions --addr " + shellQuote([]byte(n.ClientAddr)), "starling hints"},
+		Commands: []string{
+			"starling status --partitions --addr " + shellquote.Word(n.ClientAddr), "starling hints",
+		},
 	}, "node", nil
 }
 
@@ -93,13 +98,12 @@ func nodeAddresses(n *client.NodeStatus) []labeledValue {
 	}, func(v labeledValue) bool { return v.Value == "" })
 }
 
-// nodeFindings returns the findings that mention a node. If none of them concerns replica data, it
+// nodeFindings returns the findings that concern a node. If none of them concerns replica data, it
 // adds the node's own warnings about repair lag.
 func nodeFindings(n *client.NodeStatus, all []doctor.Finding) (found []doctor.Finding) {
 	const dataCheck = "data"
-	isSeparator := func(r rune) bool { return strings.ContainsRune(" ,;:()'", r) }
 	for _, f := range all {
-		if f.State != classOK && slices.Contains(strings.FieldsFunc(f.Message, isSeparator), n.Name) {
+		if f.State != classOK && slices.Contains(f.Nodes, n.Name) {
 			found = append(found, f)
 		}
 	}

@@ -101,6 +101,9 @@ func repairBadge(n *client.NodeStatus, r *client.NodeResources) badge {
 	switch {
 	case n.Lag != nil && n.Lag.Rebuilding > 0:
 		return badge{class, "rebuilding " + pluralize(n.Lag.Rebuilding, "partition", "partitions")}
+	case r != nil && r.LastFullRepairAge != nil && r.UnrepairedPartitions > 0:
+		return badge{class, formatAge(*r.LastFullRepairAge) + " ago, " +
+			pluralize(r.UnrepairedPartitions, "partition", "partitions") + " pending"}
 	case r != nil && r.LastFullRepairAge != nil:
 		return badge{class, formatAge(*r.LastFullRepairAge) + " ago"}
 	case !n.Member || n.Lag != nil && n.Lag.Worst == nil:
@@ -108,7 +111,7 @@ func repairBadge(n *client.NodeStatus, r *client.NodeResources) badge {
 	case r != nil:
 		return badge{unproven, "not yet"}
 	case n.Lag != nil:
-		return badge{unproven, "none in the last " + formatAge(n.Lag.Worst.Age)}
+		return badge{unproven, "repair lag " + formatAge(n.Lag.Worst.Age)}
 	}
 	return badge{classInactive, noData}
 }

@@ -204,6 +204,9 @@ func repairTile(s *client.Status, a activityReport) statTile {
 			unrepaired++
 		default:
 			repaired++
+			if r.UnrepairedPartitions > 0 {
+				unrepaired++
+			}
 			oldest = max(oldest, *r.LastFullRepairAge)
 		}
 	}
@@ -211,11 +214,14 @@ func repairTile(s *client.Status, a activityReport) statTile {
 	if severity > client.Green {
 		tile.Class = severityClasses[severity]
 	}
+	pending := "first repair pending on " + pluralize(unrepaired, "node", "nodes")
 	switch {
-	case unrepaired > 0:
-		tile.Value, tile.Note = "not yet", "first repair pending on "+pluralize(unrepaired, "node", "nodes")
+	case repaired > 0 && unrepaired > 0:
+		tile.Value, tile.Note = formatAge(oldest)+" ago", "oldest across repaired partitions; "+pending
 	case repaired > 0:
-		tile.Value, tile.Note = formatAge(oldest)+" ago", "of the least recently repaired partition"
+		tile.Value, tile.Note = formatAge(oldest)+" ago", "oldest across all partitions"
+	case unrepaired > 0:
+		tile.Value, tile.Note = "not yet", pending
 	default:
 		return tile
 	}

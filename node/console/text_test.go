@@ -2,11 +2,11 @@ package console
 
 import (
 	"cmp"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/doctor"
 )
 
 func TestCompareNames(t *testing.T) {
@@ -23,30 +23,6 @@ func TestCompareNames(t *testing.T) {
 	}
 }
 
-func TestSplitCommands(t *testing.T) {
-	for _, want := range []string{
-		"", "restart the node", "the starling to restart",
-		"restart the node (if it fails, run [starling doctor node] on its machine); run [starling cluster replace n5]",
-		"run [starling cluster join NAME]; if it lost its data, run [starling cluster replace NAME] instead",
-		"run [starling health --http-addr HOST:7403] for each node",
-		"run [starling cluster replicas on 3], then run [starling cluster plan].",
-		`run [starling cluster replicas 'a, b; to it'\''s' 3] again`,
-		"see [starling status --addr db1.example:7400,db2:7400]. It lists nodes.",
-		"([starling cluster replace n1])", "[starling backup --help]",
-	} {
-		var got strings.Builder
-		for _, p := range splitCommands(strings.NewReplacer("[", "", "]", "").Replace(want)) {
-			if p.IsCommand {
-				p.Text = "[" + p.Text + "]"
-			}
-			got.WriteString(p.Text)
-		}
-		if got.String() != want {
-			t.Errorf("got  %s\nwant %s", &got, want)
-		}
-	}
-}
-
 func TestRepairBadgeClaimsOnlyReportedRepairs(t *testing.T) {
 	lag := func(s client.Severity) *client.Lag {
 		return &client.Lag{Severity: s, Worst: &client.PartitionLag{Age: 5 * time.Minute}}
@@ -59,13 +35,38 @@ func TestRepairBadgeClaimsOnlyReportedRepairs(t *testing.T) {
 		{lag(client.Green), &client.NodeResources{LastFullRepairAge: new(time.Minute)}, badge{classOK, "1m ago"}},
 		{lag(client.Green), &client.NodeResources{}, badge{classInactive, "not yet"}},
 		{lag(client.Red), &client.NodeResources{}, badge{classCritical, "not yet"}},
-		{lag(client.Green), nil, badge{classInactive, "none in the last 5m"}}, // an older release
+		{lag(client.Green), nil, badge{classInactive, "repair lag 5m"}}, // an older release
 		{&client.Lag{Severity: client.Green}, &client.NodeResources{}, badge{classInactive, "no partitions"}},
 		{&client.Lag{Severity: client.Yellow, Rebuilding: 2}, nil, badge{classWarning, "rebuilding 2 partitions"}},
 		{nil, nil, badge{classInactive, noData}},
 	} {
 		if got := repairBadge(&client.NodeStatus{Member: true, Lag: c.lag}, c.resources); got != c.want {
 			t.Errorf("got %v, want %v", got, c.want)
+		}
+	}
+}
+
+func TestPendingPartitionDoesNotHideOldRepair(t *testing.T) {
+	s := &client.Status{Nodes: []client.NodeStatus{{Member: true}}}
+	r := client.NodeResources{LastFullRepairAge: new(72 * time.Hour), UnrepairedPartitions: 2}
+	age := formatAge(72*time.Hour) + " ago"
+	tile := repairTile(s, newActivityReport(&client.Activity{Nodes: []client.NodeResources{r}}, nil))
+	if tile.Value != age || tile.Note != "oldest across repaired partitions; first repair pending on 1 node" {
+		t.Errorf("the tile is %+v", tile)
+	}
+	if got := repairBadge(&s.Nodes[0], &r).Text; got != age+", 2 partitions pending" {
+		t.Errorf("the badge is %q", got)
+	}
+}
+
+func TestNodeFindingsIgnoreMessage(t *testing.T) {
+	all := []doctor.Finding{
+		{State: classWarning, Message: "bucket b has a replication factor of 1, so a failure loses data"},
+		{State: classWarning, Message: "a, b, c and 1 more", Nodes: []string{"a", "b", "c", "d"}},
+	}
+	for name, want := range map[string]int{"1": 0, "b": 1, "d": 1} {
+		if got := nodeFindings(&client.NodeStatus{Name: name}, all); len(got) != want {
+			t.Errorf("node %s has the findings %+v, want %d", name, got, want)
 		}
 	}
 }

@@ -50,27 +50,41 @@ func (h *LatencyHistogram) Quantile(q float64) time.Duration {
 // RequestTotals holds cumulative counts of client requests.
 type RequestTotals struct {
 	Latency LatencyHistogram
-	// Failures counts the requests that were rejected or failed.
+	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
+	// is not a failure.
 	Failures uint64
+	// shed counts load shedding, and overloaded counts the OVERLOADED results of all operations.
+	shed, overloaded uint64
 }
 
 // Since returns the requests between an earlier reading and t.
 func (t RequestTotals) Since(before RequestTotals) RequestTotals {
 	t.Failures -= before.Failures
+	t.shed -= before.shed
+	t.overloaded -= before.overloaded
 	for i, n := range before.Latency {
 		t.Latency[i] -= n
 	}
 	return t
 }
 
+// EarlyRejections estimates the number of requests that were shed before admission, and are
+// therefore in neither Latency nor Failures. Other shed requests have the result OVERLOADED.
+func (t RequestTotals) EarlyRejections() uint64 { return t.shed - min(t.shed, t.overloaded) }
+
 // RequestTotals returns the client requests since the node started. It omits digest requests, which
-// would count a client-coordinated read once per replica, and watches, which wait for changes and
-// therefore have no meaningful latency.
+// would count a client-coordinated read once per replica, and watches and long polls, which wait
+// for changes and therefore have no meaningful latency.
 func (m *Metrics) RequestTotals() (t RequestTotals) {
-	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest") && !hasLabel(d, "verb", "watch") }
+	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest", "watch", "wait_change") }
+	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.shed = uint64(d.GetCounter().GetValue()) })
 	forEachMetric(m.requests, func(d *dto.Metric) {
-		if counted(d) && !hasLabel(d, "result", "ok") {
-			t.Failures += uint64(d.GetCounter().GetValue())
+		n := uint64(d.GetCounter().GetValue())
+		if counted(d) && !hasLabel(d, "result", "ok", "PRECONDITION_FAILED") {
+			t.Failures += n
+		}
+		if hasLabel(d, "result", "OVERLOADED") {
+			t.overloaded += n
 		}
 	})
 	forEachMetric(m.latency, func(d *dto.Metric) {
@@ -87,9 +101,9 @@ func (m *Metrics) RequestTotals() (t RequestTotals) {
 	return t
 }
 
-func hasLabel(d *dto.Metric, name, value string) bool {
+func hasLabel(d *dto.Metric, name string, values ...string) bool {
 	return slices.ContainsFunc(d.GetLabel(), func(l *dto.LabelPair) bool {
-		return l.GetName() == name && l.GetValue() == value
+		return l.GetName() == name && slices.Contains(values, l.GetValue())
 	})
 }
 

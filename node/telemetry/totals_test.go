@@ -22,11 +22,16 @@ func TestRequestTotals(t *testing.T) {
 		m.RecordRequest("get", "quorum", "ok", 1500*time.Microsecond)
 		m.RecordRequest("digest", "quorum", "ok", time.Microsecond)
 		m.RecordRequest("watch", "default", "CANCELED", 20*time.Second)
+		m.RecordRequest("wait_change", "default", "ok", 20*time.Second)
+	}
+	for range 3 { // only one of these requests reaches RecordRequest
+		m.RecordShed()
 	}
 	m.RecordRequest("put", "quorum", "OVERLOADED", 150*time.Millisecond)
-	m.RecordRequest("scan", "one", "ok", time.Minute)
+	m.RecordRequest("touch", "one", "PRECONDITION_FAILED", time.Minute)
 	got := m.RequestTotals().Since(before)
-	if want := (RequestTotals{LatencyHistogram{3: 8, 9: 1, 16: 1}, 1}); got != want {
+	if want := (RequestTotals{LatencyHistogram{3: 8, 9: 1, 16: 1}, 1, 3, 1}); got != want ||
+		got.EarlyRejections() != 2 {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	for q, want := range map[float64]time.Duration{

@@ -128,7 +128,7 @@ var layers = []layer{
 	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
 	// The console is a client of its node. The binary passes it in through node.Options.
-	{"node/console", 11, []string{"internal/doctor", "client", "ring", "internal/humanize"}},
+	{"node/console", 11, []string{"internal/doctor", "client", "ring", "internal/humanize", "internal/shellquote"}},
 	{"examples", 10, []string{"client", "lease"}},
 
 	// The packages that all commands share must not depend on a command or on the server.

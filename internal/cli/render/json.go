@@ -62,7 +62,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.PlannedNode](): "name zone partitions_before=Before partitions_after=After " +
 		"share_before share_after new bytes",
 
-	reflect.TypeFor[doctor.Finding](): "check state what=Message help?",
+	reflect.TypeFor[doctor.Finding](): "check state what=Message help? nodes?",
 	reflect.TypeFor[KeyLocation](): "bucket partition_key? partition_key_base64? token " +
 		"partition epoch n preference",
 	reflect.TypeFor[client.Placement](): "id name zone liveness owner guardian",

@@ -162,7 +162,7 @@ func (x *GetActivityResponse) GetMissing() []string {
 }
 
 // ActivityInterval summarizes the activity of one or more nodes during an interval. It excludes
-// watches and the digest requests of client-coordinated reads.
+// watches, `WaitChange` calls and the digest requests of client-coordinated reads.
 type ActivityInterval struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The end of the interval, in Unix milliseconds.
@@ -171,7 +171,7 @@ type ActivityInterval struct {
 	Nodes uint32 `protobuf:"varint,2,opt,name=nodes,proto3" json:"nodes,omitempty"`
 	// Client requests per second.
 	RequestRate float64 `protobuf:"fixed64,3,opt,name=request_rate,json=requestRate,proto3" json:"request_rate,omitempty"`
-	// Client requests per second that were rejected or failed.
+	// Client requests per second that were rejected or failed, excluding unmet write conditions.
 	FailureRate float64 `protobuf:"fixed64,4,opt,name=failure_rate,json=failureRate,proto3" json:"failure_rate,omitempty"`
 	// The median request latency in microseconds, estimated from the merged histograms of the nodes.
 	// It is 0 if there were no requests.
@@ -183,7 +183,9 @@ type ActivityInterval struct {
 	// Resident memory, summed over the nodes. Unset if any of the nodes cannot measure it.
 	MemoryBytes *uint64 `protobuf:"varint,8,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
 	// The disk space used by the data, summed over the nodes.
-	DiskBytes     uint64 `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	DiskBytes uint64 `protobuf:"varint,9,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// True if a node has data for only part of the interval, for example because it started then.
+	Partial       bool `protobuf:"varint,10,opt,name=partial,proto3" json:"partial,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -281,6 +283,13 @@ func (x *ActivityInterval) GetDiskBytes() uint64 {
 	return 0
 }
 
+func (x *ActivityInterval) GetPartial() bool {
+	if x != nil {
+		return x.Partial
+	}
+	return false
+}
+
 // NodeResources describes a node's current resource usage, certificate and repair state. An
 // optional field is unset if the node cannot measure it.
 type NodeResources struct {
@@ -302,10 +311,13 @@ type NodeResources struct {
 	// When the node's certificate expires, in Unix milliseconds, or 0 if it has no certificate.
 	CertificateExpiresMs int64 `protobuf:"varint,8,opt,name=certificate_expires_ms,json=certificateExpiresMs,proto3" json:"certificate_expires_ms,omitempty"`
 	// The time since the least recently repaired of the node's partitions was fully repaired, in
-	// milliseconds. Unset if the node owns no partitions, or if one has never been fully repaired.
+	// milliseconds. It ignores partitions that have never been fully repaired, and is unset if there
+	// are no others.
 	LastFullRepairAgeMs *int64 `protobuf:"varint,9,opt,name=last_full_repair_age_ms,json=lastFullRepairAgeMs,proto3,oneof" json:"last_full_repair_age_ms,omitempty"`
-	unknownFields       protoimpl.UnknownFields
-	sizeCache           protoimpl.SizeCache
+	// The number of the node's partitions that have never been fully repaired.
+	UnrepairedPartitions uint32 `protobuf:"varint,10,opt,name=unrepaired_partitions,json=unrepairedPartitions,proto3" json:"unrepaired_partitions,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *NodeResources) Reset() {
@@ -397,6 +409,13 @@ func (x *NodeResources) GetCertificateExpiresMs() int64 {
 func (x *NodeResources) GetLastFullRepairAgeMs() int64 {
 	if x != nil && x.LastFullRepairAgeMs != nil {
 		return *x.LastFullRepairAgeMs
+	}
+	return 0
+}
+
+func (x *NodeResources) GetUnrepairedPartitions() uint32 {
+	if x != nil {
+		return x.UnrepairedPartitions
 	}
 	return 0
 }
@@ -619,9 +638,12 @@ type ActivityTotals struct {
 	// The highest sampled resident memory.
 	MemoryBytes *uint64 `protobuf:"varint,6,opt,name=memory_bytes,json=memoryBytes,proto3,oneof" json:"memory_bytes,omitempty"`
 	// The highest sampled size of the data on disk.
-	DiskBytes     uint64 `protobuf:"varint,7,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	DiskBytes uint64 `protobuf:"varint,7,opt,name=disk_bytes,json=diskBytes,proto3" json:"disk_bytes,omitempty"`
+	// The estimated number of requests that were shed before admission. They are not included in
+	// `latency_counts` or `failures`.
+	EarlyRejections uint64 `protobuf:"varint,8,opt,name=early_rejections,json=earlyRejections,proto3" json:"early_rejections,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ActivityTotals) Reset() {
@@ -703,6 +725,13 @@ func (x *ActivityTotals) GetDiskBytes() uint64 {
 	return 0
 }
 
+func (x *ActivityTotals) GetEarlyRejections() uint64 {
+	if x != nil {
+		return x.EarlyRejections
+	}
+	return 0
+}
+
 var File_starling_v1_activity_proto protoreflect.FileDescriptor
 
 const file_starling_v1_activity_proto_rawDesc = "" +
@@ -716,7 +745,7 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\tintervals\x18\x02 \x03(\v2\x1d.starling.v1.ActivityIntervalR\tintervals\x120\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x1a.starling.v1.NodeResourcesR\x05nodes\x12.\n" +
 	"\x06events\x18\x04 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x12\x18\n" +
-	"\amissing\x18\x05 \x03(\tR\amissing\"\xbb\x02\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\"\xd5\x02\n" +
 	"\x10ActivityInterval\x12\x15\n" +
 	"\x06end_ms\x18\x01 \x01(\x03R\x05endMs\x12\x14\n" +
 	"\x05nodes\x18\x02 \x01(\rR\x05nodes\x12!\n" +
@@ -727,10 +756,12 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\tcpu_cores\x18\a \x01(\x01H\x00R\bcpuCores\x88\x01\x01\x12&\n" +
 	"\fmemory_bytes\x18\b \x01(\x04H\x01R\vmemoryBytes\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\t \x01(\x04R\tdiskBytesB\f\n" +
+	"disk_bytes\x18\t \x01(\x04R\tdiskBytes\x12\x18\n" +
+	"\apartial\x18\n" +
+	" \x01(\bR\apartialB\f\n" +
 	"\n" +
 	"_cpu_coresB\x0f\n" +
-	"\r_memory_bytes\"\xd1\x03\n" +
+	"\r_memory_bytes\"\x86\x04\n" +
 	"\rNodeResources\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -740,7 +771,9 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\x0fdisk_free_bytes\x18\x06 \x01(\x04H\x03R\rdiskFreeBytes\x88\x01\x01\x12\x1b\n" +
 	"\tdisk_full\x18\a \x01(\bR\bdiskFull\x124\n" +
 	"\x16certificate_expires_ms\x18\b \x01(\x03R\x14certificateExpiresMs\x129\n" +
-	"\x17last_full_repair_age_ms\x18\t \x01(\x03H\x04R\x13lastFullRepairAgeMs\x88\x01\x01B\f\n" +
+	"\x17last_full_repair_age_ms\x18\t \x01(\x03H\x04R\x13lastFullRepairAgeMs\x88\x01\x01\x123\n" +
+	"\x15unrepaired_partitions\x18\n" +
+	" \x01(\rR\x14unrepairedPartitionsB\f\n" +
 	"\n" +
 	"_cpu_coresB\x0f\n" +
 	"\r_memory_bytesB\x15\n" +
@@ -759,7 +792,7 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\x11ReadActivityReply\x129\n" +
 	"\tintervals\x18\x01 \x03(\v2\x1b.starling.v1.ActivityTotalsR\tintervals\x128\n" +
 	"\tresources\x18\x02 \x01(\v2\x1a.starling.v1.NodeResourcesR\tresources\x12.\n" +
-	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\"\x89\x02\n" +
+	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\"\xb4\x02\n" +
 	"\x0eActivityTotals\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1f\n" +
 	"\vobserved_ms\x18\x02 \x01(\x03R\n" +
@@ -769,7 +802,8 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\x06cpu_us\x18\x05 \x01(\x04H\x00R\x05cpuUs\x88\x01\x01\x12&\n" +
 	"\fmemory_bytes\x18\x06 \x01(\x04H\x01R\vmemoryBytes\x88\x01\x01\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\a \x01(\x04R\tdiskBytesB\t\n" +
+	"disk_bytes\x18\a \x01(\x04R\tdiskBytes\x12)\n" +
+	"\x10early_rejections\x18\b \x01(\x04R\x0fearlyRejectionsB\t\n" +
 	"\a_cpu_usB\x0f\n" +
 	"\r_memory_bytesB\xa3\x01\n" +
 	"!io.github.starling_db.starling.v1B\rActivityProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"

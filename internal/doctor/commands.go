@@ -1,0 +1,73 @@
+package doctor
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/internal/shellquote"
+)
+
+// TextPart is a piece of advice: either prose or a shell command.
+type TextPart struct {
+	Text      string
+	IsCommand bool
+}
+
+var (
+	commandStart = regexp.MustCompile(`(?:^|[ (])(starling) [a-z]`)
+	// commandWord matches a space and one shell word, which may contain quotes and escapes.
+	commandWord = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\.|,[^ ]|[^ ,;()'"\\])+`)
+	// proseWords are the words with which a sentence continues after a command.
+	proseWords = strings.Fields("after again against and as at before because but first for from if in instead " +
+		"on once or so that then there to unless until when where which while with")
+)
+
+// SplitCommands separates the starling commands in advice from the surrounding prose. A command ends
+// at punctuation or at a prose word. The advice must be written by Starling, with all arguments
+// quoted by quoteArgs. Text that a user controls must not be offered as a command.
+func SplitCommands(advice string) (parts []TextPart) {
+	for advice != "" {
+		match := commandStart.FindStringSubmatchIndex(advice)
+		if match == nil {
+			return append(parts, TextPart{Text: advice})
+		}
+		start := match[2]
+		end := start + commandLength(advice[start:])
+		parts = append(parts, TextPart{Text: advice[:start]}, TextPart{advice[start:end], end > match[3]})
+		advice = advice[end:]
+	}
+	return parts
+}
+
+// commandLength returns the length of the command at the start of text.
+func commandLength(text string) int {
+	length := len("starling")
+	for {
+		word := strings.TrimPrefix(commandWord.FindString(text[length:]), " ")
+		trimmed := strings.TrimRight(word, ".:")
+		if trimmed == "" || slices.Contains(proseWords, trimmed) {
+			return length
+		}
+		if length += 1 + len(trimmed); trimmed != word {
+			return length
+		}
+	}
+}
+
+// quoteArgs is like shellquote.Positional, but also quotes the arguments that SplitCommands, or a
+// reader, would mistake for the end of the command.
+func quoteArgs(args ...string) string {
+	var words []string
+	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {
+		words = append(words, "--")
+	}
+	for _, arg := range args {
+		word := shellquote.Word(arg)
+		if slices.Contains(proseWords, word) || strings.TrimRight(word, ".:,") != word {
+			word = "'" + word + "'"
+		}
+		words = append(words, word)
+	}
+	return strings.Join(words, " ")
+}
