@@ -22,8 +22,8 @@ import (
 // New returns the kubernetes command.
 func New(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
-		Use:     "kubernetes",
-		Short:   "Commands that the Helm chart runs inside Kubernetes",
+		Use:   "kubernetes",
+		Short: "Commands that the Helm chart runs inside Kubernetes",
 		Long: `The Helm chart runs these commands in its pods to make upgrades and rollbacks safe. They use the
 pod's service account, so they do not work outside Kubernetes.`,
 		Example: `  starling kubernetes controller starling`,
