@@ -13,15 +13,30 @@ const (
 	// Linear keeps only the version with the highest ballot. It is the policy of linearizable
 	// buckets.
 	Linear
+	// AddWins stores versions as Siblings does, but readers see only the newest value, even beside a
+	// concurrent tombstone. It is the policy of merge buckets, which hold sets and maps.
+	AddWins
+	// Counter stores versions as Siblings does, and readers see their [CounterValue].
+	Counter
 )
 
-// String returns "siblings", "lww" or "linear".
+// UsesVersionVectors reports whether the policy stores all concurrent versions.
+func (p Policy) UsesVersionVectors() bool { return p != LastWriteWins && p != Linear }
+
+// HidesSiblings reports whether readers see one value in place of the stored siblings.
+func (p Policy) HidesSiblings() bool { return p == AddWins || p == Counter }
+
+// String returns "siblings", "lww", "linear", "merge" or "counter".
 func (p Policy) String() string {
 	switch p {
 	case LastWriteWins:
 		return "lww"
 	case Linear:
 		return "linear"
+	case AddWins:
+		return "merge"
+	case Counter:
+		return "counter"
 	}
 	return "siblings"
 }

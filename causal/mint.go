@@ -21,6 +21,8 @@ type Write struct {
 	// coordinator of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry
 	// whose request ID was evicted.
 	KeepFullHistory bool
+	// Counter is set for a write to a counter, which requires [WriteCounter] instead of Mint.
+	Counter *CounterWrite
 }
 
 // Mint creates a version from w with the dot (a, h). It returns s merged with that version, and the
@@ -44,7 +46,7 @@ type Write struct {
 // node accepts the version until its own clock is close to h.
 //
 // Under LastWriteWins, the history holds only request IDs that may still be retried (see
-// lwwHistory).
+// lwwHistory). Under AddWins, a put without a context replaces the values of s.
 //
 // A version must never replace itself. Its history therefore omits its own request ID, which is in
 // the context if the client read its unacknowledged write before retrying. The history also omits
@@ -54,6 +56,9 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 		Dot:       Dot{Actor: a, HLC: h},
 		RequestID: w.RequestID,
 		Tombstone: w.Tombstone,
+	}
+	if p == AddWins && !w.Tombstone && w.Context.IsZero() {
+		w.Context = s.addWinsContext(w.RequestID)
 	}
 	if p == LastWriteWins {
 		v.Past = lwwHistory(s, w.Context, h, v.RequestID)

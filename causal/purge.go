@@ -46,6 +46,18 @@ func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	return s, true
 }
 
+// Purge is like the function [Purge], but also supports counters. The version of a deleted counter
+// cancels increments in its siblings, so a counter is removed only as a whole.
+func (p Policy) Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
+	switch {
+	case p != Counter:
+		return Purge(s, gcThreshold, cutoff)
+	case isPurgeableCounter(s, cutoff):
+		return State{}.WithWatermarksFrom(s), true
+	}
+	return Purge(s, 0, cutoff) // no version has expired at time 0, so only histories are removed
+}
+
 func (v *Version) hasGarbage(gcThreshold, cutoff HLC) bool {
 	return v.gcTimestamp() <= cutoff &&
 		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())

@@ -33,12 +33,17 @@ func NewRequestID(ms int64, rand io.Reader) (RequestID, error) {
 	if _, err := io.ReadFull(rand, r[6:]); err != nil {
 		return RequestID{}, fmt.Errorf("causal: failed to generate request id: %w", err)
 	}
+	r[6] = r[6]&0x0f | 0x70
+	r[8] = r[8]&0x3f | 0x80
+	return r.WithMillis(ms), nil
+}
+
+// WithMillis returns r with another timestamp, in Unix milliseconds (clamped to 48 bits).
+func (r RequestID) WithMillis(ms int64) RequestID {
 	var t [8]byte
 	binary.BigEndian.PutUint64(t[:], uint64(min(max(ms, 0), maxHLCMillis)))
 	copy(r[:6], t[2:])
-	r[6] = r[6]&0x0f | 0x70
-	r[8] = r[8]&0x3f | 0x80
-	return r, nil
+	return r
 }
 
 // ParseRequestID parses the 16 bytes of a UUIDv7. It returns [ErrRequestID] for any other length,

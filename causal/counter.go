@@ -1,0 +1,248 @@
+package causal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"time"
+)
+
+// A counter is a state-based CRDT that is stored in the values of ordinary versions. Replicas merge
+// those versions as siblings, and a reader joins their values. Each write joins all values that its
+// coordinator holds and replaces their versions.
+//
+// Invariant: a version's value includes the value of every version that it replaces. The versions
+// therefore have no request ID, by which one attempt of a write would replace another. See
+// docs/internals/data-types.md.
+
+const (
+	// MaxCounterWriters limits the writers of a counter whose tallies have not been folded.
+	MaxCounterWriters = 4096
+	// CounterWriterLifetime is how far the timestamp of a writer's ID may lie after the timestamp of
+	// a request from that writer.
+	CounterWriterLifetime = 10 * time.Minute
+
+	// deletedCounterExpiry is the ExpiresAt of a deleted counter. Its version must be invisible at
+	// any time but keep its value, so it cannot be a tombstone.
+	deletedCounterExpiry HLC = 1
+)
+
+var (
+	// ErrTooManyWriters indicates that a write would exceed [MaxCounterWriters].
+	ErrTooManyWriters = fmt.Errorf("causal: the counter has too many recent writers (maximum %d)", MaxCounterWriters)
+	// ErrWriterClosed indicates that a counter accepts no more tallies from a writer.
+	ErrWriterClosed = errors.New("causal: the counter writer is closed")
+)
+
+// Tally is the running total of one writer's increments to one counter.
+type Tally struct {
+	// Writer identifies the writer. Its timestamp is the end of the writer's lifetime.
+	Writer RequestID
+	// Sequence orders the tallies of a writer, starting at 1. The highest one counts.
+	Sequence uint64
+	Total    int64
+}
+
+// CounterWrite is an increment, put or delete in a counter bucket.
+type CounterWrite struct {
+	Tally
+	// Reset cancels all increments that the coordinator holds or has read, before Tally is added.
+	Reset bool
+	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
+	ReadState State
+}
+
+// fold is the sum of the final tallies of all writers whose IDs have timestamps from firstMillis to
+// lastMillis. The zero value covers no writer. The sum is immutable, and may exceed 64 bits.
+type fold struct {
+	firstMillis, lastMillis int64
+	sum                     *big.Int
+}
+
+func (f fold) compare(o fold) int {
+	c := cmp.Or(cmp.Compare(f.lastMillis, o.lastMillis), cmp.Compare(f.firstMillis, o.firstMillis))
+	if c != 0 || f.lastMillis == 0 {
+		return c
+	}
+	return f.sum.Cmp(o.sum)
+}
+
+// tallySet is an immutable set of increments.
+type tallySet struct {
+	fold    fold
+	tallies []Tally // sorted by writer; all writers are later than the fold
+}
+
+// splitTallies splits sorted tallies into the writers with timestamps up to ms and the later ones.
+func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
+	i, _ := slices.BinarySearchFunc(tallies, ms+1, func(t Tally, ms int64) int {
+		return cmp.Compare(t.Writer.Millis(), ms)
+	})
+	return tallies[:i], tallies[i:]
+}
+
+// join returns the union of s and o: the later fold, and the latest tally of each remaining writer.
+func (s tallySet) join(o tallySet) tallySet {
+	if s.fold.compare(o.fold) < 0 {
+		s, o = o, s
+	}
+	a := s.tallies
+	_, b := splitTallies(o.tallies, s.fold.lastMillis)
+	joined := make([]Tally, 0, max(len(a), len(b))+1)
+	for len(a) > 0 && len(b) > 0 {
+		switch a[0].Writer.Compare(b[0].Writer) {
+		case -1:
+			joined, a = append(joined, a[0]), a[1:]
+		case 1:
+			joined, b = append(joined, b[0]), b[1:]
+		default:
+			joined, a, b = append(joined, laterTally(a[0], b[0])), a[1:], b[1:]
+		}
+	}
+	return tallySet{s.fold, append(append(joined, a...), b...)}
+}
+
+// laterTally chooses between two tallies of one writer. The total breaks ties, so that replicas
+// agree even if a faulty client reuses a sequence number.
+func laterTally(a, b Tally) Tally {
+	if cmp.Or(cmp.Compare(a.Sequence, b.Sequence), cmp.Compare(a.Total, b.Total)) < 0 {
+		return b
+	}
+	return a
+}
+
+// sequenceOf returns the sequence number of a writer's tally, or 0 if s has none.
+func (s tallySet) sequenceOf(writer RequestID) uint64 {
+	i, found := slices.BinarySearchFunc(s.tallies, writer, func(t Tally, w RequestID) int {
+		return t.Writer.Compare(w)
+	})
+	if !found {
+		return 0
+	}
+	return s.tallies[i].Sequence
+}
+
+func (s tallySet) sum() *big.Int {
+	var sum, total big.Int
+	if s.fold.sum != nil {
+		sum.Set(s.fold.sum)
+	}
+	for _, t := range s.tallies {
+		sum.Add(&sum, total.SetInt64(t.Total))
+	}
+	return &sum
+}
+
+// foldUpTo moves the writers with timestamps up to ms into the fold. s must have their final
+// tallies, so that every replica computes the same sum.
+func (s tallySet) foldUpTo(ms int64) tallySet {
+	ended, active := splitTallies(s.tallies, ms)
+	if len(ended) == 0 {
+		return s
+	}
+	return tallySet{tallies: active, fold: fold{
+		firstMillis: cmp.Or(s.fold.firstMillis, ended[0].Writer.Millis()),
+		lastMillis:  ended[len(ended)-1].Writer.Millis(),
+		sum:         tallySet{s.fold, ended}.sum(),
+	}}
+}
+
+// counterState is the decoded value of a counter. canceled is the subset of added that deletes and
+// puts have observed, so those writes never remove a concurrent increment.
+type counterState struct{ added, canceled tallySet }
+
+func (c counterState) join(o counterState) counterState {
+	c.added, c.canceled = c.added.join(o.added), c.canceled.join(o.canceled)
+	// After a deleted counter is purged, its next fold excludes the earlier writers. If the deleted
+	// state returns, for example from a backup, those writers must not be subtracted either.
+	first := c.added.fold.firstMillis
+	if c.canceled.fold.lastMillis < first {
+		c.canceled.fold = fold{}
+		_, c.canceled.tallies = splitTallies(c.canceled.tallies, first-1)
+	}
+	return c
+}
+
+func (c counterState) isDeleted() bool {
+	return c.added.fold.compare(c.canceled.fold) == 0 && slices.Equal(c.added.tallies, c.canceled.tallies)
+}
+
+// apply returns c with a tally that it does not have yet, and with the writers up to foldMillis folded.
+func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (counterState, error) {
+	if w.Writer.Millis() <= max(foldMillis, c.added.fold.lastMillis) {
+		return c, ErrWriterClosed
+	}
+	c.added = c.added.foldUpTo(foldMillis)
+	if len(c.added.tallies) >= MaxCounterWriters && c.added.sequenceOf(w.Writer) == 0 {
+		return c, ErrTooManyWriters
+	}
+	if w.Reset {
+		c.canceled = c.added
+	}
+	c.added = c.added.join(tallySet{tallies: []Tally{w.Tally}})
+	if isDelete {
+		c.canceled = c.added // the tally of a delete only serves to recognize its retries
+	}
+	return c, nil
+}
+
+// joinCounter returns the join of the values of all versions, including those of a deleted counter.
+func joinCounter(s State) (joined counterState, err error) {
+	for i := range s.Versions {
+		c, err := decodeCounter(s.Versions[i].Value)
+		if err != nil {
+			return counterState{}, err
+		}
+		if i > 0 {
+			c = joined.join(c)
+		}
+		joined = c
+	}
+	return joined, nil
+}
+
+// CounterValue returns the value of a counter. It fails with [ErrMalformed] if s is not a counter.
+func CounterValue(s State) (*big.Int, error) {
+	c, err := joinCounter(s)
+	if err != nil {
+		return nil, err
+	}
+	added := c.added.sum()
+	return added.Sub(added, c.canceled.sum()), nil
+}
+
+// WriteCounter applies w.Counter to s, and returns a version with the dot (a, h) that replaces all
+// versions of s. If s already includes the tally, repeated is true and the value is unchanged. The
+// new version is still needed, because the earlier attempt may not have reached a quorum.
+//
+// WriteCounter folds the writers up to cutoff, which must come from [PurgeBefore]. The requirements
+// of [Mint] for a and h apply, and h must not be later than RetryWindow after the writer's timestamp.
+func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repeated bool, err error) {
+	c, err := joinCounter(s)
+	if err != nil {
+		return Version{}, false, err
+	}
+	if repeated = c.added.sequenceOf(w.Counter.Writer) >= w.Counter.Sequence; !repeated {
+		if c, err = c.apply(w.Counter, w.Tombstone, cutoff.Millis()); err != nil {
+			return Version{}, false, err
+		}
+	}
+	v = Version{Dot: Dot{Actor: a, HLC: h}, Past: s.Context().compact(s, h), Value: encodeCounter(c)}
+	if c.isDeleted() {
+		v.ExpiresAt = deletedCounterExpiry
+	}
+	return v, repeated, nil
+}
+
+// isPurgeableCounter reports whether s is a deleted counter whose writes and writers all precede
+// cutoff. Until then, a writer could resend canceled increments as part of its running total.
+func isPurgeableCounter(s State, cutoff HLC) bool {
+	if len(s.Versions) == 0 || s.LiveAt(deletedCounterExpiry) || s.Versions[len(s.Versions)-1].Dot.HLC > cutoff {
+		return false
+	}
+	c, err := joinCounter(s)
+	_, active := splitTallies(c.added.tallies, cutoff.Millis())
+	return err == nil && len(active) == 0
+}

@@ -1,0 +1,92 @@
+package causal
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math/big"
+)
+
+// The value of a counter's version has this encoding. Numbers are minimal varints.
+//
+//	counter = format(1) added(set) canceled(set)
+//	set     = count tally* last [first length sum]
+//	tally   = writer(16) sequence total(zigzag)
+//
+// last, first and sum describe the fold, which is absent if last is 0. sum is decimal text.
+const (
+	formatCounter = 1
+	minTallySize  = requestIDSize + 2
+	// maxFoldSumBytes is enough for the sum of 2^128 tallies.
+	maxFoldSumBytes = 64
+)
+
+func encodeCounter(c counterState) []byte {
+	b := make([]byte, 0, 64+(minTallySize+2)*(len(c.added.tallies)+len(c.canceled.tallies)))
+	return appendTallySet(appendTallySet(append(b, formatCounter), c.added), c.canceled)
+}
+
+func appendTallySet(b []byte, s tallySet) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s.tallies)))
+	for _, t := range s.tallies {
+		b = binary.AppendVarint(binary.AppendUvarint(append(b, t.Writer[:]...), t.Sequence), t.Total)
+	}
+	if b = binary.AppendUvarint(b, uint64(s.fold.lastMillis)); s.fold.lastMillis == 0 {
+		return b
+	}
+	sum := s.fold.sum.String()
+	b = binary.AppendUvarint(b, uint64(s.fold.firstMillis))
+	return append(binary.AppendUvarint(b, uint64(len(sum))), sum...)
+}
+
+// CounterWriters returns the number of writers that count toward [MaxCounterWriters] in v, a
+// version of a counter. It decodes only the start of the value.
+func (v *Version) CounterWriters() int {
+	d := decoder{b: v.Value}
+	d.byte()
+	return d.listLen(minTallySize)
+}
+
+func decodeCounter(b []byte) (counterState, error) {
+	d := decoder{errLabel: "counter", b: b}
+	if format := d.byte(); format != formatCounter {
+		d.fail(fmt.Sprintf("unsupported format %d (expected %d)", format, formatCounter))
+	}
+	c := counterState{added: d.tallySet(), canceled: d.tallySet()}
+	if d.pos != len(b) {
+		d.fail("unexpected trailing bytes")
+	}
+	return c, d.err
+}
+
+func (d *decoder) tallySet() tallySet {
+	tallies := make([]Tally, d.listLen(minTallySize))
+	for i := range tallies {
+		t := &tallies[i]
+		t.Writer, t.Sequence = d.requestID(), d.uvarint()
+		zigzag := d.uvarint()
+		t.Total = int64(zigzag>>1) ^ -int64(zigzag&1)
+		if t.Sequence == 0 || i > 0 && t.Writer.Compare(tallies[i-1].Writer) <= 0 {
+			d.fail("tallies must be sorted and have sequence numbers")
+		}
+	}
+	f := d.fold()
+	if len(tallies) > 0 && tallies[0].Writer.Millis() <= f.lastMillis {
+		d.fail("a folded writer has a tally")
+	}
+	return tallySet{f, tallies}
+}
+
+func (d *decoder) fold() fold {
+	last := d.uvarint()
+	if last == 0 {
+		return fold{}
+	}
+	first, text := d.uvarint(), d.take(d.listLen(1))
+	if first > 0 && first <= last && last <= maxHLCMillis && len(text) <= maxFoldSumBytes {
+		if sum, ok := new(big.Int).SetString(string(text), 10); ok && sum.String() == string(text) {
+			return fold{int64(first), int64(last), sum}
+		}
+	}
+	d.fail("invalid fold")
+	return fold{}
+}

@@ -1,0 +1,171 @@
+package causal
+
+import (
+	"bytes"
+	"errors"
+	"maps"
+	"math"
+	"math/rand/v2"
+	"testing"
+)
+
+func writerAt(ms int64) RequestID { return RequestID{15: 1}.WithMillis(ms) }
+
+func incrementAt(ms, total int64) Write {
+	return Write{Counter: &CounterWrite{Tally: Tally{writerAt(ms), 1, total}}}
+}
+
+func counterDeleteAt(ms int64) Write {
+	w := incrementAt(ms, 0)
+	w.Tombstone, w.Counter.Reset = true, true
+	return w
+}
+
+// applyToCounter writes to s as actor a, folding the writers up to foldMillis.
+func applyToCounter(t testing.TB, s State, a Actor, w Write, foldMillis int64) State {
+	t.Helper()
+	v, _, err := WriteCounter(s, a, s.MaxHLC()+1, w, NewHLC(foldMillis, 0))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return State{Versions: []Version{v}}
+}
+
+func wantCount(t *testing.T, s State, want int64) {
+	t.Helper()
+	if got, err := CounterValue(s); err != nil || !got.IsInt64() || got.Int64() != want {
+		t.Fatalf("the counter is %v (%v), want %d", got, err, want)
+	}
+}
+
+// counterOracle is a replica that remembers every increment individually.
+type counterOracle struct {
+	state           State
+	added, canceled map[[2]int64]int64 // by writer and sequence number
+}
+
+func (r *counterOracle) merge(o *counterOracle) {
+	r.state = Merge(Counter, r.state, o.state)
+	maps.Copy(r.added, o.added)
+	maps.Copy(r.canceled, o.canceled)
+}
+
+// TestCounterAgainstOracle applies increments, delayed duplicates, puts, deletes, merges and folds to
+// three replicas in random order.
+func TestCounterAgainstOracle(t *testing.T) {
+	for seed := range uint64(100) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var replicas [3]counterOracle
+		for i := range replicas {
+			replicas[i] = counterOracle{added: map[[2]int64]int64{}, canceled: map[[2]int64]int64{}}
+		}
+		var folded int64 // all replicas have the final tallies of the writers up to this time
+		for range 200 {
+			at := rng.IntN(3)
+			r := &replicas[at]
+			switch p := rng.IntN(20); {
+			case p == 0:
+				for i := range 6 {
+					replicas[(i+1)%3].merge(&replicas[i%3])
+				}
+				folded += rng.Int64N(12)
+			case p < 6:
+				r.merge(&replicas[rng.IntN(3)])
+			default:
+				w := r.record(folded+1+rng.Int64N(12), 1+rng.Int64N(5))
+				r.state = applyToCounter(t, r.state, Actor(at+1), w, rng.Int64N(folded+1))
+			}
+			want := int64(0)
+			for increment, amount := range r.added {
+				want += amount - r.canceled[increment]
+			}
+			wantCount(t, r.state, want)
+		}
+	}
+}
+
+// record applies a writer's request to the oracle and returns it. Some writers put or delete.
+func (r *counterOracle) record(writer, sequence int64) Write {
+	w := incrementAt(writer, 0)
+	if w.Counter.Reset = writer%7 == 0; w.Counter.Reset {
+		sequence, w.Tombstone = 1, writer%2 == 0
+		if _, retry := r.added[[2]int64{writer, 1}]; !retry {
+			maps.Copy(r.canceled, r.added)
+		}
+	}
+	w.Counter.Sequence = uint64(sequence)
+	for i := range sequence {
+		amount := writer*writer*(i+1) - 100
+		if w.Tombstone {
+			amount = 0
+		}
+		r.added[[2]int64{writer, i + 1}] = amount
+		w.Counter.Total += amount
+	}
+	return w
+}
+
+func TestCounterExceeds64Bits(t *testing.T) {
+	var s State
+	for ms := range int64(3) {
+		s = applyToCounter(t, s, 1, incrementAt(ms+1, math.MaxInt64), ms)
+	}
+	if view, err := Counter.View(s, 5); err != nil || string(view.Versions[0].Value) != "27670116110564327421" {
+		t.Errorf("got %v, %v", view, err)
+	}
+}
+
+func TestCounterWriterLimit(t *testing.T) {
+	var c counterState
+	for ms := range int64(MaxCounterWriters) {
+		c.added.tallies = append(c.added.tallies, Tally{writerAt(ms + 1), 1, 1})
+	}
+	full := State{Versions: []Version{{Dot: Dot{1, 1}, Value: encodeCounter(c)}}}
+	if _, _, err := WriteCounter(full, 1, 2, incrementAt(5000, 1), 0); !errors.Is(err, ErrTooManyWriters) {
+		t.Errorf("a new writer got %v", err)
+	}
+	known := Write{Counter: &CounterWrite{Tally: Tally{writerAt(7), 2, 3}}}
+	wantCount(t, applyToCounter(t, full, 1, known, 0), MaxCounterWriters+2)
+
+	folded := applyToCounter(t, full, 1, incrementAt(5000, 1), 4999)
+	wantCount(t, folded, MaxCounterWriters+1)
+	if n := folded.Versions[0].CounterWriters(); n != 1 {
+		t.Errorf("%d writers remain after folding, want 1", n)
+	}
+	if _, _, err := WriteCounter(folded, 1, 9, known, 0); !errors.Is(err, ErrWriterClosed) {
+		t.Errorf("a folded writer got %v", err)
+	}
+}
+
+func TestPurgeCounter(t *testing.T) {
+	base := applyToCounter(t, State{}, 1, incrementAt(50, 10), 0)
+	deleted := applyToCounter(t, base, 1, counterDeleteAt(20), 0)
+	purge := func(s State, ms int64) State {
+		s, _ = Counter.Purge(s, MaxHLC, NewHLC(ms, 0))
+		return s
+	}
+	if len(purge(deleted, 49).Versions) != 1 || len(purge(deleted, 50).Versions) != 0 {
+		t.Error("a deleted counter must be purged when its last writer has ended, and no earlier")
+	}
+	concurrent := applyToCounter(t, base, 2, incrementAt(30, 5), 0)
+	wantCount(t, purge(Merge(Counter, deleted, concurrent), 99), 5)
+
+	// A restore merges the deleted counter with its successor, which began after the purge.
+	successor := applyToCounter(t, State{}, 3, incrementAt(100, 1), 0)
+	successor = applyToCounter(t, successor, 3, incrementAt(200, 2), 150)
+	wantCount(t, Merge(Counter, deleted, successor), 3)
+	wantCount(t, Merge(Counter, applyToCounter(t, base, 1, counterDeleteAt(60), 55), successor), 3)
+}
+
+func FuzzDecodeCounter(f *testing.F) {
+	s := applyToCounter(f, State{}, 1, incrementAt(1, -7), 0)
+	f.Add(s.Versions[0].Value)
+	f.Add(applyToCounter(f, s, 1, counterDeleteAt(5), 2).Versions[0].Value)
+	f.Add([]byte("12"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c, err := decodeCounter(b)
+		if err == nil && !bytes.Equal(encodeCounter(c), b) || err != nil && !errors.Is(err, ErrMalformed) {
+			t.Errorf("%x decodes to %v, %v", b, c, err)
+		}
+	})
+}
