@@ -135,6 +135,20 @@ func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	}
 }
 
+// earlyRoundDelay is the minimum time between the rounds that ScheduleEarly causes for a partition.
+const earlyRoundDelay = 20 * time.Second
+
+// ScheduleEarly schedules a round for a partition within earlyRoundDelay, if this node leads the
+// partition. It does not block.
+func (r *RoundLeader) ScheduleEarly(group, partition int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := GroupPartition{group, partition}
+	if due := r.opts.Now().Add(earlyRoundDelay); r.nextDue[p].After(due) {
+		r.nextDue[p] = due
+	}
+}
+
 // Stats returns the cumulative counters.
 func (r *RoundLeader) Stats() RoundStats {
 	r.mu.Lock()

@@ -58,6 +58,10 @@ type Purger struct {
 	watermarks *WatermarkStore
 }
 
+// BucketLookup returns a bucket's replication group and conflict policy. The group is zero if the
+// bucket is unknown or dropped.
+type BucketLookup func(bucket uint64) (group int, policy causal.Policy)
+
 // PurgeStats is the result of Purge.
 type PurgeStats struct {
 	LeavesScanned int // leaves scanned
@@ -69,10 +73,10 @@ type PurgeStats struct {
 // item at a time under its latch. It also removes redundant Paxos promises. Removals are not
 // synced; data that reappears after a crash is purged again. Calls must not overlap.
 //
-// bucketGroup returns a bucket's replication group, or zero to skip an unknown or dropped bucket.
+// Purge skips unknown and dropped buckets.
 // Purge periodically passes the number of bytes read to throttle, which may block.
 func (p *Purger) Purge(
-	ctx context.Context, bucketGroup func(bucket uint64) int, throttle func(bytes int) error,
+	ctx context.Context, buckets BucketLookup, throttle func(bytes int) error,
 ) (PurgeStats, error) {
 	if err := p.engine.enter(); err != nil {
 		return PurgeStats{}, err
@@ -85,13 +89,13 @@ func (p *Purger) Purge(
 		return PurgeStats{}, nil
 	}
 	due := func(k leafID, at causal.HLC) bool {
-		group := bucketGroup(k.bucket)
+		group, _ := buckets(k.bucket)
 		return group > 0 && at <= p.watermarks.purgeCutoff(p.watermarks.For(group, k.token()))
 	}
 	var stats PurgeStats
 	leaves := p.engine.merkleLeaves.takeDuePurges(due)
 	for i, k := range leaves {
-		if err := p.purgeLeaf(ctx, k, bucketGroup, &stats, throttle); err != nil {
+		if err := p.purgeLeaf(ctx, k, buckets, &stats, throttle); err != nil {
 			for _, remaining := range leaves[i:] {
 				p.engine.merkleLeaves.schedulePurge(remaining, 1)
 			}
@@ -106,17 +110,15 @@ func (k leafID) token() uint64 { return uint64(k.leaf) << (64 - LeafBits) }
 
 // purgeLeaf purges the items of one Merkle leaf and schedules its next purge.
 func (p *Purger) purgeLeaf(
-	ctx context.Context, k leafID, bucketGroup func(bucket uint64) int, stats *PurgeStats, throttle func(int) error,
+	ctx context.Context, k leafID, buckets BucketLookup, stats *PurgeStats, throttle func(int) error,
 ) error {
-	keys, next, err := p.findPurgeableKeys(ctx, k, bucketGroup(k.bucket), throttle)
+	keys, next, err := p.findPurgeableKeys(ctx, k, buckets, throttle)
 	if err != nil {
 		return err
 	}
 	p.engine.merkleLeaves.schedulePurge(k, next)
 	for _, key := range keys {
-		// Look up the replication group again, because scanning the leaf may have taken a long
-		// time.
-		if err := p.purgeItem(ctx, key, bucketGroup(k.bucket), stats); err != nil {
+		if err := p.purgeItem(ctx, key, buckets, stats); err != nil {
 			return err
 		}
 	}
@@ -126,8 +128,9 @@ func (p *Purger) purgeLeaf(
 // findPurgeableKeys returns the keys of a leaf's items that can be purged now, and the earliest
 // time at which more data becomes purgeable.
 func (p *Purger) findPurgeableKeys(
-	ctx context.Context, k leafID, group int, throttle func(int) error,
+	ctx context.Context, k leafID, buckets BucketLookup, throttle func(int) error,
 ) (keys [][]byte, next causal.HLC, err error) {
+	group, policy := buckets(k.bucket)
 	watermarks := p.watermarks.For(group, k.token())
 	before := p.watermarks.purgeCutoff(watermarks)
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
@@ -136,7 +139,7 @@ func (p *Purger) findPurgeableKeys(
 		if err != nil {
 			return // reads of the item report the corruption
 		}
-		remaining, changed := causal.Purge(r.state, watermarks.GCThreshold, before)
+		remaining, changed := policy.Purge(r.state, watermarks.GCThreshold, before)
 		if changed {
 			keys = append(keys, slices.Clone(key))
 		}
@@ -149,11 +152,12 @@ func (p *Purger) findPurgeableKeys(
 
 // purgeItem reloads one item under its latch and purges it. An item with hints is deferred until
 // they are handed off.
-func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *PurgeStats) error {
+func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLookup, stats *PurgeStats) error {
 	key, err := DecodeKey(dbKey)
 	if err != nil {
 		return nil
 	}
+	group, policy := buckets(key.Bucket) // the group may have changed while the leaf was scanned
 	stripe := stripeIndex(key.Token)
 	if err := p.engine.lockStripes(ctx, stripe); err != nil {
 		return err
@@ -167,7 +171,7 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, group int, stats *
 		return err
 	}
 	watermarks := p.watermarks.For(group, key.Token)
-	remaining, changed := causal.Purge(it.old.state, watermarks.GCThreshold, p.watermarks.purgeCutoff(watermarks))
+	remaining, changed := policy.Purge(it.old.state, watermarks.GCThreshold, p.watermarks.purgeCutoff(watermarks))
 	if watermarks.Rebuilding || len(it.old.hintTargets) > 0 {
 		p.engine.merkleLeaves.schedulePurge(leafIDForItem(dbKey), 1)
 		return nil

@@ -51,7 +51,8 @@ type PutResult struct {
 	// Version is the new version. For a repeated request, it is the original version, or zero if
 	// that has been superseded.
 	Version causal.Version
-	// AlreadyApplied is set if the request ID was already applied, so no version was created.
+	// AlreadyApplied is set if the request ID was already applied. No version was then created,
+	// unless the item is a counter.
 	AlreadyApplied bool
 	// Predecessor, if not nil, lets a replica merge State without reading the item.
 	Predecessor []byte
@@ -89,6 +90,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	if p.Policy == causal.Linear {
 		return PutResult{}, Commit{}, errors.New(
 			"storage: cannot write directly to a linearizable bucket; use StartVote")
+	}
+	if (p.Policy == causal.Counter) != (p.Write.Counter != nil) {
+		return PutResult{}, Commit{}, errors.New("storage: counter writes and counter buckets require each other")
 	}
 	if err := s.engine.enter(); err != nil {
 		return PutResult{}, Commit{}, err
@@ -131,7 +135,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	result.syncBeforeReplicating = it.new.actorProcessID != s.engine.processID
 	p.Sync = p.Sync || result.syncBeforeReplicating
 	before := it.old.state
-	c, err := s.applyPut(it, p, !result.AlreadyApplied, clock.Latest())
+	c, err := s.applyPut(it, p, !result.AlreadyApplied || p.Policy == causal.Counter, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
@@ -142,7 +146,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 // completePut logs the request ID of a put that has been applied to an item in state before, and
 // attaches the replica's watermarks to the result. The caller must still hold the item's latch.
 func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
-	if !result.AlreadyApplied && p.Policy == causal.Siblings && !p.TTLUpdate.IsTouch() {
+	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
 	}
 	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forReport())
@@ -152,6 +156,9 @@ func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResul
 func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	if p.TTLUpdate.IsTouch() {
 		return s.updateTTL(clock, it, p)
+	}
+	if p.Policy == causal.Counter {
+		return s.writeCounter(clock, it, p)
 	}
 	state := it.old.state
 	switch v, known := state.FindRequest(p.Write.RequestID); {

@@ -106,7 +106,8 @@ func isValidBatch(puts []PutRequest) bool {
 			return false
 		}
 	}
-	return len(puts) > 0 && len(puts) <= MaxBatchPuts && puts[0].Policy != causal.Linear
+	return len(puts) > 0 && len(puts) <= MaxBatchPuts && puts[0].Policy != causal.Linear &&
+		puts[0].Policy != causal.Counter
 }
 
 // compare orders keys as the database does.

@@ -29,12 +29,29 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTouch(state, p.Write.RequestID, h) {
 		return PutResult{}, ErrNothingToTouch
 	}
-	next, v := causal.Touch(state, p.TTLUpdate.OnlyDots, h, p.Write.TTL)
+	dots := p.TTLUpdate.OnlyDots
+	if p.Policy == causal.AddWins {
+		dots = withHiddenSiblings(state, dots)
+	}
+	next, v := causal.Touch(state, dots, h, p.Write.TTL)
 	if v == nil {
 		return PutResult{}, ErrNothingToTouch
 	}
 	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: *v}, nil
+}
+
+// withHiddenSiblings adds the versions that precede any of dots in s. In a merge bucket, the client
+// has not seen them, but they would become visible if they outlived the version that it touches.
+func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
+	all, hidden := slices.Clone(dots), false
+	for _, v := range slices.Backward(s.Versions) {
+		if hidden {
+			all = append(all, v.Dot)
+		}
+		hidden = hidden || slices.Contains(dots, v.Dot)
+	}
+	return all
 }
 
 // staleTouchAge is the age of a request ID above which a TTL update counts as delayed: the client

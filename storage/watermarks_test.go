@@ -172,7 +172,8 @@ func TestPutAboveClosedTimestamp(t *testing.T) {
 
 func (s *testStore) purge(t testing.TB) PurgeStats {
 	t.Helper()
-	done, err := s.Purger().Purge(context.Background(), func(uint64) int { return 3 }, noDelay)
+	done, err := s.Purger().Purge(context.Background(),
+		func(uint64) (int, causal.Policy) { return 3, causal.Siblings }, noDelay)
 	must(t, err)
 	return done
 }

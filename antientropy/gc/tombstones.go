@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"sync"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
@@ -44,12 +45,12 @@ func (p *Purger) Stats() (purged, removed uint64) {
 // Run makes a garbage collection pass over the store after each call to TriggerPurge, until ctx is
 // done.
 func (p *Purger) Run(ctx context.Context) {
-	bucketGroup := func(bucket uint64) int {
+	buckets := func(bucket uint64) (int, causal.Policy) {
 		snap := p.state.Snapshot()
 		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
-			return b.Group
+			return b.Group, b.Policy
 		}
-		return 0
+		return 0, 0
 	}
 	for {
 		select {
@@ -57,7 +58,7 @@ func (p *Purger) Run(ctx context.Context) {
 			return
 		case <-p.wake:
 		}
-		result, err := p.store.Purger().Purge(ctx, bucketGroup, budget.NewScanPacer(ctx))
+		result, err := p.store.Purger().Purge(ctx, buckets, budget.NewScanPacer(ctx))
 		p.mu.Lock()
 		p.total.Items += result.Items
 		p.total.RemovedItems += result.RemovedItems

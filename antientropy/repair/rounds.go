@@ -56,6 +56,9 @@ func (r *Rounds) ExpediteRounds() {
 	r.leader.ScheduleAllAt(r.opts.Clock.WallTime().Add(r.maxWriteDuration() + time.Second))
 }
 
+// ScheduleEarly requests a round soon, if this node leads the partition. It does not block.
+func (r *Rounds) ScheduleEarly(group, partition int) { r.leader.ScheduleEarly(group, partition) }
+
 // LedPartitions returns the partitions, across all replication groups, whose first reachable owner
 // is this node. It returns none during a topology change.
 func (r *Rounds) LedPartitions() (out []antientropy.GroupPartition) {

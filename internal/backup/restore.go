@@ -315,13 +315,15 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 	var out []causal.Version
 	for i := range s.Versions {
 		v := &s.Versions[i]
-		if v.Expired(at.Next()) {
+		if v.Expired(at.Next()) && b.Policy != causal.Counter {
 			continue
 		}
 		next := causal.Version{Tombstone: v.Tombstone, Value: v.Value}
 		next.Dot, next.RequestID = RestoredVersionID(v.Dot, key, b.ID, begun)
 		next.Paxos = restoredPaxosMeta(v.Paxos, next.Dot)
-		if v.ExpiresAt != 0 {
+		if b.Policy == causal.Counter {
+			next.ExpiresAt = v.ExpiresAt // marks a delete, which cancels increments in the siblings
+		} else if v.ExpiresAt != 0 {
 			next.ExpiresAt = causal.MaxHLC
 			if v.ExpiresAt != causal.MaxHLC {
 				next.ExpiresAt = causal.NewHLC(begun.Millis()+v.ExpiresAt.Millis()-at.Millis(), 0)
@@ -329,8 +331,23 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 		}
 		out = append(out, next)
 	}
+	if b.Policy == causal.AddWins {
+		sortDotsOnly(out) // the newest value must remain the visible one
+	}
 	slices.SortFunc(out, func(a, b causal.Version) int { return a.Dot.Compare(b.Dot) })
 	return causal.State{Versions: out}
+}
+
+// sortDotsOnly reassigns the dots of versions so that their current order is the canonical one.
+func sortDotsOnly(versions []causal.Version) {
+	dots := make([]causal.Dot, len(versions))
+	for i := range versions {
+		dots[i] = versions[i].Dot
+	}
+	slices.SortFunc(dots, causal.Dot.Compare)
+	for i := range versions {
+		versions[i].Dot = dots[i]
+	}
 }
 
 // restoredPaxosMeta returns the Paxos state of a restored version, which starts a new register. It

@@ -75,8 +75,8 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
-	if b.Policy == causal.LastWriteWins {
-		// A last-write-wins revert overwrites any newer write that its read of the live item
+	if b.Policy == causal.LastWriteWins || b.Policy == causal.AddWins {
+		// Under these policies, a revert hides any newer write that its read of the live item
 		// missed. Wait until the log reaches the current time, so that w.AfterEnd reveals such
 		// writes.
 		awaited = max(end, boundaryAfter(pl.o.Now().UnixMilli()))

@@ -139,6 +139,8 @@ var policiesByProto = [...]causal.Policy{
 	pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS:    causal.Siblings,
 	pb.ConflictPolicy_CONFLICT_POLICY_LWW:         causal.LastWriteWins,
 	pb.ConflictPolicy_CONFLICT_POLICY_LINEAR:      causal.Linear,
+	pb.ConflictPolicy_CONFLICT_POLICY_MERGE:       causal.AddWins,
+	pb.ConflictPolicy_CONFLICT_POLICY_COUNTER:     causal.Counter,
 }
 
 // PolicyFromProto converts a conflict policy from its API form. An unknown value maps to
@@ -273,14 +275,19 @@ func checkSettings(b *pb.Bucket, n int) error {
 		return invalid("w", "must be a known consistency level or a replica count from 1 to the replication factor (n)")
 	}
 	switch b.GetConflict() {
-	case pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, pb.ConflictPolicy_CONFLICT_POLICY_LWW:
+	case pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, pb.ConflictPolicy_CONFLICT_POLICY_LWW,
+		pb.ConflictPolicy_CONFLICT_POLICY_MERGE:
+	case pb.ConflictPolicy_CONFLICT_POLICY_COUNTER:
+		if b.GetTtlMs() != 0 {
+			return invalid("ttl", "cannot be set in a counter bucket")
+		}
 	case pb.ConflictPolicy_CONFLICT_POLICY_LINEAR:
 		if setting := invalidLinearizableSetting(b); setting != "" {
 			return invalid(setting,
 				"cannot be customized in a linearizable bucket, which always uses majority quorums and synced writes")
 		}
 	default:
-		return invalid("conflict", "must be siblings, lww or linearizable")
+		return invalid("conflict", "must be siblings, lww, linearizable, merge or counter")
 	}
 	switch b.GetDurability() {
 	case pb.Durability_DURABILITY_SYNC, pb.Durability_DURABILITY_MEMORY:

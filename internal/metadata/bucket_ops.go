@@ -54,6 +54,9 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		err = c.meta.enableFeature(ctx, FeatureLinearizable)
 	}
+	if err == nil && PolicyFromProto(want.GetConflict()).HidesSiblings() {
+		err = c.meta.enableFeature(ctx, FeatureDataTypes)
+	}
 	if err != nil {
 		return nil, false, err
 	}

@@ -47,8 +47,11 @@ const (
 	// FeatureTokenRevocation means that nodes store and enforce the revocations of single tokens.
 	FeatureTokenRevocation uint32 = 7
 
+	// FeatureDataTypes allows merge buckets and counter buckets.
+	FeatureDataTypes uint32 = 8
+
 	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureTokenRevocation
+	FeatureLevel = FeatureDataTypes
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.

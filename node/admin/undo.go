@@ -74,6 +74,9 @@ func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest,
 	case to.After(now.Add(s.clock.MaxOffset())):
 		return rpcerr.Invalid(invalid, "the end of the window (%s) is in the future; the time is %s",
 			formatUTC(to), formatUTC(now))
+	case b.Policy == causal.Counter:
+		return rpcerr.Invalid(invalid, "bucket %s holds counters, whose increments cannot be undone; "+
+			"restore it under another name to read the earlier values", rpcerr.QuoteTruncated(b.Name))
 	case req.GetFence() != 0 && b.Policy != causal.Linear:
 		return rpcerr.Invalid(invalid, "bucket %s is not linearizable, so its items have no fencing tokens",
 			rpcerr.QuoteTruncated(b.Name))

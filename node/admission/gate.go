@@ -243,6 +243,8 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "delete", r.GetOptions().GetW(), 0
 	case *pb.TouchRequest:
 		return "touch", r.GetOptions().GetW(), 0
+	case *pb.IncrementRequest:
+		return "increment", r.GetOptions().GetW(), 0
 	case *pb.ChangeRequest:
 		return "change", r.GetOptions().GetW(), len(r.GetPut())
 	case *pb.BatchGetRequest:
@@ -333,7 +335,8 @@ const MaxSmallValueBytes = 64 << 10
 // requests have similar costs, so their latency indicates the node's load.
 func isShortRequest(op string, size int) bool {
 	return size <= MaxSmallValueBytes &&
-		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch")
+		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch" ||
+			op == "increment")
 }
 
 // maxReplyMargin is the maximum time by which a request times out on the node before the caller's

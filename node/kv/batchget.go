@@ -98,7 +98,8 @@ func (s *Service) getTogether(ctx context.Context, req *pb.BatchGetRequest) []*p
 	})
 	for i := range results {
 		if results[i].OK {
-			out[i] = s.getResponse(first.Policy, items[i], &results[i].GetResult, nil)
+			// After an error, the entry stays nil, and the single-item path reports the error.
+			out[i], _ = s.getResponse(first.Policy, items[i], &results[i].GetResult, nil)
 		}
 	}
 	return out

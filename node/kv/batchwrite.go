@@ -120,7 +120,8 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	if n == 0 || o.GetExplain() {
 		return b, nil
 	}
-	if found, err := s.buckets.Bucket(ctx, bucket); err == nil && found.Policy != causal.Linear {
+	found, err := s.buckets.Bucket(ctx, bucket)
+	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
 		b.common, _ = s.checkWriteOptions(found, o) // the single-item path reports an error
 	}
 	return b, nil

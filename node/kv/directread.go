@@ -34,7 +34,9 @@ func (s *Service) tryCachedRead(
 	if err := s.gate.CheckAccess(ctx, auth.LocalReadMethod, req); err != nil {
 		return nil, true, err
 	}
-	reply = s.directReadReply(req, b.Policy, read.Item, result)
+	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {
+		return nil, false, nil
+	}
 	s.gate.RecordCachedRead(req, time.Since(receivedAt))
 	return reply, true, nil
 }
@@ -57,7 +59,7 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 			done(nil, redirectToGet(err))
 		default:
 			s.runInlineIfSmall(result.State.Size(), func() {
-				done(s.directReadReply(req, b.Policy, read.Item, result), nil)
+				done(s.directReadReply(req, b.Policy, read.Item, result))
 			})
 		}
 	}
@@ -70,7 +72,7 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 
 func (s *Service) directReadReply(
 	req *pb.OwnRequest, policy causal.Policy, item causal.ItemKey, result coordinator.ReadReply,
-) *pb.OwnReply {
+) (*pb.OwnReply, error) {
 	now := s.clock.Peek()
 	alloc := new(struct { // allocate the reply and its digest at once
 		reply  pb.OwnReply
@@ -86,12 +88,16 @@ func (s *Service) directReadReply(
 			// no other node still returns the value.
 			at = 0
 		}
+		view, err := policy.View(result.State, at)
+		if err != nil {
+			return nil, err
+		}
 		alloc.reply.Item = &pb.GetResponse{
-			Versions: visibleVersionsAt(result.State, at), Context: s.encodeContextToken(policy, item, result.State),
+			Versions: visibleVersionsAt(view, at), Context: s.encodeContextToken(policy, item, result.State),
 			Answered: req.GetOwners(),
 		}
 	}
-	return &alloc.reply
+	return &alloc.reply, nil
 }
 
 // planDirectRead converts a client-coordinated read to a request for the local replica. It fails if

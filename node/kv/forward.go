@@ -46,7 +46,7 @@ func (f forwarder) RecordTrace(ctx context.Context, t *coordinator.Trace) {
 	f.s.recordTrace(ctx, t, false)
 }
 
-// putForwarder implements coordinator.Forwarder for a put, a delete or a touch.
+// putForwarder implements coordinator.Forwarder for a put, a delete, a touch or an increment.
 type putForwarder struct {
 	forwarder
 	request  *pb.Forward
@@ -93,6 +93,9 @@ func withExplainIfTraced(ctx context.Context, m *pb.Forward) *pb.Forward {
 	} else if touch := m.GetTouch(); touch != nil {
 		touch.Options = cmp.Or(touch.Options, &pb.WriteOptions{})
 		touch.Options.Explain = true
+	} else if increment := m.GetIncrement(); increment != nil {
+		increment.Options = cmp.Or(increment.Options, &pb.WriteOptions{})
+		increment.Options.Explain = true
 	}
 	return m
 }
@@ -151,6 +154,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 			s.gate.ReportIfSlowOrTraced(call, "delete", m.GetDelete(), start, err)
 		case m.GetTouch() != nil:
 			s.gate.ReportIfSlowOrTraced(call, "touch", m.GetTouch(), start, err)
+		case m.GetIncrement() != nil:
+			s.gate.ReportIfSlowOrTraced(call, "increment", m.GetIncrement(), start, err)
 		case m.GetChange() != nil:
 			s.gate.ReportIfSlowOrTraced(call, "change", m.GetChange(), start, err)
 		default:
@@ -177,6 +182,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		w, err = s.parseDelete(ctx, req.Delete)
 	case *pb.Forward_Touch:
 		w, err = s.parseTouch(ctx, req.Touch)
+	case *pb.Forward_Increment:
+		w, err = s.parseIncrement(ctx, req.Increment)
 	default:
 		err = errors.New("the forwarded request is empty")
 	}

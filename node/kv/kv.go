@@ -43,7 +43,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 			return
 		}
 		s.runInlineIfSmall(res.State.Size(), func() {
-			done(s.getResponse(get.Policy, get.Item, &res, explain), nil)
+			done(s.getResponse(get.Policy, get.Item, &res, explain))
 		})
 	})
 }
@@ -51,11 +51,15 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 // getResponse builds the client response for a successful read.
 func (s *Service) getResponse(
 	policy causal.Policy, item causal.ItemKey, res *coordinator.GetResult, explain *pb.Explain,
-) *pb.GetResponse {
-	return &pb.GetResponse{
-		Versions: visibleVersionsAt(res.State, res.AsOf), Context: s.encodeContextToken(policy, item, res.State),
-		Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
+) (*pb.GetResponse, error) {
+	view, err := policy.View(res.State, res.AsOf)
+	if err != nil {
+		return nil, err
 	}
+	return &pb.GetResponse{
+		Versions: visibleVersionsAt(view, res.AsOf), Context: s.encodeContextToken(policy, item, res.State),
+		Answered: uint32(res.Received), Fallbacks: uint32(res.Fallbacks), Explain: explain,
+	}, nil
 }
 
 func (s *Service) parseGet(ctx context.Context, req *pb.GetRequest) (get coordinator.GetRequest, err error) {
@@ -108,13 +112,18 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 // versions to the client. The token also covers expired versions: as with tombstones, the client
 // has observed that they are gone.
 func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, state causal.State) []byte {
+	if policy == causal.Counter {
+		// Counters reject writes with a context. Without a token, a read-modify-write would instead
+		// succeed as a put, and cancel the increments made since its read.
+		return s.keys.Sealer().Seal(item, causal.AbsentContext())
+	}
 	if len(state.Versions) == 0 {
 		if policy != causal.Linear {
 			return nil
 		}
 		return s.keys.Sealer().Seal(item, causal.AbsentContext())
 	}
-	if policy == causal.Siblings && s.canEvictRequestIDs() {
+	if policy.UsesVersionVectors() && s.canEvictRequestIDs() {
 		return s.keys.Sealer().Seal(item, state.BoundedContext())
 	}
 	return s.keys.Sealer().Seal(item, state.Context())

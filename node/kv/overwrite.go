@@ -65,7 +65,7 @@ func (s *Service) preReadLevels(w *write, o *pb.WriteOptions) ([]int, error) {
 }
 
 // preReader implements coordinator.PreReader. It reads the item before a write that depends on the
-// item's current state: a touch (TTL update), or a put that keeps the current TTL.
+// item's current state: a touch (TTL update), a put that keeps the current TTL, or a counter reset.
 type preReader struct {
 	s *Service
 	w *write

@@ -187,9 +187,13 @@ func (s *Service) pageToResponseItems(
 		if err != nil {
 			return nil, false, err
 		}
+		view, err := b.Policy.View(item.State, page.AsOf)
+		if err != nil {
+			return nil, false, err
+		}
 		pbItem := &pb.Item{
 			Key:      &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort},
-			Versions: visibleVersionsAt(item.State, page.AsOf),
+			Versions: visibleVersionsAt(view, page.AsOf),
 		}
 		if !keysOnly {
 			pbItem.Context = s.encodeContextToken(b.Policy, key, item.State)

@@ -53,6 +53,9 @@ func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 	if err != nil {
 		return nil, err
 	}
+	if w.bucket.Policy == causal.Counter {
+		return nil, w.invalidForCounters("a TTL")
+	}
 	maxVersions := causal.MaxVersions
 	if w.bucket.Policy == causal.Linear {
 		maxVersions = 1

@@ -192,8 +192,12 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 	now := w.s.clock.Peek()
 	reply := &pb.WatchResponse{Changes: make([]*pb.Change, 0, len(items))}
 	for _, item := range items {
-		if len(item.state.Versions) > 0 {
-			reply.Changes = append(reply.Changes, changeProto(item.key, item.state, now))
+		view, err := w.bucket.Policy.View(item.state, now)
+		if err != nil {
+			return err
+		}
+		if len(view.Versions) > 0 {
+			reply.Changes = append(reply.Changes, changeProto(item.key, view, now))
 		}
 	}
 	if len(reply.Changes) == 0 {

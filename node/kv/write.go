@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// write is a validated put, delete or touch (TTL update).
+// write is a validated put, delete, increment or touch (TTL update).
 type write struct {
 	bucket       *metadata.Bucket
 	key          causal.ItemKey
@@ -93,6 +93,9 @@ var wildcardContext = []byte("*")
 // earlier attempt and create the version a second time. That duplicate must not overwrite the
 // writes that were made in between.
 func (s *Service) resolveWildcardContext(ctx context.Context, w *write, o *pb.WriteOptions) (token []byte, err error) {
+	if w.Counter != nil {
+		return nil, nil // the coordinator reads the counter
+	}
 	got, err := s.readBeforeWrite(ctx, w, o)
 	if err != nil {
 		return nil, err
@@ -204,7 +207,10 @@ func (s *Service) parsePut(ctx context.Context, req *pb.PutRequest) (*write, err
 	if w.TTL, keep, err = resolveWriteTTL(w.bucket, req.GetTtl()); keep {
 		w.ttlUpdate = &causal.TTLUpdate{}
 	}
-	return w, err
+	if err != nil {
+		return nil, err
+	}
+	return w, w.prepareCounterReset(req.GetContext())
 }
 
 func (s *Service) checkValueSize(value int) error {
@@ -235,10 +241,11 @@ func resolveTTL(b *metadata.Bucket, t *pb.TimeToLive) (time.Duration, error) {
 
 func (s *Service) parseDelete(ctx context.Context, req *pb.DeleteRequest) (*write, error) {
 	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), req.GetContext(), req.GetRequestId(), req.GetOptions())
-	if err == nil {
-		w.Tombstone = true
+	if err != nil {
+		return nil, err
 	}
-	return w, err
+	w.Tombstone = true
+	return w, w.prepareCounterReset(req.GetContext())
 }
 
 func (s *Service) parseWrite(
@@ -341,7 +348,7 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
 		MayHaveApplied: w.mayHaveApplied,
 	}
-	if w.ttlUpdate != nil {
+	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
 		req.PreRead = preReader{s, w}
 	}
 	return req
@@ -352,6 +359,9 @@ func (s *Service) finishPut(
 	ctx context.Context, w *write, res coordinator.PutResult, err error, done func(*pb.PutResponse, error),
 ) {
 	explain := s.recordTrace(ctx, res.Trace, w.explain)
+	if w.Counter != nil && needsEarlyFold(&res.Version, err) {
+		s.rounds.ScheduleEarly(w.bucket.Group, s.cluster.Epoch().PartitionOf(ring.TokenOf(w.key.Bucket, w.key.Partition)))
+	}
 	if err != nil {
 		done(nil, err)
 		return
@@ -365,6 +375,9 @@ func (s *Service) writeResponse(w *write, res *coordinator.PutResult, explain *p
 		Dot: dotProto(res.Version.Dot), Acknowledged: uint32(res.Received), Fallbacks: uint32(res.Fallbacks),
 		Versions: uint32(len(res.State.Versions)), Repeated: res.IsDuplicate, Explain: explain,
 		ExpiresAtMs: res.Version.ExpiresAt.Millis(),
+	}
+	if w.bucket.Policy.HidesSiblings() {
+		resp.Versions = 1
 	}
 	// Return a causal context only if this write is the item's sole version. With siblings, the
 	// context would cover values that the client has not read, because a version vector that covers

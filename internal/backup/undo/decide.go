@@ -34,6 +34,7 @@ type rules struct {
 	from, to causal.HLC
 	// fencingToken is the operator's fencing token, or 0.
 	fencingToken causal.HLC
+	policy       causal.Policy
 }
 
 // itemHistory is the archived history of an item that was written in the undo's time window.
@@ -90,7 +91,9 @@ func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decisi
 	case fence < highest:
 		return decision{outcome: outcomeSkipped, reason: reasonFenced}
 	}
-	sortForWriting(want, live)
+	if r.policy != causal.AddWins { // there, the order decides which value is visible
+		sortForWriting(want, live)
+	}
 	return decision{outcome: outcomeWouldRevert, versions: want, fencingToken: fence}
 }
 

@@ -108,7 +108,7 @@ func (j *job) write(
 		history, err = j.Items.Replace(writeCtx, j.Bucket, key, live, w, fence)
 		return err
 	}
-	if j.Bucket.Policy != causal.Siblings {
+	if !j.Bucket.Policy.UsesVersionVectors() {
 		err = send()
 		return history, err
 	}

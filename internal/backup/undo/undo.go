@@ -113,7 +113,9 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 		r.mu.Lock() // waits until Start has set the ID
 		id := current.taskID
 		r.mu.Unlock()
-		j := &job{Options: &r.o, Request: req, progress: p, rules: rules{req.Window.From, req.Window.To, req.Fence}}
+		j := &job{Options: &r.o, Request: req, progress: p, rules: rules{
+			from: req.Window.From, to: req.Window.To, fencingToken: req.Fence, policy: req.Bucket.Policy,
+		}}
 		err := j.run(ctx, id, current.dir)
 		r.o.Log.Info("undo finished", "bucket", req.Bucket.Name, "apply", req.Apply, "error", err)
 		return err

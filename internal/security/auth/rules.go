@@ -177,6 +177,9 @@ var rules = map[string]rule{
 		// The reply reveals whether the item has a value.
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
+	pb.KV_Increment_FullMethodName: requestRule(func(r *pb.IncrementRequest, check *permissionCheck) {
+		check.requirePartition(pb.Right_RIGHT_WRITE, r.GetBucket(), r.GetKey().GetPartitionKey())
+	}),
 	pb.KV_WaitChange_FullMethodName: requestRule(func(r *pb.WaitChangeRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),

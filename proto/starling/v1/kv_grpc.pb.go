@@ -26,6 +26,7 @@ const (
 	KV_Delete_FullMethodName      = "/starling.v1.KV/Delete"
 	KV_Change_FullMethodName      = "/starling.v1.KV/Change"
 	KV_Touch_FullMethodName       = "/starling.v1.KV/Touch"
+	KV_Increment_FullMethodName   = "/starling.v1.KV/Increment"
 	KV_WaitChange_FullMethodName  = "/starling.v1.KV/WaitChange"
 	KV_BatchPut_FullMethodName    = "/starling.v1.KV/BatchPut"
 	KV_BatchDelete_FullMethodName = "/starling.v1.KV/BatchDelete"
@@ -82,6 +83,10 @@ type KVClient interface {
 	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
 	// that supports it.
 	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*PutResponse, error)
+	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. The same request can be
+	// sent to any node for 60 seconds, and counts once. Increment fails with TOO_MANY_SIBLINGS if the
+	// counter has 4,096 recent writers.
+	Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error)
 	// WaitChange is a long poll on an item in a linearizable bucket. It returns when the item differs
 	// from the version given in the request, including when the value expires. If nothing changes
 	// before the deadline, or within 60 seconds, it returns with `changed` set to false and can be
@@ -177,6 +182,16 @@ func (c *kVClient) Touch(ctx context.Context, in *TouchRequest, opts ...grpc.Cal
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutResponse)
 	err := c.cc.Invoke(ctx, KV_Touch_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kVClient) Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(IncrementResponse)
+	err := c.cc.Invoke(ctx, KV_Increment_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -330,6 +345,10 @@ type KVServer interface {
 	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
 	// that supports it.
 	Touch(context.Context, *TouchRequest) (*PutResponse, error)
+	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. The same request can be
+	// sent to any node for 60 seconds, and counts once. Increment fails with TOO_MANY_SIBLINGS if the
+	// counter has 4,096 recent writers.
+	Increment(context.Context, *IncrementRequest) (*IncrementResponse, error)
 	// WaitChange is a long poll on an item in a linearizable bucket. It returns when the item differs
 	// from the version given in the request, including when the value expires. If nothing changes
 	// before the deadline, or within 60 seconds, it returns with `changed` set to false and can be
@@ -395,6 +414,9 @@ func (UnimplementedKVServer) Change(context.Context, *ChangeRequest) (*ChangeRes
 }
 func (UnimplementedKVServer) Touch(context.Context, *TouchRequest) (*PutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Touch not implemented")
+}
+func (UnimplementedKVServer) Increment(context.Context, *IncrementRequest) (*IncrementResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method Increment not implemented")
 }
 func (UnimplementedKVServer) WaitChange(context.Context, *WaitChangeRequest) (*WaitChangeResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method WaitChange not implemented")
@@ -527,6 +549,24 @@ func _KV_Touch_Handler(srv interface{}, ctx context.Context, dec func(interface{
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(KVServer).Touch(ctx, req.(*TouchRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _KV_Increment_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(IncrementRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KVServer).Increment(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KV_Increment_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KVServer).Increment(ctx, req.(*IncrementRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -676,6 +716,10 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Touch",
 			Handler:    _KV_Touch_Handler,
+		},
+		{
+			MethodName: "Increment",
+			Handler:    _KV_Increment_Handler,
 		},
 		{
 			MethodName: "WaitChange",

@@ -1,0 +1,111 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// earlyFoldWriters is the number of writers above which a counter's partition gets early watermark
+// rounds, which allow the tallies of ended writers to be folded.
+const earlyFoldWriters = 1000
+
+// Increment adds to a counter in a counter bucket.
+func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *pb.IncrementResponse, err error) {
+	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
+		return nil, err
+	}
+	w, err := s.parseIncrement(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	req.BucketId = w.bucket.ID // a remote coordinator must write to the bucket that the response names
+	written, err := workers.Await(func(done func(*pb.PutResponse, error)) {
+		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.IncrementResponse{Written: written, BucketId: w.bucket.ID}, nil
+}
+
+func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) (*write, error) {
+	w, err := s.parseWrite(ctx, req.GetBucket(), req.GetKey(), nil, req.GetRequestId(), req.GetOptions())
+	switch {
+	case err != nil:
+		return nil, err
+	case w.bucket.Policy != causal.Counter:
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"bucket %s has the conflict policy %s; counters require a bucket with the policy counter",
+			rpcerr.QuoteTruncated(w.bucket.Name), w.bucket.Policy)
+	case req.GetBucketId() != 0 && req.GetBucketId() != w.bucket.ID:
+		return nil, fmt.Errorf("%w because bucket %s was recreated", causal.ErrWriterClosed,
+			rpcerr.QuoteTruncated(w.bucket.Name))
+	}
+	tally, err := parseTally(req, w.RequestID)
+	if err != nil {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"invalid counter writer: %s", rpcerr.TrimPackagePrefix(err))
+	}
+	w.Counter = &causal.CounterWrite{Tally: tally}
+	return w, nil
+}
+
+// parseTally returns the tally of a request with the given ID. The store rejects the request once
+// its ID has left the retry window, so comparing the two IDs bounds the writer's lifetime.
+func parseTally(req *pb.IncrementRequest, id causal.RequestID) (causal.Tally, error) {
+	if len(req.GetWriter()) == 0 && req.GetSequence() == 0 {
+		return causal.Tally{Writer: id, Sequence: 1, Total: req.GetTotal()}, nil
+	}
+	if len(req.GetWriter()) == 0 || req.GetSequence() == 0 {
+		return causal.Tally{}, errors.New("writer and sequence must be set together")
+	}
+	writer, err := causal.ParseRequestID(req.GetWriter())
+	if err != nil {
+		return causal.Tally{}, err
+	}
+	if left := writer.Millis() - id.Millis(); left < 0 || left > causal.CounterWriterLifetime.Milliseconds() {
+		return causal.Tally{}, fmt.Errorf("its timestamp must be 0 to %v after that of the request ID, got %d ms",
+			causal.CounterWriterLifetime, left)
+	}
+	return causal.Tally{Writer: writer, Sequence: req.GetSequence(), Total: req.GetTotal()}, nil
+}
+
+// prepareCounterReset converts a put or delete to a reset of the counter, if w is for a counter
+// bucket. token is the request's causal context.
+func (w *write) prepareCounterReset(token []byte) (err error) {
+	switch {
+	case w.bucket.Policy != causal.Counter:
+		return nil
+	case len(token) > 0:
+		return w.invalidForCounters("a causal context; add to the counter instead of updating it")
+	case w.TTL != 0 || w.ttlUpdate != nil:
+		return w.invalidForCounters("a TTL")
+	}
+	w.Counter = &causal.CounterWrite{Reset: true, Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}}
+	if w.Tombstone {
+		return nil
+	}
+	if w.Counter.Total, err = strconv.ParseInt(string(bytes.TrimSpace(w.Value)), 10, 64); err != nil {
+		return w.invalidForCounters("a value other than a 64-bit decimal integer")
+	}
+	return nil
+}
+
+func (w *write) invalidForCounters(what string) error {
+	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+		"bucket %s holds counters, which cannot be written with %s", rpcerr.QuoteTruncated(w.bucket.Name), what)
+}
+
+// needsEarlyFold reports whether a counter write that created v or failed with err found the
+// counter close to its limit of writers.
+func needsEarlyFold(v *causal.Version, err error) bool {
+	return errors.Is(err, causal.ErrTooManyWriters) || v.CounterWriters() > earlyFoldWriters
+}
