@@ -77,7 +77,8 @@ var (
 	// the future.
 	ErrTooOld = errors.New("request ID outside the retry window")
 	// ErrTooManySiblings indicates that a write would exceed the item's sibling limit. Read the
-	// item and write a single value with the context of that read.
+	// item and write a single value with the context of that read. For a [Counter], it indicates too
+	// many recent writers.
 	ErrTooManySiblings = errors.New("too many siblings")
 	// ErrPrecondition indicates that the item does not satisfy the write's condition or context.
 	// Nothing was written. [Error.Present] holds the current value.
@@ -124,6 +125,7 @@ const (
 	reasonDiskFull           = "DISK_FULL"
 	reasonInvalidContext     = "INVALID_CONTEXT"
 	reasonValueTooLarge      = "VALUE_TOO_LARGE"
+	reasonWriterClosed       = "WRITER_CLOSED"
 	reasonUnauthenticated    = "UNAUTHENTICATED"
 )
 
@@ -146,6 +148,7 @@ var sentinelsByReason = map[string][]error{
 	reasonQuorumNotReached:   {ErrQuorum},
 	reasonOutcomeUnknown:     {ErrQuorum, ErrOutcomeUnknown},
 	reasonRequestTooOld:      {ErrTooOld},
+	reasonWriterClosed:       {ErrTooOld},
 	"TOO_MANY_SIBLINGS":      {ErrTooManySiblings},
 	"PRECONDITION_FAILED":    {ErrPrecondition},
 	"STALE_TOKEN":            {ErrStaleToken, ErrPrecondition},
@@ -284,6 +287,7 @@ func newError(op, addr string, st *status.Status) *Error {
 		e.sentinels = []error{ErrPermission}
 	}
 	translateKeepTTLUnsupported(e)
+	translateIncrementUnsupported(e)
 	return e
 }
 

@@ -217,12 +217,18 @@ const (
 	// and can be conditional (see [IfAbsent] and [IfVersion]). It requires a majority of the item's
 	// owners.
 	ConflictLinearizable
+	// ConflictMerge is the policy for sets and maps (see [Collection]). Reads return the newest of
+	// any concurrent values, and a put wins over a concurrent delete.
+	ConflictMerge
+	// ConflictCounter makes each item a [Counter].
+	ConflictCounter
 
 	// ConflictLinear is the original name of [ConflictLinearizable].
 	ConflictLinear = ConflictLinearizable
 )
 
-// ParseConflict parses "siblings", "lww", "linearizable" or its alias "linear", ignoring case.
+// ParseConflict parses "siblings", "lww", "merge", "counter", "linearizable" or its alias "linear",
+// ignoring case.
 func ParseConflict(s string) (Conflict, error) {
 	switch strings.ToLower(s) {
 	case "siblings":
@@ -231,14 +237,19 @@ func ParseConflict(s string) (Conflict, error) {
 		return ConflictLWW, nil
 	case "linearizable", "linear":
 		return ConflictLinearizable, nil
+	case "merge":
+		return ConflictMerge, nil
+	case "counter":
+		return ConflictCounter, nil
 	}
-	return ConflictDefault, fmt.Errorf("invalid conflict policy %q: must be siblings, lww or linearizable", s)
+	return ConflictDefault, fmt.Errorf(
+		"invalid conflict policy %q: must be siblings, lww, linearizable, merge or counter", s)
 }
 
-// String returns "siblings", "lww", "linear" for [ConflictLinearizable], or "default" for the zero
-// value.
+// String returns "siblings", "lww", "linear" for [ConflictLinearizable], "merge", "counter", or
+// "default" for the zero value. It returns "unknown" for a policy of a later release.
 func (c Conflict) String() string {
-	return [...]string{"default", "siblings", "lww", "linear"}[min(c, ConflictLinear)]
+	return [...]string{"default", "siblings", "lww", "linear", "merge", "counter", "unknown"}[min(c, ConflictCounter+1)]
 }
 
 func (c Conflict) proto() pb.ConflictPolicy { return pb.ConflictPolicy(c) }

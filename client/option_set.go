@@ -41,6 +41,8 @@ const (
 	batchPutOptions = putOptions &^ (optContext | optRequestID)
 	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
 	touchOptions    = updateOptions &^ optTTL
+
+	incrementOptions = writeOptions&^optFence | optRequestID
 )
 
 // adminOptions returns the options that an administrative call supports: Timeout and the options in

@@ -23,12 +23,12 @@ type nodeRoute struct {
 	liveness   livenessRank
 }
 
-// bucketRoute holds the routing information for a bucket: its ID, replication factor and default
-// read level.
+// bucketRoute holds the routing information for a bucket.
 type bucketRoute struct {
 	id                uint64
 	replicationFactor int
 	defaultReadLevel  Level
+	conflict          Conflict
 }
 
 // livenessRank ranks nodes for routing; lower is better.
@@ -93,7 +93,7 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 	}
 	for _, b := range reply.GetBuckets() {
 		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()),
-			defaultReadLevel: levelFromProto(b.GetR())}
+			defaultReadLevel: levelFromProto(b.GetR()), conflict: Conflict(b.GetConflict())}
 	}
 	return t, nil
 }

@@ -47,7 +47,8 @@ type Updated struct {
 //     writes back the merged value, up to seven times with exponential backoff. Without one, the
 //     siblings remain. Use a value that can be merged: two concurrent increments of a plain number
 //     produce equal siblings, from which no Resolver can recover both increments.
-//   - With [ConflictLWW], one of two concurrent updates is lost.
+//   - With [ConflictLWW] and [ConflictMerge], one of two concurrent updates is lost.
+//   - With [ConflictCounter], Update fails; use [Counter.Add].
 //   - With [ConflictLinearizable], Update reads the item and calls change again after each
 //     conflict, until the deadline. Concurrent increments of a plain number are therefore safe.
 //     With [WithRequestID], a conflict returns [ErrPrecondition] instead. [ErrStaleToken] (see

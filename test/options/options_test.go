@@ -46,7 +46,7 @@ const (
 
 // honored lists, for every method that takes a CallOption, the options that it honors besides
 // Timeout. It must reject all others. An option with a "~" asks for something that the call does
-// anyway. The methods of package typed share the entries of their namesakes.
+// anyway. A method without an entry for its type shares the entry of its namesake.
 var honored = map[string]string{
 	"Get":         oneGet,
 	"BatchGet":    oneGet,
@@ -63,6 +63,14 @@ var honored = map[string]string{
 	"Update":      oneGet + anyWrite + lifetimes + "WithRequestID",
 	"Touch":       oneGet + anyWrite + "WithRequestID",
 	"Persist":     oneGet + anyWrite + "WithRequestID",
+
+	"Counter.Add":         "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
+	"Counter.Value":       anyRead,
+	"Collection.Remove":   oneWrite + "R",
+	"Collection.Get":      anyRead,
+	"Collection.Has":      anyRead,
+	"Collection.Elements": anyRead,
+	"Collection.Fields":   anyRead,
 
 	"Status":       "LocalOnly PartitionLags",
 	"Hints":        "LocalOnly",
@@ -144,18 +152,24 @@ func TestCallOptionMatrix(t *testing.T) {
 		}
 		table := &typed.Table[int]{Client: m.client}
 		unused := maps.Clone(honored)
-		for _, receiver := range []any{m.client, table, table.At(matrixKey)} {
+		for _, receiver := range []any{
+			m.client, table, table.At(matrixKey), m.client.Counter(bucket, matrixKey), m.client.Collection("sets", "k"),
+		} {
 			m.typed = receiver != any(m.client)
 			for method, call := range reflect.ValueOf(receiver).Methods() {
 				if f := call.Type(); !f.IsVariadic() || f.In(f.NumIn()-1) != reflect.TypeFor[[]client.CallOption]() {
 					continue
 				}
-				entry, ok := honored[method.Name]
+				name := reflect.TypeOf(receiver).Name() + "." + method.Name
+				if _, ok := honored[name]; !ok {
+					name = method.Name
+				}
+				entry, ok := honored[name]
 				if !ok {
 					t.Errorf("%T.%s has no entry in honored", receiver, method.Name)
 					continue
 				}
-				delete(unused, method.Name)
+				delete(unused, name)
 				m.checkCall(fmt.Sprintf("%T.%s", receiver, method.Name), call, strings.Fields(entry), options)
 			}
 		}

@@ -1,0 +1,113 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"strconv"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// incrementOp is the operation name of Counter.Add in errors and traces.
+const incrementOp = "increment"
+
+// Counter is a handle to an item in a [ConflictCounter] bucket. A counter accepts increments on both
+// sides of a network partition, and counts each one exactly once despite retries. A Counter is safe
+// for concurrent use, and cheap to create.
+//
+// [Client.Delete] cancels the increments that it observes, and [Client.Set] replaces them with a
+// decimal integer. Concurrent increments survive both.
+type Counter struct {
+	client *Client
+	bucket string
+	key    Key
+}
+
+// Counter returns a handle to a counter. It sends no request.
+func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, bucket, key} }
+
+// Add adds delta, which may be negative. Concurrent calls for one counter on one Client share a
+// request. After [ErrOutcomeUnknown], the increment counts at most once; after any other error, it
+// does not count.
+//
+// With [WithRequestID], it is safe to repeat the call for one minute, from any process. Such calls,
+// and those with [WithExplain], do not share requests. A counter sustains about 20 of them per
+// second, and rejects more with [ErrTooManySiblings].
+//
+// Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
+// [WithRequestID] and [WithExplain].
+func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *Written, err error) {
+	c, o := n.client, incrementOptions.parse(opts)
+	op := writeCall(incrementOp, n.bucket, n.key, 0, &o)
+	if op.optionErr != nil || op.callerSuppliedID || o.explain || !c.increments.enabled {
+		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {
+			return sendIncrement(n.request(id, delta, &o))
+		})
+		if err != nil {
+			return nil, err
+		}
+		c.clock.observeWrite(reply.GetWritten().GetDot())
+		return writtenFromPut(id, reply.GetWritten()), nil
+	}
+	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
+	defer func() { w.end(ctx, err) }()
+	ctx, cancel := c.opts.callContext(ctx, o.timeout)
+	defer cancel()
+	return c.increments.add(ctx, n, delta, &o)
+}
+
+func (n Counter) request(id RequestID, total int64, o *callOptions) *pb.IncrementRequest {
+	return &pb.IncrementRequest{
+		Bucket: n.bucket, Key: n.key.proto(), Total: total, RequestId: id[:],
+		Options: o.writeProto(n.client.opts.datacenter),
+	}
+}
+
+func sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.IncrementResponse] {
+	return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.IncrementResponse, error) {
+		return e.kv.Increment(ctx, request, opts...)
+	}
+}
+
+// translateIncrementUnsupported makes e a definite rejection if an older node did not know the RPC.
+func translateIncrementUnsupported(e *Error) {
+	if e.Op == incrementOp && e.Code == codes.Unimplemented {
+		e.Message = "the node's Starling version does not support counters: upgrade all nodes"
+		e.Reason, e.sentinels = reasonInvalidArgument, []error{ErrUnsupported}
+	}
+}
+
+// Value returns the counter's value, which is 0 if the counter does not exist. Counters do not
+// overflow. If the value exceeds 64 bits, Value returns an error that matches [strconv.ErrRange],
+// and [Client.Get] returns the value as decimal text.
+//
+// Value supports the options of [Client.Get], except [WithResolver] and [WithExplain].
+func (n Counter) Value(ctx context.Context, opts ...CallOption) (int64, error) {
+	text, err := getValue(ctx, n.client, n.bucket, n.key, opts)
+	if errors.Is(err, ErrNotFound) {
+		return 0, nil
+	}
+	if err != nil {
+		return 0, err
+	}
+	value, err := strconv.ParseInt(string(text), 10, 64)
+	if err != nil {
+		return 0, &Error{Op: "get", Code: codes.OutOfRange, Message: "the value is not a 64-bit integer", cause: err}
+	}
+	return value, nil
+}
+
+// getValue reads the single value of an item.
+func getValue(ctx context.Context, c *Client, bucket string, key Key, opts []CallOption) ([]byte, error) {
+	if o := (getOptions &^ (optResolver | optExplain)).parse(opts); o.optionErr != nil {
+		return nil, o.optionErr.withOp("get")
+	}
+	result, err := c.Get(ctx, bucket, key, opts...)
+	if err != nil {
+		return nil, err
+	}
+	return result.Value()
+}

@@ -1,0 +1,188 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"runtime"
+	"slices"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc/codes"
+)
+
+// maxIncrementQueues is the number of counters above which a Client forgets idle ones. A forgotten
+// counter gets a new writer ID on its next increment.
+const maxIncrementQueues = 1 << 16
+
+// incrementCoalescer keeps one request in flight per counter, and combines the increments that
+// arrive meanwhile into the next request.
+type incrementCoalescer struct {
+	// enabled is false for a Client from Through, whose calls may come from different users.
+	enabled bool
+
+	mu      sync.Mutex // guards the fields below, and the batches and sending field of each queue
+	queues  map[incrementKey]*incrementQueue
+	closed  bool
+	senders sync.WaitGroup
+}
+
+// incrementKey identifies the increments that can share a request.
+type incrementKey struct {
+	bucket, partition, sort string
+	w                       Level
+	mode                    Mode
+	durability              Durability
+}
+
+// incrementQueue holds the unsent increments for one incrementKey. Each has a blocked caller, which
+// bounds the queue.
+type incrementQueue struct {
+	batches []*incrementBatch // more than one only if their sum could overflow
+	sending bool              // a goroutine is running drain, and owns writer
+	writer  counterWriter
+}
+
+// incrementBatch is a group of increments that share a request.
+type incrementBatch struct {
+	// The positive and negative increments have separate sums, so that withdrawing one cannot cause
+	// an overflow.
+	positive, negative int64
+	callers            int
+	deadline           time.Time // the latest deadline of any caller
+
+	done    chan struct{} // closed when written or err is set
+	written *Written
+	err     error
+}
+
+// sumFor returns the sum that holds increments with the sign of delta.
+func (b *incrementBatch) sumFor(delta int64) *int64 {
+	if delta < 0 {
+		return &b.negative
+	}
+	return &b.positive
+}
+
+// add queues an increment and waits for its outcome. ctx must have a deadline.
+func (ic *incrementCoalescer) add(ctx context.Context, n Counter, delta int64, o *callOptions) (*Written, error) {
+	if ctx.Err() != nil {
+		return nil, contextError(ctx, incrementOp)
+	}
+	deadline, _ := ctx.Deadline()
+	q, b := ic.enqueue(n, delta, deadline, o)
+	if b == nil {
+		return nil, &Error{Op: incrementOp, Code: codes.Canceled, Message: ErrClosed.Error(), sentinels: []error{ErrClosed}}
+	}
+	select {
+	case <-b.done:
+	case <-ctx.Done():
+		if ic.withdraw(q, b, delta) {
+			return nil, contextError(ctx, incrementOp)
+		}
+		return nil, contextError(ctx, incrementOp).asOutcomeUnknown()
+	}
+	// Each caller gets its own copy of the result.
+	if e, ok := errors.AsType[*Error](b.err); ok {
+		return nil, new(*e)
+	} else if b.err != nil {
+		return nil, b.err
+	}
+	return new(*b.written), nil
+}
+
+// enqueue adds an increment to the next batch of its queue. It returns nils if the Client is closed.
+func (ic *incrementCoalescer) enqueue(
+	n Counter, delta int64, deadline time.Time, o *callOptions,
+) (*incrementQueue, *incrementBatch) {
+	key := incrementKey{n.bucket, string(n.key.Partition), string(n.key.Sort), o.w, o.quorumMode, o.durability}
+	ic.mu.Lock()
+	defer ic.mu.Unlock()
+	if ic.closed {
+		return nil, nil
+	}
+	q := ic.queueLocked(n.client, key)
+	if len(q.batches) == 0 || addOverflows(*q.batches[len(q.batches)-1].sumFor(delta), delta) {
+		q.batches = append(q.batches, &incrementBatch{done: make(chan struct{})})
+	}
+	b := q.batches[len(q.batches)-1]
+	*b.sumFor(delta) += delta
+	b.callers++
+	if deadline.After(b.deadline) {
+		b.deadline = deadline
+	}
+	if !q.sending {
+		q.sending = true
+		ic.senders.Go(func() { ic.drain(n.client.ctx, q) })
+	}
+	return q, b
+}
+
+// queueLocked finds or creates a queue. At the limit, it evicts arbitrary idle queues.
+func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incrementQueue {
+	if q := ic.queues[key]; q != nil {
+		return q
+	}
+	if ic.queues == nil {
+		ic.queues = make(map[incrementKey]*incrementQueue)
+	}
+	for other, q := range ic.queues {
+		if len(ic.queues) < maxIncrementQueues {
+			break
+		}
+		if !q.sending {
+			delete(ic.queues, other)
+		}
+	}
+	ic.queues[key] = &incrementQueue{writer: counterWriter{
+		counter: c.Counter(key.bucket, NewKey(key.partition, key.sort)),
+		opts:    callOptions{w: key.w, quorumMode: key.mode, durability: key.durability},
+	}}
+	return ic.queues[key]
+}
+
+// withdraw removes an increment from its batch. It returns false if the batch was already sent.
+func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, delta int64) bool {
+	ic.mu.Lock()
+	defer ic.mu.Unlock()
+	i := slices.Index(q.batches, b)
+	if i < 0 {
+		return false
+	}
+	*b.sumFor(delta) -= delta
+	if b.callers--; b.callers == 0 {
+		q.batches = slices.Delete(q.batches, i, i+1)
+	}
+	return true
+}
+
+// drain sends the batches of q until none is left.
+func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
+	for b := ic.nextBatch(q); b != nil; b = ic.nextBatch(q) {
+		ctx, cancel := context.WithDeadline(ctx, b.deadline)
+		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
+		cancel()
+		close(b.done)
+		runtime.Gosched() // lets the callers of b join the next batch, which halves the requests
+	}
+}
+
+// nextBatch removes and returns the first batch of q. If there is none, it marks q as idle.
+func (ic *incrementCoalescer) nextBatch(q *incrementQueue) *incrementBatch {
+	ic.mu.Lock()
+	defer ic.mu.Unlock()
+	if q.sending = len(q.batches) > 0; !q.sending {
+		return nil
+	}
+	b := q.batches[0]
+	q.batches = slices.Delete(q.batches, 0, 1)
+	return b
+}
+
+// close rejects new increments and waits for the senders. The Client's context must be canceled.
+func (ic *incrementCoalescer) close() {
+	ic.mu.Lock()
+	ic.closed = true
+	ic.mu.Unlock()
+	ic.senders.Wait()
+}

@@ -1,0 +1,65 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// writerLifetime is how long a counterWriter uses one ID. It is below the servers' limit, so that a
+// correction of the estimated server time does not invalidate the ID.
+const writerLifetime = causal.CounterWriterLifetime - time.Minute
+
+// counterWriter sends the increments of one Client to one counter as a running total, which makes
+// every request idempotent. It is not safe for concurrent use.
+type counterWriter struct {
+	counter Counter
+	opts    callOptions
+	// tally includes all increments that were acknowledged or whose outcome is unknown. It is zero
+	// if the next request needs a new writer ID.
+	tally causal.Tally
+	// bucketID identifies the bucket that acknowledged tally, or is 0 if none has.
+	bucketID uint64
+}
+
+// add sends the running total with delta added.
+func (w *counterWriter) add(ctx context.Context, delta int64) (*Written, error) {
+	written, err := w.send(ctx, delta)
+	if e, ok := errors.AsType[*Error](err); ok && e.Reason == reasonWriterClosed {
+		w.tally = causal.Tally{}
+		return w.send(ctx, delta)
+	}
+	return written, err
+}
+
+func (w *counterWriter) send(ctx context.Context, delta int64) (*Written, error) {
+	c := w.counter.client
+	id, err := c.requestIDs.generate()
+	if err != nil {
+		return nil, err
+	}
+	left := w.tally.Writer.Millis() - id.Millis()
+	if left < 0 || left > causal.CounterWriterLifetime.Milliseconds() || addOverflows(w.tally.Total, delta) {
+		w.tally, w.bucketID = causal.Tally{Writer: id.WithMillis(id.Millis() + writerLifetime.Milliseconds())}, 0
+	}
+	w.tally.Sequence++
+	request, writer := w.counter.request(id, w.tally.Total+delta, &w.opts), w.tally.Writer
+	request.Writer, request.Sequence, request.BucketId = writer[:], w.tally.Sequence, w.bucketID
+
+	// The result omits the request ID, because repeating a call with it would count twice.
+	op := writeCall(incrementOp, w.counter.bucket, w.counter.key, 0, &w.opts)
+	reply, err := invokeWithRetries(ctx, c, op, sendIncrement(request))
+	if err == nil || errors.Is(err, ErrOutcomeUnknown) {
+		w.tally.Total += delta
+	}
+	if err != nil {
+		return nil, err
+	}
+	w.bucketID = reply.GetBucketId()
+	c.clock.observeWrite(reply.GetWritten().GetDot())
+	return writtenFromPut(RequestID{}, reply.GetWritten()), nil
+}
+
+func addOverflows(a, b int64) bool { return a+b < a != (b < 0) }
