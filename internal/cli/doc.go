@@ -11,7 +11,7 @@
 //	clustercmd   cluster
 //	devcmd       dev, tour
 //	diagcmd      status, health, hints, doctor, debug
-//	itemcmd      get, set, put, delete, touch, number, query, scan, watch, ring
+//	itemcmd      get, set, put, delete, touch, number, counter, element, map, query, scan, watch, ring
 //	leasecmd     lease
 //	repaircmd    repair, verify
 //	securitycmd  cert, user, login, logout

@@ -101,6 +101,8 @@ var (
 	issueProbes  = probes{"--dir $DIR/missing": "/missing", "--days 0": "must be at least 1", "--out $NEW-out": "-out"}
 	configProbes = probes{"--config $DIR/other.yaml": "other.yaml"}
 	scriptCase   = flagCase{rejects: noCluster + " json", flags: probes{"--no-descriptions": "__completeNoDesc"}}
+
+	collectionWriteProbes = all(bucketProbes, writeProbes, explainProbes)
 )
 
 // flagCases has an entry for every command. Commands that would start servers or processes have
@@ -115,8 +117,18 @@ var flagCases = map[string]flagCase{
 	"get": {args: "twins", flags: all(itemProbes, readProbes, explainProbes, probes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
 	})},
-	"number add":      {args: "n 1 -b counts", flags: numberProbes},
-	"number subtract": {args: "n 1 -b counts", flags: numberProbes},
+	"number add":       {args: "n 1 -b counts", flags: numberProbes},
+	"number subtract":  {args: "n 1 -b counts", flags: numberProbes},
+	"counter add":      {args: "n 1", flags: all(itemProbes, writeProbes, explainProbes)},
+	"counter subtract": {args: "n 1", flags: all(itemProbes, writeProbes, explainProbes)},
+	"counter get":      {args: "n", flags: all(itemProbes, readProbes)},
+	"element add":      {args: "k e", flags: all(collectionWriteProbes, ttlProbes)},
+	"element remove":   {args: "k e", flags: all(collectionWriteProbes, readProbes)},
+	"element list":     {args: "twins -b default", flags: all(bucketProbes, readProbes)},
+	"element has":      {args: "k e", flags: all(bucketProbes, readProbes)},
+	"map set":          {args: "k f v", flags: all(collectionWriteProbes, ttlProbes)},
+	"map remove":       {args: "k f", flags: all(collectionWriteProbes, readProbes)},
+	"map get":          {args: "twins -b default", flags: all(bucketProbes, readProbes)},
 	"query": {args: "default twins", flags: all(bucketArgument, readProbes, explainProbes, probes{
 		"--from a": `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
 		"--limit 7": `"limit":7`, "--reverse": `"reverse":true`, "--explain -o json": "coordinated by",

@@ -147,13 +147,13 @@ func TestTour(t *testing.T) {
 	long.Test(t)
 	g := startTour(t)
 	g.wait(cmdenv.ExitOK)
-	if n := strings.Count(g.ReadLog(), "\nverified: "); n != 8 {
+	if n := strings.Count(g.ReadLog(), "\nverified: "); n != 9 {
 		t.Errorf("%d claims", n)
 	}
 	if strings.Contains(g.ReadLog(), "\x1b") {
 		t.Error("colours, where there is no terminal")
 	}
-	g.awaitOutput(`All 8 steps passed`)
+	g.awaitOutput(`All 9 steps passed`)
 	g.checkCleanedUp(g.processes(), g.temp)
 }
 

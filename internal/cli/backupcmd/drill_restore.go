@@ -119,6 +119,7 @@ type restoreDrill struct {
 	// firstMismatchKey is the key of the first item that differs from its restored copy.
 	firstMismatchKey client.Key
 	report           client.RestoreDrill
+	conflict         client.Conflict // the bucket's conflict policy
 }
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
@@ -183,6 +184,7 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	d.conflict = b.Conflict
 	d.report.RPO, d.report.RTO = cmp.Or(d.report.RPO, b.RPO), cmp.Or(d.report.RTO, b.RTO)
 	backups, err := d.c.DescribeArchive(ctx)
 	if err == nil && !backups.On {
@@ -197,15 +199,21 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 func (d *restoreDrill) writeMarkers(ctx context.Context) (time.Time, error) {
 	partition := "starling-drill/" + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
-	value := []byte("written by starling drill restore")
-	deleted, err := d.c.Put(ctx, d.report.Bucket, d.markerKeys[0], value, client.TTL(markerTTL))
+	value, ttl := []byte("written by starling drill restore"), client.TTL(markerTTL)
+	if d.conflict == client.ConflictCounter {
+		value, ttl = []byte("0"), client.NoTTL()
+	}
+	deleted, err := d.c.Put(ctx, d.report.Bucket, d.markerKeys[0], value, ttl)
 	if err != nil {
 		return time.Time{}, err
+	}
+	if d.conflict == client.ConflictCounter {
+		deleted.Context = client.Context{} // counters reject causal contexts
 	}
 	if _, err := d.c.Delete(ctx, d.report.Bucket, d.markerKeys[0], client.WithContext(deleted.Context)); err != nil {
 		return time.Time{}, err
 	}
-	written, err := d.c.Put(ctx, d.report.Bucket, d.markerKeys[1], value, client.TTL(markerTTL))
+	written, err := d.c.Put(ctx, d.report.Bucket, d.markerKeys[1], value, ttl)
 	if err != nil {
 		return time.Time{}, err
 	}

@@ -79,7 +79,8 @@ The conflict policy cannot be changed later. The siblings policy keeps all concu
 a client resolves them. The lww (last-write-wins) policy keeps the write with the latest timestamp.
 The linearizable policy (alias: linear) orders the writes to an item by consensus and supports
 conditional writes (compare-and-set). Consensus requires a majority of the replicas, so with -n 2,
-both replicas must be up.
+both replicas must be up. The merge policy is for sets and maps (starling element, starling map), and
+the counter policy for starling counter.
 
 To change the replication factor later, or to set it per datacenter, use starling cluster replicas.
 --rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
@@ -114,10 +115,9 @@ restore drills, by the metrics and by starling backup status.`,
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; run starling bucket list to see the existing bucket's settings", err)
 				}
-				if errors.Is(err, client.ErrInvalidArgument) && conflict == client.ConflictLinear &&
-					strings.Contains(err.Error(), "must be siblings or lww") {
-					return fmt.Errorf("%w: the node's Starling version does not support linearizable buckets; "+
-						"upgrade all nodes first", err)
+				if errors.Is(err, client.ErrInvalidArgument) && strings.Contains(err.Error(), "must be siblings") {
+					return fmt.Errorf("%w: the node's Starling version does not support %s buckets; "+
+						"upgrade all nodes first", err, render.ConflictName(conflict))
 				}
 				if err != nil {
 					return err
@@ -132,7 +132,7 @@ restore drills, by the metrics and by starling backup status.`,
 	cmd.Flags().StringVarP(&f.replicas, "replicas", "n", "",
 		"replication factor (N) (default: 3 or the number of nodes, whichever is smaller)")
 	cmd.Flags().StringVar(&f.conflict, "conflict", "",
-		"conflict policy: siblings, lww or linearizable (default siblings)")
+		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
 	f.addAlterableFlags(cmd)
 	return cmd
 }

@@ -45,9 +45,9 @@ func tourCommand(env *cmdenv.Env, execute Executor) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "tour",
 		Short: "Take a 30-second guided tour on a temporary cluster",
-		Long: `Take a 30-second guided tour of quorum writes, a node failure, sloppy quorums, hinted handoff and
-conflict resolution. The tour starts five servers on this machine, shows each command with its
-output, and verifies the result of every step.
+		Long: `Take a 30-second guided tour of quorum writes, a node failure, sloppy quorums, hinted handoff,
+conflict resolution and a network partition. The tour starts five servers on this machine, shows
+each command with its output, and verifies the result of every step.
 
 The servers stop when the tour ends, and their data is deleted unless you pass --keep. If a step
 fails, the reason is printed to stderr and the exit code is 9.`,

@@ -23,7 +23,7 @@ func newTourCluster(dir string, fail context.CancelCauseFunc) (*spawn.Cluster, e
 		Nodes: tourNodes, Name: "tour", Binary: binary, Dir: dir, OwnProcessGroup: true,
 		// Wait longer than usual for slow replicas. Otherwise, on a busy machine, a fallback could
 		// replace a healthy owner and the output would contradict the narration.
-		Args: []string{"--slow-replica", "5s", "--cache-bytes", "16MiB", "--memtable-bytes", "16MiB"},
+		Args: []string{"--slow-replica", "5s", "--cache-bytes", "16MiB", "--memtable-bytes", "16MiB", "--drills", "on"},
 	})
 	if err != nil {
 		return nil, err

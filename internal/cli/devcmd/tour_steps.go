@@ -35,6 +35,7 @@ func (t *tour) steps() []tourStep {
 		{"Recover with hinted handoff", t.restartOwner},
 		{"Create siblings with concurrent writes", t.createSiblings},
 		{"Resolve the conflict", t.resolveSiblings},
+		{"Keep a cart and a counter through a network partition", t.survivePartition},
 	}
 }
 

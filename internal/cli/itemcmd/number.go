@@ -23,12 +23,12 @@ clients update the counter concurrently or a request is retried.`,
   starling number add apples 10 -b stock
   starling number subtract apples 3 -b stock --if-at-least 3`,
 	}
-	cmd.AddCommand(counterCommand(env, "add", "Atomically add N to a counter", 1),
-		counterCommand(env, "subtract", "Atomically subtract N from a counter", -1))
+	cmd.AddCommand(numberUpdateCommand(env, "add", "Atomically add N to a counter", 1),
+		numberUpdateCommand(env, "subtract", "Atomically subtract N from a counter", -1))
 	return cmd
 }
 
-func counterCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Command {
+func numberUpdateCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Command {
 	f := requestFlags{env: env}
 	cmd := &cobra.Command{
 		Use:   name + " KEY N",
@@ -45,15 +45,12 @@ The exit code is 7 if the --if-at-least condition is not met or the item's value
 			if err != nil {
 				return err
 			}
-			n, err := parseNumber(args[1])
-			if err == nil && n == math.MinInt64 && sign < 0 {
-				err = fmt.Errorf("cannot subtract %d: negating this number overflows a 64-bit integer", n)
-			}
+			n, err := parseDelta(args[1], sign)
 			if err != nil {
-				return cmdenv.Usagef("N: %w", err)
+				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				added, err := c.Add(ctx, f.bucket, key, sign*n, opts...)
+				added, err := c.Add(ctx, f.bucket, key, n, opts...)
 				if err != nil {
 					return err
 				}
@@ -66,6 +63,18 @@ The exit code is 7 if the --if-at-least condition is not met or the item's value
 	cmd.Flags().StringVar(&f.condition.ifAtLeast, "if-at-least", "",
 		"update the counter only if its current value is at least this number")
 	return cmd
+}
+
+// parseDelta parses the argument N, and multiplies it by sign, which is 1 or -1.
+func parseDelta(arg string, sign int64) (int64, error) {
+	n, err := parseNumber(arg)
+	if err == nil && n == math.MinInt64 && sign < 0 {
+		err = fmt.Errorf("cannot subtract %d: negating this number overflows a 64-bit integer", n)
+	}
+	if err != nil {
+		return 0, cmdenv.Usagef("N: %w", err)
+	}
+	return sign * n, nil
 }
 
 func showCounterResult(env *cmdenv.Env, f *requestFlags, added *client.Added) error {

@@ -1,6 +1,7 @@
 package itemcmd
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -111,13 +112,15 @@ type pagePrinter struct {
 	bucket string
 	// showPartitionKeys and showValues select whether partition keys and values are printed.
 	showPartitionKeys, showValues bool
+	// sortKeyHeader, if set, replaces the table's heading for sort keys.
+	sortKeyHeader string
 	// numWithSiblings counts the printed items that have more than one value.
 	numWithSiblings int
 	table           *render.Table
 }
 
 func (l *pagePrinter) initTable() {
-	header := []string{"SORT KEY"}
+	header := []string{cmp.Or(l.sortKeyHeader, "SORT KEY")}
 	if l.showPartitionKeys {
 		header = []string{"PARTITION KEY", "SORT KEY"}
 	}

@@ -1,0 +1,135 @@
+package devcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const (
+	tourCart, tourCartBucket       = "cart:42", "collections"
+	tourCounter, tourCounterBucket = "visits", "counters"
+
+	// tourPartition is how long the tour isolates a node, and tourPartitionDelay how long the node
+	// may take to begin.
+	tourPartition      = 2 * time.Second
+	tourPartitionDelay = 400 * time.Millisecond
+)
+
+func (t *tour) survivePartition(ctx context.Context) error {
+	t.narrate("Sets, maps and counters merge concurrent writes by themselves. Here are a shopping cart and a counter:")
+	for _, words := range [][]string{{"element", "add", tourCart, "milk"}, {"counter", "add", tourCounter, "1"}} {
+		if _, err := t.runCommand(ctx, append(words, "-w", "all")...); err != nil {
+			return err
+		}
+	}
+	// An ordinary client would avoid the isolated node, so each of these uses only one node.
+	nodes := make(map[string]*client.Client)
+	for _, n := range t.cluster.Servers {
+		conn, err := grpc.NewClient("passthrough:///"+n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			return err
+		}
+		defer func() { _ = conn.Close() }() // fails only if it is already closed
+		nodes[n.Name] = client.Through(conn)
+	}
+	if err := t.writeOnBothSides(ctx, nodes); err != nil {
+		return err
+	}
+	t.narrate("The network partition ends, and the replicas merge:")
+	if err := retry(ctx, func(ctx context.Context) error { return checkMerged(ctx, nodes[t.entryNode.Name]) }); err != nil {
+		return err
+	}
+	for _, words := range [][]string{{"element", "list", tourCart}, {"counter", "get", tourCounter}} {
+		if _, err := t.runCommand(ctx, words...); err != nil {
+			return err
+		}
+	}
+	t.printVerified("the cart has the elements from both sides, and each increment counted once.")
+	return nil
+}
+
+// writeOnBothSides isolates an owner of both the cart and the counter, and writes to it and to other
+// owners. Each key has three owners among five nodes, so the keys always share one.
+func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Client) error {
+	cartOwners, cartErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCartBucket, tourCart)
+	counterOwners, counterErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCounterBucket, tourCounter)
+	if err := errors.Join(cartErr, counterErr); err != nil {
+		return err
+	}
+	shared := slices.IndexFunc(cartOwners, func(name string) bool { return slices.Contains(counterOwners, name) })
+	if shared < 0 {
+		return errors.New("the cart and the counter have no owner in common")
+	}
+	isolated := cartOwners[shared]
+	other := func(owners []string) string { return owners[(slices.Index(owners, isolated)+1)%len(owners)] }
+	t.narrate("The tour cuts %s off from the other nodes for %v. Clients on both sides keep writing with W = 1:\n",
+		isolated, tourPartition)
+	err := retry(ctx, func(ctx context.Context) error {
+		return nodes[isolated].Disturb(ctx, isolated, client.Isolate, tourPartition)
+	})
+	if err != nil {
+		return err
+	}
+	workers.Sleep(ctx, tourPartitionDelay)
+	for _, side := range []struct {
+		name, cartNode, counterNode, element string
+		delta                                int64
+	}{
+		{"minority", isolated, isolated, "bread", 10},
+		{"majority", other(cartOwners), other(counterOwners), "eggs", 100},
+	} {
+		one := client.Consistency(client.One)
+		counter := nodes[side.counterNode].Counter(tourCounterBucket, client.NewKey(tourCounter, ""))
+		_, cartErr := nodes[side.cartNode].Collection(tourCartBucket, tourCart).Add(ctx, side.element, one)
+		_, counterErr := counter.Add(ctx, side.delta, one)
+		value, readErr := counter.Value(ctx, one)
+		if err := errors.Join(cartErr, counterErr, readErr); err != nil {
+			return err
+		}
+		t.print(fmt.Sprintf("%s side: added %s to the cart and %d to the counter, which reads %d there\n",
+			side.name, side.element, side.delta, value))
+	}
+	return nil
+}
+
+func ownerNames(ctx context.Context, c *client.Client, bucket, partitionKey string) (names []string, err error) {
+	l, err := c.Locate(ctx, bucket, []byte(partitionKey))
+	if err != nil {
+		return nil, err
+	}
+	for _, p := range l.Preference {
+		if p.Owner {
+			names = append(names, p.Name)
+		}
+	}
+	return names, nil
+}
+
+// checkMerged checks that the owners together have the writes from both sides of the partition.
+func checkMerged(ctx context.Context, c *client.Client) error {
+	all := []client.CallOption{client.R(client.All), client.Strict()}
+	var elements []string
+	for element, err := range c.Collection(tourCartBucket, tourCart).Elements(ctx, all...) {
+		if err != nil {
+			return err
+		}
+		elements = append(elements, element)
+	}
+	if want := []string{"bread", "eggs", "milk"}; !slices.Equal(elements, want) {
+		return fmt.Errorf("the cart has %q, expected %q", elements, want)
+	}
+	value, err := c.Counter(tourCounterBucket, client.NewKey(tourCounter, "")).Value(ctx, all...)
+	if err == nil && value != 111 {
+		err = fmt.Errorf("the counter is %d, expected 111", value)
+	}
+	return err
+}
