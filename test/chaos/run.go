@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/test/check"
+	"github.com/starling-db/starling/test/datatypes"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
 	"github.com/starling-db/starling/test/workload"
@@ -102,6 +104,16 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	})
 	logf("seed %d: %d faults in %v of load", o.Seed, len(events), o.Duration)
 
+	types, err := datatypes.Open(ctx, datatypes.Options{
+		Addrs: c.ClientAddrs(), Seed: o.Seed, Think: 5 * max(o.Think, time.Millisecond),
+		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", addr)
+		},
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	defer types.Close()
 	var t opCounts
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
 		Sessions: o.Sessions, Profiles: workload.Profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout, Tries: callAttempts, Ended: t.add,
@@ -135,8 +147,13 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		_ = finish()
 		return nil, nil, err
 	}
+	typesCtx, stopTypes := context.WithCancel(ctx)
+	var typesRunning sync.WaitGroup
+	typesRunning.Go(func() { types.Run(typesCtx) })
 	faults := in.run(ctx, events)
 	workers.Sleep(ctx, o.Duration-time.Since(l.StartTime))
+	stopTypes()
+	typesRunning.Wait()
 	run := &history.Run{Buckets: workload.Buckets(), Ops: finish()}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
 	stopMoving(run)
@@ -156,7 +173,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		t.unknown.Load(), t.reads.Load())
 	held, written := line.LeaseStats()
 	logf("the lease was held %d times, for %d writes", held, written)
-	more, err := quiesce(ctx, c, run, logf)
+	more, err := quiesce(ctx, c, run, types, logf)
 	if err != nil {
 		return run, nil, err
 	}
@@ -206,7 +223,9 @@ func startOperator(
 }
 
 // quiesce waits for the cluster to recover, reads every item back, and stops the cluster.
-func quiesce(ctx context.Context, c Cluster, run *history.Run, logf func(string, ...any)) (violations []history.Violation, err error) {
+func quiesce(
+	ctx context.Context, c Cluster, run *history.Run, types *datatypes.Workload, logf func(string, ...any),
+) (violations []history.Violation, err error) {
 	addViolation := func(checker string, err error) {
 		violations = append(violations, history.Violation{Checker: checker, Op: -1, Message: err.Error()})
 	}
@@ -233,6 +252,9 @@ func quiesce(ctx context.Context, c Cluster, run *history.Run, logf func(string,
 		addViolation("readable", err)
 	}
 	logf("read %d items from all their owners within %v", len(run.Finals), time.Since(start).Round(time.Millisecond))
+	typeViolations, acknowledged := types.Check(ctx, run.DisksLost == 0)
+	violations = append(violations, typeViolations...)
+	logf("checked %d acknowledged writes to counters and sets", acknowledged)
 	r, err := finishRepairs(ctx, cl, run)
 	if err != nil {
 		addViolation("readable", err)

@@ -42,6 +42,8 @@ type Plan struct {
 	Faults []Fault
 	// Moves lists the topology changes made during the workload.
 	Moves []Move
+	// DataTypes adds a workload on counters and sets.
+	DataTypes bool
 }
 
 // Clock is a node's clock error: an offset, and a drift in seconds per second.

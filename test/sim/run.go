@@ -24,6 +24,7 @@ import (
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/check"
+	"github.com/starling-db/starling/test/datatypes"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
 )
@@ -66,6 +67,8 @@ type run struct {
 	ring     *ringWatcher // nil if the plan has no moves
 	log      *log
 	result   *Result
+	// dataTypes is nil unless Plan.DataTypes is set.
+	dataTypes *datatypes.Workload
 
 	bucketIDs   map[string]uint64
 	workloadEnd time.Time // when the last session finished
@@ -114,6 +117,13 @@ func (r *run) do() {
 			return
 		}
 	}
+	if r.plan.DataTypes {
+		if err := r.openDataTypes(); err != nil {
+			r.violate("create the buckets for counters and sets: %v", err)
+			return
+		}
+		defer r.dataTypes.Close()
+	}
 	if err := r.makeBuckets(); err != nil {
 		r.violate("%v", err)
 		return
@@ -141,6 +151,7 @@ func (r *run) do() {
 			func(k history.Key) bool { return !r.inMemoryBucket(k) && r.mustConverge(k) })
 	}
 	r.readFinals(owners)
+	r.checkDataTypes()
 	if r.plan.Repair > 0 {
 		r.restoreAll()
 	}
@@ -227,6 +238,9 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.in.run(ctx) })
 	working.Go(func() { r.sampleLoop(ctx) })
 	working.Go(func() { r.operator.run(ctx) })
+	if r.dataTypes != nil {
+		working.Go(func() { r.dataTypes.Run(ctx) })
+	}
 	if len(r.plan.Moves) > 0 {
 		r.ring = newRingWatcher(r.c, start)
 		working.Go(func() { r.ring.run(ctx) })

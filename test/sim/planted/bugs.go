@@ -26,6 +26,7 @@ const (
 	tiesTest         = "TestTiesGoOneWay"
 	changedHintTest  = "TestChangedHintIsSentAgain"
 	fullStateTest    = "TestWritesAreWholeStates"
+	dataTypesTest    = "TestDataTypesInPartitions"
 	hotKeysTest      = "TestHotKeys"
 	linearizableTest = "TestOwnersKeepToOneLine"
 	formerOwnerTest  = "TestFormerOwnerReturns"
@@ -42,6 +43,26 @@ var Bugs = []Bug{
 	{
 		Name: "ignore-fsync-error", Test: fsyncTest,
 		Description: "a failed fsync is treated as successful",
+	},
+	{
+		Name: "fold-before-threshold", Test: dataTypesTest,
+		Description: "a counter is folded before all owners have its tallies",
+	},
+	{
+		Name: "sum-equal-tallies", Test: dataTypesTest,
+		Description: "two copies of an increment both count",
+	},
+	{
+		Name: "tally-without-total", Test: dataTypesTest,
+		Description: "a counter writer sends only its last increment",
+	},
+	{
+		Name: "remove-wins", Test: dataTypesTest,
+		Description: "a newer tombstone hides a concurrent add",
+	},
+	{
+		Name: "remove-unobserved", Test: dataTypesTest,
+		Description: "a remove covers adds that it has not read",
 	},
 	{
 		Name: "drop-hints", Seed: 15,

@@ -1,0 +1,281 @@
+// Package datatypes runs a workload on counters and sets while the caller injects faults. It then
+// checks that each increment counted exactly once, and that adds won over concurrent removes.
+package datatypes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"math/rand/v2"
+	"net"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/test/history"
+)
+
+const (
+	counterBucket = "load-counters"
+	setBucket     = "load-sets"
+
+	numWorkers  = 4
+	callTimeout = time.Second
+	// numSlots is the number of counters, and of elements, that are in use at a time. Each slot is
+	// chosen half as often as the previous one, so the last ones live long enough to be folded.
+	numSlots = 8
+	// addsPerElement is small, because a later add would hide the loss of an earlier one.
+	addsPerElement = 3
+)
+
+// Options configures the workload.
+type Options struct {
+	Addrs []string
+	Dial  func(ctx context.Context, addr string) (net.Conn, error)
+	Seed  uint64
+	Think time.Duration // mean pause between two operations of a worker
+}
+
+// Workload holds the clients and the history of a run.
+type Workload struct {
+	opts Options
+	// routed coalesces increments, and sends each write to an owner. Each pinned client uses one
+	// node, so that writes and their retries reach both sides of a network partition.
+	routed *client.Client
+	pinned []*client.Client
+	conns  []*grpc.ClientConn
+
+	mu                 sync.Mutex // guards the fields below, and the slices of each item
+	items              []*item
+	counters, elements [numSlots]*item
+}
+
+// Open connects to a healthy cluster and creates the buckets. The caller must call Close.
+func Open(ctx context.Context, o Options) (_ *Workload, err error) {
+	l := &Workload{opts: o}
+	if l.routed, err = client.Open(ctx, o.Addrs, client.DialWith(o.Dial)); err != nil {
+		return nil, err
+	}
+	for _, addr := range o.Addrs {
+		conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithContextDialer(o.Dial),
+			grpc.WithTransportCredentials(insecure.NewCredentials()))
+		if err != nil {
+			l.Close()
+			return nil, err
+		}
+		l.conns, l.pinned = append(l.conns, conn), append(l.pinned, client.Through(conn))
+	}
+	for _, b := range []client.Bucket{
+		{Name: counterBucket, Conflict: client.ConflictCounter}, {Name: setBucket, Conflict: client.ConflictMerge},
+	} {
+		if _, _, err := l.routed.CreateBucket(ctx, b); err != nil {
+			l.Close()
+			return nil, err
+		}
+	}
+	return l, nil
+}
+
+// Close closes the clients.
+func (l *Workload) Close() {
+	_ = l.routed.Close() // never fails
+	for _, conn := range l.conns {
+		_ = conn.Close() // fails only if it is already closed
+	}
+}
+
+// Run issues operations until ctx is done, and waits for those in flight.
+func (l *Workload) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	for i := range numWorkers {
+		w := &worker{Workload: l, rng: rand.New(rand.NewPCG(l.opts.Seed, uint64(i)))}
+		running.Go(func() {
+			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.Think)))) {
+				w.step()
+			}
+		})
+	}
+	running.Wait()
+}
+
+// Check reads every item and returns the violations, and the number of acknowledged adds. It must be
+// called after Run, once hints are delivered. intact reports that no disk lost synced data.
+func (l *Workload) Check(ctx context.Context, intact bool) (violations []history.Violation, acknowledged int) {
+	level := client.Quorum
+	if intact {
+		level = client.All
+	}
+	for _, it := range l.items {
+		err := l.readFinal(ctx, it, level)
+		for tries := 1; err != nil && tries < 10 && workers.Sleep(ctx, time.Second); tries++ {
+			err = l.readFinal(ctx, it, level)
+		}
+		if err != nil {
+			return append(violations, history.Violation{Checker: "readable", Key: it.key, Op: -1, Message: err.Error()}), 0
+		}
+		name, check := "addwins", checkElement
+		if it.key.Bucket == counterBucket {
+			name, check = "counter", checkCounter
+		}
+		for _, problem := range check(it, intact) {
+			violations = append(violations, history.Violation{Checker: name, Key: it.key, Op: -1, Message: problem})
+		}
+		for _, add := range it.adds {
+			if add.outcome == history.Done {
+				acknowledged++
+			}
+		}
+	}
+	return violations, acknowledged
+}
+
+func (l *Workload) readFinal(ctx context.Context, it *item, level client.Level) error {
+	if it.key.Bucket == counterBucket {
+		return l.readCounter(ctx, l.routed, it, client.R(level), client.Strict())
+	}
+	value, err := l.routed.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort, client.R(level), client.Strict())
+	if it.finalValue = string(value); errors.Is(err, client.ErrNotFound) {
+		return nil
+	}
+	return err
+}
+
+func (l *Workload) readCounter(ctx context.Context, c *client.Client, it *item, opts ...client.CallOption) error {
+	count, err := c.Counter(counterBucket, it.clientKey()).Value(ctx, opts...)
+	if err == nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		it.counts = append(it.counts, count)
+	}
+	return err
+}
+
+func (it *item) clientKey() client.Key { return client.NewKey(it.key.Partition, it.key.Sort) }
+
+// recordAdd appends add to the item in a slot, which it first replaces if it has limit adds.
+func (l *Workload) recordAdd(slot **item, bucket string, limit int, add *write) (it *item, index int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if *slot == nil || len((*slot).adds) == limit {
+		n := len(l.items)
+		*slot = &item{key: history.Key{Bucket: bucket, Partition: fmt.Sprint("p", n%16), Sort: fmt.Sprint(n)}}
+		l.items = append(l.items, *slot)
+	}
+	it = *slot
+	it.adds = append(it.adds, add)
+	return it, len(it.adds) - 1
+}
+
+// worker issues operations sequentially.
+type worker struct {
+	*Workload
+	rng *rand.Rand
+	// resends holds recent adds, for sending delayed duplicates.
+	resends []func()
+}
+
+func (w *worker) step() {
+	slot := bits.TrailingZeros(w.rng.Uint() | 1<<(numSlots-1))
+	switch p := w.rng.IntN(10); {
+	case p < 5:
+		w.increment(slot)
+	case p < 8 || len(w.resends) == 0:
+		w.addElement(slot)
+	default:
+		w.resends = w.resends[max(0, len(w.resends)-8):]
+		w.resends[w.rng.IntN(len(w.resends))]()
+	}
+}
+
+func (w *worker) anyNode() *client.Client { return w.pinned[w.rng.IntN(len(w.pinned))] }
+
+func (w *worker) newWrite() (*write, client.RequestID) {
+	id, _ := w.routed.NewRequestID() // crypto/rand never fails
+	return &write{
+		start: time.Now(), outcome: history.Refused, strict: w.rng.IntN(3) == 0, value: id.String(), millis: id.Millis(),
+	}, id
+}
+
+// options returns the call options of the write, followed by more.
+func (w *write) options(more ...client.CallOption) []client.CallOption {
+	if w.strict {
+		return append(more, client.Timeout(callTimeout), client.Strict())
+	}
+	return append(more, client.Timeout(callTimeout), client.W(client.One))
+}
+
+// recordAttempt updates the write's outcome with the result of an attempt.
+func (w *write) recordAttempt(_ *client.Written, err error) {
+	switch {
+	case w.outcome == history.Done:
+	case err == nil:
+		w.outcome, w.end = history.Done, time.Now()
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		w.outcome = history.Unknown
+	}
+}
+
+// increment adds to a counter, and sometimes reads or deletes it afterward.
+func (w *worker) increment(slot int) {
+	ctx := context.Background()
+	add, id := w.newWrite()
+	it, index := w.recordAdd(&w.counters[slot], counterBucket, incrementsPerCounter, add)
+	send := func(c *client.Client, opts ...client.CallOption) {
+		add.recordAttempt(c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...))
+	}
+	if w.rng.IntN(3) == 0 {
+		send(w.routed)
+	} else {
+		w.sendAndKeep(func() { send(w.anyNode(), client.WithRequestID(id)) })
+	}
+	switch p := w.rng.IntN(40); {
+	case p == 0:
+		d, _ := w.newWrite()
+		d.strict = true
+		w.delete(it, d)
+	case p < 8:
+		_ = w.readCounter(ctx, w.anyNode(), it, client.R(client.One), client.Timeout(callTimeout)) // faults are expected
+	}
+}
+
+// addElement adds an element. Sometimes it also removes the adds that it read beforehand or afterward.
+func (w *worker) addElement(slot int) {
+	ctx := context.Background()
+	add, id := w.newWrite()
+	it, _ := w.recordAdd(&w.elements[slot], setBucket, addsPerElement, add)
+	var seen *client.Result
+	read := func(now bool) {
+		if now {
+			seen, _ = w.anyNode().Get(ctx, setBucket, it.clientKey(), client.R(client.One), client.Timeout(callTimeout))
+		}
+	}
+	when := w.rng.IntN(3)
+	read(when == 0)
+	w.sendAndKeep(func() {
+		opts := add.options(client.WithRequestID(id))
+		add.recordAttempt(w.anyNode().Put(ctx, setBucket, it.clientKey(), []byte(add.value), opts...))
+	})
+	read(when == 1)
+	if seen != nil && seen.Found() {
+		d, _ := w.newWrite()
+		d.value, d.millis = string(seen.Versions[0].Value), seen.Versions[0].Dot.HLC.Millis()
+		w.delete(it, d, client.WithContext(seen.Context))
+	}
+}
+
+func (w *worker) sendAndKeep(send func()) {
+	send()
+	w.resends = append(w.resends, send)
+}
+
+func (w *worker) delete(it *item, d *write, opts ...client.CallOption) {
+	d.recordAttempt(w.anyNode().Delete(context.Background(), it.key.Bucket, it.clientKey(), d.options(opts...)...))
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	it.deletes = append(it.deletes, d)
+}

@@ -1,0 +1,36 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/test/datatypes"
+)
+
+// openDataTypes prepares the workload on counters and sets.
+func (r *run) openDataTypes() (err error) {
+	o := datatypes.Options{Dial: r.c.dialClient, Seed: r.plan.Seed, Think: 200 * time.Millisecond}
+	for _, m := range r.c.members {
+		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
+	defer cancel()
+	r.dataTypes, err = datatypes.Open(ctx, o)
+	return err
+}
+
+// checkDataTypes checks the counters and sets, if the plan has any, and closes their clients.
+func (r *run) checkDataTypes() {
+	if r.dataTypes == nil {
+		return
+	}
+	defer r.dataTypes.Close()
+	violations, acknowledged := r.dataTypes.Check(context.Background(), r.in.disksLost == 0)
+	for _, v := range violations {
+		r.trace.add(clients, "VIOLATION %v", v)
+	}
+	r.result.Violations = append(r.result.Violations, violations...)
+	if acknowledged == 0 {
+		r.violate("no write to a counter or set was checked")
+	}
+}

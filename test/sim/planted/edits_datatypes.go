@@ -1,0 +1,14 @@
+package planted
+
+// dataTypeEdits plant the bugs in counters and sets.
+var dataTypeEdits = []edit{
+	insertBefore("storage/counter.go", "v, repeated, err := causal.WriteCounter(",
+		`if planted.Is("fold-before-threshold") { foldCutoff = causal.NewHLC(h.Millis()-500, 0) }`),
+	insertAfter("causal/counter.go", "func laterTally(a, b Tally) Tally {",
+		`if a == b && planted.Is("sum-equal-tallies") { a.Total += b.Total }`),
+	insertBefore("client/counter_writer.go", "w.tally.Sequence++",
+		`if planted.Is("tally-without-total") { w.tally.Total = 0 }`),
+	extend("causal/view.go", "if !s.LiveAt(now)", `|| s.Versions[newest].Tombstone && planted.Is("remove-wins")`),
+	extend("causal/mint.go", "p == AddWins && !w.Tombstone && w.Context.IsZero()",
+		`|| p == AddWins && planted.Is("remove-unobserved")`),
+}
