@@ -74,6 +74,12 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 	t.narrate("The tour cuts %s off from the other nodes for %v. Clients on both sides keep writing with W = 1:\n",
 		isolated, tourPartition)
 	err := retry(ctx, func(ctx context.Context) error {
+		// Once it is isolated, the node cannot learn of the new buckets.
+		for _, bucket := range []string{tourCartBucket, tourCounterBucket} {
+			if _, err := nodes[isolated].Locate(ctx, bucket, []byte(tourCart)); err != nil {
+				return err
+			}
+		}
 		return nodes[isolated].Disturb(ctx, isolated, client.Isolate, tourPartition)
 	})
 	if err != nil {

@@ -1,0 +1,49 @@
+//go:build unix
+
+package compat
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/proctest"
+)
+
+// TestDataTypesNeedThisVersion verifies that counter and merge buckets can be created only after all
+// nodes are upgraded, and that an earlier release then refuses to start.
+func TestDataTypesNeedThisVersion(t *testing.T) {
+	long.Test(t)
+	for _, r := range release.All {
+		earlier := earlierRelease(t, r)
+		present, err := proctest.Binary()
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := proctest.New(t, proctest.Options{Name: "types", Nodes: 2, Binary: earlier.starling})
+		run := func(args ...string) answer { return command(t, present, c.Node(0).Client, args...) }
+		for i := range 2 {
+			for _, policy := range []string{"counter", "merge"} {
+				if got := run("bucket", "create", policy, "--conflict", policy); !strings.Contains(got.stderr, "upgrade") {
+					t.Errorf("%v: creating a %s bucket with %d upgraded nodes: %+v", r, policy, i, got)
+				}
+			}
+			c.Terminate(proctest.WaitTimeout, i)
+			c.Node(i).Process.Binary = present
+			c.Restart(i)
+			c.WaitReady()
+		}
+		c.Within(proctest.WaitTimeout, "a counter bucket is created", func() bool {
+			return run("bucket", "create", "counters", "--conflict", "counter").code == 0
+		})
+		run("counter", "add", "visits", "7")
+		if got := command(t, earlier.starling, c.Node(0).Client, "get", "visits", "-b", "counters"); got.stdout != "7" {
+			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
+		}
+		c.Terminate(proctest.WaitTimeout, c.All()...)
+		if got := command(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
+			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
+		}
+	}
+}
