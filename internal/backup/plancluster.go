@@ -97,7 +97,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
 		p.Buckets[i].Started = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {
-			return r.Name == b.Bucket.GetName() && SameSource(r.Restore, b.Restore)
+			return r.Name == b.Bucket.GetName() && RestoreSatisfies(r.Restore, b.Restore)
 		})
 	}
 	return !slices.ContainsFunc(p.Buckets, func(b BucketPlan) bool { return !b.Started })
@@ -143,9 +143,9 @@ func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, r
 	return causal.HLC(last.GetAtHlc()).Next().Millis()
 }
 
-// SameSource reports whether an earlier restore yields the same data as a planned one. A partial
+// RestoreSatisfies reports whether an earlier restore yields the same data as a planned one. A partial
 // restore does not substitute for a complete one.
-func SameSource(earlier, planned *pb.Restore) bool {
+func RestoreSatisfies(earlier, planned *pb.Restore) bool {
 	return bytes.Equal(earlier.GetClusterId(), planned.GetClusterId()) &&
 		earlier.GetBucketId() == planned.GetBucketId() &&
 		earlier.GetAtHlc() == planned.GetAtHlc() && bytes.Equal(earlier.GetPrefix(), planned.GetPrefix()) &&

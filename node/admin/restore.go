@@ -93,7 +93,7 @@ func (s *backupHandler) startRestore(
 	var err error
 	switch {
 	case target != nil && target.Restore != nil && p.Restore.GetAllowPartial() &&
-		backup.SameSource(target.Restore, p.Restore):
+		backup.RestoreSatisfies(target.Restore, p.Restore):
 		b, err = s.state.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
 		b, err = s.state.Catalog().CreateForRestore(ctx, settings, p.Restore)

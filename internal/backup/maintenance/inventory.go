@@ -109,9 +109,9 @@ func (s *inventory) splitLogsByPackMembership(logs []Object) {
 	}
 }
 
-// checkPacks reads the headers of all packs (merged log objects), and replaces damaged packs in
+// excludeDamagedPacks reads the headers of all packs (merged log objects), and replaces damaged packs in
 // s.logs with the log objects that were merged into them.
-func (s *inventory) checkPacks(ctx context.Context) error {
+func (s *inventory) excludeDamagedPacks(ctx context.Context) error {
 	packs := slices.DeleteFunc(slices.Clone(s.logs), func(o Object) bool { return o.NumEarlierMerged == 0 })
 	found, err := readHeaders(ctx, s, "reading merged log segments", packs, checkHeader)
 	if err != nil || !slices.Contains(found, nil) {

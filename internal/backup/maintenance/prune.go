@@ -50,7 +50,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	}
 	p := &PrunePlan{Cluster: cluster, inventory: s,
 		NumRetained: len(s.logs) + len(s.packedLogs) + len(s.fullBackups) + len(s.metadata) + len(s.accessCopyObjects)}
-	if err := s.checkPacks(ctx); err != nil {
+	if err := s.excludeDamagedPacks(ctx); err != nil {
 		return nil, err
 	}
 	if err := s.findLatestRestorable(ctx); err != nil {
