@@ -256,8 +256,8 @@ func (ws *WatermarkStore) CloseTimestamp(ctx context.Context, h causal.HLC) erro
 	return ws.engine.raiseMonotonic(ctx, &ws.durableClosedTimestamp, uint64(h))
 }
 
-// isLateWrite reports whether the write at writeTime is at or below limit and is not yet in the
-// local state.
+// isLateWrite reports whether incoming has a version or TTL update from writeTime that local lacks,
+// although writeTime is at or below limit, the result of writeCutoff.
 func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool {
 	if writeTime == 0 || writeTime > limit {
 		return false

@@ -101,8 +101,8 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 	return nil
 }
 
-// spoolSegment spools those changes of a segment that were made by the processes that include
-// accepts, and records process as their origin. It reports whether there were any.
+// spoolSegment spools those changes of a segment that were made by the processes for which
+// include returns true, and records process as their origin. It reports whether there were any.
 func (a *Archiver) spoolSegment(
 	ctx context.Context, segment *storage.Segment, process uint64, include func(uint64) bool,
 ) (hasChanges bool, err error) {

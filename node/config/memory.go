@@ -30,10 +30,13 @@ type MemoryBudget struct {
 	// per-session limit by opening many sessions and reading from none.
 	SessionReplies Bytes
 	// PeerRequests bounds the requests that the node serves for all peers. Under a memory limit,
-	// forwarded writes that wait for a quota may use half of it. PeerQueue bounds the requests on each
-	// peer connection, and PeerReplies bounds the unsent replies on each. Under a memory limit, a
+	// forwarded writes that wait for a quota may use half of PeerRequests.
+	PeerRequests Bytes
+	// PeerQueue bounds the queued and in-flight requests on each peer connection.
+	PeerQueue Bytes
+	// PeerReplies bounds the unsent replies on each peer connection. Under a memory limit, a
 	// separate pool of size PeerReplies bounds the large items that are being read for all peers.
-	PeerRequests, PeerQueue, PeerReplies Bytes
+	PeerReplies Bytes
 
 	// The remaining bounds exist only under a memory limit, and are 0 otherwise.
 

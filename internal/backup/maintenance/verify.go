@@ -32,8 +32,8 @@ type Problem struct {
 	// UnrestorableTimes holds the times to which at least one bucket cannot be restored because of
 	// the problem.
 	UnrestorableTimes archive.Spans
-	// NoFullBackup is set if the latest time lacks a full backup, which is expected until the first
-	// full backup is complete.
+	// NoFullBackup is set if there is no full backup from which to restore the most recent archived
+	// state. This is expected until the first full backup is complete.
 	NoFullBackup bool
 }
 

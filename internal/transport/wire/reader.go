@@ -122,8 +122,8 @@ func (r *reader) cloneNested() reader {
 	return reader{b: b}
 }
 
-// endNested marks r as failed unless the nested reader in is complete.
-func (r *reader) endNested(in *reader) { r.failUnless(in.fullyConsumed()) }
+// endNested marks r as failed unless nested was fully consumed.
+func (r *reader) endNested(nested *reader) { r.failUnless(nested.fullyConsumed()) }
 
 // decodeStandard decodes field num into m with proto.Unmarshal and returns m, or nil if the field
 // is absent.
