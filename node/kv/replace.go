@@ -72,7 +72,7 @@ func (s *Service) Replace(
 		put.Ttl.Kind = &pb.TimeToLive_Ms{Ms: w.TTL.Milliseconds()}
 	}
 	if len(put.Context) == 0 && w.Tombstone { // no context would mean "delete all versions"
-		put.Context = s.keys.Sealer().Seal(key, causal.Past{})
+		put.Context = s.keys.Sealer().Seal(key, causal.AbsentContext())
 	}
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		switch {
