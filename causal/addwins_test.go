@@ -35,10 +35,18 @@ func TestAddWins(t *testing.T) {
 		t.Errorf("a removed add returned: %v", stale)
 	}
 
+	// A value that follows a tombstone stays replaced after its request ID has been evicted.
+	stale := write(removed, 1, 5, a)
+	current := stale
+	for requested := range int64(2 * maxHistoryEntries) {
+		current = write(current, 2, 6+requested, b)
+	}
+	want(Merge(AddWins, stale, write(current, 2, 999, Write{Tombstone: true, Context: current.Context()})), "", 1)
+
 	// Puts that arrive in reverse order do not accumulate.
 	var reversed State
 	for requested := int64(50); requested > 0; requested-- {
 		reversed = write(reversed, 1, requested, a)
 	}
-	want(reversed, "a", 2)
+	want(reversed, "a", maxOvertakingValues+1)
 }

@@ -239,10 +239,11 @@ func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repe
 // isPurgeableCounter reports whether s is a deleted counter whose writes and writers all precede
 // cutoff. Until then, a writer could resend canceled increments as part of its running total.
 func isPurgeableCounter(s State, cutoff HLC) bool {
-	if len(s.Versions) == 0 || s.LiveAt(deletedCounterExpiry) || s.Versions[len(s.Versions)-1].Dot.HLC > cutoff {
+	hasDelete := slices.ContainsFunc(s.Versions, func(v Version) bool { return v.ExpiresAt == deletedCounterExpiry })
+	if !hasDelete || s.Versions[len(s.Versions)-1].Dot.HLC > cutoff {
 		return false
 	}
 	c, err := joinCounter(s)
 	_, active := splitTallies(c.added.tallies, cutoff.Millis())
-	return err == nil && len(active) == 0
+	return err == nil && c.isDeleted() && len(active) == 0
 }

@@ -147,6 +147,10 @@ func TestPurgeCounter(t *testing.T) {
 	if len(purge(deleted, 49).Versions) != 1 || len(purge(deleted, 50).Versions) != 0 {
 		t.Error("a deleted counter must be purged when its last writer has ended, and no earlier")
 	}
+	duplicate := applyToCounter(t, State{}, 2, incrementAt(50, 10), 0)
+	if len(purge(Merge(Counter, deleted, duplicate), 50).Versions) != 0 {
+		t.Error("a duplicate of a canceled increment keeps the counter from being purged")
+	}
 	concurrent := applyToCounter(t, base, 2, incrementAt(30, 5), 0)
 	wantCount(t, purge(Merge(Counter, deleted, concurrent), 99), 5)
 

@@ -46,12 +46,16 @@ type Write struct {
 // node accepts the version until its own clock is close to h.
 //
 // Under LastWriteWins, the history holds only request IDs that may still be retried (see
-// lwwHistory). Under AddWins, a put without a context replaces the values of s.
+// lwwHistory). Under AddWins, a put without a context replaces the values of s, and a tombstone
+// gets an actor that is derived from a.
 //
 // A version must never replace itself. Its history therefore omits its own request ID, which is in
 // the context if the client read its unacknowledged write before retrying. The history also omits
 // actor a's timestamps from h onward, which only a forged context can contain.
 func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
+	if p == AddWins && w.Tombstone {
+		a = a.forAddWinsTombstones()
+	}
 	v := Version{
 		Dot:       Dot{Actor: a, HLC: h},
 		RequestID: w.RequestID,

@@ -33,7 +33,8 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 // request. After [ErrOutcomeUnknown], the increment counts at most once; after any other error, it
 // does not count.
 //
-// With [WithRequestID], it is safe to repeat the call for one minute, from any process. Such calls,
+// It is safe to repeat a call, for one minute and from any process, only if the first call used
+// [WithRequestID]. Otherwise [Error.RequestID] is zero, which Add rejects. Calls with a request ID,
 // and those with [WithExplain], do not share requests. A counter sustains about 20 of them per
 // second, and rejects more with [ErrTooManySiblings].
 //
@@ -41,6 +42,10 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 // [WithRequestID] and [WithExplain].
 func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *Written, err error) {
 	c, o := n.client, incrementOptions.parse(opts)
+	if o.requestIDSet && o.requestID.IsZero() {
+		o.optionErr = invalidOptionError(reasonInvalidArgument,
+			"the request ID is zero: an increment can be repeated safely only if its first call had a request ID")
+	}
 	op := writeCall(incrementOp, n.bucket, n.key, 0, &o)
 	if op.optionErr != nil || op.callerSuppliedID || o.explain || !c.increments.enabled {
 		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {

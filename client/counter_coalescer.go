@@ -51,6 +51,8 @@ type incrementBatch struct {
 	callers            int
 	deadline           time.Time // the latest deadline of any caller
 
+	cancel context.CancelFunc // aborts the request; nil until the batch is sent
+
 	done    chan struct{} // closed when written or err is set
 	written *Written
 	err     error
@@ -145,12 +147,16 @@ func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incremen
 func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, delta int64) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
+	b.callers--
 	i := slices.Index(q.batches, b)
 	if i < 0 {
+		if b.callers == 0 {
+			b.cancel() // an abandoned request must not delay the next batch
+		}
 		return false
 	}
 	*b.sumFor(delta) -= delta
-	if b.callers--; b.callers == 0 {
+	if b.callers == 0 {
 		q.batches = slices.Delete(q.batches, i, i+1)
 	}
 	return true
@@ -158,25 +164,30 @@ func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, del
 
 // drain sends the batches of q until none is left.
 func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
-	for b := ic.nextBatch(q); b != nil; b = ic.nextBatch(q) {
-		ctx, cancel := context.WithDeadline(ctx, b.deadline)
+	for {
+		ctx, b := ic.nextBatch(ctx, q)
+		if b == nil {
+			return
+		}
 		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
-		cancel()
+		b.cancel()
 		close(b.done)
 		runtime.Gosched() // lets the callers of b join the next batch, which halves the requests
 	}
 }
 
-// nextBatch removes and returns the first batch of q. If there is none, it marks q as idle.
-func (ic *incrementCoalescer) nextBatch(q *incrementQueue) *incrementBatch {
+// nextBatch removes and returns the first batch of q, with the context for its request. If there is
+// none, it marks q as idle.
+func (ic *incrementCoalescer) nextBatch(ctx context.Context, q *incrementQueue) (context.Context, *incrementBatch) {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
 	if q.sending = len(q.batches) > 0; !q.sending {
-		return nil
+		return ctx, nil
 	}
 	b := q.batches[0]
 	q.batches = slices.Delete(q.batches, 0, 1)
-	return b
+	ctx, b.cancel = context.WithDeadline(ctx, b.deadline)
+	return ctx, b
 }
 
 // close rejects new increments and waits for the senders. The Client's context must be canceled.

@@ -12,7 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/causal"
@@ -157,6 +159,16 @@ func TestCounterCoalesces(t *testing.T) {
 		time.Sleep(causal.CounterWriterLifetime)
 		d.add(1, nil)
 		d.wantValue(1101)
+
+		// A request that hangs ends when its last caller leaves, not at that caller's deadline.
+		d.cluster.Intercept(func(ctx context.Context, _ string, _ any) error { <-ctx.Done(); return ctx.Err() })
+		ctx, cancel := context.WithTimeout(d.Context(), time.Hour)
+		time.AfterFunc(time.Second, cancel)
+		if _, err := d.counter.Add(ctx, 1); !errors.Is(err, client.ErrOutcomeUnknown) {
+			d.Errorf("a canceled call returned %v", err)
+		}
+		d.cluster.Intercept(nil)
+		d.add(1, nil)
 		d.must(nil, d.c.Close())
 		d.add(1, client.ErrClosed)
 	})
@@ -178,6 +190,7 @@ func TestDataTypesRejectMisuse(t *testing.T) {
 		rejected(d.c.Touch(ctx, "counters", counterKey, time.Hour))
 		rejected(d.c.AlterBucket(ctx, "counters", client.BucketChange{TTL: time.Hour}))
 		rejected(d.c.Counter("default", counterKey).Add(ctx, 1))
+		rejected(d.counter.Add(ctx, 1, client.WithRequestID(client.RequestID{})))
 		rejected(d.c.Collection("default", "team").Add(ctx, "ann"))
 		d.wantValue(7)
 	})
@@ -214,13 +227,21 @@ func TestCollection(t *testing.T) {
 }
 
 // TestCounterSustainsOneShotIncrements sends 20 increments per second with default settings. They
-// exceed the limit of writers many times over, so only early watermark rounds and folding admit them.
+// exceed the limit of writers three times over, so only early watermark rounds and folding admit them.
 func TestCounterSustainsOneShotIncrements(t *testing.T) {
 	long.Test(t)
 	withDataTypes(t, 3, func(d dataTypes) {
-		const total = 4 * causal.MaxCounterWriters
+		// The second owner coordinates, whereas the first leads the watermark rounds.
+		at, err := d.c.Locate(d.Context(), "counters", counterKey.Partition)
+		d.must(nil, err)
+		conn, err := grpc.NewClient("passthrough:///"+at.Preference[1].Name+":7400",
+			grpc.WithContextDialer(d.cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
+		d.must(nil, err)
+		defer conn.Close()
+		pinned := client.Through(conn).Counter("counters", counterKey)
+		const total = 3 * causal.MaxCounterWriters
 		for range total {
-			d.must(d.counter.Add(d.Context(), 1, d.newID()))
+			d.must(pinned.Add(d.Context(), 1, d.newID()))
 			time.Sleep(time.Second / 20)
 		}
 		d.wantValue(total)

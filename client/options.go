@@ -136,6 +136,8 @@ type callOptions struct {
 	localOnly            bool
 	includeUsage         bool
 	includePartitionLags bool
+	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.
+	requestIDSet bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
 	// Resolver, even if it is nil.
 	resolver    Resolver
@@ -214,7 +216,9 @@ func WithContext(c Context) CallOption { return func(o *callOptions) { o.causalC
 
 // WithRequestID sets the request ID of a put or delete. Pass the ID of an earlier call to repeat
 // that call idempotently, or generate a new ID with [Client.NewRequestID]. The ID must be a UUIDv7.
-func WithRequestID(id RequestID) CallOption { return func(o *callOptions) { o.requestID = id } }
+func WithRequestID(id RequestID) CallOption {
+	return func(o *callOptions) { o.requestID, o.requestIDSet = id, true }
+}
 
 // WithExplain adds an [Explain] trace to the result, showing which replicas were contacted and how
 // they responded.

@@ -9,6 +9,6 @@ func (n *Node) openKV() {
 		Buckets: n.buckets,
 		Keys:    n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
-		Stopping: n.stopping, Memory: n.memory, Rounds: n.watermarkRounds,
+		Stopping: n.stopping, Memory: n.memory,
 	})
 }

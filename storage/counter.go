@@ -1,15 +1,27 @@
 package storage
 
-import "github.com/starling-db/starling/causal"
+import (
+	"errors"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// ErrCounterRebuilding means that another owner must coordinate a write to a counter. A rebuilding
+// replica may hold tallies that were deleted and purged, and a new version would resurrect them.
+var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while its replica is being rebuilt")
 
 // writeCounter is the counterpart of createVersion for a write to a counter. It creates a version
 // even for a repeated request. The caller must hold the latch and segments.mu.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
+	watermarks := s.watermarks.For(p.Group, p.Key.Token)
+	if watermarks.Rebuilding {
+		return PutResult{}, ErrCounterRebuilding
+	}
 	state := it.old.state
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}
-	state = state.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forReport())
+	state = state.WithWatermarksFrom(watermarks.forReport())
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {

@@ -92,7 +92,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 			"storage: cannot write directly to a linearizable bucket; use StartVote")
 	}
 	if (p.Policy == causal.Counter) != (p.Write.Counter != nil) {
-		return PutResult{}, Commit{}, errors.New("storage: counter writes and counter buckets require each other")
+		return PutResult{}, Commit{}, errors.New("storage: Write.Counter does not match the conflict policy")
 	}
 	if err := s.engine.enter(); err != nil {
 		return PutResult{}, Commit{}, err

@@ -29,7 +29,7 @@ func TestDataTypesInBackupsAndExports(t *testing.T) {
 				t.Errorf("the restore drill of %s: %+v", bucket, d)
 			}
 			file := filepath.Join(t.TempDir(), "export")
-			if err := os.WriteFile(file, []byte(c.must(t, "export", bucket)), 0o600); err != nil {
+			if err := os.WriteFile(file, []byte(c.must(t, "export", bucket, "-o", "json")), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			for range 2 { // a repeated import must not add the values again

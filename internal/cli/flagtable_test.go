@@ -102,7 +102,7 @@ var (
 	configProbes = probes{"--config $DIR/other.yaml": "other.yaml"}
 	scriptCase   = flagCase{rejects: noCluster + " json", flags: probes{"--no-descriptions": "__completeNoDesc"}}
 
-	collectionWriteProbes = all(bucketProbes, writeProbes, explainProbes)
+	collectionWriteProbes = all(probes{"--bucket other": `bucket "other"`}, writeProbes, explainProbes)
 )
 
 // flagCases has an entry for every command. Commands that would start servers or processes have

@@ -154,7 +154,8 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET
 	case errors.Is(err, ErrClockJumped), errors.Is(err, causal.ErrClockBound),
 		errors.Is(err, coordinator.ErrClosed), errors.Is(err, coordinator.ErrNotCoordinator),
-		errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrClosed):
+		errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrClosed),
+		errors.Is(err, storage.ErrCounterRebuilding):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
 	case errors.Is(err, context.DeadlineExceeded):
 		f.Code = codes.DeadlineExceeded
@@ -346,10 +347,10 @@ func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 	_, corrupt := errors.AsType[*storage.CorruptRecordError](err)
 	received, _ := strconv.Atoi(f.Metadata["received"])
 	return coordinator.FailureClass{
-		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late,
-		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull), NumAcks: received,
-		DiskFull:       f.Reason == pb.Reason_REASON_DISK_FULL,
-		TooFewReplicas: f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
+		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late, NumAcks: received,
+		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull) || errors.Is(err, storage.ErrCounterRebuilding),
+		DiskFull:           f.Reason == pb.Reason_REASON_DISK_FULL,
+		TooFewReplicas:     f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
 	}
 }
 

@@ -13,10 +13,6 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// earlyFoldWriters is the number of writers above which a counter's partition gets early watermark
-// rounds, which allow the tallies of ended writers to be folded.
-const earlyFoldWriters = 1000
-
 // Increment adds to a counter in a counter bucket.
 func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *pb.IncrementResponse, err error) {
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
@@ -102,10 +98,4 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 func (w *write) invalidForCounters(what string) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 		"bucket %s holds counters, which cannot be written with %s", rpcerr.QuoteTruncated(w.bucket.Name), what)
-}
-
-// needsEarlyFold reports whether a counter write that created v or failed with err found the
-// counter close to its limit of writers.
-func needsEarlyFold(v *causal.Version, err error) bool {
-	return errors.Is(err, causal.ErrTooManyWriters) || v.CounterWriters() > earlyFoldWriters
 }

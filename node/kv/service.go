@@ -44,7 +44,6 @@ type Service struct {
 	coordinator   *coordinator.Coordinator
 	replicas      *replica.Replicas
 	peers         Peers
-	rounds        WatermarkRounds
 	changeFeed    *backup.Feed
 	workers       *workers.Pool
 	changeWaiters *WaitRegistry
@@ -70,7 +69,6 @@ type Options struct {
 	Coordinator   *coordinator.Coordinator
 	Replicas      *replica.Replicas // serves the local part of client-coordinated reads
 	Peers         Peers
-	Rounds        WatermarkRounds
 	ChangeFeed    *backup.Feed  // source of change feeds
 	Workers       *workers.Pool // runs session calls, batch items and other blocking work
 	ChangeWaiters *WaitRegistry // shared with the local replica, which reports changes to it
@@ -107,19 +105,13 @@ type Peers interface {
 	Call(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
 }
 
-// WatermarkRounds schedules the rounds that advance the tombstone GC threshold.
-type WatermarkRounds interface {
-	// ScheduleEarly requests a round soon, if this node leads the partition. It must not block.
-	ScheduleEarly(group, partition int)
-}
-
 // New returns a Service with the given dependencies.
 func New(o Options) *Service {
 	return &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.Metadata, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
-		stopping: o.Stopping, memory: o.Memory, rounds: o.Rounds,
+		stopping: o.Stopping, memory: o.Memory,
 	}
 }
 

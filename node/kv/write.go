@@ -359,9 +359,6 @@ func (s *Service) finishPut(
 	ctx context.Context, w *write, res coordinator.PutResult, err error, done func(*pb.PutResponse, error),
 ) {
 	explain := s.recordTrace(ctx, res.Trace, w.explain)
-	if w.Counter != nil && needsEarlyFold(&res.Version, err) {
-		s.rounds.ScheduleEarly(w.bucket.Group, s.cluster.Epoch().PartitionOf(ring.TokenOf(w.key.Bucket, w.key.Partition)))
-	}
 	if err != nil {
 		done(nil, err)
 		return

@@ -24,6 +24,7 @@ type Options struct {
 	Metrics          *telemetry.Metrics
 	StreamingTracker StreamingTracker
 	Waiters          Waiters
+	Rounds           WatermarkRounds
 }
 
 // Cluster is the node's view of the cluster.

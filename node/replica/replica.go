@@ -34,6 +34,7 @@ type replica struct {
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker
 	waiters          Waiters
+	rounds           WatermarkRounds
 	hintReplayer     HintReplayer // see Replicas.SetHintReplayer
 }
 
@@ -75,6 +76,9 @@ func (r *replica) CreateVersion(
 	// causal context was validated earlier.
 	if errors.Is(err, causal.ErrClockOffset) {
 		r.metrics.RecordClientClockRejection()
+	}
+	if req.Policy == causal.Counter && (hasManyWriters(res.State) || errors.Is(err, causal.ErrTooManyWriters)) {
+		r.scheduleEarlyRound(put.Key, req.Group)
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
@@ -217,6 +221,9 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 			SenderProcessID: from, Predecessor: req.Predecessor,
 		})
 		reqIndex = append(reqIndex, i)
+		if req.Policy == causal.Counter && hasManyWriters(req.State) {
+			r.scheduleEarlyRound(StorageKey(req.Item), req.Group)
+		}
 	}
 	errs, commit := r.store.StartMerge(ctx, merges)
 	commit.OnDone(func(err error) {

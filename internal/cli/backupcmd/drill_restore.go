@@ -321,7 +321,7 @@ func (d *restoreDrill) cleanUp(ctx context.Context) error {
 	defer cancel()
 	for _, key := range d.markerKeys {
 		if len(key.Partition) > 0 {
-			_, _ = d.c.Delete(ctx, d.report.Bucket, key) // if this fails, the TTL removes the item
+			_, _ = d.c.Delete(ctx, d.report.Bucket, key) // if this fails, the item expires, unless it is a counter
 		}
 	}
 	return dropTempBucket(ctx, d.c, d.tempBucket)

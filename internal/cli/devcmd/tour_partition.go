@@ -25,7 +25,7 @@ const (
 )
 
 func (t *tour) survivePartition(ctx context.Context) error {
-	t.narrate("Sets, maps and counters merge concurrent writes by themselves. Here are a shopping cart and a counter:")
+	t.narrate("Sets, maps and counters merge concurrent writes automatically. Here are a shopping cart and a counter:")
 	for _, words := range [][]string{{"element", "add", tourCart, "milk"}, {"counter", "add", tourCounter, "1"}} {
 		if _, err := t.runCommand(ctx, append(words, "-w", "all")...); err != nil {
 			return err

@@ -1,0 +1,47 @@
+package storage
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// TestCounterFollowsWatermarks verifies that a counter is folded and purged only below the GC
+// threshold, and is not written while its replica is rebuilding.
+func TestCounterFollowsWatermarks(t *testing.T) {
+	s, k := open(t, vfs.NewMem()), key("a", "visits")
+	write := func(isDelete bool) (writers int, err error) {
+		w := s.write("")
+		w.Tombstone = isDelete
+		w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}, Reset: isDelete}
+		result, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: causal.Counter, Group: 3, Write: w})
+		return result.Version.CounterWriters(), err
+	}
+	wantWriters := func(isDelete bool, want int) {
+		t.Helper()
+		if got, err := write(isDelete); err != nil || got != want {
+			t.Fatalf("the counter has %d writers (%v), want %d", got, err, want)
+		}
+	}
+	wantWriters(false, 1)
+	threshold := s.later(t, time.Hour)
+	wantWriters(false, 2)
+	s.setWatermarks(t, k, 0, threshold, true)
+	if _, err := write(false); !errors.Is(err, ErrCounterRebuilding) {
+		t.Errorf("a rebuilding replica returned %v", err)
+	}
+	s.setWatermarks(t, k, threshold, threshold, false)
+	wantWriters(true, 2) // the first writer is folded
+
+	counters := func(uint64) (int, causal.Policy) { return 3, causal.Counter }
+	for wantRemoved, threshold := range []causal.HLC{threshold, s.later(t, time.Hour)} {
+		s.setWatermarks(t, k, threshold, threshold, false)
+		if got, err := s.Purger().Purge(t.Context(), counters, noDelay); err != nil || got.RemovedItems != wantRemoved {
+			t.Errorf("purged %+v (%v), want %d removed items", got, err, wantRemoved)
+		}
+	}
+}
