@@ -382,3 +382,9 @@ func contextError(ctx context.Context, op string) *Error {
 	}
 	return &Error{Op: op, Code: code, Message: message, cause: cause}
 }
+
+// markUnsupported makes e report that the node is too old for the operation.
+func (e *Error) markUnsupported() {
+	e.Message = "the node's Starling version does not support " + e.Op + ": upgrade the node"
+	e.sentinels = []error{ErrUnsupported}
+}

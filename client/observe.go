@@ -10,7 +10,9 @@ import (
 
 // statsOpNames lists the operations for which Stats keeps separate metrics. All remaining
 // operations are counted under the last entry, "other".
-var statsOpNames = [...]string{"get", "put", "set", "delete", "batch get", "batch put", "query", "scan", "other"}
+var statsOpNames = [...]string{
+	"get", "put", "set", "delete", "batch get", "batch put", "batch set", "query", "scan", "other",
+}
 
 // Call outcomes, in order of precedence. outcomeNames holds their names in Stats.
 const (

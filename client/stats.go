@@ -12,9 +12,9 @@ import (
 // JSON, durations are encoded as nanoseconds.
 type Stats struct {
 	// Calls has an entry for each operation that the Client has performed: "get", "put", "set",
-	// "delete", "batch get", "batch put", "query" and "scan". All remaining calls, such as those
-	// that manage the cluster and its buckets, are counted as "other". An Update counts as its
-	// underlying reads and writes, a BatchDelete or conditional BatchPut as one write per key, and
+	// "delete", "batch get", "batch put", "batch set", "query" and "scan". All remaining calls, such
+	// as those that manage the cluster and its buckets, are counted as "other". An Update counts as
+	// its underlying reads and writes, a BatchDelete or conditional batch as one write per key, and
 	// a query or scan as one call per page.
 	Calls map[string]CallStats `json:"calls"`
 	// InFlight is the total number of calls in flight.
