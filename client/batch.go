@@ -26,8 +26,8 @@ const (
 	maxParallelWrites = 64
 )
 
-// PutItem is an item to write with [Client.BatchPut]. The caller must not modify its key or value
-// until the call returns.
+// PutItem is an item to write with [Client.BatchPut] or [Client.BatchSet]. The caller must not
+// modify its key or value until the call returns.
 type PutItem struct {
 	// Key is the item's key.
 	Key Key
@@ -51,8 +51,11 @@ func (i *PutItem) effectiveTTL(o *callOptions) *pb.TimeToLive {
 	return o.ttl
 }
 
-// PutOutcome is the result for one item of [Client.BatchPut] or [Client.BatchDelete]. Exactly one
-// field is set.
+// effectiveContext returns the item's causal context if set, or else the call's.
+func (i *PutItem) effectiveContext(o *callOptions) Context { return cmp.Or(i.Context, o.causalContext) }
+
+// PutOutcome is the result for one item of [Client.BatchPut], [Client.BatchSet] or
+// [Client.BatchDelete]. Exactly one field is set.
 type PutOutcome struct {
 	// Written describes the write if it succeeded.
 	Written *Written
@@ -78,11 +81,29 @@ type GetOutcome struct {
 // request per item.
 func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
 	o := batchPutOptions.parse(opts)
+	return putBatch(ctx, c, "put", bucket, items, &o)
+}
+
+// BatchSet is like [Client.BatchPut], but each write replaces all existing versions of its item, as
+// [Client.Set] does. An item with a [PutItem.Context] replaces only the versions that the context
+// covers. Two entries with the same key are concurrent writes, so they can create siblings.
+//
+// BatchSet supports [R] and the options of BatchPut. An item fails with [ErrUnsupported] if the
+// server version does not support Set.
+func (c *Client) BatchSet(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
+	o := (batchPutOptions | optR).parse(opts)
+	o.causalContext = overwriteAllContext
+	return putBatch(ctx, c, "set", bucket, items, &o)
+}
+
+// putBatch implements BatchPut and BatchSet. name is the operation on one item, and o.causalContext
+// applies to the items that have no context.
+func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutItem, o *callOptions) []PutOutcome {
 	if o.isConditional() && o.optionErr == nil {
-		return c.putEachConditionally(ctx, bucket, items, &o)
+		return putEachConditionally(ctx, c, name, bucket, items, o)
 	}
 	op := call{
-		opName: "batch put", retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		opName: "batch " + name, retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
 		batchSize: len(items),
 		optionErr: o.validateWrite(),
 	}
@@ -98,7 +119,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 			continue
 		}
 		if invalid := cmp.Or(validateRequestID(items[i].RequestID),
-			validateTTL(items[i].effectiveTTL(&o))); invalid != nil {
+			validateTTL(items[i].effectiveTTL(o))); invalid != nil {
 			outcomes[i].Err = withRequestID(invalid.withOp(op.opName), id)
 			continue
 		}
@@ -109,6 +130,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 			requestBytes: len(key.Partition) + len(key.Sort) + len(items[i].Value) +
 				len(items[i].Context.token) + 64,
 			callerSuppliedID: !items[i].RequestID.IsZero(),
+			overwritesAll:    items[i].effectiveContext(o) == overwriteAllContext,
 		})
 	}
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
@@ -119,8 +141,8 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 		for i, w := range group {
 			item := &items[w.index]
 			request.Items[i] = &pb.BatchPutItem{
-				Key: item.Key.proto(), Value: item.Value, Context: item.Context.Bytes(), RequestId: ids[w.index][:],
-				Ttl: item.effectiveTTL(&o),
+				Key: item.Key.proto(), Value: item.Value, Context: item.effectiveContext(o).Bytes(),
+				RequestId: ids[w.index][:], Ttl: item.effectiveTTL(o),
 			}
 		}
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
@@ -214,6 +236,8 @@ type batchItem struct {
 	requestBytes int
 	// callerSuppliedID is true if the caller supplied the request ID.
 	callerSuppliedID bool
+	// overwritesAll is true if the item is written with overwriteAllContext.
+	overwritesAll bool
 }
 
 // batchReply is the reply for one item. Exactly one field is set.
@@ -346,6 +370,9 @@ func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 			continue
 		}
 		a := failedAttempt{err: newError(g.retry.call.opName, g.addr, grpcstatus.FromProto(r.err)), maybeSent: true}
+		if item.overwritesAll && a.err.Reason == reasonInvalidContext {
+			a.err.markUnsupported()
+		}
 		if g.retry.mayHaveTakenEffect(a) {
 			g.maybeApplied[item.index] = true
 		}

@@ -5,18 +5,19 @@ import (
 	"sync"
 )
 
-// putEachConditionally implements a BatchPut with a condition or a fencing token. The batch request
+// putEachConditionally implements putBatch with a condition or a fencing token. The batch request
 // can carry neither, so each item is a conditional write of its own. The timeout applies to the
 // whole call.
-func (c *Client) putEachConditionally(
-	ctx context.Context, bucket string, items []PutItem, o *callOptions,
+func putEachConditionally(
+	ctx context.Context, c *Client, name, bucket string, items []PutItem, o *callOptions,
 ) []PutOutcome {
 	ctx, cancel := c.opts.callContext(ctx, o.timeout)
 	defer cancel()
 	return writeConcurrently(len(items), func(i int) (*Written, error) {
 		item, single := &items[i], *o
-		single.causalContext, single.requestID, single.ttl = item.Context, item.RequestID, item.effectiveTTL(o)
-		return c.put(ctx, "put", bucket, item.Key, item.Value, &single)
+		single.causalContext, single.requestID = item.effectiveContext(o), item.RequestID
+		single.ttl = item.effectiveTTL(o)
+		return c.put(ctx, name, bucket, item.Key, item.Value, &single)
 	})
 }
 

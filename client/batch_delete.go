@@ -34,7 +34,7 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 		to := min(from+deleteChunkKeys, len(keys))
 		slots <- struct{}{}
 		wg.Go(func() {
-			c.deleteChunk(ctx, bucket, keys[from:to], &o, outcomes[from:to])
+			deleteChunk(ctx, c, bucket, keys[from:to], &o, outcomes[from:to])
 			<-slots
 		})
 	}
@@ -43,7 +43,7 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 }
 
 // deleteChunk deletes keys with batch requests. Statistics and traces show one delete per key.
-func (c *Client) deleteChunk(ctx context.Context, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
+func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
 	op := call{opName: "delete", retrySafety: kindWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
 	ids, work := make([]RequestID, len(keys)), make([]batchItem, 0, len(keys))
 	for i, key := range keys {
