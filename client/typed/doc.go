@@ -8,6 +8,5 @@
 // To use another encoding, give the [Table] a custom [Codec].
 //
 // Method names, options, errors and causal contexts are the same as in package [client]. Concurrent
-// writes to an item create siblings, which [Table.Get] and [Table.Update] combine using
-// [Table.Merge].
+// writes to an item create siblings, which reads combine using [Table.Merge].
 package typed

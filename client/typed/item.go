@@ -10,7 +10,7 @@ import (
 
 // Get returns the item's value and causal context. See [Table.Get].
 func (i Item[T]) Get(ctx context.Context, opts ...client.CallOption) (value T, seen client.Context, err error) {
-	r, err := i.table.Client.Get(ctx, i.table.Bucket, i.key, i.withResolver(opts)...)
+	r, err := i.table.Client.Get(ctx, i.table.Bucket, i.key, i.table.withResolver(opts)...)
 	if err != nil {
 		return value, seen, err
 	}
@@ -60,7 +60,7 @@ func (i Item[T]) Update(
 			return nil, err
 		}
 		return i.encode(value)
-	}, i.withResolver(opts)...)
+	}, i.table.withResolver(opts)...)
 	if err != nil {
 		return nil, err
 	}
@@ -84,17 +84,27 @@ func (i Item[T]) decodeResult(r *client.Result) (value T, found bool, err error)
 	return value, err == nil, err
 }
 
+// decodeVersions is like decodeResult, but returns client.ErrNotFound if there is no value.
+func (i Item[T]) decodeVersions(versions []client.Version) (T, error) {
+	value, found, err := i.decodeResult(&client.Result{Versions: versions})
+	if err == nil && !found {
+		err = client.ErrNotFound
+	}
+	return value, err
+}
+
 // withResolver prepends a Resolver for the table's Merge to opts, so that the caller's options can
 // override it.
-func (i Item[T]) withResolver(opts []client.CallOption) []client.CallOption {
-	if i.table.Merge == nil {
+func (t *Table[T]) withResolver(opts []client.CallOption) []client.CallOption {
+	if t.Merge == nil {
 		return opts
 	}
-	return append([]client.CallOption{client.WithResolver(i.resolve)}, opts...)
+	return append([]client.CallOption{client.WithResolver(t.resolve)}, opts...)
 }
 
 // resolve adapts Merge to a client.Resolver.
-func (i Item[T]) resolve(key client.Key, siblings []client.Version) ([]byte, error) {
+func (t *Table[T]) resolve(key client.Key, siblings []client.Version) ([]byte, error) {
+	i := t.At(key)
 	return client.MergeValues(func(a, b []byte) ([]byte, error) {
 		older, err := i.decode(a)
 		if err != nil {
@@ -104,7 +114,7 @@ func (i Item[T]) resolve(key client.Key, siblings []client.Version) ([]byte, err
 		if err != nil {
 			return nil, err
 		}
-		value, err := i.table.Merge(older, newer)
+		value, err := t.Merge(older, newer)
 		if err != nil {
 			return nil, err
 		}

@@ -23,12 +23,12 @@ func (t *Table[T]) Persist(ctx context.Context, key string, opts ...client.CallO
 
 // Touch sets a new time to live for the item's value. See [Table.Touch].
 func (i Item[T]) Touch(ctx context.Context, ttl time.Duration, opts ...client.CallOption) (*Updated[T], error) {
-	return i.decodeUpdated(i.table.Client.Touch(ctx, i.table.Bucket, i.key, ttl, i.withResolver(opts)...))
+	return i.decodeUpdated(i.table.Client.Touch(ctx, i.table.Bucket, i.key, ttl, i.table.withResolver(opts)...))
 }
 
 // Persist removes the time to live from the item's value. See [Table.Persist].
 func (i Item[T]) Persist(ctx context.Context, opts ...client.CallOption) (*Updated[T], error) {
-	return i.decodeUpdated(i.table.Client.Persist(ctx, i.table.Bucket, i.key, i.withResolver(opts)...))
+	return i.decodeUpdated(i.table.Client.Persist(ctx, i.table.Bucket, i.key, i.table.withResolver(opts)...))
 }
 
 func (i Item[T]) decodeUpdated(u *client.Updated, err error) (*Updated[T], error) {
