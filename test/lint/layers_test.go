@@ -122,6 +122,7 @@ var layers = []layer{
 
 	{"lease", 9, []string{"client", "internal/workers"}},
 	{"client/otelstarling", 9, []string{"client"}},
+	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
 	{"internal/humanize", 9, []string{"client"}},
 

@@ -60,6 +60,7 @@ var honored = map[string]string{
 	"Delete":      oneWrite + "R",
 	"BatchDelete": oneWrite + "R",
 	"BatchPut":    anyWrite + conditions + lifetimes,
+	"BatchSet":    anyWrite + conditions + lifetimes + "R",
 	"Update":      oneGet + anyWrite + lifetimes + "WithRequestID",
 	"Touch":       oneGet + anyWrite + "WithRequestID",
 	"Persist":     oneGet + anyWrite + "WithRequestID",
@@ -364,7 +365,7 @@ func (m *matrix) invoke(call reflect.Value, option client.CallOption) error {
 		last = last.Index(0).FieldByName("Err")
 	case reflect.Func: // an iterator
 		for element, failure := range last.Seq2() {
-			if last = failure; element.Type() == reflect.TypeFor[client.Changes]() {
+			if last = failure; strings.HasPrefix(element.Type().Name(), "Changes") {
 				break // a watch never ends
 			}
 		}
