@@ -104,6 +104,16 @@ func (c *Cluster) Client(opts ...client.Option) *client.Client {
 	return c.inner.Client(opts...)
 }
 
+// ClientAt is like [Cluster.Client], but places the client next to a node in the network. During a
+// [Cluster.Partition], the client reaches only the nodes on that node's side, and [Cluster.Delay]
+// affects it as it does the node. Stopping the node does not stop the client. A [client.DialWith]
+// option overrides the placement.
+func (c *Cluster) ClientAt(node int, opts ...client.Option) *client.Client {
+	c.t.Helper()
+	c.checkNodes(node)
+	return c.inner.ClientAt(node, opts...)
+}
+
 // Addrs returns the client addresses of all nodes, including those that are down, for use with
 // [client.Open]. A node keeps its address across restarts.
 func (c *Cluster) Addrs() []string {

@@ -37,7 +37,8 @@ func (c *Cluster) Restart(node int) {
 // Partition creates a network partition between the given groups of nodes, replacing any previous
 // one. Nodes that are not listed form an additional group. Traffic between groups, including
 // gossip, is blocked in both directions. As with TCP, data in flight on a blocked link is delivered
-// when the link is restored. Clients can still reach all nodes.
+// when the link is restored. A client from [Cluster.ClientAt] reaches only its own group; other
+// clients reach all nodes.
 func (c *Cluster) Partition(groups ...[]int) {
 	c.t.Helper()
 	clear(c.partitionSideByNode)

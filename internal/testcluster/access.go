@@ -3,6 +3,7 @@ package testcluster
 import (
 	"context"
 	"fmt"
+	"net"
 	"slices"
 	"time"
 
@@ -19,9 +20,32 @@ const DefaultTimeout = time.Minute
 // Client opens a client seeded with the addresses of all nodes. It is closed with the cluster.
 func (c *Cluster) Client(opts ...client.Option) *client.Client {
 	c.t.Helper()
+	return c.openClient(0, opts)
+}
+
+// ClientAt is like Client, but the client runs on node i's host, so the faults of that node's links
+// apply to its connections.
+func (c *Cluster) ClientAt(i int, opts ...client.Option) *client.Client {
+	c.t.Helper()
+	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
+	dial := client.DialWith(func(ctx context.Context, addr string) (net.Conn, error) {
+		for j, m := range c.members {
+			if m.client.addr() == addr {
+				return d.dial(ctx, link{i, j}, m.client)
+			}
+		}
+		return nil, fmt.Errorf("dial: %s is not the client port of any node", addr)
+	})
+	c.t.Cleanup(d.sever) // a graceful close would wait for links that are still cut
+	return c.openClient(i, append([]client.Option{dial}, opts...))
+}
+
+// openClient opens a client whose list of seed addresses starts with node first.
+func (c *Cluster) openClient(first int, opts []client.Option) *client.Client {
+	c.t.Helper()
 	var addrs []string
 	for i := range c.members {
-		addrs = append(addrs, c.ClientAddr(i))
+		addrs = append(addrs, c.ClientAddr((first+i)%len(c.members)))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), DefaultTimeout)
 	defer cancel()

@@ -15,8 +15,8 @@ import (
 // link is a one-way network path between two nodes, identified by their indexes.
 type link struct{ from, to int }
 
-// dialer opens and tracks a node's outgoing peer connections. A node gets a new dialer each time it
-// starts.
+// dialer opens and tracks the outgoing connections of a node or a client. A node gets a new dialer
+// each time it starts.
 type dialer struct {
 	network *memnet.Network
 	mu      sync.Mutex
