@@ -28,6 +28,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 		c, hadItems, err = s.applyDrop(ctx, bucket, all)
 		return c, err
 	}, all...)
+	s.conflicts.dropBucket(bucket)
 	if err != nil || !hadItems {
 		return err
 	}

@@ -218,7 +218,7 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		merges = append(merges, storage.MergeRequest{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
-			SenderProcessID: from, Predecessor: req.Predecessor,
+			SenderProcessID: from, Predecessor: req.Predecessor, FromHint: req.FromHint,
 		})
 		reqIndex = append(reqIndex, i)
 		if req.Policy == causal.Counter && hasManyWriters(req.State) {

@@ -61,7 +61,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 }
 
 func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, error) {
-	out := coordinator.WriteRequest{Epoch: m.GetEpoch(), Sync: true}
+	out := coordinator.WriteRequest{Epoch: m.GetEpoch(), Sync: true, FromHint: m.GetHandoff() != nil}
 	address, encoded := m.GetHandoff().GetItem(), m.GetHandoff().GetState()
 	if h := m.GetHandoff(); h != nil {
 		out.Group, out.Policy = int(h.GetN()), metadata.PolicyFromProto(h.GetConflict())

@@ -1,0 +1,142 @@
+package storage
+
+import (
+	"bytes"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+)
+
+const (
+	// maxConflictSamples is the number of conflicts that a ConflictLog retains per bucket.
+	maxConflictSamples = 20
+	// maxSampledKeyBytes limits the partition key and the sort key of a Conflict.
+	maxSampledKeyBytes = 256
+	// minDivergence is how long replicas must have differed for a conflict to count. Within that
+	// time, a single writer that switches coordinators can overtake the replication of its previous
+	// write, which is indistinguishable from a conflict.
+	minDivergence = time.Second
+)
+
+// Conflict describes a version that last-write-wins discarded although the winner had not seen it.
+type Conflict struct {
+	// Key is the item's key. If Truncated is set, it holds only the first bytes of a long partition
+	// key or sort key.
+	Key       Key
+	Truncated bool
+	Detected  time.Time
+
+	Discarded, Winner causal.Dot
+}
+
+// ConflictLog counts and samples the conflicts since the store was opened. It is safe for concurrent
+// use.
+type ConflictLog struct {
+	mu       sync.Mutex
+	byBucket map[uint64]bucketConflicts
+}
+
+type bucketConflicts struct {
+	count   uint64
+	samples []Conflict // oldest first, at most one per item
+}
+
+// Conflicts returns the store's log of last-write-wins conflicts.
+func (s *Store) Conflicts() *ConflictLog { return &s.conflicts }
+
+// Count returns the number of conflicts in a bucket.
+func (l *ConflictLog) Count(bucket uint64) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.byBucket[bucket].count
+}
+
+// Samples returns a bucket's latest conflicts, oldest first and at most one per item. The caller
+// must not modify their keys.
+func (l *ConflictLog) Samples(bucket uint64) []Conflict {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.byBucket[bucket].samples)
+}
+
+// add records c with a copy of its key, unless the discarded version is already in the sample.
+func (l *ConflictLog) add(c Conflict) {
+	c.Truncated = max(len(c.Key.Partition), len(c.Key.Sort)) > maxSampledKeyBytes
+	c.Key.Partition = bytes.Clone(c.Key.Partition[:min(len(c.Key.Partition), maxSampledKeyBytes)])
+	c.Key.Sort = bytes.Clone(c.Key.Sort[:min(len(c.Key.Sort), maxSampledKeyBytes)])
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	b := l.byBucket[c.Key.Bucket]
+	switch i := slices.IndexFunc(b.samples, func(o Conflict) bool { return o.Key.compare(&c.Key) == 0 }); {
+	case i >= 0 && b.samples[i].Discarded == c.Discarded:
+		return
+	case i >= 0:
+		b.samples = slices.Delete(b.samples, i, i+1)
+	case len(b.samples) == maxConflictSamples:
+		b.samples = slices.Delete(b.samples, 0, 1)
+	}
+	if l.byBucket == nil {
+		l.byBucket = make(map[uint64]bucketConflicts)
+	}
+	l.byBucket[c.Key.Bucket] = bucketConflicts{count: b.count + 1, samples: append(b.samples, c)}
+}
+
+func (l *ConflictLog) dropBucket(bucket uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.byBucket, bucket)
+}
+
+// recordConflict logs the conflict, if any, that merging m into old has resolved.
+//
+// Only the replica that created the stored version checks for a conflict. The count therefore does
+// not grow with the replication factor, and ordinary replication returns after a few comparisons.
+func (s *Store) recordConflict(old *record, m *MergeRequest) {
+	if m.Policy != causal.LastWriteWins || len(old.state.Versions) != 1 || len(m.State.Versions) != 1 ||
+		old.state.Versions[0].Dot.Actor != old.actor {
+		return
+	}
+	clock := s.engine.clock.Load()
+	if clock == nil {
+		return
+	}
+	gcThreshold := max(s.watermarks.For(m.Group, m.Key.Token).GCThreshold, m.State.PurgeLevel)
+	if c, found := detectConflict(old, m, gcThreshold, clock.WallTime()); found {
+		s.conflicts.add(c)
+	}
+}
+
+// detectConflict compares the only version of old, which this replica created, with that of m.
+//
+// A last-write-wins history covers at most a minute, so it is inconclusive after a longer network
+// partition. Hints then provide the evidence that a replica missed the discarded version.
+func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now time.Time) (c Conflict, found bool) {
+	winner, loser := &m.State.Versions[0], &old.state.Versions[0]
+	localWins := loser.Dot.Compare(winner.Dot) > 0
+	if localWins {
+		winner, loser = loser, winner
+	}
+	overwrite := causal.ClassifyOverwrite(winner, loser)
+	noDataLost := loser.Tombstone && winner.Tombstone || loser.Expired(winner.Dot.HLC)
+	if overwrite == causal.OverwriteSeen || noDataLost || loser.Dot.HLC <= gcThreshold {
+		return Conflict{}, false
+	}
+	overdue := causal.NewHLC(now.Add(-minDivergence).UnixMilli(), 0)
+	hasOverdueHint := slices.ContainsFunc(old.hintTargets, func(t hintTarget) bool { return t.createdAt < overdue })
+	switch {
+	case localWins:
+		// Repair and reordered replication routinely deliver stale versions, but a hint shows that
+		// this replica missed the write. The loser's coordinator may be a fallback that will never
+		// receive the winner, so the conflict must be counted here.
+		found = m.FromHint && loser.Dot.HLC < overdue
+	case overwrite == causal.OverwriteUnseen:
+		found = hasOverdueHint || loser.Dot.HLC < overdue
+	default:
+		// A hint alone is normal while another owner is down. If this replica also missed the
+		// winner, replication failed in both directions.
+		found = hasOverdueHint && (m.FromHint || winner.Dot.HLC < overdue)
+	}
+	return Conflict{Key: m.Key, Detected: now, Discarded: loser.Dot, Winner: winner.Dot}, found
+}
