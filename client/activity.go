@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -13,6 +15,9 @@ type ActivityScope struct {
 	Node string
 	// Range is the length of the history, up to 24 hours. Zero omits the history.
 	Range time.Duration
+	// Conflicts, if not nil, requests [Activity.Conflicts]. The call then fails with
+	// [ErrUnsupported] if the server version does not report conflicts.
+	Conflicts *ConflictQuery
 }
 
 // Activity is the recent load, resource usage and events of one or more nodes. Nodes hold this data
@@ -29,6 +34,8 @@ type Activity struct {
 	// Missing lists the names of the nodes that did not respond, or whose release does not report
 	// activity.
 	Missing []string
+	// Conflicts is nil unless [ActivityScope.Conflicts] is set.
+	Conflicts *ConflictReport
 }
 
 // ActivityInterval summarizes the activity of one or more nodes during an interval.
@@ -96,11 +103,20 @@ type NodeEvent struct {
 // Supported option: [Timeout].
 func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...CallOption) (*Activity, error) {
 	req := &pb.GetActivityRequest{Node: scope.Node, RangeMs: scope.Range.Milliseconds()}
+	if scope.Conflicts != nil {
+		req.Conflicts = &pb.ConflictQuery{SampleBucket: scope.Conflicts.SampleBucket}
+	}
 	reply, err := invokeCluster(ctx, c, adminCall("activity", kindRead, opts), pb.ClusterClient.GetActivity, req)
 	if err != nil {
 		return nil, err
 	}
+	if req.Conflicts != nil && reply.Conflicts == nil {
+		unsupported := &Error{Op: "conflict reporting", Code: codes.Unimplemented}
+		unsupported.markUnsupported()
+		return nil, unsupported
+	}
 	return &Activity{
+		Conflicts: conflictReportFromProto(reply.Conflicts),
 		Intervals: mapSlice(reply.Intervals, activityIntervalFromProto), Step: fromMillis(reply.StepMs),
 		Nodes: mapSlice(reply.Nodes, nodeResourcesFromProto), Missing: reply.Missing,
 		Events: mapSlice(reply.Events, func(e *pb.NodeEvent) NodeEvent {

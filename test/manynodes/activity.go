@@ -3,6 +3,7 @@ package manynodes
 import (
 	"context"
 	"math"
+	"strings"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -14,7 +15,7 @@ func (c *Cluster) Activity(
 	_ context.Context, scope client.ActivityScope, _ ...client.CallOption,
 ) (*client.Activity, error) {
 	const intervals = 90
-	a := &client.Activity{Step: scope.Range / intervals}
+	a := &client.Activity{Step: scope.Range / intervals, Conflicts: c.conflicts(scope.Conflicts)}
 	for i, n := range c.nodes {
 		if scope.Node != "" && scope.Node != n.Name {
 			continue
@@ -51,4 +52,19 @@ func (c *Cluster) Activity(
 		a.Intervals = append(a.Intervals, interval)
 	}
 	return a, nil
+}
+
+// conflicts returns a fictional conflict report, or nil if q is nil.
+func (c *Cluster) conflicts(q *client.ConflictQuery) *client.ConflictReport {
+	if q == nil {
+		return nil
+	}
+	r := &client.ConflictReport{Buckets: []client.BucketConflicts{{Bucket: "sessions", Count: 1204}}}
+	if q.SampleBucket != "" {
+		r.Samples = []client.ConflictSample{{
+			Key: client.NewKey(strings.Repeat("k", 256), "sort"), Truncated: true,
+			Detected: c.now, Discarded: c.now.Add(-time.Hour), Winner: c.now.Add(-time.Minute),
+		}}
+	}
+	return r
 }

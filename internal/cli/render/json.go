@@ -93,6 +93,11 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.TaskCounter](): "name done total?",
 	reflect.TypeFor[client.TaskPart]():    "nodes counters error?",
 
+	reflect.TypeFor[ConflictReport]():         "buckets samples missing",
+	reflect.TypeFor[client.BucketConflicts](): "bucket count",
+	reflect.TypeFor[ConflictSample](): "partition_key? partition_key_base64? sort_key? sort_key_base64? " +
+		"truncated detected discarded winner",
+
 	reflect.TypeFor[client.SlowRequests](): "requests missing",
 	reflect.TypeFor[client.SlowRequest](): "time node op bucket? token? took_us outcome waited_for room_us? " +
 		"forwarded_to? forwarded_us? from_node? explain?",

@@ -143,6 +143,14 @@ func cancelTaskRule(r *pb.CancelTaskRequest, check *permissionCheck) {
 	check.requireCluster(pb.Right_RIGHT_OPERATE)
 }
 
+// activityRule requires the read permission for conflict samples, because they contain keys.
+func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
+	check.requireCluster(pb.Right_RIGHT_VIEW)
+	if bucket := r.GetConflicts().GetSampleBucket(); bucket != "" {
+		check.requireBucket(pb.Right_RIGHT_READ, bucket)
+	}
+}
+
 // LocalReadMethod is the pseudo-method for reading a node's local replica in a client-coordinated
 // read. Such requests occur only within sessions.
 const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
@@ -227,7 +235,7 @@ var rules = map[string]rule{
 	pb.Cluster_ListDrills_FullMethodName:      clusterRule(pb.Right_RIGHT_VIEW),
 	// The view permission suffices because slow request entries contain no item keys.
 	pb.Cluster_ListSlowRequests_FullMethodName: clusterRule(pb.Right_RIGHT_VIEW),
-	pb.Cluster_GetActivity_FullMethodName:      clusterRule(pb.Right_RIGHT_VIEW),
+	pb.Cluster_GetActivity_FullMethodName:      requestRule(activityRule),
 
 	pb.Cluster_Compare_FullMethodName:         clusterRule(pb.Right_RIGHT_OPERATE),
 	pb.Cluster_StartRepair_FullMethodName:     clusterRule(pb.Right_RIGHT_OPERATE),

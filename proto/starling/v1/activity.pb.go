@@ -29,7 +29,9 @@ type GetActivityRequest struct {
 	// The length of the history to return, in milliseconds: from 0, for no history, to 24 hours.
 	RangeMs int64 `protobuf:"varint,1,opt,name=range_ms,json=rangeMs,proto3" json:"range_ms,omitempty"`
 	// The name of the node to report on. If empty, the response covers all members.
-	Node          string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	Node string `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// If set, the response also reports last-write-wins conflicts.
+	Conflicts     *ConflictQuery `protobuf:"bytes,3,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -78,6 +80,13 @@ func (x *GetActivityRequest) GetNode() string {
 	return ""
 }
 
+func (x *GetActivityRequest) GetConflicts() *ConflictQuery {
+	if x != nil {
+		return x.Conflicts
+	}
+	return nil
+}
+
 // The response message for `Cluster.GetActivity`.
 type GetActivityResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -91,7 +100,9 @@ type GetActivityResponse struct {
 	// Up to 100 events, newest first. Each node retains its last 100 events in memory.
 	Events []*NodeEvent `protobuf:"bytes,4,rep,name=events,proto3" json:"events,omitempty"`
 	// The names of the nodes that did not respond, or whose release does not report activity.
-	Missing       []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,5,rep,name=missing,proto3" json:"missing,omitempty"`
+	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
+	Conflicts     *ConflictReport `protobuf:"bytes,6,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +172,262 @@ func (x *GetActivityResponse) GetMissing() []string {
 	return nil
 }
 
+func (x *GetActivityResponse) GetConflicts() *ConflictReport {
+	if x != nil {
+		return x.Conflicts
+	}
+	return nil
+}
+
+// ConflictQuery selects the contents of a ConflictReport.
+type ConflictQuery struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the `lww` bucket whose sampled keys to return, which requires the `read` permission
+	// on the whole bucket. If empty, the report contains no keys.
+	SampleBucket  string `protobuf:"bytes,1,opt,name=sample_bucket,json=sampleBucket,proto3" json:"sample_bucket,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConflictQuery) Reset() {
+	*x = ConflictQuery{}
+	mi := &file_starling_v1_activity_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConflictQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConflictQuery) ProtoMessage() {}
+
+func (x *ConflictQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConflictQuery.ProtoReflect.Descriptor instead.
+func (*ConflictQuery) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ConflictQuery) GetSampleBucket() string {
+	if x != nil {
+		return x.SampleBucket
+	}
+	return ""
+}
+
+// ConflictReport describes the versions that last-write-wins discarded although the winning write
+// had not seen them. Nodes hold this data in memory, so a restart clears it.
+type ConflictReport struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// One entry for each `lww` bucket, sorted by name.
+	Buckets []*BucketConflicts `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	// Up to 20 recent conflicts in the requested bucket, newest first and at most one per item.
+	Samples []*ConflictSample `protobuf:"bytes,2,rep,name=samples,proto3" json:"samples,omitempty"`
+	// The names of the nodes that did not respond, or whose release does not report conflicts.
+	Missing       []string `protobuf:"bytes,3,rep,name=missing,proto3" json:"missing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConflictReport) Reset() {
+	*x = ConflictReport{}
+	mi := &file_starling_v1_activity_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConflictReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConflictReport) ProtoMessage() {}
+
+func (x *ConflictReport) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConflictReport.ProtoReflect.Descriptor instead.
+func (*ConflictReport) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ConflictReport) GetBuckets() []*BucketConflicts {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+func (x *ConflictReport) GetSamples() []*ConflictSample {
+	if x != nil {
+		return x.Samples
+	}
+	return nil
+}
+
+func (x *ConflictReport) GetMissing() []string {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+// BucketConflicts counts the conflicts in one bucket.
+type BucketConflicts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The name of the bucket.
+	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// The approximate number of conflicts. The coordinators of both writes may count the same one.
+	Count         uint64 `protobuf:"varint,2,opt,name=count,proto3" json:"count,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketConflicts) Reset() {
+	*x = BucketConflicts{}
+	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketConflicts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketConflicts) ProtoMessage() {}
+
+func (x *BucketConflicts) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketConflicts.ProtoReflect.Descriptor instead.
+func (*BucketConflicts) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *BucketConflicts) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *BucketConflicts) GetCount() uint64 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+// ConflictSample describes one conflict.
+type ConflictSample struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The item's key. The partition key and the sort key are each limited to their first 256 bytes.
+	Key *ItemKey `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	// True if `key` is incomplete.
+	Truncated bool `protobuf:"varint,2,opt,name=truncated,proto3" json:"truncated,omitempty"`
+	// When the conflict was detected, in Unix milliseconds.
+	DetectedMs int64 `protobuf:"varint,3,opt,name=detected_ms,json=detectedMs,proto3" json:"detected_ms,omitempty"`
+	// When the discarded version was written, in Unix milliseconds.
+	DiscardedMs int64 `protobuf:"varint,4,opt,name=discarded_ms,json=discardedMs,proto3" json:"discarded_ms,omitempty"`
+	// When the winning version was written, in Unix milliseconds.
+	WinnerMs      int64 `protobuf:"varint,5,opt,name=winner_ms,json=winnerMs,proto3" json:"winner_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConflictSample) Reset() {
+	*x = ConflictSample{}
+	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConflictSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConflictSample) ProtoMessage() {}
+
+func (x *ConflictSample) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConflictSample.ProtoReflect.Descriptor instead.
+func (*ConflictSample) Descriptor() ([]byte, []int) {
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *ConflictSample) GetKey() *ItemKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ConflictSample) GetTruncated() bool {
+	if x != nil {
+		return x.Truncated
+	}
+	return false
+}
+
+func (x *ConflictSample) GetDetectedMs() int64 {
+	if x != nil {
+		return x.DetectedMs
+	}
+	return 0
+}
+
+func (x *ConflictSample) GetDiscardedMs() int64 {
+	if x != nil {
+		return x.DiscardedMs
+	}
+	return 0
+}
+
+func (x *ConflictSample) GetWinnerMs() int64 {
+	if x != nil {
+		return x.WinnerMs
+	}
+	return 0
+}
+
 // ActivityInterval summarizes the activity of one or more nodes during an interval. It excludes
 // watches, `WaitChange` calls and the digest requests of client-coordinated reads.
 type ActivityInterval struct {
@@ -192,7 +459,7 @@ type ActivityInterval struct {
 
 func (x *ActivityInterval) Reset() {
 	*x = ActivityInterval{}
-	mi := &file_starling_v1_activity_proto_msgTypes[2]
+	mi := &file_starling_v1_activity_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +471,7 @@ func (x *ActivityInterval) String() string {
 func (*ActivityInterval) ProtoMessage() {}
 
 func (x *ActivityInterval) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[2]
+	mi := &file_starling_v1_activity_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +484,7 @@ func (x *ActivityInterval) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityInterval.ProtoReflect.Descriptor instead.
 func (*ActivityInterval) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{2}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ActivityInterval) GetEndMs() int64 {
@@ -322,7 +589,7 @@ type NodeResources struct {
 
 func (x *NodeResources) Reset() {
 	*x = NodeResources{}
-	mi := &file_starling_v1_activity_proto_msgTypes[3]
+	mi := &file_starling_v1_activity_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -334,7 +601,7 @@ func (x *NodeResources) String() string {
 func (*NodeResources) ProtoMessage() {}
 
 func (x *NodeResources) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[3]
+	mi := &file_starling_v1_activity_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -347,7 +614,7 @@ func (x *NodeResources) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeResources.ProtoReflect.Descriptor instead.
 func (*NodeResources) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *NodeResources) GetId() []byte {
@@ -437,7 +704,7 @@ type NodeEvent struct {
 
 func (x *NodeEvent) Reset() {
 	*x = NodeEvent{}
-	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	mi := &file_starling_v1_activity_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +716,7 @@ func (x *NodeEvent) String() string {
 func (*NodeEvent) ProtoMessage() {}
 
 func (x *NodeEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[4]
+	mi := &file_starling_v1_activity_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +729,7 @@ func (x *NodeEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeEvent.ProtoReflect.Descriptor instead.
 func (*NodeEvent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *NodeEvent) GetTimeMs() int64 {
@@ -501,14 +768,16 @@ type ReadActivity struct {
 	// The end of the last interval, in Unix milliseconds. It may cut that interval short.
 	EndMs int64 `protobuf:"varint,2,opt,name=end_ms,json=endMs,proto3" json:"end_ms,omitempty"`
 	// The length of each interval, in milliseconds. A request may cover at most 90 intervals.
-	StepMs        int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
+	StepMs int64 `protobuf:"varint,3,opt,name=step_ms,json=stepMs,proto3" json:"step_ms,omitempty"`
+	// If set, the reply includes the node's last-write-wins conflicts.
+	Conflicts     *ConflictQuery `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadActivity) Reset() {
 	*x = ReadActivity{}
-	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	mi := &file_starling_v1_activity_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -520,7 +789,7 @@ func (x *ReadActivity) String() string {
 func (*ReadActivity) ProtoMessage() {}
 
 func (x *ReadActivity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[5]
+	mi := &file_starling_v1_activity_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -533,7 +802,7 @@ func (x *ReadActivity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadActivity.ProtoReflect.Descriptor instead.
 func (*ReadActivity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReadActivity) GetStartMs() int64 {
@@ -557,6 +826,13 @@ func (x *ReadActivity) GetStepMs() int64 {
 	return 0
 }
 
+func (x *ReadActivity) GetConflicts() *ConflictQuery {
+	if x != nil {
+		return x.Conflicts
+	}
+	return nil
+}
+
 // ReadActivityReply is the reply to ReadActivity.
 type ReadActivityReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -565,14 +841,16 @@ type ReadActivityReply struct {
 	// The node's current state.
 	Resources *NodeResources `protobuf:"bytes,2,opt,name=resources,proto3" json:"resources,omitempty"`
 	// The events that concern the node itself.
-	Events        []*NodeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	Events []*NodeEvent `protobuf:"bytes,3,rep,name=events,proto3" json:"events,omitempty"`
+	// Unset if the request did not ask for conflicts, or if the node's release does not report them.
+	Conflicts     *ConflictReport `protobuf:"bytes,4,opt,name=conflicts,proto3" json:"conflicts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadActivityReply) Reset() {
 	*x = ReadActivityReply{}
-	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	mi := &file_starling_v1_activity_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -584,7 +862,7 @@ func (x *ReadActivityReply) String() string {
 func (*ReadActivityReply) ProtoMessage() {}
 
 func (x *ReadActivityReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[6]
+	mi := &file_starling_v1_activity_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -597,7 +875,7 @@ func (x *ReadActivityReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadActivityReply.ProtoReflect.Descriptor instead.
 func (*ReadActivityReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReadActivityReply) GetIntervals() []*ActivityTotals {
@@ -617,6 +895,13 @@ func (x *ReadActivityReply) GetResources() *NodeResources {
 func (x *ReadActivityReply) GetEvents() []*NodeEvent {
 	if x != nil {
 		return x.Events
+	}
+	return nil
+}
+
+func (x *ReadActivityReply) GetConflicts() *ConflictReport {
+	if x != nil {
+		return x.Conflicts
 	}
 	return nil
 }
@@ -648,7 +933,7 @@ type ActivityTotals struct {
 
 func (x *ActivityTotals) Reset() {
 	*x = ActivityTotals{}
-	mi := &file_starling_v1_activity_proto_msgTypes[7]
+	mi := &file_starling_v1_activity_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -660,7 +945,7 @@ func (x *ActivityTotals) String() string {
 func (*ActivityTotals) ProtoMessage() {}
 
 func (x *ActivityTotals) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_activity_proto_msgTypes[7]
+	mi := &file_starling_v1_activity_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -673,7 +958,7 @@ func (x *ActivityTotals) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ActivityTotals.ProtoReflect.Descriptor instead.
 func (*ActivityTotals) Descriptor() ([]byte, []int) {
-	return file_starling_v1_activity_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_activity_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ActivityTotals) GetIndex() uint32 {
@@ -736,16 +1021,34 @@ var File_starling_v1_activity_proto protoreflect.FileDescriptor
 
 const file_starling_v1_activity_proto_rawDesc = "" +
 	"\n" +
-	"\x1astarling/v1/activity.proto\x12\vstarling.v1\"C\n" +
+	"\x1astarling/v1/activity.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"}\n" +
 	"\x12GetActivityRequest\x12\x19\n" +
 	"\brange_ms\x18\x01 \x01(\x03R\arangeMs\x12\x12\n" +
-	"\x04node\x18\x02 \x01(\tR\x04node\"\xe7\x01\n" +
+	"\x04node\x18\x02 \x01(\tR\x04node\x128\n" +
+	"\tconflicts\x18\x03 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\"\xa2\x02\n" +
 	"\x13GetActivityResponse\x12\x17\n" +
 	"\astep_ms\x18\x01 \x01(\x03R\x06stepMs\x12;\n" +
 	"\tintervals\x18\x02 \x03(\v2\x1d.starling.v1.ActivityIntervalR\tintervals\x120\n" +
 	"\x05nodes\x18\x03 \x03(\v2\x1a.starling.v1.NodeResourcesR\x05nodes\x12.\n" +
 	"\x06events\x18\x04 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x12\x18\n" +
-	"\amissing\x18\x05 \x03(\tR\amissing\"\xd5\x02\n" +
+	"\amissing\x18\x05 \x03(\tR\amissing\x129\n" +
+	"\tconflicts\x18\x06 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\"4\n" +
+	"\rConflictQuery\x12#\n" +
+	"\rsample_bucket\x18\x01 \x01(\tR\fsampleBucket\"\x99\x01\n" +
+	"\x0eConflictReport\x126\n" +
+	"\abuckets\x18\x01 \x03(\v2\x1c.starling.v1.BucketConflictsR\abuckets\x125\n" +
+	"\asamples\x18\x02 \x03(\v2\x1b.starling.v1.ConflictSampleR\asamples\x12\x18\n" +
+	"\amissing\x18\x03 \x03(\tR\amissing\"?\n" +
+	"\x0fBucketConflicts\x12\x16\n" +
+	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x14\n" +
+	"\x05count\x18\x02 \x01(\x04R\x05count\"\xb7\x01\n" +
+	"\x0eConflictSample\x12&\n" +
+	"\x03key\x18\x01 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x12\x1c\n" +
+	"\ttruncated\x18\x02 \x01(\bR\ttruncated\x12\x1f\n" +
+	"\vdetected_ms\x18\x03 \x01(\x03R\n" +
+	"detectedMs\x12!\n" +
+	"\fdiscarded_ms\x18\x04 \x01(\x03R\vdiscardedMs\x12\x1b\n" +
+	"\twinner_ms\x18\x05 \x01(\x03R\bwinnerMs\"\xd5\x02\n" +
 	"\x10ActivityInterval\x12\x15\n" +
 	"\x06end_ms\x18\x01 \x01(\x03R\x05endMs\x12\x14\n" +
 	"\x05nodes\x18\x02 \x01(\rR\x05nodes\x12!\n" +
@@ -784,15 +1087,17 @@ const file_starling_v1_activity_proto_rawDesc = "" +
 	"\atime_ms\x18\x01 \x01(\x03R\x06timeMs\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\tR\x04node\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x18\n" +
-	"\awarning\x18\x04 \x01(\bR\awarning\"Y\n" +
+	"\awarning\x18\x04 \x01(\bR\awarning\"\x93\x01\n" +
 	"\fReadActivity\x12\x19\n" +
 	"\bstart_ms\x18\x01 \x01(\x03R\astartMs\x12\x15\n" +
 	"\x06end_ms\x18\x02 \x01(\x03R\x05endMs\x12\x17\n" +
-	"\astep_ms\x18\x03 \x01(\x03R\x06stepMs\"\xb8\x01\n" +
+	"\astep_ms\x18\x03 \x01(\x03R\x06stepMs\x128\n" +
+	"\tconflicts\x18\x04 \x01(\v2\x1a.starling.v1.ConflictQueryR\tconflicts\"\xf3\x01\n" +
 	"\x11ReadActivityReply\x129\n" +
 	"\tintervals\x18\x01 \x03(\v2\x1b.starling.v1.ActivityTotalsR\tintervals\x128\n" +
 	"\tresources\x18\x02 \x01(\v2\x1a.starling.v1.NodeResourcesR\tresources\x12.\n" +
-	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\"\xb4\x02\n" +
+	"\x06events\x18\x03 \x03(\v2\x16.starling.v1.NodeEventR\x06events\x129\n" +
+	"\tconflicts\x18\x04 \x01(\v2\x1b.starling.v1.ConflictReportR\tconflicts\"\xb4\x02\n" +
 	"\x0eActivityTotals\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x1f\n" +
 	"\vobserved_ms\x18\x02 \x01(\x03R\n" +
@@ -820,29 +1125,41 @@ func file_starling_v1_activity_proto_rawDescGZIP() []byte {
 	return file_starling_v1_activity_proto_rawDescData
 }
 
-var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_starling_v1_activity_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_starling_v1_activity_proto_goTypes = []any{
 	(*GetActivityRequest)(nil),  // 0: starling.v1.GetActivityRequest
 	(*GetActivityResponse)(nil), // 1: starling.v1.GetActivityResponse
-	(*ActivityInterval)(nil),    // 2: starling.v1.ActivityInterval
-	(*NodeResources)(nil),       // 3: starling.v1.NodeResources
-	(*NodeEvent)(nil),           // 4: starling.v1.NodeEvent
-	(*ReadActivity)(nil),        // 5: starling.v1.ReadActivity
-	(*ReadActivityReply)(nil),   // 6: starling.v1.ReadActivityReply
-	(*ActivityTotals)(nil),      // 7: starling.v1.ActivityTotals
+	(*ConflictQuery)(nil),       // 2: starling.v1.ConflictQuery
+	(*ConflictReport)(nil),      // 3: starling.v1.ConflictReport
+	(*BucketConflicts)(nil),     // 4: starling.v1.BucketConflicts
+	(*ConflictSample)(nil),      // 5: starling.v1.ConflictSample
+	(*ActivityInterval)(nil),    // 6: starling.v1.ActivityInterval
+	(*NodeResources)(nil),       // 7: starling.v1.NodeResources
+	(*NodeEvent)(nil),           // 8: starling.v1.NodeEvent
+	(*ReadActivity)(nil),        // 9: starling.v1.ReadActivity
+	(*ReadActivityReply)(nil),   // 10: starling.v1.ReadActivityReply
+	(*ActivityTotals)(nil),      // 11: starling.v1.ActivityTotals
+	(*ItemKey)(nil),             // 12: starling.v1.ItemKey
 }
 var file_starling_v1_activity_proto_depIdxs = []int32{
-	2, // 0: starling.v1.GetActivityResponse.intervals:type_name -> starling.v1.ActivityInterval
-	3, // 1: starling.v1.GetActivityResponse.nodes:type_name -> starling.v1.NodeResources
-	4, // 2: starling.v1.GetActivityResponse.events:type_name -> starling.v1.NodeEvent
-	7, // 3: starling.v1.ReadActivityReply.intervals:type_name -> starling.v1.ActivityTotals
-	3, // 4: starling.v1.ReadActivityReply.resources:type_name -> starling.v1.NodeResources
-	4, // 5: starling.v1.ReadActivityReply.events:type_name -> starling.v1.NodeEvent
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	2,  // 0: starling.v1.GetActivityRequest.conflicts:type_name -> starling.v1.ConflictQuery
+	6,  // 1: starling.v1.GetActivityResponse.intervals:type_name -> starling.v1.ActivityInterval
+	7,  // 2: starling.v1.GetActivityResponse.nodes:type_name -> starling.v1.NodeResources
+	8,  // 3: starling.v1.GetActivityResponse.events:type_name -> starling.v1.NodeEvent
+	3,  // 4: starling.v1.GetActivityResponse.conflicts:type_name -> starling.v1.ConflictReport
+	4,  // 5: starling.v1.ConflictReport.buckets:type_name -> starling.v1.BucketConflicts
+	5,  // 6: starling.v1.ConflictReport.samples:type_name -> starling.v1.ConflictSample
+	12, // 7: starling.v1.ConflictSample.key:type_name -> starling.v1.ItemKey
+	2,  // 8: starling.v1.ReadActivity.conflicts:type_name -> starling.v1.ConflictQuery
+	11, // 9: starling.v1.ReadActivityReply.intervals:type_name -> starling.v1.ActivityTotals
+	7,  // 10: starling.v1.ReadActivityReply.resources:type_name -> starling.v1.NodeResources
+	8,  // 11: starling.v1.ReadActivityReply.events:type_name -> starling.v1.NodeEvent
+	3,  // 12: starling.v1.ReadActivityReply.conflicts:type_name -> starling.v1.ConflictReport
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_activity_proto_init() }
@@ -850,16 +1167,17 @@ func file_starling_v1_activity_proto_init() {
 	if File_starling_v1_activity_proto != nil {
 		return
 	}
-	file_starling_v1_activity_proto_msgTypes[2].OneofWrappers = []any{}
-	file_starling_v1_activity_proto_msgTypes[3].OneofWrappers = []any{}
+	file_starling_v1_kv_proto_init()
+	file_starling_v1_activity_proto_msgTypes[6].OneofWrappers = []any{}
 	file_starling_v1_activity_proto_msgTypes[7].OneofWrappers = []any{}
+	file_starling_v1_activity_proto_msgTypes[11].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_activity_proto_rawDesc), len(file_starling_v1_activity_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

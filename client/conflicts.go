@@ -1,0 +1,67 @@
+package client
+
+import (
+	"time"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// ConflictQuery selects the contents of a [ConflictReport].
+type ConflictQuery struct {
+	// SampleBucket names the last-write-wins bucket whose sampled keys to return, which requires the
+	// read permission on the whole bucket. If it is empty, the report contains no keys.
+	SampleBucket string
+}
+
+// ConflictReport describes the versions that last-write-wins discarded although the winning write
+// had not seen them. Obtain it from [Client.Activity].
+type ConflictReport struct {
+	// Buckets has an entry for each last-write-wins bucket, sorted by name.
+	Buckets []BucketConflicts
+	// Samples holds up to 20 recent conflicts in [ConflictQuery.SampleBucket], newest first and at
+	// most one per item.
+	Samples []ConflictSample
+	// Missing lists the names of the nodes that did not respond, or whose release does not report
+	// conflicts.
+	Missing []string
+}
+
+// BucketConflicts counts the conflicts in one bucket.
+type BucketConflicts struct {
+	// Bucket is the name of the bucket.
+	Bucket string
+	// Count is the approximate number of conflicts since the nodes started. The coordinators of both
+	// writes may count the same conflict.
+	Count uint64
+}
+
+// ConflictSample describes one conflict.
+type ConflictSample struct {
+	// Key is the item's key. The partition key and the sort key are each limited to 256 bytes.
+	Key Key
+	// Truncated is true if Key is incomplete.
+	Truncated bool
+	// Detected is when a node detected the conflict.
+	Detected time.Time
+	// Discarded and Winner are the times at which the two versions were written.
+	Discarded, Winner time.Time
+}
+
+func conflictReportFromProto(r *pb.ConflictReport) *ConflictReport {
+	if r == nil {
+		return nil
+	}
+	return &ConflictReport{
+		Missing: r.Missing,
+		Buckets: mapSlice(r.Buckets, func(b *pb.BucketConflicts) BucketConflicts {
+			return BucketConflicts{Bucket: b.Bucket, Count: b.Count}
+		}),
+		Samples: mapSlice(r.Samples, func(s *pb.ConflictSample) ConflictSample {
+			return ConflictSample{
+				Key: Key{Partition: s.Key.GetPartitionKey(), Sort: s.Key.GetSortKey()}, Truncated: s.Truncated,
+				Detected: time.UnixMilli(s.DetectedMs), Discarded: time.UnixMilli(s.DiscardedMs),
+				Winner: time.UnixMilli(s.WinnerMs),
+			}
+		}),
+	}
+}

@@ -1,0 +1,34 @@
+package render
+
+import (
+	"time"
+
+	"github.com/starling-db/starling/client"
+)
+
+// ConflictReport is the JSON output of starling debug conflicts.
+type ConflictReport struct {
+	Buckets []client.BucketConflicts
+	Samples []ConflictSample
+	Missing []string
+}
+
+// ConflictSample is the JSON form of one conflict. Keys that are not valid UTF-8 are in base64.
+type ConflictSample struct {
+	PartitionKey, PartitionKeyBase64, SortKey, SortKeyBase64 *string
+
+	Truncated                   bool
+	Detected, Discarded, Winner time.Time
+}
+
+// NewConflictReport returns the JSON form of r.
+func NewConflictReport(r *client.ConflictReport) ConflictReport {
+	out := ConflictReport{Buckets: r.Buckets, Missing: r.Missing}
+	for _, c := range r.Samples {
+		s := ConflictSample{Truncated: c.Truncated, Detected: c.Detected, Discarded: c.Discarded, Winner: c.Winner}
+		s.PartitionKey, s.PartitionKeyBase64 = TextOrBase64(c.Key.Partition)
+		s.SortKey, s.SortKeyBase64 = TextOrBase64(c.Key.Sort)
+		out.Samples = append(out.Samples, s)
+	}
+	return out
+}
