@@ -40,6 +40,9 @@ func (m metricSource) Sample() telemetry.Sample {
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
 	}
+	for _, b := range n.admin.LocalConflictCounts() {
+		s.Conflicts = append(s.Conflicts, telemetry.Conflicts{Bucket: b.GetBucket(), Count: b.GetCount()})
+	}
 	if n.traceExporter != nil {
 		s.Traces.Sent, s.Traces.Dropped = n.traceExporter.Counts()
 	}

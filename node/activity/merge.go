@@ -22,6 +22,7 @@ type Merger struct {
 	window    Window
 	nodes     []*pb.NodeResources
 	events    []*pb.NodeEvent
+	conflicts conflictTotals
 }
 
 // NewMerger returns a Merger for replies that cover w.
@@ -39,6 +40,7 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		m.nodes = append(m.nodes, reply.GetResources())
 	}
 	m.AddEvents(reply.GetEvents())
+	m.conflicts.add(reply)
 	for _, t := range reply.GetIntervals() {
 		if t.GetIndex() >= uint32(len(m.intervals)) || t.GetObservedMs() <= 0 ||
 			len(t.GetLatencyCounts()) != len(telemetry.LatencyHistogram{}) {

@@ -25,6 +25,7 @@ type activityHandler struct {
 	store      *storage.Store
 	clock      *causal.Clock
 	view       *cluster.View
+	buckets    *cluster.BucketResolver
 	peers      *peers.Peers
 	watermarks *watermark.Table
 	certs      *certs.Manager // nil if the node has no certificates
@@ -43,17 +44,21 @@ func (s *activityHandler) GetActivity(
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
+	if err := s.validateConflictQuery(ctx, req.GetConflicts()); err != nil {
+		return nil, err
+	}
 	merger, name := activity.NewMerger(w), req.GetNode()
 	merger.AddEvents(s.recorder.Events(name))
 	request := &pb.PeerRequest{Body: &pb.PeerRequest_ReadActivity{ReadActivity: w.Proto()}}
+	request.GetReadActivity().Conflicts = req.GetConflicts()
 	var missing []string
 	switch name {
 	case "":
-		merger.Add(s.localLoad(w))
+		merger.Add(s.localLoad(w, req.GetConflicts()))
 		missing = s.peers.Broadcast(ctx, s.view, request,
 			func(_ ring.NodeID, reply *pb.PeerReply) { merger.Add(reply.GetReadActivity()) })
 	case s.view.Name(s.view.Self()):
-		merger.Add(s.localLoad(w))
+		merger.Add(s.localLoad(w, req.GetConflicts()))
 	default:
 		id, err := s.nodeNamed(name)
 		if err != nil {
@@ -67,6 +72,9 @@ func (s *activityHandler) GetActivity(
 	}
 	out := merger.Response()
 	out.Missing = missing
+	if req.GetConflicts() != nil {
+		out.Conflicts = merger.Conflicts(missing)
+	}
 	return out, nil
 }
 
@@ -103,13 +111,13 @@ func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityR
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
-	reply := s.localLoad(w)
+	reply := s.localLoad(w, req.GetConflicts())
 	reply.Events = s.recorder.Events(reply.GetResources().GetName())
 	return reply, nil
 }
 
-// localLoad returns this node's history and resource usage, without events.
-func (s *activityHandler) localLoad(w activity.Window) *pb.ReadActivityReply {
+// localLoad returns this node's history, resource usage and conflicts, without events.
+func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.ReadActivityReply {
 	self, space, r := s.view.Self(), s.store.Space(), s.recorder.ProcessResources()
 	r.Id, r.Name, r.DiskFull = self[:], s.view.Name(self), space.Full
 	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.lastFullRepair()
@@ -119,7 +127,7 @@ func (s *activityHandler) localLoad(w activity.Window) *pb.ReadActivityReply {
 	if s.certs != nil {
 		r.CertificateExpiresMs = s.certs.Expires().UnixMilli()
 	}
-	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r}
+	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(q)}
 }
 
 // lastFullRepair returns the highest repair lag of this node's partitions, or nil if none has a low

@@ -124,7 +124,7 @@ func New(o Options) *Service {
 		cfg: o.Config, faults: o.Faults, state: o.Metadata, statusHandler: s.statusHandler,
 	}
 	s.activityHandler = &activityHandler{
-		recorder: o.Activity, store: o.Store, clock: o.Clock, view: o.View, peers: o.Peers,
+		recorder: o.Activity, buckets: o.Buckets, store: o.Store, clock: o.Clock, view: o.View, peers: o.Peers,
 		watermarks: o.Watermarks, certs: o.Certs, statusHandler: s.statusHandler,
 	}
 	s.backupHandler = &backupHandler{

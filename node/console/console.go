@@ -91,7 +91,7 @@ func New(o Options) http.Handler {
 	mux := http.NewServeMux()
 	for pattern, p := range map[string]pageLoader{
 		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage,
-		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage,
+		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage, "GET /conflicts": c.loadConflictsPage,
 		"GET /buckets": c.loadBucketsPage, "GET /key": c.loadKeyPage,
 		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
 		"GET /backups": c.loadBackupsPage,

@@ -35,6 +35,7 @@ var paths = []string{
 	"/ring?node=starling-eu-central-001&partition=77", "/buckets", "/key",
 	"/key?bucket=team-001-shopping-carts&key=cart:42", "/changes", "/tasks", "/tasks/n1-1", "/backups",
 	"/access", "/login", "/events", "/?range=24h", "/nodes/starling-eu-central-002?range=6h",
+	"/conflicts", "/conflicts?bucket=sessions",
 }
 
 func invented(t testing.TB, nodes, partitions int) *manynodes.Cluster {

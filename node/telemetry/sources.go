@@ -20,6 +20,7 @@ type Sample struct {
 	Peers               []Peers
 	Hints               []Hints
 	HintedHandoff       HintedHandoff
+	Conflicts           []Conflicts
 	Repairs             Repairs
 	Watermarks          []Watermark
 	Lag                 Lag
@@ -92,6 +93,12 @@ type HintedHandoff struct {
 	Bytes     uint64 `metric:"hint_settled_bytes_total" help:"Bytes delivered by hinted handoff."`
 	Failed    uint64 `metric:"hint_failures_total" help:"Failed attempts to deliver a hint. The hint is retained for a retry."`
 	Corrupt   uint64 `metric:"hints_corrupt" help:"Number of hints that this node skipped because they were unreadable. Only the latest hinted handoff to each target node is counted."`
+}
+
+// Conflicts counts the conflicts in one last-write-wins bucket.
+type Conflicts struct {
+	Bucket string `label:"bucket"`
+	Count  uint64 `metric:"lww_conflicts_total" help:"Approximate number of versions that last-write-wins discarded although the winning write had not seen them. The coordinators of both writes may count the same conflict."`
 }
 
 // Repairs holds the anti-entropy metrics.

@@ -12,17 +12,17 @@ import (
 func debugCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "debug",
-		Short: "Inspect slow requests and collect diagnostics",
-		Long: `Inspect slow requests, or collect a diagnostic bundle for troubleshooting. The output never contains
-item keys, values or secrets.`,
+		Short: "Inspect slow requests and conflicts, and collect diagnostics",
+		Long: `Inspect slow requests and last-write-wins conflicts, or collect a diagnostic bundle. The output never
+contains values or secrets, and only "debug conflicts --bucket" shows item keys.`,
 		Example: `  starling debug bundle starling.zip
   starling debug slow`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return cmdenv.Usagef("debug: missing subcommand: bundle or slow (see starling debug --help)")
+			return cmdenv.Usagef("debug: missing subcommand: bundle, conflicts or slow (see starling debug --help)")
 		},
 	}
-	cmd.AddCommand(debugBundleCommand(env), debugSlowCommand(env))
+	cmd.AddCommand(debugBundleCommand(env), debugConflictsCommand(env), debugSlowCommand(env))
 	return cmd
 }
 

@@ -1,0 +1,76 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/starling-db/starling/client"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+func TestConflictsOfHealthyCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster, ctx := start(t, 3), t.Context()
+		c := open(t, cluster)
+		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "lww", Conflict: client.ConflictLWW}); err != nil {
+			t.Fatal(err)
+		}
+		var items []client.PutItem
+		for i := range 4 {
+			items = append(items, client.PutItem{Key: client.NewKey(fmt.Sprint(i%3), "")})
+		}
+		// The writer rotates among the coordinators, and does not wait for replication.
+		var through []*client.Client
+		for _, addr := range cluster.Addrs() {
+			conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithContextDialer(cluster.DialDirect),
+				grpc.WithTransportCredentials(insecure.NewCredentials()))
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			through = append(through, client.Through(conn))
+		}
+		pauses := map[int]time.Duration{70: 2 * time.Second, 75: 61 * time.Second}
+		for i := range 80 {
+			time.Sleep(pauses[i])
+			batch := through[i%3].BatchPut(ctx, "lww", items, client.W(client.One))
+			_, putErr := through[(i+1)%3].Put(ctx, "lww", items[0].Key, nil, client.W(client.One))
+			_, getErr := through[(i+2)%3].Get(ctx, "lww", items[0].Key, client.R(client.All))
+			if err := errors.Join(batch[0].Err, putErr, getErr); err != nil {
+				t.Fatal(err)
+			}
+		}
+		report := func(bucket string) (*client.Activity, error) {
+			return c.Activity(ctx, client.ActivityScope{Conflicts: &client.ConflictQuery{SampleBucket: bucket}})
+		}
+		a, err := report("lww")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := a.Conflicts; !slices.Equal(r.Buckets, []client.BucketConflicts{{Bucket: "lww"}}) || len(r.Missing) > 0 {
+			t.Errorf("got %+v, want no conflicts on any node", r)
+		}
+
+		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+			if r, ok := reply.(*pb.GetActivityResponse); ok {
+				r.Conflicts = nil // as in an older release
+			}
+			return nil
+		})
+		for bucket, want := range map[string]error{
+			"default": client.ErrInvalidArgument, "absent": client.ErrUnknownBucket, "lww": client.ErrUnsupported,
+		} {
+			if _, err := report(bucket); !errors.Is(err, want) {
+				t.Errorf("bucket %s: got %v, want %v", bucket, err, want)
+			}
+		}
+	})
+}

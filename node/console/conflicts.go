@@ -1,0 +1,54 @@
+package console
+
+import (
+	"net/http"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/shellquote"
+)
+
+// conflictsPage is the data of the Conflicts page.
+type conflictsPage struct {
+	Counts         []conflictCountRow
+	Previous, Next string // links to the adjacent pages of Counts
+	Bucket         string // the bucket that Samples belongs to, or empty
+	Samples        []conflictSampleRow
+	Missing        string // the nodes that the page omits
+}
+
+type conflictCountRow struct{ Bucket, Count string }
+
+// conflictSampleRow is one sampled conflict. Link is empty if the key is truncated.
+type conflictSampleRow struct{ Key, Link, Detected, Discarded, Winner string }
+
+// loadConflictsPage bypasses the shared caches, because access to keys depends on the user.
+func (c *console) loadConflictsPage(r *http.Request) (pageLayout, string, error) {
+	const command = "starling debug conflicts"
+	body := conflictsPage{Bucket: r.URL.Query().Get("bucket")}
+	f := pageLayout{Title: "Conflicts", MenuPath: "/buckets", Commands: []string{command}}
+	query := &client.ConflictQuery{SampleBucket: body.Bucket}
+	a, err := c.Cluster.Activity(r.Context(), client.ActivityScope{Conflicts: query})
+	if err != nil {
+		return f, "", err
+	}
+	if body.Bucket != "" {
+		f.Commands = append(f.Commands, shellquote.Command(command, nil, "--bucket", body.Bucket))
+	}
+	from, to, previous, next := paginate(r.URL, len(a.Conflicts.Buckets))
+	body.Previous, body.Next, body.Missing = previous, next, joinTruncated(a.Conflicts.Missing)
+	for _, b := range a.Conflicts.Buckets[from:to] {
+		body.Counts = append(body.Counts, conflictCountRow{b.Bucket, formatInt(b.Count)})
+	}
+	for _, s := range a.Conflicts.Samples {
+		row := conflictSampleRow{
+			Key: s.Key.String(), Detected: formatSecond(s.Detected),
+			Discarded: formatSecond(s.Discarded), Winner: formatSecond(s.Winner),
+		}
+		if !s.Truncated {
+			row.Link = "/key?" + keyQueryParams(body.Bucket, s.Key, keyEncoding(s.Key)).Encode()
+		}
+		body.Samples = append(body.Samples, row)
+	}
+	f.Body = body
+	return f, "conflicts", nil
+}
