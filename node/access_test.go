@@ -26,6 +26,7 @@ func TestUsersWithLimitedPermissions(t *testing.T) {
 		"a certificate that has expired does":    expiredWhileOpen,
 		"tokens of one bucket open another":      tokensOfAnotherBucket,
 		"a bucket's new namesake has its rights": namesake,
+		"conflict samples reveal keys":           conflictSamplesRequireRead,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.in(t)) })
 	}

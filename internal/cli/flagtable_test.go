@@ -177,10 +177,13 @@ var flagCases = map[string]flagCase{
 	"bucket drop":  {args: "probe", flags: bucketArgument},
 	"bucket list":  {},
 
-	"status":       {flags: all(localProbes, probes{"--partitions": `"partitions":true`})},
-	"hints":        {rejects: "raw", flags: localProbes},
-	"doctor":       {},
-	"debug slow":   {rejects: "raw", flags: localProbes},
+	"status":     {flags: all(localProbes, probes{"--partitions": `"partitions":true`})},
+	"hints":      {rejects: "raw", flags: localProbes},
+	"doctor":     {},
+	"debug slow": {rejects: "raw", flags: localProbes},
+	"debug conflicts": {
+		rejects: "raw", flags: probes{"--bucket other": `"sampleBucket":"other"`},
+	},
 	"debug bundle": {args: "$DIR/missing/bundle.zip", flags: testedIn("bundle_test.go", "--anonymous", "--profiles")},
 	"repair":       {rejects: "raw", flags: all(bucketArgument, scopeProbes, testedIn("task_test.go", "--detach"))},
 	"verify": {rejects: "raw",

@@ -55,6 +55,7 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"backup keep":     {cmdenv.Raw},
 	"backup verify":   {cmdenv.Raw},
 	"cluster history": {cmdenv.Raw},
+	"debug conflicts": {cmdenv.Raw},
 	"debug slow":      {cmdenv.Raw},
 	"drill":           {cmdenv.Raw},
 	"hints":           {cmdenv.Raw},
