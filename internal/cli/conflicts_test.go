@@ -27,11 +27,15 @@ func TestConflictsAfterPartition(t *testing.T) {
 	put := func(from *client.Client, w client.Level) {
 		c.Eventually("a write", func() bool {
 			_, err := from.Put(t.Context(), "last", key, nil, client.W(w))
+			if err != nil {
+				t.Logf("retrying a write at level %v: %v", w, err)
+				time.Sleep(time.Second)
+			}
 			return err == nil
 		})
 	}
 	minority, majority := c.ClientAt(0), c.ClientAt(1)
-	put(minority, client.All)
+	put(client.Through(c.Conn(0)), client.All) // node 0 must learn of the bucket before it is isolated
 	c.Isolate(0)
 	c.Eventually("failure detection", func() bool { return c.Liveness(0, 1) == pb.Liveness_LIVENESS_DEAD })
 	put(minority, client.One)
