@@ -118,8 +118,8 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 	if localWins {
 		winner, loser = loser, winner
 	}
-	overwrite := causal.ClassifyOverwrite(winner, loser)
-	noDataLost := loser.Tombstone && winner.Tombstone || loser.Expired(winner.Dot.HLC)
+	overwrite, discarded := causal.ClassifyOverwrite(winner, loser)
+	noDataLost := discarded == loser.Dot && (loser.Tombstone && winner.Tombstone || loser.Expired(winner.Dot.HLC))
 	if overwrite == causal.OverwriteSeen || noDataLost || loser.Dot.HLC <= gcThreshold {
 		return Conflict{}, false
 	}
@@ -138,5 +138,5 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 		// winner, replication failed in both directions.
 		found = hasOverdueHint && (m.FromHint || winner.Dot.HLC < overdue)
 	}
-	return Conflict{Key: m.Key, Detected: now, Discarded: loser.Dot, Winner: winner.Dot}, found
+	return Conflict{Key: m.Key, Detected: now, Discarded: discarded, Winner: winner.Dot}, found
 }

@@ -194,3 +194,25 @@ func BenchmarkConflictCheck(b *testing.B) {
 		}
 	})
 }
+
+// A client's first attempt can be held up by a network partition and applied on the other side after
+// it heals, where it overwrites a write that the acknowledged attempt had not seen.
+func TestDelayedAttemptIsAConflict(t *testing.T) {
+	r := openLWWReplicas(t)
+	for i, bothDelayed := range []bool{false, true} {
+		k, retried := bucketKey(uint64(i+1), "k", ""), r[0].write("retried")
+		r[0].putLWW(t, k, retried, node(1))
+		r.advance(time.Second)
+		lost := r[1].write("lost")
+		r[1].putLWW(t, k, lost)
+		if r.advance(time.Second); bothDelayed {
+			r[0].putLWW(t, k, lost)
+		}
+		r.advance(time.Millisecond)
+		r[0].merge(t, r[1].putLWW(t, k, retried))
+		got := r[0].Conflicts().Samples(k.Bucket)
+		if len(got) != 1 || got[0].Discarded.HLC.Millis() < lost.RequestID.Millis() {
+			t.Errorf("bothDelayed=%t: got %v, want one conflict for the lost write", bothDelayed, got)
+		}
+	}
+}
