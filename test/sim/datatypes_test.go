@@ -40,6 +40,7 @@ func TestDataTypesInPartitions(t *testing.T) {
 	long.Test(t)
 	p := NewPlan(repeatedPartitionEvery - 1)
 	useDataTypes(p)
+	p.Repair = 0 // hints must suffice; this also disables the archive, whose key the planted bugs lack
 	for _, v := range simulate(t, p).Violations {
 		t.Error(v)
 	}
