@@ -4,9 +4,11 @@ import (
 	"context"
 	"crypto/tls"
 	"math"
+	"time"
 
 	"google.golang.org/grpc"
 
+	"github.com/starling-db/starling/internal/limit/adaptive"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -24,5 +26,23 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	e.session.goroutines = &c.pool.sessionGoroutines
 	e.session.unaryUntil.Store(math.MaxInt64)
 	c.pool.endpoints[localAddr] = e
+	return c
+}
+
+// gatewayTries is the attempt limit of a Gateway. It is lower than DefaultTries because all attempts
+// go to one node, whereas the remote caller can try another.
+const gatewayTries = 3
+
+// Gateway is like [Through], but for a server that makes calls on behalf of many remote callers, such
+// as the HTTP API. The Client retries transient failures. Its concurrency limit is fixed at the
+// maximum, because an adaptive limit would queue all callers behind the busiest one, ahead of the
+// node's per-user limits.
+func Gateway(conn grpc.ClientConnInterface) *Client {
+	c := Through(conn)
+	c.opts.maxTries = gatewayTries
+	c.hedges.maxHedgeFraction = 0
+	c.limiter = adaptive.NewLimiter(adaptive.Options{
+		Min: maxConcurrency, Initial: maxConcurrency, Max: maxConcurrency,
+	}, time.Now)
 	return c
 }

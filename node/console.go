@@ -43,7 +43,7 @@ func (n *Node) newConsole() http.Handler {
 		return nil
 	}
 	return n.opts.Console(Inside{
-		Conn: inprocess.NewConn(n.admission.UnaryInterceptor,
+		Conn: inprocess.NewConn(n.admission,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
 		Private: func(ctx context.Context) bool {

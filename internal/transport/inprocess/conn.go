@@ -1,9 +1,12 @@
 // Package inprocess lets a generated gRPC client call a service in the same process, without a
-// network connection. The web console uses it to query its own node.
+// network connection. The web console and the HTTP API use it to call their own node. A handler
+// sees the values of the caller's context, which therefore identify the caller.
 package inprocess
 
 import (
 	"context"
+	"net"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -19,10 +22,18 @@ type Service struct {
 	Impl any
 }
 
+// Interceptor intercepts every call, as the interceptors of a gRPC server do.
+type Interceptor interface {
+	UnaryInterceptor(context.Context, any, *grpc.UnaryServerInfo, grpc.UnaryHandler) (any, error)
+	StreamInterceptor(any, grpc.ServerStream, *grpc.StreamServerInfo, grpc.StreamHandler) error
+}
+
 // Conn is a grpc.ClientConnInterface that calls the handlers directly.
 type Conn struct {
-	interceptor grpc.UnaryServerInterceptor
+	interceptor Interceptor
 	methods     map[string]handler
+	streams     map[string]streamHandler
+	running     sync.WaitGroup // the handlers of open streams
 }
 
 type handler struct {
@@ -30,32 +41,44 @@ type handler struct {
 	impl any
 }
 
-// NewConn returns a connection that calls the unary methods of services through interceptor.
-func NewConn(interceptor grpc.UnaryServerInterceptor, services ...Service) *Conn {
-	c := &Conn{interceptor: interceptor, methods: make(map[string]handler)}
+// NewConn returns a connection that calls the unary and server-streaming methods of services
+// through interceptor.
+func NewConn(interceptor Interceptor, services ...Service) *Conn {
+	c := &Conn{interceptor: interceptor, methods: make(map[string]handler), streams: make(map[string]streamHandler)}
 	for _, s := range services {
 		for _, m := range s.Methods {
 			c.methods["/"+s.ServiceName+"/"+m.MethodName] = handler{m, s.Impl}
+		}
+		for _, m := range s.Streams {
+			if !m.ClientStreams {
+				c.streams["/"+s.ServiceName+"/"+m.StreamName] = streamHandler{m, s.Impl}
+			}
 		}
 	}
 	return c
 }
 
 // Invoke implements grpc.ClientConnInterface.
-func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, _ ...grpc.CallOption) error {
+func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, opts ...grpc.CallOption) error {
 	m, found := c.methods[method]
 	in, isIn := request.(proto.Message)
 	out, isOut := reply.(proto.Message)
 	if !found || !isIn || !isOut {
 		return status.Errorf(codes.Unimplemented, "%s cannot be called in-process", method)
 	}
-	resp, err := m.Handler(m.impl, ctx, func(dst any) error { return decodeRequest(dst, in) }, c.interceptor)
+	scope, _ := ctx.Value(scopeKey{}).(*Scope)
+	if scope.isFull() {
+		return errScopeFull
+	}
+	reportPeer(opts)
+	decode := func(dst any) error { return decodeRequest(dst, in) }
+	resp, err := m.Handler(m.impl, ctx, decode, c.interceptor.UnaryInterceptor)
 	if err != nil {
-		return status.Convert(err).Err()
+		return toStatus(err)
 	}
 	// A large response holds memory quota until it is released.
 	if large, ok := resp.(*frames.TrackedMessage); ok {
-		defer large.OnRelease()
+		defer scope.hold(large)
 		resp = large.Message
 	}
 	if message, ok := resp.(proto.Message); ok {
@@ -80,9 +103,22 @@ func decodeRequest(dst any, request proto.Message) error {
 	return codec.Unmarshal(data, dst)
 }
 
-// NewStream always fails, because the console uses only unary calls.
-func (c *Conn) NewStream(
-	_ context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption,
-) (grpc.ClientStream, error) {
-	return nil, status.Errorf(codes.Unimplemented, "%s is a streaming method and cannot be called in-process", method)
+var localAddr net.Addr = &net.UnixAddr{Net: "inprocess", Name: "this process"}
+
+// reportPeer implements the grpc.Peer option. Without a peer, the client would conclude that a
+// failed write was never sent.
+func reportPeer(opts []grpc.CallOption) {
+	for _, opt := range opts {
+		if p, ok := opt.(grpc.PeerCallOption); ok {
+			p.PeerAddr.Addr = localAddr
+		}
+	}
+}
+
+// toStatus converts a handler's error as a gRPC server does.
+func toStatus(err error) error {
+	if s, ok := status.FromError(err); ok {
+		return s.Err()
+	}
+	return status.FromContextError(err).Err()
 }

@@ -1,0 +1,63 @@
+package inprocess
+
+import (
+	"context"
+	"sync"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/transport/frames"
+)
+
+// Scope keeps the memory quota of large unary replies until the caller has finished using them.
+// Without a Scope, the quota is released when the call returns.
+//
+// Once a Scope holds a quota, further unary calls in it fail with ResourceExhausted and have no
+// effect. A caller therefore cannot accumulate large replies, or wait for memory that it holds itself.
+type Scope struct {
+	mu   sync.Mutex
+	held []*frames.TrackedMessage
+}
+
+type scopeKey struct{}
+
+var errScopeFull = status.Error(codes.ResourceExhausted,
+	"the response reached its size limit; request the remaining items separately")
+
+// WithScope returns a context whose calls belong to a new Scope. The caller must call Scope.Release
+// after those calls have returned.
+func WithScope(ctx context.Context) (context.Context, *Scope) {
+	s := new(Scope)
+	return context.WithValue(ctx, scopeKey{}, s), s
+}
+
+// Release releases the quotas that s holds.
+func (s *Scope) Release() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, reply := range s.held {
+		reply.OnRelease()
+	}
+	s.held = nil
+}
+
+// hold takes over the quota of reply. A nil Scope releases it immediately.
+func (s *Scope) hold(reply *frames.TrackedMessage) {
+	if s == nil {
+		reply.OnRelease()
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held = append(s.held, reply)
+}
+
+func (s *Scope) isFull() bool {
+	if s == nil {
+		return false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.held) > 0
+}
