@@ -3,10 +3,8 @@ package console
 import (
 	"context"
 	"errors"
-	"net"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"time"
 
@@ -14,6 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/nodehttp"
 )
 
 const (
@@ -43,7 +42,7 @@ func (c *console) securityMiddleware(next http.Handler) http.Handler {
 		for name, value := range securityHeaders {
 			w.Header().Set(name, value)
 		}
-		if !c.IsEncrypted(r.Context()) && !c.allowedHost(r.Host) {
+		if !c.IsEncrypted(r.Context()) && !nodehttp.AllowedHost(r.Host, c.Hosts) {
 			http.Error(w,
 				"Unrecognized host name "+r.Host+". Open the console using the node's IP address, or enable TLS.",
 				http.StatusMisdirectedRequest)
@@ -60,19 +59,6 @@ func (c *console) securityMiddleware(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r.WithContext(ctx))
 	})
-}
-
-// allowedHost reports whether hostport is an acceptable Host header for a plaintext request. To
-// prevent DNS rebinding attacks, it accepts only IP addresses, the machine's own names, and names
-// that a public website cannot have.
-func (c *console) allowedHost(hostport string) bool {
-	host := hostport
-	if h, _, err := net.SplitHostPort(hostport); err == nil {
-		host = h
-	}
-	host = strings.TrimSuffix(strings.ToLower(strings.Trim(host, "[]")), ".")
-	return net.ParseIP(host) != nil || !strings.Contains(host, ".") || strings.HasSuffix(host, ".localhost") ||
-		slices.ContainsFunc(c.Hosts, func(own string) bool { return strings.EqualFold(own, host) })
 }
 
 // isUnauthenticated reports whether a call failed because the caller is not authenticated.
