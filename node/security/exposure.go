@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
@@ -16,14 +16,14 @@ import (
 
 // ExposurePolicy determines who can connect to a node without a certificate.
 type ExposurePolicy struct {
-	cfg        config.Config
-	state      *metadata.Manager
-	clientAddr string
+	cfg       config.Config
+	state     *metadata.Manager
+	dataAddrs []string
 }
 
-// NewExposurePolicy returns the policy for a node whose client port is bound to clientAddr.
-func NewExposurePolicy(cfg config.Config, state *metadata.Manager, clientAddr string) *ExposurePolicy {
-	return &ExposurePolicy{cfg: cfg, state: state, clientAddr: clientAddr}
+// NewExposurePolicy returns the policy for a node whose client and API ports are bound to dataAddrs.
+func NewExposurePolicy(cfg config.Config, state *metadata.Manager, dataAddrs ...string) *ExposurePolicy {
+	return &ExposurePolicy{cfg: cfg, state: state, dataAddrs: dataAddrs}
 }
 
 // RequiresTLS reports whether connections from public addresses must use TLS. It is false until the
@@ -33,15 +33,18 @@ func (e *ExposurePolicy) RequiresTLS() bool { return !e.cfg.Insecure && e.state.
 // DescribeOpenAccess describes who can read and write data without authentication. It returns
 // "" if no remote client can.
 func (e *ExposurePolicy) DescribeOpenAccess() string {
-	host, _, err := net.SplitHostPort(e.clientAddr)
-	ip, parseErr := netip.ParseAddr(host)
 	switch {
-	case e.cfg.PortTLS() == config.TLSRequire || err != nil || parseErr != nil || ip.IsLoopback():
+	case e.cfg.PortTLS() == config.TLSRequire || !slices.ContainsFunc(e.dataAddrs, isRemotelyReachable):
 		return ""
 	case e.RequiresTLS():
 		return "anyone on a private network who can reach node " + e.cfg.Name
 	}
 	return "anyone who can reach node " + e.cfg.Name
+}
+
+func isRemotelyReachable(boundAddr string) bool {
+	addr, err := netip.ParseAddrPort(boundAddr)
+	return err == nil && !addr.Addr().IsLoopback()
 }
 
 // openAccessWarnInterval is how often the node logs that authentication is disabled.
