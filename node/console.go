@@ -68,7 +68,7 @@ func localHostnames(c config.Config) (hosts []string) {
 		hosts = append(hosts, name)
 	}
 	for _, addr := range []string{
-		c.ClientAdvertise, c.PeerAdvertise, c.GossipAdvertise, c.HTTPAdvertise, c.HTTPAddr, c.ClientAddr,
+		c.ClientAdvertise, c.PeerAdvertise, c.GossipAdvertise, c.HTTPAdvertise, c.HTTPAddr, c.ClientAddr, c.APIAddr,
 	} {
 		host, _, _ := strings.Cut(addr, ":")
 		if host != "" && !slices.Contains(hosts, host) {

@@ -61,13 +61,16 @@ func (n *Node) close(ctx context.Context, cause error) error {
 	return n.err
 }
 
-// shutDown stops the client port first, then the background jobs and the peer connections, and
-// finally closes the storage.
+// shutDown stops the API and client ports first, then the background jobs and the peer
+// connections, and finally closes the storage.
 func (n *Node) shutDown(ctx context.Context) {
 	n.status.SetNotServing("stopping")
 	n.clientSrv.setServing(false)
 	if err := n.membership.Leave(ctx); err != nil {
 		n.log.Debug("failed to notify other nodes of the shutdown", "error", err)
+	}
+	if n.apiSrv != nil {
+		n.apiSrv.drain(ctx)
 	}
 	n.clientSrv.drain(ctx)
 	n.tasks.Close()

@@ -19,6 +19,7 @@ import (
 // listeners holds the bound ports. The gossip transport binds both UDP and TCP.
 type listeners struct {
 	client, peer, http net.Listener
+	api                net.Listener // nil if the HTTP API is off
 	gossip             memberlist.Transport
 	// The addresses that clients and peers are told to dial.
 	clientAdvertise, peerAdvertise, gossipAdvertise, httpAdvertise string
@@ -29,6 +30,9 @@ type listeners struct {
 func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 	l.client, l.http = faults.WrapClientListener(l.client), faults.WrapClientListener(l.http)
 	l.peer, l.gossip = faults.WrapPeerListener(l.peer), faults.WrapGossip(l.gossip)
+	if l.api != nil {
+		l.api = faults.WrapClientListener(l.api)
+	}
 }
 
 // listen binds the ports and applies their connection limits.
@@ -51,14 +55,21 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 			"http", n.cfg.HTTPAddr, &l.http, &n.addrs.HTTP, min(n.opts.FileLimit/16, maxHTTPConns),
 			n.cfg.ConnectionsPerAddress, &n.connRejections.http,
 		},
+		{
+			"api", n.cfg.APIAddr, &l.api, &n.addrs.API, apiConnLimit(n.opts.FileLimit, n.memory.Limit),
+			n.cfg.ConnectionsPerAddress, &n.connRejections.api,
+		},
 	} {
+		*port.rejected = admission.NewRejectionCounter(port.name, n.log)
+		if port.addr == "" { // only the API port is optional
+			continue
+		}
 		listener, err := n.opts.Listen("tcp", port.addr)
 		if err != nil {
 			return nil, fmt.Errorf("failed to listen on the %s port: %w; choose another address with --%s-addr",
 				port.name, err, port.name)
 		}
 		undo.add(func() error { return ignoreClosed(listener.Close()) })
-		*port.rejected = admission.NewRejectionCounter(port.name, n.log)
 		*port.listener = admission.NewLimitListener(
 			listener, port.maxConns, port.perAddress, n.opts.Elapsed, *port.rejected)
 		*port.bound = listener.Addr().String()

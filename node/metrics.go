@@ -35,7 +35,7 @@ func (m metricSource) Sample() telemetry.Sample {
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
 		Sessions: n.kv.SessionStats(),
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
-			n.connRejections.peer.Stats()),
+			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})

@@ -26,6 +26,9 @@ const (
 // on an invalid configuration, an unusable directory (such as storage.ErrLocked) or an unavailable
 // port, and then releases everything that it acquired.
 func Start(ctx context.Context, o Options) (*Node, error) {
+	if o.Config.APIAddr != "" && o.API == nil {
+		return nil, errors.New("api-addr: this program does not include the HTTP API (node.Options.API is nil)")
+	}
 	o.ensureDefaults()
 	undo := &cleanupStack{}
 	n, err := newNode(o, undo)
@@ -144,7 +147,7 @@ func (n *Node) openLocal(ctx context.Context, undo *cleanupStack) (*listeners, e
 	if err := n.openRollbackDetector(startClockBound); err != nil {
 		return nil, err
 	}
-	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client)
+	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client, n.addrs.API)
 	n.openPeers(undo)
 	n.openAntiEntropy()
 	n.openRangeStreamer()

@@ -13,8 +13,8 @@ import (
 
 // tlsLayers holds the TLS configuration of each port. A nil layer means plaintext only.
 type tlsLayers struct {
-	certs               *certs.Manager
-	peers, client, http *tlsconn.Layer
+	certs                    *certs.Manager
+	peers, client, http, api *tlsconn.Layer
 }
 
 // openCerts loads the node's certificates, if any are configured.
@@ -43,6 +43,8 @@ func (n *Node) openCerts(ctx context.Context, l *listeners) error {
 		n.tls.client, n.tls.http = certManager.ClientTLS("h2", identity.Node), certManager.ClientTLS("http/1.1")
 		n.tls.client.HandshakeLimiter = n.connRejections.client.HandshakeLimiter()
 		n.tls.http.HandshakeLimiter = n.connRejections.http.HandshakeLimiter()
+		n.tls.api = certManager.ClientTLS("http/1.1")
+		n.tls.api.HandshakeLimiter = n.connRejections.api.HandshakeLimiter()
 	}
 	return nil
 }
@@ -80,7 +82,7 @@ func (c certIssuers) Addrs() (addrs []string) {
 // connections whose CA is no longer trusted.
 func (n *Node) onCertsChanged(ctx context.Context) {
 	n.peerPool.Reconnect(ctx)
-	for _, layer := range []*tlsconn.Layer{n.tls.peers, n.tls.client, n.tls.http} {
+	for _, layer := range []*tlsconn.Layer{n.tls.peers, n.tls.client, n.tls.http, n.tls.api} {
 		layer.CloseUntrusted()
 	}
 }

@@ -17,7 +17,7 @@ type HostName struct{ Setting, Host string }
 func (c Config) OwnHostNames() (names []HostName) {
 	for _, a := range []struct{ key, addr string }{
 		{"client-addr", c.ClientAddr}, {"peer-addr", c.PeerAddr}, {"gossip-addr", c.GossipAddr},
-		{"http-addr", c.HTTPAddr}, {"gossip-advertise", c.GossipAdvertise},
+		{"http-addr", c.HTTPAddr}, {"api-addr", c.APIAddr}, {"gossip-advertise", c.GossipAdvertise},
 	} {
 		if host := hostName(a.addr); host != "" {
 			names = append(names, HostName{a.key, host})

@@ -73,8 +73,8 @@ const (
 // The bounds divide the remainder into 32 shares, and their minimums can add to that.
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
-// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads and the
-// relay buffer.
+// PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads, the
+// relay buffer and the HTTP API's pool, which has the size of Receiving.
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{

@@ -32,7 +32,7 @@ const (
 // calls Validate.
 func (c Config) Validate() error {
 	return errors.Join(c.checkNames(), c.checkAddresses(), c.checkTraces(), c.checkBootstrap(),
-		c.checkLimits(), c.checkDurations())
+		c.checkAPI(), c.checkLimits(), c.checkDurations())
 }
 
 // wrapSetting prefixes a non-nil error with the key of a setting.
@@ -134,8 +134,11 @@ func (c Config) checkAddresses() error {
 	taken := map[string]string{}
 	for _, a := range []struct{ key, addr string }{
 		{"client-addr", c.ClientAddr}, {"peer-addr", c.PeerAddr}, {"gossip-addr", c.GossipAddr},
-		{"http-addr", c.HTTPAddr},
+		{"http-addr", c.HTTPAddr}, {"api-addr", c.APIAddr},
 	} {
+		if a.key == "api-addr" && a.addr == "" {
+			continue
+		}
 		_, port, err := splitAddress(a.addr)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", a.key, err))

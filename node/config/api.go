@@ -1,0 +1,36 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+)
+
+// checkAPI validates the settings of the HTTP API, other than its address.
+func (c Config) checkAPI() error {
+	errs := []error{
+		require(c.APIAddr != "" || len(c.APIHosts) == 0, "api-hosts: requires --api-addr"),
+		require(c.APIAddr != "" || len(c.APICORSOrigins) == 0, "api-cors-origins: requires --api-addr"),
+		wrapSetting("api-cors-origins", CheckOrigins(c.APICORSOrigins)),
+	}
+	for _, host := range c.APIHosts {
+		errs = append(errs, wrapSetting("api-hosts", checkHostName(host)))
+	}
+	return errors.Join(errs...)
+}
+
+// CheckOrigins returns an error unless each origin has the form that browsers send in the Origin
+// header. It rejects wildcards, which would open a node without authentication to every website.
+func CheckOrigins(origins []string) error {
+	for _, origin := range origins {
+		u, err := url.Parse(origin)
+		if err != nil || u.Host == "" || origin != strings.ToLower(u.Scheme+"://"+u.Host) ||
+			strings.Contains(origin, "*") ||
+			u.Scheme == "http" && u.Port() == "80" || u.Scheme == "https" && u.Port() == "443" {
+			return fmt.Errorf("invalid origin %q: must be scheme://host or scheme://host:port in lowercase, "+
+				"without a path, wildcard or default port", truncate(origin))
+		}
+	}
+	return nil
+}

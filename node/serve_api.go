@@ -1,0 +1,133 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/security/tlsconn"
+	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/node/config"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Limits of the API port.
+const (
+	minAPIConns = 64
+	maxAPIConns = 4096
+	// memoryPerAPIConn is the part of a memory limit that allows one connection. A connection can hold
+	// about a quarter of that in headers and small messages, which need no memory quota.
+	memoryPerAPIConn = 4 << 20
+	// maxAPIHeaderBytes fits the longest partition key and sort key in base64url.
+	maxAPIHeaderBytes = 256 << 10
+	apiHeaderTimeout  = 5 * time.Second
+	// apiIOTimeout applies until the handler sets a request's own deadlines.
+	apiIOTimeout = 10 * time.Second
+	// apiIdleTimeout exceeds the idle timeouts of common clients and load balancers, so that they do not
+	// send a request on a connection that the node is closing.
+	apiIdleTimeout = 2 * time.Minute
+)
+
+// apiConnLimit returns the maximum number of connections to the API port. A memoryLimit of 0 means none.
+func apiConnLimit(fileLimit int, memoryLimit config.Bytes) int {
+	conns := config.Bytes(maxAPIConns)
+	if memoryLimit > 0 {
+		conns = min(conns, max(memoryLimit/memoryPerAPIConn, minAPIConns))
+	}
+	return min(int(conns), fileLimit/16)
+}
+
+// APIBackend gives the HTTP API in-process access to a node.
+type APIBackend struct {
+	// Conn calls the Cluster and KV services with the same admission checks as the client port. A
+	// call's context must derive from an HTTP request, which identifies the caller.
+	Conn grpc.ClientConnInterface
+	// Config and Memory are the node's settings and memory bounds.
+	Config config.Config
+	Memory config.MemoryBudget
+	// Hosts lists the host names under which the node accepts plaintext requests.
+	Hosts []string
+
+	node *Node
+}
+
+// CheckAccess authenticates the caller and applies the permission rule of an HTTP route.
+func (b *APIBackend) CheckAccess(ctx context.Context, route string) error {
+	return b.node.admission.CheckAccess(ctx, route, nil)
+}
+
+// RejectOverloaded counts a shed request and converts cause to an OVERLOADED error.
+func (b *APIBackend) RejectOverloaded(cause error) error {
+	return b.node.admission.RejectOverloaded(cause)
+}
+
+// IsLinearizable reports whether the node knows a linearizable bucket with this name.
+func (b *APIBackend) IsLinearizable(bucket string) bool {
+	found, ok := b.node.view.Snapshot().Bucket(bucket)
+	return ok && found.Policy == causal.Linear
+}
+
+// apiServer is the HTTP server of the API port.
+type apiServer struct {
+	http           *http.Server
+	conn           *inprocess.Conn
+	cancelRequests context.CancelFunc
+	running        sync.WaitGroup // the accept loop and the connections
+}
+
+// serveAPI starts the HTTP API of n on l.
+func serveAPI(n *Node, l net.Listener) *apiServer {
+	ctx, cancel := context.WithCancel(context.Background())
+	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewConn(n.admission,
+		inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
+		inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})}
+	s.http = &http.Server{
+		Handler: n.opts.API(&APIBackend{
+			Conn: s.conn, Config: n.cfg, Memory: n.memory, node: n,
+			Hosts: append(localHostnames(n.cfg), n.cfg.APIHosts...),
+		}),
+		BaseContext:       func(net.Listener) context.Context { return ctx },
+		ConnContext:       tlsconn.ConnContext,
+		ConnState:         s.trackConn,
+		ReadHeaderTimeout: apiHeaderTimeout,
+		ReadTimeout:       apiIOTimeout,
+		WriteTimeout:      2 * apiIOTimeout,
+		IdleTimeout:       apiIdleTimeout,
+		MaxHeaderBytes:    maxAPIHeaderBytes,
+		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
+	}
+	s.running.Go(func() {
+		if err := s.http.Serve(n.tls.api.Listener(l)); !errors.Is(err, http.ErrServerClosed) {
+			n.reportFatalError(fmt.Errorf("API port: %w", err))
+		}
+	})
+	return s
+}
+
+func (s *apiServer) trackConn(_ net.Conn, state http.ConnState) {
+	switch state {
+	case http.StateNew:
+		s.running.Add(1)
+	case http.StateClosed, http.StateHijacked:
+		s.running.Done()
+	}
+}
+
+// drain waits for in-flight requests, and aborts them when ctx is canceled. No handler runs after it
+// returns.
+func (s *apiServer) drain(ctx context.Context) {
+	if s.http.Shutdown(ctx) != nil {
+		_ = s.http.Close() // reports only errors of the listener, which is already closed
+	}
+	s.cancelRequests()
+	s.running.Wait()
+	s.conn.Wait()
+}

@@ -1,0 +1,35 @@
+package node
+
+import (
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/node/config"
+)
+
+func TestAPIConnectionLimit(t *testing.T) {
+	t.Parallel()
+	o := Options{
+		FileLimit: 1 << 20, MemoryLimit: 256 << 20,
+		API: func(*APIBackend) http.Handler { return http.NotFoundHandler() },
+	}
+	n := startOne(t, o, func(c *config.Config) { c.APIAddr = "127.0.0.1:0" })
+	var conns []net.Conn
+	for range minAPIConns + 1 {
+		conn, err := net.Dial("tcp", n.Addrs().API)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer conn.Close()
+		conns = append(conns, conn)
+	}
+	closed, evicted := ends(conns[0], time.Minute), uint64(0)
+	for _, s := range n.connRejections.api.Stats() {
+		evicted += s.Connections
+	}
+	if !closed || evicted != 1 {
+		t.Errorf("oldest connection closed: %v; %d connections evicted, want 1", closed, evicted)
+	}
+}
