@@ -44,6 +44,8 @@ type Options struct {
 	MemoryLimit config.Bytes
 	// Console is passed to each node. See node.Options.Console.
 	Console func(node.Inside) http.Handler
+	// API is passed to each node, and enables its HTTP API on a port that changes with each start.
+	API func(*node.APIBackend) http.Handler
 	// NoWait makes New return before the nodes are ready.
 	NoWait bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in
@@ -159,6 +161,9 @@ func (c *Cluster) addMember(i int) error {
 		m.cfg.Dir = c.t.TempDir()
 	} else {
 		m.cfg.Dir, m.fs = "/data", vfs.NewCrashableMem()
+	}
+	if c.o.API != nil {
+		m.cfg.APIAddr = "127.0.0.1:0"
 	}
 	if c.o.Configure != nil {
 		c.o.Configure(i, &m.cfg)

@@ -30,6 +30,7 @@ func (c *Cluster) TryStart(i int) error {
 	o := node.Options{
 		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.o.ManualMoves, MemoryLimit: c.o.MemoryLimit,
 		Console: c.o.Console,
+		API:     c.o.API,
 		Now:     func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
 		Listen:  m.listen,
 		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
@@ -64,6 +65,9 @@ func (c *Cluster) TryStart(i int) error {
 
 // listen replaces net.Listen for the node, using its pre-opened ports.
 func (m *member) listen(_, addr string) (net.Listener, error) {
+	if addr == m.cfg.APIAddr {
+		return net.Listen("tcp", addr)
+	}
 	for _, p := range []*port{m.client, m.peer, m.http} {
 		if p.addr() == addr {
 			return p.listen(), nil

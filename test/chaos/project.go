@@ -52,7 +52,7 @@ func newProject(ctx context.Context, dir, prefix string, settings ...string) (*p
 		subnet: fmt.Sprintf("10.%d.%d", 64+rand.IntN(128), rand.IntN(256)),
 		files:  []string{filepath.Join(root, composeFile), filepath.Join(dir, "override.yaml")},
 	}
-	addrs, err := spawn.FreeAddrs(2 * composeNodes)
+	addrs, err := spawn.FreeAddrs(3 * composeNodes)
 	if err != nil {
 		return nil, err
 	}
@@ -63,6 +63,7 @@ func newProject(ctx context.Context, dir, prefix string, settings ...string) (*p
 		at := spawn.Addrs{Client: addrs[2*i], HTTP: addrs[2*i+1]}
 		p.nodeAddrs = append(p.nodeAddrs, at)
 		p.env = append(p.env, fmt.Sprintf("STARLING_PORT_%d=%s", i+1, portOf(at.Client)), fmt.Sprintf("STARLING_HTTP_%d=%s", i+1, portOf(at.HTTP)))
+		p.env = append(p.env, fmt.Sprintf("STARLING_API_%d=%s", i+1, portOf(addrs[2*composeNodes+i])))
 		fmt.Fprintf(&text, "  %s:\n    networks: {default: {ipv4_address: %s}}\n", nodeName(i), p.ip(i))
 		for _, s := range settings {
 			text.WriteString("    " + s + "\n")

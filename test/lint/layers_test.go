@@ -128,8 +128,14 @@ var layers = []layer{
 
 	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
-	// The console is a client of its node. The binary passes it in through node.Options.
-	{"node/console", 11, []string{"internal/doctor", "client", "ring", "internal/humanize", "internal/shellquote"}},
+	// The console and the HTTP API are clients of their node. The binary passes them in through node.Options.
+	{"node/console", 11, []string{
+		"internal/doctor", "client", "ring", "internal/humanize", "internal/nodehttp", "internal/shellquote",
+	}},
+	{"node/httpapi", 11, []string{
+		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
+		"internal/timespan", "internal/transport/inprocess", "internal/workers",
+	}},
 	{"examples", 10, []string{"client", "lease"}},
 
 	// The packages that all commands share must not depend on a command or on the server.
@@ -150,7 +156,7 @@ var layers = []layer{
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
 		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
-		"internal/sysmem",
+		"internal/sysmem", "node/httpapi",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},
@@ -163,7 +169,7 @@ var nodePackages = []string{
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity",
-	"node/topology", "node/kv", "node/admin", "node", "node/console",
+	"node/topology", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 }
 
 // testHelpers lists the package trees that support tests. They may import any layer, and only tests

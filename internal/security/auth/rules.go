@@ -285,6 +285,28 @@ var rules = map[string]rule{
 	"GET /debug/log":    clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/node":   clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose keys in memory
+
+	// The routes of the HTTP API. As in a session, each call that a route makes is checked separately.
+	"GET /v1/buckets/{bucket}/items/{key}":     anyUser,
+	"PUT /v1/buckets/{bucket}/items/{key}":     anyUser,
+	"DELETE /v1/buckets/{bucket}/items/{key}":  anyUser,
+	"POST /v1/buckets/{bucket}/numbers/{key}":  anyUser,
+	"GET /v1/buckets/{bucket}/items":           anyUser,
+	"GET /v1/buckets/{bucket}/query/{key}":     anyUser,
+	"GET /v1/buckets/{bucket}/watch":           anyUser,
+	"POST /v1/buckets/{bucket}/batch/get":      anyUser,
+	"POST /v1/buckets/{bucket}/batch/put":      anyUser,
+	"POST /v1/buckets/{bucket}/batch/delete":   anyUser,
+	"GET /v1/buckets/{bucket}/leases/{key}":    anyUser,
+	"POST /v1/buckets/{bucket}/leases/{key}":   anyUser,
+	"PUT /v1/buckets/{bucket}/leases/{key}":    anyUser,
+	"DELETE /v1/buckets/{bucket}/leases/{key}": anyUser,
+	"GET /v1/buckets":                          anyUser,
+	"GET /v1/buckets/{bucket}":                 anyUser,
+	"PUT /v1/buckets/{bucket}":                 anyUser,
+	"PATCH /v1/buckets/{bucket}":               anyUser,
+	"DELETE /v1/buckets/{bucket}":              anyUser,
+	"GET /v1/openapi.json":                     anyUser,
 }
 
 // Authorize returns a *DeniedError if user may not make a call. method is a full gRPC method name
