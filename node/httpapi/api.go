@@ -1,0 +1,100 @@
+// Package httpapi implements the HTTP API, which openapi.yaml specifies.
+//
+// Handlers call their node through the Go client and an in-process connection. Each call's context
+// derives from the HTTP request, so the node authenticates, authorizes, admits and audits the call as
+// if the caller had sent it to the client port. All callers share one client.Client; handlers must
+// not use client features that combine the calls of different callers.
+//
+// To add a route, list it in routes.go, in openapi.yaml and in the rules of internal/security/auth.
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/node"
+)
+
+// responseGrace is the time after a request's deadline in which its response can still be sent.
+const responseGrace = 5 * time.Second
+
+type api struct {
+	node   *node.APIBackend
+	client *client.Client
+	// bodies bounds the memory of large request bodies and pages. It is separate from the node's pools,
+	// because a request holds its body while it waits for them.
+	bodies *inflight.MemoryPool
+}
+
+// New returns the HTTP API of a node. It is the value of node.Options.API.
+func New(backend *node.APIBackend) http.Handler {
+	return &api{
+		node: backend, client: client.Gateway(backend.Conn),
+		bodies: inflight.NewMemoryPool(int64(backend.Memory.Receiving)),
+	}
+}
+
+// request holds the state of one HTTP request.
+type request struct {
+	*api
+	params
+	w         http.ResponseWriter
+	http      *http.Request
+	route     *route // nil until the request is routed
+	bodyQuota inflight.Reservation
+}
+
+// ServeHTTP implements http.Handler.
+func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
+	r := &request{api: a, w: w, http: httpRequest}
+	defer r.bodyQuota.Release()
+	if err := r.serve(); err != nil {
+		r.sendProblem(err)
+	}
+}
+
+// serve sends a response, unless it returns an error.
+func (r *request) serve() (err error) {
+	setSecurityHeaders(r.w.Header())
+	if err := r.checkHostAndOrigin(); err != nil {
+		return err
+	}
+	segments := splitPath(r.http.URL)
+	if r.route = findRoute(r.http.Method, segments); r.route == nil {
+		return r.serveUnrouted(segments)
+	}
+	ctx := callerContext(r.http)
+	// Authenticate before reading the body, so that unauthenticated callers cannot reserve memory.
+	if err := r.node.CheckAccess(ctx, r.route.pattern); err != nil {
+		return err
+	}
+	if err := r.parseParams(segments); err != nil {
+		return err
+	}
+	if r.route.kind == streamRoute {
+		return r.route.handle(r, ctx)
+	}
+	deadline := time.Now().Add(r.timeout)
+	r.setWriteDeadline(deadline.Add(responseGrace))
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	ctx, replies := inprocess.WithScope(ctx)
+	defer replies.Release()
+	return r.route.handle(r, ctx)
+}
+
+// callerContext returns the context of r, which identifies its connection, with the headers that the
+// node expects as gRPC metadata.
+func callerContext(r *http.Request) context.Context {
+	token, parent := r.Header["Authorization"], r.Header["Traceparent"]
+	if token == nil && parent == nil {
+		return r.Context()
+	}
+	return metadata.NewIncomingContext(r.Context(), metadata.MD{"authorization": token, "traceparent": parent})
+}

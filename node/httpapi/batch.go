@@ -1,0 +1,146 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/timespan"
+)
+
+const (
+	maxBatchItems = 1000
+	// maxBatchBytes is small enough that the client sends a batch to the node as one call.
+	maxBatchBytes = 4 << 20
+)
+
+// overwriteAll is the causal context that replaces all versions of an item, as Client.Set does.
+var overwriteAll = client.ContextFromBytes([]byte("*"))
+
+type putItemJSON struct {
+	keyJSON
+	valueJSON
+	Context   *string `json:"context"`
+	RequestID *string `json:"request_id"`
+	TTL       *string `json:"ttl"`
+}
+
+// batchResultJSON is the result for one item. Exactly one field is set.
+type batchResultJSON struct {
+	Item    *itemJSON    `json:"item,omitempty"`
+	Written *writtenJSON `json:"written,omitempty"`
+	Error   *problem     `json:"error,omitempty"`
+}
+
+// readBatch decodes the items of a batch request and converts them with parse.
+func readBatch[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
+	// The decoder skips the surplus elements of an array, so many tiny items cannot exhaust memory.
+	var body struct {
+		Items [maxBatchItems + 1]*J `json:"items"`
+	}
+	if err := r.readJSON(ctx, maxBatchBytes, &body); err != nil {
+		return nil, err
+	}
+	count := slices.Index(body.Items[:], nil)
+	if count < 1 || slices.ContainsFunc(body.Items[count:], func(item *J) bool { return item != nil }) {
+		return nil, invalidf("items must be a list of 1 to %d objects", maxBatchItems)
+	}
+	items := make([]T, count)
+	for i := range items {
+		var err error
+		if items[i], err = parse(body.Items[i]); err != nil {
+			return nil, invalidf("items[%d]: %v", i, err)
+		}
+	}
+	return items, nil
+}
+
+func (r *request) batchGet(ctx context.Context) error {
+	keys, err := readBatch(ctx, r, (*keyJSON).parse)
+	if err != nil {
+		return err
+	}
+	results := make([]batchResultJSON, len(keys))
+	for i, o := range r.client.BatchGet(ctx, r.bucket, keys, r.opts...) {
+		if o.Err != nil {
+			results[i].Error = r.problemFor(o.Err)
+			continue
+		}
+		results[i].Item = &itemJSON{
+			newKeyJSON(keys[i]), newVersionsJSON(o.Result.Versions, true), formatContext(o.Result.Context),
+		}
+	}
+	return r.sendBatch(results)
+}
+
+func (r *request) batchPut(ctx context.Context) error {
+	items, err := readBatch(ctx, r, r.parsePutItem)
+	if err != nil {
+		return err
+	}
+	return r.sendBatch(mapSlice(r.client.BatchPut(ctx, r.bucket, items, r.opts...), r.writeResult))
+}
+
+func (r *request) batchDelete(ctx context.Context) error {
+	keys, err := readBatch(ctx, r, (*keyJSON).parse)
+	if err != nil {
+		return err
+	}
+	return r.sendBatch(mapSlice(r.client.BatchDelete(ctx, r.bucket, keys, r.opts...), r.writeResult))
+}
+
+func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error) {
+	if item.Key, err = in.parse(); err != nil {
+		return item, err
+	}
+	if item.Value, err = oneOf("value", in.Value, in.ValueBase64); err != nil {
+		return item, err
+	} else if item.Value == nil {
+		return item, errors.New("value is required")
+	}
+	if in.Context != nil {
+		if item.Context, err = parseContext(*in.Context); err != nil {
+			return item, fmt.Errorf("invalid context: %w", err)
+		}
+	} else if !r.keepSiblings {
+		item.Context = overwriteAll
+	}
+	if in.RequestID != nil {
+		if item.RequestID, err = parseRequestID(*in.RequestID); err != nil {
+			return item, fmt.Errorf("invalid request_id: %w", err)
+		}
+	}
+	if in.TTL != nil {
+		if item.TTL, err = timespan.Parse(*in.TTL); err != nil || item.TTL <= 0 {
+			return item, errors.New("invalid ttl: must be a positive duration, such as 90s or 7d")
+		}
+	}
+	return item, nil
+}
+
+func (r *request) writeResult(o client.PutOutcome) batchResultJSON {
+	if o.Err != nil {
+		return batchResultJSON{Error: r.problemFor(o.Err)}
+	}
+	return batchResultJSON{Written: newWrittenJSON(o.Written)}
+}
+
+// sendBatch sends the results of a batch. If all items were rejected with the same client error, such
+// as an unknown bucket, it returns that error instead.
+func (r *request) sendBatch(results []batchResultJSON) error {
+	first, failed, sameReason := results[0].Error, 0, true
+	for _, result := range results {
+		if result.Error != nil {
+			failed++
+			sameReason = sameReason && first != nil && result.Error.Reason == first.Reason
+		}
+	}
+	if failed == len(results) && sameReason && first.Status < http.StatusInternalServerError {
+		first.RequestID = client.RequestID{}
+		return first
+	}
+	return r.sendJSON(http.StatusOK, object{"failed": failed, "results": results})
+}

@@ -1,0 +1,137 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/starling-db/starling/client"
+)
+
+const maxBucketBodyBytes = 16 << 10
+
+// bucketSettingsJSON holds the settings that can change after a bucket is created.
+type bucketSettingsJSON struct {
+	R          string `json:"r"`
+	W          string `json:"w"`
+	Durability string `json:"durability"`
+	TTL        string `json:"ttl"`
+}
+
+type bucketJSON struct {
+	Name     string `json:"name"`
+	N        int    `json:"n"`
+	Conflict string `json:"conflict"`
+	bucketSettingsJSON
+}
+
+func newBucketJSON(b client.Bucket) bucketJSON {
+	out := bucketJSON{b.Name, b.N, b.Conflict.String(), bucketSettingsJSON{
+		R: b.R.String(), W: b.W.String(), Durability: b.Durability.String(), TTL: "none",
+	}}
+	if b.Conflict == client.ConflictLinearizable {
+		out.Conflict = "linearizable"
+	}
+	if b.TTL != 0 {
+		out.TTL = b.TTL.String()
+	}
+	return out
+}
+
+// parseField parses an optional JSON field into dst.
+func parseField[T any](dst *T, name, text string, parse func(string) (T, error)) (err error) {
+	if text == "" {
+		return nil
+	}
+	if *dst, err = parse(text); err != nil {
+		return invalidf("%s: %.300v", name, err)
+	}
+	return nil
+}
+
+func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
+	err = cmp.Or(
+		parseField(&c.R, "r", s.R, client.ParseLevel),
+		parseField(&c.W, "w", s.W, client.ParseLevel),
+		parseField(&c.Durability, "durability", s.Durability, client.ParseDurability),
+		parseField(&c.TTL, "ttl", s.TTL, parseTTL))
+	if c.TTL == noTTL {
+		c.TTL, c.NoTTL = 0, true
+	}
+	return c, err
+}
+
+func (r *request) listBuckets(ctx context.Context) error {
+	buckets, err := r.client.ListBuckets(ctx)
+	if err != nil {
+		return err
+	}
+	return r.sendJSON(http.StatusOK, object{"buckets": mapSlice(buckets, newBucketJSON)})
+}
+
+func (r *request) getBucket(ctx context.Context) error {
+	buckets, err := r.client.ListBuckets(ctx)
+	if err != nil {
+		return err
+	}
+	for _, b := range buckets {
+		if b.Name == r.bucket {
+			return r.sendJSON(http.StatusOK, newBucketJSON(b))
+		}
+	}
+	return newProblem(http.StatusNotFound, reasonUnknownBucket, "bucket %.255q does not exist", r.bucket)
+}
+
+func (r *request) createBucket(ctx context.Context) error {
+	in := bucketJSON{Name: r.bucket}
+	if err := r.readJSON(ctx, maxBucketBodyBytes, &in); err != nil {
+		return err
+	}
+	switch {
+	case in.Name != r.bucket:
+		return invalidf("name: must match the bucket in the path")
+	case in.N < 0:
+		return invalidf("n: must be positive")
+	}
+	s, err := in.parse()
+	b := client.Bucket{Name: r.bucket, N: in.N, R: s.R, W: s.W, Durability: s.Durability, TTL: s.TTL}
+	if err := cmp.Or(err, parseField(&b.Conflict, "conflict", in.Conflict, client.ParseConflict)); err != nil {
+		return err
+	}
+	b, created, err := r.client.CreateBucket(ctx, b)
+	switch {
+	case err != nil:
+		return err
+	case created:
+		return r.sendJSON(http.StatusCreated, newBucketJSON(b))
+	}
+	return r.sendJSON(http.StatusOK, newBucketJSON(b))
+}
+
+func (r *request) alterBucket(ctx context.Context) error {
+	var in bucketSettingsJSON
+	if err := r.readJSON(ctx, maxBucketBodyBytes, &in); err != nil {
+		return err
+	}
+	change, err := in.parse()
+	if err != nil {
+		return err
+	}
+	b, err := r.client.AlterBucket(ctx, r.bucket, change)
+	if err != nil {
+		return err
+	}
+	return r.sendJSON(http.StatusOK, newBucketJSON(b))
+}
+
+// dropBucket requires a confirmation, because a client or proxy that cleans paths can turn the delete
+// of an item with the key ".." into this request.
+func (r *request) dropBucket(ctx context.Context) error {
+	if r.values.Get("confirm") != r.bucket {
+		return invalidf("dropping a bucket deletes all its items: repeat the bucket's name in the confirm parameter")
+	}
+	if err := r.client.DropBucket(ctx, r.bucket); err != nil {
+		return err
+	}
+	return r.sendStatus(http.StatusNoContent)
+}

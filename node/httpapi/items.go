@@ -1,0 +1,82 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/client"
+)
+
+func (r *request) getItem(ctx context.Context) error {
+	result, err := r.client.Get(ctx, r.bucket, r.key, r.opts...)
+	if err != nil {
+		return err
+	}
+	r.setContext(result.Context)
+	r.setExplain(result.Explain)
+	if !result.Found() {
+		return newProblem(http.StatusNotFound, reasonNotFound, "the item has no value")
+	}
+	first := result.Versions[slices.IndexFunc(result.Versions, func(v client.Version) bool { return !v.Tombstone })]
+	r.setETag(first.Dot)
+	if notModified, err := r.checkReadConditions(first.Dot); err != nil {
+		return err
+	} else if notModified {
+		return r.sendStatus(http.StatusNotModified)
+	}
+	value, err := result.Value()
+	if err != nil { // the item has several values
+		return r.sendJSON(http.StatusMultipleChoices, newVersionsJSON(result.Versions, true))
+	}
+	if !first.Expires.IsZero() {
+		r.w.Header().Set("Starling-Expires", first.Expires.UTC().Format(time.RFC3339Nano))
+	}
+	return r.sendValue(value)
+}
+
+func (r *request) putItem(ctx context.Context) error {
+	if r.keepSiblings && r.context != nil {
+		return invalidf("siblings=keep cannot be combined with Starling-Context")
+	}
+	if err := r.addWriteCondition(); err != nil {
+		return err
+	}
+	value, err := r.readValue(ctx)
+	if err != nil {
+		return err
+	}
+	write := r.client.Set
+	if r.keepSiblings || r.context != nil {
+		write = r.client.Put
+	}
+	written, err := write(ctx, r.bucket, r.key, value, r.opts...)
+	if err == nil {
+		r.setETag(written.Dot)
+	}
+	return r.sendWritten(written, err)
+}
+
+func (r *request) deleteItem(ctx context.Context) error {
+	if err := r.addWriteCondition(); err != nil {
+		return err
+	}
+	if r.context != nil && r.context.IsZero() { // the client would delete all versions
+		return newProblem(http.StatusNotFound, reasonNotFound, "the context covers no version to delete")
+	}
+	return r.sendWritten(r.client.Delete(ctx, r.bucket, r.key, r.opts...))
+}
+
+func (r *request) addToNumber(ctx context.Context) error {
+	added, err := r.client.Add(ctx, r.bucket, r.key, r.delta, r.opts...)
+	if err != nil {
+		return err
+	}
+	r.setExplain(added.Explain)
+	body := object{"written": newWrittenJSON(added.Written)}
+	if added.Dot != (client.Dot{}) { // otherwise the sum is unknown
+		body["value"] = added.Number
+	}
+	return r.sendJSON(http.StatusOK, body)
+}

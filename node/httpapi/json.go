@@ -1,0 +1,148 @@
+package httpapi
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"github.com/starling-db/starling/client"
+)
+
+// In JSON, a key or value appears in a field NAME if it is text, and otherwise in NAME_base64.
+
+// text is a byte slice that appears in JSON as a plain string. A nil text is an absent field.
+type text []byte
+
+func (t text) MarshalText() ([]byte, error) { return t, nil }
+
+func (t *text) UnmarshalText(b []byte) error {
+	*t = append(text{}, b...)
+	return nil
+}
+
+// textOrBinary returns b as exactly one of its results. Control characters count as binary, because
+// JSON would use six bytes for each.
+func textOrBinary(b []byte) (text, []byte) {
+	isControl := func(c byte) bool { return c < ' ' && c != '\n' && c != '\r' && c != '\t' }
+	switch {
+	case len(b) == 0:
+		return text{}, nil
+	case utf8.Valid(b) && !slices.ContainsFunc(b, isControl):
+		return b, nil
+	}
+	return nil, b
+}
+
+// oneOf returns the content of the field name or name_base64, or nil if both are absent.
+func oneOf(name string, t text, binary []byte) ([]byte, error) {
+	switch {
+	case t == nil:
+		return binary, nil
+	case binary == nil:
+		return t, nil
+	}
+	return nil, fmt.Errorf("%s cannot be combined with %[1]s_base64", name)
+}
+
+type keyJSON struct {
+	Partition       text   `json:"partition_key,omitzero"`
+	PartitionBase64 []byte `json:"partition_key_base64,omitzero"`
+	Sort            text   `json:"sort_key,omitzero"`
+	SortBase64      []byte `json:"sort_key_base64,omitzero"`
+}
+
+func newKeyJSON(key client.Key) (k keyJSON) {
+	k.Partition, k.PartitionBase64 = textOrBinary(key.Partition)
+	k.Sort, k.SortBase64 = textOrBinary(key.Sort)
+	return k
+}
+
+func (k *keyJSON) parse() (client.Key, error) {
+	partition, partitionErr := oneOf("partition_key", k.Partition, k.PartitionBase64)
+	sort, sortErr := oneOf("sort_key", k.Sort, k.SortBase64)
+	return client.Key{Partition: partition, Sort: sort},
+		cmp.Or(partitionErr, sortErr, require(len(partition) > 0, "partition_key is required"))
+}
+
+type valueJSON struct {
+	Value       text   `json:"value,omitzero"`
+	ValueBase64 []byte `json:"value_base64,omitzero"`
+}
+
+type versionJSON struct {
+	valueJSON
+	Tombstone bool      `json:"tombstone,omitempty"`
+	Version   string    `json:"version"`
+	Time      time.Time `json:"time"`
+	Expires   time.Time `json:"expires,omitzero"`
+	Touched   time.Time `json:"touched,omitzero"`
+}
+
+func newVersionJSON(v client.Version, withValue bool) versionJSON {
+	out := versionJSON{
+		Tombstone: v.Tombstone, Version: formatVersion(v.Dot), Time: v.Time().UTC(), Expires: v.Expires.UTC(),
+		Touched: v.Touched.UTC(),
+	}
+	if withValue && !v.Tombstone {
+		out.Value, out.ValueBase64 = textOrBinary(v.Value)
+	}
+	return out
+}
+
+func newVersionsJSON(versions []client.Version, withValues bool) []versionJSON {
+	return mapSlice(versions, func(v client.Version) versionJSON { return newVersionJSON(v, withValues) })
+}
+
+type itemJSON struct {
+	keyJSON
+	Versions []versionJSON `json:"versions"`
+	Context  string        `json:"context,omitempty"`
+}
+
+func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyContext) }
+
+type writtenJSON struct {
+	Version      string           `json:"version,omitempty"`
+	Context      client.Context   `json:"context,omitzero"`
+	RequestID    client.RequestID `json:"request_id"`
+	Acknowledged int              `json:"acknowledged"`
+	Fallbacks    int              `json:"fallbacks,omitempty"`
+	VersionCount int              `json:"version_count"`
+	Expires      time.Time        `json:"expires,omitzero"`
+	Repeated     bool             `json:"repeated,omitempty"`
+}
+
+func newWrittenJSON(w *client.Written) *writtenJSON {
+	return &writtenJSON{
+		Version: formatVersion(w.Dot), Context: w.Context, RequestID: w.RequestID, Acknowledged: w.Acknowledged,
+		Fallbacks: w.Fallbacks, VersionCount: w.Versions, Expires: w.Expires.UTC(), Repeated: w.Repeated,
+	}
+}
+
+// object is a JSON object that needs no type of its own.
+type object = map[string]any
+
+func newExplainJSON(x *client.Explain) object {
+	return object{
+		"coordinator": x.Coordinator, "partition": x.Partition, "epoch": x.Epoch, "mode": x.Mode.String(),
+		"n": x.N, "required": x.Required, "received": x.Received, "duration_us": x.Duration.Microseconds(),
+		"replicas": mapSlice(x.Replicas, func(t client.ReplicaTrace) object {
+			return object{
+				"node": t.Node, "action": t.Action, "outcome": t.Outcome, "fallback": t.Fallback,
+				"hint_for": t.HintFor, "hedged": t.Hedged, "repaired": t.Repaired,
+				"asked_us": t.Asked.Microseconds(), "answered_us": t.Answered.Microseconds(),
+			}
+		}),
+	}
+}
+
+// mapSlice never returns nil, so that an empty list appears in JSON as [].
+func mapSlice[A, B any](in []A, convert func(A) B) []B {
+	out := make([]B, len(in))
+	for i, a := range in {
+		out[i] = convert(a)
+	}
+	return out
+}

@@ -1,0 +1,94 @@
+package httpapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/starling-db/starling/lease"
+)
+
+type leaseJSON struct {
+	Token   string    `json:"token"`
+	Label   string    `json:"label,omitempty"`
+	TTL     string    `json:"ttl"`
+	Since   time.Time `json:"since"`
+	Expires time.Time `json:"expires,omitzero"`
+	// ValidForMillis is how long the holder can rely on the lease, from when it sent the request.
+	ValidForMillis *int64 `json:"valid_for_ms,omitempty"`
+}
+
+func (r *request) leaseOptions() []lease.Option {
+	opts := []lease.Option{lease.Bucket(r.bucket), lease.NoWait()}
+	if r.ttl != 0 {
+		opts = append(opts, lease.TTL(max(r.ttl, 0))) // package lease rejects noTTL as too short
+	}
+	if r.values.Has("label") {
+		opts = append(opts, lease.Label(r.values.Get("label")))
+	}
+	return opts
+}
+
+func (r *request) getLease(ctx context.Context) error {
+	info, err := lease.Get(ctx, r.client, string(r.key.Partition), r.leaseOptions()...)
+	switch {
+	case err != nil:
+		return err
+	case info == nil:
+		return newProblem(http.StatusNotFound, reasonNotFound, "the lease is free")
+	}
+	return r.sendLease(*info, nil)
+}
+
+func (r *request) acquireLease(ctx context.Context) error {
+	return r.sendLease(lease.Take(ctx, r.client, string(r.key.Partition), r.leaseOptions()...))
+}
+
+func (r *request) renewLease(ctx context.Context) error {
+	if r.leaseToken == 0 {
+		return invalidf("the token parameter is required to renew a lease; use POST to acquire one")
+	}
+	return r.sendLease(lease.Renew(ctx, r.client, string(r.key.Partition), r.leaseToken, r.leaseOptions()...))
+}
+
+func (r *request) releaseLease(ctx context.Context) error {
+	if r.leaseToken == 0 {
+		return invalidf("the token parameter is required to release a lease")
+	}
+	if err := lease.Release(ctx, r.client, string(r.key.Partition), r.leaseToken, r.leaseOptions()...); err != nil {
+		return leaseWriteProblem(err)
+	}
+	return r.sendStatus(http.StatusNoContent)
+}
+
+func (r *request) sendLease(info lease.Info, err error) error {
+	if err != nil {
+		return leaseWriteProblem(err)
+	}
+	body := leaseJSON{
+		Token: fmt.Sprintf("%016x", info.Token), Label: info.Label, TTL: info.TTL.String(),
+		Since: info.Since.UTC(), Expires: info.Expires.UTC(),
+	}
+	if !info.Until.IsZero() {
+		body.ValidForMillis = new(max(time.Until(info.Until).Milliseconds(), 0))
+	}
+	return r.sendJSON(http.StatusOK, body)
+}
+
+func leaseWriteProblem(err error) *problem {
+	switch {
+	case errors.Is(err, lease.ErrHeld):
+		return newProblem(http.StatusConflict, reasonLeaseHeld, "%v", err)
+	case errors.Is(err, lease.ErrLost):
+		return newProblem(http.StatusConflict, reasonLeaseLost, "%v", err)
+	}
+	// Package lease repeats a write whose outcome is unknown and returns only the last error, so a
+	// transient error does not prove that the write was rejected.
+	p := toProblem(err)
+	if p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests {
+		return newProblem(http.StatusGatewayTimeout, reasonOutcomeUnknown, "%s", p.Detail)
+	}
+	return p
+}

@@ -1,0 +1,523 @@
+# The node serves this document as JSON, with the anchors expanded. The tests check its routes and
+# parameters against routes.go, and every response that they receive against its schemas.
+openapi: 3.0.3
+info:
+  title: Starling HTTP API
+  version: "1"
+  description: >-
+    Any node accepts any request. In JSON, a key or value appears in the field NAME if it is text, and
+    otherwise in NAME_base64. x-permissions lists the permissions that an operation requires on its
+    bucket. A write with If-Match, If-None-Match or fence also requires read.
+security: [{}, {token: []}]
+
+components:
+  securitySchemes:
+    token: {type: http, scheme: bearer, description: Requires TLS. A client certificate works too.}
+
+  parameters:
+    bucket: &bucket
+      name: bucket
+      in: path
+      required: true
+      schema: {type: string}
+      description: The name of the bucket.
+    key: &key
+      name: key
+      in: path
+      required: true
+      schema: {type: string}
+      description: The partition key, as one percent-encoded segment.
+    sort: &sort
+      name: sort
+      in: query
+      schema: {type: string}
+      description: The sort key. It is empty by default.
+    encoding: &encoding
+      name: encoding
+      in: query
+      schema: {type: string, enum: [base64url]}
+      description: The encoding of all keys, prefixes and bounds in the URL.
+    r: &r
+      name: r
+      in: query
+      schema: {type: string}
+      description: >-
+        The read consistency level, such as one, quorum, all, local_quorum or a number. For a write,
+        it applies to the read that finds the versions to replace.
+    w: &w
+      name: w
+      in: query
+      schema: {type: string}
+      description: The write consistency level, such as one, quorum, all, local_quorum or a number.
+    strict: &strict
+      name: strict
+      in: query
+      schema: {type: boolean}
+      description: Whether only owners count toward the quorum.
+    durability: &durability
+      name: durability
+      in: query
+      schema: {type: string, enum: [sync, memory]}
+      description: Whether replicas sync the write to disk before they acknowledge it.
+    ttl: &ttl
+      name: ttl
+      in: query
+      schema: {type: string}
+      description: The time to live, such as 90s or 7d, or none to override the bucket's default.
+    timeout: &timeout
+      name: timeout
+      in: query
+      schema: {type: string}
+      description: >-
+        The time limit, including the upload, up to 1m. The default is the node's --request-timeout.
+    explain: &explain
+      name: explain
+      in: query
+      schema: {type: boolean}
+      description: Whether to return a trace in the Starling-Explain header.
+    siblings: &siblings
+      name: siblings
+      in: query
+      schema: {type: string, enum: [keep]}
+      description: Makes a write without a context keep the existing versions as siblings.
+    fence: &fence
+      name: fence
+      in: query
+      schema: {type: string}
+      description: The fencing token of the lease that guards this write to a linearizable bucket.
+    delta: &delta
+      name: delta
+      in: query
+      schema: {type: integer, format: int64, default: 1}
+      description: The amount to add, which may be negative.
+    prefix: &prefix
+      name: prefix
+      in: query
+      schema: {type: string}
+      description: A prefix of the partition keys for a scan or watch, and otherwise of the sort keys.
+    from: &from
+      name: from
+      in: query
+      schema: {type: string}
+      description: The lowest sort key to return.
+    to: &to
+      name: to
+      in: query
+      schema: {type: string}
+      description: The highest sort key to return.
+    reverse: &reverse
+      name: reverse
+      in: query
+      schema: {type: boolean}
+      description: Whether to return the highest sort key first.
+    limit: &limit
+      name: limit
+      in: query
+      schema: {type: integer, minimum: 1, maximum: 10000, default: 1000}
+      description: The maximum number of items on the page.
+    page_token: &page_token
+      name: page_token
+      in: query
+      schema: {type: string}
+      description: The next_page_token of the previous page.
+    keys_only: &keys_only
+      name: keys_only
+      in: query
+      schema: {type: boolean}
+      description: Whether to omit values and contexts.
+    since: &since
+      name: since
+      in: query
+      schema: {type: string}
+      description: An RFC 3339 time, or beginning to receive all items first. The default is now.
+    lease_ttl: &lease_ttl
+      name: ttl
+      in: query
+      schema: {type: string}
+      description: How long the lease lasts, from 1s to 24h. The default for a new lease is 15s.
+    label: &label
+      name: label
+      in: query
+      schema: {type: string}
+      description: A description of the holder.
+    token: &token
+      name: token
+      in: query
+      required: true
+      schema: {type: string}
+      description: The holder's fencing token.
+    confirm: &confirm
+      name: confirm
+      in: query
+      required: true
+      schema: {type: string}
+      description: The name of the bucket again.
+    context: &context
+      name: Starling-Context
+      in: header
+      schema: {type: string}
+      description: A causal context. The write replaces only the versions that it covers.
+    id: &id
+      name: Idempotency-Key
+      in: header
+      schema: {type: string, format: uuid}
+      description: >-
+        The request ID, a UUIDv7. The write is safe to repeat for 60 seconds from its timestamp.
+    if_match: &if_match
+      name: If-Match
+      in: header
+      schema: {type: string}
+      description: An ETag or *. Requires a linearizable bucket.
+    if_none_match: &if_none_match
+      name: If-None-Match
+      in: header
+      schema: {type: string}
+      description: An ETag for a read, or * for a write. Requires a linearizable bucket.
+    last_event: &last_event
+      name: Last-Event-Id
+      in: header
+      schema: {type: string}
+      description: The ID of the last checkpoint received. It overrides since.
+
+  schemas:
+    Key:
+      type: object
+      properties: &key_fields
+        partition_key: &string {type: string}
+        partition_key_base64: &base64 {type: string, format: byte}
+        sort_key: *string
+        sort_key_base64: *base64
+    Version:
+      type: object
+      required: [version, time]
+      properties:
+        value: *string
+        value_base64: *base64
+        tombstone: {type: boolean}
+        version: {type: string, description: Identifies the write. A newer version sorts later.}
+        time: &time {type: string, format: date-time}
+        expires: *time
+        touched: {<<: *time, description: When the TTL was last changed without a write.}
+    Item:
+      type: object
+      required: [versions]
+      properties:
+        <<: *key_fields
+        versions: &versions {type: array, items: {$ref: "#/components/schemas/Version"}}
+        context: *string
+    PutItem:
+      type: object
+      properties:
+        <<: *key_fields
+        value: *string
+        value_base64: *base64
+        context: *string
+        request_id: &uuid {type: string, format: uuid}
+        ttl: *string
+    Written:
+      type: object
+      required: [request_id, acknowledged, version_count]
+      properties:
+        version: *string
+        context: {type: string, description: Absent if the item has other versions.}
+        request_id: *uuid
+        acknowledged: {type: integer}
+        fallbacks: {type: integer}
+        version_count: {type: integer, description: More than one means that the item has siblings.}
+        expires: *time
+        repeated: {type: boolean, description: An earlier attempt had already taken effect.}
+    BucketSettings:
+      type: object
+      properties: &bucket_settings {r: *string, w: *string, durability: *string, ttl: *string}
+    Bucket:
+      type: object
+      properties:
+        <<: *bucket_settings
+        name: *string
+        "n": {type: integer, description: The replication factor.}
+        conflict: {type: string, enum: [siblings, lww, linearizable]}
+    Lease:
+      type: object
+      required: [token, ttl, since]
+      properties:
+        token: *string
+        label: *string
+        ttl: *string
+        since: *time
+        expires: *time
+        valid_for_ms:
+          type: integer
+          description: How long the holder can rely on the lease, from when it sent the request.
+    Problem:
+      type: object
+      required: [type, title, status, detail, reason]
+      properties:
+        type: *string
+        title: *string
+        status: {type: integer}
+        detail: *string
+        reason: {type: string, example: QUORUM_UNAVAILABLE}
+        outcome: {type: string, enum: [rejected, unknown], description: Present for writes.}
+        request_id: *uuid
+        metadata: {type: object, additionalProperties: *string}
+        current: {$ref: "#/components/schemas/Version"}
+
+  headers: &headers
+    Starling-Context: {schema: *string, description: The causal context to send with the next write.}
+    Starling-Expires: {schema: *time, description: When the value expires.}
+    Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
+    ETag: {schema: *string, description: The version of an item in a linearizable bucket.}
+
+  requestBodies:
+    Value: &value_body
+      content: &binary {application/octet-stream: {schema: {type: string, format: binary}}}
+    Keys: &keys_body
+      required: true
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [items]
+            properties:
+              items: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Key"}}
+
+  responses:
+    Problem:
+      description: An RFC 9457 problem document.
+      headers: *headers
+      content: {application/problem+json: {schema: {$ref: "#/components/schemas/Problem"}}}
+    Value: {description: The value., headers: *headers, content: *binary}
+    Written:
+      description: The write succeeded.
+      headers: *headers
+      content: {application/json: {schema: {$ref: "#/components/schemas/Written"}}}
+    Page:
+      description: A page, which may be empty. Only the last page has no next_page_token.
+      headers: *headers
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [items]
+            properties:
+              items: {type: array, items: {$ref: "#/components/schemas/Item"}}
+              next_page_token: *string
+    Batch:
+      description: One result per item, in order. Items succeed or fail independently.
+      content:
+        application/json:
+          schema:
+            type: object
+            required: [failed, results]
+            properties:
+              failed: {type: integer}
+              results:
+                type: array
+                items:
+                  type: object
+                  properties:
+                    item: {$ref: "#/components/schemas/Item"}
+                    written: {$ref: "#/components/schemas/Written"}
+                    error: {$ref: "#/components/schemas/Problem"}
+    Bucket:
+      description: The settings of the bucket.
+      content: &bucket_content {application/json: {schema: {$ref: "#/components/schemas/Bucket"}}}
+    Lease:
+      description: The lease is held.
+      content: {application/json: {schema: {$ref: "#/components/schemas/Lease"}}}
+
+paths:
+  /v1/buckets/{bucket}/items/{key}:
+    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain, *if_match, *if_none_match]
+    get:
+      operationId: getItem
+      summary: Read an item. Responses 200, 300 and 404 carry a causal context.
+      x-permissions: [read]
+      responses:
+        "200": &value {$ref: "#/components/responses/Value"}
+        "300":
+          description: The item has siblings, which are listed oldest first.
+          headers: *headers
+          content: {application/json: {schema: *versions}}
+        "304": {description: The item matches If-None-Match., headers: *headers}
+        default: &problem {$ref: "#/components/responses/Problem"}
+    put:
+      operationId: putItem
+      summary: Write an item. Without a context, the value replaces all existing versions.
+      x-permissions: [write]
+      parameters: [*w, *durability, *ttl, *siblings, *fence, *context, *id]
+      requestBody: *value_body
+      responses: &written {"200": {$ref: "#/components/responses/Written"}, default: *problem}
+    delete:
+      operationId: deleteItem
+      summary: Delete an item.
+      x-permissions: [delete]
+      parameters: [*w, *durability, *fence, *context, *id]
+      responses: *written
+
+  /v1/buckets/{bucket}/numbers/{key}:
+    post:
+      operationId: addToNumber
+      summary: Atomically add to a decimal integer in a linearizable bucket.
+      x-permissions: [read, write]
+      parameters: [*bucket, *key, *sort, *encoding, *delta, *ttl, *fence, *explain, *timeout, *id]
+      responses:
+        "200":
+          description: The sum. It is absent if the write was repeated and has since been overwritten.
+          headers: *headers
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  value: {type: integer, format: int64}
+                  written: {$ref: "#/components/schemas/Written"}
+        default: *problem
+
+  /v1/buckets/{bucket}/items:
+    get:
+      operationId: scan
+      summary: List the items of a bucket, in no particular order.
+      x-permissions: [read]
+      parameters: [*bucket, *prefix, *encoding, *limit, *page_token, *keys_only, *r, *strict, *timeout]
+      responses: &page {"200": {$ref: "#/components/responses/Page"}, default: *problem}
+
+  /v1/buckets/{bucket}/query/{key}:
+    get:
+      operationId: query
+      summary: List the items of a partition key, ordered by sort key.
+      x-permissions: [read]
+      parameters: &query
+        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict,
+        *timeout, *explain]
+      responses: *page
+
+  /v1/buckets/{bucket}/watch:
+    get:
+      operationId: watch
+      summary: Follow the change feed of a bucket.
+      x-permissions: [read]
+      parameters: [*bucket, *prefix, *encoding, *since, *last_event]
+      responses:
+        "200":
+          description: >-
+            Server-sent events. A change event holds an Item. The ID of a checkpoint event is a time from
+            which the feed can resume. A problem event holds a Problem and ends the stream.
+          content: {text/event-stream: {schema: *string}}
+        default: *problem
+
+  /v1/buckets/{bucket}/batch/get:
+    post:
+      operationId: batchGet
+      summary: Read many items. Items that do not fit in the response fail with OVERLOADED.
+      x-permissions: [read]
+      parameters: [*bucket, *r, *strict, *timeout]
+      requestBody: *keys_body
+      responses: &batch {"200": {$ref: "#/components/responses/Batch"}, default: *problem}
+
+  /v1/buckets/{bucket}/batch/put:
+    post:
+      operationId: batchPut
+      summary: Write many items.
+      x-permissions: [write]
+      parameters: [*bucket, *w, *strict, *durability, *ttl, *siblings, *timeout]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [items]
+              properties:
+                items: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/PutItem"}}
+      responses: *batch
+
+  /v1/buckets/{bucket}/batch/delete:
+    post:
+      operationId: batchDelete
+      summary: Delete many items.
+      x-permissions: [delete]
+      parameters: [*bucket, *r, *w, *strict, *durability, *timeout]
+      requestBody: *keys_body
+      responses: *batch
+
+  /v1/buckets/{bucket}/leases/{key}:
+    parameters: [*bucket, *key, *encoding, *timeout]
+    get:
+      operationId: getLease
+      summary: Read the holder of a lease. The status is 404 if the lease is free.
+      x-permissions: [read]
+      responses: &lease {"200": {$ref: "#/components/responses/Lease"}, default: *problem}
+    post:
+      operationId: acquireLease
+      summary: Acquire a lease, or fail with LEASE_HELD.
+      description: A missing bucket is created as a linearizable one, which requires the manage permission.
+      x-permissions: [read, write]
+      parameters: [*lease_ttl, *label]
+      responses: *lease
+    put:
+      operationId: renewLease
+      summary: Renew a lease, or fail with LEASE_LOST.
+      x-permissions: [read, write]
+      parameters: [*token, *lease_ttl, *label]
+      responses: *lease
+    delete:
+      operationId: releaseLease
+      summary: Release a lease, or fail with LEASE_LOST.
+      x-permissions: [read, delete]
+      parameters: [*token]
+      responses: {"204": {description: The lease was released.}, default: *problem}
+
+  /v1/buckets:
+    get:
+      operationId: listBuckets
+      summary: List the buckets.
+      x-permissions: []
+      parameters: [*timeout]
+      responses:
+        "200":
+          description: All buckets.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [buckets]
+                properties: {buckets: {type: array, items: {$ref: "#/components/schemas/Bucket"}}}
+        default: *problem
+
+  /v1/buckets/{bucket}:
+    parameters: [*bucket, *timeout]
+    get:
+      operationId: getBucket
+      summary: Read the settings of a bucket.
+      x-permissions: []
+      responses: {"200": &settings {$ref: "#/components/responses/Bucket"}, default: *problem}
+    put:
+      operationId: createBucket
+      summary: Create a bucket. The status is 200 if it already exists with the same settings.
+      x-permissions: [manage]
+      requestBody: {content: *bucket_content}
+      responses: {"200": *settings, "201": *settings, default: *problem}
+    patch:
+      operationId: alterBucket
+      summary: Change the settings of a bucket.
+      x-permissions: [manage]
+      requestBody: {content: {application/json: {schema: {$ref: "#/components/schemas/BucketSettings"}}}}
+      responses: {"200": *settings, default: *problem}
+    delete:
+      operationId: dropBucket
+      summary: Delete a bucket and all its items.
+      x-permissions: [manage]
+      parameters: [*confirm]
+      responses: {"204": {description: The bucket was dropped.}, default: *problem}
+
+  /v1/openapi.json:
+    get:
+      operationId: getOpenAPI
+      summary: Read this document.
+      x-permissions: []
+      responses:
+        "200":
+          description: The OpenAPI document.
+          content: {application/json: {schema: {type: object, additionalProperties: {}}}}
+        default: *problem

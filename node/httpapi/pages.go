@@ -1,0 +1,97 @@
+package httpapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"net/http"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/node/admission"
+)
+
+const (
+	// scanResponseBytes is the size at which a scan stops adding the node's pages to a response.
+	scanResponseBytes = 512 << 10
+	// largePageBytes is the size above which a page of a scan or watch needs a memory quota.
+	largePageBytes = admission.LargeMessageBytes
+	// versionOverheadBytes approximates the size of a version without its value.
+	versionOverheadBytes = 128
+)
+
+func (r *request) query(ctx context.Context) error {
+	page, err := r.queryPage(ctx)
+	if err != nil {
+		return err
+	}
+	r.setExplain(page.Explain)
+	return r.sendItems(page.Items, page.Resume)
+}
+
+// queryPage reads one page of the request's partition key.
+func (r *request) queryPage(ctx context.Context) (page client.Page, err error) {
+	for page, err = range r.client.Query(ctx, r.bucket, r.key.Partition, r.page, r.opts...) {
+		break
+	}
+	return page, err
+}
+
+// scan combines several of the node's pages, because there is at least one per ring partition.
+func (r *request) scan(ctx context.Context) error {
+	options := client.ScanOptions{
+		Resume: r.page.Resume, Limit: r.page.Limit, Prefix: r.page.Prefix, KeysOnly: r.keysOnly,
+	}
+	var items []client.Item
+	size, start := 0, time.Now()
+	for page, err := range r.client.Scan(ctx, r.bucket, options, r.opts...) {
+		if err != nil {
+			return err
+		}
+		for _, item := range page.Items {
+			items, size = append(items, item), size+itemBytes(item.Key, item.Versions)
+		}
+		// A prefix scan can repeat its token, and a response with that token would make no progress.
+		isDue := time.Since(start) > r.timeout/4 && !bytes.Equal(page.Resume, options.Resume)
+		if len(items) >= options.Limit || size >= scanResponseBytes || isDue {
+			if err := r.reservePageMemory(ctx, &r.bodyQuota, size); err != nil {
+				return err
+			}
+			return r.sendItems(items, page.Resume)
+		}
+	}
+	return r.sendItems(items, nil)
+}
+
+func itemBytes(key client.Key, versions []client.Version) int {
+	size := len(key.Partition) + len(key.Sort)
+	for _, v := range versions {
+		size += versionOverheadBytes + len(v.Value)
+	}
+	return size
+}
+
+// reservePageMemory reserves a quota for sending a large page of a scan or watch. The node's own quota
+// for such a page expires after a second, so it does not bound the memory that slow clients hold.
+func (r *request) reservePageMemory(ctx context.Context, quota *inflight.Reservation, size int) error {
+	if size <= largePageBytes {
+		return nil
+	}
+	return r.reserveMemory(ctx, quota, jsonCopies*int64(size), admission.SlowReaderTimeout)
+}
+
+func (r *request) sendItems(items []client.Item, resume []byte) error {
+	return r.sendPage("items", resume, mapSlice(items, func(item client.Item) itemJSON {
+		return itemJSON{newKeyJSON(item.Key), newVersionsJSON(item.Versions, !r.keysOnly), item.Context.String()}
+	}))
+}
+
+// sendPage sends list in the field name. resume is empty on the last page.
+func (r *request) sendPage(name string, resume []byte, list any) error {
+	body := object{name: list}
+	if len(resume) > 0 {
+		body["next_page_token"] = base64.RawURLEncoding.EncodeToString(resume)
+	}
+	return r.sendJSON(http.StatusOK, body)
+}

@@ -1,0 +1,259 @@
+package httpapi
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/google/uuid"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/timespan"
+)
+
+const (
+	// maxTimeout bounds the time for which a slow client can hold memory.
+	maxTimeout       = time.Minute
+	defaultPageItems = 1000
+	maxPageItems     = 10_000
+	// emptyContext is the text of the causal context that covers no versions. It differs from an absent
+	// context, so that a write after a 404 does not replace a value that was created in between.
+	emptyContext = "none"
+	// noTTL is the parsed form of the TTL "none".
+	noTTL time.Duration = -1
+)
+
+// optionHeaders lists the request headers that change the meaning of a request, in canonical form. A
+// route rejects those that it does not support.
+var optionHeaders = []string{
+	"Starling-Context", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-Id",
+	"If-Unmodified-Since", "Content-Encoding", "Content-Range",
+}
+
+// params holds the parsed path, query parameters and option headers of a request.
+type params struct {
+	values url.Values // the unparsed query
+	bucket string
+	key    client.Key
+	// opts holds the options to pass to the client.
+	opts []client.CallOption
+
+	timeout      time.Duration
+	ttl          time.Duration
+	context      *client.Context // nil if the request has none
+	requestID    client.RequestID
+	keepSiblings bool
+	page         client.Range
+	keysOnly     bool
+	delta        int64
+	leaseToken   uint64
+}
+
+// parseParams fills r.params.
+func (r *request) parseParams(segments []string) (err error) {
+	r.timeout, r.page.Limit, r.delta = r.node.Config.RequestTimeout, defaultPageItems, 1
+	if r.http.ContentLength != 0 && !slices.Contains(r.route.accepts, "body") && !r.hasEmptyChunkedBody() {
+		return invalidf("%s does not accept a request body", r.route.pattern)
+	}
+	if r.values, err = url.ParseQuery(r.http.URL.RawQuery); err != nil {
+		return invalidf("invalid query string: %v", err)
+	}
+	for name, values := range r.values {
+		if name == "body" || slices.Contains(optionHeaders, name) {
+			return invalidf("%s is not a query parameter", name)
+		}
+		if err := r.parseOption(name, values); err != nil {
+			return err
+		}
+	}
+	for _, name := range optionHeaders {
+		if values := r.http.Header[name]; values != nil {
+			if err := r.parseOption(name, values); err != nil {
+				return err
+			}
+		}
+	}
+	for i, name := range r.route.segments {
+		if !strings.HasPrefix(name, "{") {
+			continue
+		}
+		text, err := url.PathUnescape(segments[i])
+		if err == nil {
+			err = r.set(name, text)
+		}
+		if err != nil {
+			return invalidf("invalid %s in the path: %v", name, err)
+		}
+	}
+	return nil
+}
+
+func (r *request) parseOption(name string, values []string) error {
+	if !slices.Contains(r.route.accepts, name) {
+		return invalidf("unsupported option %.100q: %s accepts %v", name, r.route.pattern, r.route.accepts)
+	}
+	if len(values) > 1 {
+		return invalidf("%s must not be repeated", name)
+	}
+	err := r.set(name, values[0])
+	if err == nil {
+		return nil
+	}
+	p := invalidf("invalid %s: %.300v", name, err)
+	switch name {
+	case "r", "w":
+		p.Reason = "INVALID_CONSISTENCY"
+	case "Starling-Context":
+		p.Reason = "INVALID_CONTEXT"
+	case "page_token":
+		p.Reason = "INVALID_PAGE_TOKEN"
+	}
+	return p
+}
+
+// set parses one path variable, query parameter or header.
+func (p *params) set(name, text string) (err error) {
+	switch name {
+	case "{bucket}":
+		p.bucket, err = text, require(utf8.ValidString(text), "must be UTF-8")
+	case "{key}":
+		p.key.Partition, err = p.decodeKey(text)
+	case "sort", "{element}", "{field}":
+		p.key.Sort, err = p.decodeKey(text)
+	case "prefix":
+		p.page.Prefix, err = p.decodeKey(text)
+	case "from":
+		p.page.From, err = p.decodeKey(text)
+	case "to":
+		p.page.To, err = p.decodeKey(text)
+	case "encoding":
+		err = require(text == "base64url", "must be base64url")
+	case "page_token":
+		p.page.Resume, err = base64.RawURLEncoding.DecodeString(text)
+	case "limit":
+		if p.page.Limit, err = strconv.Atoi(text); err != nil || p.page.Limit < 1 || p.page.Limit > maxPageItems {
+			err = fmt.Errorf("must be from 1 to %d", maxPageItems)
+		}
+	case "reverse":
+		p.page.Reverse, err = parseBool(text)
+	case "keys_only":
+		p.keysOnly, err = parseBool(text)
+	case "siblings":
+		p.keepSiblings, err = true, require(text == "keep", "must be keep")
+	case "delta":
+		p.delta, err = strconv.ParseInt(text, 10, 64)
+		err = require(err == nil, "must be a 64-bit integer")
+	case "token":
+		p.leaseToken, err = parseFencingToken(text)
+	case "timeout":
+		if p.timeout, err = timespan.Parse(text); err == nil && (p.timeout <= 0 || p.timeout > maxTimeout) {
+			err = fmt.Errorf("must be positive and at most %v", maxTimeout)
+		}
+	case "label", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
+	default:
+		var opt client.CallOption
+		if opt, err = p.parseCallOption(name, text); opt != nil {
+			p.opts = append(p.opts, opt)
+		}
+	}
+	return err
+}
+
+// parseCallOption parses a parameter that corresponds to an option of the client. It returns a nil
+// option if the parameter selects the default.
+func (p *params) parseCallOption(name, text string) (_ client.CallOption, err error) {
+	switch name {
+	case "r":
+		level, err := client.ParseLevel(text)
+		return client.R(level), err
+	case "w":
+		level, err := client.ParseLevel(text)
+		return client.W(level), err
+	case "strict":
+		return optionIfTrue(text, client.Strict())
+	case "explain":
+		return optionIfTrue(text, client.WithExplain())
+	case "durability":
+		durability, err := client.ParseDurability(text)
+		return client.WithDurability(durability), err
+	case "ttl":
+		if p.ttl, err = parseTTL(text); p.ttl == noTTL {
+			return client.NoTTL(), err
+		}
+		return client.TTL(p.ttl), err
+	case "fence":
+		token, err := parseFencingToken(text)
+		return client.WithFence(token), err
+	case "Starling-Context":
+		seen, err := parseContext(text)
+		p.context = &seen
+		return client.WithContext(seen), err
+	case "Idempotency-Key":
+		p.requestID, err = parseRequestID(strings.Trim(text, `"`))
+		return client.WithRequestID(p.requestID), err
+	}
+	return nil, errors.New("unknown parameter")
+}
+
+func (p *params) decodeKey(text string) ([]byte, error) {
+	if !p.values.Has("encoding") {
+		return []byte(text), nil
+	}
+	return base64.RawURLEncoding.DecodeString(strings.TrimRight(text, "="))
+}
+
+func require(condition bool, message string) error {
+	if condition {
+		return nil
+	}
+	return errors.New(message)
+}
+
+// parseBool treats a parameter without a value, as in "?strict", as true.
+func parseBool(text string) (bool, error) {
+	if text == "" {
+		return true, nil
+	}
+	on, err := strconv.ParseBool(text)
+	return on, require(err == nil, "must be true or false")
+}
+
+func optionIfTrue(text string, opt client.CallOption) (client.CallOption, error) {
+	if on, err := parseBool(text); !on {
+		return nil, err
+	}
+	return opt, nil
+}
+
+func parseTTL(text string) (time.Duration, error) {
+	if text == "none" {
+		return noTTL, nil
+	}
+	ttl, err := timespan.Parse(text)
+	return ttl, require(err == nil && ttl > 0, "must be a positive duration, such as 90s or 7d, or none")
+}
+
+func parseFencingToken(text string) (uint64, error) {
+	token, err := strconv.ParseUint(text, 16, 64)
+	return token, require(err == nil && token != 0, "must be the hexadecimal token of a lease")
+}
+
+func parseContext(text string) (client.Context, error) {
+	if text == emptyContext {
+		return client.Context{}, nil
+	}
+	seen, err := client.ParseContext(text)
+	return seen, require(err == nil && !seen.IsZero(), "must be a context from an earlier response")
+}
+
+func parseRequestID(text string) (client.RequestID, error) {
+	id, err := uuid.Parse(text)
+	return client.RequestID(id), require(err == nil && id.Version() == 7 && id.Variant() == uuid.RFC4122,
+		"must be a UUIDv7")
+}

@@ -1,0 +1,144 @@
+package httpapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/client"
+)
+
+// Error reasons that the gRPC API also uses.
+const (
+	reasonInvalid        = "INVALID_ARGUMENT"
+	reasonTooLarge       = "VALUE_TOO_LARGE"
+	reasonForbidden      = "FORBIDDEN"
+	reasonPrecondition   = "PRECONDITION_FAILED"
+	reasonUnknownBucket  = "UNKNOWN_BUCKET"
+	reasonOutcomeUnknown = "OUTCOME_UNKNOWN"
+	reasonInternal       = "INTERNAL"
+)
+
+// Error reasons of the HTTP API only.
+const (
+	reasonNotFound     = "NOT_FOUND"
+	reasonUnknownRoute = "UNKNOWN_ROUTE"
+	reasonTimeout      = "TIMEOUT"
+	reasonLeaseHeld    = "LEASE_HELD"
+	reasonLeaseLost    = "LEASE_LOST"
+)
+
+// problem is an RFC 9457 problem document.
+type problem struct {
+	Type   string `json:"type"`
+	Title  string `json:"title"`
+	Status int    `json:"status"`
+	Detail string `json:"detail"`
+	Reason string `json:"reason"`
+	// Outcome is "rejected" or "unknown" for a write, and empty for a read.
+	Outcome   string            `json:"outcome,omitempty"`
+	RequestID client.RequestID  `json:"request_id,omitzero"`
+	Metadata  map[string]string `json:"metadata,omitempty"`
+	// Current is the item's version when a write condition was not met.
+	Current *versionJSON `json:"current,omitempty"`
+}
+
+func (p *problem) Error() string { return p.Detail }
+
+func newProblem(status int, reason, format string, args ...any) *problem {
+	return &problem{
+		Type: "about:blank", Title: http.StatusText(status), Status: status, Reason: reason,
+		Detail: fmt.Sprintf(format, args...),
+	}
+}
+
+func invalidf(format string, args ...any) *problem {
+	return newProblem(http.StatusBadRequest, reasonInvalid, format, args...)
+}
+
+// defaultsByCode holds the HTTP status of each gRPC code, and the reason for errors that have none.
+var defaultsByCode = map[codes.Code]struct {
+	status int
+	reason string
+}{
+	codes.InvalidArgument:    {http.StatusBadRequest, reasonInvalid},
+	codes.Unauthenticated:    {http.StatusUnauthorized, "UNAUTHENTICATED"},
+	codes.PermissionDenied:   {http.StatusForbidden, reasonForbidden},
+	codes.NotFound:           {http.StatusNotFound, reasonNotFound},
+	codes.AlreadyExists:      {http.StatusConflict, "BUCKET_EXISTS"},
+	codes.FailedPrecondition: {http.StatusConflict, reasonPrecondition},
+	codes.ResourceExhausted:  {http.StatusTooManyRequests, "OVERLOADED"},
+	codes.Unavailable:        {http.StatusServiceUnavailable, "NOT_READY"},
+	codes.DeadlineExceeded:   {http.StatusServiceUnavailable, reasonTimeout},
+	codes.Canceled:           {http.StatusServiceUnavailable, reasonTimeout},
+}
+
+// statusByReason overrides defaultsByCode. Status 504 is reserved for unknown outcomes.
+var statusByReason = map[string]int{
+	reasonTooLarge:       http.StatusRequestEntityTooLarge,
+	reasonPrecondition:   http.StatusPreconditionFailed,
+	"STALE_TOKEN":        http.StatusPreconditionFailed,
+	"WATCH_TOO_OLD":      http.StatusGone,
+	"RESTORING":          http.StatusServiceUnavailable,
+	reasonOutcomeUnknown: http.StatusGatewayTimeout,
+}
+
+// toProblem converts an error of this package, the client or the node.
+func toProblem(err error) *problem {
+	if p, ok := errors.AsType[*problem](err); ok {
+		return p
+	}
+	e, ok := errors.AsType[*client.Error](err)
+	switch {
+	case ok:
+	case errors.Is(err, client.ErrInvalidArgument):
+		return invalidf("%v", err)
+	case errors.Is(err, context.DeadlineExceeded):
+		e = &client.Error{Code: codes.DeadlineExceeded, Message: err.Error()}
+	default:
+		s := status.Convert(err)
+		e = &client.Error{Code: s.Code(), Message: s.Message()}
+	}
+	defaults := defaultsByCode[e.Code]
+	reason := cmp.Or(e.Reason, defaults.reason, reasonInternal)
+	p := newProblem(cmp.Or(statusByReason[reason], defaults.status, http.StatusInternalServerError),
+		reason, "%s", e.Message)
+	p.RequestID, p.Metadata = e.RequestID, e.Metadata
+	if e.Present != nil {
+		p.Current = new(newVersionJSON(*e.Present, e.Present.Value != nil))
+	}
+	return p
+}
+
+// problemFor is like toProblem, but adds the outcome if the request is a write.
+func (r *request) problemFor(err error) *problem {
+	p := toProblem(err)
+	switch {
+	case r.route == nil || r.route.kind != writeRoute:
+	case p.Reason == reasonOutcomeUnknown || p.Reason == reasonInternal:
+		p.Outcome = "unknown"
+	default:
+		p.Outcome = "rejected"
+	}
+	return p
+}
+
+func (r *request) sendProblem(err error) {
+	p, h := r.problemFor(err), r.w.Header()
+	switch p.Status {
+	case http.StatusUnauthorized:
+		h.Set("WWW-Authenticate", `Bearer realm="starling"`)
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		h.Set("Retry-After", "1")
+	}
+	if p.Current != nil {
+		h.Set("Etag", `"`+p.Current.Version+`"`)
+	}
+	r.writeHeader(p.Status, "application/problem+json")
+	_ = encodeJSON(r.w, p) // fails only if the client is gone
+}

@@ -1,0 +1,76 @@
+package httpapi
+
+import (
+	"encoding/json"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/starling-db/starling/client"
+)
+
+// The send methods always return nil, so that a handler can end with one. They ignore write errors,
+// which cannot be reported to the client.
+
+// writeHeader starts the response. Every response passes through it.
+func (r *request) writeHeader(status int, contentType string) {
+	if contentType != "" {
+		r.w.Header().Set("Content-Type", contentType)
+	}
+	r.w.WriteHeader(status)
+}
+
+func (r *request) sendStatus(status int) error {
+	r.writeHeader(status, "")
+	return nil
+}
+
+// sendValue sends a stored value. Its content type is fixed, so that browsers never interpret it.
+func (r *request) sendValue(value []byte) error {
+	r.w.Header().Set("Content-Length", strconv.Itoa(len(value)))
+	r.writeHeader(http.StatusOK, "application/octet-stream")
+	_, _ = r.w.Write(value)
+	return nil
+}
+
+func (r *request) sendJSON(status int, body any) error {
+	r.writeHeader(status, "application/json")
+	_ = encodeJSON(r.w, body)
+	return nil
+}
+
+// sendWritten sends the result of a write, or returns its error.
+func (r *request) sendWritten(w *client.Written, err error) error {
+	if err != nil {
+		return err
+	}
+	if !w.Context.IsZero() {
+		r.setContext(w.Context)
+	}
+	r.setExplain(w.Explain)
+	return r.sendJSON(http.StatusOK, newWrittenJSON(w))
+}
+
+func (r *request) setContext(c client.Context) {
+	r.w.Header().Set("Starling-Context", formatContext(c))
+}
+
+// setExplain sends a trace, if there is one, in a header, because the body may be a raw value.
+func (r *request) setExplain(x *client.Explain) {
+	if x != nil {
+		trace, _ := json.Marshal(newExplainJSON(x)) // strings and integers always encode
+		r.w.Header().Set("Starling-Explain", string(trace))
+	}
+}
+
+func (r *request) setWriteDeadline(t time.Time) {
+	_ = http.NewResponseController(r.w).SetWriteDeadline(t) // fails only if writes fail too
+}
+
+// encodeJSON writes v as one line.
+func encodeJSON(w io.Writer, v any) error {
+	encoder := json.NewEncoder(w)
+	encoder.SetEscapeHTML(false) // escaping can make a value six times as large
+	return encoder.Encode(v)
+}

@@ -1,0 +1,125 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+)
+
+type routeKind int
+
+const (
+	readRoute   routeKind = iota
+	writeRoute            // its errors report an outcome
+	streamRoute           // has no overall deadline
+)
+
+// handler sends a response, unless it returns an error.
+type handler func(*request, context.Context) error
+
+type route struct {
+	pattern  string // the method and path, which name the route's permission rule
+	method   string
+	segments []string
+	kind     routeKind
+	handle   handler
+	// accepts lists the supported query parameters and option headers, and "body" if the request has
+	// one. All others are rejected.
+	accepts []string
+}
+
+// Groups of query parameters and headers.
+const (
+	readParams   = " r strict timeout "
+	writeParams  = " w strict durability timeout "
+	keyParams    = " sort encoding "
+	pageParams   = " prefix limit page_token encoding "
+	rangeParams  = pageParams + " from to reverse "
+	etagHeaders  = " If-Match If-None-Match "
+	changeParams = keyParams + writeParams + etagHeaders + " r fence explain Starling-Context Idempotency-Key "
+)
+
+const bucketPath = "/v1/buckets/{bucket}"
+
+var routes = []*route{
+	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
+		keyParams+readParams+etagHeaders+"explain"),
+	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, changeParams+"ttl siblings body"),
+	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, changeParams),
+	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, (*request).addToNumber,
+		keyParams+"delta ttl fence explain timeout Idempotency-Key"),
+
+	newRoute("GET", bucketPath+"/items", readRoute, (*request).scan, pageParams+readParams+"keys_only"),
+	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain"),
+	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since Last-Event-Id"),
+
+	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
+	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+"ttl siblings body"),
+	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),
+
+	newRoute("GET", bucketPath+"/leases/{key}", readRoute, (*request).getLease, "encoding timeout"),
+	newRoute("POST", bucketPath+"/leases/{key}", writeRoute, (*request).acquireLease, "encoding timeout ttl label"),
+	newRoute("PUT", bucketPath+"/leases/{key}", writeRoute, (*request).renewLease, "encoding timeout ttl label token"),
+	newRoute("DELETE", bucketPath+"/leases/{key}", writeRoute, (*request).releaseLease, "encoding timeout token"),
+
+	newRoute("GET", "/v1/buckets", readRoute, (*request).listBuckets, "timeout"),
+	newRoute("GET", bucketPath, readRoute, (*request).getBucket, "timeout"),
+	newRoute("PUT", bucketPath, writeRoute, (*request).createBucket, "timeout body"),
+	newRoute("PATCH", bucketPath, writeRoute, (*request).alterBucket, "timeout body"),
+	newRoute("DELETE", bucketPath, writeRoute, (*request).dropBucket, "timeout confirm"),
+
+	newRoute("GET", "/v1/openapi.json", readRoute, (*request).getOpenAPI, ""),
+}
+
+func newRoute(method, path string, kind routeKind, handle handler, accepts string) *route {
+	return &route{
+		pattern: method + " " + path, method: method, segments: strings.Split(path, "/"),
+		kind: kind, handle: handle, accepts: strings.Fields(accepts),
+	}
+}
+
+// maxSegments exceeds the number of path segments of every route.
+const maxSegments = 8
+
+// splitPath returns the segments of a path as the client encoded them. http.ServeMux is unsuitable
+// for keys, because it cleans paths.
+func splitPath(u *url.URL) []string {
+	// EscapedPath ignores RawPath if it has unescaped special characters, and would then decode %2F.
+	path := u.RawPath
+	if path == "" {
+		path = u.EscapedPath()
+	}
+	return strings.SplitN(path, "/", maxSegments)
+}
+
+func (rt *route) matchesPath(segments []string) bool {
+	return slices.EqualFunc(rt.segments, segments, func(want, got string) bool {
+		return want == got || got != "" && strings.HasPrefix(want, "{")
+	})
+}
+
+func (rt *route) supportsHead() bool { return rt.method == http.MethodGet && rt.kind != streamRoute }
+
+// findRoute returns the route of a request, or nil if there is none.
+func findRoute(method string, segments []string) *route {
+	for _, rt := range routes {
+		if (rt.method == method || method == http.MethodHead && rt.supportsHead()) && rt.matchesPath(segments) {
+			return rt
+		}
+	}
+	return nil
+}
+
+func allowedMethods(segments []string) (methods []string) {
+	for _, rt := range routes {
+		if !rt.matchesPath(segments) {
+			continue
+		}
+		if methods = append(methods, rt.method); rt.supportsHead() {
+			methods = append(methods, http.MethodHead)
+		}
+	}
+	return methods
+}
