@@ -2,7 +2,9 @@
 #
 #   docker compose -f deploy/docker-compose.yml up --build
 #
-# The nodes serve clients on loopback ports 7400, 7410, ... and HTTP on 7403, 7413, ... On the host,
+# The nodes serve clients on loopback ports 7400, 7410, ..., the console on 7403, 7413, ... and the
+# HTTP API on 7404, 7414, ...
+#
 # `starling put greeting hello` connects to n1 and discovers the other nodes. `down` stops the
 # cluster and keeps its data; `down -v` also deletes the data. See docs/operate/install.md.
 #
@@ -29,6 +31,7 @@ x-environment: &environment
   # The five nodes bootstrap the cluster together. The first address is the bootstrap node.
   STARLING_JOIN: n1:7402,n2:7402,n3:7402,n4:7402,n5:7402
   STARLING_BOOTSTRAP_EXPECT: "5"
+  STARLING_API_ADDR: ":7404"
   STARLING_CACHE_BYTES: 64MiB
   STARLING_MEMTABLE_BYTES: 16MiB
 
@@ -47,6 +50,7 @@ services:
     ports:
       - "127.0.0.1:${STARLING_PORT_1:-7400}:7400"
       - "127.0.0.1:${STARLING_HTTP_1:-7403}:7403"
+      - "127.0.0.1:${STARLING_API_1:-7404}:7404"
     volumes: ["n1:/data"]
   n2:
     <<: *node
@@ -58,6 +62,7 @@ services:
     ports:
       - "127.0.0.1:${STARLING_PORT_2:-7410}:7400"
       - "127.0.0.1:${STARLING_HTTP_2:-7413}:7403"
+      - "127.0.0.1:${STARLING_API_2:-7414}:7404"
     volumes: ["n2:/data"]
   n3:
     <<: *node
@@ -69,6 +74,7 @@ services:
     ports:
       - "127.0.0.1:${STARLING_PORT_3:-7420}:7400"
       - "127.0.0.1:${STARLING_HTTP_3:-7423}:7403"
+      - "127.0.0.1:${STARLING_API_3:-7424}:7404"
     volumes: ["n3:/data"]
   n4:
     <<: *node
@@ -80,6 +86,7 @@ services:
     ports:
       - "127.0.0.1:${STARLING_PORT_4:-7430}:7400"
       - "127.0.0.1:${STARLING_HTTP_4:-7433}:7403"
+      - "127.0.0.1:${STARLING_API_4:-7434}:7404"
     volumes: ["n4:/data"]
   n5:
     <<: *node
@@ -91,6 +98,7 @@ services:
     ports:
       - "127.0.0.1:${STARLING_PORT_5:-7440}:7400"
       - "127.0.0.1:${STARLING_HTTP_5:-7443}:7403"
+      - "127.0.0.1:${STARLING_API_5:-7444}:7404"
     volumes: ["n5:/data"]
 
 volumes:

@@ -18,14 +18,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/backup/store"
-	"github.com/starling-db/starling/internal/cli/backupcmd"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/cli/servercmd"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/httpapi"
 	"github.com/starling-db/starling/node/telemetry"
 )
 
@@ -40,7 +39,8 @@ const (
 
 type devFlags struct {
 	dir         string
-	archive     string // backup directory; empty if backups are off
+	archive     string // backup directory, archiveOff, or empty for the default
+	corsOrigins []string
 	nodes       int
 	datacenters int
 	ephemeral   bool
@@ -56,9 +56,9 @@ func devCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Run a five-node development cluster in a single process, listening on loopback, until you press
 Ctrl-C. The data is stored on disk and is reused by the next run with the same --dir.
 
---archive enables continuous backup to a directory, so that you can try starling restore. The
-encryption key is stored in the same directory. Once you have used --archive, pass it on every run,
-or turn backups off with starling backup disable.`,
+The cluster serves the HTTP API. It also runs continuous backup, which starling watch and starling
+restore require. The backups and their encryption key are stored under --dir, unless you name another
+directory with --archive. If that directory differs from the previous run's, backups start over.`,
 		Example: `  starling dev
   starling dev --ephemeral --nodes 3
   starling dev --archive backups
@@ -66,6 +66,9 @@ or turn backups off with starling backup disable.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f.nodesSet = cmd.Flags().Changed("nodes")
+			if err := config.CheckOrigins(f.corsOrigins); err != nil {
+				return cmdenv.Usagef("--api-cors-origins: %w", err)
+			}
 			if f.nodes < 1 || f.nodes > maxDevNodes {
 				return cmdenv.Usagef("invalid --nodes %d: must be 1 to %d", f.nodes, maxDevNodes)
 			}
@@ -81,7 +84,10 @@ or turn backups off with starling backup disable.`,
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&f.dir, "dir", "starling-dev", "data directory")
-	flags.StringVar(&f.archive, "archive", "", "directory for backups and their encryption key")
+	flags.StringVar(&f.archive, "archive", "",
+		"directory for backups and their encryption key, or off (default: backups under --dir)")
+	flags.StringSliceVar(&f.corsOrigins, "api-cors-origins", nil,
+		"origins of the web pages that may call the HTTP API, such as http://localhost:3000")
 	flags.IntVar(&f.nodes, "nodes", 5, "number of nodes")
 	flags.IntVar(&f.datacenters, "datacenters", 1, "number of datacenters (dc1, dc2, ...) to create for a new cluster")
 	flags.BoolVar(&f.ephemeral, "ephemeral", false, "use a temporary data directory and delete it on exit")
@@ -107,7 +113,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // the process that reads the log may exit first
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
-	archive, err := initDevArchive(ctx, f.archive)
+	archive, err := initDevArchive(ctx, f)
 	if err != nil {
 		return err
 	}
@@ -142,10 +148,11 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err := d.awaitDiscovery(ctx); err != nil {
 		env.Notef("Not all nodes have discovered each other yet: %v", err)
 	}
-	if f.archive != "" {
-		if err := d.enableBackups(ctx); err != nil {
+	if err := d.configureBackups(ctx, f.dir, archive); err != nil && ctx.Err() == nil {
+		if f.archive != "" {
 			return err
 		}
+		env.Notef("Failed to enable backups, which starling watch requires: %v", err)
 	}
 	d.printWelcome(f, time.Since(began))
 	err = d.wait(ctx)
@@ -166,6 +173,7 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	}
 	c.ClientAddr, c.PeerAddr = ports.addr(i, clientPort), ports.addr(i, peerPort)
 	c.GossipAddr, c.HTTPAddr = ports.addr(i, gossipPort), ports.addr(i, httpPort)
+	c.APIAddr, c.APICORSOrigins = ports.addr(i, apiPort), f.corsOrigins
 	// Use small caches, because all nodes share one process, typically on a laptop.
 	c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = 32*mib, 16*mib, 8*mib
 	c.LogLevel = slog.LevelWarn
@@ -173,18 +181,6 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 		c.LogLevel = slog.LevelInfo
 	}
 	return c
-}
-
-// initDevArchive creates the cluster's backup archive in dir, or opens the archive of an earlier
-// run.
-func initDevArchive(ctx context.Context, dir string) (backupcmd.ArchiveSetup, error) {
-	if dir == "" {
-		return backupcmd.ArchiveSetup{}, nil
-	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return backupcmd.ArchiveSetup{}, err
-	}
-	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
 }
 
 func devNodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
@@ -236,7 +232,7 @@ func (n devNode) close() error { return servercmd.CloseNode(n.Node, n.config.Dra
 
 func (d *devCluster) startNode(ctx context.Context, c config.Config) error {
 	n, err := node.Start(ctx, node.Options{
-		Config: c, Logger: telemetry.NewLogger(d.log, c), Console: servercmd.NewConsole,
+		Config: c, Logger: telemetry.NewLogger(d.log, c), Console: servercmd.NewConsole, API: httpapi.New,
 	})
 	if err != nil {
 		return fmt.Errorf("failed to start node %s: %w", c.Name, err)
@@ -294,14 +290,6 @@ func (d *devCluster) awaitDiscovery(ctx context.Context) error {
 	return group.Wait()
 }
 
-func (d *devCluster) enableBackups(ctx context.Context) error {
-	c, err := client.Open(ctx, []string{d.nodes[0].Addrs().Client})
-	if err != nil {
-		return err
-	}
-	return errors.Join(c.SetArchiving(ctx, true), c.Close())
-}
-
 // awaitPeersReady waits until the node at addr sees at least the given number of nodes alive and
 // ready.
 func awaitPeersReady(ctx context.Context, addr string, nodes int) error {
@@ -338,10 +326,11 @@ func (d *devCluster) printWelcome(f devFlags, took time.Duration) {
 	if f.ephemeral {
 		where = "in a temporary directory that is deleted on exit"
 	}
-	if f.archive != "" {
+	if f.archive != "" && f.archive != archiveOff {
 		where += ", and backups in " + f.archive
 	}
 	fmt.Fprintf(env.Stdout, "\nConsole: http://%s/\n", d.nodes[0].Addrs().HTTP)
+	fmt.Fprintf(env.Stdout, "HTTP API: http://%s/v1/buckets\n", d.nodes[0].Addrs().API)
 	fmt.Fprintf(env.Stdout, "\nReady after %.1f s, with data %s.", took.Seconds(), where)
 	fmt.Fprint(env.Stdout, gettingStartedText(d.nodes[0].Addrs().Client)+"Ctrl-C stops the cluster.\n")
 	_ = env.Stdout.Flush() // Stdout keeps the error, and the flush at exit reports it

@@ -12,6 +12,7 @@ const (
 	peerPort
 	gossipPort
 	httpPort
+	apiPort
 	portsPerNode
 
 	// devBasePort is the preferred first port of the first node, and devNodePortStride is the

@@ -21,6 +21,7 @@ import (
 	"github.com/starling-db/starling/internal/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/httpapi"
 	"github.com/starling-db/starling/node/telemetry"
 )
 
@@ -103,7 +104,7 @@ func runNode(
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := startWhenResolvable(ctx,
-		node.Options{Config: c, Logger: log, Console: NewConsole, MemoryLimit: memoryLimit})
+		node.Options{Config: c, Logger: log, Console: NewConsole, API: httpapi.New, MemoryLimit: memoryLimit})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("node stopped during startup", "reason", context.Cause(ctx))
 		return false, nil

@@ -1,0 +1,53 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/long"
+)
+
+// TestDevWatch checks that the change feed works by default, after a restart, and after a change of
+// archive.
+func TestDevWatch(t *testing.T) {
+	long.Test(t)
+	dir, other := filepath.Join(t.TempDir(), "dev"), t.TempDir()
+	for i, archive := range []string{"", "", other, "", "off", ""} {
+		d := startDev(t, "--dir", dir, "--nodes", "1", "--archive="+archive)
+		var want error
+		if archive == "off" {
+			want = client.ErrArchive
+		}
+		if err := watchOwnWrite(t.Context(), d.addr, fmt.Sprint("key", i)); !errors.Is(err, want) {
+			t.Errorf("run %d: got %v, want %v", i, err, want)
+		}
+		if stderr := d.stop(); stderr != "" {
+			t.Errorf("run %d: unexpected output: %s", i, stderr)
+		}
+	}
+}
+
+// watchOwnWrite writes key and waits until the change feed reports it.
+func watchOwnWrite(ctx context.Context, addr, key string) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	c, err := client.Open(ctx, []string{addr})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for changes, err := range c.Watch(ctx, "default", client.WatchOptions{Prefix: []byte(key)}) {
+		if err != nil || len(changes.Events) > 0 {
+			return err
+		}
+		if _, err := c.Set(ctx, "default", client.NewKey(key, ""), nil); err != nil {
+			return err
+		}
+	}
+	return errors.New("the change feed ended without an error")
+}

@@ -1,0 +1,59 @@
+package devcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/internal/cli/backupcmd"
+	"github.com/starling-db/starling/internal/cli/cmdenv"
+)
+
+const (
+	// archiveOff is the value of --archive that disables backups.
+	archiveOff = "off"
+	// lastArchiveFile is the file in the data directory that holds the previous run's archive location.
+	lastArchiveFile = "last-archive"
+)
+
+// initDevArchive creates the cluster's backup archive, or opens the archive of an earlier run.
+func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, error) {
+	if f.archive == archiveOff {
+		return backupcmd.ArchiveSetup{}, nil
+	}
+	dir := cmp.Or(f.archive, filepath.Join(f.dir, "backups"))
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return backupcmd.ArchiveSetup{}, err
+	}
+	return backupcmd.InitArchive(ctx, filepath.Join(dir, "objects"), filepath.Join(dir, "key"), store.Options{})
+}
+
+// configureBackups enables backups to archive, or disables them if it has no location. If the archive
+// is not the previous run's, it lacks earlier changes, so backups restart with a full backup.
+func (d *devCluster) configureBackups(ctx context.Context, dataDir string, archive backupcmd.ArchiveSetup) error {
+	file := filepath.Join(dataDir, lastArchiveFile)
+	previous, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	moved := err == nil && string(previous) != archive.Archive
+	c, err := client.Open(ctx, []string{d.nodes[0].Addrs().Client})
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	if moved || archive.NewArchive {
+		if err := c.SetArchiving(ctx, false); err != nil {
+			return err
+		}
+	}
+	if err := c.SetArchiving(ctx, archive.Archive != ""); err != nil {
+		return err
+	}
+	return cmdenv.WriteFile(file, []byte(archive.Archive), 0o600)
+}
