@@ -279,7 +279,8 @@ var flagCases = map[string]flagCase{
 		testedIn("../../test/proctest/tls_test.go", "--cert-dir"))},
 	"server":      {args: "--config $DIR/missing", rejects: noCluster, settings: true, flags: configProbes},
 	"doctor node": {args: "--config $DIR/missing", rejects: noCluster, settings: true, flags: configProbes},
-	"dev": {args: "--nodes 0", rejects: noCluster + " json raw", flags: all(probes{"--verbose": accepted},
+	"dev": {args: "--nodes 0", rejects: noCluster + " json raw", flags: all(
+		probes{"--verbose": accepted, "--api-cors-origins localhost": "invalid origin"},
 		testedIn("dev_test.go", "--dir", "--archive", "--nodes", "--datacenters", "--ephemeral"))},
 	"tour": {args: "--pause -1s", rejects: noCluster + " json raw",
 		flags: testedIn("tour_test.go", "--dir", "--keep", "--pause")},

@@ -46,11 +46,13 @@ func TestReadme(t *testing.T) {
 	blocks := slices.DeleteFunc(shellBlocks(t, "README.md"), func(block string) bool {
 		return slices.Contains(elsewhere, block)
 	})
-	if len(blocks) != 3 || blocks[0] != starling+"dev\n" {
-		t.Fatalf("want dev and two blocks of client commands, got %q", blocks)
+	if len(blocks) != 4 || blocks[0] != starling+"dev\n" {
+		t.Fatalf("want dev and three blocks of client commands, got %q", blocks)
 	}
 	run := startDevShell(t)
-	for i, want := range []string{`^stored on .*\nhello$`, `^stored on 3 replicas\nblue$`} {
+	for i, want := range []string{
+		`^stored on .*\nhello$`, `^stored on 3 replicas\nblue$`, `"acknowledged".*\n2 apples$`,
+	} {
 		script := strings.ReplaceAll(blocks[1+i], starling, "starling ")
 		if out := run(script); !regexp.MustCompile(want).MatchString(out) {
 			t.Errorf("%sprinted %q, want %s", script, out, want)
@@ -75,6 +77,17 @@ func TestQuickStart(t *testing.T) {
 		}
 	}
 }
+
+// TestHTTPAPIPage runs the commands of docs/develop/http-api.md.
+func TestHTTPAPIPage(t *testing.T) {
+	long.Test(t)
+	script := strings.Join(shellBlocks(t, "docs/develop/http-api.md"), "")
+	if out := startDevShell(t)(script); strings.Count(out, "2 apples") != 2 {
+		t.Errorf("want the value from both reads, got:\n%s", out)
+	}
+}
+
+var devAPI = regexp.MustCompile(`HTTP API: http://([0-9.:]+)/`)
 
 // startDevShell starts `starling dev` and returns a function that runs a shell script against it.
 // When the test ends, the cluster must shut down cleanly.
@@ -106,6 +119,8 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 	})
 	return func(script string) string {
 		t.Helper()
+		script = strings.ReplaceAll(script, "127.0.0.1:7404", devAPI.FindStringSubmatch(dev.ReadLog())[1])
+		script = strings.ReplaceAll(script, "curl ", "curl -fsS --noproxy '*' ")
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", `starling() { "$0" "$@"; }; `+script, binary)
 		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirst.FindStringSubmatch(dev.ReadLog())[1])
 		out, err := cmd.CombinedOutput()
