@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
@@ -73,6 +74,16 @@ func (b *APIBackend) RejectOverloaded(cause error) error {
 func (b *APIBackend) IsLinearizable(bucket string) bool {
 	found, ok := b.node.view.Snapshot().Bucket(bucket)
 	return ok && found.Policy == causal.Linear
+}
+
+// ConflictPolicy returns a bucket's policy. It asks other nodes about an unknown bucket. ok is false if
+// the bucket does not exist or is being restored.
+func (b *APIBackend) ConflictPolicy(ctx context.Context, bucket string) (_ pb.ConflictPolicy, ok bool) {
+	found, err := b.node.buckets.Bucket(ctx, bucket)
+	if err != nil {
+		return 0, false
+	}
+	return metadata.PolicyToProto(found.Policy), true
 }
 
 // apiServer is the HTTP server of the API port.

@@ -27,6 +27,18 @@ components:
       required: true
       schema: {type: string}
       description: The partition key, as one percent-encoded segment.
+    element: &element
+      name: element
+      in: path
+      required: true
+      schema: {type: string}
+      description: The element of the set, encoded like a key.
+    field: &field
+      name: field
+      in: path
+      required: true
+      schema: {type: string}
+      description: The field of the map, encoded like a key.
     sort: &sort
       name: sort
       in: query
@@ -226,6 +238,12 @@ components:
         version_count: {type: integer, description: More than one means that the item has siblings.}
         expires: *time
         repeated: {type: boolean, description: An earlier attempt had already taken effect.}
+    Element:
+      type: object
+      properties: {name: *string, name_base64: *base64}
+    Field:
+      type: object
+      properties: {name: *string, name_base64: *base64, value: *string, value_base64: *base64}
     BucketSettings:
       type: object
       properties: &bucket_settings {r: *string, w: *string, durability: *string, ttl: *string}
@@ -235,7 +253,7 @@ components:
         <<: *bucket_settings
         name: *string
         "n": {type: integer, description: The replication factor.}
-        conflict: {type: string, enum: [siblings, lww, linearizable]}
+        conflict: {type: string, enum: [siblings, lww, linearizable, merge, counter]}
     Lease:
       type: object
       required: [token, ttl, since]
@@ -440,6 +458,117 @@ paths:
       parameters: [*bucket, *r, *w, *strict, *durability, *timeout]
       requestBody: *keys_body
       responses: *batch
+
+  /v1/buckets/{bucket}/counters/{key}:
+    parameters: [*bucket, *key, *sort, *encoding, *strict, *timeout, *explain]
+    get:
+      operationId: getCounter
+      summary: Read a counter in a counter bucket.
+      x-permissions: [read]
+      parameters: [*r]
+      responses:
+        "200":
+          description: The value, which is 0 if the counter does not exist. It can exceed 64 bits.
+          headers: *headers
+          content:
+            application/json:
+              schema: {type: object, required: [value], properties: {value: {type: integer}}}
+        default: *problem
+    post:
+      operationId: addToCounter
+      summary: Add to a counter.
+      x-permissions: [write]
+      parameters: [*delta, *w, *durability, *id]
+      responses: *written
+    delete:
+      operationId: deleteCounter
+      summary: Reset a counter. Concurrent increments survive.
+      x-permissions: [delete]
+      parameters: [*r, *w, *durability, *id]
+      responses: *written
+
+  /v1/buckets/{bucket}/sets/{key}:
+    get:
+      operationId: listElements
+      summary: List the elements of a set in a merge bucket, in order.
+      x-permissions: [read]
+      parameters: *query
+      responses:
+        "200":
+          description: A page of elements.
+          headers: *headers
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [elements]
+                properties:
+                  elements: {type: array, items: {$ref: "#/components/schemas/Element"}}
+                  next_page_token: *string
+        default: *problem
+
+  /v1/buckets/{bucket}/sets/{key}/{element}:
+    parameters: [*bucket, *key, *element, *encoding, *strict, *timeout, *explain]
+    get:
+      operationId: getElement
+      summary: Test membership. The status is 404 if the set lacks the element.
+      x-permissions: [read]
+      parameters: [*r]
+      responses: {"200": *value, default: *problem}
+    put:
+      operationId: putElement
+      summary: Add an element.
+      x-permissions: [write]
+      parameters: [*w, *durability, *ttl, *id]
+      responses: *written
+    delete:
+      operationId: removeElement
+      summary: Remove the element. A concurrent write survives.
+      x-permissions: [delete]
+      parameters: [*r, *w, *durability, *id]
+      responses: *written
+
+  /v1/buckets/{bucket}/maps/{key}:
+    get:
+      operationId: listFields
+      summary: List the fields of a map in a merge bucket, in order.
+      x-permissions: [read]
+      parameters: *query
+      responses:
+        "200":
+          description: A page of fields.
+          headers: *headers
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [fields]
+                properties:
+                  fields: {type: array, items: {$ref: "#/components/schemas/Field"}}
+                  next_page_token: *string
+        default: *problem
+
+  /v1/buckets/{bucket}/maps/{key}/{field}:
+    parameters: [*bucket, *key, *field, *encoding, *strict, *timeout, *explain]
+    get:
+      operationId: getField
+      summary: Read a field.
+      x-permissions: [read]
+      parameters: [*r]
+      responses: {"200": *value, default: *problem}
+    put:
+      operationId: putField
+      summary: Write a field.
+      x-permissions: [write]
+      parameters: [*w, *durability, *ttl, *id]
+      requestBody: *value_body
+      responses: *written
+    delete:
+      operationId: removeField
+      summary: Remove the field. A concurrent write survives.
+      x-permissions: [delete]
+      parameters: [*r, *w, *durability, *id]
+      responses: *written
 
   /v1/buckets/{bucket}/leases/{key}:
     parameters: [*bucket, *key, *encoding, *timeout]

@@ -45,6 +45,11 @@ func startSecureNode(t *testing.T) (*testcluster.Cluster, func(user string) *tls
 // validRequest prepares a new bucket and returns a request for rt that succeeds in it.
 func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
 	settings := `{"conflict":"linearizable"}`
+	if slices.Contains(rt.segments, "counters") {
+		settings = `{"conflict":"counter"}`
+	} else if slices.Contains(rt.segments, "sets") || slices.Contains(rt.segments, "maps") {
+		settings = `{"conflict":"merge"}`
+	}
 	admin.do("PUT "+bucket, settings).want(201)
 	line = regexp.MustCompile(`\{\w+\}`).ReplaceAllString(strings.Replace(rt.pattern, "{bucket}", bucket, 1), "k")
 	_, path, _ := strings.Cut(line, " ")

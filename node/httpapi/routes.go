@@ -39,6 +39,9 @@ const (
 	rangeParams  = pageParams + " from to reverse "
 	etagHeaders  = " If-Match If-None-Match "
 	changeParams = keyParams + writeParams + etagHeaders + " r fence explain Starling-Context Idempotency-Key "
+
+	entryReadParams  = readParams + " encoding explain "
+	entryWriteParams = writeParams + " encoding explain Idempotency-Key "
 )
 
 const bucketPath = "/v1/buckets/{bucket}"
@@ -58,6 +61,31 @@ var routes = []*route{
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
 	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+"ttl siblings body"),
 	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),
+
+	newRoute("GET", bucketPath+"/counters/{key}", readRoute, inCounterBucket((*request).getCounter),
+		entryReadParams+"sort"),
+	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, inCounterBucket((*request).addToCounter),
+		entryWriteParams+"sort delta"),
+	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, inCounterBucket((*request).deleteItem),
+		entryWriteParams+"sort r"),
+
+	newRoute("GET", bucketPath+"/sets/{key}", readRoute, inMergeBucket((*request).listElements),
+		rangeParams+readParams+"explain"),
+	newRoute("GET", bucketPath+"/sets/{key}/{element}", readRoute, inMergeBucket((*request).getItem),
+		entryReadParams),
+	newRoute("PUT", bucketPath+"/sets/{key}/{element}", writeRoute, inMergeBucket((*request).putEntry),
+		entryWriteParams+"ttl"),
+	newRoute("DELETE", bucketPath+"/sets/{key}/{element}", writeRoute, inMergeBucket((*request).deleteItem),
+		entryWriteParams+"r"),
+
+	newRoute("GET", bucketPath+"/maps/{key}", readRoute, inMergeBucket((*request).listFields),
+		rangeParams+readParams+"explain"),
+	newRoute("GET", bucketPath+"/maps/{key}/{field}", readRoute, inMergeBucket((*request).getItem),
+		entryReadParams),
+	newRoute("PUT", bucketPath+"/maps/{key}/{field}", writeRoute, inMergeBucket((*request).putEntry),
+		entryWriteParams+"ttl body"),
+	newRoute("DELETE", bucketPath+"/maps/{key}/{field}", writeRoute, inMergeBucket((*request).deleteItem),
+		entryWriteParams+"r"),
 
 	newRoute("GET", bucketPath+"/leases/{key}", readRoute, (*request).getLease, "encoding timeout"),
 	newRoute("POST", bucketPath+"/leases/{key}", writeRoute, (*request).acquireLease, "encoding timeout ttl label"),

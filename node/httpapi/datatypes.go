@@ -1,0 +1,89 @@
+package httpapi
+
+import (
+	"context"
+	"encoding/json"
+	"net/http"
+
+	"github.com/starling-db/starling/client"
+)
+
+// inCounterBucket and inMergeBucket restrict a handler to one conflict policy. Under another policy,
+// most calls would succeed but lack the guarantees of the data type.
+func inCounterBucket(next handler) handler { return withPolicy(client.ConflictCounter, next) }
+func inMergeBucket(next handler) handler   { return withPolicy(client.ConflictMerge, next) }
+
+func withPolicy(want client.Conflict, next handler) handler {
+	return func(r *request, ctx context.Context) error {
+		// If the bucket is unavailable, the handler's call reports why.
+		if got, ok := r.node.ConflictPolicy(ctx, r.bucket); ok && client.Conflict(got) != want {
+			return invalidf("bucket %q has the conflict policy %s; this route requires the policy %s",
+				r.bucket, client.Conflict(got), want)
+		}
+		return next(r, ctx)
+	}
+}
+
+// getCounter does not use Counter.Value, because a counter can exceed 64 bits.
+func (r *request) getCounter(ctx context.Context) error {
+	result, err := r.client.Get(ctx, r.bucket, r.key, r.opts...)
+	if err != nil {
+		return err
+	}
+	r.setExplain(result.Explain)
+	sum := json.Number("0")
+	if value, err := result.Value(); err == nil {
+		sum = json.Number(value)
+	}
+	return r.sendJSON(http.StatusOK, object{"value": sum})
+}
+
+// addToCounter always passes a request ID, so that the client cannot coalesce the increments of
+// different callers.
+func (r *request) addToCounter(ctx context.Context) error {
+	if r.requestID.IsZero() {
+		id, err := r.client.NewRequestID()
+		if err != nil {
+			return err
+		}
+		r.opts = append(r.opts, client.WithRequestID(id))
+	}
+	return r.sendWritten(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
+}
+
+// putEntry writes an element of a set or a field of a map. Unlike putItem, it needs no prior read. It
+// does not use client.Collection, which would list the buckets to check the policy again.
+func (r *request) putEntry(ctx context.Context) error {
+	value, err := r.readValue(ctx)
+	if err != nil {
+		return err
+	}
+	return r.sendWritten(r.client.Put(ctx, r.bucket, r.key, value, r.opts...))
+}
+
+// entryJSON is an element of a set, which has no value, or a field of a map.
+type entryJSON struct {
+	Name       text   `json:"name,omitzero"`
+	NameBase64 []byte `json:"name_base64,omitzero"`
+	valueJSON
+}
+
+func (r *request) listElements(ctx context.Context) error {
+	return r.listEntries(ctx, "elements", false)
+}
+func (r *request) listFields(ctx context.Context) error { return r.listEntries(ctx, "fields", true) }
+
+func (r *request) listEntries(ctx context.Context, listName string, withValues bool) error {
+	page, err := r.queryPage(ctx)
+	if err != nil {
+		return err
+	}
+	r.setExplain(page.Explain)
+	return r.sendPage(listName, page.Resume, mapSlice(page.Items, func(item client.Item) (e entryJSON) {
+		e.Name, e.NameBase64 = textOrBinary(item.Key.Sort)
+		if withValues {
+			e.Value, e.ValueBase64 = textOrBinary(item.Versions[0].Value) // merge buckets show one version
+		}
+		return e
+	}))
+}
