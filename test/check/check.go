@@ -27,7 +27,7 @@ import (
 func All(run *history.Run) (out []history.Violation) {
 	for _, check := range []func(*history.Run) []history.Violation{
 		phantom.Check, durable.Check, siblings.Check, lww.Check, deleted.Check, session.Check, linear.Check,
-		quorumcount.Check, causality.Check, converged.Check, placement.Check, resources.Check,
+		quorumcount.Check, causality.Check, converged.Check, placement.Check, resources.Check, session.CheckTokens,
 	} {
 		out = append(out, check(run)...)
 	}

@@ -76,6 +76,8 @@ type Op struct {
 	// Quorum is R for a read and W for a write, as a number of replicas.
 	Quorum int  `json:"quorum"`
 	Strict bool `json:"strict,omitempty"`
+	// HasToken reports that the request carried its session's token, for the session guarantees.
+	HasToken bool `json:"token,omitempty"`
 
 	// The following fields apply to writes.
 	Write  WriteID `json:"write,omitzero"`

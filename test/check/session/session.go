@@ -11,6 +11,8 @@
 // hold across sessions. They do not apply once a disk has lost synced data, or to memory-only
 // writes after a crash. item.ReadGroup lists the exceptions that apply while an item changes
 // owners.
+//
+// CheckTokens checks the guarantees of session tokens, which apply at every consistency level.
 package session
 
 import (

@@ -1,0 +1,172 @@
+package session
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/test/check/item"
+	"github.com/starling-db/starling/test/history"
+)
+
+// The four session guarantees. Each message of CheckTokens begins with one of them.
+const (
+	readYourWrites    = "read-your-writes"
+	monotonicReads    = "monotonic reads"
+	monotonicWrites   = "monotonic writes"
+	writesFollowReads = "writes-follow-reads"
+)
+
+// CheckTokens checks the operations that carried a session token, at any consistency level and
+// during topology changes. The dependencies of an operation are the acknowledged writes of its
+// session and the versions that the session has read.
+//
+//   - A read returns each dependency on its item, or a successor. It never returns a value that
+//     an earlier read of the session showed to be deleted.
+//   - A write has a later timestamp than its dependencies on all items.
+//   - A read by any client that returns a write also returns that write's dependencies on the item,
+//     or their successors.
+//
+// Only the order of timestamps is checked if a lost disk or a crash may have destroyed a dependency.
+func CheckTokens(run *history.Run) []history.Violation {
+	sessions := map[int][]*history.Op{}
+	byItem := map[history.Key]map[int][]*history.Op{}
+	for i := range run.Ops {
+		op := &run.Ops[i]
+		if !op.HasToken || op.Outcome == history.Refused || run.Buckets[op.Key.Bucket].Policy == history.Linear {
+			continue
+		}
+		if byItem[op.Key] == nil {
+			byItem[op.Key] = map[int][]*history.Op{}
+		}
+		sessions[op.Session] = append(sessions[op.Session], op)
+		byItem[op.Key][op.Session] = append(byItem[op.Key][op.Session], op)
+	}
+	if len(sessions) == 0 {
+		return nil
+	}
+	var c tokenChecker
+	for _, ops := range sessions {
+		c.checkTimestamps(ops)
+	}
+	for _, it := range item.All(run) {
+		if run.DisksLost > 0 || run.Crashes > 0 && it.HasMemoryWrites() {
+			continue
+		}
+		for _, ops := range byItem[it.Key] {
+			c.checkDependencies(it, ops)
+			c.checkDeletedValues(it, ops)
+		}
+	}
+	slices.SortStableFunc(c.out, func(a, b history.Violation) int { return a.Op - b.Op })
+	return c.out
+}
+
+type tokenChecker struct{ out []history.Violation }
+
+// report records that op ignored the result of an earlier operation of its session.
+func (c *tokenChecker) report(earlier, op *history.Op, format string, args ...any) {
+	guarantee := monotonicWrites
+	switch {
+	case earlier.Kind == history.Read && op.Kind == history.Read:
+		guarantee = monotonicReads
+	case earlier.Kind == history.Read:
+		guarantee = writesFollowReads
+	case op.Kind == history.Read:
+		guarantee = readYourWrites
+	}
+	c.out = append(c.out, history.Violation{
+		Checker: name, Key: op.Key, Op: op.Index,
+		Message: fmt.Sprintf("%s violated in session %d after operation %d: %s",
+			guarantee, op.Session, earlier.Index, fmt.Sprintf(format, args...)),
+	})
+}
+
+// observedVersions returns the versions that op adds to its session's dependencies.
+func observedVersions(op *history.Op) []history.Version {
+	switch {
+	case op.Outcome != history.Done:
+		return nil
+	case op.Kind == history.Read:
+		return op.Versions
+	}
+	return []history.Version{{Write: op.Write, Dot: op.Dot, Value: op.Value, Tombstone: op.Kind == history.Delete}}
+}
+
+// checkTimestamps checks the timestamps of one session's writes.
+func (c *tokenChecker) checkTimestamps(ops []*history.Op) {
+	var latest causal.HLC
+	var source *history.Op
+	for _, op := range ops {
+		if op.Dot.HLC != 0 && op.Dot.HLC <= latest {
+			c.report(source, op, "the write has timestamp %v, which is not after %v", op.Dot.HLC, latest)
+		}
+		for _, v := range observedVersions(op) {
+			if v.Dot.HLC > latest {
+				latest, source = v.Dot.HLC, op
+			}
+		}
+	}
+}
+
+// checkDependencies checks one session's reads of an item, and all reads that return its writes.
+func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
+	var required requirements = newFrontier(it)
+	if it.Bucket.Policy.SingleVersion() {
+		required = newHighestDot(it)
+	}
+	for _, op := range ops {
+		for _, read := range it.Reads {
+			if read.Index != op.Index && (op.Kind == history.Read || !returnsWrite(read, op.Write)) {
+				continue
+			}
+			// A purged tombstone is missing from the siblings of a later value.
+			e, unmet := required.firstUnmet(read, nil)
+			if unmet && (it.Bucket.Policy.SingleVersion() || !it.MayBePurged(e.writeIndex)) {
+				c.report(e.op, op, "operation %d returns neither write %s (%q) nor a successor",
+					read.Index, e.version.Write, e.version.Value)
+				return
+			}
+		}
+		for _, v := range observedVersions(op) {
+			if p, ok := it.Find(v.Write); ok {
+				required.add(observation{p, op, v})
+			}
+		}
+	}
+}
+
+func returnsWrite(read *history.Op, id history.WriteID) bool {
+	return slices.ContainsFunc(read.Versions, func(v history.Version) bool { return v.Write == id })
+}
+
+// checkDeletedValues checks that no value returns to a session after the session has found the
+// item deleted. checkDependencies cannot detect this, because such a read shows no tombstone.
+func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
+	for p, w := range it.Writes {
+		// Each attempt of a delete without a context reads the item again. The attempt with the
+		// highest dot replaces the others, even if it has read less.
+		if w.Op.CoversAll && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
+			return
+		}
+	}
+	var values []causal.Dot
+	goneIn := map[causal.Dot]*history.Op{}
+	for _, op := range ops {
+		if op.Kind == history.Read && op.Outcome == history.Done && len(op.Versions) == 0 {
+			for _, d := range values {
+				goneIn[d] = op
+			}
+			values = nil
+		}
+		for _, v := range observedVersions(op) {
+			if earlier := goneIn[v.Dot]; earlier != nil {
+				c.report(earlier, op, "the deleted write %s (%q) has returned", v.Write, v.Value)
+				return
+			}
+			if !v.Tombstone && v.Dot.HLC != 0 {
+				values = append(values, v.Dot)
+			}
+		}
+	}
+}
