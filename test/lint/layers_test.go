@@ -55,6 +55,7 @@ var layers = []layer{
 	{"internal/membership", 2, []string{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
+	{"internal/sessiontoken", 2, []string{"causal", "ring"}},
 	{"internal/paxos", 2, []string{"ring", "internal/strict"}},
 	{"internal/backup/history", 2, []string{"causal", "internal/backup/archive", "internal/backup/store"}},
 	{"internal/backup/spool", 2, []string{"causal", "internal/backup/archive"}},
@@ -65,6 +66,7 @@ var layers = []layer{
 
 	{"coordinator", 3, []string{
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
+		"internal/sessiontoken",
 	}},
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
@@ -113,11 +115,12 @@ var layers = []layer{
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
-		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp",
+		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
 		"internal/security/secret", "internal/transport/frames", "internal/transport/wire", "internal/workers",
+		"internal/sessiontoken",
 	}},
 
 	{"lease", 9, []string{"client", "internal/workers"}},
