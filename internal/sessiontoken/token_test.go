@@ -1,0 +1,178 @@
+package sessiontoken
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/ring"
+)
+
+func version(actor causal.Actor, h causal.HLC, id byte) causal.Version {
+	return causal.Version{Dot: causal.Dot{Actor: actor, HLC: h}, RequestID: causal.RequestID{15: id}}
+}
+
+func copyOf(item int, versions ...causal.Version) Copy {
+	return Copy{
+		Item:  causal.ItemKey{Bucket: 1, Partition: []byte("k"), Sort: fmt.Append(nil, item)},
+		State: causal.State{Versions: versions},
+	}
+}
+
+// tokenWith returns a token that has read item i at timestamp i, for i from first to last.
+func tokenWith(first, last int, onMajority bool) *Token {
+	token := &Token{cluster: 1}
+	for i := first; i <= last; i++ {
+		c := copyOf(i, version(1, causal.HLC(i), 1))
+		c.OnMajority = onMajority
+		token.RecordRead(c, 0)
+	}
+	return token
+}
+
+// TestAcceptsMatchesMerge checks that a token accepts a state exactly if merging the state that the
+// session has read would change no version. Request IDs repeat, as they do in retries.
+func TestAcceptsMatchesMerge(t *testing.T) {
+	rng := rand.New(rand.NewPCG(1, 1))
+	for run := range 400 {
+		policy := []causal.Policy{causal.Siblings, causal.LastWriteWins}[run%2]
+		var replicas [3]causal.State
+		var token Token
+		var seen causal.State
+		var w causal.Write
+		for h := causal.HLC(1); h < 40; h++ {
+			i := rng.IntN(3)
+			switch _, known := replicas[i].FindRequest(w.RequestID); {
+			case rng.IntN(2) == 0:
+				replicas[i] = causal.Merge(policy, replicas[i], replicas[rng.IntN(3)])
+			case known || w.RequestID.IsZero() || rng.IntN(2) == 0:
+				w = causal.Write{RequestID: causal.RequestID{15: byte(h)}, Context: replicas[rng.IntN(3)].Context()}
+				fallthrough
+			default:
+				replicas[i], _ = causal.Mint(policy, replicas[i], causal.Actor(i+1), h, w)
+			}
+			c := Copy{Policy: policy, State: replicas[rng.IntN(3)]}
+			want := causal.Merge(policy, c.State, seen).Digest() == c.State.Digest()
+			if got := token.Accepts(c); got != want {
+				t.Fatalf("run %d: Accepts(%+v) = %t after reading %+v", run, c.State, got, seen)
+			}
+			if want {
+				token.RecordRead(c, 0)
+				seen = c.State
+			}
+		}
+	}
+}
+
+func TestPurgedDelete(t *testing.T) {
+	token, purged, stale := tokenWith(5, 5, false), copyOf(5), copyOf(5, version(1, 5, 1))
+	purged.State.Floor, purged.State.PurgeLevel = 20, 10
+	if !token.Accepts(purged) {
+		t.Fatal("the token rejects a replica whose low watermark has passed its entry")
+	}
+	token.RecordRead(purged, 0)
+	if stale.State.Floor = 9; token.Accepts(stale) {
+		t.Error("the token accepts a replica that may lack the purged delete")
+	}
+}
+
+func TestEvictedRequestID(t *testing.T) {
+	for _, onMajority := range []bool{false, true} {
+		for _, fromMajority := range []bool{false, true} {
+			token := tokenWith(5, 5, onMajority)
+			later, earlier := copyOf(5, version(2, 9, 2)), copyOf(5, version(2, 4, 2))
+			later.FromMajority, earlier.FromMajority = fromMajority, fromMajority
+			if token.Accepts(later) != (onMajority && fromMajority) || token.Accepts(earlier) {
+				t.Errorf("wrong result for onMajority %t and FromMajority %t", onMajority, fromMajority)
+			}
+		}
+	}
+}
+
+func TestExpirationAdvancesClock(t *testing.T) {
+	v := version(1, 5, 1)
+	v.ExpiresAt = 50
+	for asOf, want := range map[causal.HLC]causal.HLC{49: 5, 60: 50} {
+		var token Token
+		if token.RecordRead(copyOf(1, v), asOf); token.Latest() != want {
+			t.Errorf("Latest() = %d after a read at %d, want %d", token.Latest(), asOf, want)
+		}
+	}
+}
+
+type fixedWatermark causal.HLC
+
+func (w fixedWatermark) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
+	if position>>48 != ring.TokenOf(bucket, []byte("k"))>>48 {
+		return 0
+	}
+	return causal.HLC(w)
+}
+
+func TestCapacity(t *testing.T) {
+	token := tokenWith(1, 100, true)
+	if n := len(token.String()); token.horizon != 100-Capacity || n != 3533 {
+		t.Errorf("a full token has horizon %d and %d bytes", token.horizon, n)
+	}
+	if token.Accepts(copyOf(1)) {
+		t.Error("the token accepts a replica that lacks an evicted version")
+	}
+	token, other := tokenWith(1, Capacity, false), copyOf(0).Item
+	if token.CanList(other, 1) || !token.CanList(copyOf(1).Item, 1) {
+		t.Error("a token without evictable entries must have capacity only for its own items")
+	}
+	if token.ApplyWatermarks(fixedWatermark(3)); !token.CanList(other, 3) || token.CanList(other, 4) {
+		t.Error("the watermark must make exactly three entries evictable")
+	}
+}
+
+func TestParallelCalls(t *testing.T) {
+	sent := *tokenWith(1, 2, false)
+	current, want := sent, sent
+	for item := 1; item <= 3; item++ {
+		received, c := sent, copyOf(item, version(1, 9, 2))
+		c.Policy = causal.LastWriteWins
+		received.RecordRead(c, 0)
+		want.RecordRead(c, 0)
+		if err := current.Advance(sent, received); err != nil || current.String() != want.String() {
+			t.Fatalf("got %+v, %v; want %+v", current, err, want)
+		}
+	}
+	joined, err := Parse(tokenWith(1, 50, false).String() + tokenWith(40, 90, false).String())
+	if err != nil || len(joined.entries) != 90 || joined.Latest() != 90 {
+		t.Errorf("joined token: %+v, %v", joined, err)
+	}
+}
+
+func TestParseRejects(t *testing.T) {
+	text := tokenWith(1, 2, false).String()
+	bad := []string{".", text + (&Token{cluster: 2}).String(), strings.Repeat(text, maxTextSize/len(text)+1)}
+	for i := 1; i < len(text); i++ {
+		bad = append(bad, text[:i], text[:i]+string(text[i]^1)+text[i+1:])
+	}
+	for _, text := range bad {
+		if _, err := Parse(text); !errors.Is(err, ErrInvalid) {
+			t.Errorf("Parse(%.200q) = %v", text, err)
+		}
+	}
+}
+
+func FuzzParse(f *testing.F) {
+	b, _ := textEncoding.DecodeString(strings.TrimSuffix(tokenWith(1, 2, true).String(), terminator))
+	f.Add(b[:len(b)-checksumSize])
+	f.Fuzz(func(t *testing.T, b []byte) {
+		b = binary.BigEndian.AppendUint32(b[:len(b):len(b)], crc32.ChecksumIEEE(b))
+		token, err := Parse(textEncoding.EncodeToString(b) + terminator)
+		if err != nil {
+			return
+		}
+		if again, err := Parse(token.String()); err != nil || again.String() != token.String() {
+			t.Errorf("%+v was decoded as %+v, %v", token, again, err)
+		}
+	})
+}
