@@ -17,8 +17,8 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	if watermarks.Rebuilding {
 		return PutResult{}, ErrCounterRebuilding
 	}
-	state := it.old.state
-	if w := p.Write.Counter; w.Reset {
+	state := s.mergeBase(it, &p)
+	if w := p.Write.Counter; w.Reset { // in a session, ReadState has the same dependencies as Base
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}
 	state = state.WithWatermarksFrom(watermarks.forReport())

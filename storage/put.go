@@ -19,6 +19,9 @@ type PutRequest struct {
 	// touch, which changes only the item's expiration time and can fail with ErrNothingToTouch, or
 	// a put that keeps the current expiration time.
 	TTLUpdate *causal.TTLUpdate
+	// Base, if not nil, is a state that Put merges into the item before it creates the version. It
+	// must be nil for a touch and in a batch.
+	Base *causal.State
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -135,7 +138,11 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	result.syncBeforeReplicating = it.new.actorProcessID != s.engine.processID
 	p.Sync = p.Sync || result.syncBeforeReplicating
 	before := it.old.state
-	c, err := s.applyPut(it, p, !result.AlreadyApplied || p.Policy == causal.Counter, clock.Latest())
+	changed := !result.AlreadyApplied || p.Policy == causal.Counter
+	if !changed && p.Base != nil && len(result.State.Versions) > 0 { // the earlier attempt may be only in Base
+		it.new.state, changed = result.State, !sameState(before, result.State)
+	}
+	c, err := s.applyPut(it, p, changed, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
@@ -160,7 +167,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	if p.Policy == causal.Counter {
 		return s.writeCounter(clock, it, p)
 	}
-	state := it.old.state
+	state := s.mergeBase(it, &p)
 	switch v, known := state.FindRequest(p.Write.RequestID); {
 	case known && v == nil:
 		return PutResult{State: state, AlreadyApplied: true}, nil
@@ -191,6 +198,14 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	}
 	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: v, Predecessor: s.predecessor(it, &p)}, nil
+}
+
+// mergeBase returns the item's state, merged with p.Base if that is set.
+func (s *Store) mergeBase(it *itemUpdate, p *PutRequest) causal.State {
+	if p.Base == nil {
+		return it.old.state
+	}
+	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: *p.Base, Group: p.Group})
 }
 
 // requestTimestamp returns a timestamp that is greater than after, and within causal.RetryWindow of
