@@ -12,6 +12,7 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -45,6 +46,7 @@ func (n *Node) newConsole() http.Handler {
 	return n.opts.Console(Inside{
 		Conn: inprocess.NewConn(n.admission,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
+			inprocess.Service{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
 		Private: func(ctx context.Context) bool {
 			c := tlsconn.FromContext(ctx)

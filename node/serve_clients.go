@@ -68,6 +68,7 @@ func newClientServer(
 		grpc.StreamInterceptor(gate.StreamInterceptor),
 	)
 	srv.RegisterService(gate.KVServiceDesc(), items)
+	srv.RegisterService(gate.GuaranteesServiceDesc(), kv.NewGuarantees(items))
 	srv.RegisterService(gate.ClusterServiceDesc(), cluster)
 	s := &clientServer{Server: srv, health: health.NewServer(), kv: items}
 	healthpb.RegisterHealthServer(srv, s.health)

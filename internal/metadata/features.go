@@ -50,6 +50,9 @@ const (
 	// FeatureDataTypes allows merge buckets and counter buckets.
 	FeatureDataTypes uint32 = 8
 
+	// FeatureSessionTokens means that nodes coordinate forwarded writes that have a session token.
+	FeatureSessionTokens = FeatureDataTypes
+
 	// FeatureLevel is the feature level of this release.
 	FeatureLevel = FeatureDataTypes
 )

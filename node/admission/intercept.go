@@ -17,7 +17,8 @@ func (g *Gate) UnaryInterceptor(
 	if err := g.checkClusterID(ctx); err != nil {
 		return nil, err
 	}
-	ctx, done, err := g.Enter(ctx, info.FullMethod, req)
+	method, admitted := unwrapGuaranteed(info.FullMethod, req)
+	ctx, done, err := g.Enter(ctx, method, admitted)
 	if err != nil {
 		return nil, err
 	}

@@ -256,8 +256,9 @@ func (g *Gate) WaitingForMemory(ctx context.Context) bool {
 
 // KVServiceDesc returns the KV service descriptor with its unary handlers wrapped, so that a large
 // request waits for a memory quota before it is decoded.
-func (g *Gate) KVServiceDesc() *grpc.ServiceDesc {
-	desc := pb.KV_ServiceDesc
+func (g *Gate) KVServiceDesc() *grpc.ServiceDesc { return g.dataServiceDesc(pb.KV_ServiceDesc) }
+
+func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i := range desc.Methods {
 		handle, method := desc.Methods[i].Handler, "/"+desc.ServiceName+"/"+desc.Methods[i].MethodName

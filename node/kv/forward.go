@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/sessiontoken"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -52,10 +53,12 @@ type putForwarder struct {
 	request  *pb.Forward
 	explain  bool            // the client requested the coordinator's trace
 	response *pb.PutResponse // set when Forward succeeds
+
+	sessionToken *sessiontoken.Token // may be nil; updated when Forward succeeds
 }
 
 func (f *putForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, _ bool) error {
-	reply, err := f.s.forward(ctx, to, withExplainIfTraced(ctx, f.request), timeout)
+	reply, err := f.forwardWithToken(ctx, to, withExplainIfTraced(ctx, f.request), timeout, f.sessionToken)
 	if err != nil {
 		return err
 	}
@@ -125,6 +128,9 @@ func (f *changeForwarder) Forward(ctx context.Context, to ring.NodeID, timeout t
 
 // CoordinateForwarded admits and coordinates a write that another node forwarded to this one.
 func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb.ForwardReply, err error) {
+	if guaranteed := m.GetGuaranteed(); guaranteed != nil {
+		return NewGuarantees(s).coordinateForwarded(ctx, guaranteed)
+	}
 	call, start := &admission.Call{Context: ctx, Forwarded: true}, time.Now()
 	// Finish before the sender's deadline, so that it receives the error with the write's progress.
 	ctx, cancel := s.gate.WithRequestDeadline(call)
@@ -193,6 +199,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if err != nil {
 		return nil, err
 	}
+	w.sessionToken = sessionTokenOf(call.Context)
 	resp, err := workers.Await(func(done func(*pb.PutResponse, error)) {
 		s.coordinator.StartPut(ctx, s.putRequest(w),
 			func(res coordinator.PutResult, err error) { s.finishPut(ctx, w, res, err, done) })

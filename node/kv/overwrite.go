@@ -17,9 +17,9 @@ import (
 // as a get followed by a put.
 func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (coordinator.GetResult, error) {
 	read := func(ctx context.Context, r int) (coordinator.GetResult, error) {
-		got, err := s.coordinator.Get(ctx, coordinator.GetRequest{
+		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
 			Item: w.key, Group: w.bucket.Group, R: r, Policy: w.bucket.Policy, Strict: w.strictQuorum, Sync: w.sync,
-		})
+		}, w.sessionToken)
 		s.recordTrace(ctx, got.Trace, false)
 		return got, err
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/sessiontoken"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -34,6 +35,8 @@ type write struct {
 	options   *pb.WriteOptions
 	// mayHaveApplied is set if a batch has already attempted the write.
 	mayHaveApplied bool
+	// sessionToken is nil unless the write has session guarantees.
+	sessionToken *sessiontoken.Token
 	causal.Write
 }
 
@@ -263,7 +266,7 @@ func (s *Service) parseWrite(
 	if err != nil {
 		return nil, err
 	}
-	w.key = item
+	w.key, w.sessionToken = item, sessionTokenOf(ctx)
 	if err := s.parseCausality(w, token, requestID); err != nil {
 		return nil, err
 	}
@@ -322,7 +325,7 @@ func (s *Service) dispatchWrite(
 	if w.idRetriesLeft > 0 {
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}
-	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain}
+	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain, sessionToken: w.sessionToken}
 	s.coordinator.DispatchPut(ctx, s.putRequest(w), f, func(res coordinator.PutResult, err error) {
 		if f.response != nil {
 			done(f.response, nil)
@@ -346,7 +349,7 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
 		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
 		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
-		MayHaveApplied: w.mayHaveApplied,
+		MayHaveApplied: w.mayHaveApplied, SessionToken: w.sessionToken,
 	}
 	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
 		req.PreRead = preReader{s, w}

@@ -61,7 +61,7 @@ func (r *replica) CreateVersion(
 		Key: StorageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
 		Group: req.Group, TimestampAbove: req.ReuseOnlyAbove, Epoch: req.Epoch,
 	}
-	put.TTLUpdate = req.TTLUpdate
+	put.TTLUpdate, put.Base = req.TTLUpdate, req.Base
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}

@@ -118,6 +118,11 @@ const (
 	// The counter accepts no more requests from this writer. Send the rejected increments with a new
 	// writer. Code: FAILED_PRECONDITION.
 	Reason_REASON_WRITER_CLOSED Reason = 35
+	// The session token is corrupt or belongs to another cluster. Code: INVALID_ARGUMENT.
+	Reason_REASON_INVALID_SESSION Reason = 36
+	// No reachable replica is known to have the versions that the session has observed. Nothing was
+	// written. Code: UNAVAILABLE.
+	Reason_REASON_SESSION_BEHIND Reason = 37
 )
 
 // Enum value maps for Reason.
@@ -156,6 +161,8 @@ var (
 		33: "REASON_PRECONDITION_FAILED",
 		34: "REASON_STALE_TOKEN",
 		35: "REASON_WRITER_CLOSED",
+		36: "REASON_INVALID_SESSION",
+		37: "REASON_SESSION_BEHIND",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":         0,
@@ -191,6 +198,8 @@ var (
 		"REASON_PRECONDITION_FAILED": 33,
 		"REASON_STALE_TOKEN":         34,
 		"REASON_WRITER_CLOSED":       35,
+		"REASON_INVALID_SESSION":     36,
+		"REASON_SESSION_BEHIND":      37,
 	}
 )
 
@@ -299,7 +308,7 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\bmetadata\x18\x03 \x03(\v2$.starling.v1.ErrorInfo.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xdc\x06\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\x93\a\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_INVALID_ARGUMENT\x10\x01\x12\x1a\n" +
@@ -334,7 +343,9 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\x10REASON_FORBIDDEN\x10 \x12\x1e\n" +
 	"\x1aREASON_PRECONDITION_FAILED\x10!\x12\x16\n" +
 	"\x12REASON_STALE_TOKEN\x10\"\x12\x18\n" +
-	"\x14REASON_WRITER_CLOSED\x10#B\xa1\x01\n" +
+	"\x14REASON_WRITER_CLOSED\x10#\x12\x1a\n" +
+	"\x16REASON_INVALID_SESSION\x10$\x12\x19\n" +
+	"\x15REASON_SESSION_BEHIND\x10%B\xa1\x01\n" +
 	"!io.github.starling_db.starling.v1B\vErrorsProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (

@@ -1,0 +1,303 @@
+package coordinator
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/ring"
+)
+
+// This file implements reads and writes with session guarantees, for all conflict policies except
+// causal.Linear. Callers must first advance the clock to the token's latest timestamp. See
+// docs/internals/session-guarantees.md.
+
+// ErrSessionBehind means that the reachable replicas may lack a version that the session has
+// observed. Nothing was written.
+var ErrSessionBehind = errors.New("no reachable replica is known to have the session's earlier reads and writes")
+
+// searchBackoff is the delay between two reads of a replica that is behind a session.
+var searchBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
+
+// maxSearchReads limits the reads that one search has in flight.
+const maxSearchReads = 32
+
+// GetWithToken is like Get, but its result reflects all versions that the session has observed. On
+// success, it records the result in token.
+func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *sessiontoken.Token) (GetResult, error) {
+	result, found, err := c.readForToken(ctx, req, token)
+	if err != nil {
+		return result, err
+	}
+	if !found.OnMajority && !token.CanList(req.Item, numAboveWatermark(found.State)) {
+		if err := c.writeBack(ctx, req, found.State, ring.Majority); err != nil {
+			return result, err
+		}
+		found.OnMajority = true
+	}
+	token.RecordRead(found, result.AsOf)
+	return result, nil
+}
+
+// PreReadWithToken is GetWithToken for the read that precedes a write. It leaves token unchanged.
+// If token is nil, it is the same as Get.
+func (c *Coordinator) PreReadWithToken(
+	ctx context.Context, req GetRequest, token *sessiontoken.Token,
+) (GetResult, error) {
+	if token == nil {
+		return c.Get(ctx, req)
+	}
+	result, _, err := c.readForToken(ctx, req, token)
+	return result, err
+}
+
+// numAboveWatermark counts the versions of s that some owner may lack.
+func numAboveWatermark(s causal.State) (n int) {
+	for i := range s.Versions {
+		if s.Versions[i].Dot.HLC > s.Floor {
+			n++
+		}
+	}
+	return n
+}
+
+// readForToken reads at the requested level, and then from further replicas until token accepts the
+// merged state. The counts and the trace in the result describe the first read.
+func (c *Coordinator) readForToken(
+	ctx context.Context, req GetRequest, token *sessiontoken.Token,
+) (GetResult, sessiontoken.Copy, error) {
+	result, err := c.Get(ctx, req)
+	found := sessiontoken.Copy{
+		Item: req.Item, Policy: req.Policy, State: result.State,
+		FromMajority: result.majority, OnMajority: result.majority,
+	}
+	if err != nil || token.Accepts(found) {
+		return result, found, err
+	}
+	if err := c.catchUp(ctx, req, token, &found); err != nil {
+		return result, found, err
+	}
+	// Other clients rely on the result of a strict read being on R owners.
+	if (req.Strict || ring.IsPerDatacenter(req.R)) && found.State.Digest() != result.State.Digest() {
+		err = c.writeBack(ctx, req, found.State, req.R)
+	}
+	result.State, result.AsOf = found.State, c.clock.Peek()
+	return result, found, err
+}
+
+// readMajority reports whether a successful read merged the states of a majority of the owners, and
+// left its result on enough owners for every later majority read.
+func (r *inflightGet) readMajority(agreed bool, fallbacks int) bool {
+	if r.req.Strict && r.req.R == ring.Majority {
+		return true
+	}
+	// During a rebalance, the number of fallbacks describes only one of the layouts.
+	onlyOwners := r.req.Strict || fallbacks == 0 && r.pl.layoutOwnerSets == nil
+	return agreed && onlyOwners && includesMajority(r.req.R, r.pl.n)
+}
+
+// includesMajority reports whether every strict quorum of a level includes a majority of n owners.
+func includesMajority(level, n int) bool {
+	return !ring.IsLocal(level) && ring.RequiredResponses(level, n) > n/2
+}
+
+// catchUp merges the states of other replicas into found, until token accepts it.
+func (c *Coordinator) catchUp(
+	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
+) error {
+	if !token.CoversHorizon(*found) {
+		req.R, req.Strict, req.Explain = ring.Majority, true, false
+		got, err := c.Get(ctx, req)
+		if errors.Is(err, ErrQuorum) {
+			return fmt.Errorf("%w, and a quorum read failed: %v", ErrSessionBehind, err)
+		} else if err != nil {
+			return err
+		}
+		found.State = causal.Merge(req.Policy, found.State, got.State)
+		found.FromMajority, found.OnMajority = true, found.State.Digest() == got.State.Digest()
+	}
+	if token.Accepts(*found) {
+		return nil
+	}
+	found.OnMajority = false
+	return c.search(ctx, req, token, found)
+}
+
+// searchAnswer is a replica's answer to a read that was planned at the given epoch.
+type searchAnswer struct {
+	node  ring.NodeID
+	epoch uint64
+	state causal.State
+	err   error
+}
+
+// search polls all owners and fallbacks and merges their states into found, until token accepts it
+// or ctx ends. It has at most one read in flight per node.
+func (c *Coordinator) search(
+	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
+) error {
+	answers, inFlight := make(chan searchAnswer, maxSearchReads), map[ring.NodeID]bool{}
+	delays, timer := searchBackoff.Start(), time.NewTimer(0)
+	defer timer.Stop()
+	for !token.Accepts(*found) {
+		select {
+		case <-timer.C:
+			pl := c.itemPlacement(req.Item, req.Group, nil)
+			for i, id := range pl.nodes {
+				if pl.health[i] != Down && !inFlight[id] && len(inFlight) < maxSearchReads {
+					inFlight[id] = true
+					c.startSearchRead(ctx, id, req.Item, pl, answers)
+				}
+			}
+			timer.Reset(delays.Next())
+		case a := <-answers:
+			delete(inFlight, a.node)
+			if abort, ok := errors.AsType[*AbortError](a.err); ok {
+				return abort.Err
+			} else if a.err != nil {
+				c.refreshEpochForReplan(ctx, a.epoch, a.err)
+				continue
+			}
+			found.State = causal.Merge(req.Policy, found.State, a.state)
+		case <-ctx.Done():
+			return ErrSessionBehind
+		case <-c.closeCtx.Done():
+			return ErrClosed
+		}
+	}
+	return nil
+}
+
+// startSearchRead reads an item's state from one node. answers must have space for the result.
+func (c *Coordinator) startSearchRead(
+	ctx context.Context, from ring.NodeID, item causal.ItemKey, pl *placement, answers chan<- searchAnswer,
+) {
+	read := ReadRequest{Item: item, Group: pl.group, Epoch: pl.epoch.Number}
+	c.replicas.Read(c.messageContext(ctx), from, read, func(reply ReadReply, err error) {
+		answers <- searchAnswer{from, read.Epoch, reply.State, err}
+	})
+}
+
+// writeBack sends the result of a read to the owners, and waits for a strict quorum at level.
+func (c *Coordinator) writeBack(ctx context.Context, req GetRequest, state causal.State, level int) error {
+	_, err := runWithReplanSync(ctx, c, func() (struct{}, error) {
+		return struct{}{}, c.writeBackOnce(ctx, req, state, level)
+	})
+	return err
+}
+
+func (c *Coordinator) writeBackOnce(ctx context.Context, req GetRequest, state causal.State, level int) error {
+	pl := c.itemPlacement(req.Item, req.Group, nil)
+	if err := pl.initDatacenterQuorums("get", level, c.self); err != nil {
+		return err
+	}
+	write := WriteRequest{
+		Item: req.Item, Group: pl.group, Policy: req.Policy, State: state, Sync: req.Sync, Epoch: pl.epoch.Number,
+	}
+	answers, acked := make(chan writeResult, pl.numOwners), make([]bool, pl.numOwners)
+	failed := &QuorumError{Op: "get", Kind: ErrWriteBackFailed}
+	for replica, id := range pl.nodes[:pl.numOwners] {
+		if pl.health[replica] != Down {
+			failed.Live++
+			c.replicas.Write(c.messageContext(ctx), id, write, func(err error) { answers <- writeResult{replica, err} })
+		}
+	}
+	for pending := failed.Live; ; pending-- {
+		shortfalls := pl.quorumShortfalls(acked, level)
+		if len(shortfalls) == 0 {
+			return nil
+		}
+		if pending == 0 || ctx.Err() != nil {
+			failed.Required, failed.Received, failed.Err = shortfalls[0][0], shortfalls[0][1], ctx.Err()
+			return failed
+		}
+		select {
+		case a := <-answers:
+			if acked[a.replica] = a.err == nil; a.err != nil {
+				failed.Causes = append(failed.Causes, NodeFailure{pl.nodes[a.replica].String(), a.err})
+			}
+		case <-ctx.Done():
+		case <-c.closeCtx.Done():
+			return ErrClosed
+		}
+	}
+}
+
+// startPutWithToken implements StartPut for a request that has a session token.
+func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, done func(PutResult, error)) {
+	token, pl := req.SessionToken, c.itemPlacement(req.Item, req.Group, nil)
+	req.SessionToken = nil
+	if !token.CanList(req.Item, 1) {
+		req.W, req.Strict = atLeastMajority(req.W, pl.n), true
+	}
+	var err error
+	if req.base, err = c.fetchDependencies(ctx, req, pl, token); err != nil {
+		done(PutResult{}, err)
+		return
+	}
+	c.StartPut(ctx, req, func(result PutResult, err error) {
+		written := sessiontoken.Copy{
+			Item: req.Item, Policy: req.Policy, State: result.State, OnMajority: c.wroteMajority(req, pl, result),
+		}
+		switch {
+		case err != nil:
+		case result.IsDuplicate: // the version may have been replaced, or created under an older token
+			token.RecordRead(written, 0)
+		default:
+			token.RecordWrite(written, result.Version)
+		}
+		done(result, err)
+	})
+}
+
+// atLeastMajority returns a level that satisfies both level and a majority of n owners.
+func atLeastMajority(level, n int) int {
+	switch {
+	case includesMajority(level, n):
+		return level
+	case ring.IsLocal(level):
+		return ring.EachQuorum
+	}
+	return ring.Majority
+}
+
+// wroteMajority reports whether a majority of the owners acknowledged a successful write. pl is the
+// placement from before the write.
+func (c *Coordinator) wroteMajority(req PutRequest, pl *placement, result PutResult) bool {
+	strict := req.Strict || ring.IsPerDatacenter(req.W)
+	if c.cluster.Epoch() != pl.epoch { // N may have changed
+		return strict && slices.Contains([]int{ring.Majority, ring.EachQuorum, ring.All}, req.W)
+	}
+	return strict && includesMajority(req.W, pl.n) || !pl.epoch.Joint() && result.Received-result.Fallbacks > pl.n/2
+}
+
+// fetchDependencies returns a state that reflects the session's versions of the item, or nil if the
+// write needs none. It returns even the local state, because hinted handoff or a rebalance may drop
+// the local replica before the write.
+func (c *Coordinator) fetchDependencies(
+	ctx context.Context, req PutRequest, pl *placement, token *sessiontoken.Token,
+) (*causal.State, error) {
+	found := sessiontoken.Copy{Item: req.Item, Policy: req.Policy}
+	// Under last-write-wins, the later timestamp alone replaces the dependencies.
+	if req.Policy == causal.LastWriteWins || token.Accepts(found) {
+		return nil, nil
+	}
+	local := make(chan searchAnswer, 1)
+	c.startSearchRead(ctx, c.self, req.Item, pl, local)
+	select {
+	case a := <-local:
+		if a.err == nil { // otherwise the other replicas must provide the dependencies
+			found.State = a.state
+		}
+	case <-ctx.Done():
+		return nil, ErrSessionBehind
+	}
+	read := GetRequest{Item: req.Item, Group: req.Group, Policy: req.Policy, Sync: req.Sync}
+	err := c.catchUp(ctx, read, token, &found)
+	return &found.State, err
+}

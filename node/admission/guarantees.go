@@ -1,0 +1,29 @@
+package admission
+
+import (
+	"google.golang.org/grpc"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// GuaranteesServiceDesc is like KVServiceDesc for the Guarantees service.
+func (g *Gate) GuaranteesServiceDesc() *grpc.ServiceDesc {
+	return g.dataServiceDesc(pb.Guarantees_ServiceDesc)
+}
+
+// unwrapGuaranteed returns the KV call inside a call of the Guarantees service, so that both have
+// the same permissions, limits and metrics. It returns other calls unchanged.
+func unwrapGuaranteed(method string, req any) (string, any) {
+	wrapper, _ := req.(*pb.GuaranteedRequest)
+	switch r := wrapper.GetRequest().(type) {
+	case *pb.GuaranteedRequest_Get:
+		return pb.KV_Get_FullMethodName, r.Get
+	case *pb.GuaranteedRequest_Put:
+		return pb.KV_Put_FullMethodName, r.Put
+	case *pb.GuaranteedRequest_Delete:
+		return pb.KV_Delete_FullMethodName, r.Delete
+	case *pb.GuaranteedRequest_Increment:
+		return pb.KV_Increment_FullMethodName, r.Increment
+	}
+	return method, req
+}

@@ -1,0 +1,36 @@
+package node
+
+import (
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// TestGuaranteesPermissions checks that a request with a session token needs the permission of its
+// KV method.
+func TestGuaranteesPermissions(t *testing.T) {
+	t.Parallel()
+	g, key := startGuarded(t, asItIs), itemKey("k")
+	for _, granted := range []pb.Right{pb.Right_RIGHT_READ, pb.Right_RIGHT_WRITE, pb.Right_RIGHT_DELETE} {
+		name := "user" + string(rune('a'+granted))
+		g.grant(&pb.Grant{To: name, Right: granted, Bucket: "default"})
+		service := pb.NewGuaranteesClient(g.conn(g.as(user(name), time.Hour)))
+		for req, needed := range map[*pb.GuaranteedRequest]pb.Right{
+			{}: pb.Right_RIGHT_UNSPECIFIED,
+			{Request: &pb.GuaranteedRequest_Get{Get: &pb.GetRequest{Key: key}}}:          pb.Right_RIGHT_READ,
+			{Request: &pb.GuaranteedRequest_Put{Put: &pb.PutRequest{Key: key}}}:          pb.Right_RIGHT_WRITE,
+			{Request: &pb.GuaranteedRequest_Delete{Delete: &pb.DeleteRequest{Key: key}}}: pb.Right_RIGHT_DELETE,
+
+			{Request: &pb.GuaranteedRequest_Increment{Increment: &pb.IncrementRequest{Key: key}}}: pb.Right_RIGHT_WRITE,
+		} {
+			_, err := service.Call(t.Context(), req)
+			if denied := status.Code(err) == codes.PermissionDenied; denied == (needed == granted) {
+				t.Errorf("request {%v} with %v: %v", req, granted, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,162 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/sessiontoken"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// Guarantees serves KV requests that carry a session token.
+type Guarantees struct {
+	pb.UnimplementedGuaranteesServer
+	s *Service
+}
+
+// NewGuarantees returns a Guarantees service that executes requests on s.
+func NewGuarantees(s *Service) *Guarantees { return &Guarantees{s: s} }
+
+// tokenContext passes a session token to the write handlers of Service, which record the write in
+// it. The token is found by a type assertion, so that other writes need not search their context.
+// The handlers must therefore pass the context to parseWrite without wrapping it.
+type tokenContext struct {
+	context.Context
+	token *sessiontoken.Token
+}
+
+// sessionTokenOf returns the token of a tokenContext, and nil for any other context.
+func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
+	c, _ := ctx.(tokenContext)
+	return c.token
+}
+
+// Call executes one request and returns the session's new token.
+func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
+	if !g.s.state.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
+		return nil, &rpcerr.Fault{
+			Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
+			Message: "some nodes run a release without session guarantees: upgrade all nodes",
+		}
+	}
+	token, err := g.openToken(req.GetSessionToken())
+	if err != nil {
+		return nil, rpcerr.From(err)
+	}
+	resp, writeCtx := new(pb.GuaranteedResponse), tokenContext{ctx, token}
+	switch r := req.GetRequest().(type) {
+	case *pb.GuaranteedRequest_Get:
+		out := new(pb.GuaranteedResponse_Get)
+		out.Get, err = g.get(ctx, r.Get, token)
+		resp.Response = out
+	case *pb.GuaranteedRequest_Put:
+		out := new(pb.GuaranteedResponse_Put)
+		out.Put, err = g.s.Put(writeCtx, r.Put)
+		resp.Response = out
+	case *pb.GuaranteedRequest_Delete:
+		out := new(pb.GuaranteedResponse_Delete)
+		out.Delete, err = g.s.Delete(writeCtx, r.Delete)
+		resp.Response = out
+	case *pb.GuaranteedRequest_Increment:
+		out := new(pb.GuaranteedResponse_Increment)
+		out.Increment, err = g.s.Increment(writeCtx, r.Increment)
+		resp.Response = out
+	default:
+		err = rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the request must be a get, put, delete or increment")
+	}
+	if err != nil {
+		return nil, err
+	}
+	resp.SessionToken = token.String()
+	return resp, nil
+}
+
+// openToken validates a token and advances the clock to it. This node's writes then follow all
+// versions that the session has observed, and a value that the session saw expire stays expired.
+func (g *Guarantees) openToken(text string) (*sessiontoken.Token, error) {
+	token, err := sessiontoken.Parse(text)
+	if err == nil {
+		err = token.Bind(g.s.state.Snapshot().ClusterID)
+	}
+	if err != nil {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_SESSION, "%v; start a new session", err)
+	}
+	token.ApplyWatermarks(g)
+	return &token, g.s.clock.Observe(token.Latest())
+}
+
+// unknownBucketAge is the age at which a version in an unknown bucket is assumed to have been
+// dropped with its bucket. Until then, the bucket may be too new for this node to know.
+const unknownBucketAge = 24 * time.Hour
+
+// LowWatermark implements sessiontoken.Watermarks.
+func (g *Guarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
+	if b, ok := g.s.state.Snapshot().BucketByID(bucket); ok {
+		return g.s.replicas.LowWatermark(b.Group, position)
+	}
+	return causal.NewHLC(g.s.clock.WallTime().Add(-unknownBucketAge).UnixMilli(), 0)
+}
+
+func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token) (*pb.GetResponse, error) {
+	get, err := g.s.parseGet(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	var res coordinator.GetResult
+	if get.Policy == causal.Linear { // tokens do not list linearizable items
+		get.R = ring.Majority
+		res, err = g.s.getLinearizable(ctx, get)
+	} else {
+		res, err = g.s.coordinator.GetWithToken(ctx, get, token)
+	}
+	explain := g.s.recordTrace(ctx, res.Trace, get.Explain)
+	if err != nil {
+		return nil, err
+	}
+	return g.s.getResponse(get.Policy, get.Item, &res, explain)
+}
+
+// forwardWithToken is like Service.forward. If token is not nil, it sends the token with the write
+// and replaces it with the coordinator's token.
+func (f forwarder) forwardWithToken(
+	ctx context.Context, to ring.NodeID, req *pb.Forward, timeout time.Duration, token *sessiontoken.Token,
+) (*pb.ForwardReply, error) {
+	if token == nil {
+		return f.s.forward(ctx, to, req, timeout)
+	}
+	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Guaranteed{
+		Guaranteed: &pb.GuaranteedForward{SessionToken: token.String(), Write: req},
+	}}, timeout)
+	if err != nil {
+		return nil, err
+	}
+	next, err := sessiontoken.Parse(reply.GetSessionToken())
+	if err != nil || reply.GetSessionToken() == "" {
+		return nil, rpcerr.MalformedReply(f.s.cluster.Name(to), "no valid session token")
+	}
+	*token = next
+	return reply, nil
+}
+
+// coordinateForwarded coordinates a write that forwardWithToken sent.
+func (g *Guarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedForward) (*pb.ForwardReply, error) {
+	if err := g.s.gate.CheckServing(); err != nil { // the cluster ID may not be known yet
+		return nil, err
+	}
+	token, err := g.openToken(m.GetSessionToken())
+	if err != nil {
+		return nil, err
+	}
+	reply, err := g.s.CoordinateForwarded(tokenContext{ctx, token}, m.GetWrite())
+	if err == nil {
+		reply.SessionToken = token.String()
+	}
+	return reply, err
+}
