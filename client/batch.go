@@ -76,9 +76,9 @@ type GetOutcome struct {
 // and only failed items are retried. Two entries with the same key are treated as concurrent
 // writes, so they can create siblings.
 //
-// BatchPut supports the options of [Client.Put], except [WithContext] and [WithRequestID], which
-// are fields of [PutItem]. A condition or [WithFence] applies to every item and requires one
-// request per item.
+// BatchPut supports the options of [Client.Put], except [InSession], [WithContext] and
+// [WithRequestID]. The last two are fields of [PutItem]. A condition or [WithFence] applies to
+// every item and requires one request per item.
 func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
 	o := batchPutOptions.parse(opts)
 	return putBatch(ctx, c, "put", bucket, items, &o)
@@ -180,8 +180,8 @@ func runWriteBatch[R writeReply](
 // All requests must complete within the call's timeout, so choose one that suits the size of the
 // values.
 //
-// BatchGet supports the options of [Client.Get]. A [Resolver] may run concurrently for different
-// keys.
+// BatchGet supports the options of [Client.Get], except [InSession]. A [Resolver] may run
+// concurrently for different keys.
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
 	o := getOptions.parse(opts)
 	op := call{

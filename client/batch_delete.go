@@ -17,13 +17,16 @@ import (
 const deleteChunkKeys = 256
 
 // BatchDelete deletes any number of items independently and returns their outcomes in the same
-// order as keys. It supports the options of [Client.Delete]. [Timeout] applies separately to each
-// group of up to 256 keys, not to the whole call. A condition, [WithFence], [WithContext] or
-// [WithRequestID] requires one request per item.
+// order as keys. It supports the options of [Client.Delete], except [InSession]. [Timeout] applies
+// separately to each group of up to 256 keys, not to the whole call. A condition, [WithFence],
+// [WithContext] or [WithRequestID] requires one request per item.
 func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []PutOutcome {
 	o := deleteOptions.parse(opts)
 	if o.isConditional() || !o.requestID.IsZero() || !o.causalContext.IsZero() || o.validateWrite() != nil {
 		return writeConcurrently(len(keys), func(i int) (*Written, error) {
+			if o.session != nil { // Delete would accept it
+				return nil, o.optionErr.withOp("delete")
+			}
 			return c.Delete(ctx, bucket, keys[i], opts...)
 		})
 	}

@@ -38,7 +38,7 @@ func (s Collection) Add(ctx context.Context, element string, opts ...CallOption)
 
 // Put sets a field of a map. It supports the options of [Client.Put].
 func (s Collection) Put(ctx context.Context, field string, value []byte, opts ...CallOption) (*Written, error) {
-	return s.write(ctx, "put", putOptions.parse(opts), func(ctx context.Context) (*Written, error) {
+	return s.write(ctx, "put", (putOptions | optSession).parse(opts), func(ctx context.Context) (*Written, error) {
 		return s.client.Put(ctx, s.bucket, NewKey(s.name, field), value, opts...)
 	})
 }
@@ -46,7 +46,8 @@ func (s Collection) Put(ctx context.Context, field string, value []byte, opts ..
 // Remove removes an element of a set or a field of a map. It affects only the writes that it
 // observes. It supports the options of [Client.Delete].
 func (s Collection) Remove(ctx context.Context, element string, opts ...CallOption) (*Written, error) {
-	return s.write(ctx, "delete", deleteOptions.parse(opts), func(ctx context.Context) (*Written, error) {
+	o := (deleteOptions | optSession).parse(opts)
+	return s.write(ctx, "delete", o, func(ctx context.Context) (*Written, error) {
 		return s.client.Delete(ctx, s.bucket, NewKey(s.name, element), opts...)
 	})
 }

@@ -87,7 +87,8 @@ type Added struct {
 // stored as a 64-bit integer in decimal text, and an absent item counts as 0. Each addition is
 // applied exactly once, regardless of concurrent writers.
 //
-// Add supports the options of [Client.Put], including conditions such as [IfAtLeast].
+// Add supports the options of [Client.Put], including conditions such as [IfAtLeast]. It rejects
+// [InSession], which a linearizable write does not need.
 func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts ...CallOption) (*Added, error) {
 	o := putOptions.parse(opts)
 	reply, written, err := c.conditionalWrite(ctx, "add", bucket, key, &o, &pb.ChangeRequest{

@@ -35,11 +35,11 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 //
 // It is safe to repeat a call, for one minute and from any process, only if the first call used
 // [WithRequestID]. Otherwise [Error.RequestID] is zero, which Add rejects. Calls with a request ID,
-// and those with [WithExplain], do not share requests. A counter sustains about 20 of them per
-// second, and rejects more with [ErrTooManySiblings].
+// and those with [WithExplain] or [InSession], do not share requests. A counter sustains about 20
+// of them per second, and rejects more with [ErrTooManySiblings].
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
-// [WithRequestID] and [WithExplain].
+// [WithRequestID], [InSession] and [WithExplain].
 func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *Written, err error) {
 	c, o := n.client, incrementOptions.parse(opts)
 	if o.requestIDSet && o.requestID.IsZero() {
@@ -47,8 +47,11 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 			"the request ID is zero: an increment can be repeated safely only if its first call had a request ID")
 	}
 	op := writeCall(incrementOp, n.bucket, n.key, 0, &o)
-	if op.optionErr != nil || op.callerSuppliedID || o.explain || !c.increments.enabled {
+	if op.optionErr != nil || op.callerSuppliedID || o.explain || o.session != nil || !c.increments.enabled {
 		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {
+			if o.session != nil {
+				return o.session.sendIncrement(n.request(id, delta, &o))
+			}
 			return sendIncrement(n.request(id, delta, &o))
 		})
 		if err != nil {
@@ -107,7 +110,7 @@ func (n Counter) Value(ctx context.Context, opts ...CallOption) (int64, error) {
 
 // getValue reads the single value of an item.
 func getValue(ctx context.Context, c *Client, bucket string, key Key, opts []CallOption) ([]byte, error) {
-	if o := (getOptions &^ (optResolver | optExplain)).parse(opts); o.optionErr != nil {
+	if o := (readOptions | optSession).parse(opts); o.optionErr != nil {
 		return nil, o.optionErr.withOp("get")
 	}
 	result, err := c.Get(ctx, bucket, key, opts...)

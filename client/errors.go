@@ -161,6 +161,9 @@ var sentinelsByReason = map[string][]error{
 	"FORBIDDEN":              {ErrPermission},
 	"HINT_BUDGET":            {ErrOverloaded},
 	reasonDiskFull:           {ErrUnavailable},
+	reasonInvalidSession:     {ErrInvalidSession, ErrInvalidArgument},
+	reasonSessionBehind:      {ErrSessionBehind, ErrUnavailable},
+	reasonNoGuarantees:       {ErrUnsupported},
 	"WATCH_TOO_OLD":          {ErrWatchTooOld},
 }
 

@@ -19,7 +19,7 @@ import (
 // Set supports [R] and the options of [Client.Put]. With [WithContext], it behaves like Put. It
 // returns [ErrUnsupported] if the server version does not support it.
 func (c *Client) Set(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
-	o := setOptions.parse(opts)
+	o := (setOptions | optSession).parse(opts)
 	if o.causalContext.IsZero() {
 		o.causalContext = overwriteAllContext
 	}
@@ -35,10 +35,10 @@ var overwriteAllContext = Context{token: "*"}
 // existing versions; use [Client.Set] to replace them instead.
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [TTL], [NoTTL],
-// [KeepTTL], [Timeout], [WithContext], [WithRequestID] and [WithExplain]. Linearizable buckets also
-// support [WithFence] and one condition, such as [IfAbsent] or [IfVersion].
+// [KeepTTL], [Timeout], [WithContext], [WithRequestID], [InSession] and [WithExplain]. Linearizable
+// buckets also support [WithFence] and one condition, such as [IfAbsent] or [IfVersion].
 func (c *Client) Put(ctx context.Context, bucket string, key Key, value []byte, opts ...CallOption) (*Written, error) {
-	o := putOptions.parse(opts)
+	o := (putOptions | optSession).parse(opts)
 	return c.put(ctx, "put", bucket, key, value, &o)
 }
 
@@ -55,11 +55,16 @@ func (c *Client) put(
 	op.overwritesAll = o.causalContext == overwriteAllContext
 	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
 	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) attemptFunc[*pb.PutResponse] {
+		s := o.session // capturing o would move it to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
 			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
+			if s != nil {
+				reply, err := s.send(ctx, e, request, opts)
+				return reply.GetPut(), err
+			}
 			return e.sendPut(ctx, request, opts...)
 		}
 	})
@@ -76,7 +81,7 @@ func (c *Client) put(
 //
 // Delete supports the options of [Client.Set] except [TTL], [NoTTL] and [KeepTTL].
 func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Written, error) {
-	o := deleteOptions.parse(opts)
+	o := (deleteOptions | optSession).parse(opts)
 	if o.isConditional() {
 		_, written, err := c.conditionalWrite(ctx, "delete", bucket, key, &o, &pb.ChangeRequest{
 			Action: &pb.ChangeRequest_Delete{Delete: true},
@@ -85,11 +90,16 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 	}
 	op := writeCall("delete", bucket, key, 0, &o)
 	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.DeleteResponse] {
+		s := o.session
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
 			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter),
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
+			if s != nil {
+				reply, err := s.send(ctx, e, request, opts)
+				return reply.GetDelete(), err
+			}
 			return e.sendDelete(ctx, request, opts...)
 		}
 	})
@@ -103,10 +113,10 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // Get reads an item, including all of its siblings. A missing item is not an error; check
 // [Result.Found].
 //
-// Supported options: [R], [Consistency], [Sloppy], [Strict], [Timeout], [WithResolver] and
-// [WithExplain].
+// Supported options: [R], [Consistency], [Sloppy], [Strict], [Timeout], [WithResolver],
+// [InSession] and [WithExplain].
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
-	o := getOptions.parse(opts)
+	o := (getOptions | optSession).parse(opts)
 	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true}
 	op := call{
 		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,
@@ -114,11 +124,19 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 	}
 	ctx, w := c.counters.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
-	reply := c.directReader.get(ctx, bucket, key, &o, &op)
+	var reply *pb.GetResponse
+	if o.session == nil {
+		reply = c.directReader.get(ctx, bucket, key, &o, &op)
+	}
 	if reply == nil {
+		s := o.session
 		request := &pb.GetRequest{Bucket: bucket, Key: key.proto(), Options: o.readProto(c.opts.datacenter)}
 		reply, err = invokeWithRetries(ctx, c, op, func(ctx context.Context, e *endpoint,
 			opts ...grpc.CallOption) (*pb.GetResponse, error) {
+			if s != nil {
+				reply, err := s.send(ctx, e, request, opts)
+				return reply.GetGet(), err
+			}
 			return e.sendGet(ctx, request, opts...)
 		})
 	}

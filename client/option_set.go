@@ -26,6 +26,7 @@ const (
 	optLocal
 	optUsage
 	optPartitionLags
+	optSession
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -42,7 +43,7 @@ const (
 	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
 	touchOptions    = updateOptions &^ optTTL
 
-	incrementOptions = writeOptions&^optFence | optRequestID
+	incrementOptions = writeOptions&^optFence | optRequestID | optSession
 )
 
 // adminOptions returns the options that an administrative call supports: Timeout and the options in
@@ -79,6 +80,7 @@ var optionKinds = []struct {
 	{optFence, "WithFence", func(o *callOptions) bool { return o.fencingToken != 0 }},
 	{optExplain, "WithExplain", func(o *callOptions) bool { return o.explain }},
 	{optResolver, "WithResolver", func(o *callOptions) bool { return o.resolver != nil }},
+	{optSession, "InSession", func(o *callOptions) bool { return o.session != nil }},
 	{optLocal, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},

@@ -132,6 +132,7 @@ type callOptions struct {
 	requestID            RequestID
 	condition            *pb.Condition
 	fencingToken         uint64
+	session              *Session
 	explain              bool
 	localOnly            bool
 	includeUsage         bool

@@ -80,7 +80,7 @@ func (a failedAttempt) retryActionFor(k retrySafety) retryAction {
 		}
 	case reasonQuorumUnavailable, reasonDiskFull:
 		return retryOnceOnOtherNode
-	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch:
+	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch, reasonSessionBehind:
 		return retryAfterBackoff
 	case "":
 		switch a.err.Code {

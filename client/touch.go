@@ -27,7 +27,7 @@ import (
 // [Client.Update] does. That fallback is safe against concurrent writes only in linearizable
 // buckets.
 //
-// Touch supports the options of [Client.Update] except [TTL], [NoTTL] and [KeepTTL].
+// Touch supports the options of [Client.Update] except [TTL], [NoTTL], [KeepTTL] and [InSession].
 func (c *Client) Touch(
 	ctx context.Context, bucket string, key Key, ttl time.Duration, opts ...CallOption,
 ) (*Updated, error) {

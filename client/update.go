@@ -67,7 +67,7 @@ type Updated struct {
 func (c *Client) Update(ctx context.Context, bucket string, key Key,
 	change func(current *Result) ([]byte, error), opts ...CallOption,
 ) (*Updated, error) {
-	o := updateOptions.parse(opts)
+	o := (updateOptions | optSession).parse(opts)
 	if o.optionErr != nil {
 		return nil, o.optionErr.withOp("update")
 	}

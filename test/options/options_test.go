@@ -40,6 +40,7 @@ const (
 	anyWrite   = "W Consistency Sloppy Strict WithDurability WithFence WithExplain "
 	conditions = "IfAbsent IfPresent IfVersion IfValue IfAtLeast "
 	lifetimes  = "TTL NoTTL KeepTTL "
+	inSession  = "InSession "
 	oneGet     = anyRead + "WithResolver WithExplain "
 	oneWrite   = anyWrite + conditions + "WithContext WithRequestID "
 )
@@ -48,28 +49,29 @@ const (
 // Timeout. It must reject all others. An option with a "~" asks for something that the call does
 // anyway. A method without an entry for its type shares the entry of its namesake.
 var honored = map[string]string{
-	"Get":         oneGet,
+	"Get":         inSession + oneGet,
 	"BatchGet":    oneGet,
 	"Query":       oneGet,
 	"Scan":        anyRead + "WithResolver",
 	"Watch":       anyRead, // with WatchOptions.Beginning
 	"WaitChange":  "~Sloppy ~Strict",
-	"Put":         oneWrite + lifetimes,
+	"Put":         inSession + oneWrite + lifetimes,
 	"Add":         oneWrite + lifetimes,
-	"Set":         oneWrite + lifetimes + "R",
-	"Delete":      oneWrite + "R",
+	"Set":         inSession + oneWrite + lifetimes + "R",
+	"Delete":      inSession + oneWrite + "R",
 	"BatchDelete": oneWrite + "R",
 	"BatchPut":    anyWrite + conditions + lifetimes,
 	"BatchSet":    anyWrite + conditions + lifetimes + "R",
-	"Update":      oneGet + anyWrite + lifetimes + "WithRequestID",
+	"Update":      inSession + oneGet + anyWrite + lifetimes + "WithRequestID",
 	"Touch":       oneGet + anyWrite + "WithRequestID",
 	"Persist":     oneGet + anyWrite + "WithRequestID",
 
-	"Counter.Add":         "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
-	"Counter.Value":       anyRead,
-	"Collection.Remove":   oneWrite + "R",
-	"Collection.Get":      anyRead,
-	"Collection.Has":      anyRead,
+	"Counter.Add":         inSession + "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
+	"Counter.Value":       inSession + anyRead,
+	"Collection.Add":      inSession + oneWrite + lifetimes,
+	"Collection.Remove":   inSession + oneWrite + "R",
+	"Collection.Get":      inSession + anyRead,
+	"Collection.Has":      inSession + anyRead,
 	"Collection.Elements": anyRead,
 	"Collection.Fields":   anyRead,
 
@@ -104,7 +106,8 @@ func (m *matrix) samples() map[string]sample {
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	other, err := m.client.Set(m.t.Context(), bucket, client.NewKey("other", ""), nil)
+	session := m.client.NewSession()
+	other, err := m.client.Set(m.t.Context(), bucket, client.NewKey("other", ""), nil, client.InSession(session))
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -132,6 +135,7 @@ func (m *matrix) samples() map[string]sample {
 		"IfVersion":      {client.IfVersion(client.Dot{Actor: 1, HLC: 2}), `"condition":{"version":`},
 		"IfValue":        {client.IfValue([]byte("v")), `"condition":{"value":"dg=="}`},
 		"IfAtLeast":      {client.IfAtLeast(3), `"condition":{"atLeast":"3"}`},
+		"InSession":      {client.InSession(session), `"sessionToken":`},
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
