@@ -68,6 +68,7 @@ var (
 	})
 	explainProbes   = probes{"--explain": "coordinated by", "--explain -o raw": "coordinated by"}
 	ttlProbes       = probes{"--ttl 7h": `"ms":"25200000"`, "--keep-ttl": `"keep":{}`}
+	sessionProbes   = testedIn("session_test.go", "--session")
 	contextProbes   = probes{"--context $CONTEXT": `"context":`}
 	conditionProbes = probes{
 		"--if-absent":              `"absent":true`,
@@ -108,27 +109,27 @@ var (
 // flagCases has an entry for every command. Commands that would start servers or processes have
 // arguments that make them fail early.
 var flagCases = map[string]flagCase{
-	"set":    {args: "k v", flags: all(storeProbes, readProbes)},
-	"put":    {args: "k v", flags: all(storeProbes, contextProbes)},
-	"delete": {args: "k", flags: all(changeProbes, contextProbes, readProbes)},
+	"set":    {args: "k v", flags: all(sessionProbes, storeProbes, readProbes)},
+	"put":    {args: "k v", flags: all(sessionProbes, storeProbes, contextProbes)},
+	"delete": {args: "k", flags: all(sessionProbes, changeProbes, contextProbes, readProbes)},
 	"touch": {args: "n -b counts --ttl 1d", flags: all(itemProbes, readProbes, writeProbes, explainProbes, probes{
 		"--ttl 7h": `"ms":"25200000"`,
 	})},
-	"get": {args: "twins", flags: all(itemProbes, readProbes, explainProbes, probes{
+	"get": {args: "twins", flags: all(sessionProbes, itemProbes, readProbes, explainProbes, probes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
 	})},
 	"number add":       {args: "n 1 -b counts", flags: numberProbes},
 	"number subtract":  {args: "n 1 -b counts", flags: numberProbes},
-	"counter add":      {args: "n 1", flags: all(itemProbes, writeProbes, explainProbes)},
-	"counter subtract": {args: "n 1", flags: all(itemProbes, writeProbes, explainProbes)},
-	"counter get":      {args: "n", flags: all(itemProbes, readProbes)},
-	"element add":      {args: "k e", flags: all(collectionWriteProbes, ttlProbes)},
-	"element remove":   {args: "k e", flags: all(collectionWriteProbes, readProbes)},
+	"counter add":      {args: "n 1", flags: all(sessionProbes, itemProbes, writeProbes, explainProbes)},
+	"counter subtract": {args: "n 1", flags: all(sessionProbes, itemProbes, writeProbes, explainProbes)},
+	"counter get":      {args: "n", flags: all(sessionProbes, itemProbes, readProbes)},
+	"element add":      {args: "k e", flags: all(sessionProbes, collectionWriteProbes, ttlProbes)},
+	"element remove":   {args: "k e", flags: all(sessionProbes, collectionWriteProbes, readProbes)},
 	"element list":     {args: "twins -b default", flags: all(bucketProbes, readProbes)},
-	"element has":      {args: "k e", flags: all(bucketProbes, readProbes)},
-	"map set":          {args: "k f v", flags: all(collectionWriteProbes, ttlProbes)},
-	"map remove":       {args: "k f", flags: all(collectionWriteProbes, readProbes)},
-	"map get":          {args: "twins -b default", flags: all(bucketProbes, readProbes)},
+	"element has":      {args: "k e", flags: all(sessionProbes, bucketProbes, readProbes)},
+	"map set":          {args: "k f v", flags: all(sessionProbes, collectionWriteProbes, ttlProbes)},
+	"map remove":       {args: "k f", flags: all(sessionProbes, collectionWriteProbes, readProbes)},
+	"map get":          {args: "twins -b default", flags: all(sessionProbes, bucketProbes, readProbes)},
 	"query": {args: "default twins", flags: all(bucketArgument, readProbes, explainProbes, probes{
 		"--from a": `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
 		"--limit 7": `"limit":7`, "--reverse": `"reverse":true`, "--explain -o json": "coordinated by",

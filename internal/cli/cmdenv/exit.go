@@ -86,6 +86,7 @@ var exitCodesByError = []struct {
 	{client.ErrDrill, ExitPrecondition},
 	{client.ErrOutcomeUnknown, ExitOutcomeUnknown},
 	{client.ErrQuorum, ExitNoQuorum},
+	{client.ErrSessionBehind, ExitNoQuorum},
 	{client.ErrTooManySiblings, ExitPrecondition},
 	{client.ErrBucketExists, ExitPrecondition},
 	{client.ErrTooOld, ExitPrecondition},

@@ -109,6 +109,7 @@ func collectionWriteCommand(env *cmdenv.Env, kind collectionWrite, cmd *cobra.Co
 	f.addBucketFlag(cmd)
 	f.setDefaultBucket(cmd, collectionBucket.Name)
 	f.AddWriteFlags(cmd)
+	f.addSessionFlag(cmd)
 	f.addExplainFlag(cmd)
 	if kind == removeElements {
 		f.addReadLevelFlag(cmd)
@@ -130,6 +131,8 @@ func collectionReadCommand(
 		}
 		if key.Sort = nil; len(args) > 1 {
 			key.Sort = []byte(args[1])
+		} else if f.sessionFile != "" {
+			return cmdenv.Usagef("--session requires FIELD")
 		}
 		return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 			return read(ctx, collectionCall{&f, c, key, opts})
@@ -138,6 +141,9 @@ func collectionReadCommand(
 	f.addBucketFlag(cmd)
 	f.setDefaultBucket(cmd, collectionBucket.Name)
 	f.AddReadFlags(cmd)
+	if cmd.Name() != "list" {
+		f.addSessionFlag(cmd)
+	}
 	return cmd
 }
 

@@ -66,6 +66,7 @@ func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Co
 	f.addItemFlags(cmd)
 	f.setDefaultBucket(cmd, counterBucket.Name)
 	f.AddWriteFlags(cmd)
+	f.addSessionFlag(cmd)
 	f.addExplainFlag(cmd)
 	return cmd
 }
@@ -100,6 +101,7 @@ func counterGetCommand(env *cmdenv.Env) *cobra.Command {
 	f.addItemFlags(cmd)
 	f.setDefaultBucket(cmd, counterBucket.Name)
 	f.AddReadFlags(cmd)
+	f.addSessionFlag(cmd)
 	return cmd
 }
 

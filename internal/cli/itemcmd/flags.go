@@ -24,6 +24,8 @@ type requestFlags struct {
 	keepTTL   bool
 	explain   bool
 	condition conditionFlags
+
+	sessionFile string
 }
 
 // addItemFlags adds --bucket and --sort, which together with the KEY argument identify an item.
@@ -71,7 +73,12 @@ func (f *requestFlags) withClient(
 		return err
 	}
 	opts = append(opts, conditions...)
-	return f.env.WithClient(cmd.Context(), func(c *client.Client) error { return call(cmd.Context(), c, opts...) })
+	return f.env.WithClient(cmd.Context(), func(c *client.Client) error {
+		if cmd.Flags().Changed("session") {
+			return f.runInSession(cmd.Context(), c, opts, call)
+		}
+		return call(cmd.Context(), c, opts...)
+	})
 }
 
 // key returns the item key specified by a KEY argument and --sort.

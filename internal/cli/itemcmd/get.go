@@ -74,6 +74,7 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 	f.addItemFlags(cmd)
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)
+	f.addSessionFlag(cmd)
 	return cmd
 }
 
@@ -86,6 +87,8 @@ func (f *getFlags) validate(keys []string) error {
 		return cmdenv.Usagef("--file writes the raw value and cannot be combined with -o")
 	case f.file != "" && len(keys) > 1:
 		return cmdenv.Usagef("--file requires exactly one KEY")
+	case f.sessionFile != "" && len(keys) > 1:
+		return cmdenv.Usagef("--session requires exactly one KEY")
 	case f.explain && len(keys) > 1:
 		return cmdenv.Usagef("--explain requires exactly one KEY")
 	}

@@ -100,6 +100,7 @@ func configureWriteCommand(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 	f.AddWriteFlags(cmd)
 	f.addTTLFlags(cmd)
 	f.addExplainFlag(cmd)
+	f.addSessionFlag(cmd)
 	f.addConditionFlags(cmd)
 }
 
@@ -166,6 +167,7 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 	f.AddWriteFlags(cmd)
 	f.addContextFlag(cmd)
 	f.addExplainFlag(cmd)
+	f.addSessionFlag(cmd)
 	f.addConditionFlags(cmd)
 	return cmd
 }
