@@ -116,7 +116,8 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	defer types.Close()
 	var t opCounts
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
-		Sessions: o.Sessions, Profiles: workload.Profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout, Tries: callAttempts, Ended: t.add,
+		Sessions: o.Sessions, Profiles: profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout,
+		Tries: callAttempts, Ended: t.add,
 	})
 	if err != nil {
 		return nil, nil, err

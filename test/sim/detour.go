@@ -72,6 +72,9 @@ func (s *session) runWithIdle(ctx context.Context, idle time.Duration) {
 		s.run(before)
 		_ = sleep(ctx, time.Until(s.log.start.Add(idleFrom+idle))) // run returns if ctx has ended
 		s.forgetDeletes()
+		if s.Token {
+			s.rereadItems(ctx)
+		}
 		if s.bucket.Policy != history.Linear {
 			// Continue on new items: the session checker does not allow for a tombstone that is
 			// purged between two reads. The final reads still cover the old items.

@@ -80,6 +80,8 @@ type Session struct {
 	Hot bool
 	// Batch makes it send BatchGet, BatchPut and BatchDelete requests to random nodes.
 	Batch bool
+	// Token makes it send a session token with every request.
+	Token bool
 	// Library makes the session use the client library instead of calling random nodes directly.
 	Library bool
 	// ByDatacenter selects datacenter-aware consistency levels. R and W are then the minimum quorum

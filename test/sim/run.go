@@ -538,6 +538,12 @@ func (r *run) finish() {
 	for _, op := range r.log.Ops() {
 		st.Ops++
 		st.Outcomes[op.Outcome]++
+		if op.HasToken {
+			st.TokenOps++
+			if op.Outcome == history.Done {
+				st.TokenOpsDone++
+			}
+		}
 		if op.Faulted {
 			st.Faulted++
 		}

@@ -37,7 +37,7 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		n = min(n, 2)
 	}
-	all := runSeeds(t, n, func(*Plan) bool { return true }, func(*Plan) {})
+	all := runSeeds(t, n, func(*Plan) bool { return true }, (*Plan).AddTokenSessions)
 	if all.BatchRuns > 0 {
 		checkBatchesSent(t, all)
 	}
@@ -83,6 +83,9 @@ func checkCoverage(t *testing.T, s Stats) {
 	}
 	if s.Moves < 100 || s.Departed < 20 {
 		t.Errorf("%d changes of the ring and %d nodes that left it: at least 100 and 20 should be", s.Moves, s.Departed)
+	}
+	if s.TokenOpsDone <= s.TokenOps/2 {
+		t.Errorf("%d of %d operations with a session token succeeded, want most", s.TokenOpsDone, s.TokenOps)
 	}
 	if s.BatchRuns == 0 {
 		t.Error("no run had batch sessions")

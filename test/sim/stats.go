@@ -38,6 +38,8 @@ type Stats struct {
 	Restored, Inexact int
 	// Compared counts client-coordinated reads.
 	Compared int
+	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
+	TokenOps, TokenOpsDone int
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
@@ -60,6 +62,8 @@ func (s *Stats) Add(o Stats) {
 	s.Restored += o.Restored
 	s.Inexact += o.Inexact
 	s.Compared += o.Compared
+	s.TokenOps += o.TokenOps
+	s.TokenOpsDone += o.TokenOpsDone
 	s.BatchRuns += o.BatchRuns
 	s.WriteBatches += o.WriteBatches
 	s.DigestBatches += o.DigestBatches
@@ -84,6 +88,7 @@ func (s Stats) String() string {
 		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
 	}
 	fmt.Fprintf(&b, ", %d reads compared by clients", s.Compared)
+	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",

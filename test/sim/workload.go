@@ -40,6 +40,9 @@ func describe(op *history.Op) string {
 	if op.Strict {
 		mode = "strict"
 	}
+	if op.HasToken {
+		mode = "with token, " + mode
+	}
 	text := fmt.Sprintf("op %d, session %d: %s %v %s %d, from %.6f, %s", op.Index, op.Session, op.Kind, op.Key, mode,
 		op.Quorum,
 		op.Start.Seconds(), op.Outcome)
@@ -83,6 +86,11 @@ type session struct {
 	last     map[history.Key]causalContext // context of the session's last write to each item
 	old      []oldWrite                    // writes that may be repeated
 	numbers  *lines.Counters               // shared by all sessions
+
+	nodes []int // the nodes that it calls directly; nil means all
+	// token and libraryToken hold the session token of direct calls and of the library.
+	token        string
+	libraryToken *client.Session
 }
 
 // oldWrite is a write that may be sent again as it was.
@@ -226,6 +234,7 @@ func (s *session) act(a action, key history.Key) {
 
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Memory: s.bucket.Memory}
+	op.HasToken = s.Token
 	if kind == history.Read {
 		op.Quorum, op.Memory = s.R, false
 	}
@@ -345,7 +354,7 @@ func (s *session) sendOnce(
 	if s.library != nil {
 		return s.sendByLibrary(ctx, op, id, token)
 	}
-	kv := s.c.kv(pick(s.rng, s.c.inUse()...))
+	kv := s.kv()
 	o := &pb.WriteOptions{W: s.level(op.Quorum), Mode: mode(op.Strict), Explain: s.rng.IntN(3) == 0}
 	key := keyOf(op.Key)
 	if op.Kind == history.Put {
@@ -444,7 +453,7 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 			got, err = s.getByLibrary(ctx, key)
 			return nil, err
 		}
-		got, err = s.c.kv(pick(s.rng, s.c.inUse()...)).Get(ctx, &pb.GetRequest{
+		got, err = s.kv().Get(ctx, &pb.GetRequest{
 			Bucket: s.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: s.level(s.R), Mode: mode(s.Strict)},
 		})
 		return nil, err
@@ -511,7 +520,9 @@ func (s *session) query(partition string) {
 func (s *session) sendByLibrary(
 	ctx context.Context, op *history.Op, id causal.RequestID, token []byte,
 ) (*pb.PutResponse, error) {
-	o := []client.CallOption{client.W(client.Replicas(op.Quorum)), client.WithRequestID(id)}
+	o := []client.CallOption{
+		client.W(client.Replicas(op.Quorum)), client.WithRequestID(id), client.InSession(s.libraryToken),
+	}
 	if op.Strict {
 		o = append(o, client.Strict())
 	}
@@ -535,7 +546,7 @@ func (s *session) sendByLibrary(
 }
 
 func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetResponse, error) {
-	o := []client.CallOption{client.R(client.Replicas(s.R))}
+	o := []client.CallOption{client.R(client.Replicas(s.R)), client.InSession(s.libraryToken)}
 	if s.Strict {
 		o = append(o, client.Strict())
 	}
@@ -567,6 +578,9 @@ func (s *session) open() error {
 	}
 	cl, err := client.Open(ctx, addrs, client.RandomFrom(s.ids), client.DialWith(s.c.dialClient))
 	s.library = cl
+	if err == nil && s.Token {
+		s.libraryToken = cl.NewSession()
+	}
 	return err
 }
 

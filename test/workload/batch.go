@@ -20,6 +20,9 @@ func (s *session) beginAll(kind history.Kind, keys []history.Key) (ops []*histor
 
 // query reads all items of a group in one range query, and records one read per item.
 func (s *session) query(ctx context.Context) {
+	if s.token != nil {
+		return // queries reject session tokens
+	}
 	partition := s.pool.pickGroup(s.rng, 0)
 	ops := s.beginAll(history.Read, s.pool.groupKeys(partition))
 	var found map[string][]history.Version
@@ -56,6 +59,9 @@ type batchDeleter interface {
 // Every third batch deletes, but only the items of the first group. A delete of all versions would
 // hide the loss of earlier writes, so the other groups get few of them.
 func (s *session) batch(ctx context.Context) {
+	if s.token != nil {
+		return // batches reject session tokens
+	}
 	s.batches++
 	keys := s.pool.pickBatch(s.rng, s.batches%2 == 0)
 	from := s.batchGet(ctx, keys)

@@ -37,6 +37,14 @@ type Profile struct {
 	R, W   int
 	// Register makes the session the only writer of its item, instead of sharing items.
 	Register bool
+	// Tokens, if not nil, gives the session a session token for its single-item calls.
+	Tokens TokenSource
+}
+
+// TokenSource starts sessions with session guarantees, which the oldest supported client lacks.
+type TokenSource interface {
+	// NewToken returns the option that makes a call part of a new session.
+	NewToken(*client.Client) client.CallOption
 }
 
 // Profiles covers strict and sloppy quorums of one replica, a majority and all replicas.
@@ -173,7 +181,7 @@ func Start(ctx context.Context, addrs []string, o Options) (*Load, error) {
 		}
 		p := o.Profiles[i%len(o.Profiles)]
 		l.sessions = append(l.sessions, &session{
-			Profile: p, index: i, pool: pools[p.Bucket], load: l, client: cl,
+			Profile: p, index: i, number: i, pool: pools[p.Bucket], load: l, client: cl,
 			rng: rand.New(rand.NewPCG(o.Seed, uint64(i)+1)), last: map[history.Key]causalContext{},
 		})
 	}

@@ -26,6 +26,11 @@ type session struct {
 	client *client.Client
 	rng    *rand.Rand
 
+	// number is the session's number in the history. It changes with each new token.
+	number      int
+	token       client.CallOption // nil unless Tokens is set
+	actionsLeft int               // until the next token
+
 	values  int
 	batches int                           // number of batch actions; selects the variant of the next one
 	writes  int                           // number of register writes
@@ -69,6 +74,9 @@ func (s *session) run(ctx context.Context) {
 	for s.pause(ctx, s.load.opts.Think) {
 		// Let a started operation finish even if the workload is stopped.
 		ctx := context.WithoutCancel(ctx)
+		if s.Tokens != nil {
+			s.renewToken()
+		}
 		if s.Register {
 			s.writeRegister(ctx)
 			continue
@@ -80,6 +88,15 @@ func (s *session) run(ctx context.Context) {
 				break
 			}
 		}
+	}
+}
+
+// renewToken starts a new session from time to time. A session that has filled its token uses
+// quorums, so it would no longer test the lower consistency levels.
+func (s *session) renewToken() {
+	const maxActions, numberStep = 400, 10_000
+	if s.actionsLeft--; s.actionsLeft < 0 {
+		s.token, s.actionsLeft, s.number = s.Tokens.NewToken(s.client), s.rng.IntN(maxActions), s.number+numberStep
 	}
 }
 
@@ -176,7 +193,8 @@ func (s *session) putWithTTL(ctx context.Context) {
 
 // begin records the start of an operation and assigns a unique value to a put.
 func (s *session) begin(kind history.Kind, key history.Key) *history.Op {
-	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused}
+	op := &history.Op{Session: s.number, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused}
+	op.HasToken = s.token != nil
 	switch kind {
 	case history.Read:
 		op.Quorum = s.R
@@ -262,6 +280,9 @@ func (s *session) remember(key history.Key, what causalContext) {
 func (s *session) options() []client.CallOption {
 	o := []client.CallOption{
 		client.R(client.Replicas(s.R)), client.W(client.Replicas(s.W)), client.Timeout(s.load.opts.Timeout),
+	}
+	if s.token != nil {
+		o = append(o, s.token)
 	}
 	if s.Strict {
 		o = append(o, client.Strict())

@@ -29,6 +29,7 @@ const (
 	dataTypesTest    = "TestDataTypesInPartitions"
 	hotKeysTest      = "TestHotKeys"
 	linearizableTest = "TestOwnersKeepToOneLine"
+	guaranteesTest   = "TestSessionGuarantees"
 	formerOwnerTest  = "TestFormerOwnerReturns"
 	batchWriteTest   = "TestBatchWriteNeedsQuorum"
 	batchReadTest    = "TestBatchReadComparesDigests"
@@ -135,6 +136,26 @@ var Bugs = []Bug{
 	{
 		Name: "batch-ignores-digest", Test: batchReadTest,
 		Description: "a batch read returns the local state although another replica's digest differs",
+	},
+	{
+		Name: "token-omits-writes", Test: guaranteesTest,
+		Description: "a session token does not record writes, which breaks read-your-writes",
+	},
+	{
+		Name: "token-omits-reads", Test: guaranteesTest,
+		Description: "a session token does not record reads, which breaks monotonic reads",
+	},
+	{
+		Name: "write-without-dependencies", Test: guaranteesTest,
+		Description: "a coordinator does not fetch the session's versions, which breaks monotonic writes",
+	},
+	{
+		Name: "clock-ignores-token", Test: guaranteesTest,
+		Description: "a write's timestamp may precede the session's reads, which breaks writes-follow-reads",
+	},
+	{
+		Name: "token-ignores-horizon", Test: guaranteesTest,
+		Description: "a read may miss the versions that a full session token has evicted",
 	},
 	{
 		Name: "lww-by-hlc", Test: tiesTest,

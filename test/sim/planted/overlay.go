@@ -39,7 +39,9 @@ func extend(file, anchor, code string) edit { return edit{file, anchor, anchor +
 // once, which means that the source has changed and the edit must be updated.
 func Overlay(root, dir string) (string, error) {
 	sources := map[string]string{}
-	for _, e := range slices.Concat(replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits) {
+	for _, e := range slices.Concat(
+		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
+	) {
 		text, ok := sources[e.file]
 		if !ok {
 			b, err := os.ReadFile(filepath.Join(root, e.file))

@@ -1,0 +1,101 @@
+package sim
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/history"
+)
+
+// AddTokenSessions adds, to three plans in five, two sessions with a session token for each
+// non-linearizable bucket. They contend with the bucket's other sessions, mostly at R = W = 1. The
+// second one also writes enough new items to fill its token.
+//
+// NewPlan does not call it, because the planted bugs are matched to the plans of specific seeds.
+func (p *Plan) AddTokenSessions() {
+	if p.Seed%5 >= 3 {
+		return
+	}
+	rng := p.rng("session tokens")
+	for _, b := range p.Buckets {
+		if b.Policy == history.Linear {
+			continue
+		}
+		for _, fresh := range []int{0, 12} {
+			p.Sessions = append(p.Sessions, Session{
+				Bucket: b.Name, Token: true, Strict: rng.IntN(4) == 0, Library: rng.IntN(4) == 0,
+				R: pick(rng, 1, 1, 1, 2, b.N), W: pick(rng, 1, 1, 2),
+				Think:   (p.Length - p.Idle) / time.Duration(150+15*fresh),
+				Timeout: pick(rng, 300*time.Millisecond, time.Second), Tries: 1 + rng.IntN(3),
+				Weights: [numActions]int{
+					freshPut: fresh, blindPut: 2, update: 3, chain: 1, deleteRead: 1, deleteBlind: rng.IntN(2), read: 8,
+				},
+			})
+		}
+	}
+}
+
+// kv returns a client for the node of the session's next attempt.
+func (s *session) kv() pb.KVClient {
+	nodes := s.nodes
+	if nodes == nil {
+		nodes = s.c.inUse()
+	}
+	node := pick(s.rng, nodes...)
+	if s.Token {
+		return s.c.kvWithToken(node, &s.token)
+	}
+	return s.c.kv(node)
+}
+
+// rereadItems reads each shared item that the session has accessed. The reads are sloppy, so only
+// the session guarantees apply to them.
+func (s *session) rereadItems(ctx context.Context) {
+	defer func(strict bool) { s.Strict = strict }(s.Strict)
+	s.Strict = false
+	done := map[history.Key]bool{}
+	for _, op := range s.log.Ops() {
+		if op.Session == s.index && op.Kind == history.Read && !done[op.Key] && sleep(ctx, s.Think) == nil {
+			done[op.Key] = true
+			s.get(op.Key)
+		}
+	}
+}
+
+// tokenKV sends Get, Put and Delete with a session token. Its other methods must not be called.
+type tokenKV struct {
+	pb.KVClient
+	guarantees pb.GuaranteesClient
+	token      *string
+}
+
+func (c *cluster) kvWithToken(node int, token *string) tokenKV {
+	return tokenKV{guarantees: pb.NewGuaranteesClient(c.members[node].conn), token: token}
+}
+
+func (k tokenKV) call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
+	req.SessionToken = *k.token
+	resp, err := k.guarantees.Call(ctx, req)
+	if err == nil {
+		*k.token = resp.GetSessionToken()
+	}
+	return resp, err
+}
+
+func (k tokenKV) Get(ctx context.Context, r *pb.GetRequest, _ ...grpc.CallOption) (*pb.GetResponse, error) {
+	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Get{Get: r}})
+	return resp.GetGet(), err
+}
+
+func (k tokenKV) Put(ctx context.Context, r *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
+	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Put{Put: r}})
+	return resp.GetPut(), err
+}
+
+func (k tokenKV) Delete(ctx context.Context, r *pb.DeleteRequest, _ ...grpc.CallOption) (*pb.DeleteResponse, error) {
+	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Delete{Delete: r}})
+	return resp.GetDelete(), err
+}

@@ -1,0 +1,313 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/internal/sessiontoken"
+	"github.com/starling-db/starling/internal/testcluster/memnet"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	sessioncheck "github.com/starling-db/starling/test/check/session"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
+)
+
+// tokenScript runs scripted sessions at R = W = 1 on four nodes without anti-entropy.
+type tokenScript struct {
+	*rounds
+	watcher  *watcher
+	log      *log
+	sessions int
+}
+
+func newTokenScript(t *testing.T) *tokenScript {
+	w, start := new(watcher), time.Now()
+	r := newRounds(t, 0, w.pass, func(c *cluster) {
+		for _, m := range c.members {
+			m.cfg.RepairInterval = 0
+		}
+	})
+	recorder := history.NewRecorder(func() time.Duration { return time.Since(start) })
+	return &tokenScript{rounds: r, watcher: w, log: &log{recorder, start, r.c.trace, new(injector)}}
+}
+
+func (s *tokenScript) newSession(token bool) *session {
+	s.sessions++
+	return &session{
+		Session: Session{Bucket: "default", Token: token, R: 1, W: 1, Timeout: time.Second, Tries: 1},
+		index:   s.sessions, c: s.c, log: s.log, rng: s.plan.rng("session", s.sessions),
+		ids: newSeededReader(s.plan.rng("ids", s.sessions)), last: map[history.Key]causalContext{},
+	}
+}
+
+// at directs the session's requests to one node.
+func (s *session) at(node int) *session {
+	s.nodes = []int{node}
+	return s
+}
+
+// item returns a key, and all nodes in its preference order: three owners and a fallback.
+func (s *tokenScript) item(name string) (history.Key, []int) {
+	owners := s.owners(s.key(name))
+	return history.Key{Bucket: "default", Partition: name}, slices.Concat(owners, others(4, owners))
+}
+
+// setLinks sets the state of all links between a node and its peers.
+func (s *tokenScript) setLinks(node int, state memnet.LinkState) {
+	for _, peer := range others(4, []int{node}) {
+		s.c.set(link{hostID(node), hostID(peer)}, state)
+		s.c.set(link{hostID(peer), hostID(node)}, state)
+	}
+}
+
+func (s *tokenScript) rejectWritesAt(nodes ...int) {
+	s.watcher.set(rejectWrites(new(batchCounts), nodes...))
+}
+
+// check runs the checker, and expects the given number of operations to have failed with
+// SESSION_BEHIND. It then clears the history and the faults.
+func (s *tokenScript) check(behind int) {
+	s.Helper()
+	run := &history.Run{Ops: s.log.Ops()}
+	run.Buckets = map[string]history.Bucket{"default": {Policy: history.Siblings, N: 3}}
+	for _, v := range sessioncheck.CheckTokens(run) {
+		s.Fatal(v)
+	}
+	for _, op := range run.Ops {
+		if op.Outcome == history.Refused && strings.Contains(op.Error, "the session's earlier") && behind > 0 {
+			behind--
+		} else if op.Outcome != history.Done {
+			s.Fatal(describe(&op))
+		}
+	}
+	if behind > 0 {
+		s.Fatalf("%d more operations should have failed", behind)
+	}
+	s.log.Recorder = history.NewRecorder(func() time.Duration { return time.Since(s.log.start) })
+	s.watcher.set(nil)
+	for _, node := range s.all() {
+		s.setLinks(node, memnet.LinkState{})
+	}
+	time.Sleep(time.Second)
+	s.must(s.c.awaitReady(healTimeout, s.all()))
+}
+
+// TestSessionGuarantees moves sessions between replicas that have missed writes.
+func TestSessionGuarantees(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTokenScript(t)
+		s.addsNoMessage()
+		s.staleReplicas()
+		s.retryAtStaleOwner()
+		s.fullToken()
+		s.dataTypes()
+		s.onlyFallbackHasWrite()
+		s.partition()
+	})
+}
+
+// addsNoMessage compares the peer requests with and without a token, while replicas are in step.
+func (s *tokenScript) addsNoMessage() {
+	count := func(token bool, level int) int64 {
+		var n atomic.Int64
+		s.watcher.set(func(m message) tapAction {
+			if asked(-1, -1, "Read", "Write", "Forward")(m) {
+				n.Add(1)
+			}
+			return deliver
+		})
+		one := s.newSession(token)
+		one.R, one.W = level, level
+		key, nodes := s.item(fmt.Sprint("in step ", token, level))
+		for _, node := range nodes {
+			from, _ := one.at(node).get(key)
+			one.put(key, from)
+			time.Sleep(50 * time.Millisecond)
+			one.delete(key, causalContext{})
+			time.Sleep(50 * time.Millisecond)
+		}
+		return n.Load()
+	}
+	for level := 1; level <= 3; level++ {
+		if without, with := count(false, level), count(true, level); with != without || with == 0 {
+			s.Errorf("R = W = %d: %d peer requests with a token, %d without", level, with, without)
+		}
+	}
+	s.check(0)
+}
+
+func (s *tokenScript) staleReplicas() {
+	key, nodes := s.item("stale")
+	writer, reader, other := s.newSession(true), s.newSession(true), s.newSession(false)
+	s.rejectWritesAt(nodes...)
+	writer.at(nodes[0]).put(key, causalContext{})
+	writer.at(nodes[1]).get(key)
+	reader.at(nodes[0]).get(key)
+	reader.at(nodes[1]).get(key)
+	if got, _ := other.at(nodes[1]).get(key); len(got.saw) > 0 {
+		s.Fatal("the second owner is not stale")
+	}
+	writer.at(nodes[1]).put(key, causalContext{})
+	other.at(nodes[1]).get(key)
+	reader.at(nodes[2]).put(key, causalContext{})
+	other.at(nodes[2]).get(key)
+	from, _ := writer.at(nodes[3]).get(key)
+	writer.delete(key, from) // forwarded
+	for _, node := range nodes {
+		writer.at(node).get(key)
+	}
+	s.check(0)
+}
+
+// retryAtStaleOwner repeats a write at an owner that learns of the first attempt only from the
+// token. That owner acknowledges the write, so it must store it.
+func (s *tokenScript) retryAtStaleOwner() {
+	key, nodes := s.item("retry")
+	s.rejectWritesAt(nodes...)
+	id, token := s.newSession(true).requestID(), ""
+	for i, node := range nodes[:2] {
+		resp, err := s.c.kvWithToken(node, &token).Put(s.Context(), &pb.PutRequest{
+			Key: keyOf(key), RequestId: id[:], Options: &pb.WriteOptions{W: replicas(1)},
+		})
+		s.must(err)
+		if stored := s.state(node, s.key("retry")); resp.GetRepeated() != (i > 0) || !stored.Has(dotOf(resp.GetDot())) {
+			s.Fatalf("attempt %d returned {%v} and stored %v", i+1, resp, stored)
+		}
+	}
+	s.check(0)
+}
+
+// fullToken writes and reads more items than a token can list, while one owner misses all of them.
+func (s *tokenScript) fullToken() {
+	key, nodes := s.item("full")
+	writer, reader := s.newSession(true), s.newSession(true)
+	s.rejectWritesAt(nodes[2])
+	for i := range sessiontoken.Capacity + 3 {
+		key.Sort = fmt.Sprint(i)
+		writer.at(nodes[0]).put(key, causalContext{})
+		reader.at(nodes[0]).get(key)
+	}
+	for _, one := range []*session{writer, reader} {
+		if len(one.token) > 3533 {
+			s.Errorf("a token has %d bytes", len(one.token))
+		}
+		one.at(nodes[2]).get(key)
+	}
+	writer.at(nodes[2]).put(key, causalContext{})
+	s.newSession(false).at(nodes[2]).get(key)
+	s.check(0)
+}
+
+// dataTypes writes through each node in turn without replication, and reads through all nodes.
+func (s *tokenScript) dataTypes() {
+	for _, name := range []string{"LWW", "MERGE", "COUNTER"} {
+		policy := pb.ConflictPolicy(pb.ConflictPolicy_value["CONFLICT_POLICY_"+name])
+		_, err := s.c.admin(0).CreateBucket(s.Context(), &pb.CreateBucketRequest{
+			Bucket: &pb.Bucket{Name: name, N: 3, Conflict: policy},
+		})
+		s.must(err)
+		s.rejectWritesAt(s.all()...)
+		token, key, options := "", &pb.ItemKey{PartitionKey: []byte("k")}, &pb.WriteOptions{W: replicas(1)}
+		for i := range 6 {
+			kv, want := s.c.kvWithToken(i%4, &token), []string{fmt.Sprint(i + 1)}
+			switch {
+			case i == 5:
+				_, err = kv.Delete(s.Context(), &pb.DeleteRequest{
+					Bucket: name, Key: key, Options: &pb.WriteOptions{W: replicas(1), R: replicas(1)},
+				})
+				want = nil
+			case name == "COUNTER":
+				_, err = kv.call(s.Context(), &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Increment{
+					Increment: &pb.IncrementRequest{Bucket: name, Key: key, Total: 1, Options: options},
+				}})
+			default:
+				_, err = kv.Put(s.Context(), &pb.PutRequest{
+					Bucket: name, Key: key, Value: []byte(want[0]), Options: options,
+				})
+			}
+			s.must(err)
+			for _, node := range s.all() {
+				got, err := s.c.kvWithToken(node, new(token)).Get(s.Context(), &pb.GetRequest{
+					Bucket: name, Key: key, Options: &pb.ReadOptions{R: replicas(1)},
+				})
+				s.must(err)
+				if !slices.EqualFunc(got.GetVersions(), want, func(v *pb.Version, w string) bool {
+					return string(v.Value) == w
+				}) {
+					s.Fatalf("%s: %s returned %v, want %v", name, nodeName(node), got.GetVersions(), want)
+				}
+			}
+		}
+		s.check(0)
+	}
+}
+
+// onlyFallbackHasWrite loses the only owner that has acknowledged a sloppy write.
+func (s *tokenScript) onlyFallbackHasWrite() {
+	key, nodes := s.item("sloppy")
+	one := s.newSession(true)
+	one.R, one.W = 2, 2
+	s.rejectWritesAt(nodes[1], nodes[2])
+	one.at(nodes[0]).put(key, causalContext{})
+	s.setLinks(nodes[0], memnet.LinkState{Cut: true})
+	one.at(nodes[1]).get(key)
+	s.check(0)
+}
+
+// partition lets a session read from an isolated node whose clock is ahead, and then change sides.
+func (s *tokenScript) partition() {
+	key, nodes := s.item("partition")
+	one, otherKey := s.newSession(true), history.Key{Bucket: key.Bucket, Partition: key.Partition, Sort: "other"}
+	s.setLinks(nodes[0], memnet.LinkState{Cut: true})
+	s.c.members[nodes[0]].clock.jump(200 * time.Millisecond)
+	s.newSession(false).at(nodes[0]).put(key, causalContext{})
+	one.at(nodes[0]).get(key)
+	one.at(nodes[1]).put(otherKey, causalContext{})
+	one.get(key)
+	one.put(key, causalContext{})
+	s.check(2)
+}
+
+// TestSessionReadsOwnWrites delays one node by 20 ms. After each write, it reads the item at R = 1
+// through every node, starting with the delayed one.
+func TestSessionReadsOwnWrites(t *testing.T) {
+	long.Test(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := &tokenScript{rounds: newRounds(t, 0, nil, func(*cluster) {})}
+		s.setLinks(0, memnet.LinkState{Delay: 20 * time.Millisecond})
+		control := s.missedWrites(1000, s.c.kv)
+		var token string
+		missed := s.missedWrites(100_000, func(node int) pb.KVClient { return s.c.kvWithToken(node, &token) })
+		t.Logf("missed own writes: %d of 100,000 reads with a token, %d of 1,000 without", missed, control)
+		if missed > 0 || control == 0 {
+			t.Error("want none with a token, and some without")
+		}
+	})
+}
+
+func (s *tokenScript) missedWrites(reads int, kv func(node int) pb.KVClient) (missed int) {
+	var contexts [16][]byte
+	for i := range reads / 4 {
+		key, value := &pb.ItemKey{PartitionKey: fmt.Append(nil, reads, i%16)}, fmt.Append(nil, i)
+		written, err := kv(1+i%3).Put(s.Context(), &pb.PutRequest{
+			Key: key, Value: value, Context: contexts[i%16], Options: &pb.WriteOptions{W: replicas(1)},
+		})
+		s.must(err)
+		contexts[i%16] = written.GetContext()
+		for node := range 4 {
+			got, err := kv(node).Get(s.Context(), &pb.GetRequest{Key: key, Options: &pb.ReadOptions{R: replicas(1)}})
+			s.must(err)
+			if !slices.ContainsFunc(got.GetVersions(), func(v *pb.Version) bool {
+				return slices.Equal(v.Value, value)
+			}) {
+				missed++
+			}
+		}
+	}
+	return missed
+}
