@@ -74,6 +74,10 @@ func (s State) EvictionHorizon() (ms int64) {
 	return ms
 }
 
+// MayHaveEvictedIDs reports whether p holds so many request IDs that older ones may have been
+// evicted. Unlike [Past.EvictionHorizon], it also covers IDs that can no longer be retried.
+func (p Past) MayHaveEvictedIDs() bool { return len(p.requestIDs) >= minRequestIDs }
+
 // LatestExcept returns the highest HLC in the vector among the actors other than a.
 func (p Past) LatestExcept(a Actor) (h HLC) {
 	for _, d := range p.vector {

@@ -22,8 +22,9 @@ const (
 	checksumSize = 4
 	terminator   = "."
 
-	// maxTextSize limits the input of Parse.
-	maxTextSize = 1 << 20
+	// maxTextSize limits the input of Parse. It allows one entry for each call that a Go client can
+	// have in flight.
+	maxTextSize = 256 << 10
 )
 
 var textEncoding = base64.RawURLEncoding.Strict()

@@ -120,7 +120,10 @@ func (t *Token) Accepts(c Copy) bool {
 		}
 		// A hot item may have evicted the request ID that proves the version's replacement.
 		// Intersecting majorities prove it too.
-		return !(e.onMajority && c.FromMajority && c.State.MaxHLC() > e.dot.HLC)
+		mayBeEvicted := slices.ContainsFunc(c.State.Versions, func(v causal.Version) bool {
+			return v.Dot.HLC > e.dot.HLC && v.Past.MayHaveEvictedIDs()
+		})
+		return !(mayBeEvicted && e.onMajority && c.FromMajority)
 	})
 }
 

@@ -87,6 +87,15 @@ func TestEvictedRequestID(t *testing.T) {
 			token := tokenWith(5, 5, onMajority)
 			later, earlier := copyOf(5, version(2, 9, 2)), copyOf(5, version(2, 4, 2))
 			later.FromMajority, earlier.FromMajority = fromMajority, fromMajority
+			if token.Accepts(later) {
+				t.Error("the token accepts a concurrent version that has evicted nothing")
+			}
+			ids := make([]causal.RequestID, 100)
+			for i := range ids {
+				ids[i] = causal.RequestID{15: 0xff}.WithMillis(int64(i))
+			}
+			later.State.Versions[0].Past = causal.NewPast(nil, ids)
+			earlier.State.Versions[0].Past = causal.NewPast(nil, ids)
 			if token.Accepts(later) != (onMajority && fromMajority) || token.Accepts(earlier) {
 				t.Errorf("wrong result for onMajority %t and FromMajority %t", onMajority, fromMajority)
 			}
