@@ -175,6 +175,12 @@ components:
       schema: {type: string, format: uuid}
       description: >-
         The request ID, a UUIDv7. The write is safe to repeat for 60 seconds from its timestamp.
+    session: &session
+      name: Starling-Session
+      in: header
+      schema: {type: string}
+      description: >-
+        A session token, or new. The response returns the session's next token in the same header.
     if_match: &if_match
       name: If-Match
       in: header
@@ -346,7 +352,7 @@ components:
 
 paths:
   /v1/buckets/{bucket}/items/{key}:
-    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain, *if_match, *if_none_match]
+    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain, *if_match, *if_none_match, *session]
     get:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
@@ -460,7 +466,7 @@ paths:
       responses: *batch
 
   /v1/buckets/{bucket}/counters/{key}:
-    parameters: [*bucket, *key, *sort, *encoding, *strict, *timeout, *explain]
+    parameters: [*bucket, *key, *sort, *encoding, *strict, *timeout, *explain, *session]
     get:
       operationId: getCounter
       summary: Read a counter in a counter bucket.
@@ -508,7 +514,7 @@ paths:
         default: *problem
 
   /v1/buckets/{bucket}/sets/{key}/{element}:
-    parameters: [*bucket, *key, *element, *encoding, *strict, *timeout, *explain]
+    parameters: [*bucket, *key, *element, *encoding, *strict, *timeout, *explain, *session]
     get:
       operationId: getElement
       summary: Test membership. The status is 404 if the set lacks the element.
@@ -549,7 +555,7 @@ paths:
         default: *problem
 
   /v1/buckets/{bucket}/maps/{key}/{field}:
-    parameters: [*bucket, *key, *field, *encoding, *strict, *timeout, *explain]
+    parameters: [*bucket, *key, *field, *encoding, *strict, *timeout, *explain, *session]
     get:
       operationId: getField
       summary: Read a field.

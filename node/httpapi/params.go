@@ -25,6 +25,8 @@ const (
 	// emptyContext is the text of the causal context that covers no versions. It differs from an absent
 	// context, so that a write after a 404 does not replace a value that was created in between.
 	emptyContext = "none"
+	// newSession is the text of a session that has observed nothing.
+	newSession = "new"
 	// noTTL is the parsed form of the TTL "none".
 	noTTL time.Duration = -1
 )
@@ -33,7 +35,7 @@ const (
 // route rejects those that it does not support.
 var optionHeaders = []string{
 	"Starling-Context", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-Id",
-	"If-Unmodified-Since", "Content-Encoding", "Content-Range",
+	"If-Unmodified-Since", "Content-Encoding", "Content-Range", "Starling-Session",
 }
 
 // params holds the parsed path, query parameters and option headers of a request.
@@ -48,6 +50,7 @@ type params struct {
 	ttl          time.Duration
 	context      *client.Context // nil if the request has none
 	requestID    client.RequestID
+	session      *client.Session // nil if the request has none
 	keepSiblings bool
 	page         client.Range
 	keysOnly     bool
@@ -101,6 +104,9 @@ func (r *request) parseOption(name string, values []string) error {
 	if len(values) > 1 {
 		return invalidf("%s must not be repeated", name)
 	}
+	if name == "Starling-Session" {
+		return r.resumeSession(values[0])
+	}
 	err := r.set(name, values[0])
 	if err == nil {
 		return nil
@@ -115,6 +121,15 @@ func (r *request) parseOption(name string, values []string) error {
 		p.Reason = "INVALID_PAGE_TOKEN"
 	}
 	return p
+}
+
+func (r *request) resumeSession(token string) (err error) {
+	if token == newSession {
+		token = ""
+	}
+	r.session, err = r.client.ResumeSession(token)
+	r.opts = append(r.opts, client.InSession(r.session))
+	return err
 }
 
 // set parses one path variable, query parameter or header.

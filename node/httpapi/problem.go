@@ -73,6 +73,7 @@ var defaultsByCode = map[codes.Code]struct {
 	codes.AlreadyExists:      {http.StatusConflict, "BUCKET_EXISTS"},
 	codes.FailedPrecondition: {http.StatusConflict, reasonPrecondition},
 	codes.ResourceExhausted:  {http.StatusTooManyRequests, "OVERLOADED"},
+	codes.Unimplemented:      {http.StatusNotImplemented, reasonInvalid},
 	codes.Unavailable:        {http.StatusServiceUnavailable, "NOT_READY"},
 	codes.DeadlineExceeded:   {http.StatusServiceUnavailable, reasonTimeout},
 	codes.Canceled:           {http.StatusServiceUnavailable, reasonTimeout},

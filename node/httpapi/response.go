@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -17,6 +18,9 @@ import (
 func (r *request) writeHeader(status int, contentType string) {
 	if contentType != "" {
 		r.w.Header().Set("Content-Type", contentType)
+	}
+	if r.session != nil {
+		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSession))
 	}
 	r.w.WriteHeader(status)
 }

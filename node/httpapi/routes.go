@@ -38,17 +38,18 @@ const (
 	pageParams   = " prefix limit page_token encoding "
 	rangeParams  = pageParams + " from to reverse "
 	etagHeaders  = " If-Match If-None-Match "
-	changeParams = keyParams + writeParams + etagHeaders + " r fence explain Starling-Context Idempotency-Key "
+	changeParams = keyParams + writeParams + etagHeaders +
+		" r fence explain Starling-Context Starling-Session Idempotency-Key "
 
-	entryReadParams  = readParams + " encoding explain "
-	entryWriteParams = writeParams + " encoding explain Idempotency-Key "
+	entryReadParams  = readParams + " encoding explain Starling-Session "
+	entryWriteParams = writeParams + " encoding explain Starling-Session Idempotency-Key "
 )
 
 const bucketPath = "/v1/buckets/{bucket}"
 
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
-		keyParams+readParams+etagHeaders+"explain"),
+		keyParams+readParams+etagHeaders+"explain Starling-Session"),
 	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, changeParams+"ttl siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, changeParams),
 	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, (*request).addToNumber,
