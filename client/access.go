@@ -87,7 +87,7 @@ type Grant struct {
 //
 // Supported options: [Timeout].
 func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOption) error {
-	return c.changePermissions(ctx, "grant rights", grants, false, opts)
+	return changePermissions(ctx, c, "grant rights", grants, false, opts)
 }
 
 // RevokeRights revokes permissions. A [Grant] with neither Right nor Role set revokes everything
@@ -97,11 +97,11 @@ func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOp
 //
 // Supported options: [Timeout].
 func (c *Client) RevokeRights(ctx context.Context, grants []Grant, opts ...CallOption) error {
-	return c.changePermissions(ctx, "revoke rights", grants, true, opts)
+	return changePermissions(ctx, c, "revoke rights", grants, true, opts)
 }
 
-func (c *Client) changePermissions(
-	ctx context.Context, op string, grants []Grant, revoke bool, opts []CallOption,
+func changePermissions(
+	ctx context.Context, c *Client, op string, grants []Grant, revoke bool, opts []CallOption,
 ) error {
 	_, err := invokeCluster(ctx, c, adminCall(op, kindWrite, opts), pb.ClusterClient.ChangeRights,
 		&pb.ChangeRightsRequest{

@@ -159,11 +159,11 @@ func (c *Client) SetArchiving(ctx context.Context, on bool, opts ...CallOption) 
 //
 // Supported options: [Timeout].
 func (c *Client) DescribeArchive(ctx context.Context, opts ...CallOption) (*Archive, error) {
-	return c.describeArchive(ctx, &pb.DescribeArchiveRequest{}, opts)
+	return describeArchive(ctx, c, &pb.DescribeArchiveRequest{}, opts)
 }
 
-func (c *Client) describeArchive(
-	ctx context.Context, request *pb.DescribeArchiveRequest, opts []CallOption,
+func describeArchive(
+	ctx context.Context, c *Client, request *pb.DescribeArchiveRequest, opts []CallOption,
 ) (*Archive, error) {
 	reply, err := invokeCluster(ctx, c, adminCall("describe archive", kindRead, opts),
 		pb.ClusterClient.DescribeArchive, request)

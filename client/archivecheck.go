@@ -57,7 +57,7 @@ type FullBackupProgress struct {
 //
 // Supported options: [Timeout].
 func (c *Client) CheckArchive(ctx context.Context, opts ...CallOption) (*Archive, error) {
-	return c.describeArchive(ctx, &pb.DescribeArchiveRequest{Check: true}, opts)
+	return describeArchive(ctx, c, &pb.DescribeArchiveRequest{Check: true}, opts)
 }
 
 // StartFullBackup asks all nodes to write a new full backup, and returns the time of the request.

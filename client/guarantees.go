@@ -46,16 +46,13 @@ type Session struct {
 	token sessiontoken.Token
 }
 
-// sessionFactory provides the methods of Client that create a Session.
-type sessionFactory struct{}
-
 // NewSession starts a [Session]. It contacts no node.
-func (sessionFactory) NewSession() *Session { return new(Session) }
+func (c *Client) NewSession() *Session { return new(Session) }
 
 // ResumeSession continues the session whose [Session.Token] is given. An empty token starts a new
 // session, and concatenated tokens join their sessions. If the token is corrupt, the error matches
 // [ErrInvalidSession]. A token from another cluster fails in the session's first call.
-func (sessionFactory) ResumeSession(token string) (*Session, error) {
+func (c *Client) ResumeSession(token string) (*Session, error) {
 	parsed, err := sessiontoken.Parse(token)
 	if err != nil {
 		return nil, invalidOptionError(reasonInvalidSession, "%v", err).withOp("resume session")

@@ -63,7 +63,7 @@ func (c *Client) Query(
 				Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Reverse: r.Reverse,
 				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readProto(c.opts.datacenter),
 			}
-			page, sent, err := c.queryPage(ctx, request, r.Prefix, &o)
+			page, sent, err := queryPage(ctx, c, request, r.Prefix, &o)
 			if err != nil {
 				yield(Page{}, err)
 				return
@@ -101,8 +101,8 @@ func (r *Range) narrowToPrefix() {
 
 // queryPage fetches one page and filters it by sort key prefix. It also returns the number of
 // matching items, including any that a Resolver dropped from the page.
-func (c *Client) queryPage(
-	ctx context.Context, request *pb.QueryRequest, prefix []byte, o *callOptions,
+func queryPage(
+	ctx context.Context, c *Client, request *pb.QueryRequest, prefix []byte, o *callOptions,
 ) (page Page, numMatched int, err error) {
 	to := routeTarget{bucket: request.GetBucket(), partitionKey: request.GetPartitionKey(), roundRobin: true}
 	reply, err := invoke(ctx, c, call{opName: "query", target: to, timeout: o.timeout, optionErr: o.validateRead()},

@@ -165,10 +165,10 @@ func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) 
 //
 // Supported options: [Timeout].
 func (c *Client) Task(ctx context.Context, id string, opts ...CallOption) (*Task, error) {
-	return c.getTask(ctx, &pb.GetTaskRequest{Id: id}, opts)
+	return getTask(ctx, c, &pb.GetTaskRequest{Id: id}, opts)
 }
 
-func (c *Client) getTask(ctx context.Context, req *pb.GetTaskRequest, opts []CallOption) (*Task, error) {
+func getTask(ctx context.Context, c *Client, req *pb.GetTaskRequest, opts []CallOption) (*Task, error) {
 	reply, err := invokeCluster(ctx, c, adminCall("task", kindRead, opts), pb.ClusterClient.GetTask, req)
 	if err != nil {
 		return nil, err
@@ -204,7 +204,7 @@ func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
-		t, err := c.getTask(ctx, req, opts)
+		t, err := getTask(ctx, c, req, opts)
 		if err != nil {
 			return nil, err
 		}

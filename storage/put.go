@@ -190,7 +190,9 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	if err != nil {
 		return PutResult{}, err
 	}
-	p.Write.TTL = s.ttlAt(h, it, p)
+	if p.TTLUpdate != nil {
+		p.Write.TTL = s.mergeReadState(it, p).RemainingTTL(h, p.Write.TTL)
+	}
 	next, v := causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
 	next = next.WithWatermarksFrom(state)
 	if err := s.CheckLimits(state, next); err != nil {

@@ -67,14 +67,6 @@ func isStaleTouch(state causal.State, id causal.RequestID, h causal.HLC) bool {
 	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTouchAge.Milliseconds()
 }
 
-// ttlAt returns the TTL for a version that p creates at h.
-func (s *Store) ttlAt(h causal.HLC, it *itemUpdate, p PutRequest) time.Duration {
-	if p.TTLUpdate == nil {
-		return p.Write.TTL
-	}
-	return s.mergeReadState(it, p).RemainingTTL(h, p.Write.TTL)
-}
-
 // mergeReadState returns the item merged with the state that the coordinator read from the
 // replicas.
 func (s *Store) mergeReadState(it *itemUpdate, p PutRequest) causal.State {

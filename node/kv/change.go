@@ -151,7 +151,7 @@ func (s *Service) finishChange(
 	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error,
 	done func(*pb.ChangeResponse, error),
 ) {
-	explain := s.recordTrace(ctx, res.Trace, ch.explain)
+	explain := s.explainer.recordTrace(ctx, res.Trace, ch.explain)
 	if err != nil {
 		done(nil, err)
 		return

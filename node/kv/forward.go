@@ -44,7 +44,7 @@ func (forwarder) Classify(err error) coordinator.FailureClass {
 }
 
 func (f forwarder) RecordTrace(ctx context.Context, t *coordinator.Trace) {
-	f.s.recordTrace(ctx, t, false)
+	f.s.explainer.recordTrace(ctx, t, false)
 }
 
 // putForwarder implements coordinator.Forwarder for a put, a delete, a touch or an increment.

@@ -116,7 +116,7 @@ func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *session
 	} else {
 		res, err = g.s.coordinator.GetWithToken(ctx, get, token)
 	}
-	explain := g.s.recordTrace(ctx, res.Trace, get.Explain)
+	explain := g.s.explainer.recordTrace(ctx, res.Trace, get.Explain)
 	if err != nil {
 		return nil, err
 	}

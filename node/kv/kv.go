@@ -2,17 +2,12 @@ package kv
 
 import (
 	"context"
-	"errors"
-	"slices"
-	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
-	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/internal/workers"
-	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -37,7 +32,7 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 		}
 	}
 	start(ctx, get, func(res coordinator.GetResult, err error) {
-		explain := s.recordTrace(ctx, res.Trace, get.Explain)
+		explain := s.explainer.recordTrace(ctx, res.Trace, get.Explain)
 		if err != nil {
 			done(nil, err)
 			return
@@ -132,104 +127,6 @@ func (s *Service) encodeContextToken(policy causal.Policy, item causal.ItemKey, 
 func dotProto(d causal.Dot) *pb.Dot { return &pb.Dot{Actor: uint64(d.Actor), Hlc: uint64(d.HLC)} }
 
 func isStrict(m pb.QuorumMode) bool { return m == pb.QuorumMode_QUORUM_MODE_STRICT }
-
-// recordTrace attaches a redacted copy of the coordinator's trace to the call if slow-request
-// reporting or tracing needs it. It returns the full trace if the client requested it, and nil
-// otherwise. t may be nil.
-func (s *Service) recordTrace(ctx context.Context, t *coordinator.Trace, requested bool) *pb.Explain {
-	if t == nil {
-		return nil
-	}
-	if s.gate.WantsExplain(ctx, t.Duration) {
-		admission.RecordExplain(ctx, redactExplain(s.traceToProto(t)))
-	}
-	if !requested {
-		return nil
-	}
-	return s.traceToProto(t)
-}
-
-// unredactedOutcomes lists the values of ReplicaTrace.Outcome that cannot contain a key, so
-// redactExplain keeps them. It also keeps the names of pb.Reason values.
-var unredactedOutcomes = []string{"ok", "pending", outcomeConnectionLost, outcomeUnreachable, outcomeTimeout}
-
-// redactExplain removes the details that only the requesting client may see: versions, and error
-// text, which may contain a key. It modifies x in place and returns it.
-func redactExplain(x *pb.Explain) *pb.Explain {
-	for _, m := range x.GetReplicas() {
-		m.Versions = nil
-		if _, reason := pb.Reason_value["REASON_"+m.GetOutcome()]; !reason &&
-			!slices.Contains(unredactedOutcomes, m.GetOutcome()) {
-			m.Outcome = rpcerr.ReasonName(pb.Reason_REASON_INTERNAL)
-		}
-	}
-	return x
-}
-
-// traceToProto converts a coordinator trace to its protobuf form, resolving node ids to names.
-func (s *Service) traceToProto(t *coordinator.Trace) *pb.Explain {
-	self := s.self
-	out := &pb.Explain{
-		CoordinatorId: self[:], Coordinator: s.cluster.Name(self), Token: uint64(t.Token),
-		Partition: uint32(t.Partition), Epoch: t.Epoch,
-		N: uint32(t.N), Required: uint32(t.Required), Received: uint32(t.Received),
-		Mode:       pb.QuorumMode_QUORUM_MODE_SLOPPY,
-		DurationUs: uint64(t.Duration.Microseconds()),
-	}
-	if t.Strict {
-		out.Mode = pb.QuorumMode_QUORUM_MODE_STRICT
-	}
-	for _, m := range t.Messages {
-		out.Replicas = append(out.Replicas, s.replicaTrace(m))
-	}
-	return out
-}
-
-func (s *Service) replicaTrace(m coordinator.TraceMessage) *pb.ReplicaTrace {
-	out := &pb.ReplicaTrace{
-		NodeId: m.Node[:], Node: s.cluster.Name(m.Node), Zone: s.cluster.Zone(m.Node), Fallback: m.Fallback,
-		Hedged: m.Hedged, Action: m.Action,
-		AskedUs: uint64(m.SentAfter.Microseconds()), Repaired: m.Repaired, Outcome: "pending",
-	}
-	if !m.HintFor.IsZero() {
-		out.HintFor = s.cluster.Name(m.HintFor)
-	}
-	if m.AnsweredAfter > 0 {
-		out.AnsweredUs = uint64(max(m.AnsweredAfter, time.Microsecond).Microseconds())
-		out.Outcome = "ok"
-	}
-	if m.Err != nil {
-		out.Outcome = outcomeText(m.Err)
-	}
-	for _, d := range m.Versions {
-		out.Versions = append(out.Versions, dotProto(d))
-	}
-	return out
-}
-
-// Outcomes that outcomeText returns for a replica that did not reply.
-const (
-	outcomeConnectionLost = "connection lost"
-	outcomeUnreachable    = "unreachable"
-	outcomeTimeout        = "no answer in time"
-)
-
-// outcomeText returns a short description of why a request to a replica failed.
-func outcomeText(err error) string {
-	if connErr, ok := errors.AsType[*transport.UnreachableError](err); ok {
-		if connErr.Sent {
-			return outcomeConnectionLost
-		}
-		return outcomeUnreachable
-	}
-	if _, ok := errors.AsType[*transport.ExpiredError](err); ok {
-		return outcomeTimeout
-	}
-	if f := rpcerr.From(err); f.Reason != pb.Reason_REASON_INTERNAL {
-		return rpcerr.ReasonName(f.Reason)
-	}
-	return err.Error()
-}
 
 // ParseItemKey validates a client-supplied key and converts it to an item key in bucket b. The
 // coordinator relies on this validation and does not repeat it.

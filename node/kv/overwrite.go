@@ -20,7 +20,7 @@ func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOpti
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
 			Item: w.key, Group: w.bucket.Group, R: r, Policy: w.bucket.Policy, Strict: w.strictQuorum, Sync: w.sync,
 		}, w.sessionToken)
-		s.recordTrace(ctx, got.Trace, false)
+		s.explainer.recordTrace(ctx, got.Trace, false)
 		return got, err
 	}
 	levels, err := s.preReadLevels(w, o)

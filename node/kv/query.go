@@ -80,7 +80,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 		start := time.Now()
 		read.LimitItems = limit - len(resp.Items)
 		page, err := s.coordinator.Range(ctx, read)
-		explain := s.recordTrace(ctx, page.Trace, read.Explain)
+		explain := s.explainer.recordTrace(ctx, page.Trace, read.Explain)
 		// Return the partial result. If the error persists, the request for the next page reports
 		// it.
 		if err != nil && len(resp.Items) > 0 {
@@ -365,7 +365,7 @@ func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coo
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "bucket " + rpcerr.QuoteTruncated(s.bucket.Name) + " was dropped during the scan"}
 	}
-	s.kv.recordTrace(ctx, page.Trace, false)
+	s.kv.explainer.recordTrace(ctx, page.Trace, false)
 	s.kv.gate.ReportIfSlowOrTraced(call, "scan", &pb.ScanRequest{Bucket: s.bucket.Name}, start, err)
 	return page, err
 }

@@ -44,6 +44,7 @@ type Service struct {
 	coordinator   *coordinator.Coordinator
 	replicas      *replica.Replicas
 	peers         Peers
+	explainer     explainer
 	changeFeed    *backup.Feed
 	workers       *workers.Pool
 	changeWaiters *WaitRegistry
@@ -111,7 +112,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, state: o.Metadata, cluster: o.Cluster,
 		buckets: o.Buckets, keys: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
-		stopping: o.Stopping, memory: o.Memory,
+		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
 	}
 }
 

@@ -44,15 +44,15 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	since, err := s.watchStartTimestamp(ctx, b, req)
-	if err != nil {
-		return err
-	}
-	since, first, err := s.adjustStartForRecreatedBucket(ctx, b, req, since)
-	if err != nil {
-		return err
-	}
 	w := &watcher{s, ctx, b, stream}
+	since, err := w.startTimestamp(req)
+	if err != nil {
+		return err
+	}
+	since, first, err := w.adjustStartForRecreatedBucket(req, since)
+	if err != nil {
+		return err
+	}
 	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w.sendEntries)
 	for lastSent := causal.HLC(0); ; {
 		if now := max(watch.Checkpoint(), first); now != lastSent {
@@ -64,7 +64,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 		if err := watch.Poll(ctx); err != nil {
 			return err
 		}
-		if _, err := s.refreshBucket(ctx, b); err != nil {
+		if _, err := w.refreshBucket(ctx); err != nil {
 			return err
 		}
 		now := s.clock.WallTime()
@@ -74,9 +74,10 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	}
 }
 
-// refreshBucket returns the current settings of b, or an error if b has since been dropped or
+// refreshBucket returns the bucket's current settings, or an error if it has since been dropped or
 // filled from a backup.
-func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metadata.Bucket, error) {
+func (w *watcher) refreshBucket(ctx context.Context) (*metadata.Bucket, error) {
+	s, b := w.s, w.bucket
 	current, err := s.buckets.Bucket(ctx, b.Name)
 	switch {
 	case err != nil:
@@ -91,13 +92,12 @@ func (s *Service) refreshBucket(ctx context.Context, b *metadata.Bucket) (*metad
 	return current, err
 }
 
-// watchStartTimestamp returns the timestamp after which the change feed starts. It falls on a whole
+// startTimestamp returns the timestamp after which the change feed starts. It falls on a whole
 // second, because the archived change log is split into segments at whole seconds. A change feed
 // does not include restored items, so a start time before the bucket's last restore is rejected and
 // the client must read the bucket again.
-func (s *Service) watchStartTimestamp(
-	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest,
-) (causal.HLC, error) {
+func (w *watcher) startTimestamp(req *pb.WatchRequest) (causal.HLC, error) {
+	s, ctx, b := w.s, w.ctx, w.bucket
 	if err := validateKeyPrefix(req.GetPrefix()); err != nil {
 		return 0, err
 	}
@@ -136,9 +136,10 @@ func (s *Service) watchStartTimestamp(
 // bucket must be the first whole second after its creation. The method waits until then and returns
 // that checkpoint as first. start is the timestamp after which the feed reads changes; it may
 // precede first, so that the feed includes writes made in the second of the creation.
-func (s *Service) adjustStartForRecreatedBucket(
-	ctx context.Context, b *metadata.Bucket, req *pb.WatchRequest, since causal.HLC,
+func (w *watcher) adjustStartForRecreatedBucket(
+	req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {
+	s, ctx, b := w.s, w.ctx, w.bucket
 	first = causal.NewHLC(b.Created.Millis()+1000, 0).Boundary()
 	if b.Generation == 1 || b.RestoreStartedAt() != 0 || since > first {
 		return since, since, nil

@@ -76,7 +76,7 @@ func isCommitRecordFor(record, proposal archivedItem) bool {
 // readChosenState returns the current state of the item that a proposal was made for.
 func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (causal.State, error) {
 	for deadline := time.Now().Add(quorumReadRetryTimeout); ; {
-		b, err := w.s.refreshBucket(ctx, w.bucket) // the replication group can change during a watch
+		b, err := w.refreshBucket(ctx) // the replication group can change during a watch
 		if err != nil {
 			return causal.State{}, err
 		}

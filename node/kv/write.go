@@ -361,7 +361,7 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 func (s *Service) finishPut(
 	ctx context.Context, w *write, res coordinator.PutResult, err error, done func(*pb.PutResponse, error),
 ) {
-	explain := s.recordTrace(ctx, res.Trace, w.explain)
+	explain := s.explainer.recordTrace(ctx, res.Trace, w.explain)
 	if err != nil {
 		done(nil, err)
 		return
