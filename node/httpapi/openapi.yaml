@@ -290,6 +290,7 @@ components:
     Starling-Context: {schema: *string, description: The causal context to send with the next write.}
     Starling-Expires: {schema: *time, description: When the value expires.}
     Starling-Explain: {schema: *string, description: A JSON trace of the requests to the replicas.}
+    Starling-Session: {schema: *string, description: The token to send with the session's next request.}
     ETag: {schema: *string, description: The version of an item in a linearizable bucket.}
 
   requestBodies:
