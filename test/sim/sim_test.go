@@ -37,7 +37,10 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		n = min(n, 2)
 	}
-	all := runSeeds(t, n, func(*Plan) bool { return true }, (*Plan).AddTokenSessions)
+	all := runSeeds(t, n, func(*Plan) bool { return true }, func(p *Plan) {
+		p.AddTokenSessions()
+		p.DataTypes = len(p.Buckets) > 1 // a lone memory bucket must not be persisted by other writes
+	})
 	if all.BatchRuns > 0 {
 		checkBatchesSent(t, all)
 	}
