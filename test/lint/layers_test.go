@@ -137,7 +137,7 @@ var layers = []layer{
 	}},
 	{"node/httpapi", 11, []string{
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
-		"internal/timespan", "internal/transport/inprocess", "internal/workers",
+		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto",
 	}},
 	{"examples", 10, []string{"client", "lease"}},
 

@@ -25,6 +25,8 @@ type Requirement struct {
 	WholeBucket bool
 	// IsPrefix is true if the call accesses every partition key that starts with Partition.
 	IsPrefix bool
+	// AnyPartition is true if a grant on any part of the bucket suffices.
+	AnyPartition bool
 }
 
 // Permissions holds each user's effective grants, with roles expanded. It is immutable.
@@ -96,5 +98,5 @@ func (g *grant) covers(n *Requirement) bool {
 	} else if g.bucket != n.Bucket || g.bucketID != n.BucketID {
 		return false
 	}
-	return g.prefix == "" || !n.WholeBucket && strings.HasPrefix(string(n.Partition), g.prefix)
+	return g.prefix == "" || n.AnyPartition || !n.WholeBucket && strings.HasPrefix(string(n.Partition), g.prefix)
 }

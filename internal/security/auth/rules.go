@@ -155,6 +155,20 @@ func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
 // read. Such requests occur only within sessions.
 const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
 
+// UploadMethod is the pseudo-method for sending a large body to the HTTP API. Its request is an Upload.
+const UploadMethod = "Upload"
+
+// Upload describes a request whose keys are not yet known. It requires Right on any part of Bucket.
+type Upload struct {
+	Right  pb.Right
+	Bucket string
+}
+
+func uploadRule(u Upload, check *permissionCheck) {
+	bucket := normalizeBucket(u.Bucket)
+	check.require(Requirement{Right: u.Right, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
+}
+
 // rules has an entry for each method of the client port, including session-only calls, and for each
 // protected HTTP path. Calls without an entry are denied.
 var rules = map[string]rule{
@@ -285,6 +299,8 @@ var rules = map[string]rule{
 	"GET /debug/log":    clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/node":   clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose keys in memory
+
+	UploadMethod: requestRule(uploadRule),
 
 	// The routes of the HTTP API. As in a session, each call that a route makes is checked separately.
 	"GET /v1/buckets/{bucket}/items/{key}":             anyUser,
