@@ -66,7 +66,7 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]}
 			request.Items = append(request.Items, item)
 		}
-		return e.sendBatchDelete(ctx, request, opts...)
+		return e.sendBatchDelete(ctx, request, !c.isGateway, opts...)
 	}
 	runWriteBatch(ctx, c, op, work, ids, outcomes, send, func(id RequestID, r *pb.DeleteResponse) *Written {
 		return writtenFromProto(id, r)
@@ -74,13 +74,13 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 }
 
 // sendBatchDelete sends one attempt of a batch of deletes. It sends the deletes individually if the
-// node's release lacks KV.BatchDelete, or if the node denies the batch, which it does if the user may
-// not delete any one of the keys.
+// node's release lacks KV.BatchDelete, or if splitDenied is set and the node denies the batch, which it
+// does if the user may not delete any one of the keys.
 func (e *endpoint) sendBatchDelete(
-	ctx context.Context, r *pb.BatchDeleteRequest, opts ...grpc.CallOption,
+	ctx context.Context, r *pb.BatchDeleteRequest, splitDenied bool, opts ...grpc.CallOption,
 ) ([]batchReply[*pb.DeleteResponse], error) {
 	reply, err := e.kv.BatchDelete(ctx, r, opts...)
-	if code := status.Code(err); code != codes.Unimplemented && code != codes.PermissionDenied {
+	if code := status.Code(err); code != codes.Unimplemented && (code != codes.PermissionDenied || !splitDenied) {
 		return toBatchReplies(reply.GetResults(), (*pb.BatchDeleteResult).GetOk, (*pb.BatchDeleteResult).GetError), err
 	}
 	replies := make([]batchReply[*pb.DeleteResponse], len(r.GetItems()))

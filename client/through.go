@@ -38,9 +38,12 @@ const gatewayTries = 3
 // as the HTTP API. The Client retries transient failures. Its concurrency limit is fixed at the
 // maximum, because an adaptive limit would queue all callers behind the busiest one, ahead of the
 // node's per-user limits.
+//
+// The Client does not retry a call that the node sheds, because one throttled caller would drain the
+// shared retry budget. It also does not split a denied [Client.BatchDelete] into single deletes.
 func Gateway(conn grpc.ClientConnInterface) *Client {
 	c := Through(conn)
-	c.opts.maxTries = gatewayTries
+	c.isGateway, c.opts.maxTries = true, gatewayTries
 	c.hedges.maxHedgeFraction = 0
 	c.limiter = adaptive.NewLimiter(adaptive.Options{
 		Min: maxConcurrency, Initial: maxConcurrency, Max: maxConcurrency,
