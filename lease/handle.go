@@ -3,6 +3,7 @@ package lease
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -44,6 +45,10 @@ func writeUntilOutcomeKnown(
 	for e != nil && errors.Is(err, client.ErrOutcomeUnknown) && !errors.Is(err, client.ErrTooOld) &&
 		workers.Sleep(ctx, retryDelay/5) {
 		w, err = write(append(opts[:len(opts):len(opts)], client.WithRequestID(e.RequestID))...)
+		if err != nil && !errors.Is(err, client.ErrOutcomeUnknown) && !errors.Is(err, client.ErrPrecondition) {
+			// A rejected retry does not reveal the outcome of the earlier attempts.
+			return nil, sent, fmt.Errorf("%w; the retry failed: %w", e, err)
+		}
 	}
 	return w, sent, err
 }

@@ -84,8 +84,8 @@ func leaseWriteProblem(err error) *problem {
 	case errors.Is(err, lease.ErrLost):
 		return newProblem(http.StatusConflict, reasonLeaseLost, "%v", err)
 	}
-	// Package lease repeats a write whose outcome is unknown and returns only the last error, so a
-	// transient error does not prove that the write was rejected.
+	// Package lease can make several writes in one call and returns only the error of the last, so a
+	// transient error does not prove that nothing was written.
 	p := toProblem(err)
 	if p.Status >= http.StatusInternalServerError || p.Status == http.StatusTooManyRequests {
 		return newProblem(http.StatusGatewayTimeout, reasonOutcomeUnknown, "%s", p.Detail)
