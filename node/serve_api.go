@@ -14,6 +14,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
@@ -64,6 +65,11 @@ type APIBackend struct {
 // CheckAccess authenticates the caller and applies the permission rule of an HTTP route.
 func (b *APIBackend) CheckAccess(ctx context.Context, route string) error {
 	return b.node.admission.CheckAccess(ctx, route, nil)
+}
+
+// CheckUpload returns an error unless the caller has a permission on at least part of a bucket.
+func (b *APIBackend) CheckUpload(ctx context.Context, right pb.Right, bucket string) error {
+	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.Upload{Right: right, Bucket: bucket})
 }
 
 // RejectOverloaded counts a shed request and converts cause to an OVERLOADED error.

@@ -27,16 +27,18 @@ const responseGrace = 5 * time.Second
 type api struct {
 	node   *node.APIBackend
 	client *client.Client
-	// bodies bounds the memory of large request bodies and pages. It is separate from the node's pools,
-	// because a request holds its body while it waits for them.
-	bodies *inflight.MemoryPool
+	// bodies and pages bound the memory of large request bodies and large pages. They are separate from
+	// the node's pools, because a request holds its body while it waits for those, and from each other, so
+	// that stalled uploads cannot fail a scan or watch.
+	bodies, pages *inflight.MemoryPool
 }
 
 // New returns the HTTP API of a node. It is the value of node.Options.API.
 func New(backend *node.APIBackend) http.Handler {
 	return &api{
 		node: backend, client: client.Gateway(backend.Conn),
-		bodies: inflight.NewMemoryPool(int64(backend.Memory.Receiving)),
+		bodies: inflight.NewMemoryPool(int64(backend.Memory.Receiving / 2)),
+		pages:  inflight.NewMemoryPool(int64(backend.Memory.Receiving / 2)),
 	}
 }
 

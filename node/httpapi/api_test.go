@@ -326,7 +326,9 @@ func TestWatch(t *testing.T) {
 	event, _ := live.nextEvent("change")
 	event.want(200, "partition_key=a1", "versions.0.value=two\n\nlines")
 
-	event, _ = c.do("GET default/watch?prefix=a0&since=beginning", "").want(200).nextEvent("change")
+	scan := c.do("GET default/watch?prefix=a0&since=beginning", "").want(200)
+	scan.nextEvent("reset")
+	event, _ = scan.nextEvent("change")
 	event.want(200, "versions.0.value=old")
 	const tooOld = "GET default/watch?prefix=a1&since=2001-01-01T00:00:00Z"
 	c.do(tooOld, "").want(410, "reason=WATCH_TOO_OLD")
@@ -376,6 +378,7 @@ func TestMemoryBounds(t *testing.T) {
 		t.Error("the second upload was not shed")
 	}
 	c.do("PUT default/items/small", "x").want(200)
+	c.do("GET default/items?timeout=1m", "").want(200) // pages do not wait for uploads
 	_ = stalled.Close()
 	c.do("PUT default/items/a?timeout=1m", large).want(200)
 

@@ -12,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/internal/limit/inflight"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 const (
@@ -67,7 +68,7 @@ func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, er
 		return r.readChunkedBody(ctx, limit, copies)
 	}
 	if size > smallBodyBytes {
-		if err := r.reserveMemory(ctx, &r.bodyQuota, copies*size, r.timeout/2); err != nil {
+		if err := r.reserveBodyMemory(ctx, copies*size); err != nil {
 			return nil, err
 		}
 	}
@@ -85,7 +86,7 @@ func (r *request) readChunkedBody(ctx context.Context, limit, copies int64) ([]b
 		return body, r.bodyError(err)
 	}
 	copies++ // io.ReadAll makes another copy
-	if err := r.reserveMemory(ctx, &r.bodyQuota, copies*limit, r.timeout/2); err != nil {
+	if err := r.reserveBodyMemory(ctx, copies*limit); err != nil {
 		return nil, err
 	}
 	body, err = io.ReadAll(io.MultiReader(bytes.NewReader(body), in))
@@ -101,11 +102,29 @@ func (r *request) hasEmptyChunkedBody() bool {
 	return errors.Is(err, io.EOF)
 }
 
+// reserveBodyMemory reserves memory for a large body. It first checks the caller's permission on the
+// bucket, so that a user without one cannot hold the pool by stalling an upload.
+func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
+	right := pb.Right_RIGHT_WRITE
+	switch r.route.pattern {
+	case "POST " + bucketPath + "/batch/get":
+		right = pb.Right_RIGHT_READ
+	case "POST " + bucketPath + "/batch/delete":
+		right = pb.Right_RIGHT_DELETE
+	}
+	if err := r.node.CheckUpload(ctx, right, r.bucket); err != nil {
+		return err
+	}
+	return r.reserveMemory(ctx, r.bodies, &r.bodyQuota, size, r.timeout/2)
+}
+
 // reserveMemory grows quota to size bytes, or fails with OVERLOADED after maxWait.
-func (a *api) reserveMemory(ctx context.Context, quota *inflight.Reservation, size int64, maxWait time.Duration) error {
+func (a *api) reserveMemory(
+	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64, maxWait time.Duration,
+) error {
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()
-	if err := quota.Grow(ctx, a.bodies, size); err != nil {
+	if err := quota.Grow(ctx, pool, size); err != nil {
 		return a.node.RejectOverloaded(err)
 	}
 	return nil

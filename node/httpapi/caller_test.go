@@ -101,6 +101,9 @@ func (c *caller) do(line, body string, headers ...string) response {
 // raw sends the start of a request on a new connection. The caller may write the rest.
 func (c *caller) raw(line, rest string) (conn net.Conn, readResponse func() *http.Response) {
 	conn = must(net.Dial("tcp", c.addr))
+	if strings.HasPrefix(c.base, "https:") {
+		conn = tls.Client(conn, c.http.TLSClientConfig)
+	}
 	c.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
 	must(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s", strings.Replace(line, " ", " /v1/buckets/", 1), rest))

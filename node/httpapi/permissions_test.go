@@ -130,6 +130,25 @@ func TestPermissions(t *testing.T) {
 			event.want(200, "reason=UNAUTHENTICATED")
 		}
 	}
+	for line, right := range map[string]string{
+		"PUT default/items/k": "write", "POST default/batch/put": "write", "POST default/batch/get": "read",
+		"POST default/batch/delete": "delete",
+	} {
+		user := "prefix-" + right
+		grant := client.Grant{To: user, Right: rights[right], Bucket: "default", Prefix: []byte("k")}
+		if err := direct.GrantRights(t.Context(), []client.Grant{grant}); err != nil {
+			t.Fatal(err)
+		}
+		for user, want := range map[string]int{user: 100, "no-" + right: 403} {
+			// The node sends 100 Continue once it has reserved memory for the body.
+			conn, read := newCaller(t, cluster, as(user)).raw(line,
+				fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", smallBodyBytes+1))
+			if got := read().StatusCode; got != want {
+				t.Errorf("large %s as %s: status %d, want %d", line, user, got, want)
+			}
+			_ = conn.Close()
+		}
+	}
 	admin.do("GET default", "", "Host", "any.example").want(200)
 	admin.do("GET default", "", "Origin", "https://app.example").want(403)
 	for _, entry := range []string{

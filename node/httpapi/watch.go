@@ -38,6 +38,10 @@ func (r *request) watch(ctx context.Context) error {
 			}
 			r.writeHeader(http.StatusOK, "text/event-stream")
 			stream = &eventStream{request: r, lock: make(chan struct{}, 1)}
+			if options.Beginning {
+				// The scan omits deleted items, so the consumer must discard the items of an interrupted scan.
+				writeEvent(r.w, "reset", object{})
+			}
 			keepalive.Go(func() {
 				defer cancel()
 				stream.keepAlive(ctx)
