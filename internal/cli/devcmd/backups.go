@@ -21,6 +21,16 @@ const (
 	lastArchiveFile = "last-archive"
 )
 
+// openDevArchive is like initDevArchive, but only warns if the default archive is unusable.
+func openDevArchive(ctx context.Context, env *cmdenv.Env, f devFlags) (backupcmd.ArchiveSetup, error) {
+	archive, err := initDevArchive(ctx, f)
+	if err != nil && f.archive == "" && ctx.Err() == nil {
+		env.Notef("Failed to open the backup archive, so backups and starling watch are unavailable: %v", err)
+		return backupcmd.ArchiveSetup{}, nil
+	}
+	return archive, err
+}
+
 // initDevArchive creates the cluster's backup archive, or opens the archive of an earlier run.
 func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, error) {
 	if f.archive == archiveOff {
@@ -34,14 +44,22 @@ func initDevArchive(ctx context.Context, f devFlags) (backupcmd.ArchiveSetup, er
 }
 
 // configureBackups enables backups to archive, or disables them if it has no location. If the archive
-// is not the previous run's, it lacks earlier changes, so backups restart with a full backup.
-func (d *devCluster) configureBackups(ctx context.Context, dataDir string, archive backupcmd.ArchiveSetup) error {
-	file := filepath.Join(dataDir, lastArchiveFile)
+// is not the previous run's, it lacks earlier changes, so backups restart with a full backup. A restart
+// with the same default archive changes nothing, so that "starling backup disable" stays in effect.
+func (d *devCluster) configureBackups(ctx context.Context, f devFlags, archive backupcmd.ArchiveSetup) error {
+	file := filepath.Join(f.dir, lastArchiveFile)
 	previous, err := os.ReadFile(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	moved := err == nil && string(previous) != archive.Archive
+	if f.archive == "" && err == nil && !moved && !archive.NewArchive {
+		return nil
+	}
+	if f.archive == "" && moved && len(previous) > 0 && archive.Archive != "" {
+		d.env.Notef("Backups start over in %s. The previous run used %s; to use that again, pass it as --archive.",
+			filepath.Dir(archive.Archive), filepath.Dir(string(previous)))
+	}
 	c, err := client.Open(ctx, []string{d.nodes[0].Addrs().Client})
 	if err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/cli/backupcmd"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/cli/servercmd"
@@ -58,7 +59,8 @@ Ctrl-C. The data is stored on disk and is reused by the next run with the same -
 
 The cluster serves the HTTP API. It also runs continuous backup, which starling watch and starling
 restore require. The backups and their encryption key are stored under --dir, unless you name another
-directory with --archive. If that directory differs from the previous run's, backups start over.`,
+directory with --archive. If that directory differs from the previous run's, backups start over.
+The default archive retains two days of backups. A directory that you name is never pruned.`,
 		Example: `  starling dev
   starling dev --ephemeral --nodes 3
   starling dev --archive backups
@@ -113,7 +115,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	signal.Ignore(syscall.SIGPIPE) // the process that reads the log may exit first
 	ctx, stop := signal.NotifyContext(ctx, syscall.SIGHUP)
 	defer stop()
-	archive, err := initDevArchive(ctx, f)
+	archive, err := openDevArchive(ctx, env, f)
 	if err != nil {
 		return err
 	}
@@ -148,13 +150,16 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err := d.awaitDiscovery(ctx); err != nil {
 		env.Notef("Not all nodes have discovered each other yet: %v", err)
 	}
-	if err := d.configureBackups(ctx, f.dir, archive); err != nil && ctx.Err() == nil {
+	if err := d.configureBackups(ctx, f, archive); err != nil && ctx.Err() == nil {
 		if f.archive != "" {
 			return err
 		}
 		env.Notef("Failed to enable backups, which starling watch requires: %v", err)
 	}
-	d.printWelcome(f, time.Since(began))
+	if f.archive == "" && archive.Archive != "" {
+		defer startPruning(ctx, archive, telemetry.NewLogger(d.log, config.Default()))()
+	}
+	d.printWelcome(f, archive, time.Since(began))
 	err = d.wait(ctx)
 	if err == nil && !f.verbose {
 		d.log.Close() // suppress warnings about peers that have already shut down
@@ -315,7 +320,7 @@ func awaitPeersReady(ctx context.Context, addr string, nodes int) error {
 }
 
 // printWelcome prints the addresses of the nodes and some commands to try.
-func (d *devCluster) printWelcome(f devFlags, took time.Duration) {
+func (d *devCluster) printWelcome(f devFlags, archive backupcmd.ArchiveSetup, took time.Duration) {
 	env := d.env
 	t := render.NewTable("NODE", "CLIENT ADDRESS", "METRICS")
 	for _, n := range d.nodes {
@@ -331,6 +336,10 @@ func (d *devCluster) printWelcome(f devFlags, took time.Duration) {
 	}
 	fmt.Fprintf(env.Stdout, "\nConsole: http://%s/\n", d.nodes[0].Addrs().HTTP)
 	fmt.Fprintf(env.Stdout, "HTTP API: http://%s/v1/buckets\n", d.nodes[0].Addrs().API)
+	if f.archive == "" && archive.Archive != "" {
+		fmt.Fprintf(env.Stdout, "Backup archive: %s (retains %d days; --archive off disables it)\n",
+			filepath.Dir(archive.Archive), retentionDays)
+	}
 	fmt.Fprintf(env.Stdout, "\nReady after %.1f s, with data %s.", took.Seconds(), where)
 	fmt.Fprint(env.Stdout, gettingStartedText(d.nodes[0].Addrs().Client)+"Ctrl-C stops the cluster.\n")
 	_ = env.Stdout.Flush() // Stdout keeps the error, and the flush at exit reports it
