@@ -3,7 +3,8 @@
 #   docker compose -f deploy/docker-compose.yml up --build
 #
 # The nodes serve clients on loopback ports 7400, 7410, ..., the console on 7403, 7413, ... and the
-# HTTP API on 7404, 7414, ...
+# HTTP API on 7404, 7414, ... A second cluster must override all three ports of each node N, with
+# STARLING_PORT_N, STARLING_HTTP_N and STARLING_API_N.
 #
 # `starling put greeting hello` connects to n1 and discovers the other nodes. `down` stops the
 # cluster and keeps its data; `down -v` also deletes the data. See docs/operate/install.md.
