@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,9 +28,40 @@ func TestDevWatch(t *testing.T) {
 		if err := watchOwnWrite(t.Context(), d.addr, fmt.Sprint("key", i)); !errors.Is(err, want) {
 			t.Errorf("run %d: got %v, want %v", i, err, want)
 		}
-		if stderr := d.stop(); stderr != "" {
+		if stderr := d.stop(); i == 3 { // the run that omits the other archive
+			if !strings.Contains(stderr, "The previous run used "+other) {
+				t.Errorf("run %d: the change of archive was not reported: %s", i, stderr)
+			}
+		} else if stderr != "" {
 			t.Errorf("run %d: unexpected output: %s", i, stderr)
 		}
+	}
+}
+
+// TestDevWithoutBackups checks that disabled backups stay disabled, and that the cluster starts even if
+// its default archive is unusable.
+func TestDevWithoutBackups(t *testing.T) {
+	long.Test(t)
+	dir := t.TempDir()
+	d := startDev(t, "--dir", dir, "--nodes", "1")
+	c, err := client.Open(t.Context(), []string{d.addr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(c.SetArchiving(t.Context(), false), c.Close()); err != nil {
+		t.Fatal(err)
+	}
+	d.stop()
+	d = startDev(t, "--dir", dir)
+	if err := watchOwnWrite(t.Context(), d.addr, "key"); !errors.Is(err, client.ErrArchive) {
+		t.Errorf("after a restart: got %v, want %v", err, client.ErrArchive)
+	}
+	d.stop()
+	if err := os.Remove(filepath.Join(dir, "backups", "key")); err != nil {
+		t.Fatal(err)
+	}
+	if stderr := startDev(t, "--dir", dir).stop(); !strings.Contains(stderr, "Failed to open the backup archive") {
+		t.Errorf("no warning about the missing key: %s", stderr)
 	}
 }
 

@@ -74,7 +74,7 @@ const (
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
 // PeerQueue and PeerReplies for only one connection, and omits the pool for peer reads, the
-// relay buffer and the HTTP API's pool, which has the size of Receiving.
+// relay buffer and the HTTP API's pools, which together have the size of Receiving.
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{

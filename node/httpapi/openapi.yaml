@@ -427,7 +427,8 @@ paths:
         "200":
           description: >-
             Server-sent events. A change event holds an Item. The ID of a checkpoint event is a time from
-            which the feed can resume. A problem event holds a Problem and ends the stream.
+            which the feed can resume. A problem event holds a Problem and ends the stream. A reset event
+            precedes each scan for since=beginning; discard all items received before it.
           content: {text/event-stream: {schema: *string}}
         default: *problem
 
