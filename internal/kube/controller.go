@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"net/http"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -50,8 +51,8 @@ func NewController(api *Client, o ControllerOptions) *Controller {
 }
 
 // ServeHTTP is the Controller's readiness probe. It succeeds while all pods of the release are up
-// to date and ready. Helm does not wait for a StatefulSet with the OnDelete strategy, so helm --wait
-// depends on this probe.
+// to date and ready, unless the Controller fails to maintain the certificates. Helm does not wait
+// for a StatefulSet with the OnDelete strategy, so helm --wait depends on this probe.
 func (c *Controller) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	if pending := *c.pending.Load(); pending != "" {
 		http.Error(w, pending, http.StatusServiceUnavailable)
@@ -74,6 +75,8 @@ func (c *Controller) Run(ctx context.Context) {
 		pending, err := c.reconcilePods(ctx)
 		if err != nil {
 			pending = err.Error()
+		} else if pending == "" && lastCertErr != "" {
+			pending = "waiting for certificates: " + lastCertErr
 		}
 		switch {
 		case *c.pending.Swap(&pending) == pending || ctx.Err() != nil:
@@ -109,14 +112,30 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 		return "", err
 	}
 	step := nextRolloutStep(c.inspect(ctx, sets, pods))
-	if step.waitFor != "" {
-		return "waiting for pod " + step.waitFor + " to become ready and reach the other nodes", nil
+	if len(step.waitFor) > 0 {
+		return describeWait(step.waitFor), nil
 	}
 	for _, p := range step.replace {
 		pending = "replacing pod " + p.name
 		err = errors.Join(err, c.replace(ctx, p))
 	}
 	return pending, err
+}
+
+// describeWait explains why a rollout waits for pods.
+func describeWait(pods []rolloutPod) string {
+	var names []string
+	advice := ""
+	for _, p := range pods {
+		if p.probeErr != nil {
+			p.name += " (" + p.probeErr.Error() + ")"
+		}
+		names = append(names, "pod "+p.name)
+		if p.outdated && p.health == unready {
+			advice = "; if this persists, see Stalled rollouts in docs/operate/kubernetes.md"
+		}
+	}
+	return "waiting for " + strings.Join(names, ", ") + " to become ready and reach the other nodes" + advice
 }
 
 // inspect returns the pods that the StatefulSets should have, with the highest ordinal of each
@@ -138,7 +157,7 @@ func (c *Controller) inspect(ctx context.Context, sets []statefulSet, pods []pod
 	}
 	if slices.ContainsFunc(out, func(p rolloutPod) bool { return p.outdated }) {
 		workers.ParallelFor(len(out), func(i int) {
-			out[i].health = c.refineHealth(ctx, byName[out[i].name], out[i].health)
+			out[i].health, out[i].probeErr = c.refineHealth(ctx, byName[out[i].name], out[i].health)
 		})
 	}
 	return out
@@ -160,37 +179,53 @@ func health(p *pod) podHealth {
 // refineHealth asks a node for what its pod's status does not show. An unready node may serve no
 // requests at all. A ready node may be cut off from the cluster, for example by a revision with the
 // wrong CA, which must not spread to the next pod.
-func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) podHealth {
-	switch {
-	case h == unready && c.failsProbe(ctx, p, "/readyz"):
-		return down
-	case h == ready && c.failsProbe(ctx, p, "/readyz?connected"):
-		return unready
+//
+// A node that does not answer counts as unready, because it is not known to be either down or
+// connected. The error explains why a ready pod counts as unready.
+func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) (podHealth, error) {
+	switch h {
+	case unready:
+		if errors.Is(c.probe(ctx, p, "/readyz"), errUnavailable) {
+			return down, nil
+		}
+	case ready:
+		if err := c.probe(ctx, p, "/readyz?connected"); err != nil {
+			return unready, err
+		}
 	}
-	return h
+	return h, nil
 }
 
-// failsProbe reports whether a node answers a probe negatively. No response is not a failure,
-// because the fault may be on the Controller's side.
-func (c *Controller) failsProbe(ctx context.Context, p *pod, path string) bool {
+var errUnavailable = errors.New("status 503")
+
+// probe returns nil if a node passes a probe. The error wraps errUnavailable if the node answers
+// negatively.
+func (c *Controller) probe(ctx context.Context, p *pod, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, p.httpURL()+path, nil)
 	if err != nil {
-		return false
+		return err
 	}
 	resp, err := c.prober.Do(req)
 	if err != nil {
-		return false
+		return err
 	}
 	_ = resp.Body.Close() // only the status matters
-	return resp.StatusCode == http.StatusServiceUnavailable
+	switch resp.StatusCode {
+	case http.StatusOK:
+		return nil
+	case http.StatusServiceUnavailable:
+		return fmt.Errorf("%s returned %w", path, errUnavailable)
+	}
+	return fmt.Errorf("%s returned status %d", path, resp.StatusCode)
 }
 
-// replace deletes a pod unless it has already been replaced. A ready pod is evicted, so that the
-// PodDisruptionBudget serializes the rollout with concurrent node drains. Other pods are deleted
-// directly, because the budget would block their eviction while the release is broken.
+// replace deletes a pod unless it has already been replaced. A pod that Kubernetes considers ready
+// is evicted, so that the PodDisruptionBudget serializes the rollout with concurrent node drains.
+// Other pods are deleted directly, because the budget would block their eviction while the release
+// is broken.
 func (c *Controller) replace(ctx context.Context, p rolloutPod) (err error) {
 	options := map[string]any{"preconditions": map[string]string{"uid": p.uid}}
-	if p.health == ready {
+	if p.health == ready || p.probeErr != nil {
 		err = c.api.call(ctx, http.MethodPost, coreAPI, "pods/"+p.name+"/eviction", map[string]any{
 			"apiVersion": "policy/v1", "kind": "Eviction", "metadata": objectMeta{Name: p.name},
 			"deleteOptions": options,

@@ -20,20 +20,24 @@ type rolloutPod struct {
 	health    podHealth
 	// outdated is set if the pod was created from an older template than the current one.
 	outdated bool
+	// probeErr is set if Kubernetes considers the pod ready, but the node has not confirmed that it
+	// reaches the cluster. The pod's health is then unready.
+	probeErr error
 }
 
 // rolloutStep is the next action of a rollout. The zero value means that the rollout is complete.
 type rolloutStep struct {
 	// replace lists the pods to delete, which their StatefulSets then recreate.
 	replace []rolloutPod
-	// waitFor is the name of a pod that must become ready first.
-	waitFor string
+	// waitFor lists the pods that must become ready first.
+	waitFor []rolloutPod
 }
 
 // nextRolloutStep decides which pods to replace, given all pods of a release in rollout order.
 //
 // The invariant is that a node that may be serving is stopped only while all other pods are ready.
 // Outdated pods that are down are replaced at once, so that a new revision can repair a broken one.
+// If several pods are unready, the rollout waits, because those nodes may form a quorum.
 func nextRolloutStep(pods []rolloutPod) (step rolloutStep) {
 	var notReady []rolloutPod
 	for _, p := range pods {
@@ -50,7 +54,7 @@ func nextRolloutStep(pods []rolloutPod) (step rolloutStep) {
 	case len(notReady) == 1 && notReady[0].outdated && notReady[0].health == unready:
 		return rolloutStep{replace: notReady}
 	case len(notReady) > 0:
-		return rolloutStep{waitFor: notReady[0].name}
+		return rolloutStep{waitFor: notReady}
 	}
 	for _, p := range pods {
 		if p.outdated {

@@ -29,7 +29,7 @@ func TestRolloutStopsAServingNodeOnlyIfAllOthersAreReady(t *testing.T) {
 			}
 		}
 		incomplete := slices.ContainsFunc(pods, func(p rolloutPod) bool { return p.outdated || p.health != ready })
-		if incomplete != (len(step.replace) > 0 || step.waitFor != "") {
+		if incomplete != (len(step.replace) > 0 || len(step.waitFor) > 0) {
 			t.Fatalf("%v: the step is %v", pods, step)
 		}
 	})
@@ -51,7 +51,7 @@ func TestRolloutRepairsBrokenRelease(t *testing.T) {
 				}
 			}
 		}
-		if step := nextRolloutStep(pods); len(step.replace) > 0 || step.waitFor != "" {
+		if step := nextRolloutStep(pods); len(step.replace) > 0 || len(step.waitFor) > 0 {
 			t.Fatalf("from %v, the rollout is stuck at %v", start, pods)
 		}
 	})

@@ -1,0 +1,119 @@
+package kube
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// noAnswer is the probe status of a node that the Controller cannot reach.
+const noAnswer = 0
+
+type fakePod struct {
+	revision    string // old or new
+	ready       string // the status of the Ready condition
+	probeStatus int
+}
+
+// fakeRelease answers for the API server and the nodes of a release named s. It injects the faults
+// that the tests with a real control plane cannot.
+type fakeRelease struct {
+	pods        []fakePod
+	denySecrets atomic.Bool
+	changes     []string // the requests that delete or evict pods
+}
+
+func (f *fakeRelease) RoundTrip(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	_, resource, _ := strings.Cut(r.URL.Path, "/namespaces/test/")
+	switch {
+	case r.URL.Path == "/readyz":
+		ordinal, _ := strconv.Atoi(r.URL.Port())
+		if w.Code = f.pods[ordinal].probeStatus; w.Code == noAnswer {
+			return nil, errors.New("no route to host")
+		}
+	case resource == "statefulsets":
+		fmt.Fprintf(w, `{"items": [{"metadata": {"name": "s"}, "status": {"updateRevision": "new"},
+			"spec": {"replicas": %d, "updateStrategy": {"type": "OnDelete"}}}]}`, len(f.pods))
+	case resource == "pods":
+		var items []string
+		for i, p := range f.pods {
+			items = append(items, fmt.Sprintf(`{
+				"metadata": {"name": "s-%d", "labels": {"controller-revision-hash": %q}},
+				"status": {"podIP": "127.0.0.1", "conditions": [{"type": "Ready", "status": %q}],
+					"containerStatuses": [{"name": "starling", "started": true}]},
+				"spec": {"containers": [{"name": "starling", "ports": [{"name": "http", "containerPort": %[1]d}],
+					"readinessProbe": {"httpGet": {"scheme": "HTTP"}}}]}}`, i, p.revision, p.ready))
+		}
+		fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(items, ","))
+	case strings.HasPrefix(resource, "pods/"):
+		f.changes = append(f.changes, r.Method+" "+resource)
+	case f.denySecrets.Load():
+		w.Code = http.StatusForbidden
+	case r.Method == http.MethodGet:
+		w.Code = http.StatusNotFound
+	}
+	return w.Result(), nil
+}
+
+func (f *fakeRelease) controller(certificates *CertificateOptions) *Controller {
+	api := &Client{http: &http.Client{Transport: f}, server: "https://api", namespace: "test", tokenFile: os.DevNull}
+	c := NewController(api,
+		ControllerOptions{Release: "s", Certificates: certificates, Log: slog.New(slog.DiscardHandler)})
+	c.prober = api.http
+	return c
+}
+
+func TestRolloutProbes(t *testing.T) {
+	healthy, isolated := fakePod{"old", "True", 200}, fakePod{"old", "True", 503}
+	for _, c := range []struct {
+		name            string
+		pods            []fakePod
+		change, pending string
+	}{
+		{"new pod is connected", []fakePod{healthy, {"new", "True", 200}}, "POST pods/s-0/eviction", "replacing"},
+		{"new pod is isolated", []fakePod{healthy, {"new", "True", 503}}, "", "status 503"},
+		{"new pod does not answer", []fakePod{healthy, {"new", "True", noAnswer}}, "", "no route to host"},
+		{"proxy rejects the probe", []fakePod{healthy, {"new", "True", 403}}, "", "status 403"},
+		{"old pod does not answer", []fakePod{{"old", "True", noAnswer}, healthy}, "POST pods/s-0/eviction", "s-0"},
+		{"unready pod does not serve", []fakePod{isolated, {"old", "False", 503}}, "DELETE pods/s-1", "replacing"},
+		{"unready pod may serve", []fakePod{isolated, {"old", "False", noAnswer}}, "", "pod s-1, pod s-0"},
+		{"two old pods are isolated", []fakePod{isolated, isolated}, "", "Stalled rollouts"},
+	} {
+		f := &fakeRelease{pods: slices.Concat(c.pods, []fakePod{{"new", "True", 200}})}
+		pending, err := f.controller(nil).reconcilePods(t.Context())
+		if err != nil || strings.Join(f.changes, ",") != c.change || !strings.Contains(pending, c.pending) {
+			t.Errorf("%s: got %q, %q, error %v; want %q, %q", c.name, f.changes, pending, err, c.change, c.pending)
+		}
+	}
+}
+
+func TestCertificateErrorFailsReadiness(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeRelease{pods: []fakePod{{"new", "True", 200}}}
+		c := f.controller(&CertificateOptions{Cluster: "shop"})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		go c.Run(ctx)
+		for _, deny := range []bool{false, true, false} {
+			f.denySecrets.Store(deny)
+			time.Sleep(2 * certificateInterval)
+			w := httptest.NewRecorder()
+			c.ServeHTTP(w, nil)
+			if (w.Code != http.StatusOK) != deny || strings.Contains(w.Body.String(), "secrets/s-ca") != deny {
+				t.Errorf("access to Secrets denied: %t; the probe returned %d %q", deny, w.Code, w.Body)
+			}
+		}
+	})
+}
