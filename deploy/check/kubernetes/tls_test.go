@@ -81,6 +81,7 @@ func TestInstallWithTLS(t *testing.T) {
 		return ns.logged("starling-controller", "the Secret starling-ca is missing")
 	})
 	ns.fail("kubectl get secret starling-ca", "not found")
+	ns.fail("kubectl rollout status deployment/starling-controller --timeout 15s", "timed out")
 }
 
 // TestEnableTLS turns TLS on in a running release, as the documentation describes.
@@ -104,19 +105,79 @@ func TestEnableTLS(t *testing.T) {
 	wantReady(t, minReady(), 2)
 	finish()
 	ns.fail("starling status", "TLS")
+
+	// A rollback skips the chart's checks and isolates one node. An upgrade must be able to repair that.
+	ns.run("helm rollback starling 1")
+	ns.awaitIsolated("starling-2")
+	ns.fail(upgrade, "from require to off")
+	ns.run(upgrade + " --set tls.enabled=true")
+	ns.wantNodes(3, newImage, admin)
+	wantReady(t, minReady(), 2)
+}
+
+// awaitIsolated waits until the controller reports that a ready pod cannot reach the cluster.
+func (ns *namespace) awaitIsolated(pod string) {
+	ns.t.Helper()
+	ns.await(pod+" is isolated", func() bool {
+		return ns.logged("starling-controller", "pod "+pod+" (/readyz?connected returned status 503)")
+	})
+}
+
+// TestStalledTLSStep checks that the chart validates a TLS mode against the pods, and not against a
+// revision that has not reached them.
+func TestStalledTLSStep(t *testing.T) {
+	ns := newNamespace(t)
+	ns.run(install)
+	minReady := ns.watchAvailability()
+	ns.run("helm upgrade starling deploy/helm --set tls.secret=missing,settings.tls=accept")
+	ns.await("the first pod has stopped", func() bool { return minReady() == 2 })
+	ns.fail(upgrade+" --dry-run=server --set settings.tls=require", "from off to require")
+	ns.run("kubectl set env statefulset/starling STARLING_TLS=require")
+	ns.run("helm upgrade starling deploy/helm --wait --reset-values --server-side=false")
+	ns.wantNodes(3, newImage)
+	wantReady(t, minReady(), 2)
+}
+
+// TestStalledRollout lets a revision with the wrong CA reach two pods, and applies the documented
+// remedy.
+func TestStalledRollout(t *testing.T) {
+	ns := newNamespace(t)
+	admin := ns.createTwoCAs()
+	ns.run(install + " --set tls.secret=certs,replicas=5,founders=5")
+	ns.run("helm upgrade starling deploy/helm --reuse-values --set tls.secret=other")
+	ns.awaitIsolated("starling-4")
+	ns.run("kubectl delete pod starling-3")
+	ns.awaitIsolated("starling-3")
+	minReady := ns.watchAvailability()
+	ns.fail("helm rollback starling --wait --timeout 30s", "starling-controller")
+	ns.await("the controller refers to the remedy", func() bool {
+		return ns.logged("starling-controller", "Stalled rollouts")
+	})
+	wantReady(t, minReady(), 5)
+	ns.run("kubectl delete pod starling-3; kubectl rollout status deployment/starling-controller")
+	ns.wantNodes(5, newImage, admin)
+	wantReady(t, minReady(), 4)
+}
+
+// createTwoCAs creates the Secrets certs and other, and returns the admin certificate of certs.
+func (ns *namespace) createTwoCAs() client.Option {
+	ns.t.Helper()
+	ns.run(`for dir in certs other; do
+		starling cert init --dir $dir && kubectl create secret generic $dir --from-file=$dir
+	done`)
+	config, err := client.LoadTLS(ns.dir + "/work/certs")
+	if err != nil {
+		ns.t.Fatal(err)
+	}
+	return client.WithTLS(config)
 }
 
 // TestChangeCA checks that a revision with another CA stops at its first pod, although that pod
 // becomes ready. It then moves the release's CA to tls.enabled, as the documentation describes.
 func TestChangeCA(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(`for dir in certs other; do
-		starling cert init --dir $dir && kubectl create secret generic $dir --from-file=$dir
-	done;` + install + " --set tls.secret=certs")
-	config, err := client.LoadTLS(ns.dir + "/work/certs")
-	if err != nil {
-		t.Fatal(err)
-	}
+	admin := ns.createTwoCAs()
+	ns.run(install + " --set tls.secret=certs")
 	before, minReady := ns.nodes(), ns.watchAvailability()
 	ns.run("helm upgrade starling deploy/helm --set tls.secret=other")
 	ns.await("the first new pod is ready", func() bool {
@@ -128,10 +189,10 @@ func TestChangeCA(t *testing.T) {
 		t.Fatal("the revision with the wrong CA reached a second pod")
 	}
 
-	finish := ns.startLoad(client.WithTLS(config))
+	finish := ns.startLoad(admin)
 	ns.fail(upgrade+" --set tls.enabled=true,tls.secret=", "first copy ca.crt and ca.key")
 	ns.run(example(t, "create secret generic starling-ca"))
-	ns.wantNodes(3, newImage, client.WithTLS(config))
+	ns.wantNodes(3, newImage, admin)
 	wantReady(t, minReady(), 2)
 	finish()
 }

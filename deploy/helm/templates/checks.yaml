@@ -29,22 +29,44 @@
 {{- end }}
 {{- $certs := include "starling.nodeSecret" . }}
 {{- $mode := $env.STARLING_TLS | default (ternary "off" "require" (empty (or $certs $env.STARLING_CERTS))) }}
+{{- /* Count the ready nodes by TLS mode. During a rollout, pods differ from their StatefulSet's template. */}}
+{{- $ready := dict "off" 0 "accept" 0 "require" 0 }}
+{{- range $pod := (lookup "v1" "Pod" .Release.Namespace "").items }}
+{{- if eq (dig "metadata" "labels" "app.kubernetes.io/name" "" $pod) $.Release.Name }}
+{{- $podEnv := dict }}
+{{- range $pod.spec.containers }}
+{{- if eq .name "starling" }}
+{{- range .env }}
+{{- $_ := set $podEnv .name .value }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- $podMode := $podEnv.STARLING_TLS | default (ternary "off" "require" (empty $podEnv.STARLING_CERTS)) }}
+{{- range $pod.status.containerStatuses }}
+{{- if and (eq .name "starling") .ready }}
+{{- $_ := set $ready $podMode (add1 (get $ready $podMode)) }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- /* If a rollback has already split the cluster, the mode of the larger side repairs it. */}}
+{{- $incompatible := get (dict "off" "require" "require" "off") $mode }}
+{{- with get $ready $incompatible }}
+{{- if ge . (get $ready $mode) }}
+{{- fail (printf "changing TLS from %s to %s in one upgrade would split the running cluster: first complete an upgrade with TLS enabled and settings.tls=accept (see docs/operate/kubernetes.md)" $incompatible $mode) }}
+{{- end }}
+{{- end }}
+{{- if and $ready.off (ne $mode "off") }}
 {{- range $name, $_ := include "starling.sets" . | fromYaml }}
 {{- $live := lookup "apps/v1" "StatefulSet" $.Release.Namespace $name }}
-{{- if dig "status" "readyReplicas" 0 $live }}
-{{- $liveEnv := dict }}
-{{- range (first $live.spec.template.spec.containers).env }}
-{{- $_ := set $liveEnv .name .value }}
-{{- end }}
-{{- $liveMode := $liveEnv.STARLING_TLS | default (ternary "off" "require" (empty $liveEnv.STARLING_CERTS)) }}
-{{- if has (print $liveMode " " $mode) (list "off require" "require off") }}
-{{- fail (printf "changing TLS from %s to %s in one upgrade would split the running cluster: first upgrade with TLS enabled and settings.tls=accept (see docs/operate/kubernetes.md)" $liveMode $mode) }}
-{{- end }}
-{{- if and (eq $liveMode "off") (ne $mode "off") (ne (int $live.spec.replicas) (int $.Values.replicas)) }}
+{{- if and $live (ne (int $live.spec.replicas) (int $.Values.replicas)) }}
 {{- fail "replicas cannot change in the upgrade that enables TLS, because the scaling Jobs could not connect: use two upgrades" }}
 {{- end }}
-{{- if and (ne $liveMode "off") $.Values.tls.enabled (not $.Values.tls.secret) (not (lookup "v1" "Secret" $.Release.Namespace (print $.Release.Name "-ca"))) (not (lookup "v1" "Secret" $.Release.Namespace $certs)) }}
-{{- fail (printf "a new CA would split the running cluster: first copy ca.crt and ca.key into the Secret %s-ca (see docs/operate/kubernetes.md)" $.Release.Name) }}
 {{- end }}
+{{- end }}
+{{- if and (or $ready.accept $ready.require) .Values.tls.enabled (not .Values.tls.secret) }}
+{{- $ca := print .Release.Name "-ca" }}
+{{- if not (or (lookup "v1" "Secret" .Release.Namespace $ca) (lookup "v1" "Secret" .Release.Namespace $certs)) }}
+{{- fail (printf "a new CA would split the running cluster: first copy ca.crt and ca.key into the Secret %s (see docs/operate/kubernetes.md)" $ca) }}
 {{- end }}
 {{- end }}
