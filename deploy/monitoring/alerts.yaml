@@ -2,8 +2,8 @@
 # each alert.
 #
 # Alerts with severity "page" need immediate attention; those with severity "ticket" can wait for
-# working hours. The thresholds assume the default server settings, and the queries assume a scrape
-# job named "starling".
+# working hours. The thresholds assume the default server settings, and the queries assume one scrape
+# job per cluster, named "starling" or "starling/NAME".
 groups:
   - name: starling
     rules:
@@ -44,7 +44,7 @@ groups:
       - alert: StarlingNodesDown
         # Service discovery can drop a node that is down, so the nodes' own view counts too.
         expr: |
-          count by (job) (up{job="starling"} == 0) > 1
+          count by (job) (up{job=~"starling(/.+)?"} == 0) > 1
             or min by (job) (sum by (job, instance) (starling_peers{state=~"dead|left"})) > 1
         for: 1m
         labels: {severity: page}
@@ -52,7 +52,7 @@ groups:
           summary: '{{ $value }} nodes are down or unreachable'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingnodesdown
       - alert: StarlingNodeDown
-        expr: up{job="starling"} == 0
+        expr: up{job=~"starling(/.+)?"} == 0
         for: 5m
         labels: {severity: ticket}
         annotations:

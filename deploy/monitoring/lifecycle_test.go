@@ -268,6 +268,29 @@ func TestStorageFailuresInMixedCluster(t *testing.T) {
 	})
 }
 
+// TestJobNames checks that the alerts on failed scrapes cover the jobs of the Helm chart, keep
+// clusters apart, and ignore other jobs.
+func TestJobNames(t *testing.T) {
+	long.Test(t)
+	down := slices.Repeat(is(0), 10)
+	runReplays(t, &replay{
+		name: "jobs", step: minute,
+		samples: map[string][]float64{
+			`up{job="starling/prod/db",instance="a"}`: down,
+			`up{job="starling/prod/db",instance="b"}`: down,
+			`up{job="starling/test/db",instance="c"}`: down,
+			`up{job="starling-proxy",instance="d"}`:   down,
+		},
+		expectations: []string{`  - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+    eval_time: 9m
+    exp_samples:
+    - {labels: '{alertname="StarlingNodesDown",job="starling/prod/db"}', value: 1}
+    - {labels: '{alertname="StarlingNodeDown",job="starling/prod/db"}', value: 2}
+    - {labels: '{alertname="StarlingNodeDown",job="starling/test/db"}', value: 1}
+`},
+	})
+}
+
 var metricName = regexp.MustCompile(`starling_\w+`)
 
 // TestLifeCyclesAreComplete checks that nodes export every metric that an alert uses, and that one

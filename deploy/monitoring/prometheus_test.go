@@ -114,11 +114,16 @@ func (w *watched) ask(query string) ([]float64, error) {
 func TestHealthyCluster(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Name: "watched"})
-	w := watch(t, c)
-	load := exec.CommandContext(t.Context(), c.Binary, "bench", "--addr", c.Servers[0].Client, "--items", "1000", "--rate", "300", "--warmup", "0s", "--duration", "25s")
-	if out, err := load.CombinedOutput(); err != nil {
-		t.Fatalf("%v:\n%s", err, out)
+	bench := func(args ...string) {
+		args = append([]string{"bench", "--addr", c.Servers[0].Client, "--items", "1000"}, args...)
+		if out, err := exec.CommandContext(t.Context(), c.Binary, args...).CombinedOutput(); err != nil {
+			t.Fatalf("%v:\n%s", err, out)
+		}
 	}
+	// Loading has no rate limit and can overload a busy machine, so it precedes the first scrape.
+	bench("--load-only")
+	w := watch(t, c)
+	bench("--skip-load", "--rate", "300", "--warmup", "0s", "--duration", "25s")
 	if up, err := w.ask(`up{job="starling"}`); err != nil || !slices.Equal(up, []float64{1, 1, 1, 1, 1}) {
 		t.Fatalf("nodes that are scraped: %v, %v", up, err)
 	}

@@ -99,7 +99,8 @@ func TestPodsMountOnlyTheirCertificates(t *testing.T) {
 func TestServiceMonitor(t *testing.T) {
 	objects := render(t, "{tls: {enabled: true}, serviceMonitor: {enabled: true, tokenSecret: scraper}}")
 	got := fmt.Sprint((*objects["ServiceMonitor starling"].(*map[string]any))["spec"].(map[string]any)["endpoints"])
-	want := "[map[authorization:map[credentials:map[key:token name:scraper]] port:http scheme:https " +
+	want := "[map[authorization:map[credentials:map[key:token name:scraper]] port:http " +
+		"relabelings:[map[action:replace replacement:starling/default/starling targetLabel:job]] scheme:https " +
 		"tlsConfig:map[ca:map[secret:map[key:ca.crt name:starling-node-tls]] serverName:starling.default.svc]]]"
 	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)

@@ -11,7 +11,9 @@ spec:
   selector:
     matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}
   endpoints:
-    - port: http # only the Service for clients has this port, and its name becomes the job label
+    - port: http # only the Service for clients has this port
+      relabelings: # the alert rules select jobs by this prefix, and treat each job as one cluster
+        - {action: replace, targetLabel: job, replacement: starling/{{ .Release.Namespace }}/{{ .Release.Name }}}
       {{- if ne (include "starling.clientTLS" .) "off" }}
       scheme: https
       tlsConfig:
