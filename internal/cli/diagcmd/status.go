@@ -24,9 +24,10 @@ node. Nodes with problems are listed first. If a node's repair lag exceeds the w
 alarm (red) threshold, the reason appears below the table. The command also warns if a node lacks its
 data, a certificate is about to expire, or the nodes differ in their security settings.
 
-LAG is the repair lag: the time since anti-entropy last verified that all replicas of a partition
-hold the same data. The table shows the highest lag among each node's partitions. PENDING HINTS
-counts the writes that other nodes are storing for the node.
+REPAIR LAG is the age of the last full repair, in which anti-entropy verified that all replicas of a
+partition hold the same data. Before the first repair, it counts from the node's start. It is not
+replication lag, because writes go to all replicas at once. The table shows the highest lag among
+each node's partitions. PENDING HINTS counts the writes that other nodes are storing for the node.
 
 With --partitions, the command lists the partitions of the connected node instead, highest repair
 lag first.`,
@@ -73,7 +74,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 	}
 	showClusterHeader(env, s)
 	nodes := humanize.LeastHealthyFirst(s.Nodes)
-	t := render.NewTable("NODE", "ZONE", "STATE", "LAG", "ADDRESS", "SHARE", "PARTITIONS",
+	t := render.NewTable("NODE", "ZONE", "STATE", "REPAIR LAG", "ADDRESS", "SHARE", "PARTITIONS",
 		"PENDING HINTS").AlignRight(5, 6)
 	for _, n := range nodes {
 		var share, partitions any = humanize.Percent(n.Share), n.Partitions
