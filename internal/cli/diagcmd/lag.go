@@ -52,7 +52,7 @@ func showPartitionLags(env *cmdenv.Env, s *client.Status) error {
 		return nil
 	}
 	showClusterHeader(env, s)
-	t := render.NewTable("PARTITION", "N", "LAG", "REASON").AlignRight(0, 1, 2)
+	t := render.NewTable("PARTITION", "N", "REPAIR LAG", "REASON").AlignRight(0, 1, 2)
 	for _, p := range s.Lags[:min(len(s.Lags), maxPartitionRows)] {
 		reason := p.Reason
 		if p.Rebuilding && reason == "" {

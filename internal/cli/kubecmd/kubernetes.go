@@ -48,7 +48,8 @@ template. A node that is serving requests is stopped only while all other pods a
 zones. The HTTP port returns status 200 while all pods are up to date and ready.
 
 With --issue-certs, the command also creates a CA in the Secret RELEASE-ca, and issues and renews
-the certificates in the Secrets RELEASE-node-tls and RELEASE-admin-tls.`,
+the certificates in the Secrets RELEASE-node-tls and RELEASE-admin-tls. While that fails, the HTTP
+port returns status 503.`,
 		Example: `  starling kubernetes controller starling
   starling kubernetes controller starling --issue-certs shop --host starling.default.svc`,
 		Args: cobra.ExactArgs(1),
