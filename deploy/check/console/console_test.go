@@ -170,13 +170,29 @@ func TestRealNodes(t *testing.T) {
 	if faults := b.complaints(); len(faults) > 0 {
 		t.Error(faults)
 	}
+	b.awaitCharts()
+	checkPages(t, base, "n5", map[string]string{"peer": "/nodes/n2"})
+}
+
+// TestHealthyCluster checks the pages of five real nodes without a fault.
+func TestHealthyCluster(t *testing.T) {
+	cluster, _ := realCluster(t)
+	base := "http://" + cluster.Servers[0].HTTP
+	b := openBrowser(t)
+	b.do(chromedp.Navigate(base))
+	b.awaitCharts()
+	checkPages(t, base, "n2", nil)
+}
+
+// awaitCharts waits until the open page has enough samples to draw a chart.
+func (b *browser) awaitCharts() {
+	b.Helper()
 	for deadline := time.Now().Add(time.Minute); !ask[bool](b, `document.querySelector('.plot') !== null`); {
 		if time.Now().After(deadline) {
-			t.Fatal("the overview has no charts")
+			b.Fatal("the page has no charts")
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	checkPages(t, base, "n5", map[string]string{"peer": "/nodes/n2"})
 }
 
 // TestCopyCommand copies a command with the keyboard and pastes it into a form. It covers both the
