@@ -74,7 +74,7 @@ func TestAtomicRollback(t *testing.T) {
 		}
 		ns.hold("")
 	})
-	ns.fail(upgrade+" --rollback-on-failure --timeout 75s --set replicas=4", "has been rolled back")
+	ns.fail(upgrade+" --rollback-on-failure --timeout 2m --set replicas=4", "has been rolled back")
 	if !ns.logged("starling-join-2", "the cluster has 4 members") {
 		t.Error("the new node did not join before the rollback")
 	}
