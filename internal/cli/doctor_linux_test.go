@@ -485,7 +485,7 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 		client.run(t, "set", fmt.Sprint("item-", n), "x", "-w", "one")
 	}
 	expect(t, asked, "b has stopped", "run starling doctor node")
-	expect(t, asked, "other nodes are storing hints for it", "starling cluster replace b")
+	expect(t, asked, "other nodes store hints for any writes that it misses", "starling cluster replace b")
 
 	if err := servercmd.CloseNode(nodes[2], 0); err != nil {
 		t.Fatal(err)

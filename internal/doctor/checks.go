@@ -54,15 +54,17 @@ func checkNodes(s *clusterState) (findings []Finding) {
 				state = " has been dead for " + humanize.Duration(n.Silent)
 			}
 			findings = append(findings, Finding{
-				State: StateFail, Message: n.Name + state + "; other nodes are storing hints for it",
-				Help:  downNodeAdvice(n.Name),
-				Nodes: []string{n.Name},
+				State:   StateFail,
+				Message: n.Name + state + "; other nodes store hints for any writes that it misses",
+				Help:    downNodeAdvice(n.Name),
+				Nodes:   []string{n.Name},
 			})
 		case n.Liveness == client.Left:
 			findings = append(findings, Finding{
-				State: StateWarn, Message: n.Name + " has stopped; other nodes are storing hints for it",
-				Help:  downNodeAdvice(n.Name),
-				Nodes: []string{n.Name},
+				State:   StateWarn,
+				Message: n.Name + " has stopped; other nodes store hints for any writes that it misses",
+				Help:    downNodeAdvice(n.Name),
+				Nodes:   []string{n.Name},
 			})
 		case n.Liveness != client.Alive:
 			findings = append(findings, Finding{

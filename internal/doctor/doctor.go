@@ -89,7 +89,7 @@ var checks = []struct {
 	{"versions", checkVersions, "all nodes run the same Starling version"},
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},
 	{"ring", checkRing, "no topology change is staged or in progress"},
-	{"data", checkReplicaSync, "anti-entropy and hinted handoff are keeping replicas in sync"},
+	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
 }
 
