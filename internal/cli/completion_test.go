@@ -50,7 +50,7 @@ func TestCompletion(t *testing.T) {
 			{"put k v --durability ", "sync memory", inOrder},
 			{"put k v --ttl ", "10m 24h none", inOrder},
 			{"bucket alter b --ttl ", "10m 24h none", inOrder},
-			{"bucket create b --conflict ", "siblings lww linearizable", inOrder},
+			{"bucket create b --conflict ", "siblings lww linearizable merge counter", inOrder},
 			{"status -o ", "table json raw", inOrder},
 			{"export carts --siblings ", "error latest all", inOrder},
 			{"bench --workload ", "a b c d e f w", inOrder},
