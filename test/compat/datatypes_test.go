@@ -42,6 +42,9 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
 		}
 		c.Terminate(proctest.WaitTimeout, c.All()...)
+		if r.Name == release.First.Name {
+			continue // it does not check feature levels at startup
+		}
 		if got := command(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
 		}

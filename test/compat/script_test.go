@@ -38,6 +38,24 @@ type script struct {
 var scripts = []script{
 	{name: "output", releases: release.All, nodes: 3, acts: clusterActs},
 	{name: "services", releases: release.All[1:], nodes: 1, archive: true, acts: serviceActs},
+	{name: "datatypes", releases: release.All[1:], nodes: 1, acts: dataTypeActs},
+}
+
+// dataTypeActs have commands that no earlier release has. Their golden file binds later releases.
+var dataTypeActs = []act{
+	{"one node", func(*stage) {}, []string{
+		"counter add visits 3",
+		"counter subtract visits 1",
+		"counter get visits",
+		"element add team ann",
+		"element has team ann",
+		"element list team",
+		"element remove team ann",
+		"map set user name Ann",
+		"map get user",
+		"map remove user name",
+		"debug conflicts",
+	}},
 }
 
 // serviceActs have the commands that the second release added.

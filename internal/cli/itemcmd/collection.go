@@ -199,7 +199,7 @@ func hasElement(ctx context.Context, c collectionCall) error {
 		return err
 	}
 	if c.env.Output == cmdenv.JSON {
-		err = c.env.WriteJSON(struct{ Found bool }{found})
+		err = c.env.WriteJSON(map[string]bool{"found": found})
 	} else {
 		_, err = fmt.Fprintln(c.env.Stdout, found)
 	}

@@ -91,7 +91,7 @@ func counterGetCommand(env *cmdenv.Env) *cobra.Command {
 				}
 				env.Response = value
 				if env.Output == cmdenv.JSON {
-					return env.WriteJSON(struct{ Number int64 }{value})
+					return env.WriteJSON(map[string]int64{"number": value})
 				}
 				_, err = fmt.Fprintln(env.Stdout, value)
 				return err
