@@ -38,13 +38,11 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 			return run("bucket", "create", "counters", "--conflict", "counter").code == 0
 		})
 		run("counter", "add", "visits", "7")
-		if got := command(t, earlier.starling, c.Node(0).Client, "get", "visits", "-b", "counters"); got.stdout != "7" {
+		got := command(t, earlier.starling, c.Node(0).Client, "get", "visits", "-b", "counters")
+		if strings.TrimSpace(got.stdout) != "7" {
 			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
 		}
 		c.Terminate(proctest.WaitTimeout, c.All()...)
-		if r.Name == release.First.Name {
-			continue // it does not check feature levels at startup
-		}
 		if got := command(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)
 		}
