@@ -58,11 +58,11 @@ func TestSteps(t *testing.T) {
 	scripts := []script{
 		{[]string{".ci/run"}, []string{
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./internal/cli", "list ci",
-			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip",
+			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
 			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check",
-			"-cpu 1 -run", "-cpu 1 ./ring",
+			"-cpu 1 -run ^Test", "-cpu 1 ./ring",
 		}},
 	}
 	for _, s := range scripts {
