@@ -11,10 +11,12 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/client/clienttest"
+	"github.com/starling-db/starling/test/long"
 )
 
 // The program follows a bucket from what was there to what is written and deleted later.
 func TestProgram(t *testing.T) {
+	long.Test(t)
 	cluster := clienttest.Start(t, clienttest.Options{Archive: true})
 	c := cluster.Client()
 	if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "carts"}); err != nil {

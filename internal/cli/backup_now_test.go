@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/cli/render"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -86,6 +87,7 @@ func truncate(path string) error { return os.Truncate(path, 10) }
 
 // TestBackupNowAfterLoss checks that status and doctor notice a loss, and that backup now recovers.
 func TestBackupNowAfterLoss(t *testing.T) {
+	long.Test(t)
 	for name, loss := range map[string]struct {
 		pattern string
 		change  func(string) error

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestDataTypesInBackupsAndExports passes a counter and a map through a restore drill, export, import
 // and undo.
 func TestDataTypesInBackupsAndExports(t *testing.T) {
+	long.Test(t)
 	withDrills(t, func(t *testing.T, c cli) {
 		want := func(line, output string) {
 			t.Helper()

@@ -68,6 +68,7 @@ func TestDrillSkipsTouchedItems(t *testing.T) {
 
 // TestDrillIgnoresPurgedTombstones restores a tombstone sibling that the original has purged.
 func TestDrillIgnoresPurgedTombstones(t *testing.T) {
+	long.Test(t)
 	withDrills(t, func(t *testing.T, c cli) {
 		c.must(t, "delete", "user:5", "-b", "carts")
 		c.must(t, "put", "user:5", "concurrent", "-b", "carts")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -177,6 +178,7 @@ func TestDrillInterrupted(t *testing.T) {
 // TestDrillOfAnOldBucket waits for the first full backup of a bucket that is older than the
 // archive, because no earlier second can be restored.
 func TestDrillOfAnOldBucket(t *testing.T) {
+	long.Test(t)
 	withDrills(t, func(t *testing.T, c cli) {
 		c.must(t, "backup", "disable")
 		time.Sleep(7 * time.Minute)

@@ -31,6 +31,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/internal/cli/render"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
 
@@ -99,6 +100,7 @@ func checkReferences(t *testing.T, cmd *cobra.Command, p probes) {
 // TestFlagMatrix runs every command with each of its flags, global ones included, and observes that
 // the command either honors the flag or rejects it before it connects.
 func TestFlagMatrix(t *testing.T) {
+	long.Test(t)
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		r := newCommandRun(t, dir)

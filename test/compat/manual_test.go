@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
 )
 
@@ -55,6 +56,7 @@ func manual(t *testing.T, binary string) map[string][]string {
 // TestOptions looks for every command and option of the earlier releases. The options of the server are its settings, too: in its
 // environment and its file they have the same names.
 func TestOptions(t *testing.T) {
+	long.Test(t)
 	present, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)

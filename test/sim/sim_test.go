@@ -35,7 +35,7 @@ func TestSeeds(t *testing.T) {
 	}
 	n := *seeds
 	if testing.Short() {
-		n = min(n, 2)
+		n = min(n, 1)
 	}
 	all := runSeeds(t, n, func(*Plan) bool { return true }, func(p *Plan) {
 		p.AddTokenSessions()

@@ -48,6 +48,7 @@ func TestPrunedVersionsAreNoProblem(t *testing.T) {
 // TestOlderVersionsAreUsed destroys the current version of every object. Verify must report that,
 // and a copy must restore everything that the archive did before.
 func TestOlderVersionsAreUsed(t *testing.T) {
+	long.Test(t)
 	for what, change := range map[string]func([]byte) []byte{
 		"garbage":       func([]byte) []byte { return []byte("garbage") },
 		"last byte":     func(b []byte) []byte { b[len(b)-1] ^= 1; return b },
