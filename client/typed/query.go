@@ -70,7 +70,7 @@ func (t *Table[T]) typedPages(pages iter.Seq2[client.Page, error], keysOnly bool
 
 // Entries flattens the pages of a query or scan into an iterator over their entries. If an error
 // occurs, the iterator yields it with an empty [Entry] and stops.
-func Entries[T any](pages iter.Seq2[Page[T], error]) iter.Seq2[Entry[T], error] {
+func (*Table[T]) Entries(pages iter.Seq2[Page[T], error]) iter.Seq2[Entry[T], error] {
 	return func(yield func(Entry[T], error) bool) {
 		for page, err := range pages {
 			if err != nil {

@@ -54,7 +54,7 @@ func TestQueryAndScan(t *testing.T) {
 		check := func(pages iter.Seq2[typed.Page[set], error], want ...string) {
 			t.Helper()
 			var got []string
-			for entry, err := range typed.Entries(pages) {
+			for entry, err := range new(typed.Table[set]).Entries(pages) {
 				if err != nil {
 					got = append(got, "failed")
 					continue
@@ -77,7 +77,7 @@ func TestQueryAndScan(t *testing.T) {
 		for page := range words.Query(ctx, "p", client.Range{Limit: 2}) {
 			resume = page.Resume
 		}
-		for entry := range typed.Entries(words.Query(ctx, "p", client.Range{Resume: resume})) {
+		for entry := range words.Entries(words.Query(ctx, "p", client.Range{Resume: resume})) {
 			if _, err := words.At(entry.Key).Put(ctx, set{"new"}, client.WithContext(entry.Context)); err != nil {
 				t.Fatal(err)
 			}
