@@ -3,6 +3,7 @@ package hinted
 import (
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -74,6 +75,23 @@ func TestHintsThatHaveMovedAreTriedAgain(t *testing.T) {
 		synctest.Wait()
 		if got := g.store.HintStore().Stats(); tries != 4 || len(got) > 0 {
 			t.Errorf("after %d tries: %v", tries, got)
+		}
+	})
+}
+
+// An item that changes while its hint is redirected must be sent again, although the target stays
+// down and the ring does not change again.
+func TestRedirectedHintIsResentAfterItemChanges(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newRig(t, func(o *Options) { rigOf(o).moved = func(storage.Hint) bool { return true } })
+		g.setDown(peer, true)
+		g.hint(peer, "a", 10)
+		g.during = sync.OnceFunc(func() { g.hint(peer, "a", 20) })
+		g.run()
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		if sent, left := g.got(peer), g.store.HintStore().Stats(); len(sent) != 2 || len(left) > 0 {
+			t.Errorf("sent %v and kept %v, want two deliveries and no hints", sent, left)
 		}
 	})
 }

@@ -88,7 +88,7 @@ func (r *Replayer) Run(ctx context.Context) {
 
 // startDuePasses starts a pass for each target that has hints and is not backing off, up to
 // maxConcurrentTargets. A target that is down gets passes only after a ring change, until all its
-// hints have been checked for changed owners. schedule returns the delay until it should be called
+// hints have been checked for changed owners. It returns the delay until it should be called
 // again.
 func (r *Replayer) startDuePasses(
 	ctx context.Context, targets map[ring.NodeID]*target, results chan<- *pass, passes *sync.WaitGroup,
@@ -142,7 +142,8 @@ func (r *Replayer) finishPass(t *target, done *pass) {
 	if done.numDelivered > 0 {
 		t.numFailedPasses = 0
 	}
-	if done.complete && done.numFailed == 0 && done.err == nil {
+	// A hint whose item changed during delivery needs another pass, even if its target is down.
+	if done.complete && done.numFailed+done.numAckedButChanged == 0 && done.err == nil {
 		t.scannedRingGen = done.ringGen
 	}
 	if done.err == nil {

@@ -173,6 +173,8 @@ func (r *replica) recheckEpoch(
 	if now == admitEpoch {
 		return nil
 	}
+	// The operation may have stored a hint after the replayer scanned the hints for this ring change.
+	r.hintReplayer.RingChanged()
 	return r.checkEpoch(now, reqEpoch, now.PartitionOf(token), bucket, group)
 }
 
