@@ -59,6 +59,7 @@ type memberProgress struct {
 	takenOver                []uint64
 	endedProcesses           []uint64 // the peer's earlier processes that still have unarchived writes
 	lastHeader               archive.LogHeader
+	firstReportAt            time.Time // when the first report of the process arrived
 	lastSeen                 time.Time // when the peer last responded
 	dead                     bool
 }
@@ -91,7 +92,7 @@ func (l *progressLedger) applyReport(
 ) (changed bool) {
 	m := l.members[id]
 	if m == nil || m.process != process {
-		next := &memberProgress{process: process}
+		next := &memberProgress{process: process, firstReportAt: now}
 		if m != nil {
 			next.lastHeader, next.uploadedUntil = m.lastHeader, m.uploadedUntil
 		}

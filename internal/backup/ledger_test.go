@@ -286,3 +286,34 @@ func TestOldCoversAreForgotten(t *testing.T) {
 		t.Errorf("%v", l.takenOver)
 	}
 }
+
+// A restarted peer lists a dead member until its own grace period ends, which is no evidence of a
+// partial network partition. A peer that keeps listing the member does reach it.
+func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
+	k := newLedgerCluster(t, 3)
+	partitioned := func() bool {
+		peer := k.ledgers[id(2)]
+		peer.lastHeader = peer.header(k.all, causal.NewHLC(k.now.UnixMilli(), 0))
+		k.tick()
+		_, _, found := k.ledgers[id(1)].findPartialPartition(map[ring.NodeID]*pb.ArchiveReport{id(2): peer.report()},
+			func(id ring.NodeID) bool { return k.health(id).responsive }, k.now)
+		return found
+	}
+	k.tick()
+	delete(k.ledgers, id(3))
+	for _, l := range k.ledgers {
+		l.markTakenOver(3)
+	}
+	for second := range 60 {
+		if second == 30 {
+			k.ledgers[id(2)] = newProgressLedger(id(2), 22)
+		}
+		if partitioned() {
+			t.Fatalf("found a partial network partition after %d s", second)
+		}
+	}
+	k.ledgers[id(2)].applyReport(id(3), 33, &pb.ArchiveReport{}, k.now)
+	if !partitioned() {
+		t.Error("missed that the member restarted and reaches only the peer")
+	}
+}

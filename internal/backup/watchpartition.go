@@ -57,7 +57,11 @@ func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
 	for _, s := range l.peerSightings(alive) {
-		// All nodes stop waiting for a member that is down at about the same time.
+		// All nodes stop waiting for a member that is down at about the same time, except that a
+		// peer that starts later has its own grace period.
+		if s.at.Sub(l.members[s.reporter].firstReportAt) <= failureGracePeriod+silenceTimeout {
+			continue
+		}
 		m := l.members[s.node]
 		since, stopped := l.stoppedWaitingAt(m)
 		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod && s.at.Sub(since) > silenceTimeout {
@@ -76,7 +80,8 @@ func (l *progressLedger) findPartialPartition(
 			if r == nil || !alive(id) || slices.Contains(peer.takenOver, process) {
 				continue
 			}
-			if !slices.ContainsFunc(r.GetEnded(), same) {
+			// A peer that has just started needs time to learn of the process and take it over.
+			if now.Sub(peer.firstReportAt) > silenceTimeout && !slices.ContainsFunc(r.GetEnded(), same) {
 				return e.node, id, true
 			}
 		}
