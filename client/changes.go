@@ -109,7 +109,7 @@ type changeStream struct {
 	rawCallOpts     []CallOption
 	backoff         retryBackoff
 	stream          grpc.ServerStreamingClient[pb.WatchResponse]
-	addr            string             // the node that serves the stream
+	addr            string             // the node that last served the stream; empty at first
 	cancel          context.CancelFunc // closes the stream
 	tokenGeneration uint64             // identifies the bearer token that opened the stream
 	// quorumFailures counts the streams that ended with a quorum or disk-full error. It is reset
@@ -152,7 +152,7 @@ func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool)
 func (s *changeStream) yieldExistingItems(
 	ctx context.Context, yield func(Changes, error) bool,
 ) (proceed bool, err error) {
-	first, err := s.open(ctx)
+	first, err := s.open(ctx, s.callOpts.timeout)
 	s.close()
 	if err != nil {
 		return false, err
@@ -179,8 +179,10 @@ func (s *changeStream) yieldExistingItems(
 // next returns the next reply. If the stream breaks, it resumes on another node.
 func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 	for {
-		if s.stream == nil {
-			return s.open(ctx)
+		if s.stream == nil && s.addr == "" {
+			return s.open(ctx, s.callOpts.timeout)
+		} else if s.stream == nil {
+			return s.reopen(ctx)
 		}
 		reply, err := s.stream.Recv()
 		if err == nil {
@@ -211,13 +213,32 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 	}
 }
 
+// reopen opens the stream of a feed that has already started. While nodes are unavailable, it
+// retries until the call timeout, regardless of the attempt limit.
+func (s *changeStream) reopen(ctx context.Context) (*pb.WatchResponse, error) {
+	deadline := s.client.opts.callDeadline(ctx, s.callOpts.timeout, time.Now())
+	for {
+		reply, err := s.open(ctx, max(time.Until(deadline), time.Nanosecond))
+		e, failed := errors.AsType[*Error](err)
+		wait := s.backoff.next()
+		if !failed || e.Code != codes.Unavailable || e.Is(ErrQuorum) || time.Until(deadline) <= 2*wait {
+			return reply, err
+		}
+		select {
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return nil, contextError(ctx, "watch")
+		}
+	}
+}
+
 // open opens the stream and returns its first reply.
-func (s *changeStream) open(ctx context.Context) (*pb.WatchResponse, error) {
+func (s *changeStream) open(ctx context.Context, timeout time.Duration) (*pb.WatchResponse, error) {
 	request := &pb.WatchRequest{Bucket: s.bucket, Prefix: s.options.Prefix, BeforeScan: s.options.Beginning}
 	if !s.options.From.IsZero() {
 		request.FromMs = s.options.From.UnixMilli()
 	}
-	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: s.callOpts.timeout,
+	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: timeout,
 		optionErr: s.callOpts.validateRead()}
 	return invoke(ctx, s.client, op, func(tryCtx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (*pb.WatchResponse, error) {

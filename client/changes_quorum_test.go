@@ -43,3 +43,33 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 		}
 	})
 }
+
+// A feed that has started survives an outage of all nodes that is shorter than its timeout.
+func TestWatchResumesWithinItsTimeout(t *testing.T) {
+	for outage, wantErr := range map[time.Duration]bool{20 * time.Second: false, 2 * time.Minute: true} {
+		configure := withArchive(t)
+		synctest.Test(t, func(t *testing.T) {
+			cluster := memcluster.StartWith(t, configure, "default")
+			c := open(t, cluster)
+			if err := c.SetArchiving(t.Context(), true); err != nil {
+				t.Fatal(err)
+			}
+			start := time.Now().Add(5 * time.Second)
+			cluster.InterceptReplies(func(_ context.Context, _ string, m any) error {
+				if _, ok := m.(*pb.WatchResponse); ok && time.Now().After(start) && time.Since(start) < outage {
+					return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "restarting")
+				}
+				return nil
+			})
+			for _, err := range c.Watch(t.Context(), bucket, client.WatchOptions{}, client.Timeout(30*time.Second)) {
+				if err == nil && time.Since(start) < outage {
+					continue
+				}
+				if (err != nil) != wantErr {
+					t.Errorf("outage of %v: got %v after %v", outage, err, time.Since(start))
+				}
+				break
+			}
+		})
+	}
+}
