@@ -373,7 +373,7 @@ func (w *wallClock) now() time.Time {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	t := time.Now()
-	return t.Add(w.offset + time.Duration(w.drift*float64(t.Sub(w.start))))
+	return t.Add(w.offset + min(max(time.Duration(w.drift*float64(t.Sub(w.start))), -maxDrift), maxDrift))
 }
 
 // jump steps the clock by d.

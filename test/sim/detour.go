@@ -48,9 +48,6 @@ func (p *Plan) detour(rng *rand.Rand) {
 		Fault{Kind: KeptCopies, At: detourStart, For: resume - detourStart + 2*time.Second},
 		Fault{Kind: StalledTransfer, At: resume - time.Second, For: time.Duration(4+rng.IntN(6)) * time.Second},
 	)
-	for i := range p.Clocks {
-		p.Clocks[i].Drift /= 10 // the run is long, and clocks must stay within the maximum offset
-	}
 	for i := range p.Buckets {
 		p.Buckets[i].Items = detourItems
 	}

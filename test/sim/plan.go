@@ -122,9 +122,12 @@ func (p *Plan) rng(purpose string, n ...int) *rand.Rand {
 	return rand.New(rand.NewPCG(p.Seed, h.Sum64()))
 }
 
-// normalOffset bounds the initial clock offsets, so that any two clocks are within the default
-// maximum offset.
-const normalOffset = 200 * time.Millisecond
+// normalOffset bounds a clock's initial offset, and maxDrift its accumulated drift, as NTP would.
+// Unless a fault steps a clock, any two clocks thus stay within the default maximum offset.
+const (
+	normalOffset = 200 * time.Millisecond
+	maxDrift     = 45 * time.Millisecond
+)
 
 // NewPlan generates the plan for a seed. It uses swarm testing: each seed enables only some kinds
 // of faults and operations, which exposes interactions that the full mix would mask.
