@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"errors"
-	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -53,7 +52,8 @@ type incrementBatch struct {
 
 	cancel context.CancelFunc // aborts the request; nil until the batch is sent
 
-	done    chan struct{} // closed when written or err is set
+	waiting sync.WaitGroup // counts the callers that have not yet returned
+	done    chan struct{}  // closed when written or err is set
 	written *Written
 	err     error
 }
@@ -76,6 +76,7 @@ func (ic *incrementCoalescer) add(ctx context.Context, n Counter, delta int64, o
 	if b == nil {
 		return nil, &Error{Op: incrementOp, Code: codes.Canceled, Message: ErrClosed.Error(), sentinels: []error{ErrClosed}}
 	}
+	defer b.waiting.Done()
 	select {
 	case <-b.done:
 	case <-ctx.Done():
@@ -110,6 +111,7 @@ func (ic *incrementCoalescer) enqueue(
 	b := q.batches[len(q.batches)-1]
 	*b.sumFor(delta) += delta
 	b.callers++
+	b.waiting.Add(1)
 	if deadline.After(b.deadline) {
 		b.deadline = deadline
 	}
@@ -172,7 +174,9 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
 		b.cancel()
 		close(b.done)
-		runtime.Gosched() // lets the callers of b join the next batch, which halves the requests
+		// Let the callers of b run, so that those that increment again join the next batch. Otherwise
+		// they split into two groups that wait for each other's requests.
+		b.waiting.Wait()
 	}
 }
 

@@ -13,12 +13,15 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// BenchmarkCounter compares increments of one counter with puts of one last-write-wins item.
+// BenchmarkCounter compares increments of one counter with writes of one item. Each caller waits for
+// a quorum write, so 100 callers can reach at most 100 times the put rate of a single caller.
 func BenchmarkCounter(b *testing.B) {
-	cl, key := startWithBuckets(b, client.ConflictCounter, client.ConflictLWW), client.NewKey("hot", "")
-	compareRates(b,
-		func() (*client.Written, error) { return cl.Put(b.Context(), "lww", key, []byte("1")) },
-		func() (*client.Written, error) { return cl.Counter("counter", key).Add(b.Context(), 1) })
+	cl := startWithBuckets(b, client.ConflictCounter, client.ConflictLWW)
+	key := client.NewKey("hot", "")
+	put := func() (*client.Written, error) { return cl.Put(b.Context(), "lww", key, []byte("1")) }
+	add := func() (*client.Written, error) { return cl.Counter("counter", key).Add(b.Context(), 1) }
+	b.Run("100 callers", func(b *testing.B) { compareRates(b, 100, put, add) })
+	b.Run("one caller", func(b *testing.B) { compareRates(b, 1, put, add) })
 }
 
 // BenchmarkLargeSet compares adds to a set of 1,000,000 elements with adds to empty sets.
@@ -38,7 +41,7 @@ func BenchmarkLargeSet(b *testing.B) {
 	}
 	// The baseline also writes to one set at a time, and starts a new one every 1,000 adds.
 	var adds atomic.Int64
-	compareRates(b,
+	compareRates(b, 100,
 		func() (*client.Written, error) {
 			return cl.Collection("merge", fmt.Sprint(adds.Add(1)/1000)).Add(b.Context(), random())
 		},
@@ -61,13 +64,13 @@ func startWithBuckets(b *testing.B, policies ...client.Conflict) *client.Client 
 	return cl
 }
 
-// compareRates reports the median rates of two writes over five interleaved runs with 100 callers.
-func compareRates(b *testing.B, baseline, subject func() (*client.Written, error)) {
+// compareRates reports the median rates of two writes over five interleaved runs.
+func compareRates(b *testing.B, numCallers int, baseline, subject func() (*client.Written, error)) {
 	rate := func(write func() (*client.Written, error)) float64 {
 		var done atomic.Int64
 		var callers sync.WaitGroup
 		start := time.Now()
-		for range 100 {
+		for range numCallers {
 			callers.Go(func() {
 				for ; time.Since(start) < 2*time.Second; done.Add(1) {
 					if _, err := write(); err != nil {
