@@ -268,6 +268,9 @@ func (d *decoder) version(v *Version) {
 	}
 	if flags&flagPaxosMeta != 0 {
 		v.Paxos = d.paxosMeta()
+		if flags&flagTransaction != 0 {
+			v.Paxos.Transaction = d.transactionMeta()
+		}
 	}
 	if d.err == nil && v.flags() != flags {
 		d.fail("the flags of an item version mark a field as present, but the field is empty")

@@ -11,7 +11,7 @@ import (
 //
 //	state   = format(1) low watermark(varint) [GC threshold delta(varint)] count version*
 //	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [touched(8)] [past] [paxos]
-//	          [length value]
+//	          [transaction] [length value]
 //	past    = count dot(16)* count request ID(16)*
 //	paxos   = ballot(16) fencing token(8) newest evicted(8) newest retried(8)
 //	          count rejected request ID(16)*
@@ -45,6 +45,7 @@ const (
 	flagPast
 	flagPaxosMeta
 	flagTouched
+	flagTransaction
 	allFlags = 1<<iota - 1
 )
 
@@ -67,6 +68,9 @@ func (v *Version) flags() byte {
 	}
 	if v.Paxos != nil {
 		f |= flagPaxosMeta
+		if v.Paxos.Transaction != nil {
+			f |= flagTransaction
+		}
 	}
 	return f
 }
@@ -105,6 +109,9 @@ func (v *Version) size() int {
 	}
 	if v.Paxos != nil {
 		n += paxosMetaSize + uvarintSize(uint64(len(v.Paxos.RejectedIDs))) + requestIDSize*len(v.Paxos.RejectedIDs)
+		if t := v.Paxos.Transaction; t != nil {
+			n += t.size()
+		}
 	}
 	if !v.Tombstone {
 		n += uvarintSize(uint64(len(v.Value))) + len(v.Value)
@@ -178,6 +185,9 @@ func appendPaxosMeta(dst []byte, o *PaxosMeta) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(o.RejectedIDs)))
 	for i := range o.RejectedIDs {
 		dst = append(dst, o.RejectedIDs[i][:]...)
+	}
+	if o.Transaction != nil {
+		dst = appendTransactionMeta(dst, o.Transaction)
 	}
 	return dst
 }

@@ -32,10 +32,10 @@ func expirationTime(h HLC, ttl time.Duration) HLC {
 	return NewHLC(h.Millis()+ms, 0)
 }
 
-// Expired reports whether v has expired at now, so that reads must omit it. Tombstones never
-// expire.
+// Expired reports whether v has expired at now, so that reads must omit it. Tombstones and locked
+// items do not expire.
 func (v *Version) Expired(now HLC) bool {
-	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone
+	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transaction().Lock == nil
 }
 
 // historyReplacingExpired returns a causal history that replaces only the versions that have

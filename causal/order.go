@@ -36,6 +36,8 @@ type PaxosMeta struct {
 	// RejectedIDs lists the request IDs of the conditional writes whose rejection was recorded, in
 	// ascending order.
 	RejectedIDs []RequestID
+	// Transaction is nil unless a transaction has locked or written the version.
+	Transaction *TransactionMeta
 }
 
 // Ballot returns the ballot of a linearizable item's version. It returns zero for an empty state or
@@ -55,10 +57,12 @@ func (v *Version) ballot() Ballot {
 	return v.Paxos.Ballot
 }
 
-// gcTimestamp returns the timestamp that garbage collection uses for v: the later of the dot's and
-// the ballot's. When a linearizable item records a rejected conditional write, only the ballot
-// advances, and the rejected request ID must be kept for as long as it can be retried.
-func (v *Version) gcTimestamp() HLC { return max(v.Dot.HLC, HLC(v.ballot().Number)) }
+// gcTimestamp returns the timestamp that garbage collection uses for v: the latest of the dot's, the
+// ballot's and the lock's. When a linearizable item records a rejected conditional write, only the
+// ballot advances, and the rejected request ID must be kept for as long as it can be retried.
+func (v *Version) gcTimestamp() HLC {
+	return max(v.Dot.HLC, HLC(v.ballot().Number), v.transaction().Changed)
+}
 
 // withoutRequestIDs returns o without its retry deduplication state, for use after the retry window
 // has passed.
@@ -66,7 +70,7 @@ func (o *PaxosMeta) withoutRequestIDs() *PaxosMeta {
 	if !o.hasRequestIDs() {
 		return o
 	}
-	return &PaxosMeta{Ballot: o.Ballot, FencingToken: o.FencingToken}
+	return &PaxosMeta{Ballot: o.Ballot, FencingToken: o.FencingToken, Transaction: o.Transaction}
 }
 
 // hasRequestIDs reports whether o has any retry deduplication state. o may be nil.

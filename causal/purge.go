@@ -59,7 +59,7 @@ func (p Policy) Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 }
 
 func (v *Version) hasGarbage(gcThreshold, cutoff HLC) bool {
-	return v.gcTimestamp() <= cutoff &&
+	return v.gcTimestamp() <= cutoff && v.transaction().Lock == nil &&
 		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())
 }
 
@@ -78,6 +78,8 @@ func (s State) PurgeableAt() HLC {
 		v := &s.Versions[i]
 		at := v.gcTimestamp()
 		switch {
+		case v.transaction().Lock != nil:
+			continue
 		case v.Tombstone || !v.Past.IsZero() || v.Paxos.hasRequestIDs():
 		case v.ExpiresAt != 0:
 			at = max(at, v.ExpiresAt)

@@ -167,10 +167,10 @@ func (s State) Live() bool {
 	return false
 }
 
-// MaxHLC returns the highest timestamp among the low watermark, dots, TTL updates (Version.Touched)
-// and version vectors. A new version of s must have a higher timestamp.
+// MaxHLC returns the highest timestamp among the low watermark, dots, TTL updates (Version.Touched),
+// locks and version vectors. A new version of s must have a higher timestamp.
 func (s State) MaxHLC() HLC {
-	h := s.Floor
+	h := max(s.Floor, s.Transaction().Changed)
 	for i := range s.Versions {
 		h = max(h, s.Versions[i].Dot.HLC, s.Versions[i].Touched, s.Versions[i].Past.MaxHLC())
 	}

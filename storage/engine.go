@@ -206,12 +206,15 @@ func (e *engine) randomUint64() (uint64, error) {
 // upgradeFormatForLinearizable durably raises the directory's format before the first linearizable
 // item is stored. Older releases would treat such items as corrupt, so they must refuse the
 // directory instead.
-func (e *engine) upgradeFormatForLinearizable() error {
-	if e.dir.identity.Load().Format >= linearizableDirFormat {
+func (e *engine) upgradeFormatForLinearizable() error { return e.upgradeFormat(linearizableDirFormat) }
+
+// upgradeFormat durably raises the directory's format to at least format.
+func (e *engine) upgradeFormat(format uint64) error {
+	if e.dir.identity.Load().Format >= format {
 		return nil
 	}
 	return e.dir.updateIdentity(func(r *identityRecord) error {
-		r.Format = max(r.Format, linearizableDirFormat)
+		r.Format = max(r.Format, format)
 		return nil
 	})
 }
@@ -245,11 +248,8 @@ func (e *engine) lockStripes(ctx context.Context, indexes ...int) error {
 // TTL update (causal.Touch) is stored. Older releases would treat such a record as corrupt, so they
 // must refuse the directory instead.
 func (e *engine) upgradeFormatForTTLUpdates(state causal.State) error {
-	if state.LastTouched() == 0 || e.dir.identity.Load().Format >= ttlUpdateDirFormat {
+	if state.LastTouched() == 0 {
 		return nil
 	}
-	return e.dir.updateIdentity(func(r *identityRecord) error {
-		r.Format = max(r.Format, ttlUpdateDirFormat)
-		return nil
-	})
+	return e.upgradeFormat(ttlUpdateDirFormat)
 }

@@ -11,7 +11,7 @@ import (
 
 // MaxDirFormat is the newest data directory format that this package supports. Open rejects a
 // directory with a higher format.
-const MaxDirFormat = ttlUpdateDirFormat
+const MaxDirFormat = indexAndLockDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -21,6 +21,8 @@ const (
 	linearizableDirFormat = 2
 	// ttlUpdateDirFormat adds versions whose expiration time was changed by causal.Touch.
 	ttlUpdateDirFormat = 3
+	// indexAndLockDirFormat adds secondary indexes and the locks of transactions.
+	indexAndLockDirFormat = 4
 )
 
 // Identity identifies the node that owns a data directory.

@@ -96,7 +96,8 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if err := t.hintUsage.tryApply(entries); err != nil {
 		return err
 	}
-	if err := errors.Join(it.stageHints(b), it.stageQuarantineIndex(b), t.promises.stage(b, it)); err != nil {
+	if err := errors.Join(it.stageHints(b), it.stageQuarantineIndex(b), t.promises.stage(b, it),
+		t.engine.stageLockIndex(b, it)); err != nil {
 		return err
 	}
 	ch := recordChange{

@@ -29,6 +29,8 @@ const (
 	transferPrefix  = 'v'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
+	// lockIndexPrefix marks the index of the items that transactions have locked.
+	lockIndexPrefix = 'l'
 	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks
 	// the index of quarantined items.
 	quarantinePrefix      = 'q'

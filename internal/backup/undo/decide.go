@@ -124,7 +124,7 @@ func (r rules) hasWindowWrite(s causal.State) bool {
 // hasLaterWrite reports whether a client wrote or touched a version of s after the window.
 func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
-		if v.Paxos != nil && v.Tombstone && v.RequestID.IsZero() {
+		if v.IsPlaceholder() {
 			return false // it only records a rejected request
 		}
 		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)

@@ -1,0 +1,163 @@
+package causal
+
+import "encoding/binary"
+
+// Lock is a transaction's exclusive lock on a linearizable item. A locked item keeps its value and
+// dot, does not expire, and is not purged. A Lock is immutable.
+type Lock struct {
+	// Record is the partition key of the transaction record that decides the lock's outcome.
+	Record [16]byte
+	// Attempt identifies the attempt of the transaction that took the lock.
+	Attempt RequestID
+	// Pending is the write that takes effect if the attempt commits. It is nil if the transaction
+	// only checks a condition on the item.
+	Pending *PendingWrite
+}
+
+// PendingWrite is an uncommitted write. Its fields become those of the new version.
+type PendingWrite struct {
+	Tombstone               bool
+	Value                   []byte
+	ExpiresAt, FencingToken HLC
+}
+
+// TransactionMeta is the state of a version that a transaction has locked or written. It is
+// immutable.
+type TransactionMeta struct {
+	// Changed is when a lock was last taken, released or applied. Backups and tombstone garbage
+	// collection find changes by timestamp, and locking does not change the dot.
+	Changed HLC
+	// Written reports that a transaction wrote the version.
+	Written bool
+	// Lock is nil if the item is unlocked.
+	Lock *Lock
+}
+
+// transaction returns the transaction state of v, which is zero if it has none.
+func (v *Version) transaction() TransactionMeta {
+	if v.Paxos == nil || v.Paxos.Transaction == nil {
+		return TransactionMeta{}
+	}
+	return *v.Paxos.Transaction
+}
+
+// Transaction returns the transaction state of the item, which is zero if it has none.
+func (s State) Transaction() TransactionMeta {
+	if len(s.Versions) == 0 {
+		return TransactionMeta{}
+	}
+	return s.Versions[0].transaction()
+}
+
+// Lock returns the item's lock, or nil.
+func (s State) Lock() *Lock { return s.Transaction().Lock }
+
+// IsPlaceholder reports whether v is a tombstone that no client wrote. A linearizable item without
+// a version gets one to carry a lock or a rejected request ID.
+func (v *Version) IsPlaceholder() bool { return v.Paxos != nil && v.Tombstone && v.RequestID.IsZero() }
+
+// AcquireLock returns the unlocked linearizable item s with the lock l, taken at d. It treats absent
+// and expired items as [RecordRejection] does. The caller must assign a ballot.
+func AcquireLock(s State, d Dot, l *Lock) State {
+	return RecordRejection(s, d, RequestID{}).withTransaction(d.HLC, s.Transaction().Written, l)
+}
+
+// ReleaseLock returns the locked item s without its lock and pending write. The caller must assign
+// a ballot.
+func ReleaseLock(s State, now HLC) State { return s.withTransaction(now, s.Transaction().Written, nil) }
+
+// ApplyLock returns the locked item s after its transaction has committed. The pending write, if
+// any, becomes a version with the dot d. Its request ID is the attempt ID, so that a delayed request
+// for the same lock is recognized as a duplicate. The caller must assign a ballot.
+func ApplyLock(s State, d Dot) State {
+	l := s.Lock()
+	w := l.Pending
+	if w == nil {
+		return ReleaseLock(s, d.HLC)
+	}
+	s = ApplyRegisterWrite(s, d, Write{RequestID: l.Attempt, Tombstone: w.Tombstone, Value: w.Value}, w.FencingToken)
+	s.Versions[0].ExpiresAt = w.ExpiresAt
+	return s.withTransaction(d.HLC, true, nil)
+}
+
+func (s State) withTransaction(now HLC, written bool, l *Lock) State {
+	return s.updatePaxosMeta(func(o *PaxosMeta) { o.Transaction = &TransactionMeta{now, written, l} })
+}
+
+// A TransactionMeta has this encoding:
+//
+//	transaction = changed(8) written(1) kind(1) [record(16) attempt(16)] [fencing token(8)]
+//	              [expiry(8) length value]
+//
+// Each kind has one more of the optional groups than the previous kind.
+const (
+	kindUnlocked = iota
+	kindCheck
+	kindDelete
+	kindPut
+)
+
+func (t *TransactionMeta) kind() byte {
+	switch {
+	case t.Lock == nil:
+		return kindUnlocked
+	case t.Lock.Pending == nil:
+		return kindCheck
+	case t.Lock.Pending.Tombstone:
+		return kindDelete
+	}
+	return kindPut
+}
+
+func (t *TransactionMeta) size() int {
+	n, kind := hlcSize+2, t.kind()
+	if kind >= kindCheck {
+		n += len(t.Lock.Record) + requestIDSize
+	}
+	if kind >= kindDelete {
+		n += hlcSize
+	}
+	if kind == kindPut {
+		n += hlcSize + uvarintSize(uint64(len(t.Lock.Pending.Value))) + len(t.Lock.Pending.Value)
+	}
+	return n
+}
+
+func appendTransactionMeta(dst []byte, t *TransactionMeta) []byte {
+	written, kind := byte(0), t.kind()
+	if t.Written {
+		written = 1
+	}
+	dst = append(binary.BigEndian.AppendUint64(dst, uint64(t.Changed)), written, kind)
+	if kind >= kindCheck {
+		dst = append(append(dst, t.Lock.Record[:]...), t.Lock.Attempt[:]...)
+	}
+	if kind >= kindDelete {
+		dst = binary.BigEndian.AppendUint64(dst, uint64(t.Lock.Pending.FencingToken))
+	}
+	if kind == kindPut {
+		w := t.Lock.Pending
+		dst = binary.BigEndian.AppendUint64(dst, uint64(w.ExpiresAt))
+		dst = append(binary.AppendUvarint(dst, uint64(len(w.Value))), w.Value...)
+	}
+	return dst
+}
+
+func (d *decoder) transactionMeta() *TransactionMeta {
+	changed, written, kind := HLC(d.uint64()), d.byte(), d.byte()
+	if changed == 0 || written > 1 || kind > kindPut {
+		d.fail("invalid transaction state")
+	}
+	t := &TransactionMeta{Changed: changed, Written: written == 1}
+	if kind >= kindCheck {
+		t.Lock = &Lock{Record: d.requestID(), Attempt: d.requestID()}
+	}
+	if kind >= kindDelete {
+		t.Lock.Pending = &PendingWrite{Tombstone: kind == kindDelete, FencingToken: HLC(d.uint64())}
+	}
+	if kind == kindPut {
+		t.Lock.Pending.ExpiresAt = HLC(d.uint64())
+		t.Lock.Pending.Value = d.take(d.listLen(1))
+	}
+	return t
+}
