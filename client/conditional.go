@@ -104,26 +104,32 @@ func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts 
 // a linearizable bucket.
 func (o *callOptions) isConditional() bool { return o.condition != nil || o.fencingToken != 0 }
 
+// effectiveCondition returns the write's condition, which may be its causal context, or nil.
+func (o *callOptions) effectiveCondition() (*pb.Condition, *Error) {
+	switch {
+	case o.causalContext.IsZero() || o.causalContext == overwriteAllContext:
+		return o.condition, nil
+	case o.condition != nil:
+		return nil, invalidOptionError(reasonInvalidArgument, "WithContext cannot be combined with a write "+
+			"condition, because the causal context already makes the write conditional")
+	}
+	return &pb.Condition{Is: &pb.Condition_Context{Context: o.causalContext.Bytes()}}, nil
+}
+
 // conditionalWrite sends a conditional write for one item in a linearizable bucket. The caller sets
 // the action in request.
 func (c *Client) conditionalWrite(
 	ctx context.Context, name, bucket string, key Key, o *callOptions, request *pb.ChangeRequest,
 ) (*pb.ChangeResponse, *Written, error) {
 	op := writeCall(name, bucket, key, len(request.GetPut()), o)
-	if !o.causalContext.IsZero() && o.causalContext != overwriteAllContext {
-		if o.condition != nil {
-			op.optionErr = invalidOptionError(reasonInvalidArgument, "WithContext cannot be combined with a write "+
-				"condition, because the causal context already makes the write conditional")
-		}
-		o.condition = &pb.Condition{Is: &pb.Condition_Context{Context: o.causalContext.Bytes()}}
-	}
-	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
+	condition, conditionErr := o.effectiveCondition()
+	op.optionErr = cmp.Or(conditionErr, op.optionErr, validateTTL(o.ttl))
 	id, err := c.requestIDs.forCall(o)
 	if err != nil {
 		return nil, nil, err
 	}
 	op.requestID = id
-	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), o.condition, o.fencingToken
+	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), condition, o.fencingToken
 	request.RequestId, request.Options, request.Again = id[:], o.writeProto(c.opts.datacenter), op.callerSuppliedID
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {

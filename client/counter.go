@@ -80,14 +80,6 @@ func sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.IncrementRespon
 	}
 }
 
-// translateIncrementUnsupported makes e a definite rejection if an older node did not know the RPC.
-func translateIncrementUnsupported(e *Error) {
-	if e.Op == incrementOp && e.Code == codes.Unimplemented {
-		e.Message = "the node's Starling version does not support counters: upgrade all nodes"
-		e.Reason, e.sentinels = reasonInvalidArgument, []error{ErrUnsupported}
-	}
-}
-
 // Value returns the counter's value, which is 0 if the counter does not exist. Counters do not
 // overflow. If the value exceeds 64 bits, Value returns an error that matches [strconv.ErrRange],
 // and [Client.Get] returns the value as decimal text.

@@ -138,7 +138,7 @@ func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	case failure.Reason == reasonValueTooLarge:
 		c.endpoint.session.bypassUntilByBucket.Store(r.bucket, now.Add(largeValuesBypassDuration))
 	case errors.Is(err, errRetryAsUnaryGet):
-		if failure.Code != codes.DeadlineExceeded {
+		if failure.Code != codes.DeadlineExceeded && failure.Reason != reasonTransactionConflict {
 			c.endpoint.directReadCooldown.start(now, rejectionCooldown)
 			r.client.discovery.requestRefresh()
 		}

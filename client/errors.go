@@ -131,40 +131,42 @@ const (
 
 // sentinelsByReason maps each error reason sent by a server to the sentinel errors that it matches.
 var sentinelsByReason = map[string][]error{
-	reasonInvalidArgument:    {ErrInvalidArgument},
-	reasonValueTooLarge:      {ErrValueTooLarge, ErrInvalidArgument},
-	reasonInvalidConsistency: {ErrInvalidConsistency, ErrInvalidArgument},
-	reasonInvalidContext:     {ErrInvalidContext, ErrInvalidArgument},
-	"INVALID_PAGE_TOKEN":     {ErrInvalidPageToken, ErrInvalidArgument},
-	reasonUnknownBucket:      {ErrUnknownBucket},
-	"BUCKET_EXISTS":          {ErrBucketExists},
-	"UNKNOWN_TASK":           {ErrUnknownTask},
-	"UNKNOWN_NODE":           {ErrUnknownNode},
-	"RING_CHANGE":            {ErrRingChange},
-	"RESTORING":              {ErrRestoring, ErrUnavailable},
-	"ARCHIVE":                {ErrArchive},
-	"DRILL":                  {ErrDrill},
-	reasonQuorumUnavailable:  {ErrQuorum, ErrUnavailable},
-	reasonQuorumNotReached:   {ErrQuorum},
-	reasonOutcomeUnknown:     {ErrQuorum, ErrOutcomeUnknown},
-	reasonRequestTooOld:      {ErrTooOld},
-	reasonWriterClosed:       {ErrTooOld},
-	"TOO_MANY_SIBLINGS":      {ErrTooManySiblings},
-	"PRECONDITION_FAILED":    {ErrPrecondition},
-	"STALE_TOKEN":            {ErrStaleToken, ErrPrecondition},
-	reasonOverloaded:         {ErrOverloaded},
-	reasonNotReady:           {ErrUnavailable},
-	reasonStaleEpoch:         {ErrUnavailable},
-	reasonClockOffset:        {ErrClockOffset},
-	"WRONG_CLUSTER":          {ErrPermission},
-	reasonUnauthenticated:    {ErrPermission},
-	"FORBIDDEN":              {ErrPermission},
-	"HINT_BUDGET":            {ErrOverloaded},
-	reasonDiskFull:           {ErrUnavailable},
-	reasonInvalidSession:     {ErrInvalidSession, ErrInvalidArgument},
-	reasonSessionBehind:      {ErrSessionBehind, ErrUnavailable},
-	reasonNoGuarantees:       {ErrUnsupported},
-	"WATCH_TOO_OLD":          {ErrWatchTooOld},
+	reasonInvalidArgument:     {ErrInvalidArgument},
+	reasonValueTooLarge:       {ErrValueTooLarge, ErrInvalidArgument},
+	reasonInvalidConsistency:  {ErrInvalidConsistency, ErrInvalidArgument},
+	reasonInvalidContext:      {ErrInvalidContext, ErrInvalidArgument},
+	"INVALID_PAGE_TOKEN":      {ErrInvalidPageToken, ErrInvalidArgument},
+	reasonUnknownBucket:       {ErrUnknownBucket},
+	"BUCKET_EXISTS":           {ErrBucketExists},
+	"UNKNOWN_TASK":            {ErrUnknownTask},
+	"UNKNOWN_NODE":            {ErrUnknownNode},
+	"RING_CHANGE":             {ErrRingChange},
+	"RESTORING":               {ErrRestoring, ErrUnavailable},
+	"ARCHIVE":                 {ErrArchive},
+	"DRILL":                   {ErrDrill},
+	reasonQuorumUnavailable:   {ErrQuorum, ErrUnavailable},
+	reasonQuorumNotReached:    {ErrQuorum},
+	reasonOutcomeUnknown:      {ErrQuorum, ErrOutcomeUnknown},
+	reasonRequestTooOld:       {ErrTooOld},
+	reasonWriterClosed:        {ErrTooOld},
+	"TOO_MANY_SIBLINGS":       {ErrTooManySiblings},
+	"PRECONDITION_FAILED":     {ErrPrecondition},
+	"STALE_TOKEN":             {ErrStaleToken, ErrPrecondition},
+	reasonOverloaded:          {ErrOverloaded},
+	reasonNotReady:            {ErrUnavailable},
+	reasonStaleEpoch:          {ErrUnavailable},
+	reasonClockOffset:         {ErrClockOffset},
+	"WRONG_CLUSTER":           {ErrPermission},
+	reasonUnauthenticated:     {ErrPermission},
+	"FORBIDDEN":               {ErrPermission},
+	"HINT_BUDGET":             {ErrOverloaded},
+	reasonDiskFull:            {ErrUnavailable},
+	reasonInvalidSession:      {ErrInvalidSession, ErrInvalidArgument},
+	reasonSessionBehind:       {ErrSessionBehind, ErrUnavailable},
+	reasonNoGuarantees:        {ErrUnsupported},
+	reasonTransactionConflict: {ErrTransactionConflict},
+	"IDEMPOTENCY_MISMATCH":    {ErrIdempotencyMismatch, ErrInvalidArgument},
+	"WATCH_TOO_OLD":           {ErrWatchTooOld},
 }
 
 // errorDomain is the ErrorInfo domain of all errors from Starling servers.
@@ -290,7 +292,7 @@ func newError(op, addr string, st *status.Status) *Error {
 		e.sentinels = []error{ErrPermission}
 	}
 	translateKeepTTLUnsupported(e)
-	translateIncrementUnsupported(e)
+	translateUnimplemented(e)
 	return e
 }
 
@@ -390,4 +392,19 @@ func contextError(ctx context.Context, op string) *Error {
 func (e *Error) markUnsupported() {
 	e.Message = "the node's Starling version does not support " + e.Op + ": upgrade the node"
 	e.sentinels = []error{ErrUnsupported}
+}
+
+// featuresByOp names the features of the operations whose RPCs older nodes lack.
+var featuresByOp = map[string]string{
+	incrementOp:   "counters",
+	transactOp:    "transactions",
+	transactGetOp: "transactions",
+}
+
+// translateUnimplemented makes e a definite rejection if an older node did not know the RPC.
+func translateUnimplemented(e *Error) {
+	if feature := featuresByOp[e.Op]; feature != "" && e.Code == codes.Unimplemented {
+		e.Message = "the node's Starling version does not support " + feature + ": upgrade all nodes"
+		e.Reason, e.sentinels = reasonInvalidArgument, []error{ErrUnsupported}
+	}
 }

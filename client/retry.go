@@ -80,7 +80,8 @@ func (a failedAttempt) retryActionFor(k retrySafety) retryAction {
 		}
 	case reasonQuorumUnavailable, reasonDiskFull:
 		return retryOnceOnOtherNode
-	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch, reasonSessionBehind:
+	case reasonOverloaded, reasonQuorumNotReached, reasonOutcomeUnknown, reasonStaleEpoch, reasonSessionBehind,
+		reasonTransactionConflict:
 		return retryAfterBackoff
 	case "":
 		switch a.err.Code {

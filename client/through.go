@@ -24,6 +24,7 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	c.ctx, c.stop = context.Background(), func() {}
 	e := &endpoint{addr: localAddr, kv: pb.NewKVClient(conn), cluster: pb.NewClusterClient(conn)}
 	e.guarantees = pb.NewGuaranteesClient(conn)
+	e.transactions = pb.NewTransactionsClient(conn)
 	e.session.goroutines = &c.pool.sessionGoroutines
 	e.session.unaryUntil.Store(math.MaxInt64)
 	c.pool.endpoints[localAddr] = e

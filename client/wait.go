@@ -50,7 +50,7 @@ func (c *Client) WaitChange(
 	}
 	maxSilence := initialPingTimeout
 	for {
-		reply, unresponsiveNode, err := c.pollChange(ctx, op, request, maxSilence)
+		reply, unresponsiveNode, err := pollChange(ctx, c, op, request, maxSilence)
 		if unresponsiveNode != nil { // fail over, and double maxSilence in case all nodes are merely slow
 			unresponsiveNode.markFailed(time.Now())
 			op.target.avoidAddr, maxSilence = unresponsiveNode.addr, 2*maxSilence
@@ -79,7 +79,7 @@ func (c *Client) WaitChange(
 // pollChange performs one long poll. If the node stops responding, it returns that node and no
 // error, and the caller fails over. An error would trigger a retry, and because all calls that wait
 // on the node fail at once, their retries would exhaust the retry budget.
-func (c *Client) pollChange(ctx context.Context, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
+func pollChange(ctx context.Context, c *Client, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (reply *pb.WaitChangeResponse, err error) {

@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/starling-db/starling/causal"
@@ -44,7 +45,8 @@ type ChangeResult struct {
 }
 
 // Change commits a write to a linearizable item through CASPaxos. This node must own the item.
-// Changes to one item are queued and take effect in the order in which they reach this node.
+// Changes to one item are queued and take effect in the order in which they reach this node, except
+// that a change waits while a transaction has locked the item.
 //
 // A *QuorumError of kind ErrOutcomeUnknown means that no majority of the owners answered in time
 // and that the change may still take effect. A retry with the same request ID and IsRetry set
@@ -64,11 +66,17 @@ func (c *Coordinator) StartChange(ctx context.Context, req ChangeRequest, done f
 		defer c.runningWork.Done()
 		done(result, err)
 	}}
-	key := queueKey(req.Item)
+	c.enqueueChange(w, nil)
+}
+
+// enqueueChange adds a change to its item's queue. If the queue is full, the change fails with
+// fullErr, or with ErrQueueFull if that is nil.
+func (c *Coordinator) enqueueChange(w *changeWaiter, fullErr error) {
+	key := queueKey(w.req.Item)
 	l, first, ok := c.changeQueues.enqueue(key, w)
 	switch {
 	case !ok:
-		w.done(ChangeResult{}, ErrQueueFull)
+		w.done(ChangeResult{}, cmp.Or(fullErr, ErrQueueFull))
 	case first:
 		c.spawn(func() { c.drainQueue(key, l) })
 	}

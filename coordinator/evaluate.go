@@ -27,6 +27,8 @@ type Change struct {
 	// FencingToken is the fencing token of the writer's lease, or 0 for none. An item rejects
 	// tokens below the highest token that it was written with.
 	FencingToken causal.HLC
+	// Step is set if the change locks or unlocks the item for a transaction.
+	Step TransactionStep
 }
 
 // Condition is the precondition of a change. A deleted or expired value counts as absent.
@@ -37,7 +39,7 @@ type Condition struct {
 	Min     int64      // for IfAtLeast
 }
 
-// ConditionKind selects the test that a Condition applies.
+// ConditionKind selects the test that a Condition applies. Its values are part of the peer protocol.
 type ConditionKind uint8
 
 const (
@@ -61,7 +63,7 @@ const (
 	alwaysFalse
 )
 
-// Refusal is the reason why a change was refused.
+// Refusal is the reason why a change was refused. Its values are stored in transaction records.
 type Refusal uint8
 
 const (
@@ -77,6 +79,11 @@ const (
 	IncrementOverflow
 	// PreviouslyRefused means that an earlier attempt with the same request ID was refused.
 	PreviouslyRefused
+	// Locked means that another transaction holds the item's lock. Only a TransactionStep has this
+	// result; ordinary changes wait.
+	Locked
+	// StaleAttempt means that a lock was refused because its attempt may have written the item already.
+	StaleAttempt
 )
 
 // evaluation is the result of evaluating one change against a state.
@@ -93,6 +100,9 @@ type evaluation struct {
 // evaluate applies the change to base without side effects. dot identifies the new version, and its
 // HLC serves as the current time. isRetry reports that an earlier attempt may still take effect.
 func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) evaluation {
+	if ch.Step.Kind != NoStep {
+		return ch.evaluateStep(base, dot)
+	}
 	last, present := lastVersion(base, dot.HLC)
 	switch base.LookupRequest(ch.Write.RequestID, dot.HLC, isRetry) {
 	case causal.RequestApplied:
@@ -105,6 +115,10 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 		return evaluation{decision: register.AlreadyRefused, reason: PreviouslyRefused, state: base}
 	case causal.RequestEvicted:
 		return evaluation{decision: register.Refuse, requestIDExpired: true, state: base}
+	}
+	// The lock precedes the condition, because its transaction may have committed a new value.
+	if base.Lock() != nil && ch.If.Kind != alwaysFalse {
+		return evaluation{decision: register.Refuse, reason: Locked, state: base}
 	}
 	write, reason := ch.Write, ch.checkCondition(last, present)
 	if reason == NotRefused && ch.IsIncrement {
@@ -155,7 +169,7 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	case IfValue:
 		holds = present && bytes.Equal(last.Value, ch.If.Value)
 	case IfLatestSeen:
-		if seen := ch.Write.Context; last == nil {
+		if seen := ch.Write.Context; last == nil || last.IsPlaceholder() {
 			holds = !seen.SawValue()
 		} else {
 			holds = seen.Covers(last.Dot) || seen.HasRequestID(last.RequestID)

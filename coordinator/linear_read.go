@@ -12,9 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// GetLinearizable performs a linearizable read: the result includes every change acknowledged
-// before the read began, and no later read returns an older state. It ignores the request's quorum
-// settings. Any node may call it.
+// GetChosenState performs a linearizable read of an item's register. Unlike GetLinearizable, it does
+// not resolve a lock, so the version of a locked item may predate a committed transaction.
 //
 // The read takes one round trip if a majority of the owners have voted for the same version.
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
@@ -22,7 +21,7 @@ import (
 //
 // The error is ErrClosed or a *QuorumError of kind ErrTooFewLiveReplicas, ErrTooFewResponses or
 // ErrWriteBackFailed.
-func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetResult, error) {
+func (c *Coordinator) GetChosenState(ctx context.Context, req GetRequest) (GetResult, error) {
 	if err := c.beginRequest(); err != nil {
 		return GetResult{}, err
 	}
@@ -88,7 +87,7 @@ func (l *linearizableRead) recommit() (GetResult, error) {
 	return GetResult{State: change.State, AsOf: change.AsOf, Count: l.successCount(), Trace: change.Trace}, nil
 }
 
-// linearizableRead is the state of an in-flight GetLinearizable call.
+// linearizableRead is the state of an in-flight GetChosenState call.
 type linearizableRead struct {
 	c     *Coordinator
 	ctx   context.Context

@@ -79,6 +79,12 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 			w.err = ErrRequestIDExpired
 		}
 		switch {
+		case w.err == nil && w.reason == Locked && w.req.Step.Kind == NoStep:
+			var unknown error
+			if w.numProposals > 0 {
+				unknown = r.errorFor(w, ErrTransactionConflict)
+			}
+			r.c.spawn(func() { r.c.requeueAfterUnlock(w, unknown) })
 		case w.err == nil:
 			if accepted {
 				w.state = w.state.WithBallot(r.lastMessage.Ballot)
@@ -168,7 +174,8 @@ func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) b
 		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, false)
 	}
 	for _, w := range r.waiters {
-		if w.numProposals == 1 && r.lastMessage.Kind == register.Accept && allUnable() {
+		if w.numProposals == 1 && r.lastMessage.Kind == register.Accept && w.proposedBallot == r.lastMessage.Ballot &&
+			allUnable() {
 			w.numProposals = 0
 		}
 	}

@@ -18,7 +18,6 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/node/kv"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -105,9 +104,7 @@ type apiServer struct {
 func serveAPI(n *Node, l net.Listener) *apiServer {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewConn(n.admission,
-		inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
-		inprocess.Service{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
-		inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})}
+		append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})...)}
 	s.http = &http.Server{
 		Handler: n.opts.API(&APIBackend{
 			Conn: s.conn, Config: n.cfg, Memory: n.memory, node: n,

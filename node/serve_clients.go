@@ -12,6 +12,7 @@ import (
 
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/frames"
+	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/admission"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/kv"
@@ -46,7 +47,7 @@ func clientMessageLimit(cfg config.Config) int {
 
 func newClientServer(
 	cfg config.Config, memory config.MemoryBudget, tls *tlsconn.Layer, gate *admission.Gate, items *kv.Service,
-	cluster pb.ClusterServer,
+	cluster pb.ClusterServer, dataServices []inprocess.Service,
 ) *clientServer {
 	srv := grpc.NewServer(
 		grpc.Creds(tls.Credentials()),
@@ -67,8 +68,9 @@ func newClientServer(
 		grpc.UnaryInterceptor(gate.UnaryInterceptor),
 		grpc.StreamInterceptor(gate.StreamInterceptor),
 	)
-	srv.RegisterService(gate.KVServiceDesc(), items)
-	srv.RegisterService(gate.GuaranteesServiceDesc(), kv.NewGuarantees(items))
+	for _, s := range dataServices {
+		srv.RegisterService(s.ServiceDesc, s.Impl)
+	}
 	srv.RegisterService(gate.ClusterServiceDesc(), cluster)
 	s := &clientServer{Server: srv, health: health.NewServer(), kv: items}
 	healthpb.RegisterHealthServer(srv, s.health)

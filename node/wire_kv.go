@@ -1,8 +1,12 @@
 package node
 
-import "github.com/starling-db/starling/node/kv"
+import (
+	"github.com/starling-db/starling/internal/transport/inprocess"
+	"github.com/starling-db/starling/node/kv"
+	"github.com/starling-db/starling/node/transaction"
+)
 
-// openKV creates the key-value service.
+// openKV creates the key-value service and the transaction manager.
 func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
 		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, Metadata: n.metadataManager, Cluster: n.view,
@@ -11,4 +15,18 @@ func (n *Node) openKV() {
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stopping, Memory: n.memory,
 	})
+	n.transactions = transaction.New(transaction.Options{
+		Registers: kv.NewRegisters(n.kv), Metadata: n.metadataManager, Store: n.store, Clock: n.clock,
+		Rand: n.opts.Rand, Workers: n.workers, Log: n.log, Observer: n.opts.TransactionObserver,
+	})
+	n.coordinator.SetLockResolver(n.transactions)
+}
+
+// dataServices lists the gRPC services for items, which the client port and the HTTP API share.
+func (n *Node) dataServices() []inprocess.Service {
+	return []inprocess.Service{
+		{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
+		{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
+		{ServiceDesc: n.admission.TransactionsServiceDesc(), Impl: kv.NewTransactions(n.kv, n.transactions)},
+	}
 }

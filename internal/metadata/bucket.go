@@ -68,6 +68,8 @@ type Bucket struct {
 	Created causal.HLC
 	// Restore is the restore in progress, or nil if the bucket is open to clients.
 	Restore *pb.Restore
+	// Internal is true for the bucket of transaction records, which clients cannot access.
+	Internal bool
 
 	wire  *pb.Bucket
 	entry *pb.BucketEntry
@@ -129,6 +131,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		RPO:    durationFromMillis(w.GetRpoMs()),
 		RTO:    durationFromMillis(w.GetRtoMs()),
 		wire:   w, entry: e, Restore: activeRestore(e), Created: causal.HLC(w.GetCreatedHlc()),
+		Internal: w.GetInternal(),
 	}
 	return b
 }
@@ -223,7 +226,7 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		Name: in.GetName(), N: in.GetN(),
 		R: levelOrQuorum(in.GetR()), W: levelOrQuorum(in.GetW()),
 		Conflict: in.GetConflict(), Durability: in.GetDurability(), TtlMs: in.GetTtlMs(),
-		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(),
+		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(), Internal: in.GetInternal(),
 	}
 	if out.N == 0 {
 		out.N = uint32(min(defaultReplicas, members))
@@ -336,7 +339,7 @@ func sameSettings(a, b *pb.Bucket) bool {
 		return canonicalLevel(x, int(a.GetN())) == canonicalLevel(y, int(a.GetN()))
 	}
 	return a.GetN() == b.GetN() && same(a.GetR(), b.GetR()) && same(a.GetW(), b.GetW()) &&
-		a.GetConflict() == b.GetConflict() && a.GetDurability() == b.GetDurability() &&
+		a.GetConflict() == b.GetConflict() && a.GetDurability() == b.GetDurability() && a.GetInternal() == b.GetInternal() &&
 		a.GetTtlMs() == b.GetTtlMs() && a.GetRpoMs() == b.GetRpoMs() && a.GetRtoMs() == b.GetRtoMs()
 }
 

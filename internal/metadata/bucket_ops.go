@@ -36,6 +36,9 @@ const (
 // already exists with the same settings, Create succeeds and created is false. Errors include
 // ErrNotBootstrapped, *InvalidSettingError, ErrBucketExists, ErrContended and *MajorityError.
 func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created bool, err error) {
+	if err := checkNotInternal(in); err != nil {
+		return nil, false, err
+	}
 	if err := c.enableObjectivesFeature(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
 		return nil, false, err
 	}
@@ -157,6 +160,9 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 	if existing == nil || existing.GetDropped() {
 		return nil, fmt.Errorf("bucket %q: %w", req.GetName(), ErrUnknownBucket)
 	}
+	if err := checkNotInternal(existing.GetBucket()); err != nil {
+		return nil, err
+	}
 	next := proto.CloneOf(existing)
 	if !isConsistencyUnset(req.GetR()) {
 		next.Bucket.R = levelOrQuorum(req.GetR())
@@ -218,6 +224,9 @@ func (c *Catalog) drop(ctx context.Context, name string) (*Bucket, error) {
 	existing := c.entry(name)
 	if existing == nil || existing.GetDropped() {
 		return nil, fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)
+	}
+	if err := checkNotInternal(existing.GetBucket()); err != nil {
+		return nil, err
 	}
 	return c.dropEntry(ctx, existing)
 }

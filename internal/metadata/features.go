@@ -53,8 +53,14 @@ const (
 	// FeatureSessionTokens means that nodes coordinate forwarded writes that have a session token.
 	FeatureSessionTokens = FeatureDataTypes
 
+	// FeatureIndexes allows secondary indexes.
+	FeatureIndexes uint32 = 9
+
+	// FeatureTransactions allows locks in linearizable items, and the bucket of transaction records.
+	FeatureTransactions = FeatureIndexes
+
 	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureDataTypes
+	FeatureLevel = FeatureIndexes
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.

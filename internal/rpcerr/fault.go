@@ -139,6 +139,10 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD
 	case errors.Is(err, coordinator.ErrSessionBehind):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_SESSION_BEHIND
+	case errors.Is(err, coordinator.ErrTransactionConflict):
+		f.Code, f.Reason = codes.Aborted, pb.Reason_REASON_TRANSACTION_CONFLICT
+	case errors.Is(err, coordinator.ErrLockUnresolved):
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
 	case errors.Is(err, coordinator.ErrQueueFull):
 		f.Code, f.Reason = codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED
 	case limit:
@@ -352,6 +356,7 @@ func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late, NumAcks: received,
 		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull) || errors.Is(err, storage.ErrCounterRebuilding),
 		DiskFull:           f.Reason == pb.Reason_REASON_DISK_FULL,
+		Locked:             f.Reason == pb.Reason_REASON_TRANSACTION_CONFLICT,
 		TooFewReplicas:     f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
 	}
 }

@@ -44,7 +44,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 	return &pb.AlterBucketResponse{Bucket: b.Proto()}, nil
 }
 
-// ListBuckets lists the buckets by name.
+// ListBuckets lists the users' buckets by name.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
 	snap := s.state.Snapshot()
 	if !snap.Bootstrapped() {
@@ -52,7 +52,9 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 	}
 	resp := &pb.ListBucketsResponse{}
 	for _, b := range snap.Buckets() {
-		resp.Buckets = append(resp.Buckets, b.Proto())
+		if !b.Internal {
+			resp.Buckets = append(resp.Buckets, b.Proto())
+		}
 	}
 	if req.GetUsage() {
 		s.fillUsageEstimates(ctx, resp.GetBuckets())

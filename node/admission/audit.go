@@ -189,7 +189,7 @@ func AuditTokenID(ctx context.Context, id string) {
 // callerInfo returns the caller's user name and remote address. Each is empty if unknown.
 func callerInfo(ctx context.Context) (user, addr string) {
 	if c := tlsconn.FromContext(ctx); c != nil {
-		return callerName(ctx), c.RemoteAddr().String()
+		return CallerName(ctx), c.RemoteAddr().String()
 	}
 	return "", ""
 }

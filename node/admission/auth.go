@@ -139,8 +139,8 @@ func bearerToken(ctx context.Context) string {
 // callerKey is the context key for the authenticated user's name.
 type callerKey struct{}
 
-// callerName returns the caller's user name, or "" if it is unknown.
-func callerName(ctx context.Context) string {
+// CallerName returns the caller's user name, or "" if it is unknown.
+func CallerName(ctx context.Context) string {
 	if user, ok := ctx.Value(callerKey{}).(string); ok {
 		return user
 	}

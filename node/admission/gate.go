@@ -247,6 +247,13 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "increment", r.GetOptions().GetW(), 0
 	case *pb.ChangeRequest:
 		return "change", r.GetOptions().GetW(), len(r.GetPut())
+	case *pb.TransactRequest:
+		for _, a := range r.GetActions() {
+			size += len(a.GetPut())
+		}
+		return "transact", nil, size
+	case *pb.TransactGetRequest:
+		return "transact_get", nil, 0
 	case *pb.BatchGetRequest:
 		return "batch_get", r.GetOptions().GetR(), 0
 	case *pb.BatchPutRequest:

@@ -258,6 +258,11 @@ func (g *Gate) WaitingForMemory(ctx context.Context) bool {
 // request waits for a memory quota before it is decoded.
 func (g *Gate) KVServiceDesc() *grpc.ServiceDesc { return g.dataServiceDesc(pb.KV_ServiceDesc) }
 
+// TransactionsServiceDesc is like KVServiceDesc for the Transactions service.
+func (g *Gate) TransactionsServiceDesc() *grpc.ServiceDesc {
+	return g.dataServiceDesc(pb.Transactions_ServiceDesc)
+}
+
 func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i := range desc.Methods {

@@ -48,7 +48,8 @@ func (b *refusalBudget) take(user string, now time.Time) bool {
 // is a data request. req is nil if the request was not decoded.
 func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause error) {
 	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
-		!g.refusals.take(callerName(ctx), g.opts.Now()) {
+		strings.HasPrefix(method, "/"+pb.Transactions_ServiceDesc.ServiceName+"/") ||
+		!g.refusals.take(CallerName(ctx), g.opts.Now()) {
 		return
 	}
 	outcome := pb.Reason_REASON_FORBIDDEN

@@ -14,7 +14,7 @@ func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now tim
 		return inflight.UserSlot{}, nil
 	}
 	kind := requestKind(op, size)
-	slot, err := g.userLimits.Acquire(callerName(ctx), kind, g.concurrencyLimitFunc(kind), now)
+	slot, err := g.userLimits.Acquire(CallerName(ctx), kind, g.concurrencyLimitFunc(kind), now)
 	if err != nil {
 		return slot, g.RejectOverloaded(err)
 	}

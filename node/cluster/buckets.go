@@ -34,7 +34,8 @@ type BucketResolver struct {
 	view             *View
 	peers            MetadataPuller
 	refreshSem       chan struct{} // held during a refresh and the pause before it
-	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by sem
+	lastRefreshStart time.Duration // monotonic start time of the last refresh; guarded by refreshSem
+	lastRefreshOK    bool          // that refresh reached a majority; guarded by refreshSem
 }
 
 // NewBucketResolver returns a BucketResolver that refreshes the metadata through peers.
@@ -59,6 +60,10 @@ func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Buc
 			Message: "bucket " + rpcerr.QuoteTruncated(name) + " is being restored; " +
 				"wait for the restore to finish (starling bucket list)"}
 	}
+	if ok && b.Internal {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"bucket %s is internal, and clients cannot access it", rpcerr.QuoteTruncated(name))
+	}
 	if ok {
 		return b, nil
 	}
@@ -76,28 +81,29 @@ func (c *BucketResolver) HasBucket(name string) bool {
 }
 
 // RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or
-// until ctx is canceled.
-func (c *BucketResolver) RefreshCoalesced(ctx context.Context) {
+// until ctx is canceled. It reports whether that refresh reached a majority.
+func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
 	calledAt := c.view.monotonicNow()
 	release, err := workers.Acquire(ctx, c.refreshSem)
 	if err != nil {
-		return
+		return false
 	}
 	defer release()
 	if c.lastRefreshStart > calledAt {
-		return
+		return c.lastRefreshOK
 	}
 	pause := c.lastRefreshStart + minBucketRefreshInterval - c.view.monotonicNow()
 	if c.lastRefreshStart > 0 && pause > 0 && !workers.Sleep(ctx, pause) {
-		return
+		return false
 	}
 	c.lastRefreshStart = c.view.monotonicNow()
-	c.RefreshMetadata(ctx)
+	c.lastRefreshOK = c.RefreshMetadata(ctx)
+	return c.lastRefreshOK
 }
 
 // RefreshMetadata merges the metadata of enough peers to form a majority with this node.
-// It is best effort: it returns without an error if too few respond.
-func (c *BucketResolver) RefreshMetadata(ctx context.Context) {
+// It returns false if too few respond.
+func (c *BucketResolver) RefreshMetadata(ctx context.Context) bool {
 	var wg sync.WaitGroup // one goroutine per member
 	defer wg.Wait()
 	ctx, cancel := context.WithTimeout(ctx, PeerQueryTimeout)
@@ -108,9 +114,10 @@ func (c *BucketResolver) RefreshMetadata(ctx context.Context) {
 		wg.Go(func() { results <- c.peers.PullMetadata(ctx, id) })
 	}
 	needed := len(c.view.Snapshot().Members()) / 2
-	for pending, succeeded := len(others), 0; pending > 0 && succeeded < needed; pending-- {
+	for pending := len(others); pending > 0 && needed > 0; pending-- {
 		if err := <-results; err == nil {
-			succeeded++
+			needed--
 		}
 	}
+	return needed == 0
 }

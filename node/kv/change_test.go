@@ -109,3 +109,5 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 		t.Errorf("%v was forwarded, %v", node.forwarded, err)
 	}
 }
+
+func (n *changingNode) RefreshCoalesced(context.Context) bool { return true }

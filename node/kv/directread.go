@@ -73,6 +73,10 @@ func (s *Service) startDirectRead(ctx context.Context, req *pb.OwnRequest, done 
 func (s *Service) directReadReply(
 	req *pb.OwnRequest, policy causal.Policy, item causal.ItemKey, result coordinator.ReadReply,
 ) (*pb.OwnReply, error) {
+	// Equal digests imply equal ballots, so only the replica that returns the value must check for a lock.
+	if result.State.Lock() != nil {
+		return nil, redirectToGet(coordinator.ErrTransactionConflict)
+	}
 	now := s.clock.Peek()
 	alloc := new(struct { // allocate the reply and its digest at once
 		reply  pb.OwnReply

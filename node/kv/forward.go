@@ -143,16 +143,21 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if err := s.gate.CheckServing(); err != nil {
 		return nil, err
 	}
-	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()))
+	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()), len(m.GetTransactionStep().GetValue()))
 	defer call.Quota.Release()
 	reserve := func(item causal.ItemKey, group int) error {
 		return s.gate.ReserveForwarded(ctx, call, size, s.storedBytes(item, group))
 	}
-	release, err := s.gate.ReserveCapacity(nil, size, size <= admission.MaxSmallValueBytes)
+	// The adaptive limit must not shed an unlock because writes are waiting for that lock.
+	short := size <= admission.MaxSmallValueBytes && m.GetTransactionStep() == nil
+	release, err := s.gate.ReserveCapacity(nil, size, short)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { release(err) }()
+	if step := m.GetTransactionStep(); step != nil {
+		return registers{s}.coordinateForwarded(ctx, step, reserve)
+	}
 	var w *write
 	defer func() {
 		switch {

@@ -95,6 +95,8 @@ type Buckets interface {
 	Bucket(ctx context.Context, name string) (*metadata.Bucket, error)
 	// HasBucket reports whether Bucket can find the bucket without querying other nodes.
 	HasBucket(name string) bool
+	// RefreshCoalesced fetches the metadata of other nodes, and reports whether it reached a majority.
+	RefreshCoalesced(context.Context) bool
 }
 
 // SealerProvider provides the current causal.Sealer, which encodes and authenticates causal context

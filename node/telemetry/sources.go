@@ -33,6 +33,7 @@ type Sample struct {
 	Transport           Transport
 	Streams             []Stream
 	Sessions            Sessions
+	Transactions        Transactions
 	RejectedConnections []RejectedConnections
 	Traces              Traces
 }
@@ -250,4 +251,14 @@ type Sessions struct {
 	UnsentReplyBytes int64  `metric:"session_reply_bytes" help:"Total size, in bytes, of the replies that are waiting to be sent on client sessions."`
 	Frames           uint64 `metric:"session_frames_total" help:"Number of frames (batches of API calls) that this node received on client sessions."`
 	Calls            uint64 `metric:"session_calls_total" help:"API calls received on client sessions. Divide by the number of frames received to get the average batch size."`
+}
+
+// Transactions describes the transactions that a node coordinates or recovers.
+type Transactions struct {
+	Committed    uint64 `metric:"transactions_committed_total" help:"Transactions that this node committed."`
+	Rejected     uint64 `metric:"transactions_rejected_total" help:"Transactions that this node rejected, typically for an unmet condition."`
+	Conflicts    uint64 `metric:"transaction_conflicts_total" help:"Attempts of transactions that ended in a conflict."`
+	TimedOut     uint64 `metric:"transaction_timeouts_total" help:"Overdue attempts that this node aborted in order to proceed."`
+	StuckLocks   int64  `metric:"transaction_stuck_locks" help:"Overdue locks on this node that the last recovery pass failed to resolve."`
+	StuckRecords int64  `metric:"transaction_stuck_records" help:"Overdue transaction records on this node that the last recovery pass failed to finish."`
 }

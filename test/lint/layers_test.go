@@ -172,7 +172,7 @@ var nodePackages = []string{
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity",
-	"node/topology", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
+	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 }
 
 // testHelpers lists the package trees that support tests. They may import any layer, and only tests

@@ -87,6 +87,7 @@ var exitCodesByError = []struct {
 	{client.ErrOutcomeUnknown, ExitOutcomeUnknown},
 	{client.ErrQuorum, ExitNoQuorum},
 	{client.ErrSessionBehind, ExitNoQuorum},
+	{client.ErrTransactionConflict, ExitPrecondition},
 	{client.ErrTooManySiblings, ExitPrecondition},
 	{client.ErrBucketExists, ExitPrecondition},
 	{client.ErrTooOld, ExitPrecondition},

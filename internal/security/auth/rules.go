@@ -151,6 +151,20 @@ func activityRule(r *pb.GetActivityRequest, check *permissionCheck) {
 	}
 }
 
+// transactRule requires the permissions of each action. A rejection reveals the item's state, so
+// every action needs the read permission. A request without actions reveals only the caller's own token.
+func transactRule(r *pb.TransactRequest, check *permissionCheck) {
+	for _, a := range r.GetActions() {
+		switch {
+		case a.GetDelete():
+			check.requirePartition(pb.Right_RIGHT_DELETE, a.GetBucket(), a.GetKey().GetPartitionKey())
+		case a.GetWrite() != nil:
+			check.requirePartition(pb.Right_RIGHT_WRITE, a.GetBucket(), a.GetKey().GetPartitionKey())
+		}
+		check.requirePartition(pb.Right_RIGHT_READ, a.GetBucket(), a.GetKey().GetPartitionKey())
+	}
+}
+
 // LocalReadMethod is the pseudo-method for reading a node's local replica in a client-coordinated
 // read. Such requests occur only within sessions.
 const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
@@ -224,6 +238,13 @@ var rules = map[string]rule{
 		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
 	pb.KV_Session_FullMethodName: anyUser, // each call in a session is checked separately
+
+	pb.Transactions_Transact_FullMethodName: requestRule(transactRule),
+	pb.Transactions_TransactGet_FullMethodName: requestRule(func(r *pb.TransactGetRequest, check *permissionCheck) {
+		for _, item := range r.GetItems() {
+			check.requirePartition(pb.Right_RIGHT_READ, item.GetBucket(), item.GetKey().GetPartitionKey())
+		}
+	}),
 
 	pb.Cluster_Ring_FullMethodName:        anyUser, // clients need the ring for routing
 	pb.Cluster_Sign_FullMethodName:        anyUser, // the handler checks the caller's certificate

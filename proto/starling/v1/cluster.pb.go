@@ -4213,8 +4213,10 @@ type Bucket struct {
 	RtoMs int64 `protobuf:"varint,18,opt,name=rto_ms,json=rtoMs,proto3" json:"rto_ms,omitempty"`
 	// Output only. The parts of the archive that the last restore into the bucket lacked.
 	RestoreMissing []string `protobuf:"bytes,19,rep,name=restore_missing,json=restoreMissing,proto3" json:"restore_missing,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Output only. True for the bucket of transaction records, which `Cluster.ListBuckets` omits.
+	Internal      bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
@@ -4378,6 +4380,13 @@ func (x *Bucket) GetRestoreMissing() []string {
 		return x.RestoreMissing
 	}
 	return nil
+}
+
+func (x *Bucket) GetInternal() bool {
+	if x != nil {
+		return x.Internal
+	}
+	return false
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -5144,7 +5153,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xcc\x06\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xe8\x06\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5169,7 +5178,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\trestoring\x18\x10 \x01(\bR\trestoring\x12\x15\n" +
 	"\x06rpo_ms\x18\x11 \x01(\x03R\x05rpoMs\x12\x15\n" +
 	"\x06rto_ms\x18\x12 \x01(\x03R\x05rtoMs\x12'\n" +
-	"\x0frestore_missing\x18\x13 \x03(\tR\x0erestoreMissing\x1a>\n" +
+	"\x0frestore_missing\x18\x13 \x03(\tR\x0erestoreMissing\x12\x1a\n" +
+	"\binternal\x18\x14 \x01(\bR\binternal\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +

@@ -123,6 +123,12 @@ const (
 	// No reachable replica is known to have the versions that the session has observed. Nothing was
 	// written. Code: UNAVAILABLE.
 	Reason_REASON_SESSION_BEHIND Reason = 37
+	// Concurrent transactions or writes blocked the request until its deadline. Nothing was written.
+	// Code: ABORTED.
+	Reason_REASON_TRANSACTION_CONFLICT Reason = 38
+	// The idempotency token or request ID was already used for a different transaction.
+	// Code: INVALID_ARGUMENT.
+	Reason_REASON_IDEMPOTENCY_MISMATCH Reason = 39
 )
 
 // Enum value maps for Reason.
@@ -163,43 +169,47 @@ var (
 		35: "REASON_WRITER_CLOSED",
 		36: "REASON_INVALID_SESSION",
 		37: "REASON_SESSION_BEHIND",
+		38: "REASON_TRANSACTION_CONFLICT",
+		39: "REASON_IDEMPOTENCY_MISMATCH",
 	}
 	Reason_value = map[string]int32{
-		"REASON_UNSPECIFIED":         0,
-		"REASON_INVALID_ARGUMENT":    1,
-		"REASON_VALUE_TOO_LARGE":     2,
-		"REASON_INVALID_CONSISTENCY": 3,
-		"REASON_INVALID_CONTEXT":     4,
-		"REASON_INVALID_PAGE_TOKEN":  5,
-		"REASON_UNKNOWN_BUCKET":      6,
-		"REASON_BUCKET_EXISTS":       7,
-		"REASON_QUORUM_UNAVAILABLE":  8,
-		"REASON_QUORUM_NOT_REACHED":  9,
-		"REASON_OUTCOME_UNKNOWN":     10,
-		"REASON_REQUEST_TOO_OLD":     11,
-		"REASON_TOO_MANY_SIBLINGS":   12,
-		"REASON_OVERLOADED":          13,
-		"REASON_NOT_READY":           14,
-		"REASON_STALE_EPOCH":         15,
-		"REASON_CLOCK_OFFSET":        16,
-		"REASON_WRONG_CLUSTER":       17,
-		"REASON_HINT_BUDGET":         18,
-		"REASON_INTERNAL":            19,
-		"REASON_DISK_FULL":           20,
-		"REASON_UNKNOWN_TASK":        21,
-		"REASON_UNKNOWN_NODE":        22,
-		"REASON_RING_CHANGE":         23,
-		"REASON_RESTORING":           24,
-		"REASON_ARCHIVE":             25,
-		"REASON_WATCH_TOO_OLD":       26,
-		"REASON_DRILL":               30,
-		"REASON_UNAUTHENTICATED":     31,
-		"REASON_FORBIDDEN":           32,
-		"REASON_PRECONDITION_FAILED": 33,
-		"REASON_STALE_TOKEN":         34,
-		"REASON_WRITER_CLOSED":       35,
-		"REASON_INVALID_SESSION":     36,
-		"REASON_SESSION_BEHIND":      37,
+		"REASON_UNSPECIFIED":          0,
+		"REASON_INVALID_ARGUMENT":     1,
+		"REASON_VALUE_TOO_LARGE":      2,
+		"REASON_INVALID_CONSISTENCY":  3,
+		"REASON_INVALID_CONTEXT":      4,
+		"REASON_INVALID_PAGE_TOKEN":   5,
+		"REASON_UNKNOWN_BUCKET":       6,
+		"REASON_BUCKET_EXISTS":        7,
+		"REASON_QUORUM_UNAVAILABLE":   8,
+		"REASON_QUORUM_NOT_REACHED":   9,
+		"REASON_OUTCOME_UNKNOWN":      10,
+		"REASON_REQUEST_TOO_OLD":      11,
+		"REASON_TOO_MANY_SIBLINGS":    12,
+		"REASON_OVERLOADED":           13,
+		"REASON_NOT_READY":            14,
+		"REASON_STALE_EPOCH":          15,
+		"REASON_CLOCK_OFFSET":         16,
+		"REASON_WRONG_CLUSTER":        17,
+		"REASON_HINT_BUDGET":          18,
+		"REASON_INTERNAL":             19,
+		"REASON_DISK_FULL":            20,
+		"REASON_UNKNOWN_TASK":         21,
+		"REASON_UNKNOWN_NODE":         22,
+		"REASON_RING_CHANGE":          23,
+		"REASON_RESTORING":            24,
+		"REASON_ARCHIVE":              25,
+		"REASON_WATCH_TOO_OLD":        26,
+		"REASON_DRILL":                30,
+		"REASON_UNAUTHENTICATED":      31,
+		"REASON_FORBIDDEN":            32,
+		"REASON_PRECONDITION_FAILED":  33,
+		"REASON_STALE_TOKEN":          34,
+		"REASON_WRITER_CLOSED":        35,
+		"REASON_INVALID_SESSION":      36,
+		"REASON_SESSION_BEHIND":       37,
+		"REASON_TRANSACTION_CONFLICT": 38,
+		"REASON_IDEMPOTENCY_MISMATCH": 39,
 	}
 )
 
@@ -308,7 +318,7 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\bmetadata\x18\x03 \x03(\v2$.starling.v1.ErrorInfo.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\x93\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xd5\a\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_INVALID_ARGUMENT\x10\x01\x12\x1a\n" +
@@ -345,7 +355,9 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\x12REASON_STALE_TOKEN\x10\"\x12\x18\n" +
 	"\x14REASON_WRITER_CLOSED\x10#\x12\x1a\n" +
 	"\x16REASON_INVALID_SESSION\x10$\x12\x19\n" +
-	"\x15REASON_SESSION_BEHIND\x10%B\xa1\x01\n" +
+	"\x15REASON_SESSION_BEHIND\x10%\x12\x1f\n" +
+	"\x1bREASON_TRANSACTION_CONFLICT\x10&\x12\x1f\n" +
+	"\x1bREASON_IDEMPOTENCY_MISMATCH\x10'B\xa1\x01\n" +
 	"!io.github.starling_db.starling.v1B\vErrorsProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (

@@ -1,0 +1,166 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Operation names in errors and traces.
+const (
+	transactOp    = "transaction"
+	transactGetOp = "snapshot"
+)
+
+const reasonTransactionConflict = "TRANSACTION_CONFLICT"
+
+var (
+	// ErrTransactionConflict means that concurrent transactions or writes blocked a call until its
+	// deadline.
+	ErrTransactionConflict = errors.New("transaction conflict")
+	// ErrIdempotencyMismatch means that a different transaction has committed with the same
+	// idempotency token or request ID.
+	ErrIdempotencyMismatch = errors.New("idempotency token reused")
+)
+
+// Transactions reads and writes up to 100 distinct items of linearizable buckets atomically. Its
+// calls and single-item calls are together strictly serializable. The keys and values of one call may
+// total 4 MiB. A Transactions is safe for concurrent use, and cheap to create.
+type Transactions struct {
+	client             *Client
+	token, fingerprint []byte
+}
+
+// Transactions returns a handle for transactions. It sends no request.
+func (c *Client) Transactions() Transactions { return Transactions{client: c} }
+
+// WithToken returns a handle whose transaction has an idempotency token of up to 256 bytes, such as
+// an order number. For ten minutes after the commit, the same user can repeat the transaction from
+// any process without effect. A rejected transaction does not use up its token. An empty token is
+// the same as none.
+func (t Transactions) WithToken(token string) Transactions {
+	t.token = []byte(token)
+	return t
+}
+
+// WithFingerprint returns a handle whose transaction is identified by up to 64 bytes instead of by
+// its actions. Use it if a repeated request can result in other actions. Reusing a token with another
+// fingerprint fails with [ErrIdempotencyMismatch].
+func (t Transactions) WithFingerprint(fingerprint string) Transactions {
+	t.fingerprint = []byte(fingerprint)
+	return t
+}
+
+// Commit describes a transaction that has taken effect.
+type Commit struct {
+	// RequestID is the ID of the call.
+	RequestID RequestID `json:"request_id"`
+	// Repeated is true if an earlier request with the same ID or token had committed the transaction.
+	Repeated bool `json:"repeated"`
+}
+
+// Write applies all actions or none. If a condition is not met, the error matches [ErrPrecondition],
+// and [FailedAction] returns the action's position. After [ErrOutcomeUnknown], repeat the call with
+// the same token or request ID to learn the outcome. After any other error, the call has no effect.
+//
+// Supported options: [Timeout] and [WithRequestID].
+func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallOption) (*Commit, error) {
+	o := (optTimeout | optRequestID).parse(opts)
+	if len(actions) == 0 {
+		return nil, invalidOptionError(reasonInvalidArgument, "a transaction needs at least one action").withOp(transactOp)
+	}
+	request := &pb.TransactRequest{Token: t.token, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
+	op := writeCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
+	op.attemptTimeout = 0 // the node itself retries after conflicts
+	for i, a := range actions {
+		action, err := a.proto()
+		if err != nil {
+			op.optionErr = cmp.Or(op.optionErr, invalidOptionError(err.Reason, "actions[%d]: %s", i, err.Message))
+		}
+		request.Actions = append(request.Actions, action)
+	}
+	id, err := t.client.requestIDs.forCall(&o)
+	if err != nil {
+		return nil, err
+	}
+	op.requestID, request.RequestId = id, id[:]
+	reply, err := t.send(ctx, op, request)
+	if err != nil {
+		return nil, err
+	}
+	if !reply.GetCommitted() {
+		e := conditionError(transactOp, id, &pb.ChangeResponse{Refused: reply.GetRefused(), Message: reply.GetMessage()})
+		e.Metadata = map[string]string{"action": fmt.Sprint(reply.GetRefusedAction())}
+		return nil, e
+	}
+	t.client.clock.observeWrite(&pb.Dot{Hlc: reply.GetHlc()})
+	return &Commit{RequestID: id, Repeated: reply.GetRepeated()}, nil
+}
+
+func (t Transactions) send(ctx context.Context, op call, request *pb.TransactRequest) (*pb.TransactResponse, error) {
+	return invoke(ctx, t.client, op,
+		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactResponse, error) {
+			defer func() { request.Again = true }() // this attempt may still take effect
+			return e.transactions.Transact(ctx, request, opts...)
+		})
+}
+
+// FailedAction returns the position of the action that caused a transaction to be rejected. ok is
+// false if err is not such a rejection.
+func FailedAction(err error) (position int, ok bool) {
+	e, ok := errors.AsType[*Error](err)
+	if !ok {
+		return 0, false
+	}
+	position, err = strconv.Atoi(e.Metadata["action"])
+	return position, err == nil
+}
+
+// Committed reports whether a transaction with the handle's token has committed in the last ten
+// minutes. It waits for one that is in progress, but a delayed request can still commit afterward.
+//
+// Supported options: [Timeout].
+func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, error) {
+	o := optTimeout.parse(opts)
+	if len(t.token) == 0 {
+		o.optionErr = invalidOptionError(reasonInvalidArgument, "an idempotency token is required")
+	}
+	op := call{opName: transactOp, timeout: o.timeout, optionErr: o.validateRead()}
+	reply, err := t.send(ctx, op, &pb.TransactRequest{Token: t.token, Fingerprint: t.fingerprint})
+	return reply.GetCommitted(), err
+}
+
+// Get reads items as of one instant, and returns the results in the same order. It takes no locks, so
+// it fails with [ErrTransactionConflict] if the items never stop changing.
+//
+// Supported options: [Timeout].
+func (t Transactions) Get(ctx context.Context, items []ItemRef, opts ...CallOption) ([]*Result, error) {
+	o, request := optTimeout.parse(opts), new(pb.TransactGetRequest)
+	op := call{opName: transactGetOp, timeout: o.timeout, optionErr: o.validateRead()}
+	for _, item := range items {
+		request.Items = append(request.Items, &pb.TransactItem{Bucket: item.Bucket, Key: item.Key.proto()})
+		op.target = routeTarget{bucket: item.Bucket, partitionKey: item.Key.Partition}
+	}
+	reply, err := invoke(ctx, t.client, op,
+		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactGetResponse, error) {
+			return e.transactions.TransactGet(ctx, request, opts...)
+		})
+	if err != nil {
+		return nil, err
+	}
+	if len(reply.GetItems()) != len(items) {
+		return nil, &Error{Op: transactGetOp, Code: codes.Internal, Message: "the node returned the wrong number of items"}
+	}
+	results := make([]*Result, len(items))
+	for i, item := range reply.GetItems() {
+		results[i] = resultFromProto(item)
+	}
+	return results, nil
+}

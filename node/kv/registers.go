@@ -1,0 +1,164 @@
+package kv
+
+import (
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/replica"
+	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// registers runs the steps of transactions, and forwards them to owners as it does clients' writes.
+type registers struct{ s *Service }
+
+// NewRegisters returns the transaction.Registers of a node.
+func NewRegisters(s *Service) transaction.Registers { return registers{s} }
+
+// bucket looks up a bucket by ID. It asks other nodes about an unknown one.
+func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, error) {
+	b, ok := r.s.state.Snapshot().BucketByID(id)
+	if !ok {
+		r.s.buckets.RefreshCoalesced(ctx)
+		b, ok = r.s.state.Snapshot().BucketByID(id)
+	}
+	if !ok || b.Policy != causal.Linear {
+		return nil, rpcerr.NotReady("node %s knows no linearizable bucket with the ID %x", r.s.cfg.Name, id)
+	}
+	return b, nil
+}
+
+func (r registers) RecordBucket(ctx context.Context) (uint64, error) {
+	b, ok := r.s.state.Snapshot().TransactionRecords()
+	if !ok {
+		r.s.buckets.RefreshCoalesced(ctx)
+		b, ok = r.s.state.Snapshot().TransactionRecords()
+	}
+	if !ok {
+		return 0, rpcerr.NotReady("node %s does not know the bucket of transaction records yet", r.s.cfg.Name)
+	}
+	return b.ID, nil
+}
+
+func (r registers) Read(ctx context.Context, item causal.ItemKey) (causal.State, error) {
+	b, err := r.bucket(ctx, item.Bucket)
+	if err != nil {
+		return causal.State{}, err
+	}
+	result, err := r.s.coordinator.GetChosenState(ctx, coordinator.GetRequest{Item: item, Group: b.Group})
+	return result.State, err
+}
+
+func (r registers) Change(
+	ctx context.Context, item causal.ItemKey, change coordinator.Change,
+) (none transaction.ChangeResult, _ error) {
+	b, err := r.bucket(ctx, item.Bucket)
+	if err != nil {
+		return none, err
+	}
+	f := &stepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.Group, Change: change}}
+	local, err := workers.Await(func(done func(coordinator.ChangeResult, error)) {
+		r.s.coordinator.DispatchChange(ctx, f.request, b.N, f, done)
+	})
+	switch {
+	case err != nil:
+		return none, err
+	case f.reply == nil:
+		return transaction.ChangeResult{Refusal: local.RefusalReason, Blocker: local.State.Lock()}, nil
+	}
+	blocker := new(causal.Lock)
+	copy(blocker.Record[:], f.reply.GetBlockingRecord())
+	copy(blocker.Attempt[:], f.reply.GetBlockingAttempt())
+	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), Blocker: blocker}, nil
+}
+
+// stepForwarder implements coordinator.Forwarder for a step of a transaction.
+type stepForwarder struct {
+	forwarder
+	request coordinator.ChangeRequest
+	reply   *pb.TransactionStepReply // set when Forward succeeds
+}
+
+func (f *stepForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+	f.request.IsRetry = isRetry
+	step := &pb.Forward_TransactionStep{TransactionStep: encodeStep(&f.request)}
+	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: step}, timeout)
+	if err != nil {
+		return err
+	}
+	if f.reply = reply.GetTransactionStep(); f.reply == nil {
+		return rpcerr.MalformedReply(f.s.cluster.Name(to), "an empty reply to a forwarded transaction step")
+	}
+	return nil
+}
+
+// coordinateForwarded runs a step that another node forwarded. reserve acquires its memory quota.
+func (r registers) coordinateForwarded(
+	ctx context.Context, m *pb.TransactionStep, reserve func(item causal.ItemKey, group int) error,
+) (*pb.ForwardReply, error) {
+	b, err := r.bucket(ctx, m.GetItem().GetBucketId())
+	if err != nil {
+		return nil, err
+	}
+	req, err := decodeStep(b, m)
+	if err == nil {
+		err = reserve(req.Item, req.Group)
+	}
+	if err != nil {
+		return nil, err
+	}
+	result, err := r.s.coordinator.Change(ctx, req)
+	reply := &pb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
+	if l := result.State.Lock(); result.RefusalReason == coordinator.Locked {
+		reply.BlockingRecord, reply.BlockingAttempt = l.Record[:], l.Attempt[:]
+	}
+	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
+}
+
+func encodeStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
+	m := &pb.TransactionStep{
+		Item: replica.ItemAddress(r.Item), Again: r.IsRetry,
+		Kind: uint32(r.Step.Kind), Record: r.Step.Record[:], Attempt: r.Step.Attempt[:],
+		RequestId: r.Write.RequestID[:], Value: r.Write.Value, Tombstone: r.Write.Tombstone,
+		TtlNs: int64(r.Write.TTL), KeepsTtl: r.KeepsTTL, Touch: r.IsTouch, Fence: uint64(r.FencingToken),
+		ConditionKind: uint32(r.If.Kind), ConditionVersion: dotProto(r.If.Version), ConditionValue: r.If.Value,
+		ConditionMin: r.If.Min, ConditionHistory: causal.AppendPast(nil, r.Write.Context),
+	}
+	if r.IsIncrement {
+		m.Delta = new(r.Delta)
+	}
+	return m
+}
+
+func decodeStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
+	history, rest, err := causal.DecodePast(m.GetConditionHistory())
+	if err != nil || len(rest) > 0 || m.GetKind() > uint32(coordinator.ReleaseLock) ||
+		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.Step.Record) ||
+		len(m.GetAttempt()) != len(r.Step.Attempt) || len(m.GetRequestId()) != len(r.Write.RequestID) {
+		return r, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the forwarded transaction step is malformed")
+	}
+	version := m.GetConditionVersion()
+	r = coordinator.ChangeRequest{Group: b.Group, IsRetry: m.GetAgain(), Change: coordinator.Change{
+		Step: coordinator.TransactionStep{
+			Kind: coordinator.StepKind(m.GetKind()), Record: [16]byte(m.GetRecord()), Attempt: causal.RequestID(m.GetAttempt()),
+		},
+		Write: causal.Write{
+			RequestID: causal.RequestID(m.GetRequestId()), Value: m.GetValue(), Tombstone: m.GetTombstone(),
+			TTL: time.Duration(m.GetTtlNs()), Context: history,
+		},
+		If: coordinator.Condition{
+			Kind: coordinator.ConditionKind(m.GetConditionKind()), Value: m.GetConditionValue(), Min: m.GetConditionMin(),
+			Version: causal.Dot{Actor: causal.Actor(version.GetActor()), HLC: causal.HLC(version.GetHlc())},
+		},
+		IsIncrement: m.Delta != nil, Delta: m.GetDelta(), IsTouch: m.GetTouch(), KeepsTTL: m.GetKeepsTtl(),
+		FencingToken: causal.HLC(m.GetFence()),
+	}}
+	r.Item, err = ParseItemKey(b, &pb.ItemKey{PartitionKey: m.GetItem().GetPartitionKey(), SortKey: m.GetItem().GetSortKey()})
+	return r, err
+}

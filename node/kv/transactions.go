@@ -1,0 +1,257 @@
+package kv
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"fmt"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/admission"
+	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	maxTokenBytes       = 256
+	maxFingerprintBytes = 64
+)
+
+// Transactions serves the Transactions service. It validates requests for package transaction.
+type Transactions struct {
+	pb.UnimplementedTransactionsServer
+	s       *Service
+	manager *transaction.Manager
+}
+
+// NewTransactions returns the Transactions service of a node.
+func NewTransactions(s *Service, m *transaction.Manager) *Transactions {
+	return &Transactions{s: s, manager: m}
+}
+
+// Transact applies all actions of a request or none.
+func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb.TransactResponse, error) {
+	req, err := t.parseRequest(ctx, m)
+	if err != nil {
+		return nil, err
+	}
+	if len(req.Actions) == 0 {
+		committed, err := t.hasCommitted(ctx, req.Record, m.GetFingerprint())
+		return &pb.TransactResponse{Committed: committed, Repeated: committed, Hlc: uint64(t.s.clock.Peek())}, err
+	}
+	if err := t.s.state.Catalog().EnableTransactions(ctx); err != nil {
+		return nil, transaction.NotApplied(rpcerr.FromBucketError(err))
+	}
+	result, err := t.manager.Write(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.TransactResponse{
+		Committed: result.Refusal == coordinator.NotRefused, Repeated: result.Repeated, Hlc: uint64(t.s.clock.Peek()),
+	}
+	if !resp.GetCommitted() {
+		rejection := conditionalWriteRejections[min(result.Refusal, coordinator.PreviouslyRefused)]
+		resp.Refused, resp.RefusedAction = rejection.reason, uint32(result.Action)
+		resp.Message = fmt.Sprintf("actions[%d]: %s", result.Action, rejection.text)
+	}
+	return resp, nil
+}
+
+// hasCommitted looks up a token. Unlike a write, it does not enable transactions in the cluster, because
+// it needs no permission.
+func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
+	if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
+		if _, ok := t.s.state.Snapshot().TransactionRecords(); !ok {
+			return false, nil
+		}
+	}
+	return t.manager.HasCommitted(ctx, record, fingerprint)
+}
+
+func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) (*transaction.Request, error) {
+	if err := checkTransactLimits(m); err != nil {
+		return nil, err
+	}
+	id, err := t.s.ensureRequestID(m.GetRequestId())
+	if err != nil {
+		return nil, err
+	}
+	req := &transaction.Request{IsRetry: m.GetAgain(), Fingerprint: m.GetFingerprint()}
+	if req.ID, err = causal.ParseRequestID(id); err != nil {
+		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
+	}
+	// This orders the transaction after the client's earlier writes, and rejects an ID from the future.
+	if err := t.s.clock.Observe(causal.NewHLC(req.ID.Millis(), 0)); err != nil {
+		return nil, err
+	}
+	req.Record = recordKey(admission.CallerName(ctx), m.GetToken(), req.ID)
+	if len(req.Fingerprint) == 0 {
+		req.Fingerprint = fingerprint(m.GetActions())
+	}
+	items := itemSet{s: t.s}
+	for i, a := range m.GetActions() {
+		action, err := t.parseAction(ctx, &items, a, id)
+		if err != nil {
+			return nil, atPosition("actions", i, err)
+		}
+		req.Actions = append(req.Actions, action)
+	}
+	return req, items.reserveMemory(ctx)
+}
+
+func checkTransactLimits(m *pb.TransactRequest) error {
+	switch n := len(m.GetActions()); {
+	case n > transaction.MaxItems, n == 0 && len(m.GetToken()) == 0:
+		return invalidArgument("a transaction must have 1 to %d actions, got %d", transaction.MaxItems, n)
+	case len(m.GetToken()) > maxTokenBytes:
+		return invalidArgument("the idempotency token is too long: %d bytes (maximum %d)", len(m.GetToken()), maxTokenBytes)
+	case len(m.GetFingerprint()) > maxFingerprintBytes:
+		return invalidArgument("the fingerprint is too long: %d bytes (maximum %d)",
+			len(m.GetFingerprint()), maxFingerprintBytes)
+	}
+	size := 0
+	for _, a := range m.GetActions() {
+		size += len(a.GetKey().GetPartitionKey()) + len(a.GetKey().GetSortKey()) + len(a.GetPut()) +
+			len(a.GetCondition().GetValue())
+	}
+	if size > transaction.MaxBytes {
+		return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
+			"the transaction's keys and values are too large: %d bytes (maximum %d)", size, transaction.MaxBytes)
+	}
+	return nil
+}
+
+// recordKey derives the key of a transaction record. Each user has separate tokens and request IDs.
+func recordKey(user string, token []byte, id causal.RequestID) [16]byte {
+	if len(token) > 0 {
+		id = causal.RequestID{}
+	}
+	sum := sha256.Sum256(fmt.Appendf(nil, "%x %x %x", user, token, id[:]))
+	return [16]byte(sum[:])
+}
+
+func fingerprint(actions []*pb.TransactAction) []byte {
+	// A message that was decoded can be encoded.
+	encoded, _ := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.TransactRequest{Actions: actions})
+	sum := sha256.Sum256(encoded)
+	return sum[:16]
+}
+
+// parseAction validates an action as the equivalent KV.Change.
+func (t *Transactions) parseAction(
+	ctx context.Context, items *itemSet, a *pb.TransactAction, id []byte,
+) (none transaction.Action, _ error) {
+	if _, err := items.add(ctx, a.GetBucket(), a.GetKey()); err != nil {
+		return none, err
+	}
+	kind, change := coordinator.LockForWrite, &pb.ChangeRequest{
+		Bucket: a.GetBucket(), Key: a.GetKey(), Condition: a.GetCondition(), Ttl: a.GetTtl(), Fence: a.GetFence(),
+		RequestId: id,
+	}
+	switch w := a.GetWrite().(type) {
+	case *pb.TransactAction_Put:
+		change.Action = &pb.ChangeRequest_Put{Put: w.Put}
+	case *pb.TransactAction_Delete:
+		change.Action = &pb.ChangeRequest_Delete{Delete: w.Delete}
+	case *pb.TransactAction_Add:
+		change.Action = &pb.ChangeRequest_Add{Add: w.Add}
+	case *pb.TransactAction_Touch:
+		change.Action = &pb.ChangeRequest_Touch{Touch: w.Touch}
+	default:
+		// An unknown field could be a kind of write from a newer release.
+		if a.GetCondition() == nil || a.GetTtl() != nil || len(a.ProtoReflect().GetUnknown()) > 0 {
+			return none, invalidArgument("an action without a supported write must have a condition and no TTL")
+		}
+		kind, change.Action = coordinator.LockForCheck, &pb.ChangeRequest_Delete{Delete: true}
+	}
+	w, err := t.s.validateConditionalWrite(ctx, change)
+	if err != nil {
+		return none, err
+	}
+	w.Step.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
+	return transaction.Action{Item: w.key, BucketCreated: w.bucket.Created, Change: w.Change}, nil
+}
+
+// TransactGet reads items as of one instant.
+func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest) (*pb.TransactGetResponse, error) {
+	if n := len(m.GetItems()); n == 0 || n > transaction.MaxItems {
+		return nil, invalidArgument("a snapshot must have 1 to %d items, got %d", transaction.MaxItems, n)
+	}
+	if snap := t.s.state.Snapshot(); !snap.MembersSupport(metadata.FeatureTransactions) {
+		if err := snap.CheckFeature(metadata.FeatureTransactions); err != nil {
+			return nil, rpcerr.FromBucketError(err)
+		}
+	}
+	items, gets := itemSet{s: t.s}, make([]coordinator.GetRequest, len(m.GetItems()))
+	for i, item := range m.GetItems() {
+		var err error
+		if gets[i], err = items.add(ctx, item.GetBucket(), item.GetKey()); err != nil {
+			return nil, atPosition("items", i, err)
+		}
+	}
+	if err := items.reserveMemory(ctx); err != nil {
+		return nil, err
+	}
+	results, err := transaction.Snapshot(ctx, t.s.coordinator, gets)
+	resp := &pb.TransactGetResponse{Items: make([]*pb.GetResponse, len(gets))}
+	for i := 0; i < len(gets) && err == nil; i++ {
+		resp.Items[i], err = t.s.getResponse(causal.Linear, gets[i].Item, &results[i], nil)
+	}
+	return resp, err
+}
+
+// itemSet validates the items of a transaction or snapshot.
+type itemSet struct {
+	s           *Service
+	seen        map[itemID]bool
+	storedBytes int
+}
+
+type itemID struct {
+	bucket          uint64
+	partition, sort string
+}
+
+// add checks that an item is linearizable and not in the set yet.
+func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (coordinator.GetRequest, error) {
+	get, err := set.s.parseGet(ctx, &pb.GetRequest{Bucket: bucket, Key: key})
+	id := itemID{get.Item.Bucket, string(get.Item.Partition), string(get.Item.Sort)}
+	switch {
+	case err != nil:
+		return get, err
+	case get.Policy != causal.Linear:
+		return get, invalidArgument("bucket %s is not linearizable; transactions require buckets created with "+
+			"--conflict linearizable", rpcerr.QuoteTruncated(cmp.Or(bucket, metadata.DefaultBucket)))
+	case set.seen[id]:
+		return get, invalidArgument("the item occurs more than once")
+	case set.seen == nil:
+		set.seen = make(map[itemID]bool)
+	}
+	set.seen[id] = true
+	set.storedBytes += set.s.storedBytes(get.Item, get.Group)
+	return get, nil
+}
+
+// reserveMemory is Service.reserveForStoredItem for all items.
+func (set *itemSet) reserveMemory(ctx context.Context) error {
+	if set.storedBytes <= admission.LargeMessageBytes {
+		return nil
+	}
+	return set.s.gate.ReserveMemory(ctx, set.storedBytes)
+}
+
+func invalidArgument(format string, args ...any) error {
+	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, format, args...)
+}
+
+// atPosition names the element of a request that caused err.
+func atPosition(list string, i int, err error) error {
+	f := *rpcerr.From(err)
+	f.Message = fmt.Sprintf("%s[%d]: %s", list, i, f.Message)
+	return &f
+}

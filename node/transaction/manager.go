@@ -1,0 +1,181 @@
+// Package transaction implements atomic writes and snapshot reads across linearizable items.
+//
+// The protocol is two-phase commit. Locks are stored in the items, and the decision in one more
+// linearizable item, the transaction record. Every step is an ordinary CASPaxos change, so any node
+// can coordinate a transaction or finish it for another node. Timeouts affect only progress.
+//
+// Invariant: an attempt that no record names has aborted, or has been applied to all its items. See
+// docs/internals/transactions.md.
+package transaction
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/telemetry"
+	"github.com/starling-db/starling/storage"
+)
+
+const (
+	// MaxItems and MaxBytes limit a transaction or snapshot.
+	MaxItems = 100
+	MaxBytes = 4 << 20
+
+	// attemptDeadline is the age at which any node may abort a pending attempt.
+	attemptDeadline = 3 * time.Second
+	// recordRetention is how long a finished record deduplicates requests.
+	recordRetention = 10 * time.Minute
+	// cleanupTimeout limits the work that follows an attempt's decision.
+	cleanupTimeout = 10 * time.Second
+	// maxCleanupWait limits how long a request waits for that work.
+	maxCleanupWait = time.Second
+	// maxCleanups limits the attempts whose cleanup is in flight. Recovery handles any others.
+	maxCleanups = 4096
+)
+
+// conflictBackoff paces the retries after a conflict.
+var conflictBackoff = backoff.Policy{Min: 4 * time.Millisecond, Max: 250 * time.Millisecond}
+
+// Registers accesses linearizable items anywhere in the cluster, without resolving their locks.
+type Registers interface {
+	// Read is coordinator.Coordinator.GetChosenState.
+	Read(context.Context, causal.ItemKey) (causal.State, error)
+	// Change commits a change through an owner of the item. After an error, the change may still take
+	// effect.
+	Change(context.Context, causal.ItemKey, coordinator.Change) (ChangeResult, error)
+	// RecordBucket returns the ID of the bucket of transaction records.
+	RecordBucket(context.Context) (uint64, error)
+}
+
+// ChangeResult is the outcome of Registers.Change.
+type ChangeResult struct {
+	Refusal coordinator.Refusal
+	// Blocker identifies the other attempt's lock if Refusal is coordinator.Locked.
+	Blocker *causal.Lock
+}
+
+// Step is a point in the protocol at which tests can stop a coordinator.
+type Step string
+
+// The steps of an attempt. StepItemLocked and StepItemUnlocked occur once for each item.
+const (
+	StepBegun        Step = "begun"
+	StepItemLocked   Step = "item-locked"
+	StepLocked       Step = "locked"
+	StepCommitted    Step = "committed"
+	StepAborted      Step = "aborted"
+	StepItemUnlocked Step = "item-unlocked"
+	StepUnlocked     Step = "unlocked"
+	StepDone         Step = "done"
+)
+
+// Observer is called after each step, possibly concurrently. It may block.
+type Observer interface{ AfterStep(Step) }
+
+// Options holds the dependencies of a Manager. Only Observer is optional.
+type Options struct {
+	Registers Registers
+	Metadata  *metadata.Manager
+	Store     *storage.Store
+	Clock     *causal.Clock
+	Rand      io.Reader
+	Workers   *workers.Pool
+	Log       *slog.Logger
+	Observer  Observer
+}
+
+// Manager coordinates transactions, resolves locks and recovers abandoned attempts.
+type Manager struct {
+	o Options
+
+	mu          sync.Mutex // orders the start of a cleanup with stop
+	lifetime    context.Context
+	stop        context.CancelFunc
+	cleanups    sync.WaitGroup
+	numCleanups atomic.Int64
+
+	committed, rejected, conflicts, timedOut atomic.Uint64
+	stuckLocks, stuckRecords                 atomic.Int64
+}
+
+// New returns a Manager. The caller must also call Run.
+func New(o Options) *Manager {
+	m := &Manager{o: o}
+	m.lifetime, m.stop = context.WithCancel(context.Background())
+	return m
+}
+
+// Stats returns the Manager's metrics.
+func (m *Manager) Stats() telemetry.Transactions {
+	return telemetry.Transactions{
+		Committed: m.committed.Load(), Rejected: m.rejected.Load(), Conflicts: m.conflicts.Load(),
+		TimedOut: m.timedOut.Load(), StuckLocks: m.stuckLocks.Load(), StuckRecords: m.stuckRecords.Load(),
+	}
+}
+
+func (m *Manager) observe(s Step) {
+	if m.o.Observer != nil {
+		m.o.Observer.AfterStep(s)
+	}
+}
+
+// newID returns an ID for an attempt or for a write to a record.
+func (m *Manager) newID() (causal.RequestID, error) {
+	return causal.NewRequestID(m.o.Clock.Peek().Millis(), m.o.Rand)
+}
+
+// forEach calls f concurrently for 0 to n-1, and joins the errors.
+func (m *Manager) forEach(n int, f func(i int) error) error {
+	errs := make([]error, n)
+	m.o.Workers.ParallelFor(n, func(i int) { errs[i] = f(i) })
+	return errors.Join(errs...)
+}
+
+// cleanUp runs f independently of the request, so that a canceled request leaves no locks. It returns
+// when f returns or calls proceed, when ctx ends, or after maxCleanupWait. Failures are left to recovery.
+func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proceed func()) error) {
+	if !m.admitCleanup() {
+		return
+	}
+	proceed := make(chan struct{}, 1)
+	m.o.Workers.Go(func() {
+		defer m.cleanups.Done()
+		defer m.numCleanups.Add(-1)
+		defer workers.Notify(proceed)
+		ctx, cancel := context.WithTimeout(m.lifetime, cleanupTimeout)
+		defer cancel()
+		if err := f(ctx, func() { workers.Notify(proceed) }); err != nil {
+			m.o.Log.Debug("failed to clean up after a transaction", "error", err)
+		}
+	})
+	workers.SleepOrWake(ctx, maxCleanupWait, proceed)
+}
+
+func (m *Manager) admitCleanup() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.lifetime.Err() != nil || m.numCleanups.Load() >= maxCleanups {
+		return false
+	}
+	m.numCleanups.Add(1)
+	m.cleanups.Add(1)
+	return true
+}
+
+// stopCleanups cancels the cleanups and waits for them.
+func (m *Manager) stopCleanups() {
+	m.mu.Lock()
+	m.stop()
+	m.mu.Unlock()
+	m.cleanups.Wait()
+}

@@ -1,0 +1,126 @@
+package transaction
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	aborted   = pb.TransactionRecord_PHASE_ABORTED
+	pending   = pb.TransactionRecord_PHASE_PENDING
+	committed = pb.TransactionRecord_PHASE_COMMITTED
+	done      = pb.TransactionRecord_PHASE_DONE
+)
+
+// record is one immutable state of a transaction record. An absent record has only a key, and its
+// phase is aborted.
+type record struct {
+	*pb.TransactionRecord
+	key     [16]byte
+	encoded []byte
+}
+
+// decodeRecord decodes the state of a record's item.
+func decodeRecord(key [16]byte, s causal.State) (record, error) {
+	if !s.Live() {
+		return record{key: key}, nil
+	}
+	r := record{TransactionRecord: new(pb.TransactionRecord), key: key, encoded: s.Versions[0].Value}
+	if err := proto.Unmarshal(r.encoded, r.TransactionRecord); err != nil || r.GetPhase() > done ||
+		len(r.GetAttempt()) != len(causal.RequestID{}) {
+		return record{}, fmt.Errorf("transaction record %x is malformed", key)
+	}
+	return r, nil
+}
+
+func (r record) attempt() (id causal.RequestID) {
+	copy(id[:], r.GetAttempt())
+	return id
+}
+
+func (r record) hasCommitted() bool { return r.GetPhase() == committed || r.GetPhase() == done }
+
+func (r record) isUnfinished() bool { return r.GetPhase() == pending || r.GetPhase() == committed }
+
+// isOverdue reports whether an attempt has passed its deadline.
+func isOverdue(attempt causal.RequestID, now causal.HLC) bool {
+	return now.Millis()-attempt.Millis() >= attemptDeadline.Milliseconds()
+}
+
+// inPhase returns the record's value after a transition, or nil if the record is then unnecessary.
+func (r record) inPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
+	next := &pb.TransactionRecord{
+		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
+		Rejections: slices.Concat(r.GetRejections(), add),
+	}
+	switch {
+	case phase == committed:
+		next.Items = r.GetItems()
+	case phase == aborted && len(next.GetRejections()) == 0:
+		return nil
+	}
+	return next
+}
+
+// recentRejections returns the rejections of the requests that may still begin an attempt. A request
+// is accepted for one retry window, and its write to the record can take effect for another.
+func (r record) recentRejections(now causal.HLC) []*pb.TransactionRecord_Rejection {
+	return slices.DeleteFunc(slices.Clone(r.GetRejections()), func(x *pb.TransactionRecord_Rejection) bool {
+		id, err := causal.ParseRequestID(x.GetRequestId())
+		return err != nil || now.Millis()-id.Millis() > 3*causal.RetryWindow.Milliseconds()
+	})
+}
+
+func itemKey(item *pb.TransactionRecord_Item) causal.ItemKey {
+	a := item.GetAddress()
+	return causal.ItemKey{Bucket: a.GetBucketId(), Partition: a.GetPartitionKey(), Sort: a.GetSortKey()}
+}
+
+func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) {
+	bucket, err := m.o.Registers.RecordBucket(ctx)
+	if err != nil {
+		return record{}, err
+	}
+	state, err := m.o.Registers.Read(ctx, causal.ItemKey{Bucket: bucket, Partition: key[:]})
+	if err != nil {
+		return record{}, err
+	}
+	return decodeRecord(key, state)
+}
+
+// swapRecord is a compare-and-set of a record from old to value, where nil deletes it. A value never
+// recurs, because it includes the attempt and its phase. Only finished records expire.
+func (m *Manager) swapRecord(
+	ctx context.Context, old record, value *pb.TransactionRecord,
+) (next record, swapped bool, err error) {
+	next = record{TransactionRecord: value, key: old.key}
+	if next.encoded, err = proto.Marshal(value); err != nil {
+		return next, false, err
+	}
+	change := coordinator.Change{
+		If:    coordinator.Condition{Kind: coordinator.IfValue, Value: old.encoded},
+		Write: causal.Write{Value: next.encoded, Tombstone: value == nil},
+	}
+	if old.TransactionRecord == nil {
+		change.If.Kind = coordinator.IfAbsent
+	}
+	if !next.isUnfinished() {
+		change.Write.TTL = recordRetention
+	}
+	if change.Write.RequestID, err = m.newID(); err != nil {
+		return next, false, err
+	}
+	bucket, err := m.o.Registers.RecordBucket(ctx)
+	if err != nil {
+		return next, false, err
+	}
+	result, err := m.o.Registers.Change(ctx, causal.ItemKey{Bucket: bucket, Partition: old.key[:]}, change)
+	return next, err == nil && result.Refusal == coordinator.NotRefused, err
+}

@@ -1,0 +1,152 @@
+package transaction
+
+import (
+	"cmp"
+	"context"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/limit/budget"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/storage"
+)
+
+// Recovery needs no log: every node looks for overdue attempts in its own replicas. The replicas may
+// be stale and several nodes may recover one attempt, because every step is conditional.
+
+const (
+	// lockSweepInterval bounds how long the change feed lacks the writes of a failed coordinator.
+	lockSweepInterval = 5 * time.Second
+	// recordSweepInterval is longer, because that sweep reads all records and only reclaims space.
+	recordSweepInterval = time.Minute
+	// recordPageBytes is the size of one read of that sweep.
+	recordPageBytes = 256 << 10
+	// maxConcurrentRecoveries limits each sweep.
+	maxConcurrentRecoveries = 16
+)
+
+// Run recovers abandoned attempts, from when ready is closed until ctx is done. It then stops all
+// background work of the Manager.
+func (m *Manager) Run(ctx context.Context, ready <-chan struct{}) {
+	defer m.stopCleanups()
+	select {
+	case <-ready:
+	case <-ctx.Done():
+		return
+	}
+	var loops sync.WaitGroup
+	loops.Go(func() { m.sweepEvery(ctx, lockSweepInterval, m.findLocks, &m.stuckLocks) })
+	loops.Go(func() { m.sweepEvery(ctx, recordSweepInterval, m.findRecords, &m.stuckRecords) })
+	loops.Wait()
+}
+
+// sweep is one pass of recovery.
+type sweep struct {
+	group  errgroup.Group
+	failed atomic.Int64
+}
+
+// start recovers one lock or record. It blocks while too many recoveries are in flight.
+func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
+	s.group.Go(func() error {
+		ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
+		defer cancel()
+		err := f(ctx)
+		if err != nil {
+			s.failed.Add(1)
+		}
+		return err
+	})
+}
+
+// sweepEvery runs sweeps until ctx is done, and stores each one's number of failures in stuck.
+func (m *Manager) sweepEvery(
+	ctx context.Context, interval time.Duration, find func(context.Context, *sweep) error, stuck *atomic.Int64,
+) {
+	for workers.Sleep(ctx, backoff.EqualJitter(interval, rand.Uint64())) {
+		if _, inUse := m.o.Metadata.Snapshot().TransactionRecords(); !inUse {
+			continue
+		}
+		s := new(sweep)
+		s.group.SetLimit(maxConcurrentRecoveries)
+		findErr := find(ctx, s)
+		if err := cmp.Or(s.group.Wait(), findErr); err != nil && ctx.Err() == nil {
+			m.o.Log.Warn("failed to recover transactions; will retry", "failed", s.failed.Load(), "error", err)
+		}
+		stuck.Store(s.failed.Load())
+	}
+}
+
+func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
+	return m.o.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
+		l := state.Lock()
+		if _, exists := m.o.Metadata.Snapshot().BucketByID(k.Bucket); !exists || !isOverdue(l.Attempt, m.o.Clock.Peek()) {
+			return
+		}
+		s.start(ctx, func(ctx context.Context) error {
+			_, err := m.ResolveLock(ctx, causal.ItemKey{Bucket: k.Bucket, Partition: k.Partition, Sort: k.Sort}, l, true)
+			return err
+		})
+	})
+}
+
+func (m *Manager) findRecords(ctx context.Context, s *sweep) error {
+	b, _ := m.o.Metadata.Snapshot().TransactionRecords()
+	pause := budget.NewScanPacer(ctx)
+	for req := (storage.RangeRequest{Bucket: b.ID, LimitBytes: recordPageBytes}); ; {
+		items, exhausted, err := m.o.Store.Range(ctx, req)
+		for _, item := range items {
+			if r, ok := abandonedRecord(item, m.o.Clock.Peek()); ok {
+				s.start(ctx, func(ctx context.Context) error { return m.abortOrFinish(ctx, r) })
+			}
+		}
+		if err != nil || exhausted {
+			return err
+		}
+		req.Start = append(slices.Clone(items[len(items)-1].Key), 0)
+		if err := pause(recordPageBytes); err != nil {
+			return err
+		}
+	}
+}
+
+// abandonedRecord decodes a stored record if it is unfinished and overdue.
+func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool) {
+	if !item.State.Live() || item.State.Versions[0].ExpiresAt != 0 {
+		return r, false
+	}
+	key, err := storage.DecodeRangeKey(0, item.Key)
+	if err != nil || len(key.Partition) != len(r.key) {
+		return r, false
+	}
+	r, err = decodeRecord([16]byte(key.Partition), item.State)
+	return r, err == nil && isOverdue(r.attempt(), now)
+}
+
+// abortOrFinish ends the attempt of known, which may be outdated or a proposal that was not chosen.
+func (m *Manager) abortOrFinish(ctx context.Context, known record) error {
+	for {
+		r, err := m.readRecord(ctx, known.key)
+		switch {
+		case err != nil:
+			return err
+		case r.attempt() != known.attempt() || !r.isUnfinished():
+			return nil
+		case r.GetPhase() == committed:
+			return m.finish(ctx, r, func() {})
+		}
+		if _, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted)); err != nil {
+			return err
+		} else if swapped {
+			return m.unlockAll(ctx, r.GetItems(), r.attempt(), coordinator.ReleaseLock)
+		}
+	}
+}

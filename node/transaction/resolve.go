@@ -1,0 +1,86 @@
+package transaction
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// ResolveLock implements coordinator.LockResolver.
+func (m *Manager) ResolveLock(
+	ctx context.Context, item causal.ItemKey, l *causal.Lock, abortOverdue bool,
+) (isPending bool, err error) {
+	r, err := m.readRecord(ctx, l.Record)
+	if err == nil && abortOverdue {
+		r, err = m.abortIfOverdue(ctx, r)
+	}
+	if err != nil {
+		return false, err
+	}
+	if r.attempt() != l.Attempt {
+		r = record{}
+	}
+	switch {
+	case r.GetPhase() == pending:
+		return true, nil
+	case r.hasCommitted():
+		return false, m.unlock(ctx, item, l.Attempt, coordinator.ApplyLock)
+	}
+	return false, m.unlock(ctx, item, l.Attempt, coordinator.ReleaseLock)
+}
+
+// abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
+// state, which is committed if the coordinator won the race.
+func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
+	if r.GetPhase() != pending || !isOverdue(r.attempt(), m.o.Clock.Peek()) {
+		return r, nil
+	}
+	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted))
+	switch {
+	case err != nil:
+		return record{}, err
+	case !swapped:
+		return m.readRecord(ctx, r.key)
+	}
+	m.timedOut.Add(1)
+	return next, nil
+}
+
+// unlock applies or releases an item's lock, if the attempt holds it.
+func (m *Manager) unlock(
+	ctx context.Context, item causal.ItemKey, attempt causal.RequestID, kind coordinator.StepKind,
+) error {
+	_, err := m.o.Registers.Change(ctx, item, coordinator.Change{
+		Step: coordinator.TransactionStep{Kind: kind, Attempt: attempt},
+	})
+	return err
+}
+
+// unlockAll unlocks items concurrently. An item in a dropped bucket counts as unlocked.
+func (m *Manager) unlockAll(
+	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.StepKind,
+) error {
+	return m.forEach(len(items), func(i int) error {
+		key := itemKey(items[i])
+		if m.o.Metadata.IsBucketGone(key.Bucket, causal.HLC(items[i].GetBucketCreatedHlc())) {
+			return nil
+		}
+		defer m.observe(StepItemUnlocked)
+		return m.unlock(ctx, key, attempt, kind)
+	})
+}
+
+// finish applies the locks of a committed record, calls unlocked, and marks the record as done. The
+// record must not expire while any lock remains, because that lock would then be released.
+func (m *Manager) finish(ctx context.Context, r record, unlocked func()) error {
+	if err := m.unlockAll(ctx, r.GetItems(), r.attempt(), coordinator.ApplyLock); err != nil {
+		return err
+	}
+	m.observe(StepUnlocked)
+	unlocked()
+	defer m.observe(StepDone)
+	_, _, err := m.swapRecord(ctx, r, r.inPhase(done))
+	return err
+}

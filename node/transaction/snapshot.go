@@ -1,0 +1,80 @@
+package transaction
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/rpcerr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	// snapshotTimeout is far below the age at which a tombstone can be purged. Otherwise, an absent item
+	// could be written, deleted and purged unnoticed between two reads.
+	snapshotTimeout = 10 * time.Second
+	// maxConcurrentReads bounds the memory of a snapshot whose items exceed MaxBytes.
+	maxConcurrentReads = 16
+)
+
+// Reader performs linearizable reads that resolve locks.
+type Reader interface {
+	GetLinearizable(context.Context, coordinator.GetRequest) (coordinator.GetResult, error)
+}
+
+// Snapshot reads items as of one instant, by double collect: if two consecutive passes return the
+// same versions, all of these were current between the passes.
+func Snapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+	defer cancel()
+	var first, second []coordinator.GetResult
+	err := retryConflicts(ctx, func() (err error) {
+		if first, err = collect(ctx, r, gets); err != nil || len(gets) == 1 {
+			return err
+		}
+		if second, err = collect(ctx, r, gets); err != nil {
+			return err
+		}
+		if !slices.EqualFunc(first, second, sameVersion) || isExpired(ctx) {
+			return errRetry
+		}
+		return nil
+	})
+	return first, err
+}
+
+// sameVersion compares dots, because a value can recur. An expired value becomes a tombstone with
+// the same dot.
+func sameVersion(a, b coordinator.GetResult) bool {
+	x, y := a.State.Versions, b.State.Versions
+	return len(x) == len(y) && (len(x) == 0 || x[0].Dot == y[0].Dot && x[0].Tombstone == y[0].Tombstone)
+}
+
+// collect reads each item once.
+func collect(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
+	results := make([]coordinator.GetResult, len(gets))
+	var total atomic.Int64
+	reads, ctx := errgroup.WithContext(ctx)
+	reads.SetLimit(maxConcurrentReads)
+	for i, get := range gets {
+		reads.Go(func() (err error) {
+			if results[i], err = r.GetLinearizable(ctx, get); err != nil {
+				return err
+			}
+			size := len(get.Item.Partition) + len(get.Item.Sort)
+			for _, v := range results[i].State.Versions {
+				size += len(v.Value)
+			}
+			if total.Add(int64(size)) > MaxBytes {
+				return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
+					"the snapshot's keys and values exceed %d bytes; read fewer items", MaxBytes)
+			}
+			return nil
+		})
+	}
+	return results, reads.Wait()
+}

@@ -1,0 +1,303 @@
+package transaction
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/replica"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// maxRejections limits the recent rejections in the record of one idempotency token.
+const maxRejections = 1024
+
+// Request is a validated transaction.
+type Request struct {
+	// Record is the key of the transaction record. Requests with the same key take effect at most once.
+	Record      [16]byte
+	Fingerprint []byte
+	ID          causal.RequestID
+	// IsRetry reports that the request was sent before, and that the earlier copy may still run.
+	IsRetry bool
+	Actions []Action
+}
+
+// Action is a transaction's change to one item. Change.Step has only its Kind set.
+type Action struct {
+	Item          causal.ItemKey
+	BucketCreated causal.HLC
+	Change        coordinator.Change
+}
+
+// Result is the outcome of a transaction, which has committed unless Refusal is set.
+type Result struct {
+	Refusal coordinator.Refusal
+	// Action is the position of the refused action.
+	Action int
+	// Repeated reports that an earlier request decided the outcome.
+	Repeated bool
+}
+
+// errRetry ends an attempt that had no effect because of a conflict.
+var errRetry = errors.New("the attempt conflicts with another transaction")
+
+// Write runs a transaction, and retries it after conflicts until ctx ends. Unless an error has the
+// reason OUTCOME_UNKNOWN, this call has no effect.
+func (m *Manager) Write(ctx context.Context, req *Request) (result Result, err error) {
+	err = retryConflicts(ctx, func() (err error) {
+		if result, err = m.attempt(ctx, req); errors.Is(err, errRetry) {
+			m.conflicts.Add(1)
+		}
+		return err
+	})
+	return result, err
+}
+
+// HasCommitted reports whether a transaction with the given record key has committed. It waits for
+// a pending attempt. If fingerprint is not empty, the transaction must have that fingerprint.
+func (m *Manager) HasCommitted(ctx context.Context, key [16]byte, fingerprint []byte) (ok bool, err error) {
+	err = retryConflicts(ctx, func() error {
+		r, err := m.readDecidedRecord(ctx, key)
+		if ok = r.hasCommitted(); ok && len(fingerprint) > 0 {
+			return checkFingerprint(r, fingerprint)
+		}
+		return err
+	})
+	return ok, err
+}
+
+// retryConflicts calls f until it returns anything but errRetry, or until ctx ends.
+func retryConflicts(ctx context.Context, f func() error) error {
+	for pause, retried := conflictBackoff.Start(), false; ; retried = true {
+		switch err := f(); {
+		case errors.Is(err, errRetry):
+		case err != nil && retried && isExpired(ctx) && rpcerr.From(err).Reason != pb.Reason_REASON_OUTCOME_UNKNOWN:
+			return coordinator.ErrTransactionConflict
+		default:
+			return err
+		}
+		if !workers.Sleep(ctx, backoff.FullJitter(pause.Next(), rand.Uint64())) {
+			return coordinator.ErrTransactionConflict
+		}
+	}
+}
+
+func isExpired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ok && !time.Now().Before(deadline)
+}
+
+// NotApplied converts the error of a step before the commit. The step's outcome may be unknown, but
+// the transaction's is not.
+func NotApplied(err error) error {
+	f := *rpcerr.From(err)
+	if rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
+		f.Message = "the transaction was not applied, because a step before its commit failed: " + f.Message
+	}
+	return &f
+}
+
+// attempt runs the protocol once. It never waits for another transaction while it holds locks, so
+// transactions cannot deadlock.
+func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
+	r, earlier, err := m.begin(ctx, req)
+	if err != nil || earlier.Repeated {
+		return earlier, err
+	}
+	m.observe(StepBegun)
+	locks := make([]lockOutcome, len(req.Actions))
+	m.o.Workers.ParallelFor(len(locks), func(i int) { locks[i] = m.lock(ctx, r, &req.Actions[i]) })
+	if slices.ContainsFunc(locks, lockOutcome.failed) {
+		return m.abort(ctx, req, r, locks)
+	}
+	m.observe(StepLocked)
+	return m.commit(ctx, r)
+}
+
+// begin creates the pending record of a new attempt, or returns the request's earlier result.
+func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
+	for old := (record{key: req.Record}); ; {
+		value, err := m.newPendingRecord(req, old)
+		if err != nil {
+			return r, earlier, err
+		}
+		r, swapped, err := m.swapRecord(ctx, old, value)
+		if err != nil {
+			m.rollBack(ctx, r, nil)
+			return r, earlier, NotApplied(err)
+		} else if swapped {
+			return r, earlier, nil
+		}
+		if old, err = m.readDecidedRecord(ctx, req.Record); err != nil {
+			return r, earlier, err
+		}
+		for _, x := range old.GetRejections() {
+			if bytes.Equal(x.GetRequestId(), req.ID[:]) {
+				return r, Result{coordinator.Refusal(x.GetRefusal()), int(x.GetAction()), true}, nil
+			}
+		}
+		if old.hasCommitted() {
+			return r, Result{Repeated: true}, checkFingerprint(old, req.Fingerprint)
+		}
+	}
+}
+
+// newPendingRecord returns the value with which a new attempt replaces old.
+func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRecord, error) {
+	now := m.o.Clock.Peek()
+	if now.Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds() {
+		return nil, coordinator.ErrRequestIDExpired // the record of an earlier outcome could expire
+	}
+	attempt, err := m.newID()
+	if err != nil {
+		return nil, err
+	}
+	value := &pb.TransactionRecord{
+		Phase: pending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(now),
+	}
+	if len(value.GetRejections()) >= maxRejections {
+		return nil, errRetry
+	}
+	for i := range req.Actions {
+		value.Items = append(value.Items, &pb.TransactionRecord_Item{
+			Address: replica.ItemAddress(req.Actions[i].Item), BucketCreatedHlc: uint64(req.Actions[i].BucketCreated),
+		})
+	}
+	return value, nil
+}
+
+// readDecidedRecord reads a record, and returns errRetry while it is pending and not overdue.
+func (m *Manager) readDecidedRecord(ctx context.Context, key [16]byte) (record, error) {
+	r, err := m.readRecord(ctx, key)
+	if err == nil {
+		r, err = m.abortIfOverdue(ctx, r)
+	}
+	switch {
+	case err != nil:
+		return r, NotApplied(err)
+	case r.GetPhase() == pending:
+		return r, errRetry
+	}
+	return r, nil
+}
+
+func checkFingerprint(r record, fingerprint []byte) error {
+	if bytes.Equal(r.GetFingerprint(), fingerprint) {
+		return nil
+	}
+	return rpcerr.Invalid(pb.Reason_REASON_IDEMPOTENCY_MISMATCH,
+		"a different transaction has already committed with this idempotency token or request ID")
+}
+
+// lockOutcome is the result of locking one item. If err is set, the item may be locked.
+type lockOutcome struct {
+	refusal coordinator.Refusal
+	err     error
+}
+
+func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordinator.NotRefused }
+
+// rejects reports whether the item's state rules out the transaction, as a false condition does.
+func (l lockOutcome) rejects() bool {
+	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.Locked && l.refusal != coordinator.StaleAttempt
+}
+
+// lock locks one item for the attempt of r. It removes the locks of attempts that have ended.
+func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
+	change := a.Change
+	change.Step.Record, change.Step.Attempt = r.key, r.attempt()
+	for {
+		result, err := m.o.Registers.Change(ctx, a.Item, change)
+		outcome := lockOutcome{result.Refusal, err}
+		if !outcome.failed() {
+			m.observe(StepItemLocked)
+		}
+		if outcome.refusal != coordinator.Locked {
+			return outcome
+		}
+		if isPending, err := m.ResolveLock(ctx, a.Item, result.Blocker, true); isPending || err != nil {
+			return lockOutcome{coordinator.Locked, err}
+		}
+	}
+}
+
+// commit decides an attempt that holds all its locks. The transaction takes effect at the instant
+// at which its record changes.
+func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
+	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(committed))
+	switch {
+	case err != nil:
+		// No lock may be released until the record shows whether the commit took effect.
+		m.cleanUp(ctx, func(ctx context.Context, _ func()) error { return m.abortOrFinish(ctx, r) })
+		f := *rpcerr.From(err)
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
+		f.Message = "the transaction's commit was not confirmed: " + f.Message
+		return Result{}, &f
+	case !swapped: // another node aborted the overdue attempt
+		m.rollBack(ctx, r, r.GetItems())
+		return Result{}, errRetry
+	}
+	m.committed.Add(1)
+	m.observe(StepCommitted)
+	m.cleanUp(ctx, func(ctx context.Context, proceed func()) error { return m.finish(ctx, next, proceed) })
+	return Result{}, nil
+}
+
+// abort ends an attempt that did not get all its locks.
+func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []lockOutcome) (Result, error) {
+	var maybeLocked []*pb.TransactionRecord_Item
+	var failure error
+	for i, l := range locks {
+		if failure = cmp.Or(failure, l.err); l.refusal == coordinator.NotRefused {
+			maybeLocked = append(maybeLocked, r.GetItems()[i])
+		}
+	}
+	defer m.rollBack(ctx, r, maybeLocked)
+	i := slices.IndexFunc(locks, lockOutcome.rejects)
+	switch {
+	case i < 0 && failure != nil:
+		return Result{}, NotApplied(failure)
+	case i < 0:
+		return Result{}, errRetry
+	case req.IsRetry:
+		// Record the rejection, or a delayed copy of the request could commit after this answer.
+		_, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted, &pb.TransactionRecord_Rejection{
+			RequestId: req.ID[:], Action: uint32(i), Refusal: uint32(locks[i].refusal),
+		}))
+		if err != nil {
+			return Result{}, NotApplied(err)
+		} else if !swapped {
+			return Result{}, errRetry
+		}
+	}
+	m.rejected.Add(1)
+	return Result{Refusal: locks[i].refusal, Action: i}, nil
+}
+
+// rollBack releases locks and aborts the record of an attempt that can no longer commit. The order
+// does not matter, because only the attempt's coordinator could have committed it.
+func (m *Manager) rollBack(ctx context.Context, r record, locked []*pb.TransactionRecord_Item) {
+	m.cleanUp(ctx, func(ctx context.Context, _ func()) error {
+		return m.forEach(2, func(i int) error {
+			if i == 0 {
+				return m.unlockAll(ctx, locked, r.attempt(), coordinator.ReleaseLock)
+			}
+			defer m.observe(StepAborted)
+			_, _, err := m.swapRecord(ctx, r, r.inPhase(aborted))
+			return err
+		})
+	})
+}
