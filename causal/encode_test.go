@@ -221,6 +221,9 @@ func FuzzDecodeState(f *testing.F) {
 	golden, _ := goldenState()
 	f.Add(AppendState(nil, golden))
 	f.Add(AppendState(nil, State{}))
+	for _, s := range lockedStates() {
+		f.Add(AppendState(nil, s))
+	}
 	f.Add([]byte{1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f})
 	rng := newRand(5)
 	for range 8 {

@@ -204,7 +204,7 @@ func TestReadsDoNotWaitForStalledCoordinator(t *testing.T) {
 func TestWriteAbortsOverdueTransaction(t *testing.T) {
 	withLedger(t, 5, func(l *ledger) {
 		wait := l.stalled(transaction.StepLocked, transfer(10))
-		_, err := l.c.Put(l.Context(), alice.Bucket, alice.Key, []byte("7"), client.Timeout(time.Second))
+		_, err := l.c.Put(l.Context(), bob.Bucket, bob.Key, []byte("7"), client.Timeout(time.Second))
 		if !errors.Is(err, client.ErrTransactionConflict) || errors.Is(err, client.ErrOutcomeUnknown) {
 			l.Errorf("write to a locked item: got %v", err)
 		}

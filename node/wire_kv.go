@@ -15,8 +15,12 @@ func (n *Node) openKV() {
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stopping, Memory: n.memory,
 	})
+	registers := kv.NewRegisters(n.kv)
+	if n.opts.WrapRegisters != nil {
+		registers = n.opts.WrapRegisters(registers)
+	}
 	n.transactions = transaction.New(transaction.Options{
-		Registers: kv.NewRegisters(n.kv), Metadata: n.metadataManager, Store: n.store, Clock: n.clock,
+		Registers: registers, Metadata: n.metadataManager, Store: n.store, Clock: n.clock,
 		Rand: n.opts.Rand, Workers: n.workers, Log: n.log, Observer: n.opts.TransactionObserver,
 	})
 	n.coordinator.SetLockResolver(n.transactions)

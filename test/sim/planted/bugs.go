@@ -6,6 +6,8 @@
 // active bug. Release builds contain neither the bugs nor their switches.
 package planted
 
+import "slices"
+
 // Bug describes a planted bug and how to detect it.
 type Bug struct {
 	Name string
@@ -36,7 +38,9 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = []Bug{
+var Bugs = slices.Concat(singleItemBugs, commitBugs)
+
+var singleItemBugs = []Bug{
 	{
 		Name: "ack-before-fsync", Test: fsyncTest,
 		Description: "a write is acknowledged before it is durable",

@@ -83,6 +83,7 @@ func TestNothingPlanted(t *testing.T) {
 	for _, test := range []string{
 		deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
+		transactionRulesTest,
 	} {
 		if failure := runTest(t, build(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)

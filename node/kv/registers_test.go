@@ -1,0 +1,40 @@
+package kv
+
+import (
+	"reflect"
+	"testing"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
+)
+
+func TestStepEncoding(t *testing.T) {
+	b := &metadata.Bucket{ID: 1, Group: 3}
+	want := coordinator.ChangeRequest{
+		Item: causal.ItemKey{Bucket: 1, Partition: []byte("p"), Sort: []byte("s")}, Group: 3, IsRetry: true,
+		Change: coordinator.Change{
+			Step: coordinator.TransactionStep{Kind: coordinator.LockForWrite, Record: [16]byte{2}, Attempt: causal.RequestID{3}},
+			Write: causal.Write{
+				RequestID: causal.RequestID{4}, Value: []byte("v"), Tombstone: true, TTL: 5, Context: causal.AbsentContext(),
+			},
+			If: coordinator.Condition{
+				Kind: coordinator.IfAtLeast, Version: causal.Dot{Actor: 6, HLC: 7}, Value: []byte("c"), Min: -8,
+			},
+			IsIncrement: true, Delta: -9, IsTouch: true, KeepsTTL: true, FencingToken: 10,
+		},
+	}
+	for field, value := range reflect.ValueOf(want.Change).Fields() {
+		if value.IsZero() {
+			t.Errorf("the test does not cover Change.%s", field.Name)
+		}
+	}
+	m := encodeStep(&want)
+	if got, err := decodeStep(b, m); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
+	}
+	m.Attempt = m.Attempt[1:]
+	if _, err := decodeStep(b, m); err == nil {
+		t.Error("decoded a truncated attempt ID")
+	}
+}

@@ -1,0 +1,40 @@
+package storage
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/register"
+)
+
+func TestLockIndex(t *testing.T) {
+	s := openLinear(t, vfs.NewMem())
+	want := func(want ...string) {
+		t.Helper()
+		var got []string
+		must(t, s.Acceptor().ForEachLockedItem(t.Context(), func(k Key, _ causal.State) { got = append(got, string(k.Sort)) }))
+		if !slices.Equal(got, want) {
+			t.Errorf("locked items: %q, want %q", got, want)
+		}
+	}
+	b := ballot(1, 1)
+	locked := causal.AcquireLock(proposed(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
+	s.accept(t, key("p", "plain"), b, "v")
+	before := s.Identity().Format
+	s.vote(t, key("p", "voted"), register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
+	if after := s.Identity().Format; before != linearizableDirFormat || after != indexAndLockDirFormat {
+		t.Errorf("the first lock changed the directory format from %d to %d", before, after)
+	}
+	s.merge(t, MergeRequest{Key: key("p", "repaired"), Policy: causal.Linear, Group: 3, State: locked})
+	want("repaired", "voted")
+	s.accept(t, key("p", "voted"), ballot(2, 1), "w")
+	want("repaired")
+	must(t, s.DropBucket(t.Context(), key("p", "").Bucket))
+	want()
+	if left, err := s.engine.hasKeys([]byte{lockIndexPrefix}, []byte{lockIndexPrefix + 1}); left || err != nil {
+		t.Errorf("stale entries remain: %t, %v", left, err)
+	}
+}

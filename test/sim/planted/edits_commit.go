@@ -1,0 +1,66 @@
+package planted
+
+const transactionRulesTest = "TestTransactionRules"
+
+// commitBug returns a bug in the commit protocol of transactions, which the named script detects.
+func commitBug(name, script, description string) Bug {
+	return Bug{Name: name, Test: transactionRulesTest + "/" + script, Description: description}
+}
+
+var commitBugs = []Bug{
+	commitBug("locks-before-record", "read-while-locking", "the record is created only by the commit"),
+	commitBug("unlocked-checks", "write-to-checked-item", "an item that is only checked is not locked"),
+	commitBug("lock-without-request-id", "delayed-lock", "a repeated lock request is not recognized"),
+	commitBug("commit-without-lock", "lost-lock", "an attempt commits with an unacknowledged lock"),
+	commitBug("unconditional-commit", "commit-after-abort", "a commit overwrites an abort"),
+	commitBug("unconditional-abort", "abort-after-commit", "an abort overwrites a commit"),
+	commitBug("release-after-unknown-commit", "lost-commit-reply", "an unconfirmed commit counts as an abort"),
+	commitBug("record-of-any-attempt", "lock-of-earlier-attempt", "another attempt's record decides a lock"),
+	commitBug("unlock-of-any-attempt", "delayed-release", "an unlock removes another attempt's lock"),
+	commitBug("done-too-early", "long-outage", "a record can expire although an unlock failed"),
+	commitBug("rejection-not-recorded", "delayed-request", "a rejected request can commit later"),
+	commitBug("condition-before-lock", "condition-on-locked-item", "a condition is evaluated on a locked item"),
+	commitBug("no-second-read", "record-expires-during-read", "a read trusts the old value if the record is absent"),
+	commitBug("locked-item-expires", "expiry-while-locked", "a locked item expires"),
+	commitBug("locked-item-is-purged", "purge-while-locked", "a locked tombstone is purged"),
+	commitBug("page-skips-locked-tombstone", "scan-of-locked-tombstone", "a scan omits a committed insert"),
+	commitBug("snapshot-compares-values", "snapshot-of-recurring-values", "a snapshot misses a value that recurs"),
+}
+
+var commitEdits = []edit{
+	insertBefore("node/transaction/record.go", "if !next.isUnfinished() {",
+		`if planted.Is("locks-before-record") && next.GetPhase() == pending {
+			return next, true, nil
+		}
+		if (planted.Is("unconditional-commit") || planted.Is("locks-before-record")) && next.GetPhase() == committed ||
+			planted.Is("unconditional-abort") && value == nil {
+			change.If.Kind = coordinator.Always
+		}`),
+	insertBefore("coordinator/lock.go", "lock := &causal.Lock{",
+		`if planted.Is("unlocked-checks") && ch.Step.Kind == LockForCheck {
+			return evaluation{decision: register.Refuse, state: base}
+		}`),
+	extend("coordinator/lock.go", "!= causal.RequestUnseen", `&& !planted.Is("lock-without-request-id")`),
+	extend("coordinator/lock.go", "base.Lock().Attempt == ch.Step.Attempt",
+		`|| base.Lock() != nil && ch.Step.Kind == ReleaseLock && planted.Is("unlock-of-any-attempt")`),
+	extend("node/transaction/write.go", "return l.err != nil", `&& !planted.Is("commit-without-lock")`),
+	insertBefore("node/transaction/write.go", "// No lock may be released",
+		`if planted.Is("release-after-unknown-commit") {
+			m.rollBack(ctx, r, r.GetItems())
+		}`),
+	extend("node/transaction/write.go", "case req.IsRetry", `&& !planted.Is("rejection-not-recorded")`),
+	extend("node/transaction/resolve.go", "if r.attempt() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
+	extend("node/transaction/resolve.go", "coordinator.ApplyLock); err != nil", `&& !planted.Is("done-too-early")`),
+	extend("node/transaction/resolve.go", "case r.GetPhase() == pending",
+		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == aborted`),
+	extend("coordinator/evaluate.go", "if base.Lock() != nil &&",
+		`!(planted.Is("condition-before-lock") && ch.checkCondition(last, present) != NotRefused) &&`),
+	replace("causal/expiry.go", "v.transaction().Lock == nil",
+		`(v.transaction().Lock == nil || planted.Is("locked-item-expires"))`),
+	replace("causal/purge.go", "v.transaction().Lock == nil",
+		`(v.transaction().Lock == nil || planted.Is("locked-item-is-purged"))`),
+	replace("coordinator/range.go", "item.merged.Lock() == nil",
+		`(item.merged.Lock() == nil || planted.Is("page-skips-locked-tombstone") && !item.merged.Live())`),
+	replace("node/transaction/snapshot.go", "x[0].Dot == y[0].Dot",
+		`(x[0].Dot == y[0].Dot || planted.Is("snapshot-compares-values") && slices.Equal(x[0].Value, y[0].Value))`),
+}
