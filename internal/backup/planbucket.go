@@ -39,13 +39,20 @@ type Plan struct {
 	// Warnings holds notices for the operator, such as damage that does not make the restore
 	// incomplete, or the reason for an earlier restore time.
 	Warnings []string
+
+	mayHaveTransactions bool // the bucket is linearizable, and its cluster had used transactions by At
 }
 
 // Plan checks that the archive has the data that a request needs, and describes the restore.
 func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Plan, error) {
 	return planWithHistory(ctx, pl, req.GetCluster(), req.GetAtMs(),
 		func(h *history.History, folder string) (*Plan, error) {
-			return pl.planBucket(ctx, h, folder, req)
+			p, err := pl.planBucket(ctx, h, folder, req)
+			if err == nil {
+				p.warnOfPartialTransactions("unless the other buckets that they wrote are also restored to " +
+					archive.FormatBoundary(p.At))
+			}
+			return p, err
 		})
 }
 
@@ -220,6 +227,7 @@ func (pl *Planner) planAt(
 	if inexact {
 		p.NextExactTime = until
 	}
+	p.warnAboutTransactions(versions)
 	return p, err
 }
 
@@ -261,6 +269,8 @@ func sourceBucketAt(
 	case bucket == nil:
 		return nil, nil, fmt.Errorf("bucket %q did not exist at %s: %w",
 			name, archive.FormatBoundary(at), metadata.ErrUnknownBucket)
+	case bucket.GetInternal():
+		return nil, nil, fmt.Errorf("bucket %q is internal and cannot be restored: %w", name, metadata.ErrUnknownBucket)
 	}
 	r = &pb.Restore{
 		BucketId: bucket.GetId(), CreatedHlc: bucket.GetCreatedHlc(), AtHlc: uint64(at),

@@ -208,7 +208,7 @@ func (pl *Planner) planBucketsAt(
 }
 
 // bucketsToRestore returns the sorted names of the buckets that served clients at a time, and a
-// warning for each other bucket. versions lists the metadata of that time, newest first.
+// warning for each other user bucket. versions lists the metadata of that time, newest first.
 func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warnings []string) {
 	all := bucketsAt(versions, at)
 	restores := make(map[uint64][]metadata.RestoreRecord)
@@ -219,6 +219,7 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 	}
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		switch {
+		case all[name].GetInternal(): // restored items have no locks, so they need no records
 		case isDrillBucket(name):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was a drill's temporary bucket", name))

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -181,14 +182,22 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	if err != nil {
 		return err
 	}
-	cut, err = cut.ReadWithFallback(ctx, func(cut *history.Cut) error { return rs.sortAndWriteCut(ctx, snap, b, cut) })
+	var missingRecords []string
+	cut, err = cut.ReadWithFallback(ctx, func(cut *history.Cut) (err error) {
+		missingRecords, err = rs.sortAndWriteCut(ctx, snap, b, cut)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	laterWrites, err := describeLaterWrites(ctx, cut)
 	if err != nil {
 		return err
 	}
 	for _, damaged := range cut.Damaged() {
 		rs.o.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
-	missing := history.DescribeGaps(cut.MissingParts())
+	missing := slices.Concat(laterWrites, history.DescribeGaps(cut.MissingParts()), missingRecords)
 	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = missing })
 	if len(missing) > 0 {
 		rs.o.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
@@ -197,16 +206,17 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 }
 
 // sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one
-// time), and then writes them.
+// time), and then writes them. It describes the transaction records that a partial restore lacks.
 func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
-) (err error) {
+) (missing []string, err error) {
 	r := b.Restore
 	sorter, err := storage.NewSorter(rs.o.FS, rs.o.FS.PathJoin(rs.o.Config.Dir, "restore"))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { err = errors.Join(err, sorter.Close()) }()
+	var sawLock atomic.Bool
 	err = cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 		k, err := storage.DecodeRangeKey(r.GetBucketId(), key)
 		if err != nil || !bytes.HasPrefix(k.Partition, r.GetPrefix()) {
@@ -216,11 +226,17 @@ func (rs *restorer) sortAndWriteCut(
 		if !snap.Epoch.IsOwner(snap.Epoch.PartitionOf(token), b.Group, rs.o.Self) {
 			return nil
 		}
+		if HasPendingWrite(s) {
+			sawLock.Store(true)
+		}
 		k.Bucket, k.Token = b.ID, uint64(token)
 		return sorter.Add(storage.AppendRangeKey(nil, k), causal.AppendState(nil, s))
 	})
+	if err == nil && sawLock.Load() {
+		missing, err = rs.applyCommittedLocks(ctx, cut, sorter)
+	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	w := &bucketWriter{rs: rs, snap: snap, b: b}
 	w.writers, w.ctx = errgroup.WithContext(ctx)
@@ -229,7 +245,7 @@ func (rs *restorer) sortAndWriteCut(
 	if err == nil {
 		err = w.flush()
 	}
-	return cmp.Or(w.writers.Wait(), err) // a writer's error comes first: it canceled the sorter
+	return missing, cmp.Or(w.writers.Wait(), err) // a writer's error comes first: it canceled the sorter
 }
 
 // bucketWriter writes restored items in key order.
@@ -247,16 +263,12 @@ type bucketWriter struct {
 
 // mergeState merges one encoded archived state into the current item.
 func (w *bucketWriter) mergeState(b []byte) error {
-	part, err := causal.DecodeState(bytes.Clone(b))
-	if err == nil {
-		w.stateMerger.Add(w.b.Policy, part)
-	}
-	return err
+	return w.stateMerger.AddEncoded(w.b.Policy, b)
 }
 
 // add appends the current item to the write batch, and flushes the batch if it is full.
 func (w *bucketWriter) add(key []byte) error {
-	s := restoredState(w.stateMerger.Take(), key, causal.HLC(w.b.Restore.GetAtHlc()), w.b)
+	s := restoredState(WithoutLock(w.stateMerger.Take()), key, causal.HLC(w.b.Restore.GetAtHlc()), w.b)
 	if len(s.Versions) == 0 {
 		return nil
 	}

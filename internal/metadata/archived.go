@@ -50,6 +50,8 @@ type ArchivedBucket struct {
 	// until that restore ends.
 	RestoreStartedAt causal.HLC
 	Restoring        bool
+	// Internal is set for the bucket of transaction records.
+	Internal bool
 }
 
 // Buckets returns all live buckets, and the dropped buckets whose entries have not been purged.
@@ -59,7 +61,7 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 			ID: b.entry.GetBucket().GetId(), Created: causal.HLC(b.entry.GetBucket().GetCreatedHlc()),
 			Dropped: causal.MaxHLC,
 			Name:    b.name, RestoreStartedAt: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
-			Restoring: activeRestore(b.entry) != nil,
+			Restoring: activeRestore(b.entry) != nil, Internal: b.entry.GetBucket().GetInternal(),
 		}
 		if b.entry.GetDropped() {
 			bucket.Dropped = causal.HLC(b.entry.GetDroppedHlc())

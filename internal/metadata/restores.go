@@ -90,6 +90,9 @@ var ErrOtherRestore = errors.New("another restore into this bucket has already s
 func (c *Catalog) BeginRestoreInto(
 	ctx context.Context, target *Bucket, settings *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
+	if err := checkNotInternal(target.Proto()); err != nil {
+		return nil, err
+	}
 	if err := checkSettings(settings, target.N); err != nil {
 		return nil, err
 	}

@@ -21,6 +21,10 @@ func (s *backupHandler) RestoreBucket(
 		s.buckets.RefreshMetadata(ctx) // the bucket may have just been created through another node
 	}
 	target, exists := s.state.Snapshot().Bucket(req.GetTo())
+	if exists && target.Internal {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"bucket %s is internal; restore to a different name", rpcerr.QuoteTruncated(target.Name))
+	}
 	if req.GetCancel() {
 		if !exists {
 			return nil, rpcerr.FromBucketError(fmt.Errorf("bucket %q: %w", req.GetTo(), metadata.ErrUnknownBucket))

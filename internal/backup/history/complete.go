@@ -114,6 +114,16 @@ func (c *Cut) checkComplete() error {
 	return nil
 }
 
+// ReportGap handles a missing part that a reader of the cut has found. It returns the gap if the cut
+// is partial, and otherwise an *IncompleteError.
+func (c *Cut) ReportGap(description string) ([]Gap, error) {
+	gaps := []Gap{{Description: description, Span: archive.AllTime[0]}}
+	if !c.allowGaps {
+		return nil, &IncompleteError{c.at, gaps}
+	}
+	return gaps, nil
+}
+
 // MissingParts returns the parts that the cut needs and the archive lacks. Reading the cut's items
 // can reveal further gaps.
 func (c *Cut) MissingParts() (out []Gap) {

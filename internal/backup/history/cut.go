@@ -53,6 +53,8 @@ type Cut struct {
 	allowGaps       bool
 	logOnly         bool // the cut reads no full backups; see PlanLogOnlyCut
 	damage          damageList
+	// hasLaterTransaction is the result of MayHaveLaterTransaction.
+	hasLaterTransaction bool
 }
 
 // PlanCut plans the restore of a bucket to a boundary. logStart is when backups were enabled. The
@@ -65,6 +67,21 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	}
 	return c, nil
 }
+
+// At returns the time of the cut.
+func (c *Cut) At() causal.HLC { return c.at }
+
+// History returns the view of the archive that the cut reads.
+func (c *Cut) History() *History { return c.h }
+
+// ForBucket plans the same cut of another bucket. The result is partial if c is.
+func (c *Cut) ForBucket(ctx context.Context, b Bucket) (*Cut, error) {
+	return c.h.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
+}
+
+// MayHaveLaterTransaction reports whether ForEachItem replaced a rejected proposal by a state that
+// may include a transaction's write from after the cut.
+func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 
 // ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states.
 // The caller combines the states of each key with a Merger. A state with a nonzero Floor carries no
@@ -81,6 +98,7 @@ func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.S
 	if err := c.read(ctx, r.filter(true, visit), r.filter(false, visit)); err != nil {
 		return err
 	}
+	c.hasLaterTransaction = r.mayEmitLaterTransaction(c.at)
 	return r.emitReplacements(visit)
 }
 
@@ -124,9 +142,10 @@ func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]by
 		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
 			var versions, touched []causal.Version
 			for _, v := range s.Versions {
-				switch {
-				case v.Dot.HLC > at:
-				case v.Dot.HLC > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
+				// Taking or releasing a lock does not change the dot.
+				switch changed := max(v.Dot.HLC, s.Transaction().Changed); {
+				case changed > at:
+				case changed > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
 					// Rejecting a write to a linearizable item changes the item's ballot but not
 					// its dot, so the ballot is checked too.
 					versions = append(versions, v)

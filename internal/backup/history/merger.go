@@ -1,6 +1,10 @@
 package history
 
-import "github.com/starling-db/starling/causal"
+import (
+	"bytes"
+
+	"github.com/starling-db/starling/causal"
+)
 
 // Merger combines the partial states of one item that Cut.ForEachItem yields, in any order. The
 // zero value is ready to use.
@@ -20,6 +24,15 @@ func (j *Merger) Add(p causal.Policy, part causal.State) {
 		return
 	}
 	j.state = causal.Merge(p, j.state, part)
+}
+
+// AddEncoded is like Add for an encoded state, which it does not retain.
+func (j *Merger) AddEncoded(p causal.Policy, encoded []byte) error {
+	part, err := causal.DecodeState(bytes.Clone(encoded))
+	if err == nil {
+		j.Add(p, part)
+	}
+	return err
 }
 
 // Take returns the merged state and resets the Merger.

@@ -170,6 +170,22 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
+// mayEmitLaterTransaction reports whether a replacement is newer than at, and either was written by
+// a transaction or follows other new writes, whose origin is unknown.
+func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
+	for _, item := range r.items {
+		later := item.firstRejectingState
+		if !item.lacksPredecessor() || later.Versions[0].Dot.HLC <= at {
+			continue
+		}
+		isNew := func(id causal.RequestID) bool { return !item.newestRejected.Versions[0].Past.HasRequestID(id) }
+		if later.Transaction().Written || slices.ContainsFunc(later.Versions[0].Past.Replaced(), isNew) {
+			return true
+		}
+	}
+	return false
+}
+
 // lacksPredecessor reports whether the item's newest state in the cut is a rejected proposal, and
 // the cut lacks the state that this proposal replaced.
 func (c *contestedItem) lacksPredecessor() bool {
@@ -183,6 +199,9 @@ func (c *contestedItem) lacksPredecessor() bool {
 		return true
 	}
 	return slices.ContainsFunc(c.newestRejected.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
+		if l := c.newestSurviving.Lock(); l != nil && l.Attempt == id {
+			return false // the lock holds this write, and the cut has its commit
+		}
 		return c.refusedBallots[id].IsZero() && id != survivor.RequestID && !survivor.Past.HasRequestID(id)
 	})
 }

@@ -33,10 +33,12 @@ func (t restorableTimesByBucket) add(b history.Bucket, times archive.Spans) {
 	t[key] = archive.Union(slices.Concat(t[key], times)...)
 }
 
-// reports returns a report for each bucket, sorted by name and then by creation time.
+// reports returns a report for each user bucket, sorted by name and then by creation time.
 func (t restorableTimesByBucket) reports(buckets map[bucketKey]Bucket) (out []BucketReport) {
 	for key, b := range buckets {
-		out = append(out, BucketReport{b, t[key]})
+		if !b.Internal {
+			out = append(out, BucketReport{b, t[key]})
+		}
 	}
 	slices.SortFunc(out, func(a, b BucketReport) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Created, b.Created), cmp.Compare(a.ID, b.ID))

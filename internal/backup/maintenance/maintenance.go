@@ -65,6 +65,8 @@ type Bucket struct {
 	// until that restore ends.
 	RestoreStartedAt causal.HLC
 	Restoring        bool
+	// Internal is set for the bucket of transaction records.
+	Internal bool
 }
 
 // Archive is a backup archive that is open for maintenance.

@@ -1,0 +1,73 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/internal/metadata"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
+)
+
+// applyCommittedLocks adds to the sorted states of a cut the pending writes that have committed. It
+// describes the transaction records that a partial restore lacks.
+func (rs *restorer) applyCommittedLocks(
+	ctx context.Context, cut *history.Cut, items *storage.Sorter,
+) (missing []string, err error) {
+	locks := NewLockResolver(rs.o.FS, rs.o.FS.PathJoin(rs.o.Config.Dir, "restore", "locks"))
+	defer func() { err = errors.Join(err, locks.Close()) }()
+	var merger history.Merger
+	err = items.Each(ctx,
+		func(part []byte) error { return merger.AddEncoded(causal.Linear, part) },
+		func(key []byte) error { return locks.Add(key, merger.Take()) })
+	if err != nil {
+		return nil, err
+	}
+	gaps, err := locks.Resolve(ctx, cut, func(key []byte, s causal.State) error {
+		return items.Add(key, causal.AppendState(nil, s))
+	})
+	for _, gap := range history.DescribeGaps(gaps) {
+		missing = append(missing, "transactions may be restored in part, because their records are incomplete: "+gap)
+	}
+	return missing, err
+}
+
+// describeLaterWrites returns a notice if a cut that has been read may include a part of a later
+// transaction.
+func describeLaterWrites(ctx context.Context, cut *history.Cut) ([]string, error) {
+	if !cut.MayHaveLaterTransaction() {
+		return nil, nil
+	}
+	if _, found, err := findRecordBucket(ctx, cut); !found {
+		return nil, err
+	}
+	return []string{"a transaction may be restored in part, because the archive has only a later state " +
+		"of an item; restore to another second"}, nil
+}
+
+// warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.
+func (p *Plan) warnAboutTransactions(versions []*metadata.Archived) {
+	p.mayHaveTransactions = p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
+		slices.ContainsFunc(versions, func(t *metadata.Archived) bool {
+			b, found := recordBucket(t)
+			return found && b.Created <= p.At
+		})
+	if len(p.Restore.GetPrefix()) > 0 {
+		p.warnOfPartialTransactions("if they also wrote items outside the prefix")
+	}
+	if p.NextExactTime != 0 {
+		p.warnOfPartialTransactions("because the archive has no exact state for this time")
+	}
+	if p.Restore.GetAllowPartial() {
+		p.warnOfPartialTransactions("if the archive is incomplete")
+	}
+}
+
+func (p *Plan) warnOfPartialTransactions(reason string) {
+	if p.mayHaveTransactions {
+		p.Warnings = append(p.Warnings, "transactions may be restored in part "+reason)
+	}
+}
