@@ -35,11 +35,14 @@ type archivedItem struct {
 // proposals, which may be rejected later. A proposal that is followed by its commit record was
 // chosen and is sent unchanged. For any other proposal, the item's state from a quorum read is sent
 // instead.
+//
+// A locked state repeats the item's committed version. It must be sent, because it hides that version
+// in the log if both are from the same second.
 func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	var chosen, undecided []archivedItem
 	for i, item := range items {
 		switch {
-		case len(item.state.Versions) == 0:
+		case !hasClientWrite(item.state):
 		case i+1 < len(items) && isCommitRecordFor(items[i+1], item):
 			chosen = append(chosen, item)
 		default:
@@ -68,6 +71,17 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 	return nil
 }
 
+// hasClientWrite reports whether a linearizable state has a version other than a placeholder.
+func hasClientWrite(s causal.State) bool {
+	return len(s.Versions) > 0 && !s.Versions[0].IsPlaceholder()
+}
+
+// isRejectedCreation reports whether current is a placeholder that rejects the write of proposal.
+func isRejectedCreation(proposal, current causal.State) bool {
+	return len(current.Versions) > 0 && current.Versions[0].IsPlaceholder() &&
+		slices.Contains(current.Versions[0].Paxos.RejectedIDs, proposal.Versions[0].RequestID)
+}
+
 func isCommitRecordFor(record, proposal archivedItem) bool {
 	return storage.IsCommitRecord(record.state, proposal.state) &&
 		bytes.Equal(record.key.Partition, proposal.key.Partition) && bytes.Equal(record.key.Sort, proposal.key.Sort)
@@ -85,7 +99,9 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 		result, err := w.s.coordinator.GetResolvingProposal(read, req, proposal.state.Ballot())
 		cancel()
 		switch {
-		case err == nil && len(result.State.Versions) == 0: // the tombstone may have been purged
+		case err == nil && isRejectedCreation(proposal.state, result.State):
+			return causal.State{}, nil
+		case err == nil && !hasClientWrite(result.State): // the tombstone may have been purged
 			deleted := causal.Version{Dot: proposal.state.Versions[0].Dot, Tombstone: true}
 			return causal.State{Versions: []causal.Version{deleted}}, nil
 		case err == nil:
