@@ -58,12 +58,18 @@ type UndoItem struct {
 	// has a higher fencing token ("fenced"), or is a lease ("lease"). For a failed item, Reason is
 	// the error message.
 	Reason string
+	// Transactional reports that a transaction may have written the item in the window. The task's
+	// counter "transactional" counts these items.
+	Transactional bool
 }
 
 // StartUndo starts a task that returns the items that changed during a time window to their state
 // at the start of the window. It skips the items that were written after the window. Values keep
 // their original expiration time. Use [Client.WaitTask] to wait for the task, and
 // [Client.UndoItems] to list the items.
+//
+// Items are reverted one by one, so an undo can revert a part of a transaction: writes to skipped
+// items, and writes outside the bucket, prefix or window, remain. See [UndoItem.Transactional].
 //
 // To resume an undo that failed, was canceled or was interrupted because its node stopped, start it
 // again. If it is still running, StartUndo returns the running task.
@@ -108,7 +114,8 @@ func (c *Client) UndoItems(ctx context.Context, task string, opts ...CallOption)
 			}
 			for _, item := range page.GetItems() {
 				key := Key{Partition: item.GetKey().GetPartitionKey(), Sort: item.GetKey().GetSortKey()}
-				if !yield(UndoItem{key, item.GetChange(), UndoOutcome(item.GetOutcome()), item.GetReason()}, nil) {
+				outcome := UndoOutcome(item.GetOutcome())
+				if !yield(UndoItem{key, item.GetChange(), outcome, item.GetReason(), item.GetTransactional()}, nil) {
 					return
 				}
 			}

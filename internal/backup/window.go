@@ -33,6 +33,9 @@ type UndoWindow struct {
 	// During holds the writes between Start and End, and AfterEnd has the archived writes after
 	// End.
 	During, AfterEnd *history.Cut
+	// Records holds the transaction records written between Start and End. It is nil unless the
+	// bucket is linearizable and the cluster has used transactions.
+	Records *history.Cut
 
 	cancel context.CancelFunc // cancels the context with which the cuts read
 }
@@ -99,6 +102,11 @@ func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Buck
 	}
 	if w.During, err = h.PlanLogOnlyCut(ctx, bucket, w.From, end); err != nil {
 		return err
+	}
+	if records, ok := pl.o.State.Snapshot().TransactionRecords(); ok && bucket.Linearizable {
+		if w.Records, err = h.PlanLogOnlyCut(ctx, history.Bucket{ID: records.ID}, w.From, end); err != nil {
+			return err
+		}
 	}
 	w.AfterEnd, err = h.PlanLogOnlyCut(ctx, bucket, end, h.Frontier)
 	return err

@@ -44,6 +44,9 @@ type itemHistory struct {
 	before, after causal.State
 	// writtenAfterWindow is set if the log after the window contains a client's write.
 	writtenAfterWindow bool
+	// writtenInWindow is set if the window contains a client's write, and transactional if a
+	// transaction may have made such a write.
+	writtenInWindow, transactional bool
 }
 
 // decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions
@@ -85,7 +88,8 @@ func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decisi
 		return decision{outcome: outcomeAlreadyReverted}
 	case isLease(it.before) || isLease(it.after):
 		return decision{outcome: outcomeSkipped, reason: reasonLease}
-	case it.writtenAfterWindow, r.hasLaterWrite(it.key, live), r.hasUnarchivedValue(it, live),
+	case it.writtenAfterWindow, r.hasUnarchivedValue(it, live),
+		r.hasLaterWrite(it.key, live) && !r.committedInWindow(it, writingAttempt(live)),
 		len(live.Versions) == 0 && it.after.LiveAt(now): // deleted, and the tombstone was purged
 		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case fence < highest:
@@ -118,14 +122,16 @@ func sortForWriting(versions []causal.Version, live causal.State) {
 // undo's time window.
 func (r rules) hasWindowWrite(s causal.State) bool {
 	in := func(h causal.HLC) bool { return r.from < h && h <= r.to }
-	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return in(v.Dot.HLC) || in(v.Touched) })
+	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
+		return !v.IsPlaceholder() && (in(v.Dot.HLC) || in(v.Touched))
+	})
 }
 
 // hasLaterWrite reports whether a client wrote or touched a version of s after the window.
 func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		if v.IsPlaceholder() {
-			return false // it only records a rejected request
+			return false // it only holds a lock or a rejected request
 		}
 		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)
 	})

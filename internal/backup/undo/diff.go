@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/storage"
 )
@@ -22,10 +23,12 @@ const headerBytes = 1 + 4
 type recordSource byte
 
 const (
-	sourceInWindow recordSource = iota // header only
-	sourceAtStart                      // followed by a partial item state
-	sourceAtEnd                        // followed by a partial item state
-	sourceSinceEnd                     // header only
+	sourceInWindow    recordSource = iota // header only
+	sourceAtStart                         // followed by a partial item state
+	sourceAtEnd                           // followed by a partial item state
+	sourceSinceEnd                        // followed by the result of writingAttempt
+	sourceTransaction                     // like sourceInWindow, for a write of a transaction
+	numSources
 )
 
 // keyFilter is a Bloom filter with one hash function and a fixed size of 8 MiB. It keeps most
@@ -62,7 +65,11 @@ type collector struct {
 	filter *keyFilter
 	// attempts counts how often each source was read. A damaged object restarts the read with other
 	// objects, and only the partial states of the last attempt are valid.
-	attempts [sourceSinceEnd + 1]uint32
+	attempts [numSources]uint32
+	// commits holds the attempts of the transactions that committed in the window. It may be nil.
+	commits *keyFilter
+	// sawLock is set if a state at the start or end of the window has a pending write.
+	sawLock atomic.Bool
 }
 
 // forEachWritten calls visit for each item that was written in the window. It joins the archived
@@ -74,34 +81,57 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHi
 		return err
 	}
 	defer func() { err = errors.Join(err, c.sorter.Close()) }()
+	if err := c.readCommits(ctx); err != nil {
+		return err
+	}
 	if err := c.readArchive(ctx); err != nil {
 		return err
 	}
-	var parts [sourceSinceEnd + 1]history.Merger
-	var found [sourceSinceEnd + 1]bool
-	add := func(record []byte) error {
-		from := recordSource(record[0])
-		found[from] = true
-		if len(record) == headerBytes || binary.BigEndian.Uint32(record[1:]) != c.attempts[from] {
-			return nil
+	if c.sawLock.Load() {
+		if err := c.applyCommittedLocks(ctx, dir); err != nil {
+			return err
 		}
-		part, err := causal.DecodeState(bytes.Clone(record[headerBytes:]))
-		if err == nil {
-			parts[from].Add(j.Bucket.Policy, part)
-		}
-		return err
 	}
-	return c.sorter.Each(ctx, add, func(key []byte) (err error) {
-		it := &itemHistory{before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
-			writtenAfterWindow: found[sourceSinceEnd]}
-		written := found[sourceInWindow]
-		if clear(found[:]); !written {
-			return nil // a false positive of the filter, or only written after the window
+	return c.forEachHistory(ctx, func(key []byte, it *itemHistory) (err error) {
+		if !it.writtenInWindow {
+			return nil // a false positive of the filter, only locked, or only written after the window
 		}
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
+		it.before, it.after = backup.WithoutLock(it.before), backup.WithoutLock(it.after)
 		return visit(it)
+	})
+}
+
+// forEachHistory combines the sorter's records of each item. It does not set itemHistory.key.
+func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, it *itemHistory) error) error {
+	var parts [numSources]history.Merger
+	var found [numSources]bool
+	var later causal.RequestID // the attempt that made all writes after the window, if there is one
+	add := func(record []byte) (err error) {
+		from, payload := recordSource(record[0]), record[headerBytes:]
+		switch {
+		case from != sourceSinceEnd:
+			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.attempts[from] {
+				err = parts[from].AddEncoded(c.Bucket.Policy, payload)
+			}
+		case !found[from]:
+			later = causal.RequestID(payload)
+		case later != causal.RequestID(payload):
+			later = causal.RequestID{}
+		}
+		found[from] = true
+		return err
+	}
+	return c.sorter.Each(ctx, add, func(key []byte) error {
+		it := &itemHistory{
+			before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
+			writtenInWindow: found[sourceInWindow] || found[sourceTransaction], transactional: found[sourceTransaction],
+		}
+		it.writtenAfterWindow = found[sourceSinceEnd] && !c.rules.committedInWindow(it, later)
+		clear(found[:])
+		return visit(key, it)
 	})
 }
 
@@ -137,19 +167,22 @@ func (c *collector) readArchive(ctx context.Context) error {
 	var written atomic.Bool
 	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
 		// The window can end in the middle of a log segment.
-		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil || !c.rules.hasWindowWrite(s) {
+		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
 			return err
+		}
+		if !c.rules.hasWindowWrite(s) && !backup.HasPendingWrite(s) {
+			return nil
 		}
 		c.filter.add(key)
 		written.Store(true)
-		return c.sorter.Add(key, c.header(sourceInWindow))
+		return c.addIfWrittenInWindow(key, s)
 	})
 	if err != nil || !written.Load() {
 		return err
 	}
 	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.Start, sourceAtEnd: c.Window.End} {
 		err := c.read(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
-			return c.sorter.Add(key, causal.AppendState(c.header(from), s))
+			return c.addState(from, key, s)
 		})
 		if err != nil {
 			return err
@@ -160,10 +193,30 @@ func (c *collector) readArchive(ctx context.Context) error {
 	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
+// addState records a partial state of an item at the start or end of the window.
+func (c *collector) addState(from recordSource, key []byte, s causal.State) error {
+	if backup.HasPendingWrite(s) {
+		c.sawLock.Store(true)
+	}
+	return c.sorter.Add(key, causal.AppendState(c.header(from), s))
+}
+
+// addIfWrittenInWindow records that a client wrote an item in the window, if s shows that.
+func (c *collector) addIfWrittenInWindow(key []byte, s causal.State) error {
+	switch {
+	case !c.rules.hasWindowWrite(s):
+		return nil
+	case c.mayIncludeTransaction(s):
+		return c.sorter.Add(key, c.header(sourceTransaction))
+	}
+	return c.sorter.Add(key, c.header(sourceInWindow))
+}
+
 // addIfWrittenAfterWindow records that a client wrote an item after the window, if s shows that.
 func (c *collector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}
-	return c.sorter.Add(key, c.header(sourceSinceEnd))
+	attempt := writingAttempt(s)
+	return c.sorter.Add(key, append(c.header(sourceSinceEnd), attempt[:]...))
 }

@@ -24,6 +24,8 @@ const (
 	maxFailures = maxInFlightItems
 	// changedCounter names the task counter of all items that changed in the window.
 	changedCounter = "changed"
+	// transactionalCounter names the counter of the changed items that transactions may have written.
+	transactionalCounter = "transactional"
 )
 
 var errBucketReplaced = errors.New("the bucket was dropped or restored while the undo was running")
@@ -89,8 +91,12 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 		d = decision{outcome: outcomeFailed, reason: err.Error()}
 	}
 	key := &pb.ItemKey{PartitionKey: it.key.Partition, SortKey: it.key.Sort}
-	if err := j.report.add(&pb.UndoItem{Key: key, Change: change, Outcome: d.outcome, Reason: d.reason}); err != nil {
+	item := &pb.UndoItem{Key: key, Change: change, Outcome: d.outcome, Reason: d.reason, Transactional: it.transactional}
+	if err := j.report.add(item); err != nil {
 		return err
+	}
+	if it.transactional {
+		j.progress.Add(task.Counter{Name: transactionalCounter, Done: 1})
 	}
 	j.progress.Add(task.Counter{Name: changedCounter, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
 	if err != nil && j.numFailures.Add(1) >= maxFailures {

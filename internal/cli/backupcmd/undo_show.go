@@ -28,6 +28,7 @@ func showUndo(
 ) (err error) {
 	switch items := c.UndoItems(ctx, t.ID, client.Timeout(env.Timeout)); env.Output {
 	case cmdenv.JSON:
+		defer warnAboutTransactions(env, t)
 		return writeUndoJSON(env, r, t, items)
 	case cmdenv.Raw:
 		err = writeUndoLines(env, items)
@@ -43,10 +44,19 @@ func showUndo(
 		env.Notef("Items with the outcome %s lost a concurrent write, because the bucket uses last-write-wins.",
 			client.UndoOverwrote)
 	}
+	warnAboutTransactions(env, t)
 	if !r.Apply && t.State == client.TaskDone {
 		env.Notef("This was a dry run. To revert the items, add --apply.")
 	}
 	return nil
+}
+
+// warnAboutTransactions prints a warning if transactions wrote any of an undo's items.
+func warnAboutTransactions(env *cmdenv.Env, t *client.Task) {
+	if n := t.Counter("transactional").Done; n > 0 {
+		env.FlushNotef("Transactions wrote up to %d of the changed items, and may be reverted only in part: "+
+			"their writes to skipped or failed items, and outside this bucket, prefix or window, remain.", n)
+	}
 }
 
 func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
@@ -73,6 +83,9 @@ func writeUndoTable(env *cmdenv.Env, t *client.Task, items undoItemSeq) error {
 	})
 	table := render.NewTable("KEY", "SORT", "CHANGE", "OUTCOME", "REASON")
 	for _, item := range rows {
+		if item.Transactional {
+			item.Change += " (transaction)"
+		}
 		table.Add(humanize.Printable(item.Key.Partition), printableOrEmpty(item.Key.Sort), item.Change,
 			item.Outcome, printableOrEmpty([]byte(item.Reason)))
 	}
@@ -123,6 +136,7 @@ type jsonUndoItem struct {
 	Change             string  `json:"change"`
 	Outcome            string  `json:"outcome"`
 	Reason             string  `json:"reason,omitempty"`
+	Transactional      bool    `json:"transactional,omitempty"`
 }
 
 // writeUndoJSON prints one JSON object. It streams the items, so that memory use does not grow
@@ -131,6 +145,9 @@ func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items 
 	counts := render.Object{}.With("changed", t.Counter("changed").Done)
 	for _, outcome := range undoOutcomeOrder {
 		counts = counts.With(strings.ReplaceAll(string(outcome), "-", "_"), t.Counter(string(outcome)).Done)
+	}
+	if n := t.Counter("transactional").Done; n > 0 {
+		counts = counts.With("transactional", n)
 	}
 	var line bytes.Buffer
 	err := render.EncodeJSON(&line, render.Object{}.
@@ -145,7 +162,9 @@ func writeUndoJSON(env *cmdenv.Env, r client.UndoRequest, t *client.Task, items 
 		if err != nil {
 			return err
 		}
-		out := jsonUndoItem{Change: item.Change, Outcome: string(item.Outcome), Reason: item.Reason}
+		out := jsonUndoItem{
+			Change: item.Change, Outcome: string(item.Outcome), Reason: item.Reason, Transactional: item.Transactional,
+		}
 		out.PartitionKey, out.PartitionKeyBase64 = render.TextOrBase64(item.Key.Partition)
 		out.SortKey, out.SortKeyBase64 = render.TextOrBase64(item.Key.Sort)
 		line.Reset()

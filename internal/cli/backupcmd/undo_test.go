@@ -45,3 +45,24 @@ func TestUndoSummaryOfAnUnfinishedTask(t *testing.T) {
 		t.Errorf("the summaries are %q and %q", done, failed)
 	}
 }
+
+func TestUndoReportsTransactions(t *testing.T) {
+	items := func(yield func(client.UndoItem, error) bool) {
+		yield(client.UndoItem{Change: "updated", Outcome: client.UndoReverted, Transactional: true}, nil)
+	}
+	task := &client.Task{Counters: []client.TaskCounter{{Name: "transactional", Done: 1}}}
+	var out strings.Builder
+	env := cmdenv.New(cmdenv.Streams{Out: &out, Err: &out})
+	err := errors.Join(writeUndoTable(env, task, items), writeUndoJSON(env, client.UndoRequest{}, task, items))
+	if err != nil {
+		t.Fatal(err)
+	}
+	warnAboutTransactions(env, task)
+	for _, want := range []string{
+		"updated (transaction)", `"transactional":1`, `"transactional":true`, "reverted only in part",
+	} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("the output lacks %q: %s", want, &out)
+		}
+	}
+}

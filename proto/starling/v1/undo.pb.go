@@ -234,7 +234,10 @@ type UndoItem struct {
 	// The result: "would-revert", "reverted", "already-reverted", "overwrote", "skipped" or "failed".
 	Outcome string `protobuf:"bytes,3,opt,name=outcome,proto3" json:"outcome,omitempty"`
 	// Why the item was skipped ("written-since", "fenced" or "lease"), or why it failed.
-	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	Reason string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	// True if a transaction may have written the item in the window. Items are reverted one by one,
+	// so the transaction's other writes may remain.
+	Transactional bool `protobuf:"varint,5,opt,name=transactional,proto3" json:"transactional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -297,6 +300,13 @@ func (x *UndoItem) GetReason() string {
 	return ""
 }
 
+func (x *UndoItem) GetTransactional() bool {
+	if x != nil {
+		return x.Transactional
+	}
+	return false
+}
+
 var File_starling_v1_undo_proto protoreflect.FileDescriptor
 
 const file_starling_v1_undo_proto_rawDesc = "" +
@@ -314,12 +324,13 @@ const file_starling_v1_undo_proto_rawDesc = "" +
 	"\bposition\x18\x02 \x01(\x04R\bposition\"i\n" +
 	"\x15ListUndoItemsResponse\x12+\n" +
 	"\x05items\x18\x01 \x03(\v2\x15.starling.v1.UndoItemR\x05items\x12#\n" +
-	"\rnext_position\x18\x02 \x01(\x04R\fnextPosition\"|\n" +
+	"\rnext_position\x18\x02 \x01(\x04R\fnextPosition\"\xa2\x01\n" +
 	"\bUndoItem\x12&\n" +
 	"\x03key\x18\x01 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x12\x16\n" +
 	"\x06change\x18\x02 \x01(\tR\x06change\x12\x18\n" +
 	"\aoutcome\x18\x03 \x01(\tR\aoutcome\x12\x16\n" +
-	"\x06reason\x18\x04 \x01(\tR\x06reasonB\x9f\x01\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\x12$\n" +
+	"\rtransactional\x18\x05 \x01(\bR\rtransactionalB\x9f\x01\n" +
 	"!io.github.starling_db.starling.v1B\tUndoProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
