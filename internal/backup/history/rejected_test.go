@@ -119,3 +119,57 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		})
 	}
 }
+
+// TestCutOfTransactionalItem checks the state at second 7 if a write of second 4 is rejected later.
+func TestCutOfTransactionalItem(t *testing.T) {
+	dot := func(n int) causal.Dot { return causal.Dot{Actor: 1, HLC: in(n)} }
+	at := func(n int, s causal.State) causal.State {
+		return s.WithBallot(causal.Ballot{Number: uint64(in(n)), Actor: 1})
+	}
+	put := func(s causal.State, n int) causal.State {
+		return at(n, causal.ApplyRegisterWrite(s, dot(n), causal.Write{RequestID: linearID(t, in(n))}, 0))
+	}
+	lock := func(s causal.State, n int) causal.State {
+		return at(n, causal.AcquireLock(s, dot(n), &causal.Lock{Attempt: linearID(t, in(n)), Pending: &causal.PendingWrite{}}))
+	}
+	transact := func(s causal.State, n int) causal.State { return causal.ApplyLock(lock(s, n), dot(n)) }
+	reject := func(s causal.State) causal.State {
+		return at(10, causal.RecordRejection(s, dot(10), linearID(t, in(4))))
+	}
+	first := put(causal.State{}, 1)
+	type states = []causal.State
+	for name, c := range map[string]struct {
+		log           states
+		locked, later bool
+	}{
+		"an unlock shares the rejected proposal": {
+			log: states{lock(first, 2), put(transact(first, 2), 4), reject(transact(transact(first, 2), 8))}, locked: true,
+		},
+		"replaced by a plain write":     {log: states{put(first, 4), reject(put(first, 8))}},
+		"replaced by a transaction":     {log: states{put(first, 4), reject(transact(first, 8))}, later: true},
+		"a write hides the transaction": {log: states{put(first, 4), reject(put(transact(first, 8), 9))}, later: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := &writer{t: t, place: memarchive.New(), node: 1, process: 1}
+			for _, s := range c.log {
+				w.logState(t, s)
+			}
+			h, err := Read(t.Context(), w.place.Store(), key)
+			must(t, err)
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: in(0), Linearizable: true}, second(7), second(0))
+			must(t, err)
+			var mu sync.Mutex
+			var item Merger
+			must(t, cut.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {
+				mu.Lock()
+				defer mu.Unlock()
+				item.Add(causal.Linear, s)
+				return nil
+			}))
+			locked, later := item.Take().Lock() != nil, cut.MayHaveLaterTransaction()
+			if locked != c.locked || later != c.later {
+				t.Errorf("locked = %t, later = %t; want %t, %t", locked, later, c.locked, c.later)
+			}
+		})
+	}
+}

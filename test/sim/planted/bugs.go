@@ -29,6 +29,7 @@ const (
 	changedHintTest  = "TestChangedHintIsSentAgain"
 	fullStateTest    = "TestWritesAreWholeStates"
 	dataTypesTest    = "TestDataTypesInPartitions"
+	restoreTest      = "TestRestoreResolvesLocks"
 	hotKeysTest      = "TestHotKeys"
 	linearizableTest = "TestOwnersKeepToOneLine"
 	guaranteesTest   = "TestSessionGuarantees"
@@ -272,6 +273,10 @@ var singleItemBugs = []Bug{
 	{
 		Name: "context-outlives-purge", Test: formerOwnerTest,
 		Description: "a causal context from before a delete becomes valid again after the purge",
+	},
+	{
+		Name: "restore-ignores-records", Test: restoreTest,
+		Description: "a restore drops the locks of committed transactions",
 	},
 	{
 		Name: "sum-of-lost-proposal", Test: linearizableTest,

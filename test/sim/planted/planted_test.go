@@ -81,7 +81,7 @@ func TestNothingPlanted(t *testing.T) {
 		t.Errorf("violation with no bug enabled: %v", d)
 	}
 	for _, test := range []string{
-		deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
+		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
 		transactionRulesTest,
 	} {

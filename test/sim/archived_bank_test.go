@@ -1,0 +1,150 @@
+package sim
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/backup/store"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/transaction"
+	"github.com/starling-db/starling/test/memarchive"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+// archivedBank is a cluster with backups and the linearizable buckets "a" and "b". Its coordinators
+// can stall in a transaction.
+type archivedBank struct {
+	*testing.T
+	c           *client.Client
+	archive     *memarchive.Backend
+	key         archive.Key
+	stall       atomic.Pointer[transaction.Step]
+	resume      chan struct{}
+	numRestores int
+}
+
+func withArchivedBank(t *testing.T, nodes int, test func(*archivedBank)) {
+	synctest.Test(t, func(t *testing.T) {
+		b := &archivedBank{T: t, archive: memarchive.New(), key: archive.Key{1}, resume: make(chan struct{})}
+		defer close(b.resume)
+		keyFile := filepath.Join(t.TempDir(), "key")
+		b.must(nil, os.WriteFile(keyFile, []byte(b.key.Text()), 0o600))
+		b.must(backup.Init(t.Context(), b.archive.Store(), b.key, rand.Reader))
+		cluster := memcluster.StartWithOptions(t, func(o *node.Options) {
+			o.TransactionObserver, o.Config.Archive, o.Config.ArchiveKey = b, "/archive", keyFile
+			o.OpenArchive = func(string, store.Options) (*store.Store, error) { return b.archive.Store(), nil }
+		}, slices.Repeat([]string{"default"}, nodes)...)
+		var err error
+		b.c, err = client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial))
+		b.must(nil, err)
+		defer b.c.Close()
+		b.must(nil, b.c.SetArchiving(t.Context(), true))
+		time.Sleep(5 * time.Second)
+		b.create("a", client.ConflictLinear)
+		b.create("b", client.ConflictLinear)
+		test(b)
+	})
+}
+
+func (b *archivedBank) must(_ any, err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatal(err)
+	}
+}
+
+func (b *archivedBank) want(got any, want string) {
+	b.Helper()
+	if fmt.Sprint(got) != want {
+		b.Errorf("got %v, want %s", got, want)
+	}
+}
+
+func (b *archivedBank) create(name string, policy client.Conflict) {
+	_, _, err := b.c.CreateBucket(b.Context(), client.Bucket{Name: name, Conflict: policy})
+	b.must(nil, err)
+}
+
+func (b *archivedBank) item(bucket, key string) client.ItemRef {
+	return client.ItemRef{Bucket: bucket, Key: client.NewKey(key, "")}
+}
+
+func (b *archivedBank) add(bucket, key string, n int64) {
+	b.must(b.c.Add(b.Context(), bucket, client.NewKey(key, ""), n))
+}
+
+// nextSecond waits until the next whole second has passed, and returns it.
+func (b *archivedBank) nextSecond() time.Time {
+	at := time.Now().Truncate(time.Second).Add(time.Second)
+	time.Sleep(time.Until(at) + 10*time.Millisecond)
+	return at
+}
+
+func (b *archivedBank) AfterStep(s transaction.Step) {
+	if at := b.stall.Load(); at != nil && *at == s && b.stall.CompareAndSwap(at, nil) {
+		<-b.resume
+	}
+}
+
+// stalled runs a transaction up to a step. finish runs the rest.
+func (b *archivedBank) stalled(at transaction.Step, actions ...client.Action) (finish func()) {
+	b.stall.Store(&at)
+	result := make(chan error, 1)
+	go func() {
+		_, err := b.c.Transactions().Write(b.Context(), actions, client.Timeout(time.Minute))
+		result <- err
+	}()
+	for b.stall.Load() != nil {
+		if time.Sleep(time.Millisecond); len(result) > 0 {
+			b.Fatalf("the transaction ended before step %s: %v", at, <-result)
+		}
+	}
+	return func() {
+		b.resume <- struct{}{}
+		b.must(nil, <-result)
+	}
+}
+
+// contents returns a bucket's values by partition key.
+func (b *archivedBank) contents(bucket string) map[string]string {
+	out := make(map[string]string)
+	for page, err := range b.c.Scan(b.Context(), bucket, client.ScanOptions{}) {
+		b.must(nil, err)
+		for _, item := range page.Items {
+			out[string(item.Key.Partition)] = string(item.Versions[0].Value)
+		}
+	}
+	return out
+}
+
+// restored returns the contents of a bucket's restore.
+func (b *archivedBank) restored(bucket string, at time.Time) map[string]string {
+	b.numRestores++
+	to := fmt.Sprint("copy", b.numRestores)
+	b.must(b.c.RestoreBucket(b.Context(), client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true}))
+	b.awaitRestore(to)
+	return b.contents(to)
+}
+
+// awaitRestore returns a bucket once it is open, or after 20 s.
+func (b *archivedBank) awaitRestore(name string) client.Bucket {
+	for deadline := time.Now().Add(20 * time.Second); ; {
+		time.Sleep(2 * time.Second) // also lets all nodes learn of a new bucket
+		all, err := b.c.ListBuckets(b.Context())
+		b.must(nil, err)
+		found := all[slices.IndexFunc(all, func(x client.Bucket) bool { return x.Name == name })]
+		if !found.Restoring || time.Now().After(deadline) {
+			return found
+		}
+	}
+}

@@ -1,0 +1,6 @@
+package planted
+
+// backupEdits plant the bugs in restores.
+var backupEdits = []edit{
+	extend("internal/backup/restore.go", "if err == nil && sawLock.Load()", `&& !planted.Is("restore-ignores-records")`),
+}
