@@ -98,8 +98,10 @@ func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 	if cfg.Cluster != defaultName { // clusters with different names must not share ids
 		copy(seed[1:], cfg.Cluster)
 	}
-	o.FS, o.GossipTransport, o.Dial = vfs.NewMem(), transport, c.Dial
-	o.Rand = &seededReader{rng: rand.NewChaCha8(seed)}
+	o.GossipTransport, o.Dial = transport, c.Dial
+	if o.FS == nil { // a node that restarts from a given disk must not repeat its random IDs
+		o.FS, o.Rand = vfs.NewMem(), &seededReader{rng: rand.NewChaCha8(seed)}
+	}
 	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) }
 	o.Listen = func(_, addr string) (net.Listener, error) {
 		if addr == cfg.ClientAddr {
