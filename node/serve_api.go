@@ -66,7 +66,8 @@ func (b *APIBackend) CheckAccess(ctx context.Context, route string) error {
 	return b.node.admission.CheckAccess(ctx, route, nil)
 }
 
-// CheckUpload returns an error unless the caller has a permission on at least part of a bucket.
+// CheckUpload returns an error unless the caller has a permission on at least part of a bucket. An
+// empty name matches any bucket.
 func (b *APIBackend) CheckUpload(ctx context.Context, right pb.Right, bucket string) error {
 	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.Upload{Right: right, Bucket: bucket})
 }

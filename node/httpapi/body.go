@@ -107,8 +107,10 @@ func (r *request) hasEmptyChunkedBody() bool {
 func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	right := pb.Right_RIGHT_WRITE
 	switch r.route.pattern {
-	case "POST " + bucketPath + "/batch/get":
+	case "POST " + bucketPath + "/batch/get", "POST /v1/transactions/get":
 		right = pb.Right_RIGHT_READ
+	case "POST /v1/transactions/write":
+		right = pb.Right_RIGHT_READ // the only permission that every action needs
 	case "POST " + bucketPath + "/batch/delete":
 		right = pb.Right_RIGHT_DELETE
 	}

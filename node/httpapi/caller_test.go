@@ -106,7 +106,10 @@ func (c *caller) raw(line, rest string) (conn net.Conn, readResponse func() *htt
 	}
 	c.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	must(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s", strings.Replace(line, " ", " /v1/buckets/", 1), rest))
+	if !strings.Contains(line, " /") {
+		line = strings.Replace(line, " ", " /v1/buckets/", 1)
+	}
+	must(fmt.Fprintf(conn, "%s HTTP/1.1\r\nHost: localhost\r\n%s", line, rest))
 	in := bufio.NewReader(conn)
 	return conn, func() *http.Response { return must(http.ReadResponse(in, nil)) }
 }

@@ -232,6 +232,38 @@ components:
         context: *string
         request_id: &uuid {type: string, format: uuid}
         ttl: *string
+    ItemRef:
+      type: object
+      required: [bucket]
+      properties: &ref_fields
+        <<: *key_fields
+        bucket: *string
+    Action:
+      type: object
+      description: An action has at most one condition, which is context or a field that starts with if_.
+      required: [op, bucket]
+      properties:
+        <<: *ref_fields
+        op: {type: string, enum: [put, add, touch, delete, check]}
+        value: *string
+        value_base64: *base64
+        delta: {type: integer, format: int64}
+        ttl: {type: string, description: "A duration, none or keep."}
+        fence: *string
+        context: *string
+        if_absent: {type: boolean, enum: [true]}
+        if_present: {type: boolean, enum: [true]}
+        if_value: *string
+        if_value_base64: *base64
+        if_at_least: {type: integer, format: int64}
+        if_version: *string
+    SnapshotItem:
+      type: object
+      required: [bucket, versions, context]
+      properties:
+        <<: *ref_fields
+        versions: *versions
+        context: *string
     Written:
       type: object
       required: [request_id, acknowledged, version_count]
@@ -604,6 +636,82 @@ paths:
       x-permissions: [read, delete]
       parameters: [*token]
       responses: {"204": {description: The lease was released.}, default: *problem}
+
+  /v1/transactions/write:
+    post:
+      operationId: writeTransaction
+      summary: Apply all actions or none, in linearizable buckets.
+      description: >-
+        Each action requires read on its item, and write or delete if it changes the item. If a condition
+        is not met, the status is 412 and metadata.action is the zero-based position of the action.
+        TRANSACTION_CONFLICT has the status 409, and IDEMPOTENCY_MISMATCH has 422.
+      x-permissions: [read, write, delete]
+      parameters: [*timeout, *id]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [actions]
+              properties:
+                token:
+                  type: string
+                  description: An idempotency token of up to 256 bytes. It lasts ten minutes from the commit.
+                actions: {type: array, minItems: 1, maxItems: 100, items: {$ref: "#/components/schemas/Action"}}
+      responses:
+        "200":
+          description: The transaction has committed.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [request_id, repeated]
+                properties: {request_id: *uuid, repeated: {type: boolean}}
+        default: *problem
+
+  /v1/transactions/get:
+    post:
+      operationId: getSnapshot
+      summary: Read items of linearizable buckets as of one instant.
+      x-permissions: [read]
+      parameters: [*timeout]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [items]
+              properties:
+                items: {type: array, minItems: 1, maxItems: 100, items: {$ref: "#/components/schemas/ItemRef"}}
+      responses:
+        "200":
+          description: One result per item, in order. An absent item has no version with a value.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [items]
+                properties: {items: {type: array, items: {$ref: "#/components/schemas/SnapshotItem"}}}
+        default: *problem
+
+  /v1/transactions/tokens/{token}:
+    get:
+      operationId: getTokenStatus
+      summary: Report whether the caller has committed a transaction with a token in the last ten minutes.
+      x-permissions: []
+      parameters:
+        - {name: token, in: path, required: true, schema: *string, description: Encoded like a key.}
+        - *encoding
+        - *timeout
+      responses:
+        "200":
+          description: The current status. A delayed request can still commit afterward.
+          content:
+            application/json:
+              schema: {type: object, required: [committed], properties: {committed: {type: boolean}}}
+        default: *problem
 
   /v1/buckets:
     get:

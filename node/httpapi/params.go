@@ -56,6 +56,8 @@ type params struct {
 	keysOnly     bool
 	delta        int64
 	leaseToken   uint64
+
+	idempotencyToken []byte
 }
 
 // parseParams fills r.params.
@@ -141,6 +143,8 @@ func (p *params) set(name, text string) (err error) {
 		p.key.Partition, err = p.decodeKey(text)
 	case "sort", "{element}", "{field}":
 		p.key.Sort, err = p.decodeKey(text)
+	case "{token}":
+		p.idempotencyToken, err = p.decodeKey(text)
 	case "prefix":
 		p.page.Prefix, err = p.decodeKey(text)
 	case "from":

@@ -54,6 +54,11 @@ func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
 	line = regexp.MustCompile(`\{\w+\}`).ReplaceAllString(strings.Replace(rt.pattern, "{bucket}", bucket, 1), "k")
 	_, path, _ := strings.Cut(line, " ")
 	switch {
+	case path == "/v1/transactions/write":
+		body = fmt.Sprintf(`{"actions":[{"op":"put","bucket":%q,"partition_key":"k","value":"v"},`+
+			`{"op":"delete","bucket":%[1]q,"partition_key":"l"}]}`, bucket)
+	case path == "/v1/transactions/get":
+		body = fmt.Sprintf(`{"items":[{"bucket":%q,"partition_key":"k"}]}`, bucket)
 	case strings.HasSuffix(path, "/batch/put"):
 		body = `{"items":[{"partition_key":"k","value":"v"}]}`
 	case strings.Contains(path, "/batch/"):
@@ -132,7 +137,7 @@ func TestPermissions(t *testing.T) {
 	}
 	for line, right := range map[string]string{
 		"PUT default/items/k": "write", "POST default/batch/put": "write", "POST default/batch/get": "read",
-		"POST default/batch/delete": "delete",
+		"POST default/batch/delete": "delete", "POST /v1/transactions/write": "read", "POST /v1/transactions/get": "read",
 	} {
 		user := "prefix-" + right
 		grant := client.Grant{To: user, Right: rights[right], Bucket: "default", Prefix: []byte("k")}

@@ -87,6 +87,9 @@ var statusByReason = map[string]int{
 	"WATCH_TOO_OLD":      http.StatusGone,
 	"RESTORING":          http.StatusServiceUnavailable,
 	reasonOutcomeUnknown: http.StatusGatewayTimeout,
+
+	"TRANSACTION_CONFLICT": http.StatusConflict,
+	"IDEMPOTENCY_MISMATCH": http.StatusUnprocessableEntity,
 }
 
 // toProblem converts an error of this package, the client or the node.

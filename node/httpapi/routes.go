@@ -93,6 +93,10 @@ var routes = []*route{
 	newRoute("PUT", bucketPath+"/leases/{key}", writeRoute, (*request).renewLease, "encoding timeout ttl label token"),
 	newRoute("DELETE", bucketPath+"/leases/{key}", writeRoute, (*request).releaseLease, "encoding timeout token"),
 
+	newRoute("POST", "/v1/transactions/write", writeRoute, (*request).writeTransaction, "timeout Idempotency-Key body"),
+	newRoute("POST", "/v1/transactions/get", readRoute, (*request).getSnapshot, "timeout body"),
+	newRoute("GET", "/v1/transactions/tokens/{token}", readRoute, (*request).getTokenStatus, "timeout encoding"),
+
 	newRoute("GET", "/v1/buckets", readRoute, (*request).listBuckets, "timeout"),
 	newRoute("GET", bucketPath, readRoute, (*request).getBucket, "timeout"),
 	newRoute("PUT", bucketPath, writeRoute, (*request).createBucket, "timeout body"),

@@ -128,6 +128,7 @@ var layers = []layer{
 	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
 	{"internal/humanize", 9, []string{"client"}},
+	{"internal/txnjson", 9, []string{"client", "internal/timespan"}},
 
 	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
@@ -137,7 +138,7 @@ var layers = []layer{
 	}},
 	{"node/httpapi", 11, []string{
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
-		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto",
+		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto", "internal/txnjson",
 	}},
 	{"examples", 10, []string{"client", "lease"}},
 
@@ -159,7 +160,7 @@ var layers = []layer{
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
 		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
-		"internal/sysmem", "node/httpapi",
+		"internal/sysmem", "node/httpapi", "internal/txnjson",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

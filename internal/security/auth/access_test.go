@@ -256,7 +256,9 @@ func TestInvalidGrants(t *testing.T) {
 
 // TestTable fails for a call without a row: nobody could make it.
 func TestTable(t *testing.T) {
-	for _, service := range []grpc.ServiceDesc{pb.KV_ServiceDesc, pb.Cluster_ServiceDesc} {
+	for _, service := range []grpc.ServiceDesc{
+		pb.KV_ServiceDesc, pb.Cluster_ServiceDesc, pb.Transactions_ServiceDesc,
+	} {
 		var methods []string
 		for _, m := range service.Methods {
 			methods = append(methods, m.MethodName)

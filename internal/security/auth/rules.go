@@ -172,13 +172,18 @@ const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
 // UploadMethod is the pseudo-method for sending a large body to the HTTP API. Its request is an Upload.
 const UploadMethod = "Upload"
 
-// Upload describes a request whose keys are not yet known. It requires Right on any part of Bucket.
+// Upload describes a request whose keys are not yet known. It requires Right on any part of Bucket,
+// or of any bucket if Bucket is empty.
 type Upload struct {
 	Right  pb.Right
 	Bucket string
 }
 
 func uploadRule(u Upload, check *permissionCheck) {
+	if u.Bucket == "" {
+		check.require(Requirement{Right: u.Right})
+		return
+	}
 	bucket := normalizeBucket(u.Bucket)
 	check.require(Requirement{Right: u.Right, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
 }
@@ -349,6 +354,9 @@ var rules = map[string]rule{
 	"POST /v1/buckets/{bucket}/leases/{key}":           anyUser,
 	"PUT /v1/buckets/{bucket}/leases/{key}":            anyUser,
 	"DELETE /v1/buckets/{bucket}/leases/{key}":         anyUser,
+	"POST /v1/transactions/write":                      anyUser,
+	"POST /v1/transactions/get":                        anyUser,
+	"GET /v1/transactions/tokens/{token}":              anyUser,
 	"GET /v1/buckets":                                  anyUser,
 	"GET /v1/buckets/{bucket}":                         anyUser,
 	"PUT /v1/buckets/{bucket}":                         anyUser,

@@ -1,0 +1,151 @@
+package txnjson
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+	"unicode/utf8"
+)
+
+// decoder reads JSON token by token, because json.Unmarshal ignores the case of names, and accepts
+// duplicate fields and null. Each of those could silently drop a condition.
+type decoder struct{ *json.Decoder }
+
+// fields maps the names of an object's fields to their destinations: an element, or a pointer to a
+// *string, *int64, *bool or []byte that stays nil if the field is absent.
+type fields map[string]any
+
+// element decodes one element of a list.
+type element func(decoder) error
+
+// decode reads a document that consists of one object.
+func decode(data []byte, into fields) error {
+	if !utf8.Valid(data) {
+		return errors.New("must be UTF-8; use the _base64 fields for binary data")
+	}
+	d := decoder{json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))}
+	if err := d.object(into); errors.Is(err, io.EOF) {
+		return errors.New("unexpected end of input")
+	} else if err != nil {
+		return err
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("unexpected data after the object")
+	}
+	return nil
+}
+
+func (d decoder) expect(want json.Delim, description string) error {
+	got, err := d.Token()
+	if err == nil && got != want {
+		return fmt.Errorf("expected %s", description)
+	}
+	return err
+}
+
+func (d decoder) object(into fields) error {
+	if err := d.expect('{', "an object"); err != nil {
+		return err
+	}
+	for seen := map[string]bool{}; d.More(); {
+		token, err := d.Token()
+		if err != nil {
+			return err
+		}
+		name, _ := token.(string)
+		if seen[name] {
+			return fmt.Errorf("duplicate field %q", name)
+		}
+		seen[name] = true
+		switch target := into[name].(type) {
+		case nil:
+			err = fmt.Errorf("unknown field %.100q", name)
+		case element:
+			err = d.list(name, target)
+		default:
+			err = d.scalar(name, target)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return d.expect('}', "the end of the object")
+}
+
+func (d decoder) list(name string, next element) error {
+	if err := d.expect('[', "a list of "+name); err != nil {
+		return err
+	}
+	for i := 0; d.More(); i++ {
+		if i == maxItems {
+			return listSizeError(name)
+		}
+		if err := next(d); err != nil {
+			return fmt.Errorf("%s[%d]: %w", name, i, err)
+		}
+	}
+	return d.expect(']', "the end of the list")
+}
+
+func listSizeError(name string) error {
+	return fmt.Errorf("%s must be a list of 1 to %d objects", name, maxItems)
+}
+
+func (d decoder) scalar(name string, target any) error {
+	var raw json.RawMessage
+	if err := d.Decode(&raw); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	ok, want := string(raw) != "null" && raw[0] != '[' && json.Unmarshal(raw, target) == nil, ""
+	switch v := target.(type) {
+	case **string:
+		if ok && strings.ContainsRune(**v, utf8.RuneError) && hasUnpairedSurrogate(raw) {
+			return fmt.Errorf("%s contains an unpaired surrogate", name)
+		}
+		want = "a string"
+	case **int64:
+		want = "a 64-bit integer"
+	case **bool:
+		ok, want = ok && **v, "true or omitted"
+	case *[]byte:
+		want = "a base64 string"
+	}
+	if !ok {
+		return fmt.Errorf("%s must be %s", name, want)
+	}
+	return nil
+}
+
+// validEscape matches the start of any escape sequence other than an unpaired UTF-16 surrogate.
+var validEscape = regexp.MustCompile(`(?i)\\(?:[^u]|u[^d]|ud[0-7]|ud[89ab]..\\ud[c-f])`)
+
+// hasUnpairedSurrogate reports whether decoding a JSON string would replace part of it with U+FFFD.
+func hasUnpairedSurrogate(raw []byte) bool {
+	return bytes.ContainsRune(validEscape.ReplaceAll(raw, nil), '\\')
+}
+
+// byteField is a byte string that is given as text in the field NAME, or in NAME_base64.
+type byteField struct {
+	name   string
+	text   *string
+	binary []byte
+}
+
+func (f *byteField) addTo(all fields, name string) {
+	f.name, all[name], all[name+"_base64"] = name, &f.text, &f.binary
+}
+
+// bytes returns nil if both fields are absent.
+func (f *byteField) bytes() ([]byte, error) {
+	switch {
+	case f.text == nil:
+		return f.binary, nil
+	case f.binary == nil:
+		return []byte(*f.text), nil
+	}
+	return nil, fmt.Errorf("%s cannot be combined with %[1]s_base64", f.name)
+}

@@ -1,0 +1,62 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/starling-db/starling/internal/txnjson"
+)
+
+// maxTransactionBytes fits the 4 MiB of a transaction's keys and values in base64.
+const maxTransactionBytes = 6 << 20
+
+type snapshotItemJSON struct {
+	Bucket string `json:"bucket"`
+	itemJSON
+}
+
+func (r *request) writeTransaction(ctx context.Context) error {
+	body, err := r.readBody(ctx, maxTransactionBytes, jsonCopies)
+	if err != nil {
+		return err
+	}
+	w, err := txnjson.ParseWrite(body)
+	if err != nil {
+		return invalidf("invalid JSON body: %.300v", err)
+	}
+	commit, err := r.client.Transactions().WithToken(w.Token).Write(ctx, w.Actions, r.opts...)
+	if err != nil {
+		return err
+	}
+	return r.sendJSON(http.StatusOK, commit)
+}
+
+func (r *request) getSnapshot(ctx context.Context) error {
+	body, err := r.readBody(ctx, maxTransactionBytes, jsonCopies)
+	if err != nil {
+		return err
+	}
+	refs, err := txnjson.ParseGet(body)
+	if err != nil {
+		return invalidf("invalid JSON body: %.300v", err)
+	}
+	results, err := r.client.Transactions().Get(ctx, refs)
+	if err != nil {
+		return err
+	}
+	items := make([]snapshotItemJSON, len(refs))
+	for i, result := range results {
+		items[i] = snapshotItemJSON{refs[i].Bucket, itemJSON{
+			newKeyJSON(refs[i].Key), newVersionsJSON(result.Versions, true), formatContext(result.Context),
+		}}
+	}
+	return r.sendJSON(http.StatusOK, object{"items": items})
+}
+
+func (r *request) getTokenStatus(ctx context.Context) error {
+	committed, err := r.client.Transactions().WithToken(string(r.idempotencyToken)).Committed(ctx)
+	if err != nil {
+		return err
+	}
+	return r.sendJSON(http.StatusOK, object{"committed": committed})
+}
