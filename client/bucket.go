@@ -54,6 +54,9 @@ type Bucket struct {
 	// RestoreMissing names the parts of the backup archive that were missing or damaged when the
 	// bucket was last restored. It is set only in responses, once that restore has ended.
 	RestoreMissing []string
+	// Internal is true for the bucket of transaction records, which [Client.Ring] lists and
+	// [Client.ListBuckets] omits. It is set only in responses.
+	Internal bool
 }
 
 // BucketChange specifies the settings to change with [Client.AlterBucket]. Zero fields are left
@@ -177,6 +180,6 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		TTL: fromMillis(b.GetTtlMs()), RPO: fromMillis(b.GetRpoMs()), RTO: fromMillis(b.GetRtoMs()),
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
 		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
-		RestoreMissing: b.GetRestoreMissing(),
+		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
 	}
 }

@@ -153,6 +153,9 @@ type NodeTroubles struct {
 	// ForeignGossip is the number of gossip messages received from other clusters. RejectedNodes is
 	// the number of gossip messages about nodes that were refused admission.
 	ForeignGossip, RejectedNodes uint64
+	// StuckLocks and StuckRecords are the numbers of overdue transaction locks and records that the
+	// node's last recovery pass failed to resolve.
+	StuckLocks, StuckRecords uint64
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -295,7 +298,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 	}
 	return &NodeTroubles{
 		Shed: t.Shed, ShedAgo: fromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
-		RejectedNodes: t.RejectedNodes,
+		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
 	}
 }
 

@@ -119,7 +119,8 @@
 // # Batches
 //
 // [Client.BatchPut] and [Client.BatchGet] accept any number of items, group them by owner, and
-// return a separate result for each item. Batches save round trips but are not transactions.
+// return a separate result for each item. Batches save round trips but are not atomic; for
+// that, see [Client.Transactions].
 //
 // # Queries and scans
 //

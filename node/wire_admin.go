@@ -20,7 +20,7 @@ func (n *Node) openAdmin() {
 	n.admin = admin.New(admin.Options{
 		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stopping,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
-		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity,
+		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,
 		Detector: n.failureDetector,
 		Peers:    n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,

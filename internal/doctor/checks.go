@@ -212,7 +212,7 @@ func checkReplicas(s *clusterState) (findings []Finding) {
 			Help: "add nodes in another zone",
 		})
 	}
-	return findings
+	return append(findings, recordReplicaFindings(s.buckets)...)
 }
 
 func checkRing(s *clusterState) (findings []Finding) {
@@ -272,7 +272,7 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 }
 
 func checkReplicaSync(s *clusterState) (findings []Finding) {
-	findings = missingDataFindings(s.status)
+	findings = append(missingDataFindings(s.status), stuckTransactionFindings(s.status)...)
 	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {
 			findings = append(findings, Finding{

@@ -72,6 +72,12 @@ func TestDiagnose(t *testing.T) {
 		{func(s *clusterState) {
 			s.status.Nodes[0].Ready, s.status.Nodes[0].Reason = false, "its clock differs by 3s"
 		}, "nodes", StateFail, "not ready correct the clock"},
+		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckLocks = 2 }, "data", StateFail, "2 stuck locks"},
+		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckRecords = 1 }, "data", StateWarn, "1 stuck record"},
+		{func(s *clusterState) {
+			s.buckets[0].Conflict = client.ConflictLinear
+			s.buckets = append(s.buckets, client.Bucket{Name: "_transactions", N: 2, Internal: true})
+		}, "replicas", StateWarn, "fewer carts cluster replicas _transactions 3"},
 		{func(s *clusterState) { s.status.Nodes[0].Ready = false }, "nodes", StateFail, "a is alive, not ready log"},
 		{
 			func(s *clusterState) { s.status.Nodes[2].Member = false; s.buckets = nil }, "nodes",

@@ -38,7 +38,7 @@ type clusterState struct {
 // Cluster is the part of a client that the checks use. All of its calls are read-only.
 type Cluster interface {
 	Status(context.Context, ...client.CallOption) (*client.Status, error)
-	ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error)
+	Ring(context.Context, ...client.CallOption) (*client.Ring, error)
 	DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error)
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 }
@@ -65,9 +65,11 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 	if s.status, err = c.Status(ctx); err != nil || len(s.status.ClusterID) == 0 {
 		return s, err
 	}
-	if s.buckets, err = c.ListBuckets(ctx); err != nil {
+	routing, err := c.Ring(ctx) // unlike ListBuckets, it includes internal buckets
+	if err != nil {
 		return s, err
 	}
+	s.buckets = routing.Buckets
 	if s.ring, err = c.DescribeRing(ctx); err != nil {
 		return s, err
 	}

@@ -39,6 +39,7 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}
 	out.Warnings = append(out.Warnings, s.adviceForPlan(snap, joint)...)
+	out.Warnings = append(out.Warnings, recordBucketWarnings(snap, joint)...)
 	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
 	for _, group := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(group.N), Moves: uint32(len(group.Moves)), NBefore: uint32(group.Bucket.N),
@@ -187,4 +188,20 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 		out = append(out, fmt.Sprintf("and %d more", more))
 	}
 	return out
+}
+
+// recordBucketWarnings names the bucket of transaction records if a plan leaves too few nodes for it.
+// The ring's own warning gives only a replication factor, which no listed bucket may have.
+func recordBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
+	b, ok := snap.TransactionRecords()
+	if !ok {
+		return nil
+	}
+	resized, _ := joint.Resized(joint.Column(b.ID, b.Group))
+	n, nodes := cmp.Or(resized.Next, b.N), len(joint.Next.Members())
+	if n <= nodes {
+		return nil
+	}
+	return []string{fmt.Sprintf("the internal bucket %s has N=%d, which exceeds the number of nodes; "+
+		"run starling cluster replicas %[1]s %[3]d", b.Name, n, nodes)}
 }

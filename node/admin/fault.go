@@ -69,7 +69,8 @@ func (s *faultHandler) checkFaultTolerance(ctx context.Context) error {
 	for _, b := range snap.Buckets() {
 		if b.N < 3 {
 			return errDrillRefused(
-				"bucket %s has only %d replicas, so its partitions would lose quorum if one node failed",
+				"bucket %s has only %d replicas, so its partitions would lose quorum if one node failed; "+
+					"raise its replication factor first (starling cluster replicas)",
 				rpcerr.QuoteTruncated(b.Name), b.N)
 		}
 	}

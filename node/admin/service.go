@@ -33,6 +33,7 @@ import (
 	"github.com/starling-db/starling/node/telemetry/slowlog"
 	"github.com/starling-db/starling/node/topology"
 	"github.com/starling-db/starling/node/topology/consensus"
+	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -71,6 +72,9 @@ type Options struct {
 	Faults    *fault.Injector
 	Activity  *activity.Recorder
 
+	// Transactions reports stuck locks and records.
+	Transactions *transaction.Manager
+
 	// Membership and topology.
 	Metadata       *metadata.Manager
 	View           *cluster.View
@@ -107,6 +111,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, state: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
+		transactions:   o.Transactions,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,

@@ -24,6 +24,7 @@ import (
 	"github.com/starling-db/starling/node/peers"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
+	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -45,6 +46,7 @@ type statusHandler struct {
 	buckets         *cluster.BucketResolver
 	gossip          *membership.Membership
 	detector        *membership.Detector
+	transactions    *transaction.Manager
 	peers           *peers.Peers
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
@@ -258,9 +260,10 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 // healthCounters returns the counts of process stalls, rejected gossip and requests rejected
 // because of overload.
 func (s *statusHandler) healthCounters() *pb.NodeTroubles {
-	gossip := s.gossip.Stats()
+	gossip, transactions := s.gossip.Stats(), s.transactions.Stats()
 	out := &pb.NodeTroubles{
 		Stalls: s.detector.NumStalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
+		StuckLocks: uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {

@@ -185,6 +185,7 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 
 // setBucketAndToken sets the report's bucket and ring token from req. Reports never include keys.
 func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
+	req = reportedPart(req)
 	if in, ok := req.(interface{ GetBucket() string }); ok {
 		r.Bucket = reportedBucketName(in.GetBucket())
 	}
@@ -198,6 +199,17 @@ func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
 	if len(key) > 0 {
 		r.Token = g.opts.Cluster.KeyToken(r.Bucket, key)
 	}
+}
+
+// reportedPart returns the first item of a transaction or snapshot, and any other request unchanged.
+func reportedPart(req any) any {
+	if r, ok := req.(*pb.TransactRequest); ok && len(r.GetActions()) > 0 {
+		return r.GetActions()[0]
+	}
+	if r, ok := req.(*pb.TransactGetRequest); ok && len(r.GetItems()) > 0 {
+		return r.GetItems()[0]
+	}
+	return req
 }
 
 // maxBucketNameBytes limits the bucket name in a report. It exceeds the length of any valid name.

@@ -90,12 +90,12 @@ func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 }
 
 // selectBucket returns the replication group of the selected bucket. It defaults to the group of
-// the first bucket or, if there is none, to the group with three replicas.
+// the first user bucket or, if there is none, to the group with three replicas.
 func selectBucket(ringInfo *client.Ring, body *ringPage) int {
 	group := min(3, len(ringInfo.Nodes))
-	for i, b := range ringInfo.Buckets {
+	for _, b := range ringInfo.Buckets {
 		body.Buckets = append(body.Buckets, b.Name)
-		if b.Name == body.Bucket || body.Bucket == "" && i == 0 {
+		if b.Name == body.Bucket || body.Bucket == "" && !b.Internal {
 			body.Bucket = b.Name
 			group = ringInfo.Epoch.Column(b.ID, b.N)
 		}

@@ -104,12 +104,12 @@ func (s *scaler) fetchState(ctx context.Context) (v scaleState, err error) {
 	if err != nil {
 		return v, err
 	}
-	buckets, err := s.c.ListBuckets(ctx)
+	routing, err := s.c.Ring(ctx) // unlike ListBuckets, it includes internal buckets
 	if err != nil {
 		return v, err
 	}
 	v.nodes = status.Nodes
-	for _, b := range buckets {
+	for _, b := range routing.Buckets {
 		if b.N > v.maxReplicas {
 			v.maxReplicas, v.maxReplicasBucket = b.N, b.Name
 		}

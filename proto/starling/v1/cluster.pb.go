@@ -3127,6 +3127,10 @@ type NodeTroubles struct {
 	// The number of gossip messages rejected because they concerned a node that is not allowed to
 	// join.
 	RejectedNodes uint64 `protobuf:"varint,5,opt,name=rejected_nodes,json=rejectedNodes,proto3" json:"rejected_nodes,omitempty"`
+	// The number of overdue transaction locks that the last recovery pass failed to resolve.
+	StuckLocks uint64 `protobuf:"varint,6,opt,name=stuck_locks,json=stuckLocks,proto3" json:"stuck_locks,omitempty"`
+	// The number of overdue transaction records that the last recovery pass failed to finish.
+	StuckRecords  uint64 `protobuf:"varint,7,opt,name=stuck_records,json=stuckRecords,proto3" json:"stuck_records,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3192,6 +3196,20 @@ func (x *NodeTroubles) GetForeignGossip() uint64 {
 func (x *NodeTroubles) GetRejectedNodes() uint64 {
 	if x != nil {
 		return x.RejectedNodes
+	}
+	return 0
+}
+
+func (x *NodeTroubles) GetStuckLocks() uint64 {
+	if x != nil {
+		return x.StuckLocks
+	}
+	return 0
+}
+
+func (x *NodeTroubles) GetStuckRecords() uint64 {
+	if x != nil {
+		return x.StuckRecords
 	}
 	return 0
 }
@@ -5058,13 +5076,16 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xa8\x01\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xee\x01\n" +
 	"\fNodeTroubles\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
 	"\x06stalls\x18\x03 \x01(\x04R\x06stalls\x12%\n" +
 	"\x0eforeign_gossip\x18\x04 \x01(\x04R\rforeignGossip\x12%\n" +
-	"\x0erejected_nodes\x18\x05 \x01(\x04R\rrejectedNodes\"\x95\x03\n" +
+	"\x0erejected_nodes\x18\x05 \x01(\x04R\rrejectedNodes\x12\x1f\n" +
+	"\vstuck_locks\x18\x06 \x01(\x04R\n" +
+	"stuckLocks\x12#\n" +
+	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\"\x95\x03\n" +
 	"\aNodeLag\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x123\n" +
 	"\bfindings\x18\x02 \x03(\v2\x17.starling.v1.LagFindingR\bfindings\x12/\n" +
