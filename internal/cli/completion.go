@@ -101,6 +101,8 @@ func addCompletion(env *cmdenv.Env, root *cobra.Command) {
 		"starling watch":            completeByPosition(remote.completeBuckets),
 		"starling export":           completeByPosition(remote.completeBuckets),
 		"starling import":           completeByPosition(remote.completeBuckets, completeFiles),
+		"starling txn write":        completeByPosition(completeFiles),
+		"starling txn get":          completeByPosition(completeFiles),
 		"starling bucket alter":     completeByPosition(remote.completeBuckets),
 		"starling bucket drop":      completeByPosition(remote.completeBuckets),
 		"starling restore":          completeByPosition(remote.completeBuckets),

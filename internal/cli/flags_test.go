@@ -237,6 +237,8 @@ func newCommandRun(t *testing.T, dir string) *commandRun {
 		json.Unmarshal([]byte(c.must(t, "get", "k", "-o", "json")), &item),
 		os.Mkdir(filepath.Join(dir, "anybody"), 0o700),
 		os.WriteFile(filepath.Join(dir, "anybody", "ca.crt"), ca, 0o600),
+		os.WriteFile(filepath.Join(dir, "deposit.json"), []byte(depositJSON), 0o600),
+		os.WriteFile(filepath.Join(dir, "accounts.json"), []byte(accountsJSON), 0o600),
 		os.WriteFile(filepath.Join(dir, "rows.csv"), []byte("id,name\n1,ann\n"), 0o600),
 	); err != nil {
 		t.Fatal(err)

@@ -161,6 +161,10 @@ var flagCases = map[string]flagCase{
 		"--connections", "--duration", "--warmup", "--rate", "--even", "--conflict", "--load-only", "--skip-load",
 		"--max-errors"))},
 
+	"txn write":  {args: "$DIR/deposit.json", flags: probes{"--token t": `"token":"dA=="`}},
+	"txn get":    {args: "$DIR/accounts.json", rejects: "raw"},
+	"txn status": {args: "t"},
+
 	"lease acquire": {args: "$NEW", flags: all(acquireProbes, probes{"--label me -o json": `"label":"me"`},
 		testedIn("lease_test.go", "--wait"))},
 	"lease run": {args: "job -- $DIR/missing",

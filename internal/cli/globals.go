@@ -65,6 +65,7 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"task list":       {cmdenv.Raw},
 	"task show":       {cmdenv.Raw},
 	"task wait":       {cmdenv.Raw},
+	"txn get":         {cmdenv.Raw},
 	"verify":          {cmdenv.Raw},
 
 	"kubernetes": {cmdenv.JSON, cmdenv.Raw},

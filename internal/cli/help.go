@@ -20,7 +20,7 @@ const maxHelpWidth = 120
 // written to a pipe or file describes everything, one command or flag per line.
 var commonHelpEntries = map[string][]string{
 	"starling": {
-		"bucket", "cluster", "delete", "dev", "get", "import", "put", "server", "set", "status",
+		"bucket", "cluster", "delete", "dev", "get", "server", "set", "status",
 	},
 	"starling bench":  {"bucket", "clients", "distribution", "duration", "help", "items", "rate", "workload"},
 	"starling import": {"format", "help", "keep-siblings", "no-create", "partition-key", "sort-key", "state"},

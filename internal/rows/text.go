@@ -30,6 +30,12 @@ var unsupportedFormats = []struct{ magic, name string }{
 	{"\x00\x00\xfe\xff", "in UTF-32: convert it to UTF-8 with iconv"},
 }
 
+// Text returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
+func Text(file io.Reader) (io.Reader, error) {
+	text, _, err := decodeText(bufio.NewReader(file))
+	return text, err
+}
+
 // decodeText decompresses a file and converts it to UTF-8 without a byte order mark. changed
 // reports whether the text differs from the file's bytes.
 func decodeText(in *bufio.Reader) (text *bufio.Reader, changed bool, err error) {

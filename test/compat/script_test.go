@@ -39,6 +39,7 @@ var scripts = []script{
 	{name: "output", releases: release.All, nodes: 3, acts: clusterActs},
 	{name: "services", releases: release.All[1:], nodes: 1, archive: true, acts: serviceActs},
 	{name: "datatypes", releases: release.All[1:], nodes: 1, acts: dataTypeActs},
+	{name: "transactions", releases: release.All[1:], nodes: 1, acts: transactionActs},
 }
 
 // dataTypeActs have commands that no earlier release has. Their golden file binds later releases.

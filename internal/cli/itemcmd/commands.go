@@ -15,6 +15,7 @@ func Commands(env *cmdenv.Env) []*cobra.Command {
 		deleteCommand(env),
 		touchCommand(env),
 		numberCommand(env),
+		transactionCommand(env),
 		counterCommand(env),
 		elementCommand(env),
 		mapCommand(env),

@@ -1,0 +1,60 @@
+//go:build unix
+
+package compat
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/proctest"
+)
+
+const (
+	writeDeposit = "txn write testdata/deposit.json --token t"
+	readAccounts = "txn get testdata/accounts.json"
+)
+
+var transactionActs = []act{
+	{"one node", func(*stage) {}, []string{
+		"bucket create accounts --conflict linear", writeDeposit, readAccounts, "txn status t", "txn status unused",
+	}},
+}
+
+// TestTransactionsNeedThisVersion verifies that transactions work only after all nodes are upgraded,
+// and that an earlier release then refuses the data directory.
+func TestTransactionsNeedThisVersion(t *testing.T) {
+	long.Test(t)
+	earlier := earlierRelease(t, release.Second)
+	present, err := proctest.Binary()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := proctest.New(t, proctest.Options{Name: "txn", Nodes: 2, Binary: earlier.starling})
+	run := func(line string) answer { return command(t, present, c.Node(0).Client, strings.Fields(line)...) }
+	c.Within(proctest.WaitTimeout, "the bucket is created", func() bool {
+		return run("bucket create accounts --conflict linear").code == 0
+	})
+	for i := range 2 {
+		for _, line := range []string{writeDeposit, readAccounts} {
+			if got := run(line); got.code == 0 || !strings.Contains(got.stderr, "upgrade") {
+				t.Errorf("%s with %d upgraded nodes: %+v", line, i, got)
+			}
+		}
+		c.Terminate(proctest.WaitTimeout, i)
+		c.Node(i).Process.Binary = present
+		c.Restart(i)
+		c.WaitReady()
+	}
+	c.Within(proctest.WaitTimeout, "a transaction commits", func() bool { return run(writeDeposit).code == 0 })
+	got := command(t, earlier.starling, c.Node(0).Client, "get", "ann", "-b", "accounts")
+	if strings.TrimSpace(got.stdout) != "7" {
+		t.Errorf("the earlier CLI reads %+v, want 7", got)
+	}
+	c.Terminate(proctest.WaitTimeout, c.All()...)
+	got = command(t, earlier.starling, "", c.Node(1).Process.Args...)
+	if got.code != 1 || !strings.Contains(got.stderr, "format") {
+		t.Errorf("the earlier release did not refuse the directory: %+v", got)
+	}
+}
