@@ -43,6 +43,7 @@ const (
 	inSession  = "InSession "
 	oneGet     = anyRead + "WithResolver WithExplain "
 	oneWrite   = anyWrite + conditions + "WithContext WithRequestID "
+	anyAction  = conditions + "WithContext WithFence "
 )
 
 // honored lists, for every method that takes a CallOption, the options that it honors besides
@@ -74,6 +75,16 @@ var honored = map[string]string{
 	"Collection.Has":      inSession + anyRead,
 	"Collection.Elements": anyRead,
 	"Collection.Fields":   anyRead,
+
+	"Transactions.Write":     "WithRequestID",
+	"Transactions.Get":       "",
+	"Transactions.Update":    "",
+	"Transactions.Committed": "",
+	"ItemRef.Put":            anyAction + lifetimes,
+	"ItemRef.Add":            anyAction + lifetimes,
+	"ItemRef.Touch":          anyAction + lifetimes,
+	"ItemRef.Delete":         anyAction,
+	"ItemRef.Check":          anyAction,
 
 	"Status":       "LocalOnly PartitionLags",
 	"Hints":        "LocalOnly",
@@ -159,6 +170,7 @@ func TestCallOptionMatrix(t *testing.T) {
 		unused := maps.Clone(honored)
 		for _, receiver := range []any{
 			m.client, table, table.At(matrixKey), m.client.Counter(bucket, matrixKey), m.client.Collection("sets", "k"),
+			m.client.Transactions().WithToken("t"), matrixItem,
 		} {
 			m.typed = receiver != any(m.client)
 			for method, call := range reflect.ValueOf(receiver).Methods() {
@@ -225,6 +237,8 @@ const bucket = "default"
 
 var matrixKey = client.NewKey("k", "")
 
+var matrixItem = client.ItemRef{Bucket: bucket, Key: matrixKey}
+
 // matrix calls methods by reflection, and records the requests that reach a node.
 type matrix struct {
 	t        *testing.T
@@ -258,7 +272,7 @@ func (m *matrix) checkCall(name string, call reflect.Value, honors, options []st
 	for _, option := range options {
 		s := samples[option]
 		switch {
-		case option == "Timeout":
+		case option == "Timeout" && call.Type().Out(0) != reflect.TypeFor[client.Action](): // actions reject it
 			m.checkTimeout(name, call, s.option)
 		case slices.Contains(honors, option), slices.Contains(honors, "~"+option):
 			siblings := option == "WithResolver"
@@ -345,6 +359,7 @@ func (m *matrix) invoke(call reflect.Value, option client.CallOption) error {
 	arguments := []any{
 		ctx, matrixKey, []client.Key{matrixKey}, matrixKey.Partition, time.Hour, bucket,
 		[]client.PutItem{{Key: matrixKey}}, client.WatchOptions{Beginning: true},
+		[]client.ItemRef{matrixItem}, []client.Action{matrixItem.Delete()},
 		func(*client.Result) ([]byte, error) { return []byte("1"), nil },
 		func(int, bool) (int, error) { return 1, nil },
 	}
@@ -364,6 +379,10 @@ func (m *matrix) invoke(call reflect.Value, option client.CallOption) error {
 	}
 	out := call.Call(append(in, reflect.ValueOf(option)))
 	last := out[len(out)-1]
+	if action, ok := last.Interface().(client.Action); ok {
+		_, err := m.client.Transactions().Write(ctx, []client.Action{action})
+		return err
+	}
 	switch last.Kind() {
 	case reflect.Slice: // the outcomes of a batch
 		last = last.Index(0).FieldByName("Err")
