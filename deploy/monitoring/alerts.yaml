@@ -171,6 +171,13 @@ groups:
         annotations:
           summary: 'Hinted handoff from node {{ $labels.instance }} is failing'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlinghintsstuck
+      - alert: StarlingTransactionsStuck
+        expr: starling_transaction_stuck_locks > 0 or starling_transaction_stuck_records > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Node {{ $labels.instance }} cannot finish overdue transactions'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingtransactionsstuck
       - alert: StarlingReplicasNotCompared
         expr: starling_watermark_oldest_seconds > 2 * 86400
         for: 1h

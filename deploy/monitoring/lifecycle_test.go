@@ -159,6 +159,8 @@ var lifeCycles = []lifeCycle{
 	}},
 	{"StarlingHintsStuck", minute, 40, single("starling_hint_failures_total", then(is(0, 9, 9), hold(0, 17)), is(6))},
 	{"StarlingHintsStuck", minute, 40, single("starling_hints_corrupt", restarts(0), is(1))},
+	{"StarlingTransactionsStuck", minute, 40, single("starling_transaction_stuck_locks", is(0, 2, 2), is(1))},
+	{"StarlingTransactionsStuck", minute, 40, single("starling_transaction_stuck_records", is(0, 2, 2), is(1))},
 	{"StarlingReplicasNotCompared", hour, 60, []signal{{ // repair runs only in a nightly window
 		"starling_watermark_oldest_seconds", then(ramp(600, 3600, 16), hold(600, 8)), ramp(600, 3600, 60), nil,
 	}}},
