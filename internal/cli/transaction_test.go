@@ -1,15 +1,19 @@
 package cli
 
 import (
+	"context"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -133,6 +137,10 @@ func TestTxnStuckLocksAreReported(t *testing.T) {
 		locked := make(stallAfterLocks)
 		s := newTxnShell(t, memcluster.StartWithOptions(t,
 			func(o *node.Options) { o.TransactionObserver = locked }, "default", "default"))
+		// The node that stops must not be the coordinator, which would finish while it shuts down.
+		s.cluster.Nodes[1].Intercept(func(context.Context, string, any) error {
+			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "use another node")
+		})
 		go func() {
 			<-locked
 			s.cluster.Nodes[1].Stop()

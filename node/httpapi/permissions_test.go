@@ -137,7 +137,8 @@ func TestPermissions(t *testing.T) {
 	}
 	for line, right := range map[string]string{
 		"PUT default/items/k": "write", "POST default/batch/put": "write", "POST default/batch/get": "read",
-		"POST default/batch/delete": "delete", "POST /v1/transactions/write": "read", "POST /v1/transactions/get": "read",
+		"POST default/batch/delete": "delete", "POST /v1/transactions/write": "read",
+		"POST /v1/transactions/get": "read",
 	} {
 		user := "prefix-" + right
 		grant := client.Grant{To: user, Right: rights[right], Bucket: "default", Prefix: []byte("k")}
