@@ -38,3 +38,17 @@ func TestLockIndex(t *testing.T) {
 		t.Errorf("stale entries remain: %t, %v", left, err)
 	}
 }
+
+// A read of a locked item may have to unlock it, so a full disk must not prevent that.
+func TestUnlockUsesDiskReserve(t *testing.T) {
+	mem, k, b := vfs.NewMem(), key("p", ""), ballot(1, 1)
+	s := openOnDisk(t, mem)
+	locked := causal.AcquireLock(proposed(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
+	s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
+	setFree(mem, testReserve-1)
+	s.engine.space.tick()
+	wantFull(t, s.tryPut(key("other", ""), "v"))
+	if !s.prepare(t, k, ballot(2, 1)) || !s.accept(t, k, ballot(2, 1), "w") {
+		t.Error("the unlock was not granted")
+	}
+}

@@ -139,9 +139,13 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 // commit that finishes once the earlier writes to the item's stripe are durable.
 func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*commit, error) {
 	it.promise.ballot = r.Promised
+	admit := acc.engine.space.admit
+	if it.old.state.Lock() != nil { // reads must be able to resolve the lock
+		admit = acc.engine.space.admitUsingReserve
+	}
 	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.unvoted {
 		it.new.state, it.new.unvoted, it.processID = r.Value, r.StoredWithoutVote, from
-		if err := acc.engine.space.admit(it.newSize()); err != nil {
+		if err := admit(it.newSize()); err != nil {
 			return nil, err
 		}
 		return acc.items.writeItem(it, nil, false, true)
@@ -150,7 +154,7 @@ func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.S
 	b := acc.engine.newBatch()
 	err := acc.promises.stage(b, it)
 	if err == nil && !b.Empty() {
-		err = acc.engine.space.admit(b.Len())
+		err = admit(b.Len())
 	}
 	if err != nil {
 		return nil, errors.Join(err, b.Close())
