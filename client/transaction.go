@@ -67,8 +67,11 @@ type Commit struct {
 }
 
 // Write applies all actions or none. If a condition is not met, the error matches [ErrPrecondition],
-// and [FailedAction] returns the action's position. After [ErrOutcomeUnknown], repeat the call with
-// the same token or request ID to learn the outcome. After any other error, the call has no effect.
+// and [FailedAction] returns the action's position. After any error but [ErrOutcomeUnknown], the call
+// has no effect.
+//
+// To resolve an unknown outcome, repeat the call with its [Error.RequestID]. Repeating it with only
+// the same token is also safe, but a rejection is then not final: the first call can still commit.
 //
 // Supported options: [Timeout] and [WithRequestID].
 func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallOption) (*Commit, error) {

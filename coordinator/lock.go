@@ -89,6 +89,9 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	}
 	plain := *ch
 	plain.Step, plain.Write.RequestID = TransactionStep{}, causal.RequestID{}
+	if _, present := lastVersion(base, dot.HLC); !present && ch.If.Kind == IfLatestSeen && ch.Write.Context.SawValue() {
+		plain.If.Kind = IfPresent // expiry keeps the dot, but a transaction must treat it as a delete
+	}
 	result := plain.evaluate(base, dot, false)
 	if result.decision != register.Apply {
 		return result

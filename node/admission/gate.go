@@ -402,6 +402,14 @@ func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(e
 	}, nil
 }
 
+// ReleasePermit removes the client call of ctx, if any, from the adaptive concurrency limit. The call
+// still counts toward --max-in-flight.
+func ReleasePermit(ctx context.Context) {
+	if c := ClientCallFromContext(ctx); c != nil {
+		c.limiterPermit.End(adaptive.Failed)
+	}
+}
+
 // ShedStats returns the number of requests rejected because of overload, and the time of the last
 // rejection.
 func (g *Gate) ShedStats() (uint64, time.Time) {

@@ -31,8 +31,10 @@ const (
 	MaxItems = 100
 	MaxBytes = 4 << 20
 
-	// attemptDeadline is the age at which any node may abort a pending attempt.
+	// attemptDeadline is the age at which a blocked request aborts a pending attempt.
 	attemptDeadline = 3 * time.Second
+	// abandonedAge is the age at which recovery aborts a pending attempt that blocks no request.
+	abandonedAge = 15 * time.Second
 	// recordRetention is how long a finished record deduplicates requests.
 	recordRetention = 10 * time.Minute
 	// cleanupTimeout limits the work that follows an attempt's decision.
@@ -89,7 +91,6 @@ type Options struct {
 	Store     *storage.Store
 	Clock     *causal.Clock
 	Rand      io.Reader
-	Workers   *workers.Pool
 	Log       *slog.Logger
 	Observer  Observer
 }
@@ -135,9 +136,9 @@ func (m *Manager) newID() (causal.RequestID, error) {
 }
 
 // forEach calls f concurrently for 0 to n-1, and joins the errors.
-func (m *Manager) forEach(n int, f func(i int) error) error {
+func forEach(n int, f func(i int) error) error {
 	errs := make([]error, n)
-	m.o.Workers.ParallelFor(n, func(i int) { errs[i] = f(i) })
+	workers.ParallelFor(n, func(i int) { errs[i] = f(i) })
 	return errors.Join(errs...)
 }
 
@@ -148,7 +149,7 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 		return
 	}
 	proceed := make(chan struct{}, 1)
-	m.o.Workers.Go(func() {
+	go func() {
 		defer m.cleanups.Done()
 		defer m.numCleanups.Add(-1)
 		defer workers.Notify(proceed)
@@ -157,7 +158,7 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 		if err := f(ctx, func() { workers.Notify(proceed) }); err != nil {
 			m.o.Log.Debug("failed to clean up after a transaction", "error", err)
 		}
-	})
+	}()
 	workers.SleepOrWake(ctx, maxCleanupWait, proceed)
 }
 

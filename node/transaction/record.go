@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -49,9 +50,9 @@ func (r record) hasCommitted() bool { return r.GetPhase() == committed || r.GetP
 
 func (r record) isUnfinished() bool { return r.GetPhase() == pending || r.GetPhase() == committed }
 
-// isOverdue reports whether an attempt has passed its deadline.
-func isOverdue(attempt causal.RequestID, now causal.HLC) bool {
-	return now.Millis()-attempt.Millis() >= attemptDeadline.Milliseconds()
+// age returns the time since an attempt began.
+func age(attempt causal.RequestID, now causal.HLC) time.Duration {
+	return time.Duration(now.Millis()-attempt.Millis()) * time.Millisecond
 }
 
 // inPhase returns the record's value after a transition, or nil if the record is then unnecessary.

@@ -88,11 +88,13 @@ func (m *Manager) sweepEvery(
 func (m *Manager) findLocks(ctx context.Context, s *sweep) error {
 	return m.o.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
 		l := state.Lock()
-		if _, exists := m.o.Metadata.Snapshot().BucketByID(k.Bucket); !exists || !isOverdue(l.Attempt, m.o.Clock.Peek()) {
+		lockAge := age(l.Attempt, m.o.Clock.Peek())
+		if _, exists := m.o.Metadata.Snapshot().BucketByID(k.Bucket); !exists || lockAge < attemptDeadline {
 			return
 		}
 		s.start(ctx, func(ctx context.Context) error {
-			_, err := m.ResolveLock(ctx, causal.ItemKey{Bucket: k.Bucket, Partition: k.Partition, Sort: k.Sort}, l, true)
+			item := causal.ItemKey{Bucket: k.Bucket, Partition: k.Partition, Sort: k.Sort}
+			_, err := m.ResolveLock(ctx, item, l, lockAge >= abandonedAge)
 			return err
 		})
 	})
@@ -128,7 +130,7 @@ func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool)
 		return r, false
 	}
 	r, err = decodeRecord([16]byte(key.Partition), item.State)
-	return r, err == nil && isOverdue(r.attempt(), now)
+	return r, err == nil && age(r.attempt(), now) >= abandonedAge
 }
 
 // abortOrFinish ends the attempt of known, which may be outdated or a proposal that was not chosen.

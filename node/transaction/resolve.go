@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -24,6 +25,7 @@ func (m *Manager) ResolveLock(
 	}
 	switch {
 	case r.GetPhase() == pending:
+		admission.ReleasePermit(ctx) // waiting for a lock is no sign of load
 		return true, nil
 	case r.hasCommitted():
 		return false, m.unlock(ctx, item, l.Attempt, coordinator.ApplyLock)
@@ -34,7 +36,7 @@ func (m *Manager) ResolveLock(
 // abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
 // state, which is committed if the coordinator won the race.
 func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
-	if r.GetPhase() != pending || !isOverdue(r.attempt(), m.o.Clock.Peek()) {
+	if r.GetPhase() != pending || age(r.attempt(), m.o.Clock.Peek()) < attemptDeadline {
 		return r, nil
 	}
 	next, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted))
@@ -62,7 +64,7 @@ func (m *Manager) unlock(
 func (m *Manager) unlockAll(
 	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.StepKind,
 ) error {
-	return m.forEach(len(items), func(i int) error {
+	return forEach(len(items), func(i int) error {
 		key := itemKey(items[i])
 		if m.o.Metadata.IsBucketGone(key.Bucket, causal.HLC(items[i].GetBucketCreatedHlc())) {
 			return nil

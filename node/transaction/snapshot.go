@@ -62,6 +62,9 @@ func collect(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]co
 	reads.SetLimit(maxConcurrentReads)
 	for i, get := range gets {
 		reads.Go(func() (err error) {
+			if ctx.Err() != nil { // a read would still send its messages
+				return ctx.Err()
+			}
 			if results[i], err = r.GetLinearizable(ctx, get); err != nil {
 				return err
 			}

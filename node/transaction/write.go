@@ -105,7 +105,7 @@ func NotApplied(err error) error {
 	f := *rpcerr.From(err)
 	if rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
-		f.Message = "the transaction was not applied, because a step before its commit failed: " + f.Message
+		f.Message = "this attempt of the transaction had no effect, because a step before its commit failed: " + f.Message
 	}
 	return &f
 }
@@ -119,7 +119,7 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 	}
 	m.observe(StepBegun)
 	locks := make([]lockOutcome, len(req.Actions))
-	m.o.Workers.ParallelFor(len(locks), func(i int) { locks[i] = m.lock(ctx, r, &req.Actions[i]) })
+	workers.ParallelFor(len(locks), func(i int) { locks[i] = m.lock(ctx, r, &req.Actions[i]) })
 	if slices.ContainsFunc(locks, lockOutcome.failed) {
 		return m.abort(ctx, req, r, locks)
 	}
@@ -130,16 +130,12 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 // begin creates the pending record of a new attempt, or returns the request's earlier result.
 func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
 	for old := (record{key: req.Record}); ; {
-		value, err := m.newPendingRecord(req, old)
-		if err != nil {
-			return r, earlier, err
-		}
-		r, swapped, err := m.swapRecord(ctx, old, value)
-		if err != nil {
-			m.rollBack(ctx, r, nil)
-			return r, earlier, NotApplied(err)
-		} else if swapped {
-			return r, earlier, nil
+		// An old request may only look up its outcome, because an absent record could have expired.
+		tooOld := m.o.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
+		if !tooOld {
+			if r, created, err := m.createRecord(ctx, req, old); created || err != nil {
+				return r, earlier, err
+			}
 		}
 		if old, err = m.readDecidedRecord(ctx, req.Record); err != nil {
 			return r, earlier, err
@@ -151,22 +147,33 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 		}
 		if old.hasCommitted() {
 			return r, Result{Repeated: true}, checkFingerprint(old, req.Fingerprint)
+		} else if tooOld {
+			return r, earlier, coordinator.ErrRequestIDExpired
 		}
 	}
 }
 
+// createRecord tries to replace old, which is absent or aborted, by the record of a new attempt.
+func (m *Manager) createRecord(ctx context.Context, req *Request, old record) (r record, created bool, err error) {
+	value, err := m.newPendingRecord(req, old)
+	if err != nil {
+		return r, false, err
+	}
+	if r, created, err = m.swapRecord(ctx, old, value); err != nil {
+		m.rollBack(ctx, r, nil)
+		return r, false, NotApplied(err)
+	}
+	return r, created, nil
+}
+
 // newPendingRecord returns the value with which a new attempt replaces old.
 func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRecord, error) {
-	now := m.o.Clock.Peek()
-	if now.Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds() {
-		return nil, coordinator.ErrRequestIDExpired // the record of an earlier outcome could expire
-	}
 	attempt, err := m.newID()
 	if err != nil {
 		return nil, err
 	}
 	value := &pb.TransactionRecord{
-		Phase: pending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(now),
+		Phase: pending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(m.o.Clock.Peek()),
 	}
 	if len(value.GetRejections()) >= maxRejections {
 		return nil, errRetry
@@ -242,6 +249,9 @@ func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
 	case err != nil:
 		// No lock may be released until the record shows whether the commit took effect.
 		m.cleanUp(ctx, func(ctx context.Context, _ func()) error { return m.abortOrFinish(ctx, r) })
+		if !rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
+			return Result{}, err
+		}
 		f := *rpcerr.From(err)
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN
 		f.Message = "the transaction's commit was not confirmed: " + f.Message
@@ -291,7 +301,7 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 // does not matter, because only the attempt's coordinator could have committed it.
 func (m *Manager) rollBack(ctx context.Context, r record, locked []*pb.TransactionRecord_Item) {
 	m.cleanUp(ctx, func(ctx context.Context, _ func()) error {
-		return m.forEach(2, func(i int) error {
+		return forEach(2, func(i int) error {
 			if i == 0 {
 				return m.unlockAll(ctx, locked, r.attempt(), coordinator.ReleaseLock)
 			}

@@ -139,6 +139,27 @@ var transactionScripts = map[string]func(s *txnScript){
 		s.before("commit", func() { time.Sleep(2 * time.Second); s.wantValue(payer, "100") })
 		s.mustPay()
 	},
+	"expiry-after-read": func(s *txnScript) {
+		s.must(nil, s.setPayer("100", client.TTL(time.Second)))
+		read, err := s.c.Get(s.Context(), payer.Bucket, payer.Key)
+		s.must(nil, err)
+		time.Sleep(2 * time.Second)
+		_, err = s.tx.Write(s.Context(), []client.Action{payer.Check(client.WithContext(read.Context)), payee.Add(1)})
+		s.wantErr(err, client.ErrPrecondition)
+	},
+	"slow-without-contention": func(s *txnScript) {
+		s.hooks.Store("commit", stepHook(func(send func() error) error { time.Sleep(10 * time.Second); return send() }))
+		s.mustPay()
+	},
+	"late-retry": func(s *txnScript) {
+		id, err := s.c.NewRequestID()
+		s.must(nil, err)
+		for _, want := range []error{nil, nil, client.ErrTooOld} {
+			s.wantErr(s.pay(10, client.WithRequestID(id)), want)
+			time.Sleep(6 * time.Minute)
+		}
+		s.wantValue(payee, "10")
+	},
 	"purge-while-locked": func(s *txnScript) {
 		s.payWithoutUnlock("apply payee")
 		state, err := s.Registers.Read(s.Context(), causal.ItemKey{Bucket: s.bucketID, Partition: payee.Key.Partition})
