@@ -1,0 +1,167 @@
+package transactions
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const (
+	readTimeout = time.Second
+	// A write with an unknown outcome is resent for up to resendFor, which is within the retry window.
+	resendFor   = 45 * time.Second
+	resendPause = 100 * time.Millisecond
+)
+
+// writeTimeouts includes one that outlasts the deadline of a transaction's attempt.
+var writeTimeouts = []time.Duration{300 * time.Millisecond, time.Second, time.Second, 5 * time.Second}
+
+func (w *worker) anyClient() *client.Client {
+	if w.rng.IntN(4) == 0 {
+		return w.routed
+	}
+	return w.pinned[w.rng.IntN(len(w.pinned))]
+}
+
+func valueOf(r *client.Result) string {
+	value, _ := r.Value() // nil if the item is absent
+	return string(value)
+}
+
+// read gets one item or a snapshot of several, and records the result.
+func (w *worker) read(items ...int) (v values, err error) {
+	var refs []client.ItemRef
+	for _, item := range items {
+		refs = append(refs, w.group.ref(item))
+	}
+	op := &operation{start: w.clock.Add(1), outcome: observed}
+	ctx, results := context.Background(), make([]*client.Result, 1)
+	if len(items) == 1 {
+		results[0], err = w.anyClient().Get(ctx, refs[0].Bucket, refs[0].Key, client.Timeout(readTimeout))
+	} else {
+		results, err = w.anyClient().Transactions().Get(ctx, refs, client.Timeout(readTimeout))
+	}
+	if err != nil {
+		return v, err
+	}
+	for i, item := range items {
+		v[item], w.contexts[item] = valueOf(results[i]), results[i].Context
+		op.actions = append(op.actions, action{item: item, condition: ifEqual, operand: v[item]})
+	}
+	w.record(w.group, op, nil)
+	return v, nil
+}
+
+// write sends op and records its outcome. The end of ctx stops resends, but not a call in flight.
+func (w *worker) write(ctx context.Context, op *operation) error {
+	ctx, cancel := context.WithTimeout(ctx, resendFor)
+	defer cancel()
+	c := w.anyClient()
+	op.start, op.resent = w.clock.Add(1), c == w.routed
+	commit, err := w.send(c, op)
+	op.outcome = outcomeOf(commit, err)
+	if e, ok := errors.AsType[*client.Error](err); ok && !w.abandons(op) {
+		for op.outcome == unknown && workers.Sleep(ctx, resendPause) {
+			op.resent = true
+			commit, err = w.send(w.anyClient(), op, client.WithRequestID(e.RequestID))
+			if o := outcomeOf(commit, err); o != failed {
+				op.outcome = o
+			}
+		}
+	}
+	op.failedAction, _ = client.FailedAction(err)
+	w.record(w.group, op, err)
+	if commit != nil && w.rng.IntN(8) == 0 {
+		op.duplicate = outcomeOf(w.send(w.anyClient(), op, client.WithRequestID(commit.RequestID)))
+	}
+	return err
+}
+
+// abandons decides whether to leave an unknown outcome to the cluster's recovery. Only a write that
+// requires a specific value qualifies. Any other could take effect at every later point, so each
+// one would double the checker's work.
+func (w *worker) abandons(op *operation) bool {
+	return w.rng.IntN(3) > 0 && slices.ContainsFunc(op.actions, func(a action) bool {
+		return a.condition == ifEqual && a.operand != "" && a.operand != "0"
+	})
+}
+
+func outcomeOf(commit *client.Commit, err error) outcome {
+	switch {
+	case commit != nil && commit.Repeated:
+		return repeated
+	case err == nil:
+		return committed
+	case errors.Is(err, client.ErrIdempotencyMismatch):
+		return mismatched
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return unknown
+	case errors.Is(err, client.ErrPrecondition):
+		return rejected
+	}
+	return failed
+}
+
+// send makes one call. An operation with one action is a single-item write, which has no Commit.
+func (w *worker) send(c *client.Client, op *operation, opts ...client.CallOption) (*client.Commit, error) {
+	opts = append(opts, client.Timeout(writeTimeouts[w.rng.IntN(len(writeTimeouts))]))
+	if len(op.actions) == 1 {
+		return nil, w.sendSingle(c, op.actions[0], opts)
+	}
+	t := c.Transactions()
+	if op.token != 0 {
+		t = t.WithToken(fmt.Sprint(w.group.id, "-", op.token)).WithFingerprint(fmt.Sprint(op.fingerprint))
+	}
+	var actions []client.Action
+	for _, a := range op.actions {
+		actions = append(actions, w.clientAction(a))
+	}
+	return t.Write(context.Background(), actions, opts...)
+}
+
+func (w *worker) sendSingle(c *client.Client, a action, opts []client.CallOption) (err error) {
+	ctx, ref := context.Background(), w.group.ref(a.item)
+	switch opts = append(opts, w.conditionOptions(a)...); {
+	case a.effect == add:
+		_, err = c.Add(ctx, ref.Bucket, ref.Key, balance(a.value), opts...)
+	case a.value == "":
+		_, err = c.Delete(ctx, ref.Bucket, ref.Key, opts...)
+	default:
+		_, err = c.Put(ctx, ref.Bucket, ref.Key, []byte(a.value), opts...)
+	}
+	return err
+}
+
+func (w *worker) clientAction(a action) client.Action {
+	switch ref, opts := w.group.ref(a.item), w.conditionOptions(a); {
+	case a.effect == add:
+		return ref.Add(balance(a.value), opts...)
+	case a.effect != set:
+		return ref.Check(opts...)
+	case a.value == "":
+		return ref.Delete(opts...)
+	default:
+		return ref.Put([]byte(a.value), opts...)
+	}
+}
+
+func (w *worker) conditionOptions(a action) []client.CallOption {
+	switch {
+	case a.condition == ifPresent:
+		return []client.CallOption{client.IfPresent()}
+	case a.condition == ifAtLeast:
+		return []client.CallOption{client.IfAtLeast(balance(a.operand))}
+	case a.condition != ifEqual:
+		return nil
+	case a.operand == "":
+		return []client.CallOption{client.IfAbsent()}
+	case a.item >= numAccounts: // a flag's value identifies its version
+		return []client.CallOption{client.WithContext(w.contexts[a.item])}
+	}
+	return []client.CallOption{client.IfValue([]byte(a.operand))}
+}

@@ -1,0 +1,82 @@
+package transactions
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
+)
+
+// Steps lists the steps of the protocol, after each of which tests kill a coordinator.
+var Steps = []transaction.Step{
+	transaction.StepBegun, transaction.StepItemLocked, transaction.StepLocked, transaction.StepCommitted,
+	transaction.StepAborted, transaction.StepItemUnlocked, transaction.StepUnlocked, transaction.StepDone,
+}
+
+// RecoveryTimeout is how long a healthy cluster may take to finish all abandoned transactions. It
+// allows for two sweeps of the records.
+const RecoveryTimeout = 130 * time.Second
+
+// metadataRecord is the name under which a node stores the cluster metadata.
+const metadataRecord = "cluster/document"
+
+// Inspection describes the replicas on one node.
+type Inspection struct {
+	// Items holds the partition keys of the workload's items, including tombstones.
+	Items []string
+	// Locks and Records describe the locked items and the unfinished transaction records.
+	Locks, Records []string
+}
+
+// Inspect scans the store of a member. It resolves no locks, and does not rely on the lock index.
+func Inspect(ctx context.Context, s *storage.Store) (in Inspection, err error) {
+	encoded, err := s.Meta(metadataRecord)
+	if err != nil {
+		return in, err
+	}
+	meta, err := metadata.ReadArchived(encoded)
+	if err != nil {
+		return in, err
+	}
+	for _, name := range append(Buckets[:], metadata.TransactionBucket) {
+		b := meta.BucketsAt(causal.MaxHLC)[name]
+		if b == nil {
+			return in, fmt.Errorf("the node does not know bucket %s", name)
+		}
+		items, _, err := s.Range(ctx, storage.RangeRequest{Bucket: b.GetId()})
+		for i := 0; i < len(items) && err == nil; i++ {
+			err = in.add(b, items[i])
+		}
+		if err != nil {
+			return in, err
+		}
+	}
+	return in, nil
+}
+
+func (in *Inspection) add(b *pb.Bucket, item storage.RangeItem) error {
+	key, err := storage.DecodeRangeKey(b.GetId(), item.Key)
+	if err != nil {
+		return err
+	}
+	if l := item.State.Lock(); l != nil {
+		in.Locks = append(in.Locks, fmt.Sprintf("%s is locked for record %x", key.Partition, l.Record))
+	}
+	if !b.GetInternal() {
+		in.Items = append(in.Items, string(key.Partition))
+	} else if item.State.Live() {
+		var r pb.TransactionRecord
+		err = proto.Unmarshal(item.State.Versions[0].Value, &r)
+		if p := r.GetPhase(); p == pb.TransactionRecord_PHASE_PENDING || p == pb.TransactionRecord_PHASE_COMMITTED {
+			in.Records = append(in.Records, fmt.Sprintf("record %x is in %v", key.Partition, p))
+		}
+	}
+	return err
+}

@@ -1,0 +1,162 @@
+package transactions
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A group has accounts, followed by flags. Balances may be negative, and always add up to zero.
+// Every value that is written to a flag is unique.
+const (
+	numAccounts = 4
+	numFlags    = 2
+	numItems    = numAccounts + numFlags
+)
+
+// values holds the value of each item in a group. An absent item has the empty string.
+type values [numItems]string
+
+// balance returns the number in an account, or 0 if the account is absent.
+func balance(value string) int64 {
+	n, _ := strconv.ParseInt(value, 10, 64) // the model rejects any value that was not written
+	return n
+}
+
+func (v values) total() (sum int64) {
+	for _, value := range v[:numAccounts] {
+		sum += balance(value)
+	}
+	return sum
+}
+
+type condition string
+
+const (
+	ifEqual   condition = "if-equal"
+	ifPresent condition = "if-present"
+	ifAtLeast condition = "if-at-least"
+)
+
+type effect string
+
+const (
+	set effect = "set" // the empty value deletes the item
+	add effect = "add"
+)
+
+// action is an optional condition on one item, and an optional write to it.
+type action struct {
+	item      int
+	condition condition
+	operand   string
+	effect    effect
+	value     string
+}
+
+func (a action) holds(v values) bool {
+	switch a.condition {
+	case ifEqual:
+		return v[a.item] == a.operand
+	case ifPresent:
+		return v[a.item] != ""
+	case ifAtLeast:
+		return balance(v[a.item]) >= balance(a.operand)
+	}
+	return true
+}
+
+type outcome string
+
+const (
+	observed   outcome = "read"       // the actions are ifEqual conditions with the values that were read
+	committed  outcome = "committed"  // this operation took effect
+	repeated   outcome = "repeated"   // the token or request ID had already committed
+	rejected   outcome = "rejected"   // the condition of failedAction was false
+	mismatched outcome = "mismatched" // the token had committed with another fingerprint
+	failed     outcome = "failed"     // an error that promises no effect
+	unknown    outcome = "unknown"
+)
+
+// operation is a transaction, snapshot or single-item call, with all its retries.
+type operation struct {
+	// start and end are ticks of a logical clock, because simulated time has ties.
+	start, end int64
+	actions    []action
+	// token is 0 for none. Otherwise, fingerprint is not 0.
+	token       int
+	fingerprint byte
+	// resent reports that the request may have been sent more than once.
+	resent       bool
+	outcome      outcome
+	failedAction int
+	// duplicate is the outcome of a copy of the request that was sent after the answer, if any.
+	duplicate outcome
+}
+
+func (op *operation) String() string {
+	text := fmt.Sprintf("ticks %d-%d: %s %v", op.start, op.end, op.outcome, op.actions)
+	if op.outcome == rejected {
+		text += fmt.Sprintf(" at action %d", op.failedAction)
+	}
+	if op.token != 0 {
+		text += fmt.Sprintf(" with token %d and fingerprint %d", op.token, op.fingerprint)
+	}
+	return text
+}
+
+// store is the sequential specification of a group. It is comparable, as Porcupine requires.
+type store struct {
+	values values
+	// tokens holds the fingerprint with which each token has committed, or 0.
+	tokens string
+	// ended is set after the last answered operation.
+	ended bool
+}
+
+func (s store) fingerprint(token int) byte {
+	if token >= len(s.tokens) {
+		return 0
+	}
+	return s.tokens[token]
+}
+
+// step reports whether op can be the next operation, and returns the state after it.
+//
+// An unknown operation must either take effect or follow the end of the history. If it could also
+// fail at any point, the search would visit every subset of the unknown operations.
+func (s store) step(op *operation) (bool, store) {
+	used := s.fingerprint(op.token)
+	switch {
+	case s.ended:
+		return op.outcome == unknown, s
+	case op.outcome == rejected:
+		return op.failedAction < len(op.actions) && !op.actions[op.failedAction].holds(s.values), s
+	case op.outcome == mismatched:
+		return used != 0 && used != op.fingerprint, s
+	case used != 0:
+		return op.outcome == repeated && used == op.fingerprint, s
+	case op.outcome == repeated && !op.resent,
+		slices.ContainsFunc(op.actions, func(a action) bool { return !a.holds(s.values) }):
+		return false, s
+	}
+	return true, s.apply(op)
+}
+
+func (s store) apply(op *operation) store {
+	for _, a := range op.actions {
+		switch a.effect {
+		case set:
+			s.values[a.item] = a.value
+		case add:
+			s.values[a.item] = fmt.Sprint(balance(s.values[a.item]) + balance(a.value))
+		}
+	}
+	if op.token != 0 {
+		tokens := []byte(s.tokens + strings.Repeat("\x00", max(0, op.token+1-len(s.tokens))))
+		tokens[op.token] = op.fingerprint
+		s.tokens = string(tokens)
+	}
+	return s
+}
