@@ -34,6 +34,8 @@ type cluster struct {
 	batches batchCounts
 	archive *memarchive.Backend
 	members []*member
+	// stepFaults is nil until a transaction workload starts.
+	stepFaults atomic.Pointer[stepFaults]
 }
 
 // member holds the state of one node that persists across restarts.
@@ -156,8 +158,9 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 	}
 	n, err := node.Start(context.Background(), node.Options{
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand,
-		Listen: func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
-		Dial:   c.dialer(m),
+		TransactionObserver: stepObserver{c, m, m.crashes.Load()},
+		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
+		Dial:                c.dialer(m),
 		OpenArchive: func(string, store.Options) (*store.Store, error) {
 			return m.link.open(c.archive.Store()),
 				nil

@@ -44,6 +44,9 @@ type Plan struct {
 	Moves []Move
 	// DataTypes adds a workload on counters and sets.
 	DataTypes bool
+	// Transactions adds a workload of transactions, and crashes their coordinators. Only its buckets
+	// are then restored.
+	Transactions bool
 }
 
 // Clock is a node's clock error: an offset, and a drift in seconds per second.

@@ -98,9 +98,8 @@ func (r *run) failArchive() {
 	})
 }
 
-// restoreAll waits for the archive to catch up, restores every bucket to a random second, and
-// stores the result in r.restored.
-func (r *run) restoreAll() {
+// awaitArchive ends the faults of the archive, and waits until it covers the whole workload.
+func (r *run) awaitArchive() (_ *pb.DescribeArchiveResponse, ok bool) {
 	r.c.archive.Fail(nil)
 	if len(r.in.remaining()) == 1 { // no other node could upload for it
 		r.restoreArchiveLinks()
@@ -116,9 +115,20 @@ func (r *run) restoreAll() {
 		})
 	if err != nil {
 		r.violate("%v after the last fault the archive is behind: %v", archiveTimeout, err)
-		return
+		return nil, false
 	}
 	r.restoreArchiveLinks() // each node reads the archive during a restore
+	return last, true
+}
+
+// restoreAll waits for the archive to catch up, restores every bucket to a random second, and
+// stores the result in r.restored.
+func (r *run) restoreAll() {
+	last, ok := r.awaitArchive()
+	if !ok {
+		return
+	}
+	now := r.workloadEnd.UnixMilli()
 	restorable := r.verifyArchive()
 	first := r.log.start.UnixMilli()/1000 + 1
 	at := (first + r.plan.rng("restore").Int64N(now/1000-first)) * 1000

@@ -27,6 +27,7 @@ import (
 	"github.com/starling-db/starling/test/datatypes"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/lines"
+	"github.com/starling-db/starling/test/transactions"
 )
 
 // Time limits, in simulated time.
@@ -69,6 +70,8 @@ type run struct {
 	result   *Result
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
+	// transactions is nil unless Plan.Transactions is set.
+	transactions *transactions.Workload
 
 	bucketIDs   map[string]uint64
 	workloadEnd time.Time // when the last session finished
@@ -128,6 +131,13 @@ func (r *run) do() {
 		r.violate("%v", err)
 		return
 	}
+	if r.plan.Transactions {
+		if err := r.openTransactions(); err != nil {
+			r.violate("open the transaction workload: %v", err)
+			return
+		}
+		defer r.transactions.Close()
+	}
 	r.failArchive()
 	r.cutArchiveLink()
 	if err := r.runWorkload(); err != nil {
@@ -152,7 +162,9 @@ func (r *run) do() {
 	}
 	r.readFinals(owners)
 	r.checkDataTypes()
-	if r.plan.Repair > 0 {
+	if r.plan.Transactions {
+		r.checkTransactions()
+	} else if r.plan.Repair > 0 {
 		r.restoreAll()
 	}
 	r.sampleIdle()
@@ -238,6 +250,9 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.in.run(ctx) })
 	working.Go(func() { r.sampleLoop(ctx) })
 	working.Go(func() { r.operator.run(ctx) })
+	if r.transactions != nil {
+		working.Go(func() { r.runTransactions(ctx) })
+	}
 	if r.dataTypes != nil {
 		working.Go(func() { r.dataTypes.Run(ctx) })
 	}

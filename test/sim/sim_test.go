@@ -151,7 +151,8 @@ func report(t *testing.T, r *Result) {
 		t.Errorf("%v", v)
 	}
 	again := func(p *Plan) *Result { return simulate(t, p) }
-	command := fmt.Sprintf("go test -run TestSeeds ./test/sim -args -seeds 1 -first %d", seed)
+	test, _, _ := strings.Cut(t.Name(), "/")
+	command := fmt.Sprintf("go test -run '^%s$' ./test/sim -args -seeds 1 -first %d", test, seed)
 	if !*repair {
 		command += " -repair=false"
 	}

@@ -38,6 +38,8 @@ type Stats struct {
 	Restored, Inexact int
 	// Compared counts client-coordinated reads.
 	Compared int
+	// Transactions is zero unless Plan.Transactions is set.
+	Transactions TransactionStats
 	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
 	TokenOps, TokenOpsDone int
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
@@ -61,6 +63,7 @@ func (s *Stats) Add(o Stats) {
 	s.HandedOff += o.HandedOff
 	s.Restored += o.Restored
 	s.Inexact += o.Inexact
+	s.Transactions.add(o.Transactions)
 	s.Compared += o.Compared
 	s.TokenOps += o.TokenOps
 	s.TokenOpsDone += o.TokenOpsDone

@@ -64,6 +64,16 @@ func verifyStore(place *memarchive.Backend, rand *seededReader) (*maintenance.Re
 // the write that created the version.
 func archivedWrites(place *memarchive.Backend) (map[causal.Dot]history.WriteID, error) {
 	writes := map[causal.Dot]history.WriteID{}
+	err := forEachArchivedState(place, func(_ []byte, state causal.State) {
+		for _, v := range state.Versions {
+			writes[v.Dot] = history.IDOf(v.RequestID)
+		}
+	})
+	return writes, err
+}
+
+// forEachArchivedState visits the item states in all log objects and full backups of an archive.
+func forEachArchivedState(place *memarchive.Backend, visit func(key []byte, s causal.State)) error {
 	place = place.Clone() // nodes keep uploading and merging objects
 	for _, path := range place.Names() {
 		_, name, _ := strings.Cut(path, "/") // the first element is the cluster's folder
@@ -74,20 +84,18 @@ func archivedWrites(place *memarchive.Backend) (map[causal.Dot]history.WriteID, 
 			return place.Read(context.Background(), path, from, size)
 		})
 		if err != nil {
-			return nil, err
+			return err
 		}
 		for item, err := range o.Items(0, o.NumBlocks()) {
 			if err != nil {
-				return nil, err
+				return err
 			}
 			state, err := causal.DecodeState(item.State)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", path, err)
+				return fmt.Errorf("%s: %w", path, err)
 			}
-			for _, v := range state.Versions {
-				writes[v.Dot] = history.IDOf(v.RequestID)
-			}
+			visit(item.Key, state)
 		}
 	}
-	return writes, nil
+	return nil
 }

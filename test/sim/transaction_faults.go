@@ -1,0 +1,109 @@
+package sim
+
+import (
+	"context"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/starling-db/starling/node/transaction"
+	"github.com/starling-db/starling/test/transactions"
+)
+
+// stepCrashInterval is the time between two coordinator crashes.
+const stepCrashInterval = 7 * time.Second
+
+// stepObserver reports the transaction steps of one instance of a node to the active stepFaults.
+type stepObserver struct {
+	c        *cluster
+	m        *member
+	instance int64 // the value of m.crashes while the instance lives
+}
+
+// AfterStep implements transaction.Observer.
+func (o stepObserver) AfterStep(s transaction.Step) {
+	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.instance {
+		f.afterStep(int(o.m.host), s)
+	}
+}
+
+// stepFaults crashes and stalls coordinators between the steps of transactions.
+type stepFaults struct {
+	in       *injector
+	restarts sync.WaitGroup
+
+	mu  sync.Mutex
+	rng *rand.Rand
+	// The next crash follows the step with the index next, once crashAt has passed. No fault is
+	// injected after end.
+	next         int
+	crashAt, end time.Time
+	crashes      map[transaction.Step]int
+}
+
+func newStepFaults(in *injector) *stepFaults {
+	return &stepFaults{
+		in: in, rng: in.plan.rng("steps"), crashes: map[transaction.Step]int{},
+		next: int(3 * in.plan.Seed % uint64(len(transactions.Steps))),
+	}
+}
+
+// during injects faults while workload runs until the deadline of ctx. The last crash is due just
+// before the deadline, so that no client resolves its locks.
+func (f *stepFaults) during(ctx context.Context, workload func(context.Context)) {
+	f.mu.Lock()
+	f.end, _ = ctx.Deadline()
+	f.crashAt = time.Now().Add((time.Until(f.end) - time.Second) % stepCrashInterval)
+	f.mu.Unlock()
+	f.in.c.stepFaults.Store(f)
+	workload(ctx)
+	f.mu.Lock()
+	f.end = time.Time{}
+	f.mu.Unlock()
+	f.restarts.Wait()
+}
+
+func (f *stepFaults) afterStep(node int, s transaction.Step) {
+	crashed, stall := f.choose(node, s)
+	if crashed != nil {
+		<-crashed
+	}
+	time.Sleep(stall)
+}
+
+// choose selects the fault after a step. If it starts a crash, it closes crashed when that is done.
+func (f *stepFaults) choose(node int, s transaction.Step) (crashed chan struct{}, stall time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch now, p := time.Now(), f.rng.IntN(1000); {
+	case now.After(f.end):
+	case now.After(f.crashAt) && s == transactions.Steps[f.next]:
+		f.next, f.crashAt = (f.next+1)%len(transactions.Steps), f.crashAt.Add(stepCrashInterval)
+		crashed = make(chan struct{})
+		keep := pick(f.rng, 0, 100)
+		f.restarts.Go(func() { f.crash(node, s, keep, crashed) })
+	case p < 2:
+		stall = 3500 * time.Millisecond // another node may abort the attempt meanwhile
+	case p < 150:
+		stall = time.Duration(f.rng.IntN(150)) * time.Millisecond
+	}
+	return crashed, stall
+}
+
+// crash crashes a node and restarts it later, unless another fault is taking the node down.
+func (f *stepFaults) crash(node int, s transaction.Step, keep int, crashed chan<- struct{}) {
+	restart := f.in.holdDown([]int{node}, func(int) bool {
+		f.in.trace.add(hostID(node), "crashes after transaction step %s", s)
+		f.in.crash(node, keep)
+		return true
+	})
+	close(crashed)
+	if restart == nil {
+		return
+	}
+	f.mu.Lock()
+	f.crashes[s]++
+	f.mu.Unlock()
+	time.Sleep(afterCrash)
+	restart()
+}

@@ -1,0 +1,97 @@
+package sim
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/transactions"
+)
+
+// One seed in purgeEvery pauses its transactions until tombstones are purged.
+const purgeEvery = 7
+
+// useTransactions replaces a plan's workload with transactions.
+func useTransactions(p *Plan) {
+	p.Transactions, p.Sessions, p.Buckets = true, nil, nil
+	for _, name := range transactions.Buckets {
+		p.Buckets = append(p.Buckets, Bucket{Name: name, Policy: history.Linear, N: transactions.Replicas})
+	}
+	for i, f := range p.Faults {
+		if f.Kind == ClockJump && f.Amount > maxIsolatedClockJump {
+			p.Faults[i].Amount = -f.Amount // as in every plan with crashes
+		}
+	}
+	blocksPurge := func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom }
+	if p.Seed%purgeEvery == 0 && p.Idle == 0 && p.Repair > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
+		insertIdlePeriod(p)
+	}
+}
+
+// insertIdlePeriod pauses the clients at idleFrom, and postpones later faults and topology changes.
+func insertIdlePeriod(p *Plan) {
+	postpone := func(at *time.Duration) {
+		if *at > idleFrom {
+			*at += idleFor
+		}
+	}
+	p.Idle = idleFor
+	postpone(&p.Length)
+	for i := range p.Faults {
+		postpone(&p.Faults[i].At)
+	}
+	for i := range p.Moves {
+		postpone(&p.Moves[i].At)
+	}
+}
+
+// TestTransactions runs transactions under the faults and topology changes of each seed, and crashes
+// their coordinators.
+func TestTransactions(t *testing.T) {
+	long.Test(t)
+	all := runSeeds(t, *seeds, func(*Plan) bool { return true }, useTransactions)
+	t.Logf("transactions: %+v", all.Transactions)
+	if all.Transactions.Committed == 0 {
+		t.Error("no transaction committed")
+	}
+	if all.Runs >= 40 {
+		checkTransactionCoverage(t, all)
+	}
+}
+
+// TestTransactionsSample runs a few seeds regardless of -seeds, for CI.
+func TestTransactionsSample(t *testing.T) {
+	long.Test(t)
+	all := runSeeds(t, 4, func(*Plan) bool { return true }, useTransactions)
+	if all.Transactions.Committed < 10*all.Runs || len(all.Transactions.Crashes) == 0 {
+		t.Errorf("too few commits or coordinator crashes: %+v", all.Transactions)
+	}
+}
+
+func checkTransactionCoverage(t *testing.T, all Stats) {
+	s, runs := all.Transactions, all.Runs
+	atLeast := func(what string, got, want int) {
+		if got < want {
+			t.Errorf("%s: got %d, want at least %d", what, got, want)
+		}
+	}
+	atLeast("commits", s.Committed, 30*runs)
+	atLeast("snapshots", s.Snapshots, 30*runs)
+	atLeast("single-item calls", s.SingleItem, 30*runs)
+	atLeast("rejections", s.Rejected, runs)
+	atLeast("deduplicated requests", s.Deduplicated, runs)
+	atLeast("unknown outcomes", s.Unknown, runs)
+	atLeast("checked runs", runs-s.Unchecked, runs*9/10)
+	atLeast("runs that needed recovery", s.Recovered, runs/4)
+	atLeast("topology changes", all.Moves, runs/10)
+	for _, step := range transactions.Steps {
+		atLeast("crashes after step "+string(step), s.Crashes[step], runs/10)
+	}
+	if *repair {
+		atLeast("runs that purged an item", s.Purged, 1+runs/100)
+		atLeast("restores", s.Restored, runs/3)
+		atLeast("restores that met a lock", s.RestoredLocks, runs/10)
+	}
+}
