@@ -25,14 +25,15 @@ type processes struct {
 }
 
 // StartProcesses builds the victim binary and starts a cluster, with data and logs in dir.
-func StartProcesses(dir string, nodes int) (Cluster, error) {
+// args holds additional server flags.
+func StartProcesses(dir string, nodes int, args ...string) (Cluster, error) {
 	binary := filepath.Join(dir, "victim")
 	if err := proctest.Build("", "test/chaos/victim", binary); err != nil {
 		return nil, err
 	}
 	all, err := spawn.NewCluster(spawn.Options{
 		Nodes: nodes, Name: "chaos", Binary: binary, Dir: dir, OwnProcessGroup: true,
-		Args: []string{"--cache-bytes", "16MiB", "--memtable-bytes", "8MiB", "--drain-timeout", "3s"},
+		Args: append([]string{"--cache-bytes", "16MiB", "--memtable-bytes", "8MiB", "--drain-timeout", "3s"}, args...),
 	})
 	if err != nil {
 		return nil, err
@@ -84,6 +85,10 @@ func (p *processes) settings(i int) (s seam.Settings) {
 	return s
 }
 
+func (p *processes) sendSettings(i int) error {
+	return p.nodes[i].set(func() seam.Settings { return p.settings(i) })
+}
+
 func (p *processes) Start(i int) error { return p.nodes[i].start(p.settings(i)) }
 func (p *processes) Pause(i int) error { return p.nodes[i].pause(true) }
 
@@ -108,8 +113,8 @@ func (p *processes) SetLinks(cut map[Link]bool) error {
 	p.mu.Unlock()
 	var running sync.WaitGroup
 	errs := make([]error, len(p.nodes))
-	for i, v := range p.nodes {
-		running.Go(func() { errs[i] = v.set(p.settings(i)) })
+	for i := range p.nodes {
+		running.Go(func() { errs[i] = p.sendSettings(i) })
 	}
 	running.Wait()
 	return errors.Join(errs...)
@@ -117,7 +122,7 @@ func (p *processes) SetLinks(cut map[Link]bool) error {
 
 func (p *processes) SetDisk(i int, d seam.Disk) error {
 	p.nodes[i].setDisk(d)
-	return p.nodes[i].set(p.settings(i))
+	return p.sendSettings(i)
 }
 
 func (p *processes) SetPlugged(int, bool) error { return errUnsupported }

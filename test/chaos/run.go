@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -106,14 +105,17 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 
 	types, err := datatypes.Open(ctx, datatypes.Options{
 		Addrs: c.ClientAddrs(), Seed: o.Seed, Think: 5 * max(o.Think, time.Millisecond),
-		Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		},
+		Dial: dialTCP,
 	})
 	if err != nil {
 		return nil, nil, err
 	}
 	defer types.Close()
+	txns, err := openTransactions(ctx, c, o)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer txns.Close()
 	var t opCounts
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
 		Sessions: o.Sessions, Profiles: profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout,
@@ -148,14 +150,16 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		_ = finish()
 		return nil, nil, err
 	}
-	typesCtx, stopTypes := context.WithCancel(ctx)
-	var typesRunning sync.WaitGroup
-	typesRunning.Go(func() { types.Run(typesCtx) })
+	loadCtx, stopLoads := context.WithCancel(ctx)
+	var loads sync.WaitGroup
+	loads.Go(func() { types.Run(loadCtx) })
+	loads.Go(func() { txns.Run(loadCtx) })
+	loads.Go(func() { txns.killCoordinators(loadCtx, in) })
 	faults := in.run(ctx, events)
 	workers.Sleep(ctx, o.Duration-time.Since(l.StartTime))
-	stopTypes()
-	typesRunning.Wait()
-	run := &history.Run{Buckets: workload.Buckets(), Ops: finish()}
+	stopLoads()
+	loads.Wait()
+	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Crashes: txns.kills}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
 	stopMoving(run)
 	if ctx.Err() != nil {
@@ -174,7 +178,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		t.unknown.Load(), t.reads.Load())
 	held, written := line.LeaseStats()
 	logf("the lease was held %d times, for %d writes", held, written)
-	more, err := quiesce(ctx, c, run, types, logf)
+	more, err := quiesce(ctx, c, run, types, txns, logf)
 	if err != nil {
 		return run, nil, err
 	}
@@ -225,7 +229,8 @@ func startOperator(
 
 // quiesce waits for the cluster to recover, reads every item back, and stops the cluster.
 func quiesce(
-	ctx context.Context, c Cluster, run *history.Run, types *datatypes.Workload, logf func(string, ...any),
+	ctx context.Context, c Cluster, run *history.Run, types *datatypes.Workload, txns *transactionLoad,
+	logf func(string, ...any),
 ) (violations []history.Violation, err error) {
 	addViolation := func(checker string, err error) {
 		violations = append(violations, history.Violation{Checker: checker, Op: -1, Message: err.Error()})
@@ -256,6 +261,7 @@ func quiesce(
 	typeViolations, acknowledged := types.Check(ctx, run.DisksLost == 0)
 	violations = append(violations, typeViolations...)
 	logf("checked %d acknowledged writes to counters and sets", acknowledged)
+	violations = append(violations, txns.check(ctx, logf)...)
 	r, err := finishRepairs(ctx, cl, run)
 	if err != nil {
 		addViolation("readable", err)

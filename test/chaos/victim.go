@@ -10,10 +10,12 @@ import (
 	"os/exec"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/starling-db/starling/internal/spawn"
+	"github.com/starling-db/starling/node/transaction"
 	"github.com/starling-db/starling/test/chaos/seam"
 	"github.com/starling-db/starling/test/probe"
 )
@@ -30,6 +32,11 @@ type victim struct {
 	// diskChangedAt is when the disk faults last changed.
 	diskChangedAt time.Time
 	faults        []string
+	// killAfter is the current setting. wasArmed reports that this process has ever had one, because
+	// the process may act on a setting until it reads the next.
+	killAfter    transaction.Step
+	wasArmed     bool
+	numStepKills atomic.Int64
 }
 
 // diskFaultGrace is how long after a disk fault a node may still exit because of it.
@@ -45,6 +52,11 @@ func newVictim(s *spawn.Server) *victim {
 	s.OnUnexpectedExit = func(how *os.ProcessState) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
+		if status, ok := how.Sys().(syscall.WaitStatus); ok && v.wasArmed && status.Signal() == syscall.SIGKILL {
+			v.killAfter = ""
+			v.numStepKills.Add(1)
+			return
+		}
 		if v.disk == (seam.Disk{}) && time.Since(v.diskChangedAt) > diskFaultGrace {
 			v.faults = append(v.faults, fmt.Sprintf("%s exited unexpectedly (%v); log tail:\n%s", v.Name, how, v.Tail(15)))
 		}
@@ -60,7 +72,7 @@ func (v *victim) start(s seam.Settings) error {
 	if v.Running() {
 		return nil
 	}
-	v.paused = false
+	v.paused, v.wasArmed = false, false
 	if err := v.Start(); err != nil {
 		return err
 	}
@@ -80,7 +92,8 @@ func (v *victim) Write(printed []byte) (int, error) {
 
 // send writes settings to the process. The caller holds mu.
 func (v *victim) send(s seam.Settings) error {
-	s.Disk = v.disk
+	s.Disk, s.KillAfter = v.disk, v.killAfter
+	v.wasArmed = v.wasArmed || v.killAfter != ""
 	if err := seam.Send(v.stdin, s); err != nil && !errors.Is(err, syscall.EPIPE) && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("send fault settings to %s: %w", v.Name, err)
 	}
@@ -92,7 +105,8 @@ func (v *victim) send(s seam.Settings) error {
 const ackTimeout = time.Second
 
 // set sends fault settings to the process and waits up to ackTimeout for it to apply them.
-func (v *victim) set(s seam.Settings) error {
+// It calls current with mu held, so that concurrent calls cannot send outdated settings last.
+func (v *victim) set(current func() seam.Settings) error {
 	v.mu.Lock()
 	if !v.Running() {
 		v.mu.Unlock()
@@ -101,7 +115,7 @@ func (v *victim) set(s seam.Settings) error {
 	for len(v.acks) > 0 {
 		<-v.acks
 	}
-	paused, err := v.paused, v.send(s)
+	paused, err := v.paused, v.send(current())
 	v.mu.Unlock()
 	if err != nil || paused {
 		return err

@@ -69,6 +69,7 @@ type flags struct {
 	history string
 	check   string
 	keep    bool
+	purge   bool
 }
 
 func command() *cobra.Command {
@@ -110,6 +111,7 @@ Exit codes: 0 no violations, 1 the run failed, 2 invalid usage, 9 a guarantee wa
 	fs.DurationVar(&f.MinGap, "min-gap", chaos.DefaultMinGap, "shortest time between two faults")
 	fs.DurationVar(&f.MaxGap, "max-gap", chaos.DefaultMaxGap, "longest time between two faults")
 	fs.BoolVar(&f.Corrupt, "spoil", false, "also roll back disks and corrupt records, which voids some guarantees (processes only)")
+	fs.BoolVar(&f.purge, "purge", false, "run anti-entropy every 10s, so that tombstones are purged (processes only)")
 	fs.StringVar(&f.history, "history", "", "save the history to this file (gzipped JSON Lines); a failed run always saves it")
 	fs.StringVar(&f.check, "replay-check", "", "check the history in this file instead of starting a run")
 	fs.BoolVar(&f.keep, "keep", false, "keep the nodes' data and logs")
@@ -122,6 +124,8 @@ func (f *flags) validate() error {
 		return fmt.Errorf("--target %q: must be %s, %s or %s", f.target, auto, processes, compose)
 	case f.Corrupt && f.target == compose:
 		return errors.New("--spoil: container disks are not accessible, use --target processes")
+	case f.purge && f.target == compose:
+		return errors.New("--purge: containers have fixed settings, use --target processes")
 	case f.Duration <= 0:
 		return fmt.Errorf("--duration %v: must be positive", f.Duration)
 	case f.nodes < 3 || f.nodes > 20:
@@ -195,9 +199,12 @@ func run(ctx context.Context, f flags, target string) (err error) {
 	}()
 	_, _ = fmt.Fprintf(f.Out, "=== %s\n", target) // best effort
 	var cluster chaos.Cluster
-	if target == compose {
+	switch {
+	case target == compose:
 		cluster, err = chaos.StartCompose(ctx, dir)
-	} else {
+	case f.purge:
+		cluster, err = chaos.StartProcesses(dir, f.nodes, "--repair-interval", "10s")
+	default:
 		cluster, err = chaos.StartProcesses(dir, f.nodes)
 	}
 	if err != nil {

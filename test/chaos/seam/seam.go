@@ -7,6 +7,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/starling-db/starling/node/transaction"
 )
 
 // Settings is the complete set of active faults. The zero value injects none.
@@ -16,6 +18,8 @@ type Settings struct {
 	Out  []string `json:"out,omitempty"`
 	In   []string `json:"in,omitempty"`
 	Disk Disk     `json:"disk,omitzero"`
+	// KillAfter is the step of a transaction after which the process kills itself.
+	KillAfter transaction.Step `json:"killAfter,omitempty"`
 }
 
 // Disk describes the faults of a disk.

@@ -1,3 +1,5 @@
+//go:build unix
+
 // Command victim is `starling server` with fault injection, for tests only. It runs the same node
 // with the same arguments, and reads disk and network faults from stdin (see test/chaos/seam). It
 // starts the node after the first settings arrive and exits when stdin closes.
@@ -35,6 +37,8 @@ const closeGrace = 10 * time.Second
 func run() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
+	inspect := make(chan os.Signal, 1)
+	signal.Notify(inspect, syscall.SIGUSR1)
 	flags := pflag.NewFlagSet("victim", pflag.ContinueOnError)
 	config.AddFlags(flags)
 	if err := flags.Parse(os.Args[1:]); err != nil {
@@ -61,14 +65,23 @@ func run() error {
 	}
 	n, err := node.Start(ctx, node.Options{
 		Config: c, Logger: log, FS: seams.FS(vfs.Default), Dial: seams.Dial, GossipTransport: seams.Gossip(gossip),
+		TransactionObserver: seams,
 	})
 	if err != nil {
 		return err // do not shut gossip down: that would block on unread packets, and the process is exiting
 	}
-	select {
-	case <-ctx.Done():
-	case <-n.Done():
-	case err = <-ended:
+	for {
+		select {
+		case <-inspect:
+			if err := writeInspection(ctx, n, seam.InspectionPath(c.Dir)); err != nil {
+				log.Warn("failed to inspect transactions", "error", err)
+			}
+			continue
+		case <-ctx.Done():
+		case <-n.Done():
+		case err = <-ended:
+		}
+		break
 	}
 	closing, cancel := context.WithTimeout(context.Background(), c.DrainTimeout+closeGrace)
 	defer cancel()

@@ -1,0 +1,132 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"time"
+
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/transaction"
+	"github.com/starling-db/starling/test/history"
+	"github.com/starling-db/starling/test/transactions"
+)
+
+const (
+	// A run of at least thoroughDuration must kill a node after every step of a transaction, and
+	// commit one transaction per second. It also waits for the recovery of transaction records,
+	// which takes up to a minute.
+	thoroughDuration = 2 * time.Minute
+	// A run has up to maxStepKills such kills, at least minStepKillGap apart.
+	maxStepKills   = 40
+	minStepKillGap = 2 * time.Second
+	// stepTimeout is how long a node may take to reach a step before another node is chosen.
+	stepTimeout = 2 * time.Second
+)
+
+// instrumented is a cluster whose nodes expose their transactions.
+type instrumented interface {
+	// KillAfter makes a node kill itself after a step, and waits until it has or until ctx ends.
+	KillAfter(ctx context.Context, i int, step transaction.Step) (killed bool, err error)
+	// Inspect scans the store of a running node.
+	Inspect(ctx context.Context, i int) (transactions.Inspection, error)
+}
+
+// transactionLoad is the transaction workload of a run, with its coordinator kills.
+type transactionLoad struct {
+	*transactions.Workload
+	cluster Cluster
+	opts    Options
+	// kills counts the kills, which cycle through the steps.
+	kills      int
+	violations []history.Violation
+}
+
+func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+func openTransactions(ctx context.Context, c Cluster, o Options) (*transactionLoad, error) {
+	w, err := transactions.Open(ctx, transactions.Options{
+		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, Think: 60 * time.Millisecond, Turnover: 20 * time.Second,
+	})
+	return &transactionLoad{Workload: w, cluster: c, opts: o}, err
+}
+
+func (l *transactionLoad) violate(format string, args ...any) {
+	l.violations = append(l.violations,
+		history.Violation{Checker: "transactions", Op: -1, Message: fmt.Sprintf(format, args...)})
+}
+
+// killCoordinators kills and restarts nodes after each step in turn, until ctx ends. It does nothing
+// in a run that corrupts disks, whose faults need exclusive control of a process.
+func (l *transactionLoad) killCoordinators(ctx context.Context, in *injector) {
+	c, ok := l.cluster.(instrumented)
+	if !ok || l.opts.Corrupt {
+		return
+	}
+	rng, gap := rand.New(rand.NewPCG(l.opts.Seed, 3)), max(l.opts.Duration/maxStepKills, minStepKillGap)
+	for pause := gap; workers.Sleep(ctx, pause); {
+		i, step := rng.IntN(l.cluster.Size()), transactions.Steps[l.kills%len(transactions.Steps)]
+		armed, cancel := context.WithTimeout(ctx, stepTimeout)
+		killed, err := c.KillAfter(armed, i, step)
+		cancel()
+		if err != nil {
+			l.violate("kill %s after step %s: %v", nodeName(i), step, err)
+			return
+		}
+		if pause = pollInterval; killed {
+			l.kills, pause = l.kills+1, gap
+			in.logf("%6.1fs  kill -9 %s after transaction step %s%s", in.now().Seconds(), nodeName(i), step,
+				errSuffix(in.startUnlessDown(Event{})(i)))
+		}
+	}
+	if l.opts.Duration >= thoroughDuration && l.kills < len(transactions.Steps) {
+		l.violate("no node was killed after step %s", transactions.Steps[l.kills])
+	}
+}
+
+// check checks coverage, recovery and the history. The cluster must be healthy.
+func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) []history.Violation {
+	stats, want := l.Stats(), 1
+	if l.opts.Duration >= thoroughDuration {
+		want = int(l.opts.Duration.Seconds())
+	}
+	if stats.Committed < want {
+		l.violate("%d transactions committed, want at least %d", stats.Committed, want)
+	}
+	start := time.Now()
+	if c, ok := l.cluster.(instrumented); ok {
+		l.awaitRecovery(ctx, c)
+		logf("waited %v for the recovery of abandoned transactions", time.Since(start).Round(time.Millisecond))
+	}
+	start = time.Now()
+	l.violations = append(l.violations, l.Check(ctx)...)
+	logf("checked transactions within %v: %+v, %d coordinators killed",
+		time.Since(start).Round(time.Millisecond), stats, l.kills)
+	return l.violations
+}
+
+func (l *transactionLoad) awaitRecovery(ctx context.Context, c instrumented) {
+	deadline := time.Now().Add(transactions.RecoveryTimeout)
+	err := l.checkRecovered(ctx, c)
+	for err != nil && time.Now().Before(deadline) && workers.Sleep(ctx, time.Second) {
+		err = l.checkRecovered(ctx, c)
+	}
+	if err != nil {
+		l.violate("%v after the faults: %v", transactions.RecoveryTimeout, err)
+	}
+}
+
+func (l *transactionLoad) checkRecovered(ctx context.Context, c instrumented) error {
+	for i := range l.cluster.Size() {
+		switch in, err := c.Inspect(ctx, i); {
+		case err != nil:
+			return fmt.Errorf("inspect %s: %w", nodeName(i), err)
+		case len(in.Locks) > 0, len(in.Records) > 0 && l.opts.Duration >= thoroughDuration:
+			return fmt.Errorf("%s has unfinished transactions: %q", nodeName(i), append(in.Locks, in.Records...))
+		}
+	}
+	return nil
+}
