@@ -115,7 +115,7 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	if err != nil {
 		return nil, nil, err
 	}
-	defer txns.Close()
+	defer txns.close()
 	var t opCounts
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
 		Sessions: o.Sessions, Profiles: profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout,
@@ -153,13 +153,13 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	loadCtx, stopLoads := context.WithCancel(ctx)
 	var loads sync.WaitGroup
 	loads.Go(func() { types.Run(loadCtx) })
-	loads.Go(func() { txns.Run(loadCtx) })
-	loads.Go(func() { txns.killCoordinators(loadCtx, in) })
+	var stepKills int
+	loads.Go(func() { stepKills = txns.run(loadCtx, in) })
 	faults := in.run(ctx, events)
 	workers.Sleep(ctx, o.Duration-time.Since(l.StartTime))
 	stopLoads()
 	loads.Wait()
-	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Crashes: txns.kills}
+	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Crashes: stepKills}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
 	stopMoving(run)
 	if ctx.Err() != nil {

@@ -2,9 +2,11 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/starling-db/starling/internal/workers"
@@ -27,16 +29,18 @@ const (
 
 // instrumented is a cluster whose nodes expose their transactions.
 type instrumented interface {
+	Cluster
 	// KillAfter makes a node kill itself after a step, and waits until it has or until ctx ends.
 	KillAfter(ctx context.Context, i int, step transaction.Step) (killed bool, err error)
 	// Inspect scans the store of a running node.
 	Inspect(ctx context.Context, i int) (transactions.Inspection, error)
 }
 
-// transactionLoad is the transaction workload of a run, with its coordinator kills.
+// transactionLoad is the transaction workload of a run, with its coordinator kills. A nil
+// transactionLoad does nothing.
 type transactionLoad struct {
 	*transactions.Workload
-	cluster Cluster
+	cluster instrumented
 	opts    Options
 	// kills counts the kills, which cycle through the steps.
 	kills      int
@@ -47,11 +51,37 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-func openTransactions(ctx context.Context, c Cluster, o Options) (*transactionLoad, error) {
+// openTransactions returns nil unless the cluster is instrumented.
+func openTransactions(ctx context.Context, cluster Cluster, o Options) (*transactionLoad, error) {
+	c, ok := cluster.(instrumented)
+	if !ok {
+		return nil, nil
+	}
 	w, err := transactions.Open(ctx, transactions.Options{
 		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, Think: 60 * time.Millisecond, Turnover: 20 * time.Second,
 	})
 	return &transactionLoad{Workload: w, cluster: c, opts: o}, err
+}
+
+func (l *transactionLoad) close() {
+	if l != nil {
+		l.Close()
+	}
+}
+
+// run runs the workload until ctx ends, and returns the number of kills. A run that corrupts disks
+// has none, because its faults need exclusive control of a process.
+func (l *transactionLoad) run(ctx context.Context, in *injector) (kills int) {
+	if l == nil {
+		return 0
+	}
+	var running sync.WaitGroup
+	running.Go(func() { l.Run(ctx) })
+	if !l.opts.Corrupt {
+		l.killCoordinators(ctx, in)
+	}
+	running.Wait()
+	return l.kills
 }
 
 func (l *transactionLoad) violate(format string, args ...any) {
@@ -59,18 +89,13 @@ func (l *transactionLoad) violate(format string, args ...any) {
 		history.Violation{Checker: "transactions", Op: -1, Message: fmt.Sprintf(format, args...)})
 }
 
-// killCoordinators kills and restarts nodes after each step in turn, until ctx ends. It does nothing
-// in a run that corrupts disks, whose faults need exclusive control of a process.
+// killCoordinators kills and restarts nodes after each step in turn, until ctx ends.
 func (l *transactionLoad) killCoordinators(ctx context.Context, in *injector) {
-	c, ok := l.cluster.(instrumented)
-	if !ok || l.opts.Corrupt {
-		return
-	}
 	rng, gap := rand.New(rand.NewPCG(l.opts.Seed, 3)), max(l.opts.Duration/maxStepKills, minStepKillGap)
 	for pause := gap; workers.Sleep(ctx, pause); {
 		i, step := rng.IntN(l.cluster.Size()), transactions.Steps[l.kills%len(transactions.Steps)]
 		armed, cancel := context.WithTimeout(ctx, stepTimeout)
-		killed, err := c.KillAfter(armed, i, step)
+		killed, err := l.cluster.KillAfter(armed, i, step)
 		cancel()
 		if err != nil {
 			l.violate("kill %s after step %s: %v", nodeName(i), step, err)
@@ -89,6 +114,9 @@ func (l *transactionLoad) killCoordinators(ctx context.Context, in *injector) {
 
 // check checks coverage, recovery and the history. The cluster must be healthy.
 func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) []history.Violation {
+	if l == nil {
+		return nil
+	}
 	stats, want := l.Stats(), 1
 	if l.opts.Duration >= thoroughDuration {
 		want = int(l.opts.Duration.Seconds())
@@ -97,31 +125,32 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 		l.violate("%d transactions committed, want at least %d", stats.Committed, want)
 	}
 	start := time.Now()
-	if c, ok := l.cluster.(instrumented); ok {
-		l.awaitRecovery(ctx, c)
-		logf("waited %v for the recovery of abandoned transactions", time.Since(start).Round(time.Millisecond))
-	}
+	l.awaitRecovery(ctx)
+	logf("waited %v for the recovery of abandoned transactions", time.Since(start).Round(time.Millisecond))
 	start = time.Now()
 	l.violations = append(l.violations, l.Check(ctx)...)
 	logf("checked transactions within %v: %+v, %d coordinators killed",
 		time.Since(start).Round(time.Millisecond), stats, l.kills)
+	if err := l.repair(ctx); err != nil {
+		l.violate("run anti-entropy: %v", err)
+	}
 	return l.violations
 }
 
-func (l *transactionLoad) awaitRecovery(ctx context.Context, c instrumented) {
+func (l *transactionLoad) awaitRecovery(ctx context.Context) {
 	deadline := time.Now().Add(transactions.RecoveryTimeout)
-	err := l.checkRecovered(ctx, c)
+	err := l.checkRecovered(ctx)
 	for err != nil && time.Now().Before(deadline) && workers.Sleep(ctx, time.Second) {
-		err = l.checkRecovered(ctx, c)
+		err = errors.Join(l.repair(ctx), l.checkRecovered(ctx))
 	}
 	if err != nil {
 		l.violate("%v after the faults: %v", transactions.RecoveryTimeout, err)
 	}
 }
 
-func (l *transactionLoad) checkRecovered(ctx context.Context, c instrumented) error {
+func (l *transactionLoad) checkRecovered(ctx context.Context) error {
 	for i := range l.cluster.Size() {
-		switch in, err := c.Inspect(ctx, i); {
+		switch in, err := l.cluster.Inspect(ctx, i); {
 		case err != nil:
 			return fmt.Errorf("inspect %s: %w", nodeName(i), err)
 		case len(in.Locks) > 0, len(in.Records) > 0 && l.opts.Duration >= thoroughDuration:
@@ -129,4 +158,14 @@ func (l *transactionLoad) checkRecovered(ctx context.Context, c instrumented) er
 		}
 	}
 	return nil
+}
+
+// repair runs anti-entropy on the buckets of the transactions. Final reads make the replicas of other
+// buckets converge, but clients cannot read transaction records.
+func (l *transactionLoad) repair(ctx context.Context) error {
+	in, err := l.cluster.Inspect(ctx, 0)
+	if err != nil {
+		return err
+	}
+	return l.Repair(ctx, in)
 }

@@ -19,7 +19,8 @@ func (r *run) restoreTransactions() {
 	if _, ok := r.awaitArchive(); !ok {
 		return
 	}
-	at, ok := r.pickExactSecond(r.verifyArchive())
+	locks := r.readLockHistory()
+	at, ok := r.firstExactSecond(r.restoreCandidates(locks))
 	if !ok {
 		r.result.Stats.Inexact++
 		return
@@ -41,21 +42,37 @@ func (r *run) restoreTransactions() {
 		r.violate("the balances restored to %v add up to %d, want 0", at, total)
 	case accounts > 0:
 		stats.Restored++
-		if r.archiveHasPendingWrite(archive.BoundaryBefore(at)) {
+		if locks.hasPendingWrite(at) {
 			stats.RestoredLocks++
 		}
 	}
 }
 
-// pickExactSecond returns a random second at which clients were active, and to which both buckets
-// can be restored exactly. restorable is the result of verifyArchive.
-func (r *run) pickExactSecond(restorable map[string]archive.Spans) (at time.Time, ok bool) {
-	for _, second := range r.plan.rng("restore").Perm(int((r.plan.Length - r.plan.Idle).Seconds())) {
+// restoreCandidates returns the seconds at which clients were active, in random order. In most runs,
+// seconds with a pending write come first.
+func (r *run) restoreCandidates(locks lockHistory) []time.Time {
+	rng := r.plan.rng("restore")
+	prefersLocks := rng.IntN(4) > 0
+	var preferred, rest []time.Time
+	for _, second := range rng.Perm(int((r.plan.Length - r.plan.Idle).Seconds())) {
 		offset := time.Duration(second+1) * time.Second
 		if offset > idleFrom {
 			offset += r.plan.Idle
 		}
-		at, ok = r.log.start.Add(offset).Truncate(time.Second), true
+		if at := r.log.start.Add(offset).Truncate(time.Second); prefersLocks && locks.hasPendingWrite(at) {
+			preferred = append(preferred, at)
+		} else {
+			rest = append(rest, at)
+		}
+	}
+	return append(preferred, rest...)
+}
+
+// firstExactSecond returns the first candidate to which both buckets can be restored exactly.
+func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
+	restorable := r.verifyArchive()
+	for _, at = range candidates {
+		ok = true
 		for _, name := range transactions.Buckets {
 			ok = ok && r.isExact(name, at, restorable)
 		}
@@ -81,25 +98,41 @@ func (r *run) isExact(bucket string, at time.Time, restorable map[string]archive
 	return err == nil && plan.GetExactMs() == 0
 }
 
-// archiveHasPendingWrite reports whether any item's newest archived state at a time is locked for a
-// write.
-func (r *run) archiveHasPendingWrite(at causal.HLC) bool {
-	newest := map[string]causal.Ballot{}
-	pending := map[string]bool{}
+// lockHistory holds the archived states of each item.
+type lockHistory map[string][]archivedState
+
+type archivedState struct {
+	changed         causal.HLC
+	ballot          causal.Ballot
+	hasPendingWrite bool
+}
+
+func (r *run) readLockHistory() lockHistory {
+	h := lockHistory{}
 	err := forEachArchivedState(r.c.archive, func(key []byte, s causal.State) {
-		k := string(key)
-		if len(s.Versions) == 0 || max(s.Versions[0].Dot.HLC, s.Transaction().Changed) > at ||
-			s.Ballot().Compare(newest[k]) < 0 {
-			return
-		}
-		newest[k] = s.Ballot()
-		delete(pending, k)
-		if s.Lock() != nil && s.Lock().Pending != nil {
-			pending[k] = true
+		if t := s.Transaction(); len(s.Versions) > 0 {
+			state := archivedState{max(s.Versions[0].Dot.HLC, t.Changed), s.Ballot(), t.Lock != nil && t.Lock.Pending != nil}
+			h[string(key)] = append(h[string(key)], state)
 		}
 	})
 	if err != nil {
 		r.violate("read the archive: %v", err)
 	}
-	return len(pending) > 0
+	return h
+}
+
+// hasPendingWrite reports whether the newest state of any item at a time is locked for a write.
+func (h lockHistory) hasPendingWrite(at time.Time) bool {
+	for _, states := range h {
+		var newest archivedState
+		for _, s := range states {
+			if s.changed <= archive.BoundaryBefore(at) && s.ballot.Compare(newest.ballot) > 0 {
+				newest = s
+			}
+		}
+		if newest.hasPendingWrite {
+			return true
+		}
+	}
+	return false
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/test/transactions"
 )
 
-// TransactionStats counts what the transaction workload covered.
+// TransactionStats measures the coverage of the transaction workload.
 type TransactionStats struct {
 	transactions.Stats
 	// Crashes counts the coordinator crashes after each step.
@@ -95,7 +95,7 @@ func (r *run) inspectTransactions() (all transactions.Inspection, failure error)
 		if err != nil {
 			failure = fmt.Errorf("inspect %s: %w", nodeName(i), err)
 		}
-		all.Items = append(all.Items, in.Items...)
+		all.BucketIDs, all.Items = in.BucketIDs, append(all.Items, in.Items...)
 		for _, lock := range in.Locks {
 			all.Locks = append(all.Locks, nodeName(i)+": "+lock)
 		}
@@ -126,6 +126,7 @@ func (r *run) checkTransactions() {
 
 // awaitTransactionRecovery waits until no member has a lock or an unfinished record.
 func (r *run) awaitTransactionRecovery() {
+	var repaired time.Time
 	for start := time.Now(); ; time.Sleep(2 * time.Second) {
 		in, err := r.inspectTransactions()
 		left := slices.Concat(in.Locks, in.Records)
@@ -135,6 +136,12 @@ func (r *run) awaitTransactionRecovery() {
 		if time.Since(start) > transactions.RecoveryTimeout {
 			r.violate("transactions are unfinished %v after the faults: %q (error: %v)", time.Since(start), left, err)
 			return
+		}
+		// Only anti-entropy updates an owner that missed a step; see mustConverge.
+		if r.plan.Repair == 0 && time.Since(repaired) > 30*time.Second {
+			err := r.transactions.Repair(context.Background(), in) // fails for nodes that are not members
+			r.trace.add(clients, "ran anti-entropy (error: %v)", err)
+			repaired = time.Now()
 		}
 	}
 }

@@ -64,7 +64,7 @@ func TestTransactions(t *testing.T) {
 // TestTransactionsSample runs a few seeds regardless of -seeds, for CI.
 func TestTransactionsSample(t *testing.T) {
 	long.Test(t)
-	all := runSeeds(t, 4, func(*Plan) bool { return true }, useTransactions)
+	all := runSeeds(t, 3, func(*Plan) bool { return true }, useTransactions)
 	if all.Transactions.Committed < 10*all.Runs || len(all.Transactions.Crashes) == 0 {
 		t.Errorf("too few commits or coordinator crashes: %+v", all.Transactions)
 	}

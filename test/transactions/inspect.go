@@ -2,12 +2,14 @@ package transactions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/transaction"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -29,6 +31,8 @@ const metadataRecord = "cluster/document"
 
 // Inspection describes the replicas on one node.
 type Inspection struct {
+	// BucketIDs identifies the workload's buckets and the hidden bucket of transaction records.
+	BucketIDs []uint64
 	// Items holds the partition keys of the workload's items, including tombstones.
 	Items []string
 	// Locks and Records describe the locked items and the unfinished transaction records.
@@ -50,6 +54,7 @@ func Inspect(ctx context.Context, s *storage.Store) (in Inspection, err error) {
 		if b == nil {
 			return in, fmt.Errorf("the node does not know bucket %s", name)
 		}
+		in.BucketIDs = append(in.BucketIDs, b.GetId())
 		items, _, err := s.Range(ctx, storage.RangeRequest{Bucket: b.GetId()})
 		for i := 0; i < len(items) && err == nil; i++ {
 			err = in.add(b, items[i])
@@ -79,4 +84,23 @@ func (in *Inspection) add(b *pb.Bucket, item storage.RangeItem) error {
 		}
 	}
 	return err
+}
+
+// Repair runs anti-entropy on the inspected buckets between all pairs of nodes. It finishes no
+// transaction, but updates an owner that missed a step. It continues after an error.
+func (l *Workload) Repair(ctx context.Context, in Inspection) error {
+	st, err := l.routed.Status(ctx, client.LocalOnly())
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, bucket := range in.BucketIDs {
+		for i, a := range st.Nodes {
+			for _, b := range st.Nodes[i+1:] {
+				_, err := l.routed.Compare(ctx, a.ID, b.ID, client.CompareScope{Bucket: bucket}, client.Timeout(time.Minute))
+				errs = append(errs, err)
+			}
+		}
+	}
+	return errors.Join(errs...)
 }
