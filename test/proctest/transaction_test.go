@@ -74,7 +74,8 @@ func checkKilledCoordinator(t *testing.T, c *Cluster, want string) {
 	if _, err := pinnedClient(t, c.Node(1)).Transactions().Write(ctx, increment); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pinnedClient(t, c.Node(0)).Transactions().Write(ctx, increment); !errors.Is(err, client.ErrOutcomeUnknown) {
+	_, err := pinnedClient(t, c.Node(0)).Transactions().Write(ctx, increment)
+	if !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Fatalf("transaction on the killed node: got %v, want an unknown outcome", err)
 	}
 	killed := time.Now()

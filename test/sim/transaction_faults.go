@@ -84,6 +84,8 @@ func (f *stepFaults) choose(node int, s transaction.Step) (crashed chan struct{}
 		f.restarts.Go(func() { f.crash(node, s, keep, crashed) })
 	case p < 2:
 		stall = 3500 * time.Millisecond // another node may abort the attempt meanwhile
+	case p < 400 && s == transaction.StepCommitted:
+		stall = 300 * time.Millisecond // readers apply some of the locks meanwhile
 	case p < 150:
 		stall = time.Duration(f.rng.IntN(150)) * time.Millisecond
 	}

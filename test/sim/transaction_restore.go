@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,30 +43,34 @@ func (r *run) restoreTransactions() {
 		r.violate("the balances restored to %v add up to %d, want 0", at, total)
 	case accounts > 0:
 		stats.Restored++
-		if locks.hasPendingWrite(at) {
+		kind := locks.classify(at)
+		if kind == halfApplied {
+			stats.RestoredHalfApplied++
+		}
+		if kind != noPendingWrite {
 			stats.RestoredLocks++
 		}
 	}
 }
 
 // restoreCandidates returns the seconds at which clients were active, in random order. In most runs,
-// seconds with a pending write come first.
+// they are then sorted by cutKind, because few seconds fall within a transaction.
 func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 	rng := r.plan.rng("restore")
 	prefersLocks := rng.IntN(4) > 0
-	var preferred, rest []time.Time
+	var byKind [noPendingWrite + 1][]time.Time
 	for _, second := range rng.Perm(int((r.plan.Length - r.plan.Idle).Seconds())) {
 		offset := time.Duration(second+1) * time.Second
 		if offset > idleFrom {
 			offset += r.plan.Idle
 		}
-		if at := r.log.start.Add(offset).Truncate(time.Second); prefersLocks && locks.hasPendingWrite(at) {
-			preferred = append(preferred, at)
-		} else {
-			rest = append(rest, at)
+		at, kind := r.log.start.Add(offset).Truncate(time.Second), noPendingWrite
+		if prefersLocks {
+			kind = locks.classify(at)
 		}
+		byKind[kind] = append(byKind[kind], at)
 	}
-	return append(preferred, rest...)
+	return slices.Concat(byKind[:]...)
 }
 
 // firstExactSecond returns the first candidate to which both buckets can be restored exactly.
@@ -85,13 +90,15 @@ func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
 
 func (r *run) isExact(bucket string, at time.Time, restorable map[string]archive.Spans) bool {
 	boundary := archive.BoundaryBefore(at)
-	if times, overflowed := restorable[bucket]; overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
+	times, overflowed := restorable[bucket]
+	if overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
 		return false
 	}
 	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "restored-" + bucket}
-	plan, err := call(r, restoreTimeout, func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
-		return admin.RestoreBucket(ctx, req)
-	})
+	plan, err := call(r, restoreTimeout,
+		func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
+			return admin.RestoreBucket(ctx, req)
+		})
 	if err != nil {
 		r.violate("plan the restore of bucket %s at %v: %v", bucket, at, err)
 	}
@@ -102,16 +109,20 @@ func (r *run) isExact(bucket string, at time.Time, restorable map[string]archive
 type lockHistory map[string][]archivedState
 
 type archivedState struct {
-	changed         causal.HLC
-	ballot          causal.Ballot
-	hasPendingWrite bool
+	changed causal.HLC
+	ballot  causal.Ballot
+	// written is the request ID of the version. pending is the attempt with a pending write, if any.
+	written, pending causal.RequestID
 }
 
 func (r *run) readLockHistory() lockHistory {
 	h := lockHistory{}
 	err := forEachArchivedState(r.c.archive, func(key []byte, s causal.State) {
-		if t := s.Transaction(); len(s.Versions) > 0 {
-			state := archivedState{max(s.Versions[0].Dot.HLC, t.Changed), s.Ballot(), t.Lock != nil && t.Lock.Pending != nil}
+		for _, v := range s.Versions {
+			state := archivedState{changed: max(v.Dot.HLC, s.Transaction().Changed), ballot: s.Ballot(), written: v.RequestID}
+			if l := s.Lock(); l != nil && l.Pending != nil {
+				state.pending = l.Attempt
+			}
 			h[string(key)] = append(h[string(key)], state)
 		}
 	})
@@ -121,18 +132,38 @@ func (r *run) readLockHistory() lockHistory {
 	return h
 }
 
-// hasPendingWrite reports whether the newest state of any item at a time is locked for a write.
-func (h lockHistory) hasPendingWrite(at time.Time) bool {
+// cutKind classifies the state of the archive at one time.
+type cutKind int
+
+const (
+	halfApplied cutKind = iota // a transaction has both applied and pending writes
+	onlyPending
+	noPendingWrite
+)
+
+func (h lockHistory) classify(at time.Time) cutKind {
+	written := map[causal.RequestID]bool{}
+	var pending []causal.RequestID
 	for _, states := range h {
 		var newest archivedState
 		for _, s := range states {
-			if s.changed <= archive.BoundaryBefore(at) && s.ballot.Compare(newest.ballot) > 0 {
+			if s.changed > archive.BoundaryBefore(at) {
+				continue
+			}
+			written[s.written] = true
+			if s.ballot.Compare(newest.ballot) > 0 {
 				newest = s
 			}
 		}
-		if newest.hasPendingWrite {
-			return true
+		if !newest.pending.IsZero() {
+			pending = append(pending, newest.pending)
 		}
 	}
-	return false
+	switch {
+	case slices.ContainsFunc(pending, func(id causal.RequestID) bool { return written[id] }):
+		return halfApplied
+	case len(pending) > 0:
+		return onlyPending
+	}
+	return noPendingWrite
 }

@@ -24,6 +24,8 @@ type TransactionStats struct {
 	// Restored counts the checked restores that had accounts, and RestoredLocks those that met a
 	// pending write. Partial counts the restores that reported a partial transaction.
 	Restored, RestoredLocks, Partial int
+	// RestoredHalfApplied counts the restores that had to complete a partly applied transaction.
+	RestoredHalfApplied int
 }
 
 func (s *TransactionStats) add(o TransactionStats) {
@@ -39,6 +41,7 @@ func (s *TransactionStats) add(o TransactionStats) {
 	s.Purged += o.Purged
 	s.Restored += o.Restored
 	s.RestoredLocks += o.RestoredLocks
+	s.RestoredHalfApplied += o.RestoredHalfApplied
 	s.Partial += o.Partial
 }
 

@@ -93,5 +93,6 @@ func checkTransactionCoverage(t *testing.T, all Stats) {
 		atLeast("runs that purged an item", s.Purged, 1+runs/100)
 		atLeast("restores", s.Restored, runs/3)
 		atLeast("restores that met a lock", s.RestoredLocks, runs/10)
+		atLeast("restores of a half-applied transaction", s.RestoredHalfApplied, runs/10)
 	}
 }
