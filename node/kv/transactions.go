@@ -81,7 +81,7 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if err != nil {
 		return nil, err
 	}
-	req := &transaction.Request{IsRetry: m.GetAgain(), Fingerprint: m.GetFingerprint()}
+	req := &transaction.Request{IsRetry: m.GetAgain(), HasToken: len(m.GetToken()) > 0, Fingerprint: m.GetFingerprint()}
 	if req.ID, err = causal.ParseRequestID(id); err != nil {
 		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
 	}

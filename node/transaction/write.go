@@ -31,7 +31,9 @@ type Request struct {
 	ID          causal.RequestID
 	// IsRetry reports that the request was sent before, and that the earlier copy may still run.
 	IsRetry bool
-	Actions []Action
+	// HasToken reports that requests with other IDs may share the record.
+	HasToken bool
+	Actions  []Action
 }
 
 // Action is a transaction's change to one item. Change.Step has only its Kind set.
@@ -282,11 +284,15 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 		return Result{}, NotApplied(failure)
 	case i < 0:
 		return Result{}, errRetry
-	case req.IsRetry:
-		// Record the rejection, or a delayed copy of the request could commit after this answer.
-		_, swapped, err := m.swapRecord(ctx, r, r.inPhase(aborted, &pb.TransactionRecord_Rejection{
-			RequestId: req.ID[:], Action: uint32(i), Refusal: uint32(locks[i].refusal),
-		}))
+	case req.IsRetry || req.HasToken:
+		// Another request may have aborted this attempt and committed, so the abort must come first.
+		next := r.inPhase(aborted)
+		if req.IsRetry { // a delayed copy of the request must not commit after this answer
+			next = r.inPhase(aborted, &pb.TransactionRecord_Rejection{
+				RequestId: req.ID[:], Action: uint32(i), Refusal: uint32(locks[i].refusal),
+			})
+		}
+		_, swapped, err := m.swapRecord(ctx, r, next)
 		if err != nil {
 			return Result{}, NotApplied(err)
 		} else if !swapped {

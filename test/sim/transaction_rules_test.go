@@ -151,6 +151,12 @@ var transactionScripts = map[string]func(s *txnScript){
 		s.hooks.Store("commit", stepHook(func(send func() error) error { time.Sleep(10 * time.Second); return send() }))
 		s.mustPay()
 	},
+	"overtaken-by-same-token": func(s *txnScript) {
+		s.tx = s.tx.WithToken("order")
+		s.before("lock payer", func() { s.wantErr(s.pay(100), nil) })
+		s.wantErr(s.pay(100), nil)
+		s.wantValue(payee, "100")
+	},
 	"late-retry": func(s *txnScript) {
 		id, err := s.c.NewRequestID()
 		s.must(nil, err)
