@@ -156,6 +156,8 @@ type NodeTroubles struct {
 	// StuckLocks and StuckRecords are the numbers of overdue transaction locks and records that the
 	// node's last recovery pass failed to resolve.
 	StuckLocks, StuckRecords uint64
+	// IndexBuilds is the number of secondary indexes that the node has not finished building.
+	IndexBuilds uint32
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -299,6 +301,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 	return &NodeTroubles{
 		Shed: t.Shed, ShedAgo: fromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
+		IndexBuilds: t.IndexBuilds,
 	}
 }
 

@@ -25,6 +25,7 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	e := &endpoint{addr: localAddr, kv: pb.NewKVClient(conn), cluster: pb.NewClusterClient(conn)}
 	e.guarantees = pb.NewGuaranteesClient(conn)
 	e.transactions = pb.NewTransactionsClient(conn)
+	e.indexes = pb.NewIndexesClient(conn)
 	e.session.goroutines = &c.pool.sessionGoroutines
 	e.session.unaryUntil.Store(math.MaxInt64)
 	c.pool.endpoints[localAddr] = e

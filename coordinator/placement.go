@@ -39,18 +39,7 @@ func (c *Coordinator) itemPlacement(item causal.ItemKey, group int, avoid []ring
 // tokenPlacement computes a token's placement. It resolves the replication group again, because the
 // bucket's N may have started to change since the caller resolved it.
 func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int, avoid []ring.NodeID) *placement {
-	epoch := c.cluster.Epoch()
-	pl := &placement{
-		token: token, partition: epoch.PartitionOf(token), group: epoch.Column(bucket, group), epoch: epoch,
-		selfIndex: -1,
-	}
-	if epoch.Joint() {
-		pl.initForRebalance()
-	} else {
-		pl.nodes = epoch.Guardians(pl.partition, pl.group)
-		pl.n = len(epoch.Owners(pl.partition, pl.group))
-		pl.numOwners = pl.n
-	}
+	pl := newPlacement(c.cluster.Epoch(), bucket, token, group)
 	pl.health = make([]Health, len(pl.nodes))
 	for i, id := range pl.nodes {
 		switch {
@@ -61,6 +50,22 @@ func (c *Coordinator) tokenPlacement(bucket uint64, token ring.Token, group int,
 		default:
 			pl.health[i] = c.cluster.Health(id)
 		}
+	}
+	return pl
+}
+
+// newPlacement returns a token's placement at an epoch, without the health of its nodes.
+func newPlacement(epoch *ring.Epoch, bucket uint64, token ring.Token, group int) *placement {
+	pl := &placement{
+		token: token, partition: epoch.PartitionOf(token), group: epoch.Column(bucket, group), epoch: epoch,
+		selfIndex: -1,
+	}
+	if epoch.Joint() {
+		pl.initForRebalance()
+	} else {
+		pl.nodes = epoch.Guardians(pl.partition, pl.group)
+		pl.n = len(epoch.Owners(pl.partition, pl.group))
+		pl.numOwners = pl.n
 	}
 	return pl
 }

@@ -44,6 +44,7 @@ func (n *Node) jobs() []job {
 		// Maintenance that needs only local state.
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
+		n.indexes.Run,
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },
 		n.rollbackDetector.RunClockBoundSaver,

@@ -33,7 +33,7 @@ func (m metricSource) Sample() telemetry.Sample {
 			Stalls: n.failureDetector.NumStalls(),
 		},
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
-		Sessions: n.kv.SessionStats(), Transactions: n.transactions.Stats(),
+		Sessions: n.kv.SessionStats(), Transactions: n.transactions.Stats(), Indexes: n.indexes.Stats(),
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}

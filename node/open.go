@@ -117,6 +117,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 		return err
 	}
 	n.openAdmin()
+	n.openIndexes()
 	n.consumeFailureMarker()
 	n.startServers(listeners)
 	return nil

@@ -18,6 +18,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_ReadDigests](serveWhenReady, replicas.ServeReadDigests),
 		asyncRoute[pb.PeerRequest_Vote](serveWhenReady, replicas.ServeVote),
 		unaryRoute[pb.PeerRequest_Range](serveWhenReady, replicas.ServeRange),
+		unaryRoute[pb.PeerRequest_ReadIndex](serveWhenReady, replicas.ServeReadIndex),
 		unaryRoute[pb.PeerRequest_Relay](serveWhenReady, replicas.ServeRelay),
 		unaryRoute[pb.PeerRequest_Forward](serveWhenReady, h.coordinateForwarded),
 
@@ -46,6 +47,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_ReadObject](serveAlways, h.readObject),
 		unaryRoute[pb.PeerRequest_PullAccess](serveAlways, h.pullAccessList),
 		unaryRoute[pb.PeerRequest_ListHints](serveAlways, h.listHints),
+		unaryRoute[pb.PeerRequest_IndexProgress](serveAlways, n.indexes.ServeProgress),
 		unaryRoute[pb.PeerRequest_ListTasks](serveAlways, h.listTasks),
 		unaryRoute[pb.PeerRequest_ListSlowRequests](serveAlways, h.listSlowRequests),
 		unaryRoute[pb.PeerRequest_ReadActivity](serveAlways, h.readActivity),

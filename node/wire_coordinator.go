@@ -9,7 +9,7 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 	n.coordinator = coordinator.New(coordinator.Options{
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
 		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,
-		Batches: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica,
+		Batches: n.replicas, Indexes: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica,
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

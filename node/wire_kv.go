@@ -31,6 +31,7 @@ func (n *Node) dataServices() []inprocess.Service {
 	return []inprocess.Service{
 		{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
 		{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
+		{ServiceDesc: n.admission.IndexesServiceDesc(), Impl: kv.NewIndexes(n.kv, n.indexes)},
 		{ServiceDesc: n.admission.TransactionsServiceDesc(), Impl: kv.NewTransactions(n.kv, n.transactions)},
 	}
 }

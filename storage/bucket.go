@@ -54,6 +54,7 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 	for _, start := range [][]byte{
 		bucketPrefix(itemPrefix, bucket), bucketPrefix(leafPrefix, bucket), bucketPrefix(quarantineIndexPrefix, bucket),
 		bucketPrefix(quarantinePrefix, bucket), bucketPrefix(summaryPrefix, bucket),
+		bucketPrefix(indexEntryPrefix, bucket),
 	} {
 		exists, err := s.engine.hasKeys(start, prefixEnd(start))
 		if err == nil && exists {

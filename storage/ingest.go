@@ -24,7 +24,8 @@ import (
 // older data. A Merkle leaf may then count a lost item, which is harmless because leaves are
 // recounted after a crash. A record that has hints or is quarantined could permanently lose its
 // hints or its quarantine index entry, so such records always go through the log. So do watermarks
-// and metadata, which must follow the writes that they depend on.
+// and metadata, which must follow the writes that they depend on. So do the records of indexed buckets,
+// which rely on the index entries of earlier writes.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10
@@ -38,7 +39,7 @@ func isIngestFile(name string) bool { return strings.HasPrefix(name, ingestFileP
 // canIngest reports whether b can be ingested: it must be large enough, and contain only items with
 // strictly ascending keys.
 func (b *batch) canIngest() bool {
-	if b.Len() < minIngestBytes || b.hasHintsOrQuarantine || int(b.Count()) != len(b.recordChanges) {
+	if b.Len() < minIngestBytes || b.hasHintsOrQuarantine || b.hasIndexedItems || int(b.Count()) != len(b.recordChanges) {
 		return false
 	}
 	for i := 1; i < len(b.recordChanges); i++ {

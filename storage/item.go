@@ -14,6 +14,7 @@ type itemTable struct {
 	engine    *engine
 	promises  *promiseTable
 	hintUsage *hintUsage
+	indexes   IndexStore
 }
 
 // itemUpdate is a record under modification: old is the stored record and new is its replacement.
@@ -80,7 +81,7 @@ func (it *itemUpdate) removeHintTarget(node NodeID) {
 }
 
 // stage adds the item's new record, or its removal, to the batch, along with the resulting changes
-// to hints, promises and the Merkle leaf. If storing the item on behalf of a node in quotaTargets
+// to hints, promises, indexes and the Merkle leaf. If storing the item for a node in quotaTargets
 // would exceed the hint quota, stage returns *HintQuotaError and leaves the batch unchanged.
 func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remove bool) error {
 	if remove {
@@ -92,12 +93,16 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if err := t.engine.upgradeFormatForTTLUpdates(it.new.state); err != nil {
 		return err
 	}
+	indexChanges, err := t.indexes.changesFor(it)
+	if err != nil {
+		return err
+	}
 	entries := it.hintUsageDeltas(quotaTargets)
 	if err := t.hintUsage.tryApply(entries); err != nil {
 		return err
 	}
 	if err := errors.Join(it.stageHints(b), it.stageQuarantineIndex(b), t.promises.stage(b, it),
-		t.engine.stageLockIndex(b, it)); err != nil {
+		t.engine.stageLockIndex(b, it), indexChanges.stage(b)); err != nil {
 		return err
 	}
 	ch := recordChange{
@@ -110,7 +115,6 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		return err
 	}
 	var encoded []byte
-	var err error
 	switch {
 	case remove:
 		if t.engine.segments.lastBoundary.Load() != 0 {

@@ -31,6 +31,9 @@ const (
 	promisePrefix = 'p'
 	// lockIndexPrefix marks the index of the items that transactions have locked.
 	lockIndexPrefix = 'l'
+	// indexEntryPrefix marks the entries of secondary indexes, and indexStatePrefix their definitions.
+	indexEntryPrefix = 'i'
+	indexStatePrefix = 'j'
 	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks
 	// the index of quarantined items.
 	quarantinePrefix      = 'q'

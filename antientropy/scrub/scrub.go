@@ -149,6 +149,9 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 			s.TriggerRepair()
 			continue // rescan: the store remembers only a limited number of corrupt records
 		}
+		if err == nil && !more {
+			err = s.opts.Store.Indexes().Scrub(ctx, throttle)
+		}
 		if err == nil {
 			p.Position = next
 		}

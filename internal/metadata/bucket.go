@@ -70,6 +70,8 @@ type Bucket struct {
 	Restore *pb.Restore
 	// Internal is true for the bucket of transaction records, which clients cannot access.
 	Internal bool
+	// Indexes lists the secondary indexes, sorted by name.
+	Indexes []*Index
 
 	wire  *pb.Bucket
 	entry *pb.BucketEntry
@@ -133,6 +135,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		wire:   w, entry: e, Restore: activeRestore(e), Created: causal.HLC(w.GetCreatedHlc()),
 		Internal: w.GetInternal(),
 	}
+	b.Indexes, _ = compileIndexes(w) // checkEntry has validated them
 	return b
 }
 
@@ -299,6 +302,9 @@ func checkSettings(b *pb.Bucket, n int) error {
 	}
 	if ms := b.GetTtlMs(); ms != 0 && !causal.IsValidTTL(ms) {
 		return invalid("ttl", ttlRangeMessage)
+	}
+	if _, err := compileIndexes(b); err != nil {
+		return err
 	}
 	return checkObjectives(b)
 }

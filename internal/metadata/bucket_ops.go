@@ -83,6 +83,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 		}
 		if restore != nil {
 			requested.Restore = proto.CloneOf(restore)
+			requested.Bucket.Indexes = in.GetIndexes()
 			requested.Restore.BegunHlc = requested.GetBucket().GetCreatedHlc()
 		}
 		epoch := c.meta.Snapshot().Epoch

@@ -123,14 +123,14 @@ func filterOut[K comparable, V any](m map[K]V, remove func(K, V) bool) map[K]V {
 }
 
 // compareEntries orders the entries for one bucket name; the greater one wins a merge. A later
-// generation wins first, then a drop, and then the later alteration.
+// generation wins first, then a drop, and then the later alteration. Indexes are merged separately.
 func compareEntries(x, y *pb.BucketEntry) int {
 	return cmp.Or(
 		cmp.Compare(x.GetGeneration(), y.GetGeneration()),
 		compareBool(x.GetDropped(), y.GetDropped()),
 		cmp.Compare(x.GetBucket().GetAlteredHlc(), y.GetBucket().GetAlteredHlc()),
 		cmp.Compare(x.GetDroppedHlc(), y.GetDroppedHlc()),
-		compareMessages(x, y),
+		compareMessages(withoutIndexes(x), withoutIndexes(y)),
 	)
 }
 

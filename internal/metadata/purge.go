@@ -277,7 +277,7 @@ func mergeBuckets(out, a, b *pb.ClusterDocument) {
 		_, ok := side.GetBuckets()[name]
 		return !ok && isPurged(side, e)
 	}
-	out.Buckets = filterOut(mergeMaps(a.GetBuckets(), b.GetBuckets(), compareEntries),
+	out.Buckets = filterOut(mergeEntries(a.GetBuckets(), b.GetBuckets()),
 		func(name string, e *pb.BucketEntry) bool {
 			return purgedBy(a, name, e) || purgedBy(b, name, e)
 		})

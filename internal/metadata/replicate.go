@@ -184,6 +184,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		return nil, fmt.Errorf("%s %q: the outcome is unknown: %w", op, e.GetBucket().GetName(), ErrEpochPending)
 	}
 	var newer *pb.BucketEntry
+	merged := e // with the indexes that the other members have
 	err := c.broadcast(ctx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
@@ -200,6 +201,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 			newer = remote
 			return true
 		}
+		merged = withIndexesOf(merged, remote)
 		t.Received++
 		return t.hasMajority()
 	})
@@ -208,6 +210,11 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	}
 	if !t.hasMajority() {
 		return nil, errors.Join(&t.MajorityError, err)
+	}
+	if merged != e {
+		if err := c.mergeEntry(ctx, merged); err != nil {
+			return nil, err
+		}
 	}
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
 }

@@ -69,6 +69,9 @@ func (c *Catalog) CreateForRestore(ctx context.Context, in *pb.Bucket, restore *
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
+	if err := c.admitIndexes(ctx, in); err != nil {
+		return nil, err
+	}
 	b, _, err := c.create(ctx, in, restore)
 	return b, err
 }
@@ -99,6 +102,10 @@ func (c *Catalog) BeginRestoreInto(
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
+	indexed := proto.CloneOf(target.entry)
+	if err := errors.Join(restoreIndexes(indexed, settings), c.admitIndexes(ctx, settings)); err != nil {
+		return nil, err
+	}
 	conflict := false
 	b, err := c.updateEntry(ctx, opRestore, target.Name, func(e *pb.BucketEntry, at causal.HLC) bool {
 		if conflict = e.GetBucket().GetId() != target.ID ||
@@ -109,6 +116,7 @@ func (c *Catalog) BeginRestoreInto(
 		e.Restore = proto.CloneOf(restore)
 		e.Restore.BegunHlc = uint64(at)
 		copyAlterableSettings(e.GetBucket(), settings)
+		e.Bucket.Indexes = withIndexesOf(e, indexed).Bucket.Indexes
 		return true
 	})
 	if err == nil && conflict {
@@ -240,7 +248,7 @@ func (b *Bucket) stillRestoring(e *pb.BucketEntry) bool {
 // SettingsChangedAfter reports whether an archived bucket was altered after the timestamp at, in
 // which case b may not show the settings that applied at that timestamp.
 func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
-	return causal.HLC(b.GetAlteredHlc()) > at
+	return causal.HLC(max(b.GetAlteredHlc(), b.GetIndexesChangedHlc())) > at
 }
 
 // copyAlterableSettings copies the bucket settings that can change after creation.

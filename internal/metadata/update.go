@@ -156,7 +156,7 @@ func (d *Document) withChange(change func(*pb.ClusterDocument)) (*Document, erro
 func (d *Document) withEntry(e *pb.BucketEntry) (*Document, error) {
 	return d.withChange(func(w *pb.ClusterDocument) {
 		name := e.GetBucket().GetName()
-		w.Buckets = mergeMaps(w.GetBuckets(), map[string]*pb.BucketEntry{name: e}, compareEntries)
+		w.Buckets = mergeEntries(w.GetBuckets(), map[string]*pb.BucketEntry{name: e})
 	})
 }
 

@@ -143,6 +143,8 @@ func From(err error) *Fault {
 		f.Code, f.Reason = codes.Aborted, pb.Reason_REASON_TRANSACTION_CONFLICT
 	case errors.Is(err, coordinator.ErrLockUnresolved):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
+	case errors.Is(err, storage.ErrIndexNotBuilt):
+		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_INDEX_BUILDING
 	case errors.Is(err, coordinator.ErrQueueFull):
 		f.Code, f.Reason = codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED
 	case limit:
@@ -323,6 +325,10 @@ func FromBucketError(err error) *Fault {
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT
 	case errors.Is(err, metadata.ErrUnknownBucket):
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET
+	case errors.Is(err, metadata.ErrUnknownIndex):
+		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_INDEX
+	case errors.Is(err, metadata.ErrIndexExists):
+		f.Code, f.Reason = codes.AlreadyExists, pb.Reason_REASON_INDEX_EXISTS
 	case errors.Is(err, metadata.ErrBucketExists):
 		f.Code, f.Reason = codes.AlreadyExists, pb.Reason_REASON_BUCKET_EXISTS
 	case errors.Is(err, metadata.ErrNotBootstrapped):

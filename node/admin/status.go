@@ -262,7 +262,8 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	gossip, transactions := s.gossip.Stats(), s.transactions.Stats()
 	out := &pb.NodeTroubles{
-		Stalls: s.detector.NumStalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
+		IndexBuilds: uint32(s.store.Indexes().NumBuilding()),
+		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
 		StuckLocks: uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 	}
 	var last time.Time

@@ -21,7 +21,10 @@ const maxPreAuthRequestBytes = 64 << 10
 // caller is authenticated before its request is received, and authorized before a large request is
 // decoded.
 func (g *Gate) ClusterServiceDesc() *grpc.ServiceDesc {
-	desc := pb.Cluster_ServiceDesc
+	return g.adminServiceDesc(pb.Cluster_ServiceDesc)
+}
+
+func (g *Gate) adminServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 	desc.Methods = slices.Clone(desc.Methods)
 	for i := range desc.Methods {
 		handle, method := desc.Methods[i].Handler, "/"+desc.ServiceName+"/"+desc.Methods[i].MethodName

@@ -57,6 +57,8 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_Sign_FullMethodName: func(any) string { return "node certificate" },
 	pb.Cluster_ChangeRights_FullMethodName: auditTargetFunc(wholeRequest[*pb.ChangeRightsRequest],
 		formatPermissionChange),
+	pb.Indexes_CreateIndex_FullMethodName: indexAuditTarget,
+	pb.Indexes_DropIndex_FullMethodName:   indexAuditTarget,
 }
 
 // maxAuditFieldBytes limits the request-derived text in an audit log entry.

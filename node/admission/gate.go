@@ -265,6 +265,8 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "batch_delete", r.GetOptions().GetW(), 0
 	case *pb.QueryRequest:
 		return "query", r.GetOptions().GetR(), 0
+	case *pb.QueryIndexRequest:
+		return "query_index", r.GetOptions().GetR(), 0
 	case *pb.ScanRequest:
 		return "scan", r.GetOptions().GetR(), 0
 	case *pb.WatchRequest:

@@ -49,6 +49,7 @@ func (b *refusalBudget) take(user string, now time.Time) bool {
 func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause error) {
 	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+pb.Transactions_ServiceDesc.ServiceName+"/") ||
+		method == pb.Indexes_QueryIndex_FullMethodName ||
 		!g.refusals.take(CallerName(ctx), g.opts.Now()) {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/node/admission"
@@ -33,8 +34,8 @@ const (
 	maxResponseBytes = 7 << 19
 	scanPageItems    = 500
 	// maxPageTokenBytes is the maximum size of a page token: a checksum, a ring token, a partition
-	// key and a sort key. Escaping may double the size of each key.
-	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2)
+	// key and a sort key. Escaping may double the size of each key. An index query adds a term.
+	maxPageTokenBytes = fingerprintSize + 8 + 2*(2*storage.MaxSortKeyBytes+2) + index.MaxTermBytes
 	// maxQueryPages limits the pages that one query reads from the replicas when it finds few live
 	// items. At the limit, or when the deadline may not allow another page, the query returns the
 	// items found so far and a page token.

@@ -34,6 +34,7 @@ type Sample struct {
 	Streams             []Stream
 	Sessions            Sessions
 	Transactions        Transactions
+	Indexes             Indexes
 	RejectedConnections []RejectedConnections
 	Traces              Traces
 }
@@ -251,6 +252,14 @@ type Sessions struct {
 	UnsentReplyBytes int64  `metric:"session_reply_bytes" help:"Total size, in bytes, of the replies that are waiting to be sent on client sessions."`
 	Frames           uint64 `metric:"session_frames_total" help:"Number of frames (batches of API calls) that this node received on client sessions."`
 	Calls            uint64 `metric:"session_calls_total" help:"API calls received on client sessions. Divide by the number of frames received to get the average batch size."`
+}
+
+// Indexes describes a node's secondary indexes and the index queries that it coordinates.
+type Indexes struct {
+	Building        int64  `metric:"index_builds" help:"Secondary indexes that this node has not finished building."`
+	Candidates      uint64 `metric:"index_candidates_total" help:"Items that this node read for index queries."`
+	StaleCandidates uint64 `metric:"index_stale_candidates_total" help:"Items that an index query read but omitted, because they had changed or expired."`
+	Repaired        uint64 `metric:"index_entries_repaired_total" help:"Missing or stale index entries that scrubs found and corrected."`
 }
 
 // Transactions describes the transactions that a node coordinates or recovers.

@@ -46,7 +46,7 @@ the messages that they persist or gossip. The protocol is private, and applicati
 // publicRoots names the declarations from which the public page is built. Anything that is not
 // reachable from them is documented on the peer page. ErrorInfo must be listed because it is sent
 // as a status detail, so no RPC refers to it.
-var publicRoots = []protoreflect.Name{"KV", "Guarantees", "Transactions", "Cluster", "Reason", "ErrorInfo"}
+var publicRoots = []protoreflect.Name{"KV", "Guarantees", "Transactions", "Indexes", "Cluster", "Reason", "ErrorInfo"}
 
 // fileOrder lists the files that come first on a page. The other files follow in alphabetical
 // order.

@@ -22,6 +22,7 @@ var layers = []layer{
 	{"causal", 0, nil},
 	{"internal/backoff", 0, nil},
 	{"internal/heap", 0, nil},
+	{"internal/index", 0, nil},
 	{"internal/merkle", 0, nil},
 	{"internal/nodehttp", 0, nil},
 	{"internal/rows", 0, nil},
@@ -50,8 +51,10 @@ var layers = []layer{
 	{"internal/security/tlsconn", 1, []string{"internal/security/identity"}},
 	{"internal/transport/wire", 1, []string{"proto"}},
 
-	{"storage", 2, []string{"causal", "internal/merkle", "internal/register", "internal/threads", "internal/workers"}},
-	{"internal/metadata", 2, []string{"proto", "causal", "ring", "internal/backoff", "internal/workers"}},
+	{"storage", 2, []string{
+		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
+	}},
+	{"internal/metadata", 2, []string{"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers"}},
 	{"internal/membership", 2, []string{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
@@ -66,7 +69,7 @@ var layers = []layer{
 
 	{"coordinator", 3, []string{
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
-		"internal/sessiontoken",
+		"internal/sessiontoken", "internal/index",
 	}},
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
@@ -116,6 +119,7 @@ var layers = []layer{
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
+		"internal/index",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
@@ -172,7 +176,7 @@ var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
-	"node/heartbeat", "node/security", "node/handoff", "node/activity",
+	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing",
 	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 }
 

@@ -41,7 +41,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.NodeSecurity](): "tls client_tls auth insecure open_to? trusted_cas? " +
 		"certificate_expires? certificate_renews? ca_expires?",
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
-		"stuck_locks? stuck_records?",
+		"stuck_locks? stuck_records? index_builds?",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
 		"exchange_ms?HasExchange mended setback? setback_partitions",
 	reflect.TypeFor[client.LagFinding]():   "severity what why?",

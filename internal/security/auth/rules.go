@@ -251,6 +251,17 @@ var rules = map[string]rule{
 		}
 	}),
 
+	pb.Indexes_QueryIndex_FullMethodName: requestRule(func(r *pb.QueryIndexRequest, check *permissionCheck) {
+		check.requireBucket(pb.Right_RIGHT_READ, r.GetBucket())
+	}),
+	pb.Indexes_CreateIndex_FullMethodName: requestRule(func(r *pb.CreateIndexRequest, check *permissionCheck) {
+		check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetBucket())
+	}),
+	pb.Indexes_DropIndex_FullMethodName: requestRule(func(r *pb.DropIndexRequest, check *permissionCheck) {
+		check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetBucket())
+	}),
+	pb.Indexes_ListIndexes_FullMethodName: anyUser, // definitions are bucket settings, which ListBuckets shows
+
 	pb.Cluster_Ring_FullMethodName:        anyUser, // clients need the ring for routing
 	pb.Cluster_Sign_FullMethodName:        anyUser, // the handler checks the caller's certificate
 	pb.Cluster_ListBuckets_FullMethodName: anyUser,
@@ -339,6 +350,10 @@ var rules = map[string]rule{
 	"POST /v1/buckets/{bucket}/batch/get":              anyUser,
 	"POST /v1/buckets/{bucket}/batch/put":              anyUser,
 	"POST /v1/buckets/{bucket}/batch/delete":           anyUser,
+	"GET /v1/buckets/{bucket}/indexes":                 anyUser,
+	"GET /v1/buckets/{bucket}/indexes/{index}/items":   anyUser,
+	"PUT /v1/buckets/{bucket}/indexes/{index}":         anyUser,
+	"DELETE /v1/buckets/{bucket}/indexes/{index}":      anyUser,
 	"GET /v1/buckets/{bucket}/counters/{key}":          anyUser,
 	"POST /v1/buckets/{bucket}/counters/{key}":         anyUser,
 	"DELETE /v1/buckets/{bucket}/counters/{key}":       anyUser,

@@ -3116,6 +3116,8 @@ func (x *NodeSecurity) GetCaExpiresMs() int64 {
 // NodeTroubles holds a node's health counters, which count events since the node started.
 type NodeTroubles struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of secondary indexes that the node has not finished building.
+	IndexBuilds uint32 `protobuf:"varint,40,opt,name=index_builds,json=indexBuilds,proto3" json:"index_builds,omitempty"`
 	// The number of client requests rejected by load shedding.
 	Shed uint64 `protobuf:"varint,1,opt,name=shed,proto3" json:"shed,omitempty"`
 	// The time since a request was last shed, in milliseconds.
@@ -3163,6 +3165,13 @@ func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
 // Deprecated: Use NodeTroubles.ProtoReflect.Descriptor instead.
 func (*NodeTroubles) Descriptor() ([]byte, []int) {
 	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *NodeTroubles) GetIndexBuilds() uint32 {
+	if x != nil {
+		return x.IndexBuilds
+	}
+	return 0
 }
 
 func (x *NodeTroubles) GetShed() uint64 {
@@ -4232,9 +4241,13 @@ type Bucket struct {
 	// Output only. The parts of the archive that the last restore into the bucket lacked.
 	RestoreMissing []string `protobuf:"bytes,19,rep,name=restore_missing,json=restoreMissing,proto3" json:"restore_missing,omitempty"`
 	// Output only. True for the bucket of transaction records, which `Cluster.ListBuckets` omits.
-	Internal      bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Internal bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
+	// Output only. The secondary indexes, sorted by name. See `Indexes.CreateIndex`.
+	Indexes []*Index `protobuf:"bytes,21,rep,name=indexes,proto3" json:"indexes,omitempty"`
+	// Output only. When an index was last created or dropped, or 0.
+	IndexesChangedHlc uint64 `protobuf:"fixed64,22,opt,name=indexes_changed_hlc,json=indexesChangedHlc,proto3" json:"indexes_changed_hlc,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
@@ -4405,6 +4418,20 @@ func (x *Bucket) GetInternal() bool {
 		return x.Internal
 	}
 	return false
+}
+
+func (x *Bucket) GetIndexes() []*Index {
+	if x != nil {
+		return x.Indexes
+	}
+	return nil
+}
+
+func (x *Bucket) GetIndexesChangedHlc() uint64 {
+	if x != nil {
+		return x.IndexesChangedHlc
+	}
+	return 0
 }
 
 // The request message for `Cluster.CreateBucket`.
@@ -4834,7 +4861,7 @@ var File_starling_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x16starling/v1/undo.proto\"%\n" +
+	"\x19starling/v1/cluster.proto\x12\vstarling.v1\x1a\x18starling/v1/access.proto\x1a\x1astarling/v1/activity.proto\x1a\x17starling/v1/drill.proto\x1a\x19starling/v1/indexes.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\x1a\x17starling/v1/login.proto\x1a\x16starling/v1/ring.proto\x1a\x16starling/v1/sign.proto\x1a\x16starling/v1/slow.proto\x1a\x16starling/v1/undo.proto\"%\n" +
 	"\x13SetArchivingRequest\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\"\x16\n" +
 	"\x14SetArchivingResponse\".\n" +
@@ -5076,8 +5103,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xee\x01\n" +
-	"\fNodeTroubles\x12\x12\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x91\x02\n" +
+	"\fNodeTroubles\x12!\n" +
+	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
 	"\vshed_ago_ms\x18\x02 \x01(\x03R\tshedAgoMs\x12\x16\n" +
 	"\x06stalls\x18\x03 \x01(\x04R\x06stalls\x12%\n" +
@@ -5174,7 +5202,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xe8\x06\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xc6\a\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5200,7 +5228,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06rpo_ms\x18\x11 \x01(\x03R\x05rpoMs\x12\x15\n" +
 	"\x06rto_ms\x18\x12 \x01(\x03R\x05rtoMs\x12'\n" +
 	"\x0frestore_missing\x18\x13 \x03(\tR\x0erestoreMissing\x12\x1a\n" +
-	"\binternal\x18\x14 \x01(\bR\binternal\x1a>\n" +
+	"\binternal\x18\x14 \x01(\bR\binternal\x12,\n" +
+	"\aindexes\x18\x15 \x03(\v2\x12.starling.v1.IndexR\aindexes\x12.\n" +
+	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -5383,50 +5413,51 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*Consistency)(nil),              // 65: starling.v1.Consistency
 	(ConflictPolicy)(0),              // 66: starling.v1.ConflictPolicy
 	(Durability)(0),                  // 67: starling.v1.Durability
-	(*TimeToLive)(nil),               // 68: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),      // 69: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),       // 70: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),      // 71: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),         // 72: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),         // 73: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),           // 74: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),         // 75: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),     // 76: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),       // 77: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),           // 78: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),        // 79: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),      // 80: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),      // 81: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),        // 82: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),        // 83: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),             // 84: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),       // 85: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),       // 86: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),       // 87: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),              // 88: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),  // 89: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),       // 90: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),     // 91: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 92: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 93: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 94: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 95: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 96: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 97: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 98: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 99: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 100: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 101: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 102: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 103: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 104: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 105: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 106: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),      // 107: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),      // 108: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 109: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 110: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),      // 111: starling.v1.GetActivityResponse
+	(*Index)(nil),                    // 68: starling.v1.Index
+	(*TimeToLive)(nil),               // 69: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),      // 70: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),       // 71: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),      // 72: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),         // 73: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),         // 74: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),           // 75: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),         // 76: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),     // 77: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),       // 78: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),           // 79: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),        // 80: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),      // 81: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),      // 82: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),        // 83: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),        // 84: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),             // 85: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),       // 86: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),       // 87: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),       // 88: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),              // 89: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),  // 90: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),       // 91: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),     // 92: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),      // 93: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),     // 94: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),        // 95: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),        // 96: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),          // 97: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),    // 98: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),      // 99: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),          // 100: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),       // 101: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),     // 102: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),     // 103: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),       // 104: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),       // 105: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),            // 106: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),      // 107: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),      // 108: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),      // 109: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),             // 110: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil), // 111: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),      // 112: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -5472,99 +5503,100 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	67,  // 40: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
 	61,  // 41: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
 	62,  // 42: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	52,  // 43: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	52,  // 44: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	65,  // 45: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	65,  // 46: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	67,  // 47: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	68,  // 48: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	52,  // 49: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	52,  // 50: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 51: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	43,  // 52: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	46,  // 53: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	49,  // 54: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	53,  // 55: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	55,  // 56: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	57,  // 57: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	59,  // 58: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 59: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 60: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 61: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 62: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 63: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	69,  // 64: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	70,  // 65: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	71,  // 66: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	72,  // 67: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	73,  // 68: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	74,  // 69: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 70: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 71: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 72: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 73: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 74: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	75,  // 75: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	76,  // 76: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	77,  // 77: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	78,  // 78: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	79,  // 79: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	80,  // 80: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	81,  // 81: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	82,  // 82: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	83,  // 83: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	84,  // 84: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	85,  // 85: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	86,  // 86: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	87,  // 87: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	88,  // 88: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	89,  // 89: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	90,  // 90: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 91: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	44,  // 92: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	47,  // 93: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	50,  // 94: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	54,  // 95: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	56,  // 96: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	58,  // 97: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	60,  // 98: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 99: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 100: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 101: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 102: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 103: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	91,  // 104: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	92,  // 105: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	93,  // 106: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	94,  // 107: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	95,  // 108: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	96,  // 109: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 110: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 111: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 112: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 113: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 114: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 115: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	97,  // 116: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	98,  // 117: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	99,  // 118: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	100, // 119: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	101, // 120: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	102, // 121: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	103, // 122: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	104, // 123: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	105, // 124: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	106, // 125: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	107, // 126: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	108, // 127: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	109, // 128: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	110, // 129: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	111, // 130: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	91,  // [91:131] is the sub-list for method output_type
-	51,  // [51:91] is the sub-list for method input_type
-	51,  // [51:51] is the sub-list for extension type_name
-	51,  // [51:51] is the sub-list for extension extendee
-	0,   // [0:51] is the sub-list for field type_name
+	68,  // 43: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	52,  // 44: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	52,  // 45: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	65,  // 46: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	65,  // 47: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	67,  // 48: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	69,  // 49: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	52,  // 50: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	52,  // 51: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 52: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	43,  // 53: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	46,  // 54: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	49,  // 55: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	53,  // 56: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	55,  // 57: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	57,  // 58: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	59,  // 59: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 60: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 61: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 62: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 63: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 64: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	70,  // 65: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	71,  // 66: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	72,  // 67: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	73,  // 68: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	74,  // 69: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	75,  // 70: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 71: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 72: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 73: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 74: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 75: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	76,  // 76: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	77,  // 77: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	78,  // 78: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	79,  // 79: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	80,  // 80: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	81,  // 81: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	82,  // 82: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	83,  // 83: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	84,  // 84: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	85,  // 85: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	86,  // 86: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	87,  // 87: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	88,  // 88: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	89,  // 89: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	90,  // 90: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	91,  // 91: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 92: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	44,  // 93: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	47,  // 94: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	50,  // 95: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	54,  // 96: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	56,  // 97: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	58,  // 98: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	60,  // 99: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 100: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 101: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 102: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 103: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 104: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	92,  // 105: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	93,  // 106: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	94,  // 107: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	95,  // 108: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	96,  // 109: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	97,  // 110: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 111: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 112: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 113: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 114: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 115: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 116: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	98,  // 117: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	99,  // 118: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	100, // 119: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	101, // 120: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	102, // 121: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	103, // 122: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	104, // 123: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	105, // 124: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	106, // 125: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	107, // 126: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	108, // 127: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	109, // 128: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	110, // 129: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	111, // 130: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	112, // 131: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	92,  // [92:132] is the sub-list for method output_type
+	52,  // [52:92] is the sub-list for method input_type
+	52,  // [52:52] is the sub-list for extension type_name
+	52,  // [52:52] is the sub-list for extension extendee
+	0,   // [0:52] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -5575,6 +5607,7 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_access_proto_init()
 	file_starling_v1_activity_proto_init()
 	file_starling_v1_drill_proto_init()
+	file_starling_v1_indexes_proto_init()
 	file_starling_v1_item_proto_init()
 	file_starling_v1_kv_proto_init()
 	file_starling_v1_login_proto_init()

@@ -129,6 +129,12 @@ const (
 	// The idempotency token or request ID was already used for a different transaction.
 	// Code: INVALID_ARGUMENT.
 	Reason_REASON_IDEMPOTENCY_MISMATCH Reason = 39
+	// The bucket has no secondary index with this name. Code: NOT_FOUND.
+	Reason_REASON_UNKNOWN_INDEX Reason = 40
+	// The index name is in use with different fields. Code: ALREADY_EXISTS.
+	Reason_REASON_INDEX_EXISTS Reason = 41
+	// Too few owners have finished building the index. Code: UNAVAILABLE.
+	Reason_REASON_INDEX_BUILDING Reason = 42
 )
 
 // Enum value maps for Reason.
@@ -171,6 +177,9 @@ var (
 		37: "REASON_SESSION_BEHIND",
 		38: "REASON_TRANSACTION_CONFLICT",
 		39: "REASON_IDEMPOTENCY_MISMATCH",
+		40: "REASON_UNKNOWN_INDEX",
+		41: "REASON_INDEX_EXISTS",
+		42: "REASON_INDEX_BUILDING",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":          0,
@@ -210,6 +219,9 @@ var (
 		"REASON_SESSION_BEHIND":       37,
 		"REASON_TRANSACTION_CONFLICT": 38,
 		"REASON_IDEMPOTENCY_MISMATCH": 39,
+		"REASON_UNKNOWN_INDEX":        40,
+		"REASON_INDEX_EXISTS":         41,
+		"REASON_INDEX_BUILDING":       42,
 	}
 )
 
@@ -318,7 +330,7 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\bmetadata\x18\x03 \x03(\v2$.starling.v1.ErrorInfo.MetadataEntryR\bmetadata\x1a;\n" +
 	"\rMetadataEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xd5\a\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01*\xa3\b\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17REASON_INVALID_ARGUMENT\x10\x01\x12\x1a\n" +
@@ -357,7 +369,10 @@ const file_starling_v1_errors_proto_rawDesc = "" +
 	"\x16REASON_INVALID_SESSION\x10$\x12\x19\n" +
 	"\x15REASON_SESSION_BEHIND\x10%\x12\x1f\n" +
 	"\x1bREASON_TRANSACTION_CONFLICT\x10&\x12\x1f\n" +
-	"\x1bREASON_IDEMPOTENCY_MISMATCH\x10'B\xa1\x01\n" +
+	"\x1bREASON_IDEMPOTENCY_MISMATCH\x10'\x12\x18\n" +
+	"\x14REASON_UNKNOWN_INDEX\x10(\x12\x17\n" +
+	"\x13REASON_INDEX_EXISTS\x10)\x12\x19\n" +
+	"\x15REASON_INDEX_BUILDING\x10*B\xa1\x01\n" +
 	"!io.github.starling_db.starling.v1B\vErrorsProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (

@@ -616,9 +616,11 @@ type BucketEntry struct {
 	// The first generation that has not been garbage collected. Zero means the very first generation.
 	FirstGeneration uint64 `protobuf:"varint,5,opt,name=first_generation,json=firstGeneration,proto3" json:"first_generation,omitempty"`
 	// The source of the bucket's data, if the bucket was restored from an archive.
-	Restore       *Restore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Restore *Restore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
+	// The sorted IDs of the dropped secondary indexes, which a merge must not bring back.
+	DroppedIndexes []uint64 `protobuf:"fixed64,21,rep,packed,name=dropped_indexes,json=droppedIndexes,proto3" json:"dropped_indexes,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *BucketEntry) Reset() {
@@ -689,6 +691,13 @@ func (x *BucketEntry) GetFirstGeneration() uint64 {
 func (x *BucketEntry) GetRestore() *Restore {
 	if x != nil {
 		return x.Restore
+	}
+	return nil
+}
+
+func (x *BucketEntry) GetDroppedIndexes() []uint64 {
+	if x != nil {
+		return x.DroppedIndexes
 	}
 	return nil
 }
@@ -1232,7 +1241,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"KIND_BEGUN\x10\x01\x12\x12\n" +
 	"\x0eKIND_COMMITTED\x10\x02\x12\x10\n" +
-	"\fKIND_ABORTED\x10\x03\"\xf0\x01\n" +
+	"\fKIND_ABORTED\x10\x03\"\x99\x02\n" +
 	"\vBucketEntry\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12\x1e\n" +
 	"\n" +
@@ -1242,7 +1251,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\vdropped_hlc\x18\x04 \x01(\x06R\n" +
 	"droppedHlc\x12)\n" +
 	"\x10first_generation\x18\x05 \x01(\x04R\x0ffirstGeneration\x12.\n" +
-	"\arestore\x18\x06 \x01(\v2\x14.starling.v1.RestoreR\arestore\"\xae\x03\n" +
+	"\arestore\x18\x06 \x01(\v2\x14.starling.v1.RestoreR\arestore\x12'\n" +
+	"\x0fdropped_indexes\x18\x15 \x03(\x06R\x0edroppedIndexes\"\xae\x03\n" +
 	"\aRestore\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1b\n" +

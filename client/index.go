@@ -1,0 +1,175 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Errors of secondary indexes, for use with [errors.Is].
+var (
+	// ErrUnknownIndex indicates that the bucket has no index with the given name.
+	ErrUnknownIndex = errors.New("unknown index")
+	// ErrIndexExists indicates that an index with the same name but different fields exists.
+	ErrIndexExists = errors.New("index already exists with different fields")
+	// ErrIndexBuilding indicates that too few nodes have built the index; see [Indexes.Wait].
+	ErrIndexBuilding = errors.New("the index is still being built")
+)
+
+// IndexType determines which JSON values an indexed field accepts, and their order.
+type IndexType string
+
+const (
+	// IndexString accepts strings, and orders them by their UTF-8 bytes.
+	IndexString IndexType = "string"
+	// IndexNumber accepts numbers and strings that contain one, and orders them without rounding.
+	IndexNumber IndexType = "number"
+	// IndexBase64 accepts strings in padded standard base64, and orders them by the decoded bytes.
+	IndexBase64 IndexType = "base64"
+)
+
+// indexTypes is indexed by pb.IndexFieldType.
+var indexTypes = []IndexType{"unknown", IndexString, IndexNumber, IndexBase64}
+
+// IndexField selects one field of a JSON value.
+type IndexField struct {
+	// Pointer is a JSON Pointer (RFC 6901), such as "/address/city".
+	Pointer string `json:"pointer"`
+	// Type defaults to [IndexString].
+	Type IndexType `json:"type"`
+}
+
+// Index describes a secondary index and the state of its build.
+type Index struct {
+	// Name identifies the index within its bucket.
+	Name string `json:"name"`
+	// Fields lists the indexed fields, most significant first.
+	Fields []IndexField `json:"fields"`
+	// Ready is true if every node that responded has built the index.
+	Ready bool `json:"ready"`
+	// Progress is the build progress of the slowest node that responded, from 0 to 1.
+	Progress float64 `json:"progress"`
+	// Building names the nodes that are still building the index.
+	Building []string `json:"building"`
+	// Missing names the nodes that did not respond.
+	Missing []string `json:"missing"`
+}
+
+// Indexes manages and queries the secondary indexes of one bucket. It is safe for concurrent use.
+type Indexes struct {
+	client *Client
+	bucket string
+}
+
+// Indexes returns a handle for a bucket's secondary indexes. It sends no request.
+func (c *Client) Indexes(bucket string) Indexes { return Indexes{c, bucket} }
+
+// Create defines an index on one to eight fields. A value is indexed only if it is JSON and has all
+// of them. The nodes build the index in the background; see [Indexes.Wait]. If the index exists with
+// the same fields, created is false. If the fields differ, Create returns [ErrIndexExists].
+//
+// Supported options: [Timeout].
+func (x Indexes) Create(
+	ctx context.Context, name string, fields []IndexField, opts ...CallOption,
+) (created bool, err error) {
+	request, texts := &pb.CreateIndexRequest{Bucket: x.bucket, Index: name}, []string{name}
+	for _, f := range fields {
+		kind := pb.IndexFieldType(slices.Index(indexTypes, cmp.Or(f.Type, IndexString))) // the node validates it
+		request.Fields = append(request.Fields, &pb.IndexField{Pointer: f.Pointer, Type: kind})
+		texts = append(texts, f.Pointer)
+	}
+	op := bucketCall("create index", kindWrite, opts)
+	reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.CreateIndex, request, texts...)
+	return reply.GetCreated(), err
+}
+
+// Drop deletes an index, or returns [ErrUnknownIndex]. The bucket's items are unaffected.
+//
+// Supported options: [Timeout].
+func (x Indexes) Drop(ctx context.Context, name string, opts ...CallOption) error {
+	_, err := invokeIndexes(ctx, x, bucketCall("drop index", kindNonIdempotent, opts), pb.IndexesClient.DropIndex,
+		&pb.DropIndexRequest{Bucket: x.bucket, Index: name}, name)
+	return err
+}
+
+// List returns the bucket's indexes, sorted by name.
+//
+// Supported options: [Timeout].
+func (x Indexes) List(ctx context.Context, opts ...CallOption) ([]Index, error) {
+	reply, err := invokeIndexes(ctx, x, bucketCall("list indexes", kindRead, opts), pb.IndexesClient.ListIndexes,
+		&pb.ListIndexesRequest{Bucket: x.bucket})
+	if err != nil {
+		return nil, err
+	}
+	out := make([]Index, len(reply.GetIndexes()))
+	for i, s := range reply.GetIndexes() {
+		out[i] = Index{
+			Name: s.GetIndex().GetName(), Fields: mapSlice(s.GetIndex().GetFields(), indexFieldFromProto),
+			Ready: len(s.GetBuilding()) == 0, Progress: s.GetProgress(),
+			Building: append([]string{}, s.GetBuilding()...), Missing: append([]string{}, reply.GetMissing()...),
+		}
+	}
+	return out, nil
+}
+
+func indexFieldFromProto(f *pb.IndexField) IndexField {
+	out := IndexField{Pointer: f.GetPointer(), Type: indexTypes[0]}
+	if i := uint(f.GetType()); i < uint(len(indexTypes)) {
+		out.Type = indexTypes[i]
+	}
+	return out
+}
+
+// Wait polls until an index is [Index.Ready] or ctx ends. It passes each result to progress, which
+// may be nil.
+func (x Indexes) Wait(ctx context.Context, name string, progress func(Index)) error {
+	const op = "wait for index"
+	for attempt := 0; ; attempt++ {
+		all, err := x.List(ctx)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(all, func(ix Index) bool { return ix.Name == name })
+		if i < 0 {
+			return &Error{Op: op, Code: codes.NotFound, Reason: "UNKNOWN_INDEX",
+				Message: fmt.Sprintf("bucket %q has no index %q", x.bucket, name)}
+		}
+		if progress != nil {
+			progress(all[i])
+		}
+		if all[i].Ready {
+			return nil
+		}
+		if !workers.Sleep(ctx, backoff.Policy{Min: 50 * time.Millisecond, Max: time.Second}.Delay(attempt)) {
+			return contextError(ctx, op)
+		}
+	}
+}
+
+// invokeIndexes calls a method of the Indexes service. texts lists the request's strings, which
+// protobuf can encode only if they are UTF-8.
+func invokeIndexes[Request, Reply any](
+	ctx context.Context, x Indexes, op call,
+	method func(pb.IndexesClient, context.Context, Request, ...grpc.CallOption) (Reply, error),
+	request Request, texts ...string,
+) (Reply, error) {
+	for _, text := range append(texts, x.bucket) {
+		if op.optionErr == nil && !utf8.ValidString(text) {
+			op.optionErr = invalidOptionError(reasonInvalidArgument, "%.100q is not valid UTF-8", text)
+		}
+	}
+	return invoke(ctx, x.client, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (Reply, error) {
+		return method(e.indexes, ctx, request, opts...)
+	})
+}

@@ -1,0 +1,104 @@
+package coordinator
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/ring"
+)
+
+// IndexReplicas reads the local secondary indexes of nodes, including this one.
+type IndexReplicas interface {
+	ReadIndex(ctx context.Context, from ring.NodeID, epoch uint64, req IndexRequest) (IndexReply, error)
+}
+
+// IndexRequest requests up to Limit entries of a secondary index from each node.
+type IndexRequest struct {
+	Bucket, Index uint64
+	Group         int
+	Range         index.Range
+	Limit         int
+}
+
+// IndexPage holds index entries in the order of the request. It is empty only if Exhausted is set.
+type IndexPage struct {
+	Entries [][]byte
+	// Exhausted reports that no more entries follow within the range.
+	Exhausted bool
+}
+
+// IndexReply is one node's answer to an IndexRequest.
+type IndexReply struct {
+	IndexPage
+	// Excluded lists the partitions in which the node is excluded from quorums, and Incomplete those
+	// that it is still streaming. Both are sorted.
+	Excluded, Incomplete []uint32
+}
+
+type indexAnswer struct {
+	node  ring.NodeID
+	reply IndexReply
+	err   error
+}
+
+// IndexCandidates merges the next index entries of a strict read quorum of every partition, at the
+// consistency level r. An entry may be stale, so the caller must read its item and compare the term.
+func (c *Coordinator) IndexCandidates(ctx context.Context, req IndexRequest, r int) (IndexPage, error) {
+	return runWithReplanSync(ctx, c, func() (IndexPage, error) { return c.attemptIndexRead(ctx, req, r) })
+}
+
+// attemptIndexRead contacts all live owners at once. Nearly all are needed anyway, and the others
+// serve as hedged reads.
+func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r int) (IndexPage, error) {
+	epoch := c.cluster.Epoch()
+	req.Group = epoch.Column(req.Bucket, req.Group)
+	tally, err := c.planIndexRead(epoch, req, r)
+	if err != nil {
+		return IndexPage{}, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	answers := make(chan indexAnswer, len(tally.setsByNode))
+	for node := range tally.setsByNode {
+		c.spawn(func() {
+			reply, err := c.indexes.ReadIndex(ctx, node, epoch.Number, req)
+			answers <- indexAnswer{node, reply, err}
+		})
+	}
+	for {
+		waiting := tally.worstSet()
+		if waiting == nil {
+			return mergeIndexPages(req.Range, tally.pages), nil
+		}
+		if waiting.hasFailed() || newestStaleEpochError(tally.lastErr) != nil {
+			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.causes, ctx.Err())
+		}
+		select {
+		case a := <-answers:
+			tally.record(a)
+		case <-ctx.Done():
+			return IndexPage{}, waiting.quorumError(ErrTooFewResponses, tally.causes, ctx.Err())
+		case <-c.closeCtx.Done():
+			return IndexPage{}, ErrClosed
+		}
+	}
+}
+
+// mergeIndexPages returns the union of the pages, up to the nearest entry at which a node reached its
+// limit. Beyond that entry, the union could lack entries of that node.
+func mergeIndexPages(r index.Range, pages []IndexPage) IndexPage {
+	var entries, limits [][]byte
+	for _, p := range pages {
+		if entries = append(entries, p.Entries...); !p.Exhausted {
+			limits = append(limits, p.Entries[len(p.Entries)-1])
+		}
+	}
+	if len(limits) > 0 {
+		horizon := slices.MinFunc(limits, r.Compare)
+		entries = slices.DeleteFunc(entries, func(e []byte) bool { return r.Compare(e, horizon) > 0 })
+	}
+	slices.SortFunc(entries, r.Compare)
+	return IndexPage{Entries: slices.CompactFunc(entries, bytes.Equal), Exhausted: len(limits) == 0}
+}

@@ -1,0 +1,120 @@
+package coordinator
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/ring"
+)
+
+const indexOp = "query index"
+
+var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some of its partitions")
+
+// indexTally counts the answers to an index read in every owner set of every partition.
+type indexTally struct {
+	sets       []indexOwnerSet
+	setsByNode map[ring.NodeID][]int // positions in sets, for each node to contact
+	pages      []IndexPage
+	causes     []NodeFailure
+	lastErr    error
+}
+
+// indexOwnerSet is the progress of one owner set toward its quorum.
+type indexOwnerSet struct {
+	quorum.Count
+	partition  uint32
+	datacenter string
+	size       int
+	pending    int  // owners that have not answered yet
+	complete   bool // an owner that has all its data has answered
+}
+
+// isSatisfied applies the rule by which a get confirms that an item is absent: owners that are still
+// streaming suffice only if they are a majority, or if no other owner can answer.
+func (s *indexOwnerSet) isSatisfied() bool {
+	return s.Received >= s.Required && (s.complete || s.Received > s.size/2 || s.pending == 0)
+}
+
+func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.pending < s.Required }
+
+func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
+	return &QuorumError{Op: indexOp, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
+}
+
+// planIndexRead returns an empty tally, or ErrTooFewLiveReplicas if any partition lacks a quorum.
+func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level int) (*indexTally, error) {
+	t := &indexTally{sets: make([]indexOwnerSet, 0, epoch.Partitions()), setsByNode: map[ring.NodeID][]int{}}
+	for p := range epoch.Partitions() {
+		token, _ := epoch.PartitionRange(p)
+		pl := newPlacement(epoch, req.Bucket, token, req.Group)
+		if err := pl.initDatacenterQuorums(indexOp, level, c.self); err != nil {
+			return nil, err
+		}
+		sets := pl.ownerSets(level)
+		if sets == nil {
+			sets = []quorum.OwnerSet{{N: pl.n, QuorumSize: pl.requiredResponses(level), Replicas: ^quorum.ReplicaSet(0)}}
+		}
+		for i, set := range sets {
+			t.addSet(pl, set, pl.datacenter(i))
+		}
+	}
+	for node, sets := range t.setsByNode {
+		if node != c.self && c.cluster.Health(node) == Down {
+			delete(t.setsByNode, node)
+			continue
+		}
+		for _, i := range sets {
+			t.sets[i].Live++
+			t.sets[i].pending++
+		}
+	}
+	if worst := t.worstSet(); worst.hasFailed() {
+		return nil, worst.quorumError(ErrTooFewLiveReplicas, nil, nil)
+	}
+	return t, nil
+}
+
+func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string) {
+	for replica, node := range pl.nodes[:pl.numOwners] {
+		if set.Replicas.Has(replica) {
+			t.setsByNode[node] = append(t.setsByNode[node], len(t.sets))
+		}
+	}
+	t.sets = append(t.sets, indexOwnerSet{
+		Count: quorum.Count{Required: set.QuorumSize}, partition: uint32(pl.partition), datacenter: datacenter, size: set.N,
+	})
+}
+
+func (t *indexTally) record(a indexAnswer) {
+	if a.err == nil && !a.reply.Exhausted && len(a.reply.Entries) == 0 {
+		a.err = errEmptyPage
+	}
+	if t.lastErr = a.err; a.err != nil {
+		t.causes = append(t.causes, NodeFailure{a.node.String(), a.err})
+	} else if t.pages = append(t.pages, a.reply.IndexPage); len(a.reply.Excluded) > 0 {
+		t.causes = append(t.causes, NodeFailure{a.node.String(), errPartitionsExcluded})
+	}
+	for _, i := range t.setsByNode[a.node] {
+		s := &t.sets[i]
+		s.pending--
+		if _, excluded := slices.BinarySearch(a.reply.Excluded, s.partition); a.err == nil && !excluded {
+			_, incomplete := slices.BinarySearch(a.reply.Incomplete, s.partition)
+			s.Received, s.complete = s.Received+1, s.complete || !incomplete
+		}
+	}
+}
+
+// worstSet returns a set that cannot reach its quorum, else one that has not reached it yet, else nil.
+func (t *indexTally) worstSet() (worst *indexOwnerSet) {
+	for i := range t.sets {
+		switch s := &t.sets[i]; {
+		case s.hasFailed():
+			return s
+		case !s.isSatisfied():
+			worst = s
+		}
+	}
+	return worst
+}

@@ -1,0 +1,218 @@
+package index
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"math/bits"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// maxDepth bounds the nesting of an indexed value, and thus the scanner's recursion.
+const maxDepth = 1000
+
+// invalid is the position that the scanning functions return after a syntax error. Otherwise they
+// return the position after the element that they scanned.
+const invalid = -1
+
+// fieldSet is a bit set of positions in Definition.fields.
+type fieldSet uint8
+
+func (f fieldSet) first() int { return bits.TrailingZeros8(uint8(f)) }
+
+// scanner validates a JSON document and locates fields in one pass. It runs for every write on every
+// replica, where encoding/json would be too slow. As in that package, the last duplicate key wins.
+type scanner struct {
+	paths [][]string
+	found [MaxFields][]byte // the JSON text of each field, or nil
+}
+
+// scan reports whether b is valid JSON, after an optional byte order mark.
+func (s *scanner) scan(b []byte) bool {
+	b = bytes.TrimPrefix(b, []byte("\ufeff"))
+	end := s.value(b, skipSpace(b, 0), 0, fieldSet(uint(1)<<len(s.paths)-1))
+	return end != invalid && skipSpace(b, end) == len(b)
+}
+
+// value scans the value at i. wanted holds the fields whose paths lead to or through that value.
+func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
+	switch byteAt(b, i) {
+	case '"':
+		end = stringEnd(b, i)
+	case '{':
+		end = s.container(b, i, depth, wanted, '}')
+	case '[':
+		end = s.container(b, i, depth, wanted, ']')
+	case 't':
+		end = literalEnd(b, i, "true")
+	case 'f':
+		end = literalEnd(b, i, "false")
+	case 'n':
+		end = literalEnd(b, i, "null")
+	default:
+		end = numberEnd(b, i)
+	}
+	for ; wanted != 0 && end != invalid; wanted &= wanted - 1 {
+		if f := wanted.first(); len(s.paths[f]) == depth {
+			s.found[f] = b[i:end]
+		}
+	}
+	return end
+}
+
+// container scans the object or array at i, which ends with closer.
+func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte) int {
+	if depth == maxDepth {
+		return invalid
+	}
+	if i = skipSpace(b, i+1); byteAt(b, i) == closer {
+		return i + 1
+	}
+	for n := int64(0); ; n++ {
+		var inner fieldSet
+		if closer == '}' {
+			if i, inner = s.key(b, i, depth, wanted); i == invalid {
+				return invalid
+			}
+		} else if wanted != 0 {
+			var buf [20]byte
+			inner = s.descend(wanted, depth, strconv.AppendInt(buf[:0], n, 10))
+		}
+		if i = s.value(b, i, depth+1, inner); i == invalid {
+			return invalid
+		}
+		switch i = skipSpace(b, i); byteAt(b, i) {
+		case closer:
+			return i + 1
+		case ',':
+			i = skipSpace(b, i+1)
+		default:
+			return invalid
+		}
+	}
+}
+
+// key scans an object's key and colon, and returns the wanted fields that continue with that key.
+func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
+	if byteAt(b, i) != '"' {
+		return invalid, 0
+	}
+	if end = stringEnd(b, i); end == invalid {
+		return invalid, 0
+	}
+	if wanted != 0 && end-i <= maxRawFieldBytes {
+		inner = s.descend(wanted, depth, unquote(b[i:end]))
+	}
+	if end = skipSpace(b, end); byteAt(b, end) != ':' {
+		return invalid, 0
+	}
+	return skipSpace(b, end+1), inner
+}
+
+// descend returns the wanted fields whose next segment is name, and clears their earlier matches.
+func (s *scanner) descend(wanted fieldSet, depth int, name []byte) (inner fieldSet) {
+	for ; wanted != 0; wanted &= wanted - 1 {
+		if f := wanted.first(); depth < len(s.paths[f]) && s.paths[f][depth] == string(name) {
+			inner, s.found[f] = inner|1<<f, nil
+		}
+	}
+	return inner
+}
+
+// byteAt returns 0, which is invalid everywhere in JSON, beyond the end of b.
+func byteAt(b []byte, i int) byte {
+	if uint(i) < uint(len(b)) {
+		return b[i]
+	}
+	return 0
+}
+
+func skipSpace(b []byte, i int) int {
+	for i < len(b) && b[i] <= ' ' && (b[i] == ' ' || b[i] == '\n' || b[i] == '\t' || b[i] == '\r') {
+		i++
+	}
+	return i
+}
+
+func literalEnd(b []byte, i int, literal string) int {
+	if !bytes.HasPrefix(b[i:], []byte(literal)) {
+		return invalid
+	}
+	return i + len(literal)
+}
+
+// skipPlain skips bytes other than quotes, backslashes and control characters, eight at a time. It
+// may stop early near the end of b.
+func skipPlain(b []byte, i int) int {
+	const ones = 0x0101010101010101
+	for ; i+8 <= len(b); i += 8 {
+		w := binary.LittleEndian.Uint64(b[i:])
+		// Subtracting n from an ASCII byte sets its high bit if the byte is less than n.
+		special := ((w - ones*' ') | ((w ^ ones*'"') - ones) | ((w ^ ones*'\\') - ones)) &^ w & (ones * 0x80)
+		if special != 0 {
+			return i + bits.TrailingZeros64(special)/8
+		}
+	}
+	return i
+}
+
+func stringEnd(b []byte, i int) int {
+	for {
+		i = skipPlain(b, i+1)
+		switch c := byteAt(b, i); {
+		case c == '"':
+			return i + 1
+		case c < ' ':
+			return invalid
+		case c != '\\':
+		case strings.IndexByte(`"\/bfnrt`, byteAt(b, i+1)) >= 0:
+			i++
+		case i+6 <= len(b) && b[i+1] == 'u' && len(bytes.TrimLeft(b[i+2:i+6], "0123456789abcdefABCDEF")) == 0:
+			i += 5
+		default:
+			return invalid
+		}
+	}
+}
+
+func numberEnd(b []byte, i int) int {
+	if byteAt(b, i) == '-' {
+		i++
+	}
+	if byteAt(b, i) == '0' {
+		i++
+	} else {
+		i = digitsEnd(b, i)
+	}
+	if byteAt(b, i) == '.' {
+		i = digitsEnd(b, i+1)
+	}
+	if c := byteAt(b, i); c == 'e' || c == 'E' {
+		if sign := byteAt(b, i+1); sign == '+' || sign == '-' {
+			i++
+		}
+		i = digitsEnd(b, i+1)
+	}
+	return i
+}
+
+// digitsEnd scans one or more digits.
+func digitsEnd(b []byte, i int) int {
+	end := invalid
+	for ; byteAt(b, i)-'0' <= 9; i++ {
+		end = i + 1
+	}
+	return end
+}
+
+// unquote decodes a valid JSON string. The result may alias quoted.
+func unquote(quoted []byte) []byte {
+	if text := quoted[1 : len(quoted)-1]; bytes.IndexByte(text, '\\') < 0 && utf8.Valid(text) {
+		return text
+	}
+	var text string
+	_ = json.Unmarshal(quoted, &text) // the scanner has validated the string
+	return []byte(text)
+}

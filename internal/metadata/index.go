@@ -1,0 +1,139 @@
+package metadata
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/internal/index"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// A bucket's indexes form a two-phase set: a merge takes the union of the definitions, minus the
+// union of the dropped IDs. The other settings are last-write-wins, which would lose an index to any
+// concurrent change of the bucket.
+
+var (
+	// ErrUnknownIndex means that the bucket has no index with the given name.
+	ErrUnknownIndex = errors.New("unknown index")
+	// ErrIndexExists means that an index name is in use with different fields.
+	ErrIndexExists = errors.New("the index already exists with different fields")
+)
+
+// Index is a secondary index of a bucket. It is immutable.
+type Index struct {
+	ID         uint64
+	Name       string
+	Definition *index.Definition
+}
+
+// Index returns the index with the given name, or ErrUnknownIndex. It returns ErrIndexExists if
+// concurrent requests have given the name different definitions.
+func (b *Bucket) Index(name string) (found *Index, err error) {
+	for _, ix := range b.Indexes {
+		if ix.Name != name {
+			continue
+		}
+		if found != nil {
+			return nil, indexError(b.Name, name,
+				fmt.Errorf("%w, because concurrent requests created it; drop it and create it again", ErrIndexExists))
+		}
+		found = ix
+	}
+	if found == nil {
+		return nil, indexError(b.Name, name, ErrUnknownIndex)
+	}
+	return found, nil
+}
+
+func indexError(bucket, name string, err error) error {
+	return fmt.Errorf("index %.255q of bucket %q: %w", name, bucket, err)
+}
+
+var indexNameSyntax = regexp.MustCompile(`^[\w.-]+$`)
+
+const maxIndexNameBytes = 255
+
+func compileIndex(w *pb.Index) (*Index, error) {
+	name := w.GetName()
+	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || strings.Trim(name, ".") == "" {
+		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not only dots")
+	}
+	var fields []index.Field
+	for _, f := range w.GetFields() {
+		fields = append(fields, index.Field{Pointer: f.GetPointer(), Type: index.Type(f.GetType())})
+	}
+	d, err := index.Compile(fields...)
+	return &Index{ID: w.GetId(), Name: name, Definition: d}, err
+}
+
+// compileIndexes validates and returns the indexes of a bucket.
+func compileIndexes(b *pb.Bucket) (out []*Index, err error) {
+	for _, w := range b.GetIndexes() {
+		ix, err := compileIndex(w)
+		if err != nil {
+			return nil, &InvalidSettingError{b.GetName(), fmt.Sprintf("index %.255q", w.GetName()), "is invalid: " + err.Error()}
+		}
+		out = append(out, ix)
+	}
+	return out, nil
+}
+
+func hasIndexState(e *pb.BucketEntry) bool {
+	return len(e.GetBucket().GetIndexes()) > 0 || len(e.GetDroppedIndexes()) > 0
+}
+
+// withoutIndexes returns the last-write-wins part of e.
+func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
+	if hasIndexState(e) && e.GetBucket() != nil {
+		e = proto.CloneOf(e)
+		e.Bucket.Indexes, e.Bucket.IndexesChangedHlc, e.DroppedIndexes = nil, 0, nil
+	}
+	return e
+}
+
+// withIndexesOf merges the indexes of other, which may be nil, into e. It returns e itself if that
+// changes nothing, and otherwise a copy.
+func withIndexesOf(e, other *pb.BucketEntry) *pb.BucketEntry {
+	if e == other || !hasIndexState(other) || e.GetGeneration() != other.GetGeneration() {
+		return e
+	}
+	out := proto.CloneOf(e)
+	out.DroppedIndexes = append(out.DroppedIndexes, other.GetDroppedIndexes()...)
+	out.Bucket.Indexes = append(out.Bucket.Indexes, other.GetBucket().GetIndexes()...)
+	out.Bucket.IndexesChangedHlc = max(out.Bucket.IndexesChangedHlc, other.GetBucket().GetIndexesChangedHlc())
+	if normalizeIndexes(out); proto.Equal(out, e) {
+		return e
+	}
+	return out
+}
+
+// normalizeIndexes sorts both lists, and removes duplicates and dropped indexes.
+func normalizeIndexes(e *pb.BucketEntry) {
+	slices.Sort(e.DroppedIndexes)
+	e.DroppedIndexes = slices.Compact(e.DroppedIndexes)
+	live := slices.DeleteFunc(e.Bucket.Indexes, func(ix *pb.Index) bool { return isIndexDropped(e, ix.GetId()) })
+	slices.SortFunc(live, func(x, y *pb.Index) int {
+		return cmp.Or(cmp.Compare(x.GetName(), y.GetName()), cmp.Compare(x.GetId(), y.GetId()), compareMessages(y, x))
+	})
+	e.Bucket.Indexes = slices.CompactFunc(live, func(x, y *pb.Index) bool { return x.GetId() == y.GetId() })
+}
+
+func isIndexDropped(e *pb.BucketEntry, id uint64) bool {
+	_, dropped := slices.BinarySearch(e.GetDroppedIndexes(), id)
+	return dropped
+}
+
+// mergeEntries merges two sets of bucket entries. It modifies neither, but may return a.
+func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
+	out := mergeMaps(a, b, compareEntries)
+	for name, e := range b {
+		out[name] = withIndexesOf(withIndexesOf(out[name], a[name]), e)
+	}
+	return out
+}

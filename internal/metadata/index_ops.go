@@ -1,0 +1,167 @@
+package metadata
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// Limits on indexes. Each node checks them against its own state, so concurrent requests can exceed
+// them by one index per node.
+const (
+	// MaxIndexes is the maximum number of indexes of a bucket.
+	MaxIndexes = 25
+	// maxDroppedIndexes is the number of dropped indexes from which a bucket accepts no new ones.
+	maxDroppedIndexes = 4096
+)
+
+// CreateIndex adds an index to a bucket, and returns once a majority of members have persisted it.
+// created is false if the index already existed with the same fields. Errors are those of Alter,
+// ErrIndexExists and *UnsupportedFeatureError.
+func (c *Catalog) CreateIndex(
+	ctx context.Context, bucket, name string, fields []*pb.IndexField,
+) (created bool, err error) {
+	want := &pb.Index{Name: name}
+	for _, f := range fields { // omit unknown protobuf fields
+		want.Fields = append(want.Fields, &pb.IndexField{Pointer: f.GetPointer(), Type: f.GetType()})
+	}
+	b, err := c.changeIndexes(ctx, bucket, func(e *pb.BucketEntry) (err error) {
+		if created, err = addIndex(e, want); err != nil || !created {
+			return err
+		}
+		return c.admitIndexes(ctx, e.GetBucket())
+	})
+	if err == nil {
+		// Of two requests that race with different fields, at least one has learned of the other.
+		_, err = b.Index(name)
+	}
+	return created && err == nil, err
+}
+
+// DropIndex removes an index. Errors are those of Alter, and ErrUnknownIndex.
+func (c *Catalog) DropIndex(ctx context.Context, bucket, name string) error {
+	_, err := c.changeIndexes(ctx, bucket, func(e *pb.BucketEntry) error {
+		err := indexError(bucket, name, ErrUnknownIndex)
+		for _, ix := range e.GetBucket().GetIndexes() {
+			if ix.GetName() == name {
+				e.DroppedIndexes, err = append(e.DroppedIndexes, ix.GetId()), nil
+			}
+		}
+		normalizeIndexes(e)
+		return err
+	})
+	return err
+}
+
+// changeIndexes calls change once, on a copy of the bucket's latest entry, and commits the result. It
+// keeps the entry's modification time, so that it cannot override a concurrent change of the settings.
+func (c *Catalog) changeIndexes(ctx context.Context, name string, change func(*pb.BucketEntry) error) (*Bucket, error) {
+	release, err := c.beginBucketOp(ctx, opAlter, name)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	b, err := c.syncEntry(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	next := proto.CloneOf(b.entry)
+	if err := change(next); err != nil {
+		return nil, err
+	}
+	if !proto.Equal(next, b.entry) {
+		now, err := c.meta.opts.Clock.NowAfter(causal.HLC(next.Bucket.IndexesChangedHlc))
+		if err != nil {
+			return nil, err
+		}
+		next.Bucket.IndexesChangedHlc = uint64(now)
+	}
+	// Commit an unchanged entry too, because this node may have learned it from a minority.
+	if err := c.mergeEntry(ctx, next); err != nil {
+		return nil, err
+	}
+	return c.syncEntry(ctx, name)
+}
+
+// syncEntry exchanges a bucket's entry with a majority, and returns the merged result.
+func (c *Catalog) syncEntry(ctx context.Context, name string) (*Bucket, error) {
+	unknown := fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)
+	_, err := retryIfSuperseded(func() (*Bucket, error) {
+		if e := c.entry(name); e != nil {
+			return c.commit(ctx, opAlter, e)
+		}
+		return nil, unknown
+	})
+	b, ok := c.meta.Snapshot().Bucket(name)
+	if err == nil && !ok {
+		return nil, unknown
+	}
+	return b, err
+}
+
+// addIndex adds an index with the name and fields of want to e, unless e already has it.
+func addIndex(e *pb.BucketEntry, want *pb.Index) (added bool, err error) {
+	b := e.GetBucket()
+	reject := func(format string, args ...any) (bool, error) {
+		return false, &InvalidSettingError{b.GetName(), "index", "cannot be created: " + fmt.Sprintf(format, args...)}
+	}
+	i := slices.IndexFunc(b.GetIndexes(), func(ix *pb.Index) bool { return ix.GetName() == want.GetName() })
+	switch {
+	case i >= 0 && indexSignature(b.Indexes[i]) == indexSignature(want):
+		return false, nil
+	case i >= 0:
+		return false, indexError(b.GetName(), want.GetName(), ErrIndexExists)
+	case b.GetInternal() || b.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_COUNTER:
+		return reject("counter buckets and internal buckets hold no JSON values")
+	case len(b.GetIndexes()) >= MaxIndexes:
+		return reject("the bucket has reached its limit of %d indexes", MaxIndexes)
+	case len(e.GetDroppedIndexes()) >= maxDroppedIndexes:
+		return reject("the bucket has reached its limit of %d dropped indexes", maxDroppedIndexes)
+	}
+	// The ID is deterministic, so that concurrent identical requests create one index.
+	ix := &pb.Index{Name: want.GetName(), Fields: want.GetFields()}
+	for generation := uint64(1); ix.Id == 0 || isIndexDropped(e, ix.Id); generation++ {
+		ix.Id = BucketID(indexSignature(ix), generation)
+	}
+	b.Indexes = append(b.Indexes, ix)
+	normalizeIndexes(e)
+	return true, nil
+}
+
+// indexSignature is an unambiguous encoding of an index's name and fields.
+func indexSignature(ix *pb.Index) string {
+	b := []byte(ix.GetName())
+	for _, f := range ix.GetFields() {
+		b = fmt.Appendf(b, " %d %x", f.GetType(), f.GetPointer())
+	}
+	return string(b)
+}
+
+// admitIndexes checks that the indexes of b are valid and fit in the cluster metadata, and enables
+// the feature if there are any.
+func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
+	if indexes, err := compileIndexes(b); err != nil || len(indexes) == 0 {
+		return err
+	}
+	if c.meta.current.Load().doc.bucketBytes()+proto.Size(b) > maxBucketEntriesBytes {
+		return &InvalidSettingError{b.GetName(), "indexes", fmt.Sprintf(
+			"do not fit in the cluster metadata, which holds %d MiB of bucket settings; drop unused indexes or buckets",
+			maxBucketEntriesBytes>>20)}
+	}
+	return c.meta.enableFeature(ctx, FeatureIndexes)
+}
+
+// restoreIndexes adds the indexes of an archived bucket to e, and reports those that conflict.
+func restoreIndexes(e *pb.BucketEntry, archived *pb.Bucket) error {
+	for _, ix := range archived.GetIndexes() {
+		if _, err := addIndex(e, ix); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package indexing
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/limit/budget"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/task"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/storage"
+)
+
+const (
+	// maxConcurrentBuilds keeps one large bucket from delaying all other builds.
+	maxConcurrentBuilds = 2
+	// pollInterval is how often the builder checks unfinished work.
+	pollInterval = 250 * time.Millisecond
+	// resumeDelay is how long a build pauses after its task is canceled.
+	resumeDelay = time.Minute
+	// retryDelay is the pause after a failure to add or drop a local index.
+	retryDelay = 5 * time.Second
+)
+
+var errDropped = errors.New("the index was dropped")
+
+// builder is the state of Run.
+type builder struct {
+	Options
+	running     map[storage.IndexID]string // task IDs
+	pausedUntil map[storage.IndexID]time.Time
+}
+
+// Run adds, builds and drops local indexes as the cluster metadata changes, until ctx is done. The
+// task registry owns the goroutines of the builds.
+func (m *Manager) Run(ctx context.Context) {
+	changed := make(chan struct{}, 1)
+	m.opts.Metadata.OnChange(func() { workers.Notify(changed) })
+	b := &builder{m.opts, map[storage.IndexID]string{}, map[storage.IndexID]time.Time{}}
+	for ctx.Err() == nil {
+		b.reapTasks()
+		var retry <-chan time.Time
+		if err := b.reconcile(ctx); err != nil && ctx.Err() == nil {
+			b.Log.Warn("failed to update the local indexes; will retry", "error", err)
+			retry = time.After(retryDelay)
+		} else if b.Store.NumBuilding() > 0 {
+			retry = time.After(pollInterval)
+		}
+		select {
+		case <-changed:
+		case <-retry:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// reapTasks removes the tasks and pauses that have ended.
+func (b *builder) reapTasks() {
+	for id, taskID := range b.running {
+		if t, err := b.Tasks.Get(taskID); err != nil || t.State != task.Running {
+			delete(b.running, id)
+			b.pausedUntil[id] = time.Now().Add(resumeDelay)
+		}
+	}
+	for id, until := range b.pausedUntil {
+		if time.Now().After(until) {
+			delete(b.pausedUntil, id)
+		}
+	}
+}
+
+// reconcile makes the set of local indexes equal to that in the cluster metadata, and starts builds.
+func (b *builder) reconcile(ctx context.Context) (err error) {
+	unlisted := b.Store.Progress()
+	for _, bucket := range b.Metadata.Snapshot().Buckets() {
+		for _, ix := range bucket.Indexes {
+			id := storage.IndexID{Bucket: bucket.ID, Index: ix.ID}
+			progress, exists := unlisted[id]
+			delete(unlisted, id)
+			if !exists {
+				if err := b.Store.Add(ctx, id, ix.Definition); err != nil {
+					return err
+				}
+			}
+			if progress < 1 {
+				b.startTask(id, bucket, ix)
+			}
+		}
+	}
+	for id := range unlisted {
+		err = errors.Join(err, b.Store.Drop(ctx, id))
+	}
+	return err
+}
+
+// startTask starts a build if the limits allow it. Otherwise a later pass does.
+func (b *builder) startTask(id storage.IndexID, bucket *metadata.Bucket, ix *metadata.Index) {
+	if _, paused := b.pausedUntil[id]; paused || b.running[id] != "" || len(b.running) >= maxConcurrentBuilds {
+		return
+	}
+	arguments := []task.Argument{{Name: "bucket", Value: bucket.Name}, {Name: "index", Value: ix.Name}}
+	t, err := b.Tasks.Start("index", arguments, func(ctx context.Context, p *task.Progress) error {
+		err := b.build(ctx, id, p)
+		b.Log.Info("index build ended", "bucket", bucket.Name, "index", ix.Name, "error", err)
+		return err
+	})
+	if err == nil {
+		b.running[id] = t.ID
+	}
+}
+
+// build indexes the existing items. It retries after errors such as a full disk.
+func (b *builder) build(ctx context.Context, id storage.IndexID, p *task.Progress) error {
+	p.SetTotal("percent", 100)
+	pause, failures := budget.NewScanPacer(ctx), 0
+	for percent := int64(0); percent < 100; {
+		if err := pause(0); err != nil {
+			return err
+		}
+		switch items, progress, err := b.Store.BuildStep(ctx, id); {
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case errors.Is(err, storage.ErrIndexNotBuilt):
+			return errDropped
+		case err != nil:
+			b.Log.Warn("failed to build an index; will retry", "bucket", id.Bucket, "error", err)
+			workers.Sleep(ctx, backoff.Policy{Min: time.Second, Max: 30 * time.Second}.Delay(failures))
+			failures++
+		default:
+			gained := int64(100*progress) - percent
+			p.Add(task.Counter{Name: "percent", Done: gained}, task.Counter{Name: "items", Done: int64(items)})
+			percent, failures = percent+gained, 0
+		}
+	}
+	return nil
+}

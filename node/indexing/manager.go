@@ -1,0 +1,122 @@
+// Package indexing manages secondary indexes. [Manager] serves the requests that create, list and drop
+// them, and keeps the node's local indexes in step with the cluster metadata. Package kv serves queries.
+package indexing
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/task"
+	"github.com/starling-db/starling/node/cluster"
+	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/telemetry"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// Options holds the dependencies of a Manager.
+type Options struct {
+	Store    *storage.IndexStore
+	Metadata *metadata.Manager
+	View     *cluster.View
+	Buckets  *cluster.BucketResolver
+	Peers    *peers.Peers
+	Tasks    *task.Registry
+	Log      *slog.Logger
+}
+
+// Manager manages the indexes of one node. It is safe for concurrent use.
+type Manager struct {
+	opts                    Options
+	numCandidates, numStale atomic.Uint64
+}
+
+// New returns a Manager, which builds no index until Run is called.
+func New(o Options) *Manager { return &Manager{opts: o} }
+
+// CreateIndex adds an index to the cluster metadata.
+func (m *Manager) CreateIndex(ctx context.Context, req *pb.CreateIndexRequest) (*pb.CreateIndexResponse, error) {
+	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
+	if err != nil {
+		return nil, err
+	}
+	created, err := m.opts.Metadata.Catalog().CreateIndex(ctx, b.Name, req.GetIndex(), req.GetFields())
+	if err != nil {
+		return nil, rpcerr.FromBucketError(err)
+	}
+	return &pb.CreateIndexResponse{Created: created}, nil
+}
+
+// DropIndex removes an index from the cluster metadata.
+func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.DropIndexResponse, error) {
+	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
+	if err != nil {
+		return nil, err
+	}
+	if err := m.opts.Metadata.Catalog().DropIndex(ctx, b.Name, req.GetIndex()); err != nil {
+		return nil, rpcerr.FromBucketError(err)
+	}
+	return &pb.DropIndexResponse{}, nil
+}
+
+// ListIndexes returns a bucket's indexes with the build progress of all nodes that respond.
+func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
+	m.opts.Buckets.RefreshCoalesced(ctx) // another node may have just acknowledged a change
+	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
+	resp := new(pb.ListIndexesResponse)
+	if err != nil || len(b.Indexes) == 0 {
+		return resp, err
+	}
+	for _, ix := range b.Proto().GetIndexes() {
+		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1})
+	}
+	addReply := func(node ring.NodeID, reply *pb.PeerReply) {
+		for _, s := range resp.Indexes {
+			if progress := reply.GetIndexProgress().GetProgress()[s.Index.GetId()]; progress < 1 {
+				s.Building, s.Progress = append(s.Building, m.opts.View.Name(node)), min(s.Progress, progress)
+				slices.Sort(s.Building)
+			}
+		}
+	}
+	resp.Missing = m.opts.Peers.Broadcast(ctx, m.opts.View, &pb.PeerRequest{
+		Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: b.ID}},
+	}, addReply)
+	addReply(m.opts.View.Self(), m.localProgress(b.ID))
+	return resp, nil
+}
+
+// ServeProgress answers a peer's ReadIndexProgress request.
+func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+	return m.localProgress(req.GetIndexProgress().GetBucketId()), nil
+}
+
+func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
+	reply := &pb.ReadIndexProgressReply{Progress: map[uint64]float64{}}
+	for id, progress := range m.opts.Store.Progress() {
+		if id.Bucket == bucket {
+			reply.Progress[id.Index] = progress
+		}
+	}
+	return &pb.PeerReply{Body: &pb.PeerReply_IndexProgress{IndexProgress: reply}}
+}
+
+// RecordCandidate counts an item that a query has read, and whether it had the entry's term.
+func (m *Manager) RecordCandidate(matched bool) {
+	m.numCandidates.Add(1)
+	if !matched {
+		m.numStale.Add(1)
+	}
+}
+
+// Stats returns the index metrics.
+func (m *Manager) Stats() telemetry.Indexes {
+	return telemetry.Indexes{
+		Building: int64(m.opts.Store.NumBuilding()), Repaired: m.opts.Store.NumRepaired(),
+		Candidates: m.numCandidates.Load(), StaleCandidates: m.numStale.Load(),
+	}
+}

@@ -1,0 +1,149 @@
+package kv
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/node/indexing"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// overfetchEntries is the number of extra index entries to request, because some may be stale.
+const overfetchEntries = 4
+
+// Indexes serves the Indexes service. The embedded manager handles all calls except for queries.
+type Indexes struct {
+	pb.UnsafeIndexesServer
+	*indexing.Manager
+	kv *Service
+}
+
+var _ pb.IndexesServer = (*Indexes)(nil)
+
+// NewIndexes returns the Indexes service.
+func NewIndexes(s *Service, m *indexing.Manager) *Indexes { return &Indexes{Manager: m, kv: s} }
+
+// QueryIndex collects candidates from the owners' local indexes, and returns those that an ordinary
+// read confirms.
+func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*pb.QueryIndexResponse, error) {
+	q := &indexQuery{Indexes: s}
+	if err := q.resolveIndex(ctx, req); err != nil {
+		return nil, err
+	}
+	if err := q.parseOptions(req); err != nil {
+		return nil, err
+	}
+	if err := q.parseRange(req); err != nil {
+		return nil, err
+	}
+	page, err := s.kv.coordinator.IndexCandidates(ctx, coordinator.IndexRequest{
+		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entries, Limit: q.limit + overfetchEntries,
+	}, q.level)
+	if err != nil {
+		return nil, q.convertError(err)
+	}
+	examined, err := q.readCandidates(ctx, page.Entries)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.QueryIndexResponse{Items: q.items}
+	if examined < len(page.Entries) || !page.Exhausted {
+		resp.NextPageToken = encodePageToken(q.fingerprint, page.Entries[examined-1])
+	}
+	return resp, nil
+}
+
+// indexQuery is the state of one QueryIndex call.
+type indexQuery struct {
+	*Indexes
+	bucket       *metadata.Bucket
+	index        *metadata.Index
+	entries      index.Range
+	fingerprint  []byte
+	limit, level int
+	readOptions  *pb.ReadOptions
+
+	items        []*pb.Item
+	size         int // of items
+	maxItemBytes int // of the candidates read so far
+}
+
+// resolveIndex consults a majority before it reports an unknown index, which may be new.
+func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest) (err error) {
+	for refreshed := false; ; refreshed = true {
+		if q.bucket, err = q.kv.buckets.Bucket(ctx, req.GetBucket()); err != nil {
+			return err
+		}
+		if q.index, err = q.bucket.Index(req.GetIndex()); err == nil {
+			return nil
+		}
+		if refreshed {
+			return rpcerr.FromBucketError(err)
+		}
+		q.kv.buckets.RefreshCoalesced(ctx)
+	}
+}
+
+func (q *indexQuery) parseOptions(req *pb.QueryIndexRequest) error {
+	o := req.GetOptions()
+	if o.GetExplain() || o.GetMode() == pb.QuorumMode_QUORUM_MODE_SLOPPY {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "an index query supports neither a sloppy quorum nor explain")
+	}
+	read, err := q.kv.newRangeRead(q.bucket, o)
+	if err != nil {
+		return err
+	}
+	q.level = read.R
+	q.readOptions = &pb.ReadOptions{R: o.GetR(), Datacenter: o.GetDatacenter(), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
+	q.limit, err = queryLimit(&pb.QueryRequest{Limit: req.GetLimit()})
+	return err
+}
+
+func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
+	r, err := q.index.Definition.Range(index.Condition{
+		Equal: req.GetEqual(), From: indexBound(req.GetFrom()), To: indexBound(req.GetTo()), Prefix: req.GetPrefix(),
+	})
+	if err != nil {
+		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "index %q: %v", q.index.Name, err)
+	}
+	r.Reverse = req.GetReverse()
+	sum := sha256.Sum256(fmt.Appendf(nil, "index %d %d %x %x %t", q.bucket.ID, q.index.ID, r.Start, r.End, r.Reverse))
+	q.entries, q.fingerprint = r, sum[:fingerprintSize]
+	if len(req.GetPageToken()) == 0 {
+		return nil
+	}
+	last, err := decodePageToken(q.fingerprint, req.GetPageToken())
+	if err != nil || !r.Contains(last) {
+		return errInvalidPageToken
+	}
+	q.entries = r.After(last)
+	return nil
+}
+
+func indexBound(b *pb.IndexBound) *index.Bound {
+	if b == nil {
+		return nil
+	}
+	return &index.Bound{Value: b.GetValue(), Exclusive: b.GetExclusive()}
+}
+
+// convertError reports INDEX_BUILDING if an unfinished build contributed to a quorum failure.
+func (q *indexQuery) convertError(err error) error {
+	failed, ok := errors.AsType[*coordinator.QuorumError](err)
+	if !ok || !slices.ContainsFunc(failed.Causes, func(c coordinator.NodeFailure) bool {
+		return rpcerr.From(c.Err).Reason == pb.Reason_REASON_INDEX_BUILDING
+	}) {
+		return err
+	}
+	return &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_INDEX_BUILDING, Message: fmt.Sprintf(
+		"index %q of bucket %q is still being built (starling index list shows the progress)", q.index.Name, q.bucket.Name)}
+}

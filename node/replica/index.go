@@ -1,0 +1,82 @@
+package replica
+
+import (
+	"context"
+	"slices"
+
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/rpcerr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// ReadIndex implements coordinator.IndexReplicas.
+func (r *Replicas) ReadIndex(
+	ctx context.Context, from ring.NodeID, epoch uint64, req coordinator.IndexRequest,
+) (coordinator.IndexReply, error) {
+	m := &pb.ReadIndex{
+		BucketId: req.Bucket, IndexId: req.Index, Group: uint32(req.Group),
+		Start: req.Range.Start, End: req.Range.End, Reverse: req.Range.Reverse, Limit: uint32(req.Limit),
+	}
+	send := r.peers.Call
+	if from == r.self {
+		send = NewService(r).ServeReadIndex
+	}
+	reply, err := send(ctx, from, &pb.PeerRequest{Epoch: epoch, Body: &pb.PeerRequest_ReadIndex{ReadIndex: m}})
+	got := reply.GetReadIndex()
+	return coordinator.IndexReply{
+		IndexPage: coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
+		Excluded:  got.GetExcluded(), Incomplete: got.GetIncomplete(),
+	}, err
+}
+
+// ServeReadIndex reads a page of a local index. The read covers all partitions, so any difference
+// between the ring epochs invalidates it.
+func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+	m, epoch := req.GetReadIndex(), s.cluster.Epoch()
+	if err := s.peers.RequireSameEpoch(epoch, req.GetEpoch()); err != nil {
+		return nil, err
+	}
+	if m.GetGroup() < 1 || m.GetGroup() > uint32(epoch.Columns()) {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "unknown replication group %d", m.GetGroup())
+	}
+	reply, err := s.replica.indexCoverage(epoch, m.GetBucketId(), int(m.GetGroup()))
+	if err != nil {
+		return nil, err
+	}
+	reply.Entries, reply.Exhausted, err = s.store.Indexes().Entries(ctx,
+		storage.IndexID{Bucket: m.GetBucketId(), Index: m.GetIndexId()},
+		index.Range{Start: m.GetStart(), End: m.GetEnd(), Reverse: m.GetReverse()},
+		int(clampLimit(uint64(m.GetLimit()), maxRangeItems)))
+	if err == nil {
+		err = s.peers.RequireSameEpoch(s.cluster.Epoch(), req.GetEpoch())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return &pb.PeerReply{Body: &pb.PeerReply_ReadIndex{ReadIndex: reply}}, nil
+}
+
+// indexCoverage returns a reply that lists the partitions in which this node may lack items. It must
+// precede the read of the entries, because a repair could finish in between.
+func (r *replica) indexCoverage(epoch *ring.Epoch, bucket uint64, group int) (*pb.ReadIndexReply, error) {
+	reply := new(pb.ReadIndexReply)
+	for p := range epoch.Partitions() {
+		switch first, _ := epoch.PartitionRange(p); {
+		case !epoch.IsOwner(p, group, r.self):
+		case r.store.WatermarksFor(group, uint64(first)).Rebuilding:
+			reply.Excluded = append(reply.Excluded, uint32(p))
+		case r.MayBeIncomplete(epoch, p, group):
+			reply.Incomplete = append(reply.Incomplete, uint32(p))
+		}
+	}
+	err := r.store.Quarantine().ForEachToken(bucket, func(token uint64) {
+		p := uint32(epoch.PartitionOf(ring.Token(token)))
+		if i, found := slices.BinarySearch(reply.Excluded, p); !found {
+			reply.Excluded = slices.Insert(reply.Excluded, i, p)
+		}
+	})
+	return reply, err
+}

@@ -1,0 +1,106 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"slices"
+)
+
+// These limits bound how long one step of an index build or scrub holds its latches.
+const (
+	indexStepItems = 128
+	indexStepBytes = 1 << 20
+)
+
+// itemChunk is a run of consecutive items of one bucket.
+type itemChunk struct {
+	keys  []Key
+	bytes int
+	next  *[]byte // the range key of the following item, or nil
+}
+
+// nextChunk lists items without their latches. Items that are created later index themselves.
+func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err error) {
+	prefix := bucketPrefix(itemPrefix, bucket)
+	lower, upper := slices.Concat(prefix, from), prefixEnd(prefix)
+	err = is.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {
+		if key = slices.Clone(key); len(c.keys) == indexStepItems || c.bytes >= indexStepBytes {
+			c.next = new(key[bucketPrefixSize:])
+			return false, nil
+		}
+		if k, err := DecodeKey(key); err == nil { // an invalid key belongs to no item
+			c.keys, c.bytes = append(c.keys, k), c.bytes+len(key)+size
+		}
+		return true, nil
+	})
+	return c, err
+}
+
+// update applies the batch that fill populates, under the latches of keys and without an fsync. It
+// returns ErrIndexNotBuilt if ix has been dropped.
+func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
+	latches := sortedStripes(len(keys), func(i int) uint64 { return keys[i].Token })
+	if len(latches) == 0 {
+		latches = []int{0} // any latch excludes Drop
+	}
+	return is.engine.commitSync(ctx, func() (*commit, error) {
+		if is.find(ix.id) != ix {
+			return nil, ErrIndexNotBuilt
+		}
+		b := is.engine.newBatch()
+		if err := fill(b); err != nil || b.Empty() {
+			return nil, errors.Join(err, b.Close())
+		}
+		if err := is.engine.space.admit(b.Len()); err != nil {
+			return nil, errors.Join(err, b.Close())
+		}
+		return is.engine.apply(b, false, latches...)
+	}, latches...)
+}
+
+// storedEntries returns the entries that an item's stored record calls for, and the record's size. It
+// bypasses the item cache, which a scan would flush. The caller must hold the item's latch.
+func (is *IndexStore) storedEntries(ix *localIndex, k Key) (entries entryKeys, size int, err error) {
+	dbKey := AppendKey(nil, k)
+	r, err := is.items.readQuarantinedRecord(dbKey)
+	return ix.entriesOf(dbKey, r.state), r.state.Size(), err
+}
+
+// BuildStep indexes the next few items and saves the position in the same batch. It returns their
+// number and the progress, which is 1 once the index is built. Only one goroutine may build an index.
+//
+// Errors include *DiskFullError, ErrIndexNotBuilt if the index does not exist, and
+// *CorruptRecordError until that record has been quarantined.
+func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, progress float64, err error) {
+	if err := is.engine.enter(); err != nil {
+		return 0, 0, err
+	}
+	defer is.engine.ops.exit()
+	ix := is.find(id)
+	switch {
+	case ix == nil:
+		return 0, 0, ErrIndexNotBuilt
+	case ix.isBuilt():
+		return 0, 1, nil
+	}
+	chunk, err := is.nextChunk(id.Bucket, *ix.resumeAt.Load())
+	if err != nil {
+		return 0, 0, err
+	}
+	err = is.update(ctx, ix, chunk.keys, func(b *batch) error {
+		var changes entryChanges
+		for _, k := range chunk.keys {
+			entries, _, err := is.storedEntries(ix, k)
+			if err != nil {
+				return err
+			}
+			changes.added = append(changes.added, entries...)
+		}
+		return errors.Join(changes.stage(b), ix.stageState(b, chunk.next))
+	})
+	if err != nil {
+		return 0, 0, err
+	}
+	ix.resumeAt.Store(chunk.next)
+	return len(chunk.keys), ix.progress(), nil
+}

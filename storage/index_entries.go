@@ -1,0 +1,148 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/index"
+)
+
+const (
+	// indexEntryFormat is the format of an entry's value, which is only a header.
+	indexEntryFormat = 1
+	// maxIndexPageBytes is the size at which Entries ends a page.
+	maxIndexPageBytes = 128 << 10
+	// bucketPrefixSize is the length of an item's database key before its range key.
+	bucketPrefixSize = 1 + 8
+)
+
+// entryKeys is a sorted set of database keys of index entries.
+type entryKeys [][]byte
+
+func (keys entryKeys) has(key []byte) bool {
+	_, found := slices.BinarySearchFunc(keys, key, bytes.Compare)
+	return found
+}
+
+// entriesOf returns the entries of the item under dbKey: one for the term of each value, expired or
+// not. A lock's pending value counts, because it becomes current when its transaction commits, before
+// this record changes.
+func (ix *localIndex) entriesOf(dbKey []byte, s causal.State) (keys entryKeys) {
+	add := func(value []byte) {
+		var buf [128]byte
+		if term, ok := ix.definition.AppendTerm(buf[:0], value); ok {
+			keys = append(keys, slices.Concat(ix.prefix, term, dbKey[bucketPrefixSize:]))
+		}
+	}
+	for i := range s.Versions {
+		add(s.Versions[i].Value)
+	}
+	if lock := s.Lock(); lock != nil && lock.Pending != nil {
+		add(lock.Pending.Value)
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	return slices.CompactFunc(keys, bytes.Equal)
+}
+
+// entryChanges holds the entries that one write of a record deletes and adds.
+type entryChanges struct{ deleted, added [][]byte }
+
+// changesFor compares the entries of an item's old and new record. It returns nil if the bucket has
+// no index. The caller must hold the item's latch.
+func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
+	indexes := is.all()[it.key.Bucket]
+	if len(indexes) == 0 {
+		return nil, nil
+	}
+	old := it.old
+	if old.isSummary || it.inferred { // the write did not need the old values
+		var err error
+		if old, _, _, err = is.items.loadRecord(stripeIndex(it.key.Token), it.dbKey, is.engine.read); err != nil {
+			return nil, err
+		}
+	}
+	c := new(entryChanges)
+	for _, ix := range indexes {
+		before, after := ix.entriesOf(it.dbKey, old.state), ix.entriesOf(it.dbKey, it.new.state)
+		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
+	}
+	return c, nil
+}
+
+func appendDifference(dst [][]byte, keys, except entryKeys) [][]byte {
+	for _, key := range keys {
+		if !except.has(key) {
+			dst = append(dst, key)
+		}
+	}
+	return dst
+}
+
+// stage adds the changes to b. c may be nil.
+func (c *entryChanges) stage(b *batch) (err error) {
+	if c == nil {
+		return nil
+	}
+	b.hasIndexedItems = true
+	for _, key := range c.deleted {
+		err = errors.Join(err, b.Delete(key, nil))
+	}
+	for _, key := range c.added {
+		err = errors.Join(err, b.set(key, indexEntryFormat, nil))
+	}
+	return err
+}
+
+// Entries returns up to limit entries of an index from a consistent snapshot, and reports whether it
+// reached the end of r. An entry is a term followed by a range key. Errors include ErrIndexNotBuilt.
+func (is *IndexStore) Entries(
+	ctx context.Context, id IndexID, r index.Range, limit int,
+) (entries [][]byte, exhausted bool, err error) {
+	if err := is.engine.enter(); err != nil {
+		return nil, false, err
+	}
+	defer is.engine.ops.exit()
+	ix := is.find(id)
+	if ix == nil || !ix.isBuilt() {
+		return nil, false, ErrIndexNotBuilt
+	}
+	lower, upper := slices.Concat(ix.prefix, r.Start), prefixEnd(ix.prefix)
+	if len(r.End) > 0 {
+		upper = slices.Concat(ix.prefix, r.End)
+	}
+	if bytes.Compare(lower, upper) >= 0 {
+		return nil, true, nil
+	}
+	size, exhausted := 0, true
+	err = is.engine.walk(ctx, is.engine.db, lower, upper, r.Reverse, func(it *pebble.Iterator) (bool, error) {
+		if exhausted = len(entries) < limit && size < maxIndexPageBytes; exhausted {
+			entries, size = append(entries, slices.Clone(it.Key()[indexKeySize:])), size+len(it.Key())
+		}
+		return exhausted, nil
+	})
+	if is.find(id) != ix { // the index was dropped meanwhile
+		return nil, false, ErrIndexNotBuilt
+	}
+	return entries, exhausted, err
+}
+
+// ForEachToken calls visit with the token of each quarantined item in a bucket.
+func (q *Quarantine) ForEachToken(bucket uint64, visit func(token uint64)) error {
+	if err := q.engine.enter(); err != nil {
+		return err
+	}
+	defer q.engine.ops.exit()
+	lower := bucketPrefix(quarantineIndexPrefix, bucket)
+	return q.engine.forEachValueSize(lower, prefixEnd(lower), func(key []byte, _ int) (bool, error) {
+		if len(key) >= minItemKeySize {
+			visit(binary.BigEndian.Uint64(key[bucketPrefixSize:]))
+		}
+		return true, nil
+	})
+}
