@@ -131,7 +131,8 @@ var flagCases = map[string]flagCase{
 	"map remove":       {args: "k f", flags: all(sessionProbes, collectionWriteProbes, readProbes)},
 	"map get":          {args: "twins -b default", flags: all(sessionProbes, bucketProbes, readProbes)},
 	"query": {args: "default twins", flags: all(bucketArgument, readProbes, explainProbes, probes{
-		"--from a": `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
+		"--index i": `"index":"i"`,
+		"--from a":  `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
 		"--limit 7": `"limit":7`, "--reverse": `"reverse":true`, "--explain -o json": "coordinated by",
 	})},
 	"scan": {flags: all(bucketArgument, readProbes, probes{
@@ -181,6 +182,10 @@ var flagCases = map[string]flagCase{
 	"bucket alter": {args: "probe -r one", flags: all(bucketArgument, policyProbes)},
 	"bucket drop":  {args: "probe", flags: bucketArgument},
 	"bucket list":  {},
+
+	"index create": {args: "default probe /a", flags: bucketArgument},
+	"index drop":   {args: "default probe", flags: bucketArgument},
+	"index list":   {args: "default", flags: bucketArgument},
 
 	"status":     {flags: all(localProbes, probes{"--partitions": `"partitions":true`})},
 	"hints":      {rejects: "raw", flags: localProbes},

@@ -87,6 +87,7 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 	root.AddCommand(
 		benchcmd.New(env),
 		bucketcmd.New(env),
+		bucketcmd.NewIndex(env),
 		clustercmd.New(env),
 		kubecmd.New(env),
 		leasecmd.New(env),

@@ -31,7 +31,7 @@ func TestAPI(t *testing.T) {
 		"items": testItems, "contexts": testContexts, "keys": testKeys, "conditions": testConditions,
 		"pages": testPages, "batches": testBatches, "buckets": testBuckets, "leases": testLeases,
 		"invalid": testInvalidRequests, "browsers": testBrowsers, "bodies": testBodies, "examples": testExamples,
-		"counters": testCounters, "collections": testCollections, "sessions": testSessions,
+		"indexes": testIndexes, "counters": testCounters, "collections": testCollections, "sessions": testSessions,
 		"transactions": testTransactions,
 	} {
 		t.Run(name, func(t *testing.T) { test(newCaller(t, cluster, nil)) })

@@ -449,6 +449,67 @@ paths:
         *timeout, *explain]
       responses: *page
 
+  /v1/buckets/{bucket}/indexes:
+    get:
+      operationId: listIndexes
+      summary: List the secondary indexes of a bucket.
+      x-permissions: []
+      parameters: [*bucket, *timeout]
+      responses:
+        "200":
+          description: The indexes, with the nodes that are still building them or did not respond.
+          content:
+            application/json:
+              schema:
+                type: object
+                properties:
+                  indexes:
+                    type: array
+                    items:
+                      type: object
+                      properties:
+                        name: *string
+                        fields: &index_fields
+                          type: array
+                          items:
+                            type: object
+                            properties: {pointer: *string, type: {type: string, enum: [string, number, base64]}}
+                        ready: {type: boolean}
+                        progress: {type: number}
+                        building: {type: array, items: *string}
+                        missing: {type: array, items: *string}
+        default: *problem
+
+  /v1/buckets/{bucket}/indexes/{index}:
+    parameters:
+      - *bucket
+      - &index {name: index, in: path, required: true, schema: *string, description: The name of the index.}
+      - *timeout
+    put:
+      operationId: createIndex
+      summary: Create a secondary index, which is built in the background.
+      x-permissions: [manage]
+      requestBody: {content: {application/json: {schema: {type: object, properties: {fields: *index_fields}}}}}
+      responses:
+        "201": {description: The index was created.}
+        "204": {description: The index already exists with the same fields.}
+        default: *problem
+    delete:
+      operationId: dropIndex
+      summary: Delete a secondary index.
+      x-permissions: [manage]
+      responses: {"204": {description: The index was dropped.}, default: *problem}
+
+  /v1/buckets/{bucket}/indexes/{index}/items:
+    get:
+      operationId: queryIndex
+      summary: List items in index order. The prefix and bounds apply to the field after those in equal.
+      x-permissions: [read]
+      parameters:
+        [*bucket, *index, *prefix, *from, *to, *reverse, *limit, *page_token, *r, *timeout,
+        {name: equal, in: query, schema: {type: array, items: *string}, description: The leading field values.}]
+      responses: *page
+
   /v1/buckets/{bucket}/watch:
     get:
       operationId: watch

@@ -131,6 +131,9 @@ func checkSchema(schema, v any, where string) (err error) {
 		kind = "boolean"
 	case float64:
 		kind = "integer"
+		if at(schema, "type") == "number" {
+			kind = "number"
+		}
 	case []any:
 		kind = "array"
 		for _, element := range v {

@@ -42,6 +42,7 @@ var optionHeaders = []string{
 type params struct {
 	values url.Values // the unparsed query
 	bucket string
+	index  string
 	key    client.Key
 	// opts holds the options to pass to the client.
 	opts []client.CallOption
@@ -103,7 +104,7 @@ func (r *request) parseOption(name string, values []string) error {
 	if !slices.Contains(r.route.accepts, name) {
 		return invalidf("unsupported option %.100q: %s accepts %v", name, r.route.pattern, r.route.accepts)
 	}
-	if len(values) > 1 {
+	if len(values) > 1 && name != "equal" {
 		return invalidf("%s must not be repeated", name)
 	}
 	if name == "Starling-Session" {
@@ -139,6 +140,8 @@ func (p *params) set(name, text string) (err error) {
 	switch name {
 	case "{bucket}":
 		p.bucket, err = text, require(utf8.ValidString(text), "must be UTF-8")
+	case "{index}":
+		p.index = text
 	case "{key}":
 		p.key.Partition, err = p.decodeKey(text)
 	case "sort", "{element}", "{field}":
@@ -174,7 +177,7 @@ func (p *params) set(name, text string) (err error) {
 		if p.timeout, err = timespan.Parse(text); err == nil && (p.timeout <= 0 || p.timeout > maxTimeout) {
 			err = fmt.Errorf("must be positive and at most %v", maxTimeout)
 		}
-	case "label", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
+	case "label", "equal", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
 	default:
 		var opt client.CallOption
 		if opt, err = p.parseCallOption(name, text); opt != nil {

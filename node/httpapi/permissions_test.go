@@ -54,6 +54,11 @@ func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
 	line = regexp.MustCompile(`\{\w+\}`).ReplaceAllString(strings.Replace(rt.pattern, "{bucket}", bucket, 1), "k")
 	_, path, _ := strings.Cut(line, " ")
 	switch {
+	case slices.Contains(rt.segments, "indexes"):
+		const definition = `{"fields":[{"pointer":"/a"}]}`
+		if admin.buildIndex(bucket, "k", definition); rt.method == "PUT" {
+			body = definition
+		}
 	case path == "/v1/transactions/write":
 		body = fmt.Sprintf(`{"actions":[{"op":"put","bucket":%q,"partition_key":"k","value":"v"},`+
 			`{"op":"delete","bucket":%[1]q,"partition_key":"l"}]}`, bucket)

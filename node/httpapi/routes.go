@@ -59,6 +59,12 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain"),
 	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since Last-Event-Id"),
 
+	newRoute("GET", bucketPath+"/indexes", readRoute, (*request).listIndexes, "timeout"),
+	newRoute("PUT", bucketPath+"/indexes/{index}", writeRoute, (*request).createIndex, "timeout body"),
+	newRoute("DELETE", bucketPath+"/indexes/{index}", writeRoute, (*request).dropIndex, "timeout"),
+	newRoute("GET", bucketPath+"/indexes/{index}/items", readRoute, (*request).queryIndex,
+		"equal prefix from to reverse limit page_token r timeout"),
+
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
 	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+"ttl siblings body"),
 	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),

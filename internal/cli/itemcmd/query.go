@@ -16,7 +16,7 @@ import (
 
 func queryCommand(env *cmdenv.Env) *cobra.Command {
 	f := requestFlags{env: env}
-	var from, to, prefix string
+	var from, to, prefix, index string
 	var limit int
 	var reverse bool
 	cmd := &cobra.Command{
@@ -25,10 +25,13 @@ func queryCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Run a range query over the items that share a partition key. Items are returned in bytewise order
 of their sort keys, one line per version. -o raw prints only the values.
 
+With --index, replace PARTITION_KEY with the values of zero or more leading fields of the index.
+--from, --to and --prefix then apply to the next field. An index query contacts nearly every node.
+
 A query does not read from a snapshot: items written while it runs may or may not appear.`,
 		Example: `  starling query unicode 'Greek and Coptic' --from U+0391 --to U+03A9
   starling query readings sensor-7 --prefix 2026-01 --reverse --limit 1`,
-		Args: cobra.ExactArgs(2),
+		Args: queryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if limit < 0 {
 				return cmdenv.Usagef("invalid --limit %d: must not be negative", limit)
@@ -39,6 +42,9 @@ A query does not read from a snapshot: items written while it runs may or may no
 			}
 			if cmd.Flags().Changed("to") {
 				r.To = []byte(to)
+			}
+			if cmd.Flags().Changed("index") {
+				return f.queryIndex(cmd, index, args, r)
 			}
 			partition, err := env.ReadArgument(args[1], "PARTITION_KEY")
 			if err != nil {
@@ -52,6 +58,7 @@ A query does not read from a snapshot: items written while it runs may or may no
 		},
 	}
 	flags := cmd.Flags()
+	flags.StringVar(&index, "index", "", "name of the secondary index to query")
 	flags.StringVar(&from, "from", "", "lowest sort key to return (inclusive)")
 	flags.StringVar(&to, "to", "", "highest sort key to return (inclusive)")
 	flags.StringVar(&prefix, "prefix", "", "return only items whose sort key has this prefix")

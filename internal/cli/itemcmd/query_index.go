@@ -1,0 +1,31 @@
+package itemcmd
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+)
+
+// queryArgs requires one partition key or, with --index, any number of field values.
+func queryArgs(cmd *cobra.Command, args []string) error {
+	if cmd.Flags().Changed("index") {
+		return cobra.MinimumNArgs(1)(cmd, args)
+	}
+	return cobra.ExactArgs(2)(cmd, args)
+}
+
+func (f *requestFlags) queryIndex(cmd *cobra.Command, index string, args []string, r client.Range) error {
+	q := client.IndexRange{Equal: args[1:], Prefix: string(r.Prefix), Limit: r.Limit, Reverse: r.Reverse}
+	if r.From != nil {
+		q.From = &client.IndexBound{Value: string(r.From)}
+	}
+	if r.To != nil {
+		q.To = &client.IndexBound{Value: string(r.To)}
+	}
+	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+		l := pagePrinter{env: f.env, bucket: args[0], showPartitionKeys: true, showValues: true}
+		return l.show(c.Indexes(args[0]).Query(ctx, index, q, opts...))
+	})
+}

@@ -1,0 +1,61 @@
+package httpapi
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/starling-db/starling/client"
+)
+
+func (r *request) listIndexes(ctx context.Context) error {
+	indexes, err := r.client.Indexes(r.bucket).List(ctx)
+	if err != nil {
+		return err
+	}
+	return r.sendJSON(http.StatusOK, object{"indexes": indexes})
+}
+
+func (r *request) createIndex(ctx context.Context) error {
+	var in struct {
+		Fields []client.IndexField `json:"fields"`
+	}
+	if err := r.readJSON(ctx, maxBucketBodyBytes, &in); err != nil {
+		return err
+	}
+	switch created, err := r.client.Indexes(r.bucket).Create(ctx, r.index, in.Fields); {
+	case err != nil:
+		return err
+	case created:
+		return r.sendStatus(http.StatusCreated)
+	}
+	return r.sendStatus(http.StatusNoContent)
+}
+
+func (r *request) dropIndex(ctx context.Context) error {
+	if err := r.client.Indexes(r.bucket).Drop(ctx, r.index); err != nil {
+		return err
+	}
+	return r.sendStatus(http.StatusNoContent)
+}
+
+func (r *request) queryIndex(ctx context.Context) (err error) {
+	q := client.IndexRange{
+		Equal: r.values["equal"], From: r.indexBound("from"), To: r.indexBound("to"), Prefix: string(r.page.Prefix),
+		Limit: r.page.Limit, Reverse: r.page.Reverse, Resume: r.page.Resume,
+	}
+	var page client.Page
+	for page, err = range r.client.Indexes(r.bucket).Query(ctx, r.index, q, r.opts...) {
+		break
+	}
+	if err != nil {
+		return err
+	}
+	return r.sendItems(page.Items, page.Resume)
+}
+
+func (r *request) indexBound(name string) *client.IndexBound {
+	if !r.values.Has(name) {
+		return nil
+	}
+	return &client.IndexBound{Value: r.values.Get(name)}
+}
