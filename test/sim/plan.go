@@ -44,6 +44,8 @@ type Plan struct {
 	Moves []Move
 	// DataTypes adds a workload on counters and sets.
 	DataTypes bool
+	// Indexes adds a workload on secondary indexes.
+	Indexes bool
 	// Transactions adds a workload of transactions, and crashes their coordinators. Only its buckets
 	// are then restored.
 	Transactions bool

@@ -70,6 +70,7 @@ type run struct {
 	result   *Result
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
+	indexes   *indexWorkload // nil unless Plan.Indexes is set
 	// transactions is nil unless Plan.Transactions is set.
 	transactions *transactions.Workload
 
@@ -127,6 +128,12 @@ func (r *run) do() {
 		}
 		defer r.dataTypes.Close()
 	}
+	if r.plan.Indexes {
+		if err := r.openIndexes(); err != nil {
+			r.violate("create the indexed bucket: %v", err)
+			return
+		}
+	}
 	if err := r.makeBuckets(); err != nil {
 		r.violate("%v", err)
 		return
@@ -173,6 +180,7 @@ func (r *run) do() {
 	r.readDisks(owners, (*disk).rawFS,
 		func(k history.Key) bool { return r.inMemoryBucket(k) || !handedOff && r.mustConverge(k) })
 	r.checkRestored()
+	r.checkIndexes()
 }
 
 // mustConverge reports whether an item's replicas must be identical at the end. Without
@@ -250,6 +258,7 @@ func (r *run) runWorkload() error {
 	working.Go(func() { r.in.run(ctx) })
 	working.Go(func() { r.sampleLoop(ctx) })
 	working.Go(func() { r.operator.run(ctx) })
+	working.Go(func() { r.runIndexes(ctx) })
 	if r.transactions != nil {
 		working.Go(func() { r.runTransactions(ctx) })
 	}
@@ -525,6 +534,12 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	}
 	if !slices.Contains(r.in.remaining(), i) {
 		return nil // a departed node no longer repairs its Merkle trees
+	}
+	if r.indexes != nil {
+		n, err := verifyIndexes(s)
+		if r.indexes.numEntries += n; err != nil {
+			return err
+		}
 	}
 	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil })
 	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {

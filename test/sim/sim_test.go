@@ -40,6 +40,7 @@ func TestSeeds(t *testing.T) {
 	all := runSeeds(t, n, func(*Plan) bool { return true }, func(p *Plan) {
 		p.AddTokenSessions()
 		p.DataTypes = len(p.Buckets) > 1 // a lone memory bucket must not be persisted by other writes
+		p.Indexes = p.DataTypes
 	})
 	if all.BatchRuns > 0 {
 		checkBatchesSent(t, all)

@@ -1,0 +1,57 @@
+package storage
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/index"
+)
+
+func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
+	fs, id := vfs.NewCrashableMem(), IndexID{7, 1}
+	s := open(t, fs, func(o *Options) { o.ItemCacheBytes = -1 })
+	d, err := index.Compile(index.Field{Pointer: "/0", Type: index.Number})
+	must(t, err)
+	check := func(t *testing.T, s *testStore) {
+		for progress := 0.0; progress < 1; {
+			_, progress, err = s.Indexes().BuildStep(t.Context(), id)
+			must(t, err)
+		}
+		items, _, err := s.Range(t.Context(), RangeRequest{Bucket: id.Bucket})
+		must(t, err)
+		var want [][]byte
+		for _, item := range items {
+			term, _ := d.AppendTerm(nil, item.State.Versions[0].Value)
+			want = append(want, append(term, item.Key...))
+		}
+		slices.SortFunc(want, bytes.Compare)
+		got, _, err := s.Indexes().Entries(t.Context(), id, index.Range{}, 1000)
+		if len(want) != 200 || !slices.EqualFunc(got, want, bytes.Equal) || s.Identity().Format != indexAndLockDirFormat {
+			t.Fatalf("%d entries, want %d; format %d: %v", len(got), len(want), s.Identity().Format, err)
+		}
+	}
+	for i := range 300 {
+		if i == 200 {
+			must(t, s.Indexes().Add(t.Context(), id, d))
+			_, _, err = s.Indexes().BuildStep(t.Context(), id)
+			must(t, err)
+		}
+		// Every other record is large enough for a summary.
+		s.overwrite(t, key(fmt.Sprint(i%200), ""), fmt.Sprintf("[%d]%s", i, strings.Repeat(" ", i%2*5000)))
+	}
+	if _, _, err := s.Indexes().Entries(t.Context(), id, index.Range{}, 1); err != ErrIndexNotBuilt {
+		t.Fatalf("read during the build: %v", err)
+	}
+	afterCrash(t, fs, check)
+	check(t, s)
+	ix, k := s.Indexes().find(id), key("0", "")
+	must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
+	s.raw(t, ix.entriesOf(AppendKey(nil, k), s.foreign(t, "[-1]"))[0], []byte("stale"))
+	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
+	check(t, s)
+}

@@ -1,0 +1,134 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/storage"
+)
+
+const indexedBucket = "load-indexed"
+
+// wholeValue indexes values that are JSON numbers.
+var wholeValue = []client.IndexField{{Type: client.IndexNumber}}
+
+// indexWorkload alternates strict writes and paged index queries, and builds new indexes meanwhile.
+type indexWorkload struct {
+	policy     client.Conflict
+	values     map[string]string // the acknowledged value of each item without a failed write
+	mismatches []string
+	numEntries int // verified on disk
+}
+
+func (r *run) openIndexes() error {
+	w := &indexWorkload{policy: client.ConflictLinear, values: map[string]string{}}
+	if r.indexes = w; r.plan.Seed%3 == 0 {
+		w.policy = client.ConflictSiblings
+	}
+	ctx, c := context.Background(), client.Through(r.c.members[0].conn)
+	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: indexedBucket, Conflict: w.policy}); err != nil {
+		return err
+	}
+	if _, err := c.Indexes(indexedBucket).Create(ctx, "0", wholeValue); err != nil {
+		return err
+	}
+	_, err := c.Set(ctx, indexedBucket, client.NewKey("first", ""), []byte("5"), client.Strict())
+	return err
+}
+
+func (r *run) runIndexes(ctx context.Context) {
+	w, rng, name := r.indexes, r.plan.rng("indexes"), "0"
+	var generations [12]int
+	for step := 1; w != nil && sleep(ctx, 300*time.Millisecond) == nil; step++ {
+		c, limit := client.Through(r.c.members[rng.IntN(len(r.c.members))].conn), client.Timeout(time.Second)
+		slot, value := rng.IntN(len(generations)), fmt.Sprint(rng.IntN(10))
+		key := fmt.Sprint(slot, "-", generations[slot])
+		w.values[key] = value
+		if _, err := c.Set(ctx, indexedBucket, client.NewKey(key, ""), []byte(value), client.Strict(), limit); err != nil {
+			delete(w.values, key)
+			generations[slot]++
+		}
+		if step%20 == 0 {
+			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), wholeValue, limit); err == nil {
+				name = fmt.Sprint(step)
+			}
+		}
+		if step%2 == 0 {
+			w.query(ctx, c, name, value)
+		}
+	}
+}
+
+func (w *indexWorkload) query(ctx context.Context, c *client.Client, name, from string) {
+	got, err := queryFrom(ctx, c.Indexes(indexedBucket), name, from)
+	for key, want := range w.values {
+		if want < from {
+			want = ""
+		}
+		if err == nil && got[key] != want {
+			w.mismatches = append(w.mismatches, fmt.Sprintf("from %s: item %s is %q, want %q", from, key, got[key], want))
+		}
+	}
+}
+
+// queryFrom reads an index in small pages, and concatenates the values that it returns for each key.
+func queryFrom(ctx context.Context, x client.Indexes, name, from string) (map[string]string, error) {
+	got := map[string]string{}
+	for q := (client.IndexRange{From: &client.IndexBound{Value: from}, Limit: 3}); ; {
+		for page, err := range x.Query(ctx, name, q, client.Timeout(time.Second)) {
+			for _, item := range page.Items {
+				got[string(item.Key.Partition)] += string(item.Versions[len(item.Versions)-1].Value)
+			}
+			if q.Resume = page.Resume; len(q.Resume) == 0 {
+				return got, err
+			}
+		}
+	}
+}
+
+// checkIndexes reports wrong query results, unless lost disks allow stale reads.
+func (r *run) checkIndexes() {
+	w := r.indexes
+	if w == nil {
+		return
+	}
+	if r.in.disksLost == 0 || r.in.disksLost == 1 && w.policy == client.ConflictLinear {
+		for _, m := range w.mismatches {
+			r.violate("index query %s", m)
+		}
+	}
+	if w.numEntries == 0 && r.in.disksLost < 2 {
+		r.violate("no index entry was checked")
+	}
+}
+
+// verifyIndexes recomputes every index of s, and returns the number of entries.
+func verifyIndexes(s *storage.Store) (n int, _ error) {
+	d, _ := index.Compile(index.Field{Type: index.Number})
+	for id := range s.Indexes().Progress() {
+		items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: id.Bucket})
+		if err != nil {
+			return n, err
+		}
+		var want [][]byte
+		for _, item := range items {
+			for _, v := range item.State.Versions {
+				if term, ok := d.AppendTerm(nil, v.Value); ok {
+					want = append(want, append(term, item.Key...))
+				}
+			}
+		}
+		slices.SortFunc(want, bytes.Compare)
+		want = slices.CompactFunc(want, bytes.Equal)
+		got, _, err := s.Indexes().Entries(context.Background(), id, index.Range{}, len(want)+1)
+		if n += len(got); err != nil || !slices.EqualFunc(got, want, bytes.Equal) {
+			return n, fmt.Errorf("the %d index entries differ from the %d recomputed ones (%v)", len(got), len(want), err)
+		}
+	}
+	return n, nil
+}
