@@ -80,7 +80,8 @@ func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) erro
 		return fmt.Errorf("--bucket is given twice (%q and %q), but the command accepts only one bucket",
 			b.previousName, b.name)
 	}
-	if _, maxArgs := declaredArguments(cmd); b.name != "" && len(args) >= maxArgs {
+	variadic := strings.HasSuffix(cmd.Use, "FIELD...") || cmd.Flags().Changed("index")
+	if _, maxArgs := declaredArguments(cmd); b.name != "" && !variadic && len(args) >= maxArgs {
 		return fmt.Errorf("too many arguments: --bucket already specifies bucket %q, so omit the BUCKET argument",
 			b.name)
 	}
