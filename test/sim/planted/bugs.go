@@ -71,6 +71,46 @@ var singleItemBugs = []Bug{
 		Description: "a remove covers adds that it has not read",
 	},
 	{
+		Name: "index-second-batch", Test: indexEntriesTest,
+		Description: "index entries are written in a separate batch",
+	},
+	{
+		Name: "index-skips-repair", Test: indexEntriesTest,
+		Description: "repair does not update index entries",
+	},
+	{
+		Name: "index-without-latch", Test: indexEntriesTest,
+		Description: "an index build reads records without their latches",
+	},
+	{
+		Name: "index-answers-early", Test: indexEntriesTest,
+		Description: "a node answers index queries during its build",
+	},
+	{
+		Name: "index-skips-pending", Test: indexEntriesTest,
+		Description: "a lock's pending value has no index entry",
+	},
+	{
+		Name: "index-one-owner", Test: indexQueriesTest,
+		Description: "an index query accepts one owner per partition",
+	},
+	{
+		Name: "index-one-layout", Test: indexQueriesTest,
+		Description: "an index query ignores the next ring layout",
+	},
+	{
+		Name: "index-farthest-limit", Test: indexQueriesTest,
+		Description: "an index page ends at the farthest limit of a node",
+	},
+	{
+		Name: "index-trusts-entries", Test: indexQueriesTest,
+		Description: "an index query does not check its candidates' values",
+	},
+	{
+		Name: "index-bounds-only", Test: indexQueriesTest,
+		Description: "a candidate's term is compared only with the query's bounds",
+	},
+	{
 		Name: "drop-hints", Seed: 15,
 		Description: "one hint in 100 is deleted without being sent",
 	},

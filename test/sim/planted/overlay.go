@@ -41,6 +41,7 @@ func Overlay(root, dir string) (string, error) {
 	sources := map[string]string{}
 	for _, e := range slices.Concat(
 		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
+		indexEdits,
 		backupEdits,
 		commitEdits,
 	) {

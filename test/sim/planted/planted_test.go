@@ -83,6 +83,7 @@ func TestNothingPlanted(t *testing.T) {
 	for _, test := range []string{
 		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
+		indexEntriesTest, indexQueriesTest,
 		transactionRulesTest,
 	} {
 		if failure := runTest(t, build(t), test, ""); failure != "" {

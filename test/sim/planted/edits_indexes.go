@@ -1,0 +1,34 @@
+package planted
+
+const (
+	indexEntriesTest = "TestIndexEntryRules"
+	indexQueriesTest = "TestIndexQueryRules"
+)
+
+// indexEdits plant the bugs in secondary indexes.
+var indexEdits = []edit{
+	insertBefore("storage/item.go", "entries := it.hintUsageDeltas(quotaTargets)",
+		`if indexChanges != nil && planted.Is("index-second-batch") {
+			second := t.engine.newBatch()
+			indexChanges.stage(second)
+			second.Commit(nil)
+			indexChanges = nil
+		}
+		if it.skipIndexes { indexChanges = nil }`),
+	insertAfter("storage/item.go", "type itemUpdate struct {", "skipIndexes bool"),
+	insertAfter("storage/merge.go", "it.processID = m.SenderProcessID",
+		`it.skipIndexes = m.Background && planted.Is("index-skips-repair")`),
+	insertBefore("storage/index_build.go", "return is.engine.commitSync(",
+		`if planted.Is("index-without-latch") { latches = nil }`),
+	insertBefore("storage/index_build.go", "return is.engine.apply(",
+		`if pause := planted.Timer("index-without-latch"); pause != nil { <-pause }`),
+	extend("storage/index_entries.go", "!ix.isBuilt()", `&& !planted.Is("index-answers-early")`),
+	extend("storage/index_entries.go", "lock.Pending != nil", `&& !planted.Is("index-skips-pending")`),
+	insertBefore("coordinator/index_tally.go", "t.addSet(pl, set,",
+		`if planted.Is("index-one-owner") { set.QuorumSize = 1 }
+		if i > 0 && planted.Is("index-one-layout") { break }`),
+	insertAfter("coordinator/index.go", "slices.MinFunc(limits, r.Compare)",
+		`if planted.Is("index-farthest-limit") { horizon = slices.MaxFunc(limits, r.Compare) }`),
+	extend("node/kv/index_candidates.go", "ok && bytes.Equal(actual, term)",
+		`|| planted.Is("index-trusts-entries") || q.entries.Contains(actual) && planted.Is("index-bounds-only")`),
+}
