@@ -39,7 +39,7 @@ func (s *Store) DropRange(
 		for len(lower) > 0 {
 			var keys [][]byte
 			var read int
-			if keys, lower, read, err = s.nextKeyBatch(lower, upper); err != nil {
+			if keys, lower, read, err = s.engine.nextKeyBatch(lower, upper); err != nil {
 				return stats, err
 			}
 			stats.BytesRead += int64(read)
@@ -59,8 +59,8 @@ var ErrDropCanceled = errors.New("storage: the token range is still needed and c
 
 // nextKeyBatch returns one batch of keys in [lower, upper), the key at which to resume (nil at the
 // end), and the total size of the records.
-func (s *Store) nextKeyBatch(lower, upper []byte) (keys [][]byte, next []byte, size int, err error) {
-	err = s.engine.forEachValueSize(lower, upper, func(key []byte, value int) (bool, error) {
+func (e *engine) nextKeyBatch(lower, upper []byte) (keys [][]byte, next []byte, size int, err error) {
+	err = e.forEachValueSize(lower, upper, func(key []byte, value int) (bool, error) {
 		if len(keys) == dropItemBatchSize {
 			next = slices.Clone(key)
 			return false, nil
