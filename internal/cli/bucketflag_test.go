@@ -26,6 +26,9 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 	"bucket create":    {"", `"name":"probe"`},
 	"bucket alter":     {"-r one", `"name":"probe"`},
 	"bucket drop":      {"", `"name":"probe"`},
+	"index create":     {"i /a", `"bucket":"probe"`},
+	"index drop":       {"i", `"bucket":"probe"`},
+	"index list":       {"", `"bucket":"probe"`},
 }
 
 // TestEveryBucketCommandAcceptsTheFlag walks the command tree, so that it covers future commands.
