@@ -52,7 +52,9 @@ type Bucket struct {
 	// rejects reads and writes. It is set only in responses.
 	Restoring bool
 	// RestoreMissing names the parts of the backup archive that were missing or damaged when the
-	// bucket was last restored. It is set only in responses, once that restore has ended.
+	// bucket was last restored. It is set only in responses, once that restore has ended. It also
+	// has an entry if an intact archive held only a later state of an item, so that a transaction
+	// may be restored in part.
 	RestoreMissing []string
 	// Internal is true for the bucket of transaction records, which [Client.Ring] lists and
 	// [Client.ListBuckets] omits. It is set only in responses.

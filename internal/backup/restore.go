@@ -197,8 +197,11 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	for _, damaged := range cut.Damaged() {
 		rs.o.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
-	missing := slices.Concat(laterWrites, history.DescribeGaps(cut.MissingParts()), missingRecords)
-	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = missing })
+	missing := slices.Concat(history.DescribeGaps(cut.MissingParts()), missingRecords)
+	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = slices.Concat(laterWrites, missing) })
+	if len(laterWrites) > 0 {
+		rs.o.Log.Warn(LaterStateNotice, "bucket", b.Name)
+	}
 	if len(missing) > 0 {
 		rs.o.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
 	}

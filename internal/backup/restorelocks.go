@@ -12,6 +12,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
+// LaterStateNotice is reported among the missing parts of a restore, but implies no damage to the
+// archive. The CLI recognizes it by its text, which must therefore not change.
+const LaterStateNotice = "a transaction may be restored in part, because the archive has only a later state " +
+	"of an item; restore to another second"
+
 // applyCommittedLocks adds to the sorted states of a cut the pending writes that have committed. It
 // describes the transaction records that a partial restore lacks.
 func (rs *restorer) applyCommittedLocks(
@@ -44,8 +49,7 @@ func describeLaterWrites(ctx context.Context, cut *history.Cut) ([]string, error
 	if _, found, err := findRecordBucket(ctx, cut); !found {
 		return nil, err
 	}
-	return []string{"a transaction may be restored in part, because the archive has only a later state " +
-		"of an item; restore to another second"}, nil
+	return []string{LaterStateNotice}, nil
 }
 
 // warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.

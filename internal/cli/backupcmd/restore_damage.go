@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/internal/humanize"
 )
@@ -44,10 +45,21 @@ func awaitRestoreAndReportMissing(
 	if err != nil {
 		return err
 	}
-	found := slices.DeleteFunc(b.RestoreMissing, func(text string) bool { return slices.Contains(plan.Missing, text) })
-	warnAboutMissingParts(env, humanize.Printable([]byte(b.Name)), found)
-	plan.Bucket.Restoring, plan.Missing = false, append(plan.Missing, found...)
+	reportRestoreFindings(env, plan, b.RestoreMissing)
+	plan.Bucket.Restoring = false
 	return nil
+}
+
+// reportRestoreFindings prints the findings of the nodes that the plan lacks, and adds them to it.
+func reportRestoreFindings(env *cmdenv.Env, plan *client.Restoration, found []string) {
+	name := humanize.Printable([]byte(plan.Bucket.Name))
+	if i := slices.Index(found, backup.LaterStateNotice); i >= 0 {
+		env.FlushNotef("Bucket %s: %s.", name, backup.LaterStateNotice)
+		plan.Warnings, found = append(plan.Warnings, backup.LaterStateNotice), slices.Delete(found, i, i+1)
+	}
+	found = slices.DeleteFunc(found, func(text string) bool { return slices.Contains(plan.Missing, text) })
+	warnAboutMissingParts(env, name, found)
+	plan.Missing = append(plan.Missing, found...)
 }
 
 // incompleteRestoreError returns the error of a restore that found the archive incomplete after it
