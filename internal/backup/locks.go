@@ -138,7 +138,7 @@ func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal
 	return r.sorter.Each(ctx, merge, func(key []byte) (err error) {
 		switch s := merger.Take(); {
 		case key[recordKeyBytes] == tagRecord:
-			committed, err = CommittedAttempt(s)
+			committed, _, err = CommittedAttempt(s)
 		case s.Lock().Attempt == committed:
 			err = apply(key[recordKeyBytes+1:], applyArchivedLock(s))
 		}

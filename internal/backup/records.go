@@ -52,18 +52,18 @@ func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, 
 }
 
 // CommittedAttempt returns the attempt that a state of a transaction record shows as committed, or
-// the zero ID.
-func CommittedAttempt(s causal.State) (id causal.RequestID, err error) {
+// the zero ID. It also returns the items that this attempt may not have unlocked yet.
+func CommittedAttempt(s causal.State) (id causal.RequestID, items []*pb.TransactionRecord_Item, err error) {
 	if !s.Live() {
-		return id, nil
+		return id, nil, nil
 	}
 	var r pb.TransactionRecord
 	if proto.Unmarshal(s.Versions[0].Value, &r) != nil || len(r.GetAttempt()) != len(id) ||
 		r.GetPhase() > pb.TransactionRecord_PHASE_DONE {
-		return id, errors.New("an archived transaction record is malformed")
+		return id, nil, errors.New("an archived transaction record is malformed")
 	}
 	if r.GetPhase() == pb.TransactionRecord_PHASE_COMMITTED || r.GetPhase() == pb.TransactionRecord_PHASE_DONE {
-		id = causal.RequestID(r.GetAttempt())
+		id, items = causal.RequestID(r.GetAttempt()), r.GetItems()
 	}
-	return id, nil
+	return id, items, nil
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/transaction"
+	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/memarchive"
 	"github.com/starling-db/starling/test/memcluster"
 )
@@ -27,6 +28,7 @@ type archivedBank struct {
 	*testing.T
 	c           *client.Client
 	archive     *memarchive.Backend
+	acceptor    *storage.Acceptor // of the first node
 	key         archive.Key
 	stall       atomic.Pointer[transaction.Step]
 	resume      chan struct{}
@@ -44,6 +46,7 @@ func withArchivedBank(t *testing.T, nodes int, test func(*archivedBank)) {
 			o.TransactionObserver, o.Config.Archive, o.Config.ArchiveKey = b, "/archive", keyFile
 			o.OpenArchive = func(string, store.Options) (*store.Store, error) { return b.archive.Store(), nil }
 		}, slices.Repeat([]string{"default"}, nodes)...)
+		b.acceptor = cluster.Nodes[0].Real().Store().Acceptor()
 		var err error
 		b.c, err = client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial))
 		b.must(nil, err)
@@ -147,4 +150,19 @@ func (b *archivedBank) awaitRestore(name string) client.Bucket {
 			return found
 		}
 	}
+}
+
+// undo runs an undo, and returns its task and a sorted description of its items.
+func (b *archivedBank) undo(r client.UndoRequest) (*client.Task, []string) {
+	task, err := b.c.StartUndo(b.Context(), r)
+	b.must(nil, err)
+	task, err = b.c.WaitTask(b.Context(), task.ID, nil)
+	b.must(nil, err)
+	var items []string
+	for item, err := range b.c.UndoItems(b.Context(), task.ID) {
+		b.must(nil, err)
+		items = append(items, fmt.Sprintf("%s %s %t", item.Key.Partition, item.Outcome, item.Transactional))
+	}
+	slices.Sort(items)
+	return task, items
 }

@@ -141,16 +141,7 @@ func TestUndoOfTransactions(t *testing.T) {
 			b.reject("plain")
 			time.Sleep(10 * time.Second)
 
-			task, err := b.c.StartUndo(b.Context(), r)
-			b.must(nil, err)
-			task, err = b.c.WaitTask(b.Context(), task.ID, nil)
-			b.must(nil, err)
-			var items []string
-			for item, err := range b.c.UndoItems(b.Context(), task.ID) {
-				b.must(nil, err)
-				items = append(items, fmt.Sprintf("%s %s %t", item.Key.Partition, item.Outcome, item.Transactional))
-			}
-			slices.Sort(items)
+			task, items := b.undo(r)
 			b.want(items, want.items)
 			b.want(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))
 			b.want(b.contents("a"), want.contents)

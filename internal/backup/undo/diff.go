@@ -35,12 +35,13 @@ const (
 // unchanged items out of the sorter, so that the temporary files grow with the number of changed
 // items and not with the bucket. It is safe for concurrent use.
 type keyFilter struct {
-	seed  maphash.Seed
-	words []atomic.Uint64
+	seed     maphash.Seed
+	words    []atomic.Uint64
+	nonEmpty atomic.Bool
 }
 
 func newKeyFilter() *keyFilter {
-	return &keyFilter{maphash.MakeSeed(), make([]atomic.Uint64, 1<<20)}
+	return &keyFilter{seed: maphash.MakeSeed(), words: make([]atomic.Uint64, 1<<20)}
 }
 
 func (f *keyFilter) bit(key []byte) (word *atomic.Uint64, mask uint64) {
@@ -51,6 +52,7 @@ func (f *keyFilter) bit(key []byte) (word *atomic.Uint64, mask uint64) {
 func (f *keyFilter) add(key []byte) {
 	word, mask := f.bit(key)
 	word.Or(mask)
+	f.nonEmpty.Store(true)
 }
 
 func (f *keyFilter) mayContain(key []byte) bool {
@@ -145,7 +147,7 @@ func (c *collector) read(
 	ctx context.Context, from recordSource, cut *history.Cut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
-	_, err := cut.ReadWithFallback(ctx, func(cut *history.Cut) error {
+	cut, err := cut.ReadWithFallback(ctx, func(cut *history.Cut) error {
 		c.attempts[from]++
 		return cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			if from != sourceInWindow && !c.filter.mayContain(key) {
@@ -158,13 +160,15 @@ func (c *collector) read(
 			return visit(key, item, s)
 		})
 	})
+	if err == nil && (from == sourceAtStart || from == sourceAtEnd) {
+		return c.checkWholeTransactions(cut)
+	}
 	return err
 }
 
 // readArchive adds the archived records of all items that were written in the undo's time window to
 // c.sorter.
 func (c *collector) readArchive(ctx context.Context) error {
-	var written atomic.Bool
 	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
 		// The window can end in the middle of a log segment.
 		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
@@ -174,10 +178,9 @@ func (c *collector) readArchive(ctx context.Context) error {
 			return nil
 		}
 		c.filter.add(key)
-		written.Store(true)
 		return c.addIfWrittenInWindow(key, s)
 	})
-	if err != nil || !written.Load() {
+	if err != nil || !c.filter.nonEmpty.Load() {
 		return err
 	}
 	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.Start, sourceAtEnd: c.Window.End} {

@@ -1,20 +1,26 @@
 package undo
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
 )
 
 // A transaction takes effect at its commit, but each of its writes is dated when the item is
 // unlocked. An undo therefore resolves the locks at both ends of its window, as a restore does. It
 // still reverts items one by one, so it reports the items that transactions wrote.
 
-// readCommits fills c.commits, if the bucket can take part in transactions.
+// readCommits fills c.commits, if the bucket can take part in transactions. It adds the items of
+// the commits to c.filter, because the window's log lacks an item that stays locked throughout.
 func (c *collector) readCommits(ctx context.Context) error {
 	if c.Window.Records == nil {
 		return nil
@@ -22,14 +28,37 @@ func (c *collector) readCommits(ctx context.Context) error {
 	c.commits = newKeyFilter()
 	_, err := c.Window.Records.ReadWithFallback(ctx, func(cut *history.Cut) error {
 		return cut.ForEachItem(ctx, func(_ []byte, s causal.State) error {
-			attempt, err := backup.CommittedAttempt(s)
+			attempt, items, err := backup.CommittedAttempt(s)
 			if !attempt.IsZero() {
 				c.commits.add(attempt[:])
+			}
+			for _, item := range items {
+				if a := item.GetAddress(); a.GetBucketId() == c.Bucket.ID {
+					c.addCandidate(a.GetPartitionKey(), a.GetSortKey())
+				}
 			}
 			return err
 		})
 	})
 	return err
+}
+
+// addCandidate adds an item to c.filter if it matches the request's prefix.
+func (c *collector) addCandidate(partition, sort []byte) {
+	if bytes.HasPrefix(partition, c.Prefix) {
+		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
+		c.filter.add(storage.AppendRangeKey(nil, storage.Key{Token: token, Partition: partition, Sort: sort}))
+	}
+}
+
+// checkWholeTransactions returns an error if a cut that has been read may include a part of a later
+// transaction.
+func (c *collector) checkWholeTransactions(cut *history.Cut) error {
+	if c.Window.Records == nil || !cut.MayHaveLaterTransaction() {
+		return nil
+	}
+	return fmt.Errorf("a transaction could be reverted in part, because for %s the archive has only "+
+		"a later state of an item; choose another second", archive.FormatBoundary(cut.At()))
 }
 
 // mayIncludeTransaction reports whether a transaction wrote s or, in the window, a version that s
@@ -58,7 +87,12 @@ func (c *collector) applyCommittedLocks(ctx context.Context, dir string) (err er
 		return err
 	}
 	_, err = end.Resolve(ctx, c.Window.End, func(key []byte, s causal.State) error {
-		return errors.Join(c.addState(sourceAtEnd, key, s), c.addIfWrittenInWindow(key, s))
+		if err := c.addState(sourceAtEnd, key, s); err != nil || s.Transaction().Changed > c.rules.to {
+			return err
+		}
+		// The lock may be older than the window. If its commit is too, both ends have the same state,
+		// so the undo ignores the item.
+		return c.sorter.Add(key, c.header(sourceTransaction))
 	})
 	return err
 }

@@ -1,0 +1,148 @@
+package sim
+
+import (
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/node/replica"
+	"github.com/starling-db/starling/node/transaction"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
+)
+
+func TestUndoOfItemLockedThroughout(t *testing.T) {
+	for step, want := range map[transaction.Step]struct{ items, contents string }{
+		transaction.StepLocked:    {"[x reverted true y reverted true]", "map[x:100]"},
+		transaction.StepCommitted: {"[]", "map[x:70 y:30]"},
+	} {
+		withArchivedBank(t, 1, func(b *archivedBank) {
+			b.add("a", "x", 100)
+			finish := b.stalled(step, b.item("a", "x").Add(-30), b.item("a", "y").Add(30))
+			r := client.UndoRequest{Bucket: "a", From: b.nextSecond(), Apply: true}
+			if next := transaction.StepCommitted; step != next {
+				b.stall.Store(&next)
+				b.resume <- struct{}{}
+				time.Sleep(100 * time.Millisecond)
+			}
+			b.must(b.c.Get(b.Context(), "a", client.NewKey("x", ""))) // unlocks only x
+			r.To = b.nextSecond()
+			finish()
+			time.Sleep(10 * time.Second)
+			_, items := b.undo(r)
+			b.want(items, want.items)
+			b.want(b.contents("a"), want.contents)
+		})
+	}
+}
+
+func TestUndoWithOnlyLaterState(t *testing.T) {
+	withArchivedBank(t, 1, func(b *archivedBank) {
+		before := b.nextSecond()
+		b.stalled(transaction.StepLocked, b.item("a", "y").Add(1))()
+		// The archive gets the first write only as part of a proposal that is rejected later.
+		first, rejected := b.written([]byte("1")), b.requestID(time.Now())
+		b.accept("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
+		ambiguous := b.nextSecond()
+		lock := &causal.Lock{Attempt: b.requestID(time.Now()), Pending: &causal.PendingWrite{Value: []byte("2")}}
+		later := causal.ApplyLock(causal.AcquireLock(first, nextDot(), lock), nextDot())
+		b.accept("a", "x", causal.RecordRejection(later, nextDot(), rejected))
+		after := b.nextSecond()
+		time.Sleep(10 * time.Second)
+
+		for _, r := range []client.UndoRequest{{From: before, To: ambiguous}, {From: ambiguous, To: after}} {
+			r.Bucket, r.Apply = "a", true
+			task, err := b.c.StartUndo(b.Context(), r)
+			b.must(nil, err)
+			if got := fmt.Sprint(b.c.WaitTask(b.Context(), task.ID, nil)); !strings.Contains(got, "choose another second") {
+				b.Errorf("undo from %v to %v: got %s, want a failure", r.From, r.To, got)
+			}
+		}
+		b.want(b.contents("a"), "map[x:2 y:1]")
+		_, items := b.undo(client.UndoRequest{Bucket: "a", From: before, To: after, Apply: true})
+		b.want(items, "[x reverted true y reverted true]")
+	})
+}
+
+// The locks are older than the low watermark of the full backup, so the restore skips them in the log.
+func TestRestoreOfLocksInFullBackup(t *testing.T) {
+	withArchivedBank(t, 1, func(b *archivedBank) {
+		b.stalled(transaction.StepLocked, b.item("b", "x").Add(1))() // creates the bucket of records
+		// Recovery ignores the locks until their attempts are overdue, so date the attempts ahead.
+		due := time.Now().Add(5 * time.Minute)
+		lock := func(key string) *causal.Lock {
+			id := b.requestID(due)
+			l := &causal.Lock{Record: id, Attempt: id, Pending: &causal.PendingWrite{Value: []byte("new")}}
+			b.accept("a", key, causal.AcquireLock(b.written([]byte("old")), nextDot(), l))
+			return l
+		}
+		lock("aborted")
+		l, locked := lock("committed"), nextDot().HLC
+		time.Sleep(time.Until(due) - time.Minute)
+		b.must(b.c.StartFullBackup(b.Context()))
+		time.Sleep(time.Until(due))
+		if !b.hasFullBackupAfter(locked) {
+			b.Fatal("no full backup covers the locks")
+		}
+		record, err := proto.Marshal(&pb.TransactionRecord{
+			Phase: pb.TransactionRecord_PHASE_COMMITTED, Attempt: l.Attempt[:],
+		})
+		b.must(nil, err)
+		b.accept(metadata.TransactionBucket, string(l.Record[:]), b.written(record))
+		at := b.nextSecond()
+		time.Sleep(10 * time.Second)
+		b.want(b.restored("a", at), "map[aborted:old committed:new]")
+	})
+}
+
+// hasFullBackupAfter reports whether the archive has a full backup whose low watermark is after t.
+func (b *archivedBank) hasFullBackupAfter(t causal.HLC) bool {
+	return slices.ContainsFunc(b.archive.Names(), func(path string) bool {
+		_, name, _ := strings.Cut(path, "/")
+		n, ok := archive.ParseName(name)
+		return ok && n.Kind == archive.KindFullBackup && n.From > t
+	})
+}
+
+// nextDot returns a dot that is newer than all earlier ones.
+func nextDot() causal.Dot {
+	time.Sleep(time.Millisecond)
+	return causal.Dot{Actor: 1, HLC: causal.NewHLC(time.Now().UnixMilli(), 0)}
+}
+
+func (b *archivedBank) requestID(at time.Time) causal.RequestID {
+	id, err := causal.NewRequestID(at.UnixMilli(), rand.Reader)
+	b.must(nil, err)
+	return id
+}
+
+// written returns the state of an item after its first write.
+func (b *archivedBank) written(value []byte) causal.State {
+	w := causal.Write{RequestID: b.requestID(time.Now()), Value: value}
+	return causal.ApplyRegisterWrite(causal.State{}, nextDot(), w, 0)
+}
+
+// accept makes the first node accept a Paxos proposal for an item.
+func (b *archivedBank) accept(bucket, key string, s causal.State) {
+	view, err := b.c.Ring(b.Context())
+	b.must(nil, err)
+	i := slices.IndexFunc(view.Buckets, func(x client.Bucket) bool { return x.Name == bucket })
+	ballot := causal.Ballot{Number: uint64(nextDot().HLC), Actor: 1}
+	answer, commit, err := b.acceptor.StartVote(b.Context(), storage.VoteRequest{
+		Key:     replica.StorageKey(causal.ItemKey{Bucket: view.Buckets[i].ID, Partition: []byte(key)}),
+		Message: register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: s.WithBallot(ballot)},
+	})
+	b.must(nil, err)
+	b.must(nil, commit.Wait(b.Context()))
+	b.want(answer.Granted, "true")
+}
