@@ -34,6 +34,8 @@ func (e *DeniedError) Summary() string {
 	switch right := permissionName(e.Missing.Right); {
 	case e.Missing.Right == 0:
 		return fmt.Sprintf("user %s is not permitted to perform this operation", e.User)
+	case e.Missing.AnyBucket:
+		return fmt.Sprintf("user %s lacks the %s permission on any bucket", e.User, right)
 	case e.Missing.Bucket == "":
 		return fmt.Sprintf("user %s lacks the %s permission on the cluster", e.User, right)
 	default:
@@ -51,6 +53,8 @@ func (e *DeniedError) advice() string {
 	switch {
 	case m.Right == pb.Right_RIGHT_ADMIN:
 		return "ask an administrator to perform the operation"
+	case m.AnyBucket:
+		return "an administrator can grant it on the buckets that the request uses"
 	case m.Bucket == "":
 		return "to grant it, run: " + grant()
 	case m.BucketID == 0:

@@ -27,6 +27,8 @@ type Requirement struct {
 	IsPrefix bool
 	// AnyPartition is true if a grant on any part of the bucket suffices.
 	AnyPartition bool
+	// AnyBucket is true if Bucket is empty because the buckets of the call are not yet known.
+	AnyBucket bool
 }
 
 // Permissions holds each user's effective grants, with roles expanded. It is immutable.

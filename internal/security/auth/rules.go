@@ -181,7 +181,7 @@ type Upload struct {
 
 func uploadRule(u Upload, check *permissionCheck) {
 	if u.Bucket == "" {
-		check.require(Requirement{Right: u.Right})
+		check.require(Requirement{Right: u.Right, AnyBucket: true})
 		return
 	}
 	bucket := normalizeBucket(u.Bucket)
