@@ -2,7 +2,6 @@ package chaos
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -25,6 +24,8 @@ const (
 	minStepKillGap = 2 * time.Second
 	// stepTimeout is how long a node may take to reach a step before another node is chosen.
 	stepTimeout = 2 * time.Second
+	// finalRepairTimeout is how long the final anti-entropy is retried.
+	finalRepairTimeout = time.Minute
 )
 
 // instrumented is a cluster whose nodes expose their transactions.
@@ -51,7 +52,8 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// openTransactions returns nil unless the cluster is instrumented.
+// openTransactions returns nil unless the cluster is instrumented. It commits one transaction,
+// because the faults of a short run may prevent all others.
 func openTransactions(ctx context.Context, cluster Cluster, o Options) (*transactionLoad, error) {
 	c, ok := cluster.(instrumented)
 	if !ok {
@@ -60,7 +62,14 @@ func openTransactions(ctx context.Context, cluster Cluster, o Options) (*transac
 	w, err := transactions.Open(ctx, transactions.Options{
 		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, Think: 60 * time.Millisecond, Turnover: 20 * time.Second,
 	})
-	return &transactionLoad{Workload: w, cluster: c, opts: o}, err
+	if err != nil {
+		return nil, err
+	}
+	if err := w.CommitFirst(ctx); err != nil {
+		w.Close()
+		return nil, fmt.Errorf("commit a transaction before the faults: %w", err)
+	}
+	return &transactionLoad{Workload: w, cluster: c, opts: o}, nil
 }
 
 func (l *transactionLoad) close() {
@@ -131,20 +140,33 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 	l.violations = append(l.violations, l.Check(ctx)...)
 	logf("checked transactions within %v: %+v, %d coordinators killed",
 		time.Since(start).Round(time.Millisecond), stats, l.kills)
-	if err := l.repair(ctx); err != nil {
+	if err := retryFor(ctx, finalRepairTimeout, l.repair); err != nil {
 		l.violate("run anti-entropy: %v", err)
 	}
 	return l.violations
 }
 
-func (l *transactionLoad) awaitRecovery(ctx context.Context) {
-	deadline := time.Now().Add(transactions.RecoveryTimeout)
-	err := l.checkRecovered(ctx)
+// retryFor calls f once per second until it succeeds or the timeout has passed.
+func retryFor(ctx context.Context, timeout time.Duration, f func(context.Context) error) error {
+	deadline := time.Now().Add(timeout)
+	err := f(ctx)
 	for err != nil && time.Now().Before(deadline) && workers.Sleep(ctx, time.Second) {
-		err = errors.Join(l.repair(ctx), l.checkRecovered(ctx))
+		err = f(ctx)
 	}
+	return err
+}
+
+func (l *transactionLoad) awaitRecovery(ctx context.Context) {
+	if l.checkRecovered(ctx) == nil {
+		return
+	}
+	var repairErr error
+	err := retryFor(ctx, transactions.RecoveryTimeout, func(ctx context.Context) error {
+		repairErr = l.repair(ctx)
+		return l.checkRecovered(ctx)
+	})
 	if err != nil {
-		l.violate("%v after the faults: %v", transactions.RecoveryTimeout, err)
+		l.violate("%v after the faults: %v (anti-entropy error: %v)", transactions.RecoveryTimeout, err, repairErr)
 	}
 }
 

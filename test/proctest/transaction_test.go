@@ -71,10 +71,17 @@ func checkKilledCoordinator(t *testing.T, c *Cluster, want string) {
 	}
 	items := []client.ItemRef{{Bucket: bucket, Key: client.NewKey("a", "")}, {Bucket: bucket, Key: client.NewKey("b", "")}}
 	increment := []client.Action{items[0].Add(1), items[1].Add(1)}
-	if _, err := pinnedClient(t, c.Node(1)).Transactions().Write(ctx, increment); err != nil {
-		t.Fatal(err)
-	}
-	_, err := pinnedClient(t, c.Node(0)).Transactions().Write(ctx, increment)
+	survivor, victim := pinnedClient(t, c.Node(1)).Transactions(), pinnedClient(t, c.Node(0)).Transactions()
+	var err error
+	lastError := func() string { return err.Error() }
+	c.Within(WaitTimeout, "the first commit", func() bool {
+		_, err = survivor.WithToken("setup").Write(ctx, increment) // the token makes every retry safe
+		return err == nil
+	}, lastError)
+	c.Within(WaitTimeout, "a transaction that may have taken effect", func() bool {
+		_, err = victim.Write(ctx, increment)
+		return err == nil || errors.Is(err, client.ErrOutcomeUnknown)
+	}, lastError)
 	if !errors.Is(err, client.ErrOutcomeUnknown) {
 		t.Fatalf("transaction on the killed node: got %v, want an unknown outcome", err)
 	}

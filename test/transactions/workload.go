@@ -8,6 +8,7 @@ package transactions
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -114,6 +115,20 @@ func (l *Workload) Close() {
 	for _, conn := range l.conns {
 		_ = conn.Close() // fails only if it is already closed
 	}
+}
+
+// CommitFirst retries transfers until one has committed, which also creates the bucket of
+// transaction records. It must be called before Run, on a healthy cluster.
+func (l *Workload) CommitFirst(ctx context.Context) error {
+	w := l.workers[0]
+	w.group = l.currentGroup()
+	return retry(ctx, func() error {
+		op := w.transfer()
+		if err := w.write(ctx, op); err != nil || op.outcome == committed {
+			return err
+		}
+		return errors.New("the transfer was confirmed only after a resend")
+	})
 }
 
 // Run issues operations until ctx is done, and waits for those in flight. It may then be called again.
