@@ -74,6 +74,8 @@ func TestCheckHistory(t *testing.T) {
 		"false repeat":        {serial(tokenPayment(repeated, 1)), illegal},
 		"false mismatch":      {serial(tokenPayment(committed, 1), tokenPayment(mismatched, 1)), illegal},
 		"ignored fingerprint": {serial(tokenPayment(committed, 1), tokenPayment(repeated, 2)), illegal},
+		"late rejection":      {serial(payment(committed), tokenPayment(committed, 1), tokenPayment(rejected, 1)), illegal},
+		"token rejection":     {serial(payment(committed), payment(committed), tokenPayment(rejected, 1)), ""},
 		"two answers":         {serial(contradicted), "duplicate of a request was rejected"},
 	} {
 		got := strings.Join(checkHistory(c.ops, maxSearchSteps), "\n")

@@ -131,8 +131,8 @@ func (s store) step(op *operation) (bool, store) {
 	switch {
 	case s.ended:
 		return op.outcome == unknown, s
-	case op.outcome == rejected:
-		return op.failedAction < len(op.actions) && !op.actions[op.failedAction].holds(s.values), s
+	case op.outcome == rejected: // the attempt holds the token's record while it checks conditions
+		return used == 0 && op.failedAction < len(op.actions) && !op.actions[op.failedAction].holds(s.values), s
 	case op.outcome == mismatched:
 		return used != 0 && used != op.fingerprint, s
 	case used != 0:
