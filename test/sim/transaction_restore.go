@@ -3,17 +3,14 @@ package sim
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/backup/archive"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/transactions"
 )
-
-// partialTransactionMessage identifies a restore that reports a part of a later transaction.
-const partialTransactionMessage = "a transaction may be restored in part"
 
 // restoreTransactions restores both buckets to one random exact second, and checks the balances.
 func (r *run) restoreTransactions() {
@@ -27,17 +24,20 @@ func (r *run) restoreTransactions() {
 		return
 	}
 	r.trace.add(clients, "restore the transactions to %v", at)
+	hasLaterState := false
 	for _, name := range transactions.Buckets {
-		if _, _, err := r.restoreBucket(name, at.UnixMilli()); err != nil {
+		restored, _, err := r.restoreBucket(name, at.UnixMilli())
+		if err != nil {
 			r.violate("restore bucket %s at %v: %v", name, at, err)
 			return
 		}
+		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), backup.LaterStateNotice)
 	}
 	stats := &r.result.Stats.Transactions
 	switch accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-"); {
 	case err != nil:
 		r.violate("read the restored accounts: %v", err)
-	case total != 0 && strings.Contains(r.trace.String(), partialTransactionMessage):
+	case total != 0 && hasLaterState:
 		stats.Partial++
 	case total != 0:
 		r.violate("the balances restored to %v add up to %d, want 0", at, total)

@@ -64,10 +64,29 @@ func TestTransactions(t *testing.T) {
 // TestTransactionsSample runs a few seeds regardless of -seeds, for CI.
 func TestTransactionsSample(t *testing.T) {
 	long.Test(t)
-	all := runSeeds(t, 3, func(*Plan) bool { return true }, useTransactions)
+	all := runSeeds(t, 3, losesAtMostOneDisk, useTransactions)
+	if all.Transactions.Unchecked >= all.Runs {
+		t.Error("no run was checked")
+	}
 	if all.Transactions.Committed < 10*all.Runs || len(all.Transactions.Crashes) == 0 {
 		t.Errorf("too few commits or coordinator crashes: %+v", all.Transactions)
 	}
+}
+
+// losesAtMostOneDisk reports whether a plan's transactions can be checked, whatever the timing.
+func losesAtMostOneDisk(p *Plan) bool {
+	lost := 0
+	for _, f := range p.Faults {
+		if f.Kind == DiskWiped || f.Kind == DiskReverted {
+			lost += len(f.Nodes)
+		}
+	}
+	for _, m := range p.Moves {
+		if slices.Contains([]MoveKind{LeaveAndDie, RemoveDead, ReplaceDead, ReplaceDeadWithSpare}, m.Kind) {
+			lost++
+		}
+	}
+	return lost <= 1
 }
 
 func checkTransactionCoverage(t *testing.T, all Stats) {
@@ -88,6 +107,9 @@ func checkTransactionCoverage(t *testing.T, all Stats) {
 	atLeast("topology changes", all.Moves, runs/10)
 	for _, step := range transactions.Steps {
 		atLeast("crashes after step "+string(step), s.Crashes[step], runs/10)
+	}
+	if limit := 1 + runs/100; s.Partial > limit {
+		t.Errorf("restores of a partial transaction: got %d, want at most %d", s.Partial, limit)
 	}
 	if *repair {
 		atLeast("runs that purged an item", s.Purged, 1+runs/100)
