@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// fakeGo stands in for the go command. It logs its arguments, and fails if they contain $FAIL.
+// fakeGo stands in for the go and chaos commands. It logs its arguments, and fails if they
+// contain $FAIL.
 const fakeGo = `#!/bin/sh
 echo "$*" >>"$LOG"
 case $* in
@@ -25,7 +26,10 @@ case $* in
 list*) shift && printf '%s\n' "$@" ;;
 build* | 'test -c'*)
 	while [ "$1" != -o ]; do shift; done
-	echo '#!/bin/sh' >"$2" && chmod +x "$2" ;;
+	case $2 in
+	*/chaos) cp "$0" "$2" ;;
+	*) echo '#!/bin/sh' >"$2" && chmod +x "$2" ;;
+	esac ;;
 esac
 `
 
@@ -62,7 +66,7 @@ func TestSteps(t *testing.T) {
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
 			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check",
-			"-cpu 1 -run ^Test", "-cpu 1 ./ring",
+			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes",
 		}},
 	}
 	for _, s := range scripts {
