@@ -402,6 +402,10 @@ var featuresByOp = map[string]string{
 	incrementOp:   "counters",
 	transactOp:    "transactions",
 	transactGetOp: "transactions",
+	createIndexOp: "secondary indexes",
+	dropIndexOp:   "secondary indexes",
+	listIndexesOp: "secondary indexes",
+	queryIndexOp:  "secondary indexes",
 }
 
 // translateUnimplemented makes e a definite rejection if an older node did not know the RPC.

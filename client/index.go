@@ -17,6 +17,13 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
+const (
+	createIndexOp = "create index"
+	dropIndexOp   = "drop index"
+	listIndexesOp = "list indexes"
+	queryIndexOp  = "query index"
+)
+
 // Errors of secondary indexes, for use with [errors.Is].
 var (
 	// ErrUnknownIndex indicates that the bucket has no index with the given name.
@@ -89,7 +96,7 @@ func (x Indexes) Create(
 		request.Fields = append(request.Fields, &pb.IndexField{Pointer: f.Pointer, Type: kind})
 		texts = append(texts, f.Pointer)
 	}
-	op := bucketCall("create index", kindWrite, opts)
+	op := bucketCall(createIndexOp, kindWrite, opts)
 	reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.CreateIndex, request, texts...)
 	return reply.GetCreated(), err
 }
@@ -98,7 +105,7 @@ func (x Indexes) Create(
 //
 // Supported options: [Timeout].
 func (x Indexes) Drop(ctx context.Context, name string, opts ...CallOption) error {
-	_, err := invokeIndexes(ctx, x, bucketCall("drop index", kindNonIdempotent, opts), pb.IndexesClient.DropIndex,
+	_, err := invokeIndexes(ctx, x, bucketCall(dropIndexOp, kindNonIdempotent, opts), pb.IndexesClient.DropIndex,
 		&pb.DropIndexRequest{Bucket: x.bucket, Index: name}, name)
 	return err
 }
@@ -107,7 +114,7 @@ func (x Indexes) Drop(ctx context.Context, name string, opts ...CallOption) erro
 //
 // Supported options: [Timeout].
 func (x Indexes) List(ctx context.Context, opts ...CallOption) ([]Index, error) {
-	reply, err := invokeIndexes(ctx, x, bucketCall("list indexes", kindRead, opts), pb.IndexesClient.ListIndexes,
+	reply, err := invokeIndexes(ctx, x, bucketCall(listIndexesOp, kindRead, opts), pb.IndexesClient.ListIndexes,
 		&pb.ListIndexesRequest{Bucket: x.bucket})
 	if err != nil {
 		return nil, err

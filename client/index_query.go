@@ -50,7 +50,7 @@ func (b *IndexBound) proto() *pb.IndexBound {
 // Supported options: [R], [Consistency] and [Timeout] (per page).
 func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...CallOption) iter.Seq2[Page, error] {
 	o := (optR | optConsistency | optTimeout).parse(opts)
-	op := call{opName: "query", timeout: o.timeout, optionErr: o.validateRead()}
+	op := call{opName: queryIndexOp, timeout: o.timeout, optionErr: o.validateRead()}
 	from, to := r.From.proto(), r.To.proto()
 	return func(yield func(Page, error) bool) {
 		texts := append([]string{name, r.Prefix, from.GetValue(), to.GetValue()}, r.Equal...)
