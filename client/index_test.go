@@ -1,0 +1,155 @@
+package client_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+func TestIndexCallsOnOlderNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := start(t, 1)
+		ctx, x := t.Context(), open(t, cluster).Indexes(bucket)
+		cluster.Intercept(func(context.Context, string, any) error {
+			return status.Error(codes.Unimplemented, "unknown service")
+		})
+		_, createErr := x.Create(ctx, "n", []client.IndexField{wholeNumber})
+		_, listErr := x.List(ctx)
+		_, queryErr := queryIndex(t, x, "n", client.IndexRange{})
+		for _, err := range []error{createErr, listErr, queryErr, x.Drop(ctx, "n")} {
+			if !errors.Is(err, client.ErrUnsupported) || errors.Is(err, client.ErrOutcomeUnknown) {
+				t.Errorf("got %v, want a definite ErrUnsupported", err)
+			}
+		}
+	})
+}
+
+// A restore recreates the indexes that the bucket had at the restore time.
+func TestIndexesAreRestored(t *testing.T) {
+	configure := withArchive(t)
+	synctest.Test(t, func(t *testing.T) {
+		_, c := startArchiving(t, configure, 1)
+		ctx, x := t.Context(), c.Indexes(bucket)
+		put(t, c, client.NewKey("a", ""), "10")
+		put(t, c, client.NewKey("b", ""), "9")
+		buildIndex(t, x, "n", wholeNumber)
+		buildIndex(t, x, "dropped", wholeNumber)
+		noError(t, x.Drop(ctx, "dropped"))
+		time.Sleep(5 * time.Second)
+		at := time.Now().Truncate(time.Second)
+		time.Sleep(time.Second)
+		put(t, c, client.NewKey("later", ""), "1")
+		buildIndex(t, x, "later", wholeNumber)
+		noError(t, x.Drop(ctx, "n"))
+		time.Sleep(20 * time.Second)
+
+		_, _, err := c.CreateBucket(ctx, client.Bucket{Name: "existing"})
+		noError(t, err)
+		restored := map[string]client.Indexes{}
+		for _, to := range []string{"new", "existing"} {
+			_, err := c.RestoreBucket(ctx, client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true})
+			noError(t, err)
+			restored[to] = c.Indexes(to)
+		}
+		other := open(t, memcluster.StartWith(t, func(c *config.Config) {
+			configure(c)
+			c.Cluster = "other"
+		}, "default", "default"))
+		_, err = other.RestoreCluster(ctx, client.ClusterRestoreRequest{At: at, Apply: true})
+		noError(t, err)
+		restored["other cluster"] = other.Indexes(bucket)
+		time.Sleep(time.Minute)
+		for target, x := range restored {
+			if list, err := x.List(ctx); err != nil || len(list) != 1 || !list[0].Ready {
+				t.Errorf("%s: the indexes are %+v, %v", target, list, err)
+			}
+			wantMatches(t, x, "b=9 a=10")
+		}
+	})
+}
+
+// rewindBuild resets a store's only index to the end of its first build step, and returns the number
+// of indexed items. A test cannot interrupt the node's own build, which takes no simulated time.
+func rewindBuild(t *testing.T, s *storage.IndexStore) (items int) {
+	d, err := index.Compile(index.Field{Type: index.Number})
+	noError(t, err)
+	for id := range s.Progress() {
+		noError(t, s.Add(t.Context(), id, d))
+		items, _, err = s.BuildStep(t.Context(), id)
+		noError(t, err)
+	}
+	return items
+}
+
+// wantBuilding checks that List, Query and the doctor agree on whether n1 is building the index "n".
+func wantBuilding(t *testing.T, c *client.Client, want bool) {
+	t.Helper()
+	list, err := c.Indexes(bucket).List(t.Context())
+	noError(t, err)
+	if ix := list[0]; ix.Ready == want || slices.Contains(ix.Building, "n1") != want ||
+		ix.Progress == 0 || (ix.Progress < 1) != want {
+		t.Errorf("building=%t: the index is %+v", want, ix)
+	}
+	_, err = queryIndex(t, c.Indexes(bucket), "n", client.IndexRange{})
+	if errors.Is(err, client.ErrIndexBuilding) != want {
+		t.Errorf("building=%t: the query returned %v", want, err)
+	}
+	findings, err := doctor.Examine(t.Context(), c)
+	noError(t, err)
+	if slices.ContainsFunc(findings, func(f doctor.Finding) bool {
+		return f.State == doctor.StateWarn && f.Message == "n1 has not finished building 1 index"
+	}) != want {
+		t.Errorf("building=%t: the doctor found %+v", want, findings)
+	}
+}
+
+func TestIndexBuildResumesAfterRestart(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const total = 300
+		fs := vfs.NewCrashableMem()
+		onDisk := func(o *node.Options) { o.FS = fs }
+		cluster := memcluster.StartWithOptions(t, onDisk, "default")
+		c := open(t, cluster)
+		for i := range total {
+			put(t, c, client.NewKey(fmt.Sprint(i), ""), fmt.Sprint(i))
+		}
+		buildIndex(t, c.Indexes(bucket), "n", wholeNumber)
+		indexed := rewindBuild(t, cluster.Nodes[0].Real().Store().Indexes())
+		_, err := c.Set(t.Context(), bucket, client.NewKey("0", ""), []byte("-1")) // also syncs the position
+		noError(t, err)
+		wantBuilding(t, c, true)
+
+		fs = fs.CrashClone(vfs.CrashCloneCfg{})
+		cluster.Nodes[0].Stop()
+		c = open(t, memcluster.StartWithOptions(t, onDisk, "default"))
+		x := c.Indexes(bucket)
+		noError(t, x.Wait(within(t), "n", nil))
+		synctest.Wait()
+		wantBuilding(t, c, false)
+		wantMatches(t, x, "0=-1", "-1")
+		if items, err := queryIndex(t, x, "n", client.IndexRange{}); err != nil || len(items) != total {
+			t.Errorf("got %d of %d items: %v", len(items), total, err)
+		}
+		list, err := c.Tasks(t.Context())
+		noError(t, err)
+		if len(list.Tasks) != 1 || list.Tasks[0].Counter("items").Done != int64(total-indexed) {
+			t.Errorf("got the tasks %+v, want one build of the remaining %d items", list.Tasks, total-indexed)
+		}
+	})
+}
