@@ -76,7 +76,7 @@ func (s *testStore) mergeBatch(t testing.TB, puts []PutRequest) {
 // The larger batches span several blocks of the write-ahead log.
 const crashBatches, crashBatchStep = 3, 20
 
-func crashBatchValue(i int) string { return strings.Repeat(fmt.Sprint(i), 500) }
+func crashBatchValue(i int) string { return `"` + strings.Repeat(fmt.Sprint(i), 498) + `"` }
 
 // countWholeBatches returns the number of batches that s holds, and fails if any is incomplete.
 func (s *testStore) countWholeBatches(t *testing.T) int {
@@ -101,7 +101,9 @@ func (s *testStore) countWholeBatches(t *testing.T) int {
 	return numBatches
 }
 
-func TestCrashDuringBatches(t *testing.T) {
+func TestCrashDuringBatches(t *testing.T) { withAndWithoutIndex(t, testCrashDuringBatches) }
+
+func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.TB)) {
 	for name, write := range map[string]func(*testStore, testing.TB, []PutRequest){
 		"put":   func(s *testStore, t testing.TB, puts []PutRequest) { s.putBatch(t, puts) },
 		"merge": (*testStore).mergeBatch,
@@ -113,6 +115,7 @@ func TestCrashDuringBatches(t *testing.T) {
 				}
 				r := &crashRecorder{mem: vfs.NewCrashableMem(), unsyncedPercent: percent}
 				s := open(t, errorfs.Wrap(r.mem, r))
+				setUp(s, t)
 				for i := range crashBatches {
 					r.setRNG(rand.New(rand.NewPCG(uint64(i), 3)))
 					write(s, t, s.newPuts("k", (i+1)*crashBatchStep, crashBatchValue(i)))
@@ -128,6 +131,7 @@ func TestCrashDuringBatches(t *testing.T) {
 						t.Fatalf("crash %d: %d of %d acknowledged batches survived", i, n, image.acknowledged)
 					}
 					recovered.checkTrees(t)
+					check(recovered, t)
 					mustClose(t, recovered)
 				}
 			})

@@ -13,11 +13,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// largeValue is a value that lies apart from its key once it is flushed.
+// largeValue returns a JSON string that is large enough for a flush to store it in a blob file.
 func largeValue(i int) string {
 	b := make([]byte, defaultValueSeparation.MinimumSize/2)
 	_, _ = io.ReadFull(seeded(uint64(i)), b)
-	return hex.EncodeToString(b)
+	return `"` + hex.EncodeToString(b[1:]) + `"`
 }
 
 // blobFiles are the paths of those of a store.

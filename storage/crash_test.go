@@ -172,9 +172,13 @@ func TestCrashDuringFirstOpen(t *testing.T) {
 
 // While writers write, the power is cut again and again: what was acknowledged before each cut is there, and
 // what a reader had seen.
-func TestCrashUnderLoad(t *testing.T) {
+func TestCrashUnderLoad(t *testing.T) { withAndWithoutIndex(t, testCrashUnderLoad) }
+
+func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB)) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
+	setUp(s, t)
+	s.put(t, key("first", ""), s.write(`"v"`)) // no crash image is empty
 	const writers = 8
 	var mu sync.Mutex
 	acknowledged := map[string]causal.Dot{}
@@ -183,7 +187,7 @@ func TestCrashUnderLoad(t *testing.T) {
 		wg.Go(func() {
 			for i := range 40 {
 				k := key(fmt.Sprint(w), fmt.Sprint(i))
-				r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write("v"), Sync: true})
+				r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write(`"v"`), Sync: true})
 				if err == nil && i%2 == 0 {
 					err = c.Wait(context.Background())
 				} else if err == nil {
@@ -217,6 +221,7 @@ func TestCrashUnderLoad(t *testing.T) {
 				t.Fatalf("round %d: %q lost: %+v", round, k, vs)
 			}
 		}
+		check(re, t)
 		mustClose(t, re)
 	}
 	wg.Wait()

@@ -113,20 +113,24 @@ func TestTreesFollowItems(t *testing.T) {
 }
 
 // After a power cut leaves and items are of one moment, and the store says that it was one.
-func TestTreesAfterACrash(t *testing.T) {
+func TestTreesAfterACrash(t *testing.T) { withAndWithoutIndex(t, testTreesAfterACrash) }
+
+func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB)) {
 	fs := vfs.NewCrashableMem()
 	s := open(t, fs)
 	if found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay); err != nil ||
 		found != (RecountStats{}) || s.MerkleTrees().NeedsRecount() {
 		t.Fatalf("a new store: %+v, %v, suspect %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
+	setUp(s, t)
 	for i := range 50 {
 		_, c, err := s.Put(context.Background(),
-			PutRequest{Key: sameLeaf("p", i%7), Write: s.write("v"), Sync: i%10 == 0})
+			PutRequest{Key: sameLeaf("p", i%7), Write: s.write(fmt.Sprintf(`"%d"`, i)), Sync: i%10 == 0})
 		must(t, errors.Join(err, c.Wait(context.Background())))
 	}
 	afterCrash(t, fs, func(t *testing.T, s *testStore) {
 		s.checkTrees(t)
+		check(s, t)
 		if !s.MerkleTrees().NeedsRecount() {
 			t.Error("nothing is said of the crash")
 		}

@@ -179,6 +179,8 @@ func TestCrashWithValueSeparation(t *testing.T) {
 	writeAndOverwriteHalf(t, mem, items)
 	c := &crashes{mem: mem}
 	s := open(t, errorfs.Wrap(mem, c), lazy)
+	s.addIndex(t)
+	s.buildIndexStep(t)
 	for i := range items {
 		s.put(t, key("new "+fmt.Sprint(i), ""), s.write(largeValue(i)))
 	}
@@ -200,6 +202,7 @@ func TestCrashWithValueSeparation(t *testing.T) {
 		for i := range items {
 			wantValues(t, s.get(t, key("new "+fmt.Sprint(i), "")), largeValue(i))
 		}
+		s.checkIndex(t)
 		mustClose(t, s)
 	}
 }
