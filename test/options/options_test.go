@@ -86,6 +86,11 @@ var honored = map[string]string{
 	"ItemRef.Delete":         anyAction,
 	"ItemRef.Check":          anyAction,
 
+	"Indexes.Query":  "R Consistency",
+	"Indexes.Create": "",
+	"Indexes.List":   "",
+	"Indexes.Drop":   "",
+
 	"Status":       "LocalOnly PartitionLags",
 	"Hints":        "LocalOnly",
 	"Tasks":        "LocalOnly",
@@ -170,7 +175,7 @@ func TestCallOptionMatrix(t *testing.T) {
 		unused := maps.Clone(honored)
 		for _, receiver := range []any{
 			m.client, table, table.At(matrixKey), m.client.Counter(bucket, matrixKey), m.client.Collection("sets", "k"),
-			m.client.Transactions().WithToken("t"), matrixItem,
+			m.client.Transactions().WithToken("t"), matrixItem, m.client.Indexes(bucket),
 		} {
 			m.typed = receiver != any(m.client)
 			for method, call := range reflect.ValueOf(receiver).Methods() {
