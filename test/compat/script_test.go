@@ -40,6 +40,19 @@ var scripts = []script{
 	{name: "services", releases: release.All[1:], nodes: 1, archive: true, acts: serviceActs},
 	{name: "datatypes", releases: release.All[1:], nodes: 1, acts: dataTypeActs},
 	{name: "transactions", releases: release.All[1:], nodes: 1, acts: transactionActs},
+	{name: "indexes", releases: release.All[1:], nodes: 1, acts: indexActs},
+}
+
+var indexActs = []act{
+	{"one node", func(*stage) {}, []string{
+		`set fig {"size":1}`,
+		"index create default by-size /size:number",
+		"index create default by-size /name",
+		"index list default",
+		"query default --index by-size 1",
+		"index drop default by-size",
+		"query default --index by-size 1",
+	}},
 }
 
 // dataTypeActs have commands that no earlier release has. Their golden file binds later releases.

@@ -6,6 +6,10 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/proctest"
@@ -14,6 +18,7 @@ import (
 const (
 	writeDeposit = "txn write testdata/deposit.json --token t"
 	readAccounts = "txn get testdata/accounts.json"
+	createIndex  = "index create accounts by-balance :number"
 )
 
 var transactionActs = []act{
@@ -22,8 +27,22 @@ var transactionActs = []act{
 	}},
 }
 
-// TestTransactionsNeedThisVersion verifies that transactions work only after all nodes are upgraded,
-// and that an earlier release then refuses the data directory.
+// wantIndexRefused sends its request to n, whereas the CLI may choose any node.
+func wantIndexRefused(t *testing.T, n *proctest.Node) {
+	t.Helper()
+	conn, err := grpc.NewClient(n.Client, grpc.WithTransportCredentials(insecure.NewCredentials()))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	_, err = client.Through(conn).Indexes("accounts").Create(t.Context(), "early", []client.IndexField{{}})
+	if err == nil || !strings.Contains(err.Error(), "upgrade") {
+		t.Errorf("creating an index on %s before all nodes are upgraded: %v", n.Name, err)
+	}
+}
+
+// TestTransactionsNeedThisVersion verifies that transactions and indexes work only after all nodes
+// are upgraded, and that an earlier release then refuses the data directory.
 func TestTransactionsNeedThisVersion(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Second)
@@ -37,17 +56,24 @@ func TestTransactionsNeedThisVersion(t *testing.T) {
 		return run("bucket create accounts --conflict linear").code == 0
 	})
 	for i := range 2 {
-		for _, line := range []string{writeDeposit, readAccounts} {
+		for _, line := range []string{writeDeposit, readAccounts, createIndex} {
 			if got := run(line); got.code == 0 || !strings.Contains(got.stderr, "upgrade") {
 				t.Errorf("%s with %d upgraded nodes: %+v", line, i, got)
 			}
 		}
+		wantIndexRefused(t, c.Node(0))
 		c.Terminate(proctest.WaitTimeout, i)
 		c.Node(i).Process.Binary = present
 		c.Restart(i)
 		c.WaitReady()
 	}
 	c.Within(proctest.WaitTimeout, "a transaction commits", func() bool { return run(writeDeposit).code == 0 })
+	if got := run("index list accounts -o raw"); got.code != 0 || got.stdout != "" {
+		t.Errorf("a refused request created an index: %+v", got)
+	}
+	c.Within(proctest.WaitTimeout, "the index finds the deposit", func() bool {
+		return run(createIndex).code == 0 && strings.Contains(run("query accounts --index by-balance 7").stdout, "ann")
+	})
 	got := command(t, earlier.starling, c.Node(0).Client, "get", "ann", "-b", "accounts")
 	if strings.TrimSpace(got.stdout) != "7" {
 		t.Errorf("the earlier CLI reads %+v, want 7", got)
