@@ -14,7 +14,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/doctor"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
@@ -97,7 +96,7 @@ func rewindBuild(t *testing.T, s *storage.IndexStore) (items int) {
 	return items
 }
 
-// wantBuilding checks that List, Query and the doctor agree on whether n1 is building the index "n".
+// wantBuilding checks that List, Query and Status agree on whether n1 is building the index "n".
 func wantBuilding(t *testing.T, c *client.Client, want bool) {
 	t.Helper()
 	list, err := c.Indexes(bucket).List(t.Context())
@@ -110,12 +109,10 @@ func wantBuilding(t *testing.T, c *client.Client, want bool) {
 	if errors.Is(err, client.ErrIndexBuilding) != want {
 		t.Errorf("building=%t: the query returned %v", want, err)
 	}
-	findings, err := doctor.Examine(t.Context(), c)
+	s, err := c.Status(t.Context())
 	noError(t, err)
-	if slices.ContainsFunc(findings, func(f doctor.Finding) bool {
-		return f.State == doctor.StateWarn && f.Message == "n1 has not finished building 1 index"
-	}) != want {
-		t.Errorf("building=%t: the doctor found %+v", want, findings)
+	if n := s.Nodes[0].Troubles.IndexBuilds; (n > 0) != want {
+		t.Errorf("building=%t: the status reports %d builds", want, n)
 	}
 }
 
@@ -130,6 +127,7 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 			put(t, c, client.NewKey(fmt.Sprint(i), ""), fmt.Sprint(i))
 		}
 		buildIndex(t, c.Indexes(bucket), "n", wholeNumber)
+		synctest.Wait()
 		indexed := rewindBuild(t, cluster.Nodes[0].Real().Store().Indexes())
 		_, err := c.Set(t.Context(), bucket, client.NewKey("0", ""), []byte("-1")) // also syncs the position
 		noError(t, err)
