@@ -183,6 +183,7 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 	var mu sync.Mutex
 	acknowledged := map[string]causal.Dot{}
 	var wg sync.WaitGroup
+	defer wg.Wait()
 	for w := range writers {
 		wg.Go(func() {
 			for i := range 40 {
@@ -224,5 +225,4 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 		check(re, t)
 		mustClose(t, re)
 	}
-	wg.Wait()
 }
