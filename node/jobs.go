@@ -55,6 +55,7 @@ func (n *Node) jobs() []job {
 		n.afterReady(n.watermarkRounds.Run),
 		n.afterReady(n.rebuilder.Run),
 		n.afterReady(n.scrubber.RunRepairLoop),
+		n.afterReady(n.scrubber.RunIndexLoop),
 		n.afterReady(func(ctx context.Context) {
 			if err := n.topology.Run(ctx); err != nil {
 				n.reportFatalError(err)

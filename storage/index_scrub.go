@@ -1,27 +1,71 @@
 package storage
 
 import (
+	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"github.com/starling-db/starling/internal/index"
 )
 
+// indexScrubMetaName names the position of an unfinished scrub. Positions sort in scrub order:
+//
+//	entry prefix of the index(17) phase(1) [entry or range key]
+const indexScrubMetaName = "scrub/indexes"
+
+// indexScrubStep checks a few entries or items, starting at from. next is nil after the last step.
+type indexScrubStep func(
+	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
+) (next *[]byte, err error)
+
 // Scrub compares every built index with its bucket's records in both directions. It adds missing
 // entries and deletes stale ones. It passes the number of bytes read to throttle, which may block.
+// After an error or a restart, it resumes at the interrupted step. Calls must not overlap.
 func (is *IndexStore) Scrub(ctx context.Context, throttle func(bytes int) error) error {
 	if err := is.engine.enter(); err != nil {
 		return err
 	}
 	defer is.engine.ops.exit()
-	for _, indexes := range is.all() {
-		for _, ix := range indexes {
-			err := is.deleteStaleEntries(ctx, ix, throttle)
-			if err == nil {
-				err = is.addMissingEntries(ctx, ix, throttle)
+	resumeAt, err := is.engine.getMeta(indexScrubMetaName)
+	if err := ignoreCorruptRecord(err); err != nil {
+		return err
+	}
+	indexes := slices.Concat(slices.Collect(maps.Values(is.all()))...)
+	slices.SortFunc(indexes, func(a, b *localIndex) int { return bytes.Compare(a.prefix, b.prefix) })
+	for _, ix := range indexes {
+		if err := is.scrubIndex(ctx, ix, resumeAt, throttle); err != nil && !errors.Is(err, ErrIndexNotBuilt) {
+			return err
+		}
+	}
+	if !is.HasUnfinishedScrub() {
+		return nil
+	}
+	return is.engine.setMeta(indexScrubMetaName, nil, false)
+}
+
+// HasUnfinishedScrub reports whether a scrub has left a position, even an unreadable one.
+func (is *IndexStore) HasUnfinishedScrub() bool {
+	position, err := is.engine.getMeta(indexScrubMetaName)
+	return position != nil || err != nil
+}
+
+// scrubIndex runs the steps at or after resumeAt. It saves the position before each, without an fsync.
+func (is *IndexStore) scrubIndex(ctx context.Context, ix *localIndex, resumeAt []byte, throttle func(int) error) error {
+	for phase, step := range []indexScrubStep{is.deleteStaleEntries, is.addMissingEntries} {
+		prefix, from := slices.Concat(ix.prefix, []byte{byte(phase)}), new([]byte)
+		if rest, ok := bytes.CutPrefix(resumeAt, prefix); ok {
+			from = &rest
+		} else if bytes.Compare(prefix, resumeAt) < 0 {
+			continue
+		}
+		for from != nil && ix.isBuilt() {
+			err := is.engine.setMeta(indexScrubMetaName, slices.Concat(prefix, *from), false)
+			if err != nil {
+				return err
 			}
-			if err != nil && !errors.Is(err, ErrIndexNotBuilt) {
+			if from, err = step(ctx, ix, *from, throttle); err != nil {
 				return err
 			}
 		}
@@ -29,27 +73,37 @@ func (is *IndexStore) Scrub(ctx context.Context, throttle func(bytes int) error)
 	return nil
 }
 
-// NumRepaired returns the number of wrong entries that Scrub has found since Open.
+// NumRepaired returns the number of wrong entries that Scrub has corrected since Open.
 func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 
-func (is *IndexStore) addMissingEntries(ctx context.Context, ix *localIndex, throttle func(int) error) error {
-	for from := new([]byte); from != nil; {
-		chunk, err := is.nextChunk(ix.id.Bucket, *from)
-		if err != nil {
-			return err
-		}
-		err = is.update(ctx, ix, chunk.keys, func(b *batch) (err error) {
-			for _, k := range chunk.keys {
-				err = errors.Join(err, is.stageMissingEntries(b, ix, k))
-			}
-			return err
-		})
-		if err := errors.Join(err, throttle(chunk.bytes)); err != nil {
-			return err
-		}
-		from = chunk.next
+// repair is like update, but counts the batch's changes once they have been applied.
+func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
+	var changes uint32
+	err := is.update(ctx, ix, keys, func(b *batch) error {
+		err := fill(b)
+		changes = b.Count()
+		return err
+	})
+	if err == nil {
+		is.numRepaired.Add(uint64(changes))
 	}
-	return nil
+	return err
+}
+
+func (is *IndexStore) addMissingEntries(
+	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
+) (next *[]byte, err error) {
+	chunk, err := is.nextChunk(ix.id.Bucket, from)
+	if err != nil {
+		return nil, err
+	}
+	err = is.repair(ctx, ix, chunk.keys, func(b *batch) (err error) {
+		for _, k := range chunk.keys {
+			err = errors.Join(err, is.stageMissingEntries(b, ix, k))
+		}
+		return err
+	})
+	return chunk.next, errors.Join(err, throttle(chunk.bytes))
 }
 
 func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error {
@@ -65,38 +119,38 @@ func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error
 		}
 		if _, err := verifyHeader(key, value, indexEntryFormat); err != nil {
 			changes.added = append(changes.added, key)
-			is.numRepaired.Add(1)
 		}
 	}
 	return changes.stage(b)
 }
 
-func (is *IndexStore) deleteStaleEntries(ctx context.Context, ix *localIndex, throttle func(int) error) error {
+func (is *IndexStore) deleteStaleEntries(
+	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
+) (next *[]byte, err error) {
 	// Entries are not in item order, so each costs about one block read.
 	const seekBytes = 4 << 10
-	for r := (index.Range{}); ; {
-		entries, exhausted, err := is.Entries(ctx, ix.id, r, indexStepItems)
-		if err != nil {
-			return err
-		}
-		for _, entry := range entries {
-			size, err := is.deleteIfStale(ctx, ix, entry)
-			if err := errors.Join(err, throttle(max(size, seekBytes))); err != nil {
-				return err
-			}
-		}
-		if exhausted {
-			return nil
-		}
-		r = r.After(entries[len(entries)-1])
+	r := index.Range{Start: from}
+	entries, exhausted, err := is.Entries(ctx, ix.id, r, indexStepItems)
+	if err != nil {
+		return nil, err
 	}
+	for _, entry := range entries {
+		size, err := is.deleteIfStale(ctx, ix, entry)
+		if err := errors.Join(err, throttle(max(size, seekBytes))); err != nil {
+			return nil, err
+		}
+	}
+	if !exhausted {
+		next = new(r.After(entries[len(entries)-1]).Start)
+	}
+	return next, nil
 }
 
 // deleteIfStale deletes an entry unless its item has that term. It returns the size of the item.
 func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry []byte) (size int, err error) {
 	_, rangeKey, _ := ix.definition.SplitEntry(entry)
 	k, keyErr := DecodeRangeKey(ix.id.Bucket, rangeKey)
-	err = is.update(ctx, ix, []Key{k}, func(b *batch) (err error) {
+	err = is.repair(ctx, ix, []Key{k}, func(b *batch) (err error) {
 		var want entryKeys
 		if keyErr == nil {
 			want, size, err = is.storedEntries(ix, k)
@@ -108,7 +162,6 @@ func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry [
 		if value, err := is.engine.read(key); err != nil || value == nil {
 			return err // a write has deleted the entry since it was listed
 		}
-		is.numRepaired.Add(1)
 		return b.Delete(key, nil)
 	})
 	return size, err

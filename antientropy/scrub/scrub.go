@@ -78,10 +78,14 @@ type Scrubber struct {
 	// repairWake signals that there are new damaged items or that a failed repair may now succeed.
 	// It has capacity 1.
 	repairWake chan struct{}
+	// indexWake signals that a record pass has ended. It has capacity 1.
+	indexWake chan struct{}
 }
 
-// New returns a Scrubber that is idle until Run and RunRepairLoop are called.
-func New(o Options) *Scrubber { return &Scrubber{opts: o, repairWake: make(chan struct{}, 1)} }
+// New returns a Scrubber that is idle until Run, RunIndexLoop and RunRepairLoop are called.
+func New(o Options) *Scrubber {
+	return &Scrubber{opts: o, repairWake: make(chan struct{}, 1), indexWake: make(chan struct{}, 1)}
+}
 
 // TriggerRepair wakes the loop that repairs damaged items. It does not block.
 func (s *Scrubber) TriggerRepair() { workers.Notify(s.repairWake) }
@@ -133,10 +137,7 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 		p.CurrentStartMillis, p.Position = s.opts.Clock.WallTime().UnixMilli(), storage.ScrubPosition{}
 		s.lastPassMillis.CompareAndSwap(0, p.CurrentStartMillis)
 	}
-	throttle := func(bytes int) error {
-		s.verifiedBytes.Add(uint64(bytes))
-		return s.opts.Budget.Scrub.WaitBytes(ctx, bytes)
-	}
+	throttle := s.newThrottle(ctx)
 	var total storage.RecountStats
 	lastSaved := s.opts.Clock.WallTime()
 	for {
@@ -148,9 +149,6 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 		if err == nil && result.CorruptItems > 0 && s.quarantineCorrupt(ctx) > 0 {
 			s.TriggerRepair()
 			continue // rescan: the store remembers only a limited number of corrupt records
-		}
-		if err == nil && !more {
-			err = s.opts.Store.Indexes().Scrub(ctx, throttle)
 		}
 		if err == nil {
 			p.Position = next
@@ -170,10 +168,40 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 	}
 	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.WallTime().UnixMilli()}
 	s.lastPassMillis.Store(p.LastEndMillis)
+	workers.Notify(s.indexWake)
 	s.opts.Logger.Info("scrub finished",
 		"records", total.Items, "corrupt", total.CorruptItems, "leaves_mended", total.CorrectedLeaves,
 		"took", time.Duration(p.LastEndMillis-p.LastStartMillis)*time.Millisecond)
 	return p, s.opts.Store.MerkleTrees().SaveScrubProgress(p)
+}
+
+// RunIndexLoop scrubs the secondary indexes after each record pass, until ctx is done. An index pass
+// can take much longer or wait for disk space, so record passes do not wait for it.
+func (s *Scrubber) RunIndexLoop(ctx context.Context) {
+	if s.opts.Disabled {
+		return
+	}
+	for indexes := s.opts.Store.Indexes(); ctx.Err() == nil; {
+		if !indexes.HasUnfinishedScrub() {
+			select {
+			case <-s.indexWake:
+			case <-ctx.Done():
+				return
+			}
+		}
+		if err := indexes.Scrub(ctx, s.newThrottle(ctx)); err != nil && ctx.Err() == nil {
+			s.opts.Logger.Warn("index scrub was interrupted; will resume shortly", "error", err)
+			workers.Sleep(ctx, scrubRetryDelay)
+		}
+	}
+}
+
+// newThrottle returns a function that counts verified bytes and waits for the shared rate limit.
+func (s *Scrubber) newThrottle(ctx context.Context) func(bytes int) error {
+	return func(bytes int) error {
+		s.verifiedBytes.Add(uint64(bytes))
+		return s.opts.Budget.Scrub.WaitBytes(ctx, bytes)
+	}
 }
 
 // Stats holds the scrub and quarantine counters.

@@ -1,0 +1,72 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/internal/index"
+)
+
+func addScrubbedIndex(t *testing.T, s *testStore, id IndexID) *localIndex {
+	d, err := index.Compile(index.Field{Type: index.Number})
+	must(t, err)
+	must(t, s.Indexes().Add(t.Context(), id, d))
+	return s.Indexes().find(id)
+}
+
+func TestIndexScrubResumesAfterRestart(t *testing.T) {
+	const items = 2*indexStepItems + 1
+	fs := vfs.NewMem()
+	s := open(t, fs)
+	indexes := []*localIndex{addScrubbedIndex(t, s, IndexID{7, 2}), addScrubbedIndex(t, s, IndexID{7, 1})}
+	for i := range items {
+		k := key(fmt.Sprint(i), "")
+		s.overwrite(t, k, "1")
+		for _, ix := range indexes {
+			must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
+		}
+	}
+	// The first pass adds all entries, and the second verifies them. No process lasts for two full steps.
+	for pass, callsPerProcess := range []int{1, indexStepItems} {
+		errStopped, repaired := errors.New("stopped"), 0
+		for restarts := 0; restarts == 0 || s.Indexes().HasUnfinishedScrub(); restarts++ {
+			calls := 0
+			err := s.Indexes().Scrub(t.Context(), func(int) error {
+				if calls++; calls > callsPerProcess {
+					return errStopped
+				}
+				return nil
+			})
+			if err != nil && !errors.Is(err, errStopped) || err == nil && restarts == 0 || restarts > 12 {
+				t.Fatalf("pass %d after %d restarts: %v", pass, restarts, err)
+			}
+			repaired += int(s.Indexes().NumRepaired())
+			must(t, s.Close())
+			s = open(t, fs)
+		}
+		if want := []int{2 * items, 0}[pass]; repaired != want {
+			t.Errorf("pass %d repaired %d entries, want %d", pass, repaired, want)
+		}
+	}
+}
+
+func TestIndexScrubCountsOnlyAppliedRepairs(t *testing.T) {
+	fs, k := vfs.NewMem(), key("a", "")
+	s := openOnDisk(t, fs)
+	ix := addScrubbedIndex(t, s, IndexID{7, 1})
+	s.overwrite(t, k, "1")
+	must(t, s.engine.db.Delete(ix.entriesOf(AppendKey(nil, k), s.get(t, k))[0], nil))
+	s.raw(t, ix.entriesOf(AppendKey(nil, k), s.foreign(t, "2"))[0], []byte("stale"))
+	setFree(fs, testReserve-1)
+	s.engine.space.tick()
+	wantFull(t, s.Indexes().Scrub(t.Context(), noThrottle))
+	setFree(fs, 1<<30)
+	s.engine.space.tick()
+	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
+	if got := s.Indexes().NumRepaired(); got != 2 {
+		t.Errorf("counted %d repairs, want 2", got)
+	}
+}
