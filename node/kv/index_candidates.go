@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
@@ -20,17 +21,56 @@ const (
 	maxCandidateBatch   = 256
 )
 
-// readCandidates adds the matching items to the response until it is full or the deadline is near. It
-// returns the number of entries that it examined, which is at least one if there are any.
+const (
+	// A query requests extra entries, because some may be stale. Their number grows with the number of
+	// stale candidates, within these bounds.
+	minOverfetch = 4
+	maxOverfetch = 2048
+	// maxStaleCandidates bounds the work of one call. The page ends with the batch that reaches it.
+	maxStaleCandidates = 10_000
+)
+
+// fillPage fetches and reads candidates until the page ends. It returns the next page's token, if any.
+func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
+	q.batchSize = firstCandidateBatch
+	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entries}
+	var last []byte // the last entry examined
+	for {
+		start := time.Now()
+		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numStale, maxOverfetch)
+		page, err := q.kv.coordinator.IndexCandidates(ctx, req, q.level)
+		if err != nil {
+			return nil, err
+		}
+		examined, err := q.readCandidates(ctx, page.Entries)
+		if err != nil || examined == len(page.Entries) && page.Exhausted {
+			return nil, err
+		}
+		if examined > 0 { // always true for the first fetch, because any item fits an empty page
+			last = page.Entries[examined-1]
+		}
+		if examined < len(page.Entries) || q.reachedLimit() || deadlineWithin(ctx, 8*time.Since(start)) {
+			return encodePageToken(q.fingerprint, last), nil
+		}
+		req.Range = req.Range.After(last)
+	}
+}
+
+func (q *indexQuery) reachedLimit() bool {
+	return len(q.items) >= q.limit || q.numStale >= maxStaleCandidates
+}
+
+// readCandidates adds the matching items to the response until it reaches a limit or the deadline is
+// near. It returns the number of entries that it examined.
 func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (examined int, err error) {
-	for batch := firstCandidateBatch; examined < len(entries) && len(q.items) < q.limit; {
-		batch = min(batch, len(entries)-examined, q.limit-len(q.items))
+	for examined < len(entries) && !q.reachedLimit() {
+		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numStale)
 		start := time.Now()
 		n, err := q.readBatch(ctx, entries[examined:examined+batch])
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
 			return examined, err
 		}
-		batch = min(4*batch, maxCandidateBatch, 1+admission.LargeMessageBytes/q.maxItemBytes)
+		q.batchSize = min(4*batch, maxCandidateBatch, 1+admission.LargeMessageBytes/q.maxItemBytes)
 	}
 	return examined, nil
 }
@@ -53,6 +93,9 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 		return 0, err
 	}
 	for i, result := range batch.GetResults() {
+		if len(q.items) == q.limit {
+			return i, nil
+		}
 		got := result.GetOk()
 		if got == nil { // the read failed, or the item exceeded the batch's memory budget
 			got, err = q.kv.Get(ctx, &pb.GetRequest{Bucket: req.Bucket, Key: req.Keys[i], Options: req.Options})
@@ -77,6 +120,7 @@ func (q *indexQuery) examine(ctx context.Context, term []byte, item *pb.Item) bo
 		return ok && bytes.Equal(actual, term)
 	})
 	if q.RecordCandidate(matched); !matched {
+		q.numStale++
 		return true
 	}
 	size += q.size

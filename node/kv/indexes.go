@@ -17,9 +17,6 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// overfetchEntries is the number of extra index entries to request, because some may be stale.
-const overfetchEntries = 4
-
 // Indexes serves the Indexes service. The embedded manager handles all calls except for queries.
 type Indexes struct {
 	pb.UnsafeIndexesServer
@@ -39,27 +36,20 @@ func (s *Indexes) QueryIndex(ctx context.Context, req *pb.QueryIndexRequest) (*p
 	if err := q.resolveIndex(ctx, req); err != nil {
 		return nil, err
 	}
-	if err := q.parseOptions(req); err != nil {
+	resp, err := q.run(ctx, req)
+	if !isIndexBuilding(err) {
+		return resp, err
+	}
+	// Owners give the same answer for an index whose drop this node has missed.
+	s.kv.buckets.RefreshCoalesced(ctx)
+	latest := &indexQuery{Indexes: s}
+	if err := latest.resolveIndex(ctx, req); err != nil {
 		return nil, err
 	}
-	if err := q.parseRange(req); err != nil {
-		return nil, err
+	if latest.bucket.ID != q.bucket.ID || latest.index.ID != q.index.ID {
+		resp, err = latest.run(ctx, req)
 	}
-	page, err := s.kv.coordinator.IndexCandidates(ctx, coordinator.IndexRequest{
-		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entries, Limit: q.limit + overfetchEntries,
-	}, q.level)
-	if err != nil {
-		return nil, q.convertError(err)
-	}
-	examined, err := q.readCandidates(ctx, page.Entries)
-	if err != nil {
-		return nil, err
-	}
-	resp := &pb.QueryIndexResponse{Items: q.items}
-	if examined < len(page.Entries) || !page.Exhausted {
-		resp.NextPageToken = encodePageToken(q.fingerprint, page.Entries[examined-1])
-	}
-	return resp, nil
+	return resp, latest.convertError(err)
 }
 
 // indexQuery is the state of one QueryIndex call.
@@ -75,6 +65,23 @@ type indexQuery struct {
 	items        []*pb.Item
 	size         int // of items
 	maxItemBytes int // of the candidates read so far
+	batchSize    int // the maximum for the next batch of candidates
+	numStale     int // candidates that did not match
+}
+
+// run returns one page from the resolved index.
+func (q *indexQuery) run(ctx context.Context, req *pb.QueryIndexRequest) (*pb.QueryIndexResponse, error) {
+	if err := q.parseOptions(req); err != nil {
+		return nil, err
+	}
+	if err := q.parseRange(req); err != nil {
+		return nil, err
+	}
+	token, err := q.fillPage(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.QueryIndexResponse{Items: q.items, NextPageToken: token}, nil
 }
 
 // resolveIndex consults a majority before it reports an unknown index, which may be new.
@@ -136,12 +143,17 @@ func indexBound(b *pb.IndexBound) *index.Bound {
 	return &index.Bound{Value: b.GetValue(), Exclusive: b.GetExclusive()}
 }
 
-// convertError reports INDEX_BUILDING if an unfinished build contributed to a quorum failure.
-func (q *indexQuery) convertError(err error) error {
+// isIndexBuilding reports whether an unfinished build contributed to a quorum failure.
+func isIndexBuilding(err error) bool {
 	failed, ok := errors.AsType[*coordinator.QuorumError](err)
-	if !ok || !slices.ContainsFunc(failed.Causes, func(c coordinator.NodeFailure) bool {
+	return ok && slices.ContainsFunc(failed.Causes, func(c coordinator.NodeFailure) bool {
 		return rpcerr.From(c.Err).Reason == pb.Reason_REASON_INDEX_BUILDING
-	}) {
+	})
+}
+
+// convertError reports a quorum failure due to an unfinished build as INDEX_BUILDING.
+func (q *indexQuery) convertError(err error) error {
+	if !isIndexBuilding(err) {
 		return err
 	}
 	return &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_INDEX_BUILDING, Message: fmt.Sprintf(
