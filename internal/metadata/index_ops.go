@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -156,12 +157,25 @@ func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
 	return c.meta.enableFeature(ctx, FeatureIndexes)
 }
 
-// restoreIndexes adds the indexes of an archived bucket to e, and reports those that conflict.
-func restoreIndexes(e *pb.BucketEntry, archived *pb.Bucket) error {
+// restoreIndexes adds the indexes of an archived bucket to e. A conflict with the indexes of e is an
+// error, which the user can resolve by dropping them. An archive cannot be corrected, so if concurrent
+// requests left it with ambiguous names or too many indexes, those are skipped.
+func (c *Catalog) restoreIndexes(e *pb.BucketEntry, archived *pb.Bucket) error {
+	definitions := map[string]int{}
 	for _, ix := range archived.GetIndexes() {
-		if _, err := addIndex(e, ix); err != nil {
+		definitions[ix.GetName()]++
+	}
+	for _, ix := range archived.GetIndexes() {
+		var err error
+		if definitions[ix.GetName()] > 1 {
+			err = errors.New("the archive has several definitions with this name")
+		} else if _, err = addIndex(e, ix); err == nil {
+			continue
+		} else if len(definitions) <= MaxIndexes || errors.Is(err, ErrIndexExists) {
 			return err
 		}
+		c.meta.log.Warn("skipping an archived index in a restore",
+			"bucket", e.GetBucket().GetName(), "index", ix.GetName(), "error", err)
 	}
 	return nil
 }

@@ -103,7 +103,7 @@ func (c *Catalog) BeginRestoreInto(
 		return nil, err
 	}
 	indexed := proto.CloneOf(target.entry)
-	if err := errors.Join(restoreIndexes(indexed, settings), c.admitIndexes(ctx, settings)); err != nil {
+	if err := errors.Join(c.restoreIndexes(indexed, settings), c.admitIndexes(ctx, settings)); err != nil {
 		return nil, err
 	}
 	conflict := false

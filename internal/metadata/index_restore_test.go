@@ -1,0 +1,33 @@
+package metadata
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	"google.golang.org/protobuf/proto"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+func TestRestoreSkipsAmbiguousAndExcessIndexes(t *testing.T) {
+	m := bootstrapCluster(t, 1).node(0)
+	target, _ := m.Snapshot().Bucket(DefaultBucket)
+	other := []*pb.IndexField{{Pointer: "/other", Type: pb.IndexFieldType_INDEX_FIELD_TYPE_STRING}}
+	archived := proto.CloneOf(target.Proto())
+	archived.Indexes = []*pb.Index{{Name: "twice", Fields: emailField}, {Name: "twice", Fields: other}}
+	for i := range MaxIndexes + 1 {
+		archived.Indexes = append(archived.Indexes, &pb.Index{Name: fmt.Sprint(i), Fields: emailField})
+	}
+	b, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &pb.Restore{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := b.Index("twice"); !errors.Is(err, ErrUnknownIndex) || len(b.Indexes) != MaxIndexes {
+		t.Errorf("got %d indexes, want %d; ambiguous index: %v", len(b.Indexes), MaxIndexes, err)
+	}
+	archived.Indexes[2].Fields = other
+	if _, err := m.Catalog().BeginRestoreInto(t.Context(), b, archived, &pb.Restore{}); !errors.Is(err, ErrIndexExists) {
+		t.Errorf("conflict with an index of the target: got %v", err)
+	}
+}
