@@ -63,11 +63,12 @@ type Index struct {
 	Name string `json:"name"`
 	// Fields lists the indexed fields, most significant first.
 	Fields []IndexField `json:"fields"`
-	// Ready is true if every node that responded has built the index.
+	// Ready is true if every live node has reported that it has built the index.
 	Ready bool `json:"ready"`
-	// Progress is the build progress of the slowest node that responded, from 0 to 1.
+	// Progress is the build progress of the slowest live node, from 0 to 1.
 	Progress float64 `json:"progress"`
-	// Building names the nodes that are still building the index.
+	// Building names the nodes that are still building the index. A live node that did not respond
+	// is included, with a progress of 0.
 	Building []string `json:"building"`
 	// Missing names the nodes that did not respond.
 	Missing []string `json:"missing"`

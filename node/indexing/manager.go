@@ -8,6 +8,7 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/task"
@@ -64,7 +65,8 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 	return &pb.DropIndexResponse{}, nil
 }
 
-// ListIndexes returns a bucket's indexes with the build progress of all nodes that respond.
+// ListIndexes returns a bucket's indexes with the build progress of the nodes. A node that does not
+// respond counts as unfinished unless it is down, because queries may depend on it.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
 	m.opts.Buckets.RefreshCoalesced(ctx) // another node may have just acknowledged a change
 	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
@@ -75,7 +77,9 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 	for _, ix := range b.Proto().GetIndexes() {
 		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1})
 	}
+	responded := map[ring.NodeID]bool{}
 	addReply := func(node ring.NodeID, reply *pb.PeerReply) {
+		responded[node] = true
 		for _, s := range resp.Indexes {
 			if progress := reply.GetIndexProgress().GetProgress()[s.Index.GetId()]; progress < 1 {
 				s.Building, s.Progress = append(s.Building, m.opts.View.Name(node)), min(s.Progress, progress)
@@ -87,6 +91,11 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 		Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: b.ID}},
 	}, addReply)
 	addReply(m.opts.View.Self(), m.localProgress(b.ID))
+	for _, node := range m.opts.View.Snapshot().DataHolders() {
+		if !responded[node] && m.opts.View.Health(node) != coordinator.Down {
+			addReply(node, nil)
+		}
+	}
 	return resp, nil
 }
 
