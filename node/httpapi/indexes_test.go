@@ -3,12 +3,16 @@ package httpapi
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 func (c *caller) buildIndex(bucket, name, definition string) {
 	c.do("PUT "+bucket+"/indexes/"+name, definition).want(201)
+	deadline := time.Now().Add(time.Minute)
 	for c.do("GET "+bucket+"/indexes", "").want(200).field("indexes.0.ready") == "false" {
-		// The node paces these requests.
+		if time.Now().After(deadline) { // the node paces these requests
+			c.Fatalf("index %s of bucket %s is not ready after a minute", name, bucket)
+		}
 	}
 }
 
@@ -22,12 +26,16 @@ func testIndexes(c *caller) {
 		}
 		want := func(query string, keys ...string) {
 			var got []string
-			for token := ""; len(got) < len(keys); {
+			for token := ""; len(got) <= len(keys); {
 				page := c.do("GET"+index+"/items?limit=1&equal=x"+query+token, "").want(200)
 				if page.field("items.#") == "1" {
 					got = append(got, page.field("items.0.partition_key"))
 				}
-				token = "&page_token=" + page.field("next_page_token")
+				next := page.field("next_page_token")
+				if next == "" {
+					break
+				}
+				token = "&page_token=" + next
 			}
 			if !slices.Equal(got, keys) {
 				c.Errorf("%s %s: got %q, want %q", policy, query, got, keys)

@@ -1,0 +1,130 @@
+package sim
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/storage"
+)
+
+// indexedCluster has three nodes and a built index "n" on the default bucket.
+type indexedCluster struct{ *promises }
+
+func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexedCluster)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := new(watcher)
+		c := indexedCluster{&promises{rounds: newRoundsOf(t, 3, 0, w.pass, configure), watcher: w}}
+		_, err := c.via(0).Create(t.Context(), "n", wholeValue)
+		c.must(errors.Join(err, c.via(0).Wait(t.Context(), "n", nil)))
+		test(c)
+	})
+}
+
+func (c indexedCluster) via(node int) client.Indexes {
+	return client.Through(c.rounds.c.members[node].conn).Indexes("default")
+}
+
+// load stores n items on every node. Their keys start with prefix.
+func (c indexedCluster) load(prefix string, n int, value string, ttl time.Duration) {
+	now := causal.NewHLC(time.Now().UnixMilli(), 0)
+	state, _ := causal.Mint(causal.Siblings, causal.State{}, 1, now, causal.Write{Value: []byte(value), TTL: ttl})
+	var items []storage.MergeRequest
+	for i := range n {
+		items = append(items, storage.MergeRequest{Key: c.key(fmt.Sprint(prefix, i)), State: state})
+	}
+	for node := range 3 {
+		c.must(errors.Join(c.store(node).Merge(c.Context(), items)...))
+	}
+}
+
+func TestIndexQuerySkipsExpiredItemsInOneCall(t *testing.T) {
+	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
+		var fetches, reads atomic.Int64
+		c.lose(func(m message) bool {
+			if asked(0, 1, "ReadIndex")(m) {
+				fetches.Add(1)
+			} else if !m.isReply && m.from == 0 && strings.HasPrefix(m.kind, "Read") {
+				reads.Add(1)
+			}
+			return false
+		})
+		c.load("expired", 300, "1", time.Millisecond)
+		c.load("live", 5, "2", 0)
+		time.Sleep(10 * time.Millisecond)
+		for page, err := range c.via(0).Query(c.Context(), "n", client.IndexRange{Limit: 1}) {
+			if err != nil || len(page.Items) != 1 || fetches.Load() > 5 || reads.Load() > 100 {
+				c.Fatalf("got %d items after %d fetches and %d reads: %v", len(page.Items), fetches.Load(), reads.Load(), err)
+			}
+		}
+		if got, err := queryFrom(c.Context(), c.via(0), "n", "0"); err != nil || len(got) != 5 {
+			c.Errorf("got %v, %v; want 5 items", got, err)
+		}
+	})
+}
+
+func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
+	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
+		c.lose(func(m message) bool {
+			if m.to == 2 && m.request.GetIndexProgress() != nil {
+				time.Sleep(2 * time.Second)
+			}
+			return false
+		})
+		got, err := c.via(0).List(c.Context())
+		if err != nil || got[0].Ready || !slices.Equal(got[0].Building, []string{nodeName(2)}) {
+			c.Errorf("with a slow node: got %+v, %v", got, err)
+		}
+		c.lose()
+		time.Sleep(2 * time.Second)
+		c.rounds.c.crash(2, 100)
+		time.Sleep(30 * time.Second)
+		if got, err := c.via(0).List(c.Context()); err != nil || !got[0].Ready {
+			c.Errorf("with a dead node: got %+v, %v", got, err)
+		}
+	})
+}
+
+func TestIndexQueryAfterMissedDrop(t *testing.T) {
+	withIndexedCluster(t, slowWrites, func(c indexedCluster) {
+		for _, want := range []error{nil, client.ErrUnknownIndex} {
+			var queried atomic.Bool
+			c.lose(func(m message) bool {
+				if asked(0, -1, "ReadIndex")(m) {
+					queried.Store(true)
+				}
+				return !queried.Load() && noNews(0)(m)
+			})
+			c.must(c.via(1).Drop(c.Context(), "n"))
+			if want == nil {
+				_, err := c.via(1).Create(c.Context(), "n", wholeValue)
+				c.must(err)
+			}
+			time.Sleep(time.Second)
+			if _, err := queryFrom(c.Context(), c.via(0), "n", "0"); !errors.Is(err, want) || !queried.Load() {
+				c.Errorf("got %v, want %v; contacted the owners: %t", err, want, queried.Load())
+			}
+		}
+	})
+}
+
+func TestSlowIndexScrubDoesNotBlockRecordPasses(t *testing.T) {
+	slowScrub := func(c *cluster) { c.members[0].cfg.ScrubRate, c.members[0].cfg.ScrubInterval = 8<<10, time.Second }
+	withIndexedCluster(t, slowScrub, func(c indexedCluster) {
+		c.load("item", 100, "1", 0) // an index pass takes at least 50 seconds
+		time.Sleep(30 * time.Second)
+		p, err := c.store(0).MerkleTrees().ScrubProgress()
+		c.must(err)
+		age, running := time.Since(time.UnixMilli(p.LastEndMillis)), c.store(0).Indexes().HasUnfinishedScrub()
+		if age > 15*time.Second || !running {
+			c.Errorf("the last record pass ended %v ago; index pass running: %t", age, running)
+		}
+	})
+}
