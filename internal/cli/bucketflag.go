@@ -80,7 +80,9 @@ func (b *bucketFlagValue) checkGivenOnce(cmd *cobra.Command, args []string) erro
 		return fmt.Errorf("--bucket is given twice (%q and %q), but the command accepts only one bucket",
 			b.previousName, b.name)
 	}
-	variadic := strings.HasSuffix(cmd.Use, "FIELD...") || cmd.Flags().Changed("index")
+	// With --bucket, the second argument of "index create" is a field, and fields start with a slash.
+	variadic := cmd.Flags().Changed("index") ||
+		strings.HasSuffix(cmd.Use, "FIELD...") && len(args) > 1 && strings.HasPrefix(args[1], "/")
 	if _, maxArgs := declaredArguments(cmd); b.name != "" && !variadic && len(args) >= maxArgs {
 		return fmt.Errorf("too many arguments: --bucket already specifies bucket %q, so omit the BUCKET argument",
 			b.name)
