@@ -43,7 +43,7 @@ func TestIdentityDamage(t *testing.T) {
 
 // A newer format is refused as such, whatever the rest of the file is like.
 func TestIdentityNewerFormat(t *testing.T) {
-	b := []byte(identityTitle + "format: 4\nsomething: else\n")
+	b := []byte(identityTitle + "format: 5\nsomething: else\n")
 	_, err := decodeIdentity("file", b)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) || format.Found != MaxDirFormat+1 || format.MaxSupported != MaxDirFormat {
@@ -87,7 +87,7 @@ func edit(t *testing.T, fs vfs.FS, change func(string) string) {
 func TestOpenRefusesNewerFormat(t *testing.T) {
 	fs := vfs.NewMem()
 	mustClose(t, open(t, fs))
-	edit(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 4", 1) })
+	edit(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 5", 1) })
 	_, err := tryOpen(fs)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) {

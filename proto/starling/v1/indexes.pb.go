@@ -410,7 +410,7 @@ func (x *ListIndexesResponse) GetMissing() []string {
 	return nil
 }
 
-// IndexStatus describes an index on the nodes that responded.
+// IndexStatus describes an index on the live nodes.
 type IndexStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The definition.
