@@ -114,8 +114,8 @@ func tokenStatusCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "status TOKEN",
 		Short: "Report whether a transaction has committed",
 		Long: `Report whether you have committed a transaction with this idempotency token in the last ten minutes.
-If not, the exit code is 5. A delayed request can still commit afterward; for a final answer, repeat
-the transaction with its token.`,
+If not, the exit code is 5. A delayed request can still commit afterward, so retry only with the
+same token, which takes effect at most once.`,
 		Example: "  starling txn status order-17",
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
