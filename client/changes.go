@@ -214,14 +214,16 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 }
 
 // reopen opens the stream of a feed that has already started. While nodes are unavailable, it
-// retries until the call timeout, regardless of the attempt limit.
+// retries until the call timeout, regardless of the attempt limit. A Gateway does not, because it has
+// only one node, whose shutdown it would delay.
 func (s *changeStream) reopen(ctx context.Context) (*pb.WatchResponse, error) {
 	deadline := s.client.opts.callDeadline(ctx, s.callOpts.timeout, time.Now())
 	for {
 		reply, err := s.open(ctx, max(time.Until(deadline), time.Nanosecond))
 		e, failed := errors.AsType[*Error](err)
 		wait := s.backoff.next()
-		if !failed || e.Code != codes.Unavailable || e.Is(ErrQuorum) || time.Until(deadline) <= 2*wait {
+		if !failed || s.client.isGateway || e.Code != codes.Unavailable || e.Is(ErrQuorum) ||
+			time.Until(deadline) <= 2*wait {
 			return reply, err
 		}
 		select {
