@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/secret"
+	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -25,6 +26,7 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
+	s.awaitFirstKey(ctx)
 	token, err := logins.Login(ctx, req.GetUser(), addr, secret.New(req.GetPassword()))
 	if err != nil {
 		return nil, loginRPCError(err)
@@ -41,6 +43,7 @@ func (s *securityHandler) CreateToken(
 	if err != nil {
 		return nil, err
 	}
+	s.awaitFirstKey(ctx)
 	// Clamp the TTL so that the conversion cannot overflow.
 	ttl := time.Duration(min(max(req.GetTtlMs(), 0), 2*auth.MaxTokenTTL.Milliseconds())) * time.Millisecond
 	now := s.clock.WallTime()
@@ -121,6 +124,15 @@ func (s *securityHandler) authorizeCredentialChange(
 	}
 	logins, err := s.access.PasswordAuthenticator()
 	return caller, logins, err
+}
+
+// awaitFirstKey waits briefly for the shared key that signs tokens. A new cluster creates that key
+// only after it has become ready.
+func (s *securityHandler) awaitFirstKey(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	for len(s.access.Manager().Keys()) == 0 && workers.Sleep(ctx, 20*time.Millisecond) {
+	}
 }
 
 func errForbidden(format string, args ...any) error {
