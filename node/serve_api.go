@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/tlsconn"
@@ -47,7 +48,7 @@ func apiConnLimit(fileLimit int, memoryLimit config.Bytes) int {
 	return min(int(conns), fileLimit/16)
 }
 
-// APIBackend gives the HTTP API in-process access to a node.
+// APIBackend gives the handlers of the API port in-process access to a node.
 type APIBackend struct {
 	// Conn calls the Cluster and KV services with the same admission checks as the client port. A
 	// call's context must derive from an HTTP request, which identifies the caller.
@@ -57,6 +58,12 @@ type APIBackend struct {
 	Memory config.MemoryBudget
 	// Hosts lists the host names under which the node accepts plaintext requests.
 	Hosts []string
+	// Bodies and Pages bound the memory of large request bodies and large responses. They are separate
+	// from the node's pools, because a request holds its body while it waits for those, and from each
+	// other, so that stalled uploads cannot fail a scan or watch.
+	Bodies, Pages *inflight.MemoryPool
+	// Log is the node's logger.
+	Log *slog.Logger
 
 	node *Node
 }
@@ -72,9 +79,33 @@ func (b *APIBackend) CheckUpload(ctx context.Context, right pb.Right, bucket str
 	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.Upload{Right: right, Bucket: bucket})
 }
 
-// RejectOverloaded counts a shed request and converts cause to an OVERLOADED error.
-func (b *APIBackend) RejectOverloaded(cause error) error {
-	return b.node.admission.RejectOverloaded(cause)
+// CheckRequest returns an error if the caller lacks a permission for a gRPC request.
+func (b *APIBackend) CheckRequest(ctx context.Context, method string, request any) error {
+	return b.node.admission.CheckAccess(ctx, method, request)
+}
+
+// ReserveMemory grows quota to size bytes, or fails with OVERLOADED after maxWait.
+func (b *APIBackend) ReserveMemory(
+	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64, maxWait time.Duration,
+) error {
+	ctx, cancel := context.WithTimeout(ctx, maxWait)
+	defer cancel()
+	if err := quota.Grow(ctx, pool, size); err != nil {
+		return b.node.admission.RejectOverloaded(err)
+	}
+	return nil
+}
+
+// NotReady returns the reason why the node does not accept client requests, or "" if it does.
+func (b *APIBackend) NotReady() string { return b.node.NotReady() }
+
+// Metadata returns the node's copy of the cluster metadata, which may be stale.
+func (b *APIBackend) Metadata() *metadata.Snapshot { return b.node.view.Snapshot() }
+
+// RefreshMetadata merges the cluster metadata of a majority of the members into the node's copy. It
+// returns false if too few members respond.
+func (b *APIBackend) RefreshMetadata(ctx context.Context) bool {
+	return b.node.buckets.RefreshCoalesced(ctx)
 }
 
 // IsLinearizable reports whether the node knows a linearizable bucket with this name.
@@ -93,12 +124,18 @@ func (b *APIBackend) ConflictPolicy(ctx context.Context, bucket string) (_ pb.Co
 	return metadata.PolicyToProto(found.Policy), true
 }
 
+// APIJob is implemented by a handler of the API port that also does background work.
+type APIJob interface {
+	// Run does the work until ctx is canceled. The node calls it once, and waits for it at shutdown.
+	Run(ctx context.Context)
+}
+
 // apiServer is the HTTP server of the API port.
 type apiServer struct {
 	http           *http.Server
 	conn           *inprocess.Conn
 	cancelRequests context.CancelFunc
-	running        sync.WaitGroup // the accept loop and the connections
+	running        sync.WaitGroup // the accept loop, the connections and the APIJob
 }
 
 // serveAPI starts the HTTP API of n on l.
@@ -108,8 +145,10 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 		append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})...)}
 	s.http = &http.Server{
 		Handler: n.opts.API(&APIBackend{
-			Conn: s.conn, Config: n.cfg, Memory: n.memory, node: n,
-			Hosts: append(localHostnames(n.cfg), n.cfg.APIHosts...),
+			Conn: s.conn, Config: n.cfg, Memory: n.memory, Log: n.log, node: n,
+			Hosts:  append(localHostnames(n.cfg), n.cfg.APIHosts...),
+			Bodies: inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
+			Pages:  inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
 		}),
 		BaseContext:       func(net.Listener) context.Context { return ctx },
 		ConnContext:       tlsconn.ConnContext,
@@ -120,6 +159,9 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 		IdleTimeout:       apiIdleTimeout,
 		MaxHeaderBytes:    maxAPIHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
+	}
+	if job, ok := s.http.Handler.(APIJob); ok {
+		s.running.Go(func() { job.Run(ctx) })
 	}
 	s.running.Go(func() {
 		if err := s.http.Serve(n.tls.api.Listener(l)); !errors.Is(err, http.ErrServerClosed) {

@@ -1,4 +1,5 @@
-// Package nodehttp defines how callers find a node's HTTP port and recognize the node that answers.
+// Package nodehttp holds the HTTP conventions that a node's handlers and their callers share: finding
+// a node's HTTP port, identifying the node that answers, checking the Host header, and reading bodies.
 package nodehttp
 
 import (

@@ -11,12 +11,14 @@ package httpapi
 import (
 	"context"
 	"net/http"
+	"strings"
 	"time"
 
 	"google.golang.org/grpc/metadata"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node"
 )
@@ -27,19 +29,11 @@ const responseGrace = 5 * time.Second
 type api struct {
 	node   *node.APIBackend
 	client *client.Client
-	// bodies and pages bound the memory of large request bodies and large pages. They are separate from
-	// the node's pools, because a request holds its body while it waits for those, and from each other, so
-	// that stalled uploads cannot fail a scan or watch.
-	bodies, pages *inflight.MemoryPool
 }
 
 // New returns the HTTP API of a node. It is the value of node.Options.API.
 func New(backend *node.APIBackend) http.Handler {
-	return &api{
-		node: backend, client: client.Gateway(backend.Conn),
-		bodies: inflight.NewMemoryPool(int64(backend.Memory.Receiving / 2)),
-		pages:  inflight.NewMemoryPool(int64(backend.Memory.Receiving / 2)),
-	}
+	return &api{node: backend, client: client.Gateway(backend.Conn)}
 }
 
 // request holds the state of one HTTP request.
@@ -63,9 +57,8 @@ func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
 
 // serve sends a response, unless it returns an error.
 func (r *request) serve() (err error) {
-	setSecurityHeaders(r.w.Header())
-	if err := r.checkHostAndOrigin(); err != nil {
-		return err
+	if status, err := r.node.CheckOrigin(r.w, r.http); err != nil {
+		return newProblem(status, reasonForbidden, "%v", err)
 	}
 	segments := splitPath(r.http.URL)
 	if r.route = findRoute(r.http.Method, segments); r.route == nil {
@@ -89,6 +82,21 @@ func (r *request) serve() (err error) {
 	ctx, replies := inprocess.WithScope(ctx)
 	defer replies.Release()
 	return r.route.handle(r, ctx)
+}
+
+// serveUnrouted answers OPTIONS requests, including CORS preflights, and rejects all others.
+func (r *request) serveUnrouted(segments []string) error {
+	methods := strings.Join(allowedMethods(segments), ", ")
+	if methods == "" {
+		return newProblem(http.StatusNotFound, reasonUnknownRoute,
+			"unknown path: /v1/openapi.json lists the routes; a slash in a key must be encoded as %%2F")
+	}
+	if r.http.Method != http.MethodOptions {
+		r.w.Header().Set("Allow", methods)
+		return newProblem(http.StatusMethodNotAllowed, reasonUnknownRoute, "this path supports only %s", methods)
+	}
+	nodehttp.ServeOptions(r.w, r.http, methods)
+	return nil
 }
 
 // callerContext returns the context of r, which identifies its connection, with the headers that the

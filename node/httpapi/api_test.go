@@ -13,13 +13,14 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/test/long"
 )
 
-const testMaxValueBytes = 2 * smallBodyBytes
+const testMaxValueBytes = 2 * nodehttp.SmallBodyBytes
 
 func TestAPI(t *testing.T) {
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 1, API: New, Configure: func(_ int, c *config.Config) {

@@ -8,21 +8,17 @@ import (
 	"io"
 	"net/http"
 	"os"
-	"time"
 	"unicode/utf8"
 
-	"github.com/starling-db/starling/internal/limit/inflight"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/internal/nodehttp"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-const (
-	// smallBodyBytes is the size up to which a body needs no memory quota. The connection limit bounds
-	// such bodies, and they never wait behind a slow upload.
-	smallBodyBytes = 256 << 10
-	// jsonCopies estimates the copies of a JSON body: the body, two for the growing buffer of the
-	// decoder, and the decoded values.
-	jsonCopies = 4
-)
+// jsonCopies estimates how many copies of a JSON body are in memory at once: the body, two for the
+// growing buffer of the decoder, and the decoded values.
+const jsonCopies = 4
 
 // readValue returns the request body as the value of an item.
 func (r *request) readValue(ctx context.Context) ([]byte, error) {
@@ -55,41 +51,9 @@ func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 // readBody reads a body of at most limit bytes before the deadline of ctx. For a large body, it first
 // reserves memory for the given number of copies, which the request holds until it ends.
 func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, error) {
-	size := r.http.ContentLength
-	switch {
-	case size == 0:
-		return nil, nil
-	case size > limit:
-		return nil, r.bodyError(&http.MaxBytesError{Limit: limit})
-	}
 	deadline, _ := ctx.Deadline()
-	_ = http.NewResponseController(r.w).SetReadDeadline(deadline) // fails only if the read fails too
-	if size < 0 {
-		return r.readChunkedBody(ctx, limit, copies)
-	}
-	if size > smallBodyBytes {
-		if err := r.reserveBodyMemory(ctx, copies*size); err != nil {
-			return nil, err
-		}
-	}
-	body := make([]byte, size)
-	_, err := io.ReadFull(r.http.Body, body)
-	return body, r.bodyError(err)
-}
-
-// readChunkedBody reads a body of unknown size. Once the body turns out to be large, it reserves
-// memory for the largest possible one.
-func (r *request) readChunkedBody(ctx context.Context, limit, copies int64) ([]byte, error) {
-	in := http.MaxBytesReader(r.w, r.http.Body, limit)
-	body, err := io.ReadAll(io.LimitReader(in, smallBodyBytes+1))
-	if err != nil || len(body) <= smallBodyBytes {
-		return body, r.bodyError(err)
-	}
-	copies++ // io.ReadAll makes another copy
-	if err := r.reserveBodyMemory(ctx, copies*limit); err != nil {
-		return nil, err
-	}
-	body, err = io.ReadAll(io.MultiReader(bytes.NewReader(body), in))
+	body, err := nodehttp.ReadBody(r.w, r.http, deadline, limit, copies,
+		func(size int64) error { return r.reserveBodyMemory(ctx, size) })
 	return body, r.bodyError(err)
 }
 
@@ -117,27 +81,14 @@ func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	if err := r.node.CheckUpload(ctx, right, r.bucket); err != nil {
 		return err
 	}
-	return r.reserveMemory(ctx, r.bodies, &r.bodyQuota, size, r.timeout/2)
-}
-
-// reserveMemory grows quota to size bytes, or fails with OVERLOADED after maxWait.
-func (a *api) reserveMemory(
-	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64, maxWait time.Duration,
-) error {
-	ctx, cancel := context.WithTimeout(ctx, maxWait)
-	defer cancel()
-	if err := quota.Grow(ctx, pool, size); err != nil {
-		return a.node.RejectOverloaded(err)
-	}
-	return nil
+	return r.node.ReserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size, r.timeout/2)
 }
 
 // bodyError converts the error of reading a body, if any, to a problem.
 func (r *request) bodyError(err error) error {
-	if err == nil {
-		return nil
+	if _, fromNode := status.FromError(err); err == nil || fromNode {
+		return err
 	}
-	r.w.Header().Set("Connection", "close") // otherwise net/http waits for the rest before it responds
 	if tooLarge, ok := errors.AsType[*http.MaxBytesError](err); ok {
 		return newProblem(http.StatusRequestEntityTooLarge, reasonTooLarge,
 			"the request body exceeds the limit of %d bytes", tooLarge.Limit)

@@ -78,7 +78,7 @@ func (r *request) reservePageMemory(ctx context.Context, quota *inflight.Reserva
 	if size <= largePageBytes {
 		return nil
 	}
-	return r.reserveMemory(ctx, r.pages, quota, jsonCopies*int64(size), admission.SlowReaderTimeout)
+	return r.node.ReserveMemory(ctx, r.node.Pages, quota, jsonCopies*int64(size), admission.SlowReaderTimeout)
 }
 
 func (r *request) sendItems(items []client.Item, resume []byte) error {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/nodehttp"
 	"github.com/starling-db/starling/internal/security/certs"
 	"github.com/starling-db/starling/internal/security/identity"
 	"github.com/starling-db/starling/internal/testcluster"
@@ -153,7 +154,7 @@ func TestPermissions(t *testing.T) {
 		for user, want := range map[string]int{user: 100, "no-" + right: 403} {
 			// The node sends 100 Continue once it has reserved memory for the body.
 			conn, read := newCaller(t, cluster, as(user)).raw(line,
-				fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", smallBodyBytes+1))
+				fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", nodehttp.SmallBodyBytes+1))
 			if got := read().StatusCode; got != want {
 				t.Errorf("large %s as %s: status %d, want %d", line, user, got, want)
 			}

@@ -2,7 +2,6 @@ package kv
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -123,8 +122,7 @@ func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "index %q: %v", q.index.Name, err)
 	}
 	r.Reverse = req.GetReverse()
-	sum := sha256.Sum256(fmt.Appendf(nil, "index %d %d %x %x %t", q.bucket.ID, q.index.ID, r.Start, r.End, r.Reverse))
-	q.entries, q.fingerprint = r, sum[:fingerprintSize]
+	q.entries, q.fingerprint = r, indexFingerprint(q.bucket.ID, q.index.ID, r)
 	if len(req.GetPageToken()) == 0 {
 		return nil
 	}

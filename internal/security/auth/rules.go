@@ -378,6 +378,8 @@ var rules = map[string]rule{
 	"PATCH /v1/buckets/{bucket}":                       anyUser,
 	"DELETE /v1/buckets/{bucket}":                      anyUser,
 	"GET /v1/openapi.json":                             anyUser,
+
+	"POST /": anyUser, // the DynamoDB API, whose calls are also checked separately
 }
 
 // Authorize returns a *DeniedError if user may not make a call. method is a full gRPC method name

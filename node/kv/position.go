@@ -1,0 +1,46 @@
+package kv
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// The functions in this file build page tokens for in-process callers whose own protocol pages by
+// item key.
+
+// ScanTokenAt returns the resume token of a scan that starts at the given position on the ring.
+func ScanTokenAt(bucketID uint64, start ring.Token) []byte {
+	return encodePageToken(scanFingerprint(bucketID), binary.BigEndian.AppendUint64(nil, uint64(start)))
+}
+
+// ScanTokenAfter returns the resume token of a scan that continues after an item. The item need not
+// exist.
+func ScanTokenAfter(bucketID uint64, partitionKey, sortKey []byte) []byte {
+	return encodePageToken(scanFingerprint(bucketID), appendRangeKey(nil, bucketID, partitionKey, sortKey))
+}
+
+// IndexTokenAfter returns the page token with which a query of the range r continues after the item
+// with the given key and value. ok is false if that item's index entry would lie outside r.
+func IndexTokenAfter(
+	bucketID uint64, ix *metadata.Index, r index.Range, partitionKey, sortKey, value []byte,
+) (token []byte, ok bool) {
+	term, ok := ix.Definition.AppendTerm(nil, value)
+	entry := appendRangeKey(term, bucketID, partitionKey, sortKey)
+	return encodePageToken(indexFingerprint(bucketID, ix.ID, r), entry), ok && r.Contains(entry)
+}
+
+func appendRangeKey(dst []byte, bucketID uint64, partitionKey, sortKey []byte) []byte {
+	token := uint64(ring.TokenOf(bucketID, partitionKey))
+	return storage.AppendRangeKey(dst, storage.Key{Token: token, Partition: partitionKey, Sort: sortKey})
+}
+
+func indexFingerprint(bucketID, indexID uint64, r index.Range) []byte {
+	sum := sha256.Sum256(fmt.Appendf(nil, "index %d %d %x %x %t", bucketID, indexID, r.Start, r.End, r.Reverse))
+	return sum[:fingerprintSize]
+}
