@@ -1,0 +1,174 @@
+package attr
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"math/big"
+	"strconv"
+	"strings"
+)
+
+// Limits of a number. The exponents are those of the first significant digit.
+const (
+	maxDigits   = 38
+	minExponent = -130
+	maxExponent = 125
+)
+
+// The first byte of a number key.
+const (
+	keyNegative = 1
+	keyZero     = 2
+	keyPositive = 3
+)
+
+var (
+	errPrecision = fmt.Errorf("a number must not have more than %d significant digits", maxDigits)
+	errOverflow  = errors.New("number overflow: the magnitude must be less than 1E+126")
+	errUnderflow = errors.New("number underflow: the magnitude must be zero or at least 1E-130")
+)
+
+// decimal is a number in scientific notation.
+type decimal struct {
+	negative bool
+	digits   string // without leading or trailing zeros; empty for zero
+	exponent int    // the power of ten of the first digit
+}
+
+// ParseNumber parses a decimal number with an optional sign, fraction and exponent. It fails if
+// the number has more than 38 significant digits or is out of range. The result's Text is
+// normalized: it has no exponent, plus sign or redundant zeros.
+func ParseNumber(text string) (Value, error) {
+	mantissa, exponent := text, int64(0)
+	var err error
+	if i := strings.IndexAny(text, "eE"); i >= 0 {
+		mantissa = text[:i]
+		// 31 bits leave room for the addition below on 32-bit platforms.
+		exponent, err = strconv.ParseInt(text[i+1:], 10, 31)
+	}
+	_, unsigned := cutSign(mantissa)
+	whole, fraction, _ := strings.Cut(unsigned, ".")
+	if err != nil || len(whole)+len(fraction) == 0 || !allDigits(whole) || !allDigits(fraction) {
+		return Value{}, fmt.Errorf("%.60q is not a valid number", text)
+	}
+	d := splitDecimal(mantissa)
+	d.exponent += int(exponent)
+	return d.value()
+}
+
+// Int returns n as a value of type N.
+func Int(n int64) Value { return Value{Type: Number, Text: strconv.FormatInt(n, 10)} }
+
+// Add returns the sum of two numbers. It fails if the exact sum is not a valid number.
+func Add(a, b Value) (Value, error) {
+	return splitDecimal(a.Text).add(splitDecimal(b.Text)).value()
+}
+
+// Subtract returns the number a minus the number b. It fails like [Add].
+func Subtract(a, b Value) (Value, error) {
+	negated := splitDecimal(b.Text)
+	negated.negative = !negated.negative
+	return splitDecimal(a.Text).add(negated).value()
+}
+
+func cutSign(text string) (negative bool, unsigned string) {
+	if text != "" && (text[0] == '-' || text[0] == '+') {
+		return text[0] == '-', text[1:]
+	}
+	return false, text
+}
+
+func allDigits(text string) bool {
+	return !strings.ContainsFunc(text, func(r rune) bool { return r < '0' || r > '9' })
+}
+
+// splitDecimal converts a well-formed number that has no exponent.
+func splitDecimal(text string) decimal {
+	negative, unsigned := cutSign(text)
+	whole, fraction, _ := strings.Cut(unsigned, ".")
+	digits := strings.TrimLeft(whole+fraction, "0")
+	if digits == "" {
+		return decimal{}
+	}
+	return decimal{negative, strings.TrimRight(digits, "0"), len(digits) - len(fraction) - 1}
+}
+
+// value checks the limits of d and returns its normalized form.
+func (d decimal) value() (Value, error) {
+	var text string
+	switch point := d.exponent + 1; {
+	case d.digits == "":
+		return Int(0), nil
+	case len(d.digits) > maxDigits:
+		return Value{}, errPrecision
+	case d.exponent > maxExponent:
+		return Value{}, errOverflow
+	case d.exponent < minExponent:
+		return Value{}, errUnderflow
+	case point <= 0:
+		text = "0." + strings.Repeat("0", -point) + d.digits
+	case point < len(d.digits):
+		text = d.digits[:point] + "." + d.digits[point:]
+	default:
+		text = d.digits + strings.Repeat("0", point-len(d.digits))
+	}
+	if d.negative {
+		text = "-" + text
+	}
+	return Value{Type: Number, Text: text}, nil
+}
+
+// add returns the exact sum. The range of valid numbers bounds it to about 300 digits.
+func (d decimal) add(other decimal) decimal {
+	scale := min(d.lastExponent(), other.lastExponent())
+	sum := splitDecimal(new(big.Int).Add(d.scaled(scale), other.scaled(scale)).String())
+	sum.exponent += scale
+	return sum
+}
+
+// lastExponent returns the power of ten of the last digit.
+func (d decimal) lastExponent() int { return d.exponent - len(d.digits) + 1 }
+
+// scaled returns d / 10^scale. scale must not exceed d.lastExponent().
+func (d decimal) scaled(scale int) *big.Int {
+	n, _ := new(big.Int).SetString("0"+d.digits+strings.Repeat("0", d.lastExponent()-scale), 10)
+	if d.negative {
+		n.Neg(n)
+	}
+	return n
+}
+
+// key returns the sign, the biased exponent, the digits and a zero terminator. In a negative
+// number all bytes after the sign are inverted, so the terminator sorts -1 after -1.5.
+func (d decimal) key() []byte {
+	if d.digits == "" {
+		return []byte{keyZero}
+	}
+	key := append(make([]byte, 0, len(d.digits)+3), keyPositive, byte(d.exponent-minExponent))
+	key = append(append(key, d.digits...), 0)
+	if d.negative {
+		for i := range key {
+			key[i] = ^key[i]
+		}
+		key[0] = keyNegative
+	}
+	return key
+}
+
+// compareNumbers orders two normalized numbers without allocating.
+func compareNumbers(a, b string) int {
+	aNegative, a := cutSign(a)
+	bNegative, b := cutSign(b)
+	switch {
+	case aNegative && bNegative:
+		a, b = b, a
+	case aNegative:
+		return -1
+	case bNegative:
+		return 1
+	}
+	aWhole, _, _ := strings.Cut(a, ".")
+	bWhole, _, _ := strings.Cut(b, ".")
+	return cmp.Or(cmp.Compare(len(aWhole), len(bWhole)), strings.Compare(a, b))
+}

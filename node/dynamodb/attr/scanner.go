@@ -1,0 +1,191 @@
+package attr
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// ErrMalformed matches errors in JSON syntax, JSON types, UTF-8 and base64.
+var ErrMalformed = errors.New("malformed DynamoDB JSON")
+
+// maxStringBytes is the length of the largest binary value in base64.
+const maxStringBytes = (MaxItemBytes + 2) / 3 * 4
+
+// In JSON, a backslash followed by escapeLetters[i] represents escapedBytes[i].
+var (
+	escapeLetters = []byte(`"\/bfnrt`)
+	escapedBytes  = []byte("\"\\/\b\f\n\r\t")
+)
+
+// needsEscape marks the bytes that cannot appear literally in a JSON string.
+var needsEscape = func() (table [256]bool) {
+	for c := range table {
+		table[c] = c < ' ' || c == '"' || c == '\\'
+	}
+	return table
+}()
+
+// scanner reads JSON tokens. Unlike encoding/json, it rejects invalid UTF-8 and unpaired
+// surrogates instead of replacing them. The first error is sticky and skips the remaining input.
+type scanner struct {
+	data    []byte
+	offset  int
+	scratch []byte // reused for strings with escapes
+	err     error
+}
+
+// check records err if it is the first error.
+func (s *scanner) check(err error) {
+	if err != nil && s.err == nil {
+		s.err, s.offset = err, len(s.data)
+	}
+}
+
+func (s *scanner) malformed(problem string) {
+	if s.err == nil {
+		s.check(fmt.Errorf("%w: %s at offset %d", ErrMalformed, problem, s.offset))
+	}
+}
+
+func (s *scanner) skipSpace() {
+	for ; s.offset < len(s.data); s.offset++ {
+		if c := s.data[s.offset]; c != ' ' && c != '\n' && c != '\t' && c != '\r' {
+			return
+		}
+	}
+}
+
+// consume advances past literal if it starts at the current offset.
+func (s *scanner) consume(literal string) bool {
+	rest := s.data[s.offset:]
+	if len(rest) < len(literal) || rest[0] != literal[0] || string(rest[:len(literal)]) != literal {
+		return false
+	}
+	s.offset += len(literal)
+	return true
+}
+
+// accept is like consume, but skips white space first.
+func (s *scanner) accept(token string) bool {
+	s.skipSpace()
+	return s.consume(token)
+}
+
+func (s *scanner) expect(token string) {
+	if !s.accept(token) {
+		s.malformed("expected '" + token + "'")
+	}
+}
+
+// first consumes the start of an array or object and reports whether an element follows.
+func (s *scanner) first(opening, closing string) bool {
+	s.expect(opening)
+	return s.err == nil && !s.accept(closing)
+}
+
+// next consumes the token after an element and reports whether another element follows.
+func (s *scanner) next(closing string) bool {
+	if s.accept(",") {
+		return true
+	}
+	s.expect(closing)
+	return false
+}
+
+// finish requires the end of the input and returns the first error.
+func (s *scanner) finish() error {
+	if s.skipSpace(); s.offset < len(s.data) {
+		s.malformed("trailing data")
+	}
+	return s.err
+}
+
+func (s *scanner) boolean() bool {
+	if s.accept("true") {
+		return true
+	}
+	if !s.accept("false") {
+		s.malformed("expected true or false")
+	}
+	return false
+}
+
+// quoted reads and unescapes a string. The result is valid until the next call.
+func (s *scanner) quoted() []byte {
+	if !s.accept(`"`) {
+		s.malformed("expected a string")
+	}
+	text := s.literalBytes(maxStringBytes)
+	if s.consume(`"`) {
+		return text
+	}
+	s.scratch = append(s.scratch[:0], text...)
+	for s.consume(`\`) {
+		s.scratch = utf8.AppendRune(s.scratch, s.escape())
+		s.scratch = append(s.scratch, s.literalBytes(maxStringBytes-len(s.scratch))...)
+	}
+	if !s.consume(`"`) {
+		s.malformed("unterminated string or unescaped control character")
+	}
+	return s.scratch
+}
+
+// literalBytes reads up to the next quote, backslash or control character, and fails if that takes
+// more than limit bytes.
+func (s *scanner) literalBytes(limit int) []byte {
+	text := s.data[s.offset:]
+	text = text[:min(len(text), maxStringBytes+1)]
+	for i, c := range text {
+		if needsEscape[c] {
+			text = text[:i]
+			break
+		}
+	}
+	if len(text) > limit {
+		s.check(ErrTooLarge)
+		return nil
+	}
+	if !utf8.Valid(text) {
+		s.malformed("invalid UTF-8")
+		return nil
+	}
+	s.offset += len(text)
+	return text
+}
+
+// escape reads the part of an escape sequence that follows the backslash.
+func (s *scanner) escape() rune {
+	if s.offset < len(s.data) {
+		if i := slices.Index(escapeLetters, s.data[s.offset]); i >= 0 {
+			s.offset++
+			return rune(escapedBytes[i])
+		}
+	}
+	r := s.codeUnit()
+	if !utf16.IsSurrogate(r) {
+		return r
+	}
+	if s.consume(`\`) {
+		if r = utf16.DecodeRune(r, s.codeUnit()); r != utf8.RuneError {
+			return r
+		}
+	}
+	s.malformed("unpaired surrogate")
+	return 0
+}
+
+// codeUnit reads a UTF-16 code unit of the form uXXXX.
+func (s *scanner) codeUnit() rune {
+	if s.consume("u") && s.offset+4 <= len(s.data) {
+		if unit, err := strconv.ParseUint(string(s.data[s.offset:s.offset+4]), 16, 16); err == nil {
+			s.offset += 4
+			return rune(unit)
+		}
+	}
+	s.malformed("invalid escape sequence")
+	return 0
+}

@@ -1,0 +1,60 @@
+package attr
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+)
+
+var errDuplicateElement = errors.New("a set must not contain duplicates")
+
+// newSet validates and sorts elements, and takes ownership of the slice.
+func newSet(t Type, elements []string) (Value, error) {
+	if len(elements) == 0 {
+		return Value{}, fmt.Errorf("a set of type %s must not be empty", t)
+	}
+	slices.SortFunc(elements, t.Element().compare)
+	if len(slices.Compact(elements)) != len(elements) {
+		return Value{}, errDuplicateElement
+	}
+	return Value{Type: t, Set: elements}, nil
+}
+
+// HasElement reports whether v is a set that contains element. It takes logarithmic time.
+func (v Value) HasElement(element Value) bool {
+	if v.Type.Element() != element.Type {
+		return false
+	}
+	_, found := slices.BinarySearchFunc(v.Set, element.Text, element.Type.compare)
+	return found
+}
+
+// Union returns the elements that are in a or b, which must be sets of the same type.
+func Union(a, b Value) Value {
+	elementType := a.Type.Element()
+	merged := make([]string, 0, len(a.Set)+len(b.Set))
+	left, right := a.Set, b.Set
+	for len(left) > 0 && len(right) > 0 {
+		switch order := elementType.compare(left[0], right[0]); {
+		case order < 0:
+			merged, left = append(merged, left[0]), left[1:]
+		case order > 0:
+			merged, right = append(merged, right[0]), right[1:]
+		default:
+			right = right[1:]
+		}
+	}
+	return Value{Type: a.Type, Set: append(append(merged, left...), right...)}
+}
+
+// Difference returns the elements of the set a that are not in the set b. Sets cannot be empty,
+// so the result is the missing value if no element remains.
+func Difference(a, b Value) Value {
+	remaining := slices.DeleteFunc(slices.Clone(a.Set), func(text string) bool {
+		return b.HasElement(Value{Type: a.Type.Element(), Text: text})
+	})
+	if len(remaining) == 0 {
+		return Value{}
+	}
+	return Value{Type: a.Type, Set: remaining}
+}
