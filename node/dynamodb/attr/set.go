@@ -58,3 +58,15 @@ func Difference(a, b Value) Value {
 	}
 	return Value{Type: a.Type, Set: remaining}
 }
+
+// SetOf returns the set of the distinct elements. There must be at least one element, and all must
+// have the same ordered type.
+func SetOf(elements []Value) Value {
+	texts := make([]string, len(elements))
+	for i, element := range elements {
+		texts[i] = element.Text
+	}
+	elementType := elements[0].Type
+	slices.SortFunc(texts, elementType.compare)
+	return Value{Type: elementType + "S", Set: slices.Compact(texts)}
+}

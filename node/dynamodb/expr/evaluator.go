@@ -1,0 +1,167 @@
+package expr
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// evaluator applies an update in one pass over its path tree. It copies each list and map on the
+// updated paths once, and shares all other values with the old item.
+type evaluator struct {
+	old attr.Item
+	// budget is the item size limit minus the size of the values written so far. The paths are
+	// disjoint, so all those values end up in the item, and an overrun can stop the update early.
+	budget int
+}
+
+// update returns the replacement for current, or the missing value to remove it.
+func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err error) {
+	v.Type = t.container
+	switch {
+	case t.isLeaf():
+		v, err = e.perform(t.action, current)
+		if e.budget -= v.Size(); e.budget < 0 {
+			err = attr.ErrTooLarge
+		}
+	case current.Type != t.container:
+		err = fmt.Errorf("document path %s is invalid for update: a parent is missing or not of type %s",
+			t.path, t.container)
+	case t.container == attr.Map:
+		v.Map, err = e.updateMap(t, current.Map)
+	default:
+		v.List, err = e.updateList(t, current)
+	}
+	return v, err
+}
+
+func (e *evaluator) updateMap(t *pathTree, current attr.Item) (attr.Item, error) {
+	updated := make(attr.Item, len(current))
+	maps.Copy(updated, current)
+	for _, child := range t.children {
+		name := child.step.name
+		switch v, err := e.update(child, current[name]); {
+		case err != nil:
+			return nil, err
+		case v.Missing():
+			delete(updated, name)
+		default:
+			updated[name] = v
+		}
+	}
+	return updated, nil
+}
+
+// updateList appends the values for indexes past the end, in index order. It closes the gaps of
+// removed elements last, so that every index refers to the old list.
+func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, error) {
+	updated := append(make([]attr.Value, 0, len(current.List)+len(t.children)), current.List...)
+	for _, child := range t.children {
+		switch v, err := e.update(child, child.step.lookup(current)); {
+		case err != nil:
+			return nil, err
+		case child.step.index < len(current.List):
+			updated[child.step.index] = v
+		default:
+			updated = append(updated, v)
+		}
+	}
+	return slices.DeleteFunc(updated, attr.Value.Missing), nil
+}
+
+// perform applies an action to the current value at its path.
+func (e *evaluator) perform(action *node, current attr.Value) (attr.Value, error) {
+	switch action.op {
+	case opSet:
+		return e.evaluate(action.args[0], opSet)
+	case opRemove:
+		return attr.Value{}, nil
+	}
+	switch operand := action.args[0].value; {
+	case !current.Missing() && current.Type != operand.Type:
+		return attr.Value{}, fmt.Errorf("incorrect operand type for %s: got %s, but the attribute is %s",
+			action.op, operand.Type, current.Type)
+	case action.op == opDelete:
+		return attr.Difference(current, operand), nil
+	case current.Missing():
+		return operand, nil
+	case operand.Type == attr.Number:
+		return attr.Add(current, operand)
+	case operand.Type == attr.List: // only in AttributeUpdates
+		return e.concatenate([]*node{newConstant(current), action.args[0]})
+	default:
+		return attr.Union(current, operand), nil
+	}
+}
+
+// evaluate returns the value of n, which must exist and be a valid operand of parent.
+func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error) {
+	switch n = e.resolveDefaults(n); n.op {
+	case opPlus, opMinus:
+		v, err = e.arithmetic(n)
+	case opListAppend:
+		v, err = e.concatenate(e.flattenAppends(nil, n))
+	default:
+		if v = n.operand(e.old); v.Missing() {
+			err = fmt.Errorf("the update refers to %s, which does not exist in the item", n.path)
+		}
+	}
+	if err != nil {
+		return attr.Value{}, err
+	}
+	return v, signatures[parent].types.check(parent, v.Type)
+}
+
+// resolveDefaults replaces a call of if_not_exists with the operand that it selects.
+func (e *evaluator) resolveDefaults(n *node) *node {
+	for n.op == opIfNotExists {
+		if !n.args[0].operand(e.old).Missing() {
+			return n.args[0]
+		}
+		n = n.args[1]
+	}
+	return n
+}
+
+func (e *evaluator) arithmetic(n *node) (attr.Value, error) {
+	left, err := e.evaluate(n.args[0], n.op)
+	if err != nil {
+		return attr.Value{}, err
+	}
+	right, err := e.evaluate(n.args[1], n.op)
+	if err != nil {
+		return attr.Value{}, err
+	}
+	if n.op == opMinus {
+		return attr.Subtract(left, right)
+	}
+	return attr.Add(left, right)
+}
+
+// flattenAppends collects the operands of nested list_append calls, so that the evaluator builds
+// no intermediate lists.
+func (e *evaluator) flattenAppends(operands []*node, n *node) []*node {
+	if n = e.resolveDefaults(n); n.op != opListAppend {
+		return append(operands, n)
+	}
+	return e.flattenAppends(e.flattenAppends(operands, n.args[0]), n.args[1])
+}
+
+// concatenate joins lists. It checks the size of the result before allocating it.
+func (e *evaluator) concatenate(operands []*node) (attr.Value, error) {
+	lists := make([][]attr.Value, len(operands))
+	size := attr.ContainerBytes
+	for i, operand := range operands {
+		v, err := e.evaluate(operand, opListAppend)
+		if err != nil {
+			return attr.Value{}, err
+		}
+		if size += v.Size() - attr.ContainerBytes; size > e.budget {
+			return attr.Value{}, attr.ErrTooLarge
+		}
+		lists[i] = v.List
+	}
+	return attr.Value{Type: attr.List, List: slices.Concat(lists...)}, nil
+}

@@ -1,0 +1,145 @@
+package expr
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// AttributeUpdate is an entry of the AttributeUpdates parameter.
+type AttributeUpdate struct {
+	Action string     // PUT (the default), ADD or DELETE
+	Value  attr.Value // optional for DELETE
+}
+
+// LegacyExpected translates the Expected parameter. operator is ConditionalOperator, or "".
+func (p *Parser) LegacyExpected(m map[string]Expected, operator string) *Condition {
+	return joinLegacy(p, "Expected", m, operator)
+}
+
+// LegacyConditions translates the parameter named param: KeyConditions, QueryFilter or ScanFilter.
+// operator is ConditionalOperator, or "". It does not apply to KeyConditions.
+func (p *Parser) LegacyConditions(param string, m map[string]Comparison, operator string) *Condition {
+	if param == keyConditionsParam {
+		operator = ""
+	}
+	// A filter runs for every item of a page, so it needs the same bound as an expression.
+	if len(m) > maxOperators {
+		p.param = param
+		p.failf("there are %d conditions, the limit is %d", len(m), maxOperators)
+		return nil
+	}
+	return joinLegacy(p, param, m, operator)
+}
+
+// LegacyUpdate translates the AttributeUpdates parameter.
+func (p *Parser) LegacyUpdate(m map[string]AttributeUpdate) *Update {
+	if m == nil {
+		return nil
+	}
+	p.beginLegacy("AttributeUpdates")
+	update := &Update{legacyDeleteOnly: len(m) > 0}
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		action, err := m[name].translate()
+		if !p.checkEntry(name, err) {
+			return nil
+		}
+		p.check(update.paths.insert(path{{name: name}}, action))
+		update.legacyDeleteOnly = update.legacyDeleteOnly && m[name].Action == "DELETE"
+	}
+	return unlessFailed(p, update)
+}
+
+// LegacyProjection translates the AttributesToGet parameter.
+func (p *Parser) LegacyProjection(attributesToGet []string) *Projection {
+	if attributesToGet == nil {
+		return nil
+	}
+	p.beginLegacy("AttributesToGet")
+	if len(attributesToGet) == 0 {
+		p.check(errEmpty)
+	}
+	projection := &Projection{}
+	for _, name := range slices.Sorted(slices.Values(attributesToGet)) {
+		if !p.checkEntry(name, projection.paths.insert(path{{name: name}}, nil)) {
+			return nil
+		}
+	}
+	return unlessFailed(p, projection)
+}
+
+func (p *Parser) beginLegacy(param string) {
+	p.param = param
+	p.legacyParams = append(p.legacyParams, param)
+	p.legacyNameBytes = 0
+}
+
+// checkEntry validates the name of a legacy parameter's entry and records err, the result of
+// translating the entry. It reports whether the parser can continue.
+func (p *Parser) checkEntry(name string, err error) bool {
+	p.check(attr.ValidateName(name))
+	// This limit bounds the tree's memory, and still lets a request name all attributes of an item.
+	if p.legacyNameBytes += len(name); p.legacyNameBytes > attr.MaxItemBytes {
+		p.failf("the attribute names have more than %d bytes in total", attr.MaxItemBytes)
+	}
+	if err != nil {
+		p.failf("attribute %.60q: %w", name, err)
+	}
+	return p.err == nil
+}
+
+// legacyCondition is an Expected or a Comparison.
+type legacyCondition interface {
+	translate(attribute *node) (*node, error)
+}
+
+// joinLegacy combines the entries of m with a ConditionalOperator. It returns nil if m is empty.
+func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, operator string) *Condition {
+	if m == nil && operator == "" {
+		return nil
+	}
+	p.beginLegacy(param)
+	root := newOperation(cmp.Or(Operator(operator), opAnd))
+	if root.op != opAnd && root.op != opOr {
+		p.failf("ConditionalOperator must be AND or OR, got %.60q", operator)
+	}
+	if operator != "" && len(m) < 2 {
+		p.failf("ConditionalOperator requires at least two conditions")
+	}
+	if len(m) == 0 {
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(m)) {
+		term, err := m[name].translate(newReference(path{{name: name}}))
+		if !p.checkEntry(name, err) {
+			return nil
+		}
+		root.args = append(root.args, term)
+	}
+	return &Condition{root}
+}
+
+// Unlike ADD in an expression, the legacy action also appends to lists.
+var legacyAddableTypes = slices.Concat(addableTypes, typeSet{attr.List})
+
+func (u AttributeUpdate) translate() (*node, error) {
+	if u.Value.Missing() {
+		if u.Action != "DELETE" {
+			return nil, errors.New("only the action DELETE is allowed without a Value")
+		}
+		return newOperation(opRemove), nil
+	}
+	switch value := newConstant(u.Value); u.Action {
+	case "", "PUT":
+		return newOperation(opSet, value), nil
+	case "ADD":
+		return newOperation(opAdd, value), legacyAddableTypes.check(opAdd, u.Value.Type)
+	case "DELETE":
+		return newOperation(opDelete, value), setTypes.check(opDelete, u.Value.Type)
+	}
+	return nil, fmt.Errorf("the action must be PUT, ADD or DELETE, got %.60q", u.Action)
+}

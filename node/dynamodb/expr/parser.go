@@ -1,0 +1,152 @@
+// Package expr parses and evaluates DynamoDB's condition, filter, key condition, update and
+// projection expressions, and the legacy parameters that preceded them. The package does no I/O.
+//
+// Every error corresponds to DynamoDB's ValidationException. Parsed expressions are immutable and
+// safe for concurrent use.
+package expr
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// DynamoDB's limits.
+const (
+	maxExpressionBytes  = 4 << 10
+	maxPlaceholderBytes = 255
+	maxOperators        = 300 // operators and functions per expression
+	maxInOperands       = 100
+)
+
+// Names of request parameters.
+const (
+	namesParam         = "ExpressionAttributeNames"
+	valuesParam        = "ExpressionAttributeValues"
+	keyConditionsParam = "KeyConditions"
+	keyExpressionParam = "KeyConditionExpression"
+)
+
+// Parser parses the expressions of one request, which share their placeholders.
+//
+// Each method returns nil if its parameter is absent (nil) or an error has occurred. The caller
+// must check [Parser.Finish] before it uses any result, because a nil condition matches every item.
+type Parser struct {
+	names            map[string]string
+	values           map[string]attr.Value
+	used             map[string]bool // placeholders that an expression has referenced
+	expressionParams []string        // expression parameters seen so far
+	legacyParams     []string        // legacy parameters seen so far
+	legacyNameBytes  int             // total length of the names in the current legacy parameter
+	param            string          // the current parameter, for error messages
+	err              error           // the first error
+}
+
+// NewParser returns a parser for a request with the given ExpressionAttributeNames and
+// ExpressionAttributeValues. A nil map means that the parameter is absent.
+func NewParser(names map[string]string, values map[string]attr.Value) *Parser {
+	p := &Parser{names: names, values: values}
+	if names != nil || values != nil {
+		p.used = map[string]bool{}
+		p.validateSubstitutions()
+	}
+	return p
+}
+
+// Finish returns the first error. It also rejects unused placeholders, and requests that mix
+// expressions with legacy parameters.
+func (p *Parser) Finish() error {
+	if p.err != nil {
+		return p.err
+	}
+	return cmp.Or(p.checkMixed(),
+		checkUsed(namesParam, p.names, p.used), checkUsed(valuesParam, p.values, p.used))
+}
+
+// failf records an error in the current parameter, unless there already is one.
+func (p *Parser) failf(format string, args ...any) {
+	if p.err == nil {
+		p.err = fmt.Errorf("invalid %s: %w", p.param, fmt.Errorf(format, args...))
+	}
+}
+
+func (p *Parser) check(err error) {
+	if err != nil {
+		p.failf("%w", err)
+	}
+}
+
+// unlessFailed returns result, or nil if the parser has recorded an error.
+func unlessFailed[T any](p *Parser, result *T) *T {
+	if p.err != nil {
+		return nil
+	}
+	return result
+}
+
+func (p *Parser) validateSubstitutions() {
+	size := 0
+	p.param = namesParam
+	p.check(checkPlaceholders("#", p.names))
+	for placeholder, name := range p.names {
+		p.check(attr.ValidateName(name))
+		size += len(placeholder) + len(name)
+	}
+	p.param = valuesParam
+	p.check(checkPlaceholders(":", p.values))
+	for placeholder, v := range p.values {
+		if v.Missing() {
+			p.failf("%s has no value", placeholder)
+		}
+		size += len(placeholder) + v.Size()
+	}
+	if size > attr.MaxSubstitutionBytes {
+		p.err = cmp.Or(p.err, attr.ErrSubstitutionsTooLarge)
+	}
+}
+
+func checkPlaceholders[V any](prefix string, substitutions map[string]V) error {
+	if substitutions != nil && len(substitutions) == 0 {
+		return errEmpty
+	}
+	for key := range substitutions {
+		if len(key) > maxPlaceholderBytes {
+			return fmt.Errorf("placeholder %.60q is longer than %d bytes", key, maxPlaceholderBytes)
+		}
+		word, ok := strings.CutPrefix(key, prefix)
+		if !ok || word == "" || wordLength(word) < len(word) {
+			return fmt.Errorf("placeholder %q must be %q followed by letters, digits or underscores",
+				key, prefix)
+		}
+	}
+	return nil
+}
+
+func checkUsed[V any](param string, substitutions map[string]V, used map[string]bool) error {
+	var unused []string
+	for placeholder := range substitutions {
+		if !used[placeholder] {
+			unused = append(unused, placeholder)
+		}
+	}
+	if len(unused) > 0 {
+		return fmt.Errorf("invalid %s: %s is not used in any expression", param, slices.Min(unused))
+	}
+	return nil
+}
+
+// checkMixed rejects legacy parameters in a request with expressions. DynamoDB makes an exception
+// for KeyConditions, which client libraries combine with filter and projection expressions.
+func (p *Parser) checkMixed() error {
+	for _, legacy := range p.legacyParams {
+		for _, expression := range p.expressionParams {
+			if legacy != keyConditionsParam || expression == keyExpressionParam {
+				return fmt.Errorf("the legacy parameter %s cannot be combined with %s", legacy, expression)
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,109 @@
+package expr
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// step selects a map entry by name or, if name is empty, a list element by index.
+type step struct {
+	name  string
+	index int
+}
+
+// container returns the type of value that the step applies to.
+func (s step) container() attr.Type {
+	if s.name == "" {
+		return attr.List
+	}
+	return attr.Map
+}
+
+// lookup returns the selected child of parent, which may be missing.
+func (s step) lookup(parent attr.Value) attr.Value {
+	if s.name != "" {
+		return parent.Map[s.name]
+	}
+	if s.index < len(parent.List) {
+		return parent.List[s.index]
+	}
+	return attr.Value{}
+}
+
+// path is a document path such as a.b[2]. Its first step is the name of a top-level attribute.
+type path []step
+
+// lookup returns the value at the path, which may be missing.
+func (p path) lookup(item attr.Item) attr.Value {
+	v := item[p[0].name]
+	for _, s := range p[1:] {
+		v = s.lookup(v)
+	}
+	return v
+}
+
+// String formats the path for error messages, and truncates long names.
+func (p path) String() string {
+	var text []byte
+	for _, s := range p {
+		if s.name == "" {
+			text = fmt.Appendf(text, "[%d]", s.index)
+		} else {
+			text = fmt.Appendf(text, ".%.60s", s.name)
+		}
+	}
+	return strings.TrimPrefix(string(text), ".")
+}
+
+// pathTree is a trie of the paths of a projection or an update. Paths end only at leaves.
+type pathTree struct {
+	step      step        // leads from the parent to this node
+	path      path        // the first path inserted through this node, for error messages
+	container attr.Type   // the type that all children's steps apply to; empty in a leaf
+	children  []*pathTree // sorted by step
+	action    *node       // set in the leaves of an update
+}
+
+func (t *pathTree) isLeaf() bool { return t.container == "" }
+
+// find returns the position that the child for s has or would have.
+func (t *pathTree) find(s step) (position int, found bool) {
+	return slices.BinarySearchFunc(t.children, s, func(child *pathTree, s step) int {
+		return cmp.Or(strings.Compare(child.step.name, s.name), cmp.Compare(child.step.index, s.index))
+	})
+}
+
+// insert adds a path. It fails if one path is a prefix of another (an overlap), or if two paths
+// use the same value as a list and as a map (a conflict). To avoid quadratic time, callers with an
+// unlimited number of paths must insert them in sorted order.
+func (t *pathTree) insert(p path, action *node) error {
+	for level, s := range p {
+		if !t.isLeaf() && t.container != s.container() {
+			return fmt.Errorf("document paths %s and %s conflict", t.path, p)
+		}
+		t.container = s.container()
+		i, found := t.find(s)
+		if !found {
+			t.children = slices.Insert(t.children, i, &pathTree{step: s, path: p})
+		}
+		t = t.children[i]
+		if found && (t.isLeaf() || level == len(p)-1) {
+			return fmt.Errorf("document paths %s and %s overlap", t.path, p)
+		}
+	}
+	t.action = action
+	return nil
+}
+
+// names returns the sorted names of the children.
+func (t *pathTree) names() []string {
+	names := make([]string, len(t.children))
+	for i, child := range t.children {
+		names[i] = child.step.name
+	}
+	return names
+}

@@ -1,0 +1,87 @@
+package expr
+
+import "github.com/starling-db/starling/node/dynamodb/attr"
+
+// Projection selects parts of an item. A nil Projection selects the whole item.
+type Projection struct{ paths pathTree }
+
+// Projection parses a ProjectionExpression.
+func (p *Parser) Projection(text *string) *Projection {
+	if text == nil {
+		return nil
+	}
+	r := p.read("ProjectionExpression", *text)
+	projection := &Projection{}
+	for more := true; more; more = r.accept(",") {
+		r.check(projection.paths.insert(r.path(), nil))
+	}
+	r.expectEnd()
+	return unlessFailed(p, projection)
+}
+
+// Attributes returns the sorted top-level names of the projection's paths.
+func (p *Projection) Attributes() []string {
+	if p == nil {
+		return nil
+	}
+	return p.paths.names()
+}
+
+// Apply returns the selected parts of item. Selected list elements keep their order but not their
+// indexes. The result is nil only if item is nil.
+func (p *Projection) Apply(item attr.Item) attr.Item {
+	if p == nil || item == nil {
+		return item
+	}
+	if selected := p.paths.projectMap(item); selected != nil {
+		return selected
+	}
+	return attr.Item{}
+}
+
+// project returns the parts of v that the tree selects, or the missing value if there are none.
+func (t *pathTree) project(v attr.Value) attr.Value {
+	if t.isLeaf() {
+		return v
+	}
+	selected := attr.Value{Type: t.container}
+	if t.container == attr.Map {
+		selected.Map = t.projectMap(v.Map)
+	} else {
+		selected.List = t.projectList(v.List)
+	}
+	if selected.Map == nil && selected.List == nil {
+		return attr.Value{}
+	}
+	return selected
+}
+
+// projectMap iterates over the item rather than the tree, because AttributesToGet has no length
+// limit and a scan projects many items.
+func (t *pathTree) projectMap(item attr.Item) (selected attr.Item) {
+	for name, v := range item {
+		i, found := t.find(step{name: name})
+		if !found {
+			continue
+		}
+		if v = t.children[i].project(v); !v.Missing() {
+			if selected == nil {
+				selected = attr.Item{}
+			}
+			selected[name] = v
+		}
+	}
+	return selected
+}
+
+func (t *pathTree) projectList(list []attr.Value) (selected []attr.Value) {
+	for _, child := range t.children {
+		if child.step.index >= len(list) {
+			break
+		}
+		if v := child.project(list[child.step.index]); !v.Missing() {
+			selected = append(selected, v)
+		}
+	}
+	return selected
+}

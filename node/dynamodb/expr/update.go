@@ -1,0 +1,105 @@
+package expr
+
+import (
+	"slices"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// Update is a set of actions on disjoint parts of an item. A nil Update changes nothing.
+type Update struct {
+	paths            pathTree
+	legacyDeleteOnly bool
+}
+
+// Update parses an UpdateExpression.
+func (p *Parser) Update(text *string) *Update {
+	if text == nil {
+		return nil
+	}
+	r := p.read("UpdateExpression", *text)
+	r.inUpdate = true
+	update := &Update{}
+	var seen []Operator
+	for r.err == nil && r.token != "" {
+		clause := r.clauseKeyword()
+		if slices.Contains(seen, clause) {
+			r.failf("the %s clause can appear only once", clause)
+		}
+		seen = append(seen, clause)
+		for more := true; more; more = r.accept(",") {
+			target := r.path()
+			r.check(update.paths.insert(target, r.action(clause)))
+		}
+	}
+	return unlessFailed(p, update)
+}
+
+func (r *reader) clauseKeyword() Operator {
+	for _, clause := range []Operator{opSet, opRemove, opAdd, opDelete} {
+		if r.accept(string(clause)) {
+			return clause
+		}
+	}
+	r.syntaxError("SET, REMOVE, ADD or DELETE")
+	return ""
+}
+
+// action parses the part of an action that follows its path.
+func (r *reader) action(clause Operator) *node {
+	switch clause {
+	case opSet:
+		r.expect("=")
+		return newOperation(opSet, r.sum())
+	case opRemove:
+		return newOperation(opRemove)
+	}
+	action := newOperation(clause, r.constant())
+	r.check(action.validate())
+	return action
+}
+
+// Attributes returns the sorted top-level names that the update writes.
+func (u *Update) Attributes() []string {
+	if u == nil {
+		return nil
+	}
+	return u.paths.names()
+}
+
+// CreatesItem reports whether the update creates an absent item. It is false only for
+// AttributeUpdates whose actions are all DELETE.
+func (u *Update) CreatesItem() bool { return u == nil || !u.legacyDeleteOnly }
+
+// Apply returns the updated item, which passes [attr.Item.Validate] and shares values with old.
+// All operands and list indexes refer to old, which is not modified.
+func (u *Update) Apply(old attr.Item) (attr.Item, error) {
+	if u == nil {
+		return old, nil
+	}
+	e := evaluator{old: old, budget: attr.MaxItemBytes}
+	updated, err := e.updateMap(&u.paths, old)
+	if err != nil {
+		return nil, err
+	}
+	if err := updated.Validate(); err != nil {
+		return nil, err
+	}
+	return updated, nil
+}
+
+// UpdatedOld implements ReturnValues=UPDATED_OLD. It returns the values of old at the updated
+// paths, or nil if there are none.
+func (u *Update) UpdatedOld(old attr.Item) attr.Item { return u.project(old) }
+
+// UpdatedNew implements ReturnValues=UPDATED_NEW. It returns the values of the updated item at the
+// updated paths, or nil if there are none. Like DynamoDB, it does not adjust list indexes for
+// removed or appended elements, so the result does not depend on the old item.
+func (u *Update) UpdatedNew(_, updated attr.Item) attr.Item { return u.project(updated) }
+
+func (u *Update) project(item attr.Item) attr.Item {
+	if u == nil {
+		return nil
+	}
+	return u.paths.projectMap(item)
+}
