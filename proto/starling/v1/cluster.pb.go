@@ -4242,12 +4242,19 @@ type Bucket struct {
 	RestoreMissing []string `protobuf:"bytes,19,rep,name=restore_missing,json=restoreMissing,proto3" json:"restore_missing,omitempty"`
 	// Output only. True for the bucket of transaction records, which `Cluster.ListBuckets` omits.
 	Internal bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
-	// Output only. The secondary indexes, sorted by name. See `Indexes.CreateIndex`.
+	// The secondary indexes, sorted by name. `Cluster.CreateBucket` creates them with the bucket and
+	// assigns their IDs. Older releases ignore them in a request, so check the response. See also
+	// `Indexes.CreateIndex`.
 	Indexes []*Index `protobuf:"bytes,21,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	// Output only. When an index was last created or dropped, or 0.
 	IndexesChangedHlc uint64 `protobuf:"fixed64,22,opt,name=indexes_changed_hlc,json=indexesChangedHlc,proto3" json:"indexes_changed_hlc,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// Up to 32 KiB of opaque data that describes the bucket's items. `Cluster.Ring` omits it. It
+	// requires feature level 10. Older releases ignore it in a request, so check the response.
+	Schema []byte `protobuf:"bytes,23,opt,name=schema,proto3" json:"schema,omitempty"`
+	// Output only. When the schema last changed after the bucket's creation, or 0.
+	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
@@ -4434,6 +4441,20 @@ func (x *Bucket) GetIndexesChangedHlc() uint64 {
 	return 0
 }
 
+func (x *Bucket) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *Bucket) GetSchemaChangedHlc() uint64 {
+	if x != nil {
+		return x.SchemaChangedHlc
+	}
+	return 0
+}
+
 // The request message for `Cluster.CreateBucket`.
 type CreateBucketRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4551,7 +4572,12 @@ type AlterBucketRequest struct {
 	// The new recovery point objective. See `Bucket.rpo_ms`.
 	RpoMs *int64 `protobuf:"varint,6,opt,name=rpo_ms,json=rpoMs,proto3,oneof" json:"rpo_ms,omitempty"`
 	// The new recovery time objective. See `Bucket.rto_ms`.
-	RtoMs         *int64 `protobuf:"varint,7,opt,name=rto_ms,json=rtoMs,proto3,oneof" json:"rto_ms,omitempty"`
+	RtoMs *int64 `protobuf:"varint,7,opt,name=rto_ms,json=rtoMs,proto3,oneof" json:"rto_ms,omitempty"`
+	// The new schema, which cannot be combined with other settings. See `Bucket.schema`.
+	Schema []byte `protobuf:"bytes,8,opt,name=schema,proto3" json:"schema,omitempty"`
+	// The schema that `schema` replaces, or empty if the bucket has none. If the current schema equals
+	// neither field, the call fails with `PRECONDITION_FAILED`.
+	IfSchema      []byte `protobuf:"bytes,9,opt,name=if_schema,json=ifSchema,proto3" json:"if_schema,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4633,6 +4659,20 @@ func (x *AlterBucketRequest) GetRtoMs() int64 {
 		return *x.RtoMs
 	}
 	return 0
+}
+
+func (x *AlterBucketRequest) GetSchema() []byte {
+	if x != nil {
+		return x.Schema
+	}
+	return nil
+}
+
+func (x *AlterBucketRequest) GetIfSchema() []byte {
+	if x != nil {
+		return x.IfSchema
+	}
+	return nil
 }
 
 // The response message for `Cluster.AlterBucket`.
@@ -5202,7 +5242,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xc6\a\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\x8c\b\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5230,7 +5270,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0frestore_missing\x18\x13 \x03(\tR\x0erestoreMissing\x12\x1a\n" +
 	"\binternal\x18\x14 \x01(\bR\binternal\x12,\n" +
 	"\aindexes\x18\x15 \x03(\v2\x12.starling.v1.IndexR\aindexes\x12.\n" +
-	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x1a>\n" +
+	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x12\x16\n" +
+	"\x06schema\x18\x17 \x01(\fR\x06schema\x12,\n" +
+	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -5243,7 +5285,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\"]\n" +
 	"\x14CreateBucketResponse\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12\x18\n" +
-	"\acreated\x18\x02 \x01(\bR\acreated\"\xaa\x02\n" +
+	"\acreated\x18\x02 \x01(\bR\acreated\"\xdf\x02\n" +
 	"\x12AlterBucketRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12&\n" +
 	"\x01r\x18\x02 \x01(\v2\x18.starling.v1.ConsistencyR\x01r\x12&\n" +
@@ -5253,7 +5295,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"durability\x12)\n" +
 	"\x03ttl\x18\x05 \x01(\v2\x17.starling.v1.TimeToLiveR\x03ttl\x12\x1a\n" +
 	"\x06rpo_ms\x18\x06 \x01(\x03H\x00R\x05rpoMs\x88\x01\x01\x12\x1a\n" +
-	"\x06rto_ms\x18\a \x01(\x03H\x01R\x05rtoMs\x88\x01\x01B\t\n" +
+	"\x06rto_ms\x18\a \x01(\x03H\x01R\x05rtoMs\x88\x01\x01\x12\x16\n" +
+	"\x06schema\x18\b \x01(\fR\x06schema\x12\x1b\n" +
+	"\tif_schema\x18\t \x01(\fR\bifSchemaB\t\n" +
 	"\a_rpo_msB\t\n" +
 	"\a_rto_ms\"B\n" +
 	"\x13AlterBucketResponse\x12+\n" +

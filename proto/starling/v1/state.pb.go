@@ -619,6 +619,11 @@ type BucketEntry struct {
 	Restore *Restore `protobuf:"bytes,6,opt,name=restore,proto3" json:"restore,omitempty"`
 	// The sorted IDs of the dropped secondary indexes, which a merge must not bring back.
 	DroppedIndexes []uint64 `protobuf:"fixed64,21,rep,packed,name=dropped_indexes,json=droppedIndexes,proto3" json:"dropped_indexes,omitempty"`
+	// The highest Paxos ballot of any attempt to change the schema. A ballot is a big-endian HLC
+	// timestamp followed by the proposer's node ID.
+	SchemaPromised []byte `protobuf:"bytes,22,opt,name=schema_promised,json=schemaPromised,proto3" json:"schema_promised,omitempty"`
+	// The ballot that wrote `Bucket.schema`. Empty for the schema that the bucket was created with.
+	SchemaAccepted []byte `protobuf:"bytes,23,opt,name=schema_accepted,json=schemaAccepted,proto3" json:"schema_accepted,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -698,6 +703,20 @@ func (x *BucketEntry) GetRestore() *Restore {
 func (x *BucketEntry) GetDroppedIndexes() []uint64 {
 	if x != nil {
 		return x.DroppedIndexes
+	}
+	return nil
+}
+
+func (x *BucketEntry) GetSchemaPromised() []byte {
+	if x != nil {
+		return x.SchemaPromised
+	}
+	return nil
+}
+
+func (x *BucketEntry) GetSchemaAccepted() []byte {
+	if x != nil {
+		return x.SchemaAccepted
 	}
 	return nil
 }
@@ -1241,7 +1260,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"KIND_BEGUN\x10\x01\x12\x12\n" +
 	"\x0eKIND_COMMITTED\x10\x02\x12\x10\n" +
-	"\fKIND_ABORTED\x10\x03\"\x99\x02\n" +
+	"\fKIND_ABORTED\x10\x03\"\xeb\x02\n" +
 	"\vBucketEntry\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\x12\x1e\n" +
 	"\n" +
@@ -1252,7 +1271,9 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"droppedHlc\x12)\n" +
 	"\x10first_generation\x18\x05 \x01(\x04R\x0ffirstGeneration\x12.\n" +
 	"\arestore\x18\x06 \x01(\v2\x14.starling.v1.RestoreR\arestore\x12'\n" +
-	"\x0fdropped_indexes\x18\x15 \x03(\x06R\x0edroppedIndexes\"\xae\x03\n" +
+	"\x0fdropped_indexes\x18\x15 \x03(\x06R\x0edroppedIndexes\x12'\n" +
+	"\x0fschema_promised\x18\x16 \x01(\fR\x0eschemaPromised\x12'\n" +
+	"\x0fschema_accepted\x18\x17 \x01(\fR\x0eschemaAccepted\"\xae\x03\n" +
 	"\aRestore\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\fR\tclusterId\x12\x1b\n" +
