@@ -1,8 +1,13 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -59,6 +64,12 @@ type Bucket struct {
 	// Internal is true for the bucket of transaction records, which [Client.Ring] lists and
 	// [Client.ListBuckets] omits. It is set only in responses.
 	Internal bool
+	// Schema is up to 32 KiB of opaque data that describes the items. The cluster stores it, but
+	// does not check writes against it. [Client.Ring] omits it.
+	Schema string `json:",omitempty"`
+	// Indexes holds the Name and Fields of each secondary index. [Client.CreateBucket] creates the
+	// indexes atomically with the bucket. See [Indexes.List] for the state of their builds.
+	Indexes []Index `json:",omitempty"`
 }
 
 // BucketChange specifies the settings to change with [Client.AlterBucket]. Zero fields are left
@@ -76,21 +87,31 @@ type BucketChange struct {
 	RPO, RTO time.Duration
 	// NoRPO and NoRTO remove the recovery objectives. They take precedence over RPO and RTO.
 	NoRPO, NoRTO bool
+	// Schema replaces the bucket's schema if that equals IfSchema, which is empty for a bucket
+	// without one. If the bucket has neither schema, the change fails with [ErrPrecondition]. A retry
+	// also fails in this way if its first attempt took effect and another change followed. Schema
+	// cannot be combined with other settings.
+	Schema, IfSchema string `json:",omitempty"`
 }
 
 // CreateBucket creates a bucket, stores its settings on a majority of the members, and returns
 // them. If a bucket with the same name and settings already exists, CreateBucket succeeds and
-// created is false. If the settings differ, it returns [ErrBucketExists].
+// created is false. If the settings or the schema differ, or the bucket lacks one of b.Indexes, it
+// returns [ErrBucketExists]. An older node creates the bucket without its schema and indexes, and
+// CreateBucket then returns [ErrUnsupported].
 //
 // Supported options: [Timeout].
 func (c *Client) CreateBucket(
 	ctx context.Context, b Bucket, opts ...CallOption,
 ) (made Bucket, created bool, err error) {
-	reply, err := invokeCluster(ctx, c, bucketCall("create bucket", kindWrite, opts), pb.ClusterClient.CreateBucket,
+	op := bucketCall("create bucket", kindWrite, opts)
+	op.optionErr = cmp.Or(op.optionErr, checkIndexText(b.Indexes))
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
 			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(),
+			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto),
 		}})
 	if err != nil {
 		return Bucket{}, false, err
@@ -99,7 +120,30 @@ func (c *Client) CreateBucket(
 		c.recentBuckets.add(b.Name)
 	}
 	c.discovery.requestRefresh()
-	return bucketFromProto(reply.GetBucket()), reply.GetCreated(), nil
+	made = bucketFromProto(reply.GetBucket())
+	if made.Schema != b.Schema || !made.hasIndexes(b.Indexes) {
+		return Bucket{}, false, ignoredFieldError(op.opName,
+			"creating a bucket with a schema or indexes, so the bucket exists without them")
+	}
+	return made, reply.GetCreated(), nil
+}
+
+// hasIndexes reports whether b has all the given indexes, with the same fields.
+func (b Bucket) hasIndexes(indexes []Index) bool {
+	for _, want := range indexes {
+		if !slices.ContainsFunc(b.Indexes, func(ix Index) bool { return proto.Equal(ix.proto(), want.proto()) }) {
+			return false
+		}
+	}
+	return true
+}
+
+// ignoredFieldError reports that a response shows that an older node ignored a part of the request.
+func ignoredFieldError(op, feature string) error {
+	return &Error{
+		Op: op, Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
+		Message: "the node's Starling version does not support " + feature + ": upgrade all nodes",
+	}
 }
 
 // AlterBucket changes a bucket's settings and returns the updated bucket.
@@ -110,8 +154,9 @@ func (c *Client) AlterBucket(
 ) (Bucket, error) {
 	request := &pb.AlterBucketRequest{
 		Name: name, R: change.R.proto(), W: change.W.proto(), Durability: change.Durability.proto(),
-		RpoMs: recoveryObjectiveProto(change.RPO, change.NoRPO),
-		RtoMs: recoveryObjectiveProto(change.RTO, change.NoRTO),
+		RpoMs:  recoveryObjectiveProto(change.RPO, change.NoRPO),
+		RtoMs:  recoveryObjectiveProto(change.RTO, change.NoRTO),
+		Schema: []byte(change.Schema), IfSchema: []byte(change.IfSchema),
 	}
 	switch {
 	case change.NoTTL:
@@ -123,6 +168,9 @@ func (c *Client) AlterBucket(
 		pb.ClusterClient.AlterBucket, request)
 	if err != nil {
 		return Bucket{}, err
+	}
+	if (change.Schema != "" || change.IfSchema != "") && len(reply.GetBucket().GetSchema()) == 0 {
+		return Bucket{}, ignoredFieldError("alter bucket", "bucket schemas")
 	}
 	return bucketFromProto(reply.GetBucket()), nil
 }
@@ -183,5 +231,6 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
 		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
 		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
+		Schema: string(b.GetSchema()), Indexes: indexesFromProto(b.GetIndexes()),
 	}
 }

@@ -93,8 +93,7 @@ func (x Indexes) Create(
 ) (created bool, err error) {
 	request, texts := &pb.CreateIndexRequest{Bucket: x.bucket, Index: name}, []string{name}
 	for _, f := range fields {
-		kind := pb.IndexFieldType(slices.Index(indexTypes, cmp.Or(f.Type, IndexString))) // the node validates it
-		request.Fields = append(request.Fields, &pb.IndexField{Pointer: f.Pointer, Type: kind})
+		request.Fields = append(request.Fields, f.proto())
 		texts = append(texts, f.Pointer)
 	}
 	op := bucketCall(createIndexOp, kindWrite, opts)
@@ -129,6 +128,34 @@ func (x Indexes) List(ctx context.Context, opts ...CallOption) ([]Index, error) 
 		}
 	}
 	return out, nil
+}
+
+func (ix Index) proto() *pb.Index {
+	return &pb.Index{Name: ix.Name, Fields: mapSlice(ix.Fields, IndexField.proto)}
+}
+
+func (f IndexField) proto() *pb.IndexField {
+	kind := pb.IndexFieldType(slices.Index(indexTypes, cmp.Or(f.Type, IndexString))) // the node validates it
+	return &pb.IndexField{Pointer: f.Pointer, Type: kind}
+}
+
+// indexesFromProto converts index definitions. It returns nil if there are none.
+func indexesFromProto(indexes []*pb.Index) (out []Index) {
+	for _, ix := range indexes {
+		out = append(out, Index{Name: ix.GetName(), Fields: mapSlice(ix.GetFields(), indexFieldFromProto)})
+	}
+	return out
+}
+
+// checkIndexText returns an error if protobuf cannot encode a name or a pointer of the indexes.
+func checkIndexText(indexes []Index) *Error {
+	for _, ix := range indexes {
+		if !utf8.ValidString(ix.Name) ||
+			slices.ContainsFunc(ix.Fields, func(f IndexField) bool { return !utf8.ValidString(f.Pointer) }) {
+			return invalidOptionError(reasonInvalidArgument, "the definition of index %.100q is not valid UTF-8", ix.Name)
+		}
+	}
+	return nil
 }
 
 func indexFieldFromProto(f *pb.IndexField) IndexField {

@@ -228,7 +228,17 @@ func (pl *Planner) planAt(
 		p.NextExactTime = until
 	}
 	p.warnAboutTransactions(versions)
+	p.warnIfSchemaMissing()
 	return p, err
+}
+
+// warnIfSchemaMissing adds a warning if the archived metadata shows the bucket only after it was
+// dropped, which removes its schema.
+func (p *Plan) warnIfSchemaMissing() {
+	if len(p.Bucket.GetSchema()) == 0 && causal.HLC(p.Bucket.GetSchemaChangedHlc()) > p.At {
+		p.Warnings = append(p.Warnings, fmt.Sprintf(
+			"bucket %q is restored without its schema, which was removed before it was archived", p.Bucket.GetName()))
+	}
 }
 
 // bucketsAt returns the buckets that existed at a time by name, given the metadata that

@@ -1,6 +1,8 @@
 package metadata
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"slices"
@@ -72,14 +74,23 @@ type Bucket struct {
 	Internal bool
 	// Indexes lists the secondary indexes, sorted by name.
 	Indexes []*Index
+	// Schema is opaque data that describes the items, or empty.
+	Schema string
 
-	wire  *pb.Bucket
+	wire  *pb.Bucket // without the schema
 	entry *pb.BucketEntry
 }
 
 // Proto returns a copy of the bucket in its API form. R and W are returned as the user specified
 // them, without conversion by ResolveConsistency.
 func (b *Bucket) Proto() *pb.Bucket {
+	out := b.ProtoWithoutSchema()
+	out.Schema = bytes.Clone(b.entry.GetBucket().GetSchema())
+	return out
+}
+
+// ProtoWithoutSchema is like Proto, but neither includes nor copies the schema.
+func (b *Bucket) ProtoWithoutSchema() *pb.Bucket {
 	out := proto.CloneOf(b.wire)
 	out.Restoring = b.Restore != nil
 	out.RestoreMissing = slices.Clone(b.entry.GetRestore().GetMissing())
@@ -133,7 +144,11 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		RPO:    durationFromMillis(w.GetRpoMs()),
 		RTO:    durationFromMillis(w.GetRtoMs()),
 		wire:   w, entry: e, Restore: activeRestore(e), Created: causal.HLC(w.GetCreatedHlc()),
-		Internal: w.GetInternal(),
+		Internal: w.GetInternal(), Schema: string(w.GetSchema()),
+	}
+	if b.Schema != "" {
+		b.wire = proto.CloneOf(w)
+		b.wire.Schema = nil
 	}
 	b.Indexes, _ = compileIndexes(w) // checkEntry has validated them
 	return b
@@ -230,6 +245,7 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		R: levelOrQuorum(in.GetR()), W: levelOrQuorum(in.GetW()),
 		Conflict: in.GetConflict(), Durability: in.GetDurability(), TtlMs: in.GetTtlMs(),
 		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(), Internal: in.GetInternal(),
+		Schema: bytes.Clone(in.GetSchema()),
 	}
 	if out.N == 0 {
 		out.N = uint32(min(defaultReplicas, members))
@@ -306,7 +322,7 @@ func checkSettings(b *pb.Bucket, n int) error {
 	if _, err := compileIndexes(b); err != nil {
 		return err
 	}
-	return checkObjectives(b)
+	return cmp.Or(checkSchemaSize(b.GetName(), b.GetSchema()), checkObjectives(b))
 }
 
 // invalidLinearizableSetting returns the name of the first setting that a linearizable bucket does
@@ -346,7 +362,8 @@ func sameSettings(a, b *pb.Bucket) bool {
 	}
 	return a.GetN() == b.GetN() && same(a.GetR(), b.GetR()) && same(a.GetW(), b.GetW()) &&
 		a.GetConflict() == b.GetConflict() && a.GetDurability() == b.GetDurability() && a.GetInternal() == b.GetInternal() &&
-		a.GetTtlMs() == b.GetTtlMs() && a.GetRpoMs() == b.GetRpoMs() && a.GetRtoMs() == b.GetRtoMs()
+		a.GetTtlMs() == b.GetTtlMs() && a.GetRpoMs() == b.GetRpoMs() && a.GetRtoMs() == b.GetRtoMs() &&
+		bytes.Equal(a.GetSchema(), b.GetSchema())
 }
 
 // canonicalLevel returns the replica count that c requires out of n replicas, so that equivalent

@@ -53,13 +53,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 		return nil, false, err
 	}
 	defer release()
-	want, err := normalizeBucket(in, len(c.meta.Snapshot().Epoch.Base.Members()))
-	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
-		err = c.meta.enableFeature(ctx, FeatureLinearizable)
-	}
-	if err == nil && PolicyFromProto(want.GetConflict()).HidesSiblings() {
-		err = c.meta.enableFeature(ctx, FeatureDataTypes)
-	}
+	want, err := c.admitBucket(ctx, in, restore != nil)
 	if err != nil {
 		return nil, false, err
 	}
@@ -83,7 +77,6 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 		}
 		if restore != nil {
 			requested.Restore = proto.CloneOf(restore)
-			requested.Bucket.Indexes = in.GetIndexes()
 			requested.Restore.BegunHlc = requested.GetBucket().GetCreatedHlc()
 		}
 		epoch := c.meta.Snapshot().Epoch
@@ -119,6 +112,33 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 	return nil, false, fmt.Errorf("failed to create bucket %q: %w", want.GetName(), ErrContended)
 }
 
+// admitBucket validates and normalizes a create request, and enables the features that it needs. A
+// restored bucket keeps its archived indexes unchanged.
+func (c *Catalog) admitBucket(ctx context.Context, in *pb.Bucket, restored bool) (*pb.Bucket, error) {
+	want, err := normalizeBucket(in, len(c.meta.Snapshot().Epoch.Base.Members()))
+	if err != nil {
+		return nil, err
+	}
+	if restored {
+		want.Indexes = in.GetIndexes()
+	} else {
+		err = addInitialIndexes(want, in.GetIndexes())
+	}
+	if err == nil {
+		err = c.admitIndexes(ctx, want)
+	}
+	if err == nil {
+		err = c.admitSchema(ctx, want.GetName(), c.entry(want.GetName()).GetBucket().GetSchema(), want.GetSchema())
+	}
+	if err == nil && want.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
+		err = c.meta.enableFeature(ctx, FeatureLinearizable)
+	}
+	if err == nil && PolicyFromProto(want.GetConflict()).HidesSiblings() {
+		err = c.meta.enableFeature(ctx, FeatureDataTypes)
+	}
+	return want, err
+}
+
 // backOff waits for a random time after a vote on a bucket name reservation that no request won.
 // Without the delay, conflicting requests can livelock: they split the vote, retry at the same time
 // with the next generation of the name, and split it again.
@@ -133,7 +153,13 @@ func backOff(ctx context.Context, attempt int) error {
 // Alter changes a bucket's default R and W, durability, TTL and recovery objectives. Settings that
 // the request omits are unchanged. Errors include ErrNotBootstrapped, ErrUnknownBucket,
 // *InvalidSettingError and *MajorityError.
+//
+// A request may instead change only the schema, which can also fail with ErrSchemaMismatch or
+// ErrContended.
 func (c *Catalog) Alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {
+	if len(req.GetSchema()) > 0 || len(req.GetIfSchema()) > 0 {
+		return c.alterSchema(ctx, req)
+	}
 	if err := c.enableObjectivesFeature(ctx, req.GetRpoMs(), req.GetRtoMs()); err != nil {
 		return nil, err
 	}
@@ -239,6 +265,7 @@ func (c *Catalog) dropEntry(ctx context.Context, existing *pb.BucketEntry) (*Buc
 	}
 	next := proto.CloneOf(existing)
 	next.Dropped, next.DroppedHlc = true, uint64(h)
+	discardSchema(next)
 	return c.commit(ctx, opDrop, next)
 }
 
@@ -315,6 +342,7 @@ func (c *Catalog) recommitExisting(
 	ctx context.Context, existing *pb.BucketEntry, want *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
 	if effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch); !sameSettings(effective, want) ||
+		restore == nil && !hasIndexesOf(effective, want) ||
 		restore != nil && !sameRestore(existing.GetRestore(), restore) {
 		return nil, fmt.Errorf("bucket %q: %w", want.GetName(), ErrBucketExists)
 	}

@@ -59,8 +59,11 @@ const (
 	// FeatureTransactions allows locks in linearizable items, and the bucket of transaction records.
 	FeatureTransactions = FeatureIndexes
 
+	// FeatureSchemas allows bucket schemas, and index names that consist of dots.
+	FeatureSchemas uint32 = 10
+
 	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureIndexes
+	FeatureLevel = FeatureSchemas
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
-	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -61,8 +60,8 @@ const maxIndexNameBytes = 255
 
 func compileIndex(w *pb.Index) (*Index, error) {
 	name := w.GetName()
-	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || strings.Trim(name, ".") == "" {
-		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not only dots")
+	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || name == "." || name == ".." {
+		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not be . or ..")
 	}
 	var fields []index.Field
 	for _, f := range w.GetFields() {
@@ -88,7 +87,7 @@ func hasIndexState(e *pb.BucketEntry) bool {
 	return len(e.GetBucket().GetIndexes()) > 0 || len(e.GetDroppedIndexes()) > 0
 }
 
-// withoutIndexes returns the last-write-wins part of e.
+// withoutIndexes returns e without the fields that withIndexesOf merges.
 func withoutIndexes(e *pb.BucketEntry) *pb.BucketEntry {
 	if hasIndexState(e) && e.GetBucket() != nil {
 		e = proto.CloneOf(e)
@@ -127,13 +126,4 @@ func normalizeIndexes(e *pb.BucketEntry) {
 func isIndexDropped(e *pb.BucketEntry, id uint64) bool {
 	_, dropped := slices.BinarySearch(e.GetDroppedIndexes(), id)
 	return dropped
-}
-
-// mergeEntries merges two sets of bucket entries. It modifies neither, but may return a.
-func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
-	out := mergeMaps(a, b, compareEntries)
-	for name, e := range b {
-		out[name] = withIndexesOf(withIndexesOf(out[name], a[name]), e)
-	}
-	return out
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -27,10 +28,7 @@ const (
 func (c *Catalog) CreateIndex(
 	ctx context.Context, bucket, name string, fields []*pb.IndexField,
 ) (created bool, err error) {
-	want := &pb.Index{Name: name}
-	for _, f := range fields { // omit unknown protobuf fields
-		want.Fields = append(want.Fields, &pb.IndexField{Pointer: f.GetPointer(), Type: f.GetType()})
-	}
+	want := requestedIndex(name, fields)
 	b, err := c.changeIndexes(ctx, bucket, func(e *pb.BucketEntry) (err error) {
 		if created, err = addIndex(e, want); err != nil || !created {
 			return err
@@ -42,6 +40,41 @@ func (c *Catalog) CreateIndex(
 		_, err = b.Index(name)
 	}
 	return created && err == nil, err
+}
+
+// requestedIndex copies an index definition from a request, without unknown protobuf fields.
+func requestedIndex(name string, fields []*pb.IndexField) *pb.Index {
+	ix := &pb.Index{Name: name}
+	for _, f := range fields {
+		ix.Fields = append(ix.Fields, &pb.IndexField{Pointer: f.GetPointer(), Type: f.GetType()})
+	}
+	return ix
+}
+
+// addInitialIndexes adds the indexes of a create request to b.
+func addInitialIndexes(b *pb.Bucket, indexes []*pb.Index) error {
+	for _, ix := range indexes {
+		added, err := addIndex(&pb.BucketEntry{Bucket: b}, requestedIndex(ix.GetName(), ix.GetFields()))
+		if err != nil && !errors.Is(err, ErrIndexExists) {
+			return err
+		}
+		if !added {
+			return &InvalidSettingError{b.GetName(), fmt.Sprintf("index %.255q", ix.GetName()), "is listed twice"}
+		}
+	}
+	return nil
+}
+
+// hasIndexesOf reports whether b has every index of other, with the same fields.
+func hasIndexesOf(b, other *pb.Bucket) bool {
+	for _, want := range other.GetIndexes() {
+		if !slices.ContainsFunc(b.GetIndexes(), func(ix *pb.Index) bool {
+			return ix.GetName() == want.GetName() && indexSignature(ix) == indexSignature(want)
+		}) {
+			return false
+		}
+	}
+	return true
 }
 
 // DropIndex removes an index. Errors are those of Alter, and ErrUnknownIndex.
@@ -153,6 +186,9 @@ func (c *Catalog) admitIndexes(ctx context.Context, b *pb.Bucket) error {
 		return &InvalidSettingError{b.GetName(), "indexes", fmt.Sprintf(
 			"do not fit in the cluster metadata, which holds %d MiB of bucket settings; drop unused indexes or buckets",
 			maxBucketEntriesBytes>>20)}
+	}
+	if slices.ContainsFunc(b.GetIndexes(), func(ix *pb.Index) bool { return strings.Trim(ix.GetName(), ".") == "" }) {
+		return c.meta.enableFeature(ctx, FeatureSchemas) // older releases reject such names
 	}
 	return c.meta.enableFeature(ctx, FeatureIndexes)
 }

@@ -122,15 +122,30 @@ func filterOut[K comparable, V any](m map[K]V, remove func(K, V) bool) map[K]V {
 	return m
 }
 
+// mergeEntries merges two sets of bucket entries. It modifies neither, but may return a.
+func mergeEntries(a, b map[string]*pb.BucketEntry) map[string]*pb.BucketEntry {
+	out := mergeMaps(a, b, compareEntries)
+	for name, e := range b {
+		out[name] = withIndexesAndSchemaOf(withIndexesAndSchemaOf(out[name], a[name]), e)
+	}
+	return out
+}
+
+// withIndexesAndSchemaOf merges the parts of other that are not last-write-wins into e.
+func withIndexesAndSchemaOf(e, other *pb.BucketEntry) *pb.BucketEntry {
+	return withSchemaOf(withIndexesOf(e, other), other)
+}
+
 // compareEntries orders the entries for one bucket name; the greater one wins a merge. A later
-// generation wins first, then a drop, and then the later alteration. Indexes are merged separately.
+// generation wins first, then a drop, and then the later alteration. Indexes and the schema are
+// merged separately.
 func compareEntries(x, y *pb.BucketEntry) int {
 	return cmp.Or(
 		cmp.Compare(x.GetGeneration(), y.GetGeneration()),
 		compareBool(x.GetDropped(), y.GetDropped()),
 		cmp.Compare(x.GetBucket().GetAlteredHlc(), y.GetBucket().GetAlteredHlc()),
 		cmp.Compare(x.GetDroppedHlc(), y.GetDroppedHlc()),
-		compareMessages(withoutIndexes(x), withoutIndexes(y)),
+		compareMessages(withoutIndexes(withoutSchema(x)), withoutIndexes(withoutSchema(y))),
 	)
 }
 

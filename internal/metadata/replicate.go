@@ -184,7 +184,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		return nil, fmt.Errorf("%s %q: the outcome is unknown: %w", op, e.GetBucket().GetName(), ErrEpochPending)
 	}
 	var newer *pb.BucketEntry
-	merged := e // with the indexes that the other members have
+	merged := e // with the indexes and the schema that the other members have
 	err := c.broadcast(ctx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
@@ -201,7 +201,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 			newer = remote
 			return true
 		}
-		merged = withIndexesOf(merged, remote)
+		merged = withIndexesAndSchemaOf(merged, remote)
 		t.Received++
 		return t.hasMajority()
 	})

@@ -47,11 +47,12 @@ func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen u
 	return best
 }
 
-// matchesReservation reports whether e is not dropped and has the same generation, settings and
-// restore as requested.
+// matchesReservation reports whether e is not dropped and has the same generation, settings,
+// indexes and restore as requested.
 func matchesReservation(e, requested *pb.BucketEntry) bool {
 	return e.GetGeneration() == requested.GetGeneration() && !e.GetDropped() &&
 		sameSettings(e.GetBucket(), requested.GetBucket()) &&
+		hasIndexesOf(e.GetBucket(), requested.GetBucket()) && hasIndexesOf(requested.GetBucket(), e.GetBucket()) &&
 		sameRestore(e.GetRestore(), requested.GetRestore())
 }
 

@@ -69,9 +69,6 @@ func (c *Catalog) CreateForRestore(ctx context.Context, in *pb.Bucket, restore *
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
-	if err := c.admitIndexes(ctx, in); err != nil {
-		return nil, err
-	}
 	b, _, err := c.create(ctx, in, restore)
 	return b, err
 }
@@ -102,8 +99,11 @@ func (c *Catalog) BeginRestoreInto(
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
-	indexed := proto.CloneOf(target.entry)
-	if err := errors.Join(c.restoreIndexes(indexed, settings), c.admitIndexes(ctx, settings)); err != nil {
+	restored := proto.CloneOf(target.entry)
+	if err := errors.Join(c.restoreIndexes(restored, settings), c.admitIndexes(ctx, settings)); err != nil {
+		return nil, err
+	}
+	if err := c.restoreSchema(ctx, restored, settings.GetSchema()); err != nil {
 		return nil, err
 	}
 	conflict := false
@@ -116,7 +116,9 @@ func (c *Catalog) BeginRestoreInto(
 		e.Restore = proto.CloneOf(restore)
 		e.Restore.BegunHlc = uint64(at)
 		copyAlterableSettings(e.GetBucket(), settings)
-		e.Bucket.Indexes = withIndexesOf(e, indexed).Bucket.Indexes
+		e.Bucket.Indexes = withIndexesOf(e, restored).Bucket.Indexes
+		merged := withSchemaOf(e, restored)
+		e.Bucket, e.SchemaPromised, e.SchemaAccepted = merged.Bucket, merged.SchemaPromised, merged.SchemaAccepted
 		return true
 	})
 	if err == nil && conflict {
@@ -248,7 +250,7 @@ func (b *Bucket) stillRestoring(e *pb.BucketEntry) bool {
 // SettingsChangedAfter reports whether an archived bucket was altered after the timestamp at, in
 // which case b may not show the settings that applied at that timestamp.
 func SettingsChangedAfter(b *pb.Bucket, at causal.HLC) bool {
-	return causal.HLC(max(b.GetAlteredHlc(), b.GetIndexesChangedHlc())) > at
+	return causal.HLC(max(b.GetAlteredHlc(), b.GetIndexesChangedHlc(), b.GetSchemaChangedHlc())) > at
 }
 
 // copyAlterableSettings copies the bucket settings that can change after creation.

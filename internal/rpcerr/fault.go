@@ -327,6 +327,8 @@ func FromBucketError(err error) *Fault {
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET
 	case errors.Is(err, metadata.ErrUnknownIndex):
 		f.Code, f.Reason = codes.NotFound, pb.Reason_REASON_UNKNOWN_INDEX
+	case errors.Is(err, metadata.ErrSchemaMismatch):
+		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_PRECONDITION_FAILED
 	case errors.Is(err, metadata.ErrIndexExists):
 		f.Code, f.Reason = codes.AlreadyExists, pb.Reason_REASON_INDEX_EXISTS
 	case errors.Is(err, metadata.ErrBucketExists):

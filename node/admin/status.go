@@ -175,7 +175,7 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		})
 	}
 	for _, b := range snap.Buckets() {
-		resp.Buckets = append(resp.Buckets, b.Proto())
+		resp.Buckets = append(resp.Buckets, b.ProtoWithoutSchema())
 	}
 	return resp, nil
 }

@@ -74,7 +74,7 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 	if err != nil || len(b.Indexes) == 0 {
 		return resp, err
 	}
-	for _, ix := range b.Proto().GetIndexes() {
+	for _, ix := range b.ProtoWithoutSchema().GetIndexes() {
 		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1})
 	}
 	responded := map[ring.NodeID]bool{}

@@ -204,7 +204,7 @@ type CreateIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The name of the bucket.
 	Bucket string `protobuf:"bytes,1,opt,name=bucket,proto3" json:"bucket,omitempty"`
-	// The name of the index: 1 to 255 ASCII letters, digits, `_`, `-` or `.`, and not only dots.
+	// The name of the index: 1 to 255 ASCII letters, digits, `_`, `-` or `.`, except `.` and `..`.
 	Index string `protobuf:"bytes,2,opt,name=index,proto3" json:"index,omitempty"`
 	// One to eight fields.
 	Fields        []*IndexField `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`
