@@ -193,7 +193,7 @@ func callerInfo(ctx context.Context) (user, addr string) {
 	if c := tlsconn.FromContext(ctx); c != nil {
 		return CallerName(ctx), c.RemoteAddr().String()
 	}
-	return "", ""
+	return CallerName(ctx), ""
 }
 
 // denialLog rate-limits audit entries for denied calls to one per denialLogInterval. Each entry
@@ -224,7 +224,7 @@ func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string
 // auditDryRunDenial counts and logs calls that are allowed now but would be denied if TLS were
 // required. It lets operators find the affected clients before they require TLS.
 func (g *Gate) auditDryRunDenial(ctx context.Context, method string, req any) {
-	if !g.opts.DryRunPermissions || slices.Contains(unauthenticatedMethods, method) {
+	if !g.opts.DryRunPermissions || isInternal(ctx) || slices.Contains(unauthenticatedMethods, method) {
 		return
 	}
 	var cause error

@@ -42,11 +42,33 @@ func (g *Gate) IsAuthenticated(ctx context.Context) bool {
 	return err == nil
 }
 
-func (g *Gate) authenticate(ctx context.Context, method string) (user string, err error) {
+// RequiresCredentials reports whether callers on the connection of ctx must authenticate.
+func (g *Gate) RequiresCredentials(ctx context.Context) bool {
+	if g.opts.RequireAuth {
+		return true
+	}
 	c := tlsconn.FromContext(ctx)
-	if !g.opts.RequireAuth && (c == nil || !c.FromPublicAddr || !g.opts.ExposurePolicy.RequiresTLS()) {
+	return c != nil && c.FromPublicAddr && g.opts.ExposurePolicy.RequiresTLS()
+}
+
+// internalKey is the context key that marks the node's own calls. Context values do not cross the
+// network, so a remote caller cannot set it.
+type internalKey struct{}
+
+// InternalContext returns a context whose in-process calls skip authentication and authorization.
+// Their caller is "node:NAME", which is not a valid user name. Concurrency limits still apply, and
+// so does RequireUser: the node cannot issue credentials or grants.
+func (g *Gate) InternalContext(ctx context.Context) context.Context {
+	return context.WithValue(context.WithValue(ctx, internalKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
+}
+
+func isInternal(ctx context.Context) bool { return ctx.Value(internalKey{}) != nil }
+
+func (g *Gate) authenticate(ctx context.Context, method string) (user string, err error) {
+	if !g.RequiresCredentials(ctx) || isInternal(ctx) {
 		return "", nil
 	}
+	c := tlsconn.FromContext(ctx)
 	reason := "requires TLS; connect with the cluster's certificates (--cert-dir)"
 	if c != nil && c.UsesTLS {
 		if slices.Contains(unauthenticatedMethods, method) {

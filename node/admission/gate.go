@@ -27,6 +27,7 @@ import (
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/telemetry"
@@ -105,6 +106,8 @@ type Access interface {
 	// VerifyToken returns the user that a bearer token belongs to, or an error if the token is
 	// invalid.
 	VerifyToken(token string) (user string, err error)
+	// LookUpAccessKey returns the access key with the given ID, or an error if it is invalid.
+	LookUpAccessKey(id string) (auth.AccessKey, error)
 	// TokenID returns the ID of a token, or "" if this cluster did not issue it.
 	TokenID(token string) string
 	// Authorize returns an error if user may not make the call. It may query other nodes.

@@ -106,6 +106,14 @@ func (a *Access) VerifyToken(token string) (string, error) {
 	return a.manager.VerifyToken(token, a.opts.Now())
 }
 
+// LookUpAccessKey returns the access key with the given ID, or the reason that it is invalid.
+func (a *Access) LookUpAccessKey(id string) (auth.AccessKey, error) {
+	if !a.opts.PeersAuthenticated { // this node would not learn of revocations
+		return auth.AccessKey{}, errRequiresPeerTLS("access keys")
+	}
+	return a.manager.LookUpAccessKey(id, a.opts.Now())
+}
+
 // TokenID returns the ID of a token, or "" if this cluster did not issue it.
 func (a *Access) TokenID(token string) string { return a.manager.TokenID(token, a.opts.Now()) }
 

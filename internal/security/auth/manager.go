@@ -61,7 +61,7 @@ type Manager struct {
 type snapshot struct {
 	doc           *Document
 	permissions   *Permissions
-	tokenKeys     [][]byte // HMAC keys, one for each key in doc.keys
+	tokenKeys     []*macKeys // one entry for each key in doc.keys
 	revokedTokens map[tokenRef]bool
 }
 

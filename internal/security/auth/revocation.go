@@ -29,9 +29,10 @@ const (
 // Errors from revoking tokens.
 var (
 	// ErrTokenID does not repeat the input, which may be a mistyped secret.
-	ErrTokenID = errors.New(
-		"the argument is neither a token ID nor a token of this cluster; check that it was copied completely")
-	ErrRevokeNeedsAdmin   = errors.New("revoking a token ID or an invalid token requires the admin permission")
+	ErrTokenID = errors.New("the argument is not a token ID, a token or an access key ID of this cluster; " +
+		"check that it was copied completely")
+	ErrRevokeNeedsAdmin = errors.New(
+		"revoking a token ID, an access key ID or an invalid token requires the admin permission")
 	ErrTooManyRevocations = errors.New("too many unexpired tokens have been revoked individually; " +
 		"change or remove the user's password to invalidate all of the user's tokens (starling user password)")
 )
@@ -103,8 +104,12 @@ func (p *snapshot) checkNotRevoked(t *parsedToken) error {
 // ResolveTokenID returns the ID of the token that a caller asks to revoke. An administrator may
 // pass an ID or any token of this cluster. Other users must pass a valid token, or a revoked one so
 // that a retry succeeds; an invalid token yields ErrRevokeNeedsAdmin, because its descendants may
-// belong to other users. Any other text yields ErrTokenID.
+// belong to other users. An access key ID is public, so it is treated like a token ID. Any other
+// text yields ErrTokenID.
 func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (string, error) {
+	if t, err := m.current.Load().parseAccessKeyID(text, now); err == nil {
+		text = t.id()
+	}
 	if id, ok := parseTokenID(text); ok && id.expiresMs <= now.Add(MaxTokenTTL+revocationRetention).UnixMilli() {
 		if !byAdmin {
 			return "", ErrRevokeNeedsAdmin

@@ -54,13 +54,27 @@ type Token struct {
 // tokenEncoding is strict so that a token has only one encoding and an altered token is invalid.
 var tokenEncoding = base64.RawURLEncoding.Strict()
 
-// deriveTokenKeys derives one HMAC key for tokens from each shared key.
-func deriveTokenKeys(keys keyring.Ring) [][]byte {
-	macKeys := make([][]byte, len(keys))
+// macKeys holds the HMAC keys that are derived from one shared key. Each has its own purpose, so one
+// MAC of a token's claims reveals nothing about the others.
+type macKeys struct{ token, accessKeyID, accessKeySecret []byte }
+
+// deriveTokenKeys derives the HMAC keys for tokens from each shared key.
+func deriveTokenKeys(keys keyring.Ring) []*macKeys {
+	derived := make([]*macKeys, len(keys))
 	for i, k := range keys {
-		macKeys[i] = k.Derive("logins")
+		derived[i] = &macKeys{k.Derive("logins"), k.Derive("access key IDs"), k.Derive("access key secrets")}
 	}
-	return macKeys
+	return derived
+}
+
+// acceptedKeys returns the HMAC keys that rotation has not yet retired.
+func (p *snapshot) acceptedKeys(now time.Time) []*macKeys {
+	return p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
+}
+
+// sealToken returns the token for encoded claims.
+func (k *macKeys) sealToken(payload []byte) secret.Text {
+	return secret.New(TokenPrefix + tokenEncoding.EncodeToString(slices.Concat(payload, computeMAC(k.token, payload))))
 }
 
 func computeMAC(key, claims []byte) []byte {
@@ -121,8 +135,8 @@ func (p *snapshot) issueToken(user string, ancestors []byte, expires, now time.T
 	if err != nil {
 		return Token{}, err
 	}
-	text := TokenPrefix + tokenEncoding.EncodeToString(append(payload, computeMAC(p.tokenKeys[keyIndex], payload)...))
-	return Token{secret.New(text), time.UnixMilli(expires.UnixMilli()), (&parsedToken{claims, payload}).id()}, nil
+	t := parsedToken{claims, payload, p.tokenKeys[keyIndex]}
+	return Token{t.keys.sealToken(payload), time.UnixMilli(expires.UnixMilli()), t.id()}, nil
 }
 
 // TokenExpires returns the expiration time of a token that VerifyToken has accepted.
@@ -138,7 +152,8 @@ func TokenExpires(text string) time.Time {
 // parsedToken is a token that this cluster issued. It may be expired or revoked.
 type parsedToken struct {
 	claims  *pb.TokenClaims
-	payload []byte // the encoded claims
+	payload []byte   // the encoded claims
+	keys    *macKeys // the keys that authenticate the claims
 }
 
 func (t *parsedToken) id() string {
@@ -158,15 +173,21 @@ func (p *snapshot) parseToken(text string, now time.Time) (*parsedToken, error) 
 		return nil, errUnknownToken
 	}
 	payload, mac := raw[:len(raw)-sha256.Size], raw[len(raw)-sha256.Size:]
-	valid := p.tokenKeys[:len(p.doc.keys.AcceptedKeys(now, tokenKeyGracePeriod))]
-	if !slices.ContainsFunc(valid, func(key []byte) bool { return hmac.Equal(computeMAC(key, payload), mac) }) {
-		return nil, errUnknownToken
+	for _, keys := range p.acceptedKeys(now) {
+		if hmac.Equal(computeMAC(keys.token, payload), mac) {
+			return decodeClaims(payload, keys)
+		}
 	}
+	return nil, errUnknownToken
+}
+
+// decodeClaims decodes a payload that the caller has authenticated with keys.
+func decodeClaims(payload []byte, keys *macKeys) (*parsedToken, error) {
 	claims := new(pb.TokenClaims)
 	if proto.Unmarshal(payload, claims) != nil || len(claims.GetAncestors())%tokenRefBytes != 0 {
 		return nil, errUnknownToken
 	}
-	return &parsedToken{claims, payload}, nil
+	return &parsedToken{claims, payload, keys}, nil
 }
 
 // TokenID returns the ID of a token, even an expired or revoked one. It returns "" if text is not a
@@ -186,15 +207,20 @@ func (m *Manager) VerifyToken(text string, now time.Time) (user string, err erro
 	if err != nil {
 		return "", err
 	}
-	password := p.doc.passwords[t.claims.GetUser()]
-	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
-	case !now.Before(expires):
-		return "", fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
-	case t.claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
-		return "", errTokenRevoked
-	}
-	if err := p.checkNotRevoked(t); err != nil {
+	if err := p.checkValid(t, now); err != nil {
 		return "", err
 	}
 	return t.claims.GetUser(), nil
+}
+
+// checkValid returns an error if a token has expired or was invalidated.
+func (p *snapshot) checkValid(t *parsedToken, now time.Time) error {
+	password := p.doc.passwords[t.claims.GetUser()]
+	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
+	case !now.Before(expires):
+		return fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
+	case t.claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
+		return errTokenRevoked
+	}
+	return p.checkNotRevoked(t)
 }

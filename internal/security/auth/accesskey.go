@@ -1,0 +1,95 @@
+package auth
+
+import (
+	"crypto/hmac"
+	"encoding/base32"
+	"encoding/hex"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/internal/security/secret"
+)
+
+const (
+	accessKeyIDPrefix = "SLK1"
+	// maxAccessKeyIDLen exceeds the length of any valid access key ID, in bytes.
+	maxAccessKeyIDLen = 640
+	// accessKeyTagBytes is the length of the truncated MAC in an access key ID. The tag identifies
+	// the shared key and lets a node reject a made-up ID early. It grants no access.
+	accessKeyTagBytes = 10
+)
+
+// accessKeyEncoding uses only letters and digits, because some AWS SDKs reject other characters in
+// an access key ID.
+var accessKeyEncoding = base32.StdEncoding.WithPadding(base32.NoPadding)
+
+// errUnknownAccessKey does not repeat the ID, which may be a misplaced secret.
+var errUnknownAccessKey = errors.New(
+	"the access key ID was not issued by this cluster, or the cluster's keys have since been rotated")
+
+// AccessKey is a token in the form that AWS Signature Version 4 needs. It is valid exactly as long as
+// the token. Nodes do not store it, because they can derive Secret and Token from ID.
+type AccessKey struct {
+	// ID contains the token's claims. It is not secret.
+	ID string
+	// Secret signs requests. Token is the bearer token with the same claims.
+	Secret, Token secret.Text
+}
+
+func (k *macKeys) accessKeyTag(payload []byte) []byte {
+	return computeMAC(k.accessKeyID, payload)[:accessKeyTagBytes]
+}
+
+func (k *macKeys) accessKey(id string, payload []byte) AccessKey {
+	return AccessKey{
+		ID:     id,
+		Secret: secret.New(hex.EncodeToString(computeMAC(k.accessKeySecret, payload))),
+		Token:  k.sealToken(payload),
+	}
+}
+
+// DeriveAccessKey returns the access key that is equivalent to a token of this cluster.
+func (m *Manager) DeriveAccessKey(token Token, now time.Time) (AccessKey, error) {
+	t, err := m.current.Load().parseToken(token.Text.Reveal(), now)
+	if err != nil {
+		return AccessKey{}, err
+	}
+	id := accessKeyEncoding.EncodeToString(slices.Concat(t.payload, t.keys.accessKeyTag(t.payload)))
+	return t.keys.accessKey(accessKeyIDPrefix+id, t.payload), nil
+}
+
+// LookUpAccessKey returns the access key with the given ID, or the reason that it is invalid. An ID
+// is public, so the caller must verify a signature with the key's Secret before it uses the Token.
+func (m *Manager) LookUpAccessKey(id string, now time.Time) (AccessKey, error) {
+	p := m.current.Load()
+	t, err := p.parseAccessKeyID(id, now)
+	if err != nil {
+		return AccessKey{}, err
+	}
+	if err := p.checkValid(t, now); err != nil {
+		return AccessKey{}, err
+	}
+	return t.keys.accessKey(id, t.payload), nil
+}
+
+// parseAccessKeyID verifies the tag of an access key ID and decodes its claims.
+func (p *snapshot) parseAccessKeyID(id string, now time.Time) (*parsedToken, error) {
+	encoded, ok := strings.CutPrefix(id, accessKeyIDPrefix)
+	if !ok || len(id) > maxAccessKeyIDLen {
+		return nil, errUnknownAccessKey
+	}
+	raw, err := accessKeyEncoding.DecodeString(encoded)
+	// The round trip rejects line breaks and nonzero trailing bits, which the decoder ignores.
+	if err != nil || len(raw) < accessKeyTagBytes || accessKeyEncoding.EncodeToString(raw) != encoded {
+		return nil, errUnknownAccessKey
+	}
+	payload, tag := raw[:len(raw)-accessKeyTagBytes], raw[len(raw)-accessKeyTagBytes:]
+	for _, keys := range p.acceptedKeys(now) {
+		if hmac.Equal(keys.accessKeyTag(payload), tag) {
+			return decodeClaims(payload, keys)
+		}
+	}
+	return nil, errUnknownAccessKey
+}

@@ -1,0 +1,33 @@
+package admission
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/internal/security/auth"
+	"github.com/starling-db/starling/internal/security/tlsconn"
+)
+
+// signedRequestTarget is the audit log's target for a request whose access key or signature was rejected.
+const signedRequestTarget = "DynamoDB"
+
+// LookUpAccessKey returns the valid access key with the given ID. If there is none, or the connection
+// does not use TLS, it records a denial and returns an UNAUTHENTICATED error.
+func (g *Gate) LookUpAccessKey(ctx context.Context, id string) (auth.AccessKey, error) {
+	reason := "requires TLS for requests with an access key; " +
+		"use an https:// endpoint and trust the cluster's ca.crt (AWS_CA_BUNDLE)"
+	if c := tlsconn.FromContext(ctx); c != nil && c.UsesTLS {
+		key, err := g.opts.Access.LookUpAccessKey(id)
+		if err == nil {
+			return key, nil
+		}
+		reason = "rejected the access key: " + err.Error() + "; request a new access key (starling user key)"
+	}
+	err := g.unauthenticatedError(reason)
+	g.recordDenial(ctx, signedRequestTarget, err)
+	return auth.AccessKey{}, err
+}
+
+// RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.
+func (g *Gate) RecordBadSignature(ctx context.Context, cause error) {
+	g.recordDenial(ctx, signedRequestTarget, cause)
+}

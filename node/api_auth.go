@@ -1,0 +1,42 @@
+package node
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/internal/security/secret"
+)
+
+// AccessKey holds the secrets that belong to an access key ID.
+type AccessKey struct {
+	// Secret is the secret access key, with which the client signs its requests.
+	Secret secret.Text
+	// Token is the equivalent bearer token. Calls on APIBackend.Conn authenticate with it through the
+	// incoming metadata "authorization: Bearer TOKEN".
+	Token secret.Text
+}
+
+// RequiresCredentials reports whether callers on the connection of ctx must authenticate.
+func (b *APIBackend) RequiresCredentials(ctx context.Context) bool {
+	return b.node.admission.RequiresCredentials(ctx)
+}
+
+// LookUpAccessKey returns the secrets of a valid access key. If id names none, or the connection does
+// not use TLS, it records a denial and returns an UNAUTHENTICATED status error.
+//
+// An ID is public, so the caller must verify the request's signature before it acts with the Token.
+func (b *APIBackend) LookUpAccessKey(ctx context.Context, id string) (AccessKey, error) {
+	key, err := b.node.admission.LookUpAccessKey(ctx, id)
+	return AccessKey{Secret: key.Secret, Token: key.Token}, err
+}
+
+// RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.
+// The text of cause is logged, so it must contain no secret.
+func (b *APIBackend) RecordBadSignature(ctx context.Context, cause error) {
+	b.node.admission.RecordBadSignature(ctx, cause)
+}
+
+// InternalContext returns a context for the node's own background work. Calls on Conn with it need no
+// credentials or permissions, so it must never be used on behalf of a client.
+func (b *APIBackend) InternalContext(ctx context.Context) context.Context {
+	return b.node.admission.InternalContext(ctx)
+}
