@@ -1,0 +1,110 @@
+package table
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// DynamoDB's limits on the indexes of one table.
+const (
+	MaxGlobalIndexes       = 20
+	maxLocalIndexes        = 5
+	maxProjectedAttributes = 100
+	maxGlobalKeyAttributes = 4 // in the partition key, and also in the sort key
+)
+
+// Index is a global or local secondary index. The bucket has a native index with the same name.
+type Index struct {
+	Name       string
+	Local      bool `json:",omitempty"`
+	Key        Key
+	Projection Projection
+	Capacity
+}
+
+// Projection selects the attributes that an index returns in addition to the keys.
+type Projection struct {
+	ProjectionType   string   `check:"required,enum=ALL|KEYS_ONLY|INCLUDE"`
+	NonKeyAttributes []string `json:",omitempty" check:"min=1,max=20"`
+}
+
+func (ix *Index) validate(tableKey Key) error {
+	names := slices.Sorted(slices.Values(ix.Projection.NonKeyAttributes))
+	switch {
+	case (ix.Projection.ProjectionType == "INCLUDE") != (len(names) > 0):
+		return errors.New("NonKeyAttributes is required with ProjectionType INCLUDE, and not allowed otherwise")
+	case slices.ContainsFunc(names, func(name string) bool { return name == "" || len(name) > 255 }):
+		return errors.New("each name in NonKeyAttributes must have 1 to 255 bytes")
+	case len(slices.Compact(names)) != len(names):
+		return errors.New("NonKeyAttributes contains duplicates")
+	case !ix.Local:
+		return ix.Key.validate(maxGlobalKeyAttributes)
+	case len(tableKey.Sort) == 0 || len(ix.Key.Sort) == 0:
+		return errors.New("both a local secondary index and its table must have a RANGE key")
+	case !slices.Equal(ix.Key.Partition, tableKey.Partition):
+		return errors.New("a local secondary index must have the HASH key of its table")
+	case ix.Capacity != Capacity{}:
+		return errors.New("a local secondary index cannot have throughput settings")
+	}
+	return ix.Key.validate(1)
+}
+
+var (
+	indexTypes = map[attr.Type]client.IndexType{
+		attr.String: client.IndexString, attr.Number: client.IndexNumber, attr.Binary: client.IndexBase64,
+	}
+	pointerEscaper = strings.NewReplacer("~", "~0", "/", "~1")
+)
+
+// Fields returns the fields of the native index, such as /email/S.
+func (ix *Index) Fields() (fields []client.IndexField) {
+	for _, a := range ix.Key.Attributes() {
+		pointer := "/" + pointerEscaper.Replace(a.Name) + "/" + string(a.Type)
+		fields = append(fields, client.IndexField{Pointer: pointer, Type: indexTypes[a.Type]})
+	}
+	return fields
+}
+
+func (ix *Index) checkValues(item attr.Item) error {
+	if err := ix.Key.CheckValues(item); err != nil || ix.fitsNativeIndex(item) {
+		return err
+	}
+	return fmt.Errorf("the key exceeds %d bytes when zero bytes are counted twice", index.MaxTermBytes)
+}
+
+// fitsNativeIndex reports whether the item's index key is short enough to be indexed. A key within
+// DynamoDB's limits can be too long, because the native encoding escapes zero bytes.
+func (ix *Index) fitsNativeIndex(item attr.Item) bool {
+	const maxFieldOverhead = 10 // the terminator, and the sign and exponent of a number
+	size := 0
+	for _, a := range ix.Key.Attributes() {
+		text := item[a.Name].Text
+		size += len(text) + strings.Count(text, "\x00") + maxFieldOverhead
+	}
+	return size <= index.MaxTermBytes
+}
+
+// ProjectsAll reports whether the index returns whole items.
+func (ix *Index) ProjectsAll() bool { return ix.Projection.ProjectionType == "ALL" }
+
+// Projects reports whether ix returns the attribute with the given name.
+func (s *Schema) Projects(ix *Index, name string) bool {
+	return ix.ProjectsAll() || s.Key.Has(name) || ix.Key.Has(name) ||
+		slices.Contains(ix.Projection.NonKeyAttributes, name)
+}
+
+// Project returns the attributes of item that ix returns. It does not modify item.
+func (s *Schema) Project(ix *Index, item attr.Item) attr.Item {
+	if !ix.ProjectsAll() {
+		item = maps.Clone(item)
+		maps.DeleteFunc(item, func(name string, _ attr.Value) bool { return !s.Projects(ix, name) })
+	}
+	return item
+}

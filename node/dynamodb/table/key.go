@@ -1,0 +1,148 @@
+package table
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// DynamoDB's limits on the values of key attributes.
+const (
+	maxPartitionKeyBytes = 2048
+	maxSortKeyBytes      = 1024
+)
+
+// Attribute is the name and type of a key attribute.
+type Attribute struct {
+	Name string    `json:"AttributeName" check:"required,max=255"`
+	Type attr.Type `json:"AttributeType" check:"required,enum=S|N|B"`
+}
+
+// Key lists the attributes that form the partition key and the optional sort key of a table or
+// index. Only a global index can have more than one attribute in each.
+type Key struct {
+	Partition []Attribute
+	Sort      []Attribute `json:",omitempty"`
+}
+
+// Attributes returns a new slice with the partition key attributes followed by the sort key attributes.
+func (k Key) Attributes() []Attribute { return slices.Concat(k.Partition, k.Sort) }
+
+// Has reports whether name is one of the key's attributes.
+func (k Key) Has(name string) bool {
+	hasName := func(a Attribute) bool { return a.Name == name }
+	return slices.ContainsFunc(k.Partition, hasName) || slices.ContainsFunc(k.Sort, hasName)
+}
+
+func (k Key) validate(maxAttributes int) error {
+	if len(k.Partition) == 0 || len(k.Partition) > maxAttributes || len(k.Sort) > maxAttributes {
+		return fmt.Errorf("KeySchema must have a HASH key, and at most %d of each key type", maxAttributes)
+	}
+	all := k.Attributes()
+	for i, a := range all {
+		if slices.Index(all, a) != i {
+			return fmt.Errorf("KeySchema lists attribute %q twice", a.Name)
+		}
+		if _, ok := indexTypes[a.Type]; !ok {
+			return fmt.Errorf("key attribute %q must have type S, N or B", a.Name)
+		}
+	}
+	return nil
+}
+
+// CheckValues returns an error if item has a key attribute that is empty, too long or of the wrong
+// type. It accepts missing attributes.
+func (k Key) CheckValues(item attr.Item) error {
+	if err := checkKeyValues(k.Partition, item, maxPartitionKeyBytes); err != nil {
+		return err
+	}
+	return checkKeyValues(k.Sort, item, maxSortKeyBytes)
+}
+
+func checkKeyValues(attributes []Attribute, item attr.Item, maxBytes int) error {
+	size := 0
+	for _, a := range attributes {
+		v, ok := item[a.Name]
+		switch size += len(v.Text); {
+		case !ok:
+		case v.Type != a.Type:
+			return fmt.Errorf("type mismatch for key attribute %q: expected %s, got %s", a.Name, a.Type, v.Type)
+		case v.Text == "":
+			return fmt.Errorf("key attribute %q cannot be empty", a.Name)
+		case size > maxBytes:
+			return fmt.Errorf("key attribute %q is too long: the key has %d bytes (maximum %d)", a.Name, size, maxBytes)
+		}
+	}
+	return nil
+}
+
+// checkComplete is like CheckValues, but also requires every key attribute to be present.
+func (k Key) checkComplete(item attr.Item) error {
+	for _, a := range k.Attributes() {
+		if _, ok := item[a.Name]; !ok {
+			return fmt.Errorf("key attribute %q is missing", a.Name)
+		}
+	}
+	return k.CheckValues(item)
+}
+
+// IsPresent reports whether item has every key attribute, with the right type. An index contains
+// exactly the items in which its key is present.
+func (k Key) IsPresent(item attr.Item) bool {
+	isMissing := func(a Attribute) bool { return item[a.Name].Type != a.Type }
+	return !slices.ContainsFunc(k.Partition, isMissing) && !slices.ContainsFunc(k.Sort, isMissing)
+}
+
+// Extract returns a new item with only the key attributes of item.
+func (k Key) Extract(item attr.Item) attr.Item {
+	out := attr.Item{}
+	for _, a := range k.Attributes() {
+		out[a.Name] = item[a.Name]
+	}
+	return out
+}
+
+// KeyOf returns the bucket key of an item. It checks only the table's key attributes.
+func (s *Schema) KeyOf(item attr.Item) (key client.Key, err error) {
+	if err := s.Key.checkComplete(item); err != nil {
+		return key, err
+	}
+	key.Partition = item[s.Key.Partition[0].Name].KeyBytes()
+	if len(s.Key.Sort) > 0 {
+		key.Sort = item[s.Key.Sort[0].Name].KeyBytes()
+	}
+	return key, nil
+}
+
+// ParseKey is like KeyOf for the Key parameter of a request, which must have no other attributes.
+func (s *Schema) ParseKey(key attr.Item) (client.Key, error) {
+	if len(key) > len(s.Key.Partition)+len(s.Key.Sort) {
+		return client.Key{}, errors.New("the provided key has attributes that are not in the table's key schema")
+	}
+	return s.KeyOf(key)
+}
+
+// ItemKey is like KeyOf for an item that is about to be written. It also checks the item's size and
+// its index keys.
+func (s *Schema) ItemKey(item attr.Item) (client.Key, error) {
+	if err := s.CheckUpdate(nil, item); err != nil {
+		return client.Key{}, err
+	}
+	return s.KeyOf(item)
+}
+
+// CheckUpdate checks the size and the changed index keys of an item that replaces old. An unchanged
+// index key may be invalid, because the item may be older than the index.
+func (s *Schema) CheckUpdate(old, updated attr.Item) error {
+	isChanged := func(a Attribute) bool { return !attr.Equal(old[a.Name], updated[a.Name]) }
+	for i := range s.Indexes {
+		ix := &s.Indexes[i]
+		if err := ix.checkValues(updated); err != nil && slices.ContainsFunc(ix.Key.Attributes(), isChanged) {
+			return fmt.Errorf("index %s: %w", ix.Name, err)
+		}
+	}
+	return updated.Validate()
+}
