@@ -136,13 +136,17 @@ var layers = []layer{
 
 	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
-	// The console and the HTTP API are clients of their node. The binary passes them in through node.Options.
+	// The console and both HTTP APIs are clients of their node. The binary passes them in through node.Options.
 	{"node/console", 11, []string{
 		"internal/doctor", "client", "ring", "internal/humanize", "internal/nodehttp", "internal/shellquote",
 	}},
 	{"node/httpapi", 11, []string{
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
 		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto", "internal/txnjson",
+	}},
+	{"node/dynamodb", 11, []string{
+		"proto", "causal", "ring", "client", "lease", "node", "internal/backoff", "internal/index",
+		"internal/limit/inflight", "internal/metadata", "internal/nodehttp", "internal/workers",
 	}},
 	{"examples", 10, []string{"client", "lease"}},
 
@@ -164,7 +168,7 @@ var layers = []layer{
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
 		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
-		"internal/sysmem", "node/httpapi", "internal/txnjson",
+		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},
@@ -178,6 +182,7 @@ var nodePackages = []string{
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing",
 	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
+	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb",
 }
 
 // testHelpers lists the package trees that support tests. They may import any layer, and only tests

@@ -21,7 +21,6 @@ import (
 	"github.com/starling-db/starling/internal/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/node/httpapi"
 	"github.com/starling-db/starling/node/telemetry"
 )
 
@@ -104,7 +103,7 @@ func runNode(
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
 	n, err := startWhenResolvable(ctx,
-		node.Options{Config: c, Logger: log, Console: NewConsole, API: httpapi.New, MemoryLimit: memoryLimit})
+		node.Options{Config: c, Logger: log, Console: NewConsole, API: NewAPI, MemoryLimit: memoryLimit})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("node stopped during startup", "reason", context.Cause(ctx))
 		return false, nil

@@ -1,0 +1,156 @@
+// Package dynamodb serves the Amazon DynamoDB API (version 2012-08-10) on a node's API port.
+//
+// A table is a linearizable bucket with a schema (package table), and an item's value is its DynamoDB
+// JSON (package attr). Handlers call their node through the Go client and an in-process connection, as
+// the user whose access key signed the request (package sigv4). Permissions, admission control and the
+// audit log therefore apply unchanged. The node does not understand expressions (package expr), so a
+// write that has one is a read followed by a compare-and-set; see writeQueues.
+//
+// "Native" refers to Starling's own API. To add an operation, list it in operations.go.
+package dynamodb
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/nodehttp"
+	"github.com/starling-db/starling/node"
+)
+
+const (
+	// transferTimeout limits the time to receive a request body, and the time to send a response.
+	transferTimeout = 30 * time.Second
+	// memoryWait limits the wait for a memory quota.
+	memoryWait = 2 * time.Second
+	// unreservedBytes is the memory that a request or its response may use without a quota.
+	unreservedBytes = jsonCopies * nodehttp.SmallBodyBytes
+	// jsonCopies estimates how many copies of a JSON text are in memory while it is decoded or encoded.
+	jsonCopies = 4
+)
+
+type api struct {
+	node   *node.APIBackend
+	client *client.Client
+	next   http.Handler
+	tables tableCache
+	queues writeQueues
+}
+
+// New returns a handler that serves the DynamoDB API at the path "/" and passes other paths to next.
+// The handler is also a node.APIJob, which deletes expired items.
+func New(backend *node.APIBackend, next http.Handler) http.Handler {
+	return &api{node: backend, client: client.Gateway(backend.Conn), next: next}
+}
+
+// request holds the state of one HTTP request.
+type request struct {
+	*api
+	w    http.ResponseWriter
+	http *http.Request
+	// accessKeyID is empty if the node does not require credentials.
+	accessKeyID              string
+	bodyQuota, responseQuota inflight.Reservation
+}
+
+// ServeHTTP implements http.Handler.
+func (a *api) ServeHTTP(w http.ResponseWriter, httpRequest *http.Request) {
+	if httpRequest.URL.Path != "/" {
+		a.next.ServeHTTP(w, httpRequest)
+		return
+	}
+	r := &request{api: a, w: w, http: httpRequest}
+	defer r.bodyQuota.Release()
+	defer r.responseQuota.Release()
+	if err := r.serve(); err != nil {
+		e := toAPIError(err)
+		r.send(e.status, e)
+	}
+}
+
+// serve sends a response, unless it returns an error.
+func (r *request) serve() error {
+	if status, err := r.node.CheckOrigin(r.w, r.http); err != nil {
+		return errorf(accessDenied, "%v", err).withStatus(status)
+	}
+	const methods = "GET, HEAD, POST"
+	switch r.http.Method {
+	case http.MethodPost:
+		return r.serveOperation()
+	case http.MethodGet, http.MethodHead: // the health check of a load balancer
+		if r.node.NotReady() != "" {
+			return unavailablef("the node is not ready")
+		}
+		fmt.Fprintln(r.w, "ready")
+	case http.MethodOptions:
+		nodehttp.ServeOptions(r.w, r.http, methods)
+	default:
+		r.w.Header().Set("Allow", methods)
+		return errorf(unknownOperation, "DynamoDB requests use POST").withStatus(http.StatusMethodNotAllowed)
+	}
+	return nil
+}
+
+func (r *request) serveOperation() error {
+	op, err := findOperation(r.http.Header.Get("X-Amz-Target"))
+	if err != nil {
+		return err
+	}
+	ctx, body, err := r.readSignedBody(op)
+	if err != nil {
+		return err
+	}
+	// A node that is starting may not know the tables yet, and must not report them as missing.
+	if reason := r.node.NotReady(); reason != "" {
+		return unavailablef("the node is not ready: %s", reason)
+	}
+	timeout := max(op.minTimeout, r.node.Config.RequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	// net/http cancels ctx when the read deadline passes, even after the body has been read.
+	_ = http.NewResponseController(r.w).SetReadDeadline(time.Time{})
+	output, err := op.run(r, ctx, body)
+	if err == nil {
+		r.send(http.StatusOK, output)
+	}
+	return err
+}
+
+// reserveResponse reserves memory for reading and returning items whose JSON has size bytes in total.
+func (r *request) reserveResponse(ctx context.Context, size int) error {
+	return r.reserve(ctx, r.node.Pages, &r.responseQuota, jsonCopies*int64(size))
+}
+
+func (r *request) reserve(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
+	if size <= unreservedBytes || quota.TryGrow(pool, size) {
+		return nil
+	}
+	return r.node.ReserveMemory(ctx, pool, quota, size, memoryWait)
+}
+
+func (r *request) send(status int, output any) {
+	var body bytes.Buffer
+	encoder := json.NewEncoder(&body)
+	encoder.SetEscapeHTML(false)
+	if err := encoder.Encode(output); err != nil {
+		r.send(http.StatusInternalServerError, internalf("failed to encode the response: %v", err))
+		return
+	}
+	h := r.w.Header()
+	h.Set("Content-Type", "application/x-amz-json-1.0")
+	h.Set("Content-Length", strconv.Itoa(body.Len()))
+	h.Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(body.Bytes())), 10))
+	h.Set("X-Amzn-Requestid", rand.Text())
+	// These calls fail only if the client has disconnected.
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout))
+	r.w.WriteHeader(status)
+	_, _ = r.w.Write(body.Bytes())
+}

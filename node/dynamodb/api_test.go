@@ -1,0 +1,217 @@
+package dynamodb
+
+import (
+	"fmt"
+	"net/http"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/rpcerr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// The tests in this package need no SDK, and inject faults between the adapter and its node. The module
+// test/dynamodb checks each operation's parameters with real clients.
+func TestAPI(t *testing.T) {
+	startCluster(t, 3, "").runAll(map[string]func(caller){
+		"items": testItems, "tables": testTables, "batches": testBatches, "transactions": testTransactions,
+		"invalid": testInvalidRequests, "oversized": testOversizedRequests, "ttl": testTTL,
+		"paging": testPaging, "page size": testPageSize, "contention": testContention,
+		"unknown outcome": testUnknownOutcome, "failed group": testFailedGroup, "index race": testIndexRace,
+	})
+}
+
+var (
+	errShed      = &rpcerr.Fault{Code: codes.ResourceExhausted, Reason: pb.Reason_REASON_OVERLOADED}
+	errLostReply = &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_OUTCOME_UNKNOWN}
+)
+
+func testItems(c caller) {
+	t := c.createTable("items")
+	c.do("PutItem", t+`,"Item":{"n":{"N":"01.50"},"k":{"S":"a"}}`).ok()
+	native := c.cluster.Client()
+	stored := must(must(native.Get(c.Context(), "items", client.NewKey("a", ""))).Value())
+	if string(stored) != `{"k":{"S":"a"},"n":{"N":"1.5"}}` {
+		c.Errorf("the native API reads %s", stored)
+	}
+	c.at(1).do("UpdateItem", `%s,%s,%s,"ReturnValues":"UPDATED_NEW"`, t, keyA, increment).ok(`Attributes={"n":{"N":"2.5"}}`)
+	c.at(2).do("GetItem", `%s,%s,"ProjectionExpression":"x","ReturnConsumedCapacity":"TOTAL"`, t, keyA).
+		ok("Item={}", "ConsumedCapacity.CapacityUnits=0.5")
+	c.do("DeleteItem", `%s,%s,"Expected":{"n":{"Exists":false}},"ReturnValuesOnConditionCheckFailure":"ALL_OLD"`, t, keyA).
+		fails(conditionFailed, "Item.n.N=2.5")
+	c.do("DeleteItem", `%s,%s,"ReturnValues":"ALL_OLD"`, t, keyA).ok("Attributes.n.N=2.5")
+	c.do("GetItem", "%s,%s", t, keyA).ok("Item=")
+
+	for _, value := range []string{"text", string(stored)} {
+		must(native.Set(c.Context(), "items", client.NewKey("b", ""), []byte(value)))
+		c.do("Scan", "%s", t).fails(validationError)
+		c.do("UpdateItem", "%s,%s", t, keyB).fails(validationError)
+	}
+	c.do("DeleteItem", "%s,%s", t, keyB).ok()
+	c.do("Scan", "%s", t).ok("Items=[]")
+}
+
+const addIndexOnN = `"AttributeDefinitions":[{"AttributeName":"n","AttributeType":"N"}],"GlobalSecondaryIndexUpdates":[` +
+	`{"Create":{"IndexName":"byN","KeySchema":[{"AttributeName":"n","KeyType":"HASH"}],"Projection":{"ProjectionType":"ALL"}}}]`
+
+func testTables(c caller) {
+	t := c.createTable("a-table")
+	c.at(1).do("CreateTable", "%s,%s", t, simpleSchema).fails(resourceInUse)
+	c.do("CreateTable", `"TableName":"default",%s`, simpleSchema).fails(resourceInUse)
+	c.do("DeleteTable", `"TableName":"default"`).fails(resourceNotFound)
+	c.at(2).do("ListTables", `"Limit":1`).ok(`TableNames=["a-table"]`)
+
+	c.do("UpdateItem", "%s,%s,%s", t, keyA, increment).ok()
+	c.do("PutItem", t+`,"Item":{"k":{"S":"b"},"n":{"S":"older than the index"}}`).ok()
+	c.do("UpdateTable", `%s,%s,"DeletionProtectionEnabled":true`, t, addIndexOnN).ok()
+	c.cluster.Eventually("the index is built", func() bool {
+		return c.do("DescribeTable", "%s", t).field("Table.GlobalSecondaryIndexes.0.IndexStatus") == "ACTIVE"
+	})
+	c.at(1).do("Scan", t+`,"IndexName":"byN"`).ok("Count=1", "Items.0.k.S=a")
+	c.do("PutItem", t+`,"Item":{"k":{"S":"c"},"n":{"S":"x"}}`).fails(validationError)
+	c.do("UpdateItem", `%s,%s,"UpdateExpression":"SET m = n"`, t, keyB).ok()
+	c.at(2).do("DeleteTable", "%s", t).fails(validationError)
+	c.do("UpdateTable", t+`,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`).ok()
+	c.at(1).do("DescribeTable", "%s", t).ok("Table.GlobalSecondaryIndexes=", "Table.AttributeDefinitions.#=1")
+	c.at(2).do("DeleteTable", "%s", t).ok()
+	c.do("DescribeTable", "%s", t).fails(resourceNotFound)
+}
+
+// UpdateTable adds an index in several steps, between which it can fail or race with another change.
+func testIndexRace(c caller) {
+	t, arn := c.createTable("race"), `"ResourceArn":"`+arnPrefix+`race"`
+	attempts := 0
+	c.intercept(func(request any, send func() error) error {
+		if _, ok := request.(*pb.CreateIndexRequest); ok {
+			if attempts++; attempts == 1 {
+				return errShed
+			}
+			c.at(1).do("TagResource", arn+`,"Tags":[{"Key":"a","Value":"b"}]`)
+		}
+		return send()
+	})
+	c.do("UpdateTable", "%s,%s", t, addIndexOnN).fails(throttled)
+	c.do("DescribeTable", "%s", t).ok("Table.GlobalSecondaryIndexes=")
+	c.do("UpdateTable", "%s,%s", t, addIndexOnN).ok()
+	c.at(2).do("DescribeTable", "%s", t).ok("Table.GlobalSecondaryIndexes.#=1")
+	c.at(2).do("ListTagsOfResource", "%s", arn).ok("Tags.0.Value=b")
+}
+
+func testBatches(c caller) {
+	t := c.createTable("batches")
+	const a, b = `{"PutRequest":{"Item":{"k":{"S":"a"}}}}`, `{"PutRequest":{"Item":{"k":{"S":"b"}}}}`
+	const writes = `"RequestItems":{"batches":[%s]}`
+	c.do("BatchWriteItem", writes, a+","+b+","+a).fails(validationError)
+	c.do("Scan", "%s", t).ok("Count=0")
+	failB := func(err error) {
+		c.intercept(func(request any, send func() error) error {
+			if r, ok := request.(interface{ GetKey() *pb.ItemKey }); ok && string(r.GetKey().GetPartitionKey()) == "b" {
+				return err
+			}
+			return send()
+		})
+	}
+	failB(errShed)
+	c.do("BatchWriteItem", writes, a+","+b).ok("UnprocessedItems.batches=[" + b + "]")
+	c.do("BatchWriteItem", writes, b).fails(throttled)
+	c.do("BatchGetItem", `"RequestItems":{"batches":{"Keys":[{"k":{"S":"b"}},{"k":{"S":"a"}}],"ProjectionExpression":"k"}}`).
+		ok(`Responses.batches=[{"k":{"S":"a"}}]`, `UnprocessedKeys.batches={"Keys":[{"k":{"S":"b"}}],"ProjectionExpression":"k"}`)
+	failB(errLostReply)
+	c.do("BatchWriteItem", writes, a+","+b).fails(internalServerError)
+}
+
+func testTransactions(c caller) {
+	t := c.createTable("transactions")
+	items := fmt.Sprintf(`"TransactItems":[{"Update":{%s,%s,%s}},`, t, keyA, increment) +
+		`{"Put":{` + t + `,"Item":{%s},"ConditionExpression":"attribute_not_exists(k)"}}],"ClientRequestToken":%q`
+	c.do("TransactWriteItems", items, `"k":{"S":"b"},"x":{"N":"1"}`, "first").ok()
+	c.at(1).do("TransactWriteItems", items, `"x":{"N":"1"},"k":{"S":"b"}`, "first").ok()
+	c.do("TransactWriteItems", items, `"k":{"S":"b"}`, "first").fails(idempotencyMismatch)
+	c.do("TransactWriteItems", items, `"k":{"S":"a"}`, "second").fails(validationError)
+	c.do("TransactWriteItems", items, `"k":{"S":"b"}`, "second").
+		fails(transactionCanceled, "CancellationReasons.0.Code=None", "CancellationReasons.1.Code=ConditionalCheckFailed")
+	c.do("TransactGetItems", `"TransactItems":[{"Get":{%s,%s}},{"Get":{%[1]s,"Key":{"k":{"S":"c"}}}}]`, t, keyA).
+		ok("Responses.0.Item.n.N=1", "Responses.1={}")
+}
+
+func testInvalidRequests(c caller) {
+	for _, test := range []struct {
+		operation, members string
+		want               errorType
+		mentions           string
+	}{
+		{"ExecuteStatement", ``, unknownOperation, "PartiQL"},
+		{"UpdateTable", `"ReplicaUpdates":[]`, validationError, "global tables"},
+		{"CreateTable", `"TableName":"abc","StreamSpecification":{"StreamEnabled":true},` + simpleSchema, validationError, "Streams"},
+		{"GetItem", `"TableName":"abc"`, validationError, "Key is required"},
+		{"GetItem", `"TableName":"a b",` + keyA, validationError, "TableName"},
+		{"Scan", `"TableName":"abc","Limit":0`, validationError, "Limit has the value 0 (minimum 1)"},
+		{"Scan", `"TableName":"abc","Select":"SOME"`, validationError, "COUNT"},
+		{"TransactGetItems", `"TransactItems":[null]`, validationError, "Get is required"},
+		{"Scan", `"Limit":"1"`, serializationError, "string"},
+		{"ListTables", `}{`, serializationError, "JSON"},
+		{"Scan", "\"TableName\":\"\xff\"", serializationError, "UTF-8"},
+	} {
+		if got := c.do(test.operation, "%s", test.members).fails(test.want); !strings.Contains(got.body, test.mentions) {
+			c.Errorf("%s does not mention %s", got.body, test.mentions)
+		}
+	}
+	c.send("GET", "").ok()
+	c.send("POST", "{}").fails(unknownOperation)
+	c.send("POST", "{}", "X-Amz-Target", targetPrefix+"ListTables", "Origin", "https://other.example").fails(accessDenied)
+}
+
+func testOversizedRequests(c caller) {
+	for _, item := range []string{
+		strings.Repeat(`{"a":{"M":`, 1<<18), `{"a":{"L":[` + strings.Repeat("{},", 1<<20),
+		`{"a":{"S":"` + strings.Repeat("x", 3<<20) + `"}}`,
+	} {
+		body := `{"TableName":"abc","Item":` + item + "}"
+		var before, after runtime.MemStats
+		runtime.ReadMemStats(&before)
+		c.send("POST", body, "X-Amz-Target", targetPrefix+"PutItem").fails(validationError)
+		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 16*uint64(len(body)) {
+			c.Errorf("%.50s: allocated %d bytes for a request of %d", body, after.TotalAlloc-before.TotalAlloc, len(body))
+		}
+	}
+	c.transport = &http.Transport{ExpectContinueTimeout: time.Minute, DisableKeepAlives: true}
+	got := c.send("POST", strings.Repeat(" ", 16<<20+1), "X-Amz-Target", targetPrefix+"PutItem", "Expect", "100-continue")
+	if got.status != http.StatusRequestEntityTooLarge {
+		c.Errorf("got %d %s, want 413", got.status, got.body)
+	}
+}
+
+func testTTL(c caller) {
+	t, now := c.createTable("expiring"), time.Now().Unix()
+	put := func(c caller, key, kind string, seconds int64) response {
+		return c.do("PutItem", `%s,"Item":{"k":{"S":%q},"e":{%q:"%d"}}`, t, key, kind, seconds)
+	}
+	put(c, "a", "N", now-1).ok()
+	put(c, "renewed", "N", now-1).ok()
+	put(c, "future", "N", now+3600).ok()
+	put(c, "ancient", "N", 1).ok()
+	put(c, "string", "S", now-1).ok()
+	var scanned []client.Item
+	for item, err := range client.Items(c.cluster.Client().Scan(c.Context(), "expiring", client.ScanOptions{})) {
+		scanned = append(scanned, must(item, err))
+	}
+	put(c, "renewed", "N", now+3600).ok()
+	const setTTL = `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":%t}`
+	c.do("UpdateTimeToLive", setTTL, t, true).ok()
+	if err := c.api.deleteExpired(c.Context(), "expiring", scanned); err != nil {
+		c.Fatal(err)
+	}
+	c.do("Scan", "%s", t).ok("Count=4")
+	c.do("GetItem", "%s,%s", t, keyA).ok("Item=")
+
+	restored := *c.api.localTable("expiring").bucket
+	if restored.Name = "copy"; newTableInfo(&restored).TTLAttribute != "" {
+		c.Error("a restored copy has TTL enabled")
+	}
+	c.do("UpdateTimeToLive", setTTL, t, false).ok()
+}

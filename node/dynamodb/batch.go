@@ -1,0 +1,199 @@
+package dynamodb
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+const (
+	maxBatchWrites = 25
+	maxBatchReads  = 100
+	// maxBatchGetBytes is the response size above which BatchGetItem leaves keys unprocessed.
+	maxBatchGetBytes = 16 << 20
+	// batchGetConcurrency also limits the items that a batch reads before it reserves memory for them.
+	batchGetConcurrency = 8
+)
+
+// isRetryable reports whether err is a transient failure that had no effect. A batch returns the
+// affected item as unprocessed.
+func isRetryable(err error) bool {
+	return hasType(err, throttled) || hasType(err, serviceUnavailable) || hasType(err, transactionConflict)
+}
+
+// batchError returns the error of a whole batch, given the error of each item. As in DynamoDB,
+// retryable errors fail the batch only if no item was processed.
+func batchError(errs []error) error {
+	if i := slices.IndexFunc(errs, func(err error) bool { return err != nil && !isRetryable(err) }); i >= 0 {
+		return errs[i]
+	}
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	return replaceType(errs[0], transactionConflict, throttled)
+}
+
+type batchWriteItemInput struct {
+	RequestItems map[string][]batchWriteRequest `check:"required,min=1,max=25"`
+	writeStatsParams
+}
+
+type batchWriteRequest struct {
+	PutRequest *struct {
+		Item attr.Item `check:"required"`
+	} `json:",omitempty"`
+	DeleteRequest *struct {
+		Key attr.Item `check:"required"`
+	} `json:",omitempty"`
+}
+
+// batchWrite is a write together with its form in the request, which UnprocessedItems repeats.
+type batchWrite struct {
+	*itemWrite
+	tableName string
+	original  batchWriteRequest
+}
+
+func (r *request) parseBatchWrites(ctx context.Context, in *batchWriteItemInput) (writes []batchWrite, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(in.RequestItems)) {
+		if n := len(in.RequestItems[name]); n == 0 || len(writes)+n > maxBatchWrites {
+			return nil, invalidf("RequestItems must have at least one write per table, and at most %d in total", maxBatchWrites)
+		}
+		for _, original := range in.RequestItems[name] {
+			spec := writeSpec{writeParams: writeParams{TableName: name}}
+			switch {
+			case !exactlyOne(original.PutRequest != nil, original.DeleteRequest != nil):
+				return nil, invalidf("each write must have either PutRequest or DeleteRequest")
+			case original.PutRequest != nil:
+				spec.kind, spec.itemOrKey = kindPut, original.PutRequest.Item
+			default:
+				spec.kind, spec.itemOrKey = kindDelete, original.DeleteRequest.Key
+			}
+			w, err := r.parseWrite(ctx, spec, in.writeStatsParams)
+			if err != nil {
+				return nil, err
+			}
+			writes = append(writes, batchWrite{w, name, original})
+		}
+	}
+	return writes, checkDistinct(writes)
+}
+
+func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (any, error) {
+	writes, err := r.parseBatchWrites(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
+	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })
+	if err := batchError(errs); err != nil {
+		if slices.ContainsFunc(errs, func(err error) bool { return err == nil || hasType(err, internalServerError) }) {
+			return nil, internalf("the batch may have been written in part: %s", toAPIError(err).Message)
+		}
+		return nil, err
+	}
+	meter, unprocessed := in.newMeter(), map[string][]batchWriteRequest{}
+	for i, w := range writes {
+		if errs[i] != nil {
+			unprocessed[w.tableName] = append(unprocessed[w.tableName], w.original)
+		} else {
+			meter.addWrite(w.table, changes[i])
+		}
+	}
+	return meter.addTo(object{"UnprocessedItems": unprocessed}), nil
+}
+
+type batchGetItemInput struct {
+	RequestItems map[string]keysAndAttributes `check:"required,min=1,max=100"`
+	capacityParams
+}
+
+type keysAndAttributes struct {
+	Keys []attr.Item `check:"required,min=1"`
+	projectionParams
+	ConsistentRead bool `json:",omitempty"`
+}
+
+// batchRead is a read together with its form in the request, and its result.
+type batchRead struct {
+	itemRead
+	tableName   string
+	originalKey attr.Item
+	item        json.RawMessage
+	itemSize    int
+}
+
+func (r *request) parseBatchReads(ctx context.Context, in *batchGetItemInput) (reads []*batchRead, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(in.RequestItems)) {
+		params := in.RequestItems[name]
+		if len(reads)+len(params.Keys) > maxBatchReads {
+			return nil, invalidf("too many items requested for the BatchGetItem call (maximum %d)", maxBatchReads)
+		}
+		read, err := r.parseGet(ctx, &getParams{name, params.Keys[0], params.projectionParams})
+		if err != nil {
+			return nil, err
+		}
+		for _, key := range params.Keys {
+			if read.key, err = read.table.ParseKey(key); err != nil {
+				return nil, asInvalid(err)
+			}
+			reads = append(reads, &batchRead{itemRead: read, tableName: name, originalKey: key})
+		}
+	}
+	return reads, checkDistinct(reads)
+}
+
+var errBatchFull = errorf(throttled, "the response has reached its size limit")
+
+// executeBatchReads sets the results of reads, and returns the error of each.
+func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []error {
+	errs, size := slices.Repeat([]error{errBatchFull}, len(reads)), 0
+	for start := 0; start < len(reads); start += batchGetConcurrency {
+		chunk := reads[start:min(start+batchGetConcurrency, len(reads))]
+		stored, readErrs := make([]*client.Result, len(chunk)), make([]error, len(chunk))
+		workers.ParallelFor(len(chunk), func(i int) {
+			stored[i], readErrs[i] = r.client.Get(ctx, chunk[i].table.Name, chunk[i].key)
+		})
+		for i, read := range chunk {
+			if readErrs[i] == nil {
+				size += storedBytes(stored[i].Versions)
+				if size > maxBatchGetBytes || r.reserveResponse(ctx, size) != nil {
+					return errs
+				}
+				read.item, read.itemSize, readErrs[i] = read.project(stored[i])
+			}
+			errs[start+i] = readErrs[i]
+		}
+	}
+	return errs
+}
+
+func (r *request) batchGetItem(ctx context.Context, in *batchGetItemInput) (any, error) {
+	reads, err := r.parseBatchReads(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	errs := r.executeBatchReads(ctx, reads)
+	meter, responses, unprocessed := in.newMeter(), map[string][]json.RawMessage{}, map[string]keysAndAttributes{}
+	for name := range in.RequestItems {
+		responses[name] = []json.RawMessage{}
+	}
+	for i, read := range reads {
+		params := in.RequestItems[read.tableName]
+		if errs[i] != nil {
+			params.Keys = append(unprocessed[read.tableName].Keys, read.originalKey)
+			unprocessed[read.tableName] = params
+			continue
+		}
+		meter.addRead(read.table, nil, read.itemSize, params.ConsistentRead)
+		if read.item != nil {
+			responses[read.tableName] = append(responses[read.tableName], read.item)
+		}
+	}
+	return meter.addTo(object{"Responses": responses, "UnprocessedKeys": unprocessed}), batchError(errs)
+}

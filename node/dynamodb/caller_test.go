@@ -1,0 +1,177 @@
+package dynamodb
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"github.com/starling-db/starling/internal/testcluster"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/config"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// interceptor wraps a unary native call of the adapter. send makes the call.
+type interceptor func(request any, send func() error) error
+
+// interceptedConn lets a test delay or fail the calls between an adapter and its real node.
+type interceptedConn struct {
+	grpc.ClientConnInterface
+	intercept *atomic.Pointer[interceptor]
+}
+
+func (c interceptedConn) Invoke(ctx context.Context, method string, in, out any, opts ...grpc.CallOption) error {
+	send := func() error { return c.ClientConnInterface.Invoke(ctx, method, in, out, opts...) }
+	if f := c.intercept.Load(); f != nil {
+		return (*f)(in, send)
+	}
+	return send()
+}
+
+// caller sends DynamoDB requests to one node of a cluster.
+type caller struct {
+	*testing.T
+	cluster     *testcluster.Cluster
+	api         *api                         // of the first node
+	interceptor *atomic.Pointer[interceptor] // of the first node
+	node        int
+	transport   *http.Transport
+	sign        func(r *http.Request, body string) // nil unless the cluster uses TLS
+}
+
+// startCluster starts nodes that use TLS and permissions if certDir is not empty.
+func startCluster(t *testing.T, nodes int, certDir string) caller {
+	c := caller{T: t, interceptor: new(atomic.Pointer[interceptor]), transport: new(http.Transport)}
+	c.cluster = testcluster.New(t, testcluster.Options{
+		Nodes: nodes, NoWait: certDir != "",
+		Configure: func(_ int, cfg *config.Config) {
+			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, time.Minute
+		},
+		API: func(backend *node.APIBackend) http.Handler {
+			if backend.Config.Name != "n1" {
+				return New(backend, http.NotFoundHandler())
+			}
+			backend.Conn = interceptedConn{backend.Conn, c.interceptor}
+			c.api = New(backend, http.NotFoundHandler()).(*api)
+			return c.api
+		},
+	})
+	c.cluster.Eventually("the node is ready", func() bool { return c.cluster.Node(0).NotReady() == "" })
+	t.Cleanup(c.transport.CloseIdleConnections)
+	return c
+}
+
+func (c caller) runAll(tests map[string]func(caller)) {
+	for name, test := range tests {
+		c.Run(name, func(t *testing.T) {
+			sub := c
+			sub.T, sub.cluster = t, c.cluster.ForSubtest(t)
+			defer c.interceptor.Store(nil)
+			test(sub)
+		})
+	}
+}
+
+func (c caller) at(node int) caller {
+	c.node = node
+	return c
+}
+
+func (c caller) intercept(f interceptor) { c.interceptor.Store(&f) }
+
+type response struct {
+	t      *testing.T
+	status int
+	body   string
+}
+
+// do sends a request whose body is the formatted JSON members.
+func (c caller) do(operation, members string, args ...any) response {
+	return c.send("POST", "{"+fmt.Sprintf(members, args...)+"}", "X-Amz-Target", targetPrefix+operation)
+}
+
+func (c caller) send(method, body string, headers ...string) response {
+	r := must(http.NewRequest(method, "http://"+c.cluster.Node(c.node).Addrs().API, strings.NewReader(body)))
+	for i := 0; i < len(headers); i += 2 {
+		r.Header.Set(headers[i], headers[i+1])
+	}
+	if c.sign != nil {
+		r.URL.Scheme = "https"
+		c.sign(r, body)
+	}
+	reply, err := c.transport.RoundTrip(r)
+	if err != nil {
+		return response{c.T, 0, err.Error()}
+	}
+	defer reply.Body.Close()
+	return response{c.T, reply.StatusCode, string(must(io.ReadAll(reply.Body)))}
+}
+
+// field returns the value at a path such as "Items.0.name.S", or "" if there is none. The path
+// element "#" is the length of a list.
+func (r response) field(path string) string {
+	var v any
+	_ = json.Unmarshal([]byte(r.body), &v)
+	for name := range strings.SplitSeq(path, ".") {
+		list, _ := v.([]any)
+		members, _ := v.(object)
+		if i, err := strconv.Atoi(name); err == nil && i < len(list) {
+			v = list[i]
+		} else if v = members[name]; name == "#" {
+			v = len(list)
+		}
+	}
+	if text, ok := v.(string); ok || v == nil {
+		return text
+	}
+	return string(must(json.Marshal(v)))
+}
+
+// ok requires success, and fields given as "path=value".
+func (r response) ok(fields ...string) response {
+	r.t.Helper()
+	return r.fails("", fields...)
+}
+
+func (r response) fails(want errorType, fields ...string) response {
+	r.t.Helper()
+	if r.field("__type") != string(want) || (want == "") != (r.status == http.StatusOK) {
+		r.t.Fatalf("got %d %.500s, want error %q", r.status, r.body, want)
+	}
+	for _, f := range fields {
+		if path, want, _ := strings.Cut(f, "="); r.field(path) != want {
+			r.t.Errorf("%s is %q, want %q, in %.500s", path, r.field(path), want, r.body)
+		}
+	}
+	return r
+}
+
+// createTable creates a table whose key is the string k, and returns its TableName parameter.
+func (c caller) createTable(name string) string {
+	c.Helper()
+	c.do("CreateTable", `"TableName":%q,%s`, name, simpleSchema).ok("TableDescription.TableStatus=ACTIVE")
+	return fmt.Sprintf(`"TableName":%q`, name)
+}
+
+const (
+	simpleSchema = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"k","KeyType":"HASH"}],` +
+		`"AttributeDefinitions":[{"AttributeName":"k","AttributeType":"S"}]`
+	keyA      = `"Key":{"k":{"S":"a"}}`
+	keyB      = `"Key":{"k":{"S":"b"}}`
+	increment = `"UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}}`
+)

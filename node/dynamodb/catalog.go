@@ -1,0 +1,205 @@
+package dynamodb
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/table"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// arnPrefix precedes a table's name in its Amazon Resource Name. Requests may use any region and account.
+const arnPrefix = "arn:aws:dynamodb:us-east-1:000000000000:table/"
+
+// tableInfo is a table's bucket with its decoded schema. Cached values must not be modified.
+type tableInfo struct {
+	*table.Schema
+	bucket *metadata.Bucket
+}
+
+// newTableInfo returns nil if b is not a table.
+func newTableInfo(b *metadata.Bucket) *tableInfo {
+	s, err := table.ParseSchema(b.Schema)
+	if err != nil || b.Policy != causal.Linear || checkName(b.Name) != nil {
+		return nil
+	}
+	// As in DynamoDB, a restored copy does not inherit these settings. TTL would delete the restored items.
+	if s.Name != b.Name {
+		s.Name, s.TTLAttribute, s.Tags, s.DeletionProtection = b.Name, "", nil, false
+	}
+	// An index exists only while the bucket has its native index. Creating or dropping the native
+	// index is therefore the commit point of an UpdateTable request that adds or deletes an index.
+	s.Indexes = slices.DeleteFunc(s.Indexes, func(ix table.Index) bool {
+		native, err := b.Index(ix.Name)
+		return err != nil || !slices.EqualFunc(native.Definition.Fields(), ix.Fields(),
+			func(a index.Field, b client.IndexField) bool { return a.Pointer == b.Pointer })
+	})
+	return &tableInfo{s, b}
+}
+
+// decodeItem decodes the versions that a read of key returned. It returns nil if there are none.
+func (t *tableInfo) decodeItem(key client.Key, versions []client.Version) (attr.Item, error) {
+	if len(versions) == 0 {
+		return nil, nil
+	}
+	item, err := attr.ParseItem(versions[0].Value)
+	if err == nil {
+		itemKey, _ := t.KeyOf(item) // an invalid key is empty, and so does not match
+		if bytes.Equal(itemKey.Partition, key.Partition) && bytes.Equal(itemKey.Sort, key.Sort) {
+			return item, nil
+		}
+		err = errors.New("its key attributes do not match its key")
+	}
+	return nil, invalidf("the value of key %s in table %s is not a DynamoDB item (%v); overwrite or delete it",
+		key, t.Name, err)
+}
+
+// tableCache avoids decoding a schema for every request. The zero value is an empty cache.
+type tableCache struct {
+	mu     sync.Mutex
+	byName map[string]*tableInfo
+}
+
+// get returns nil if b is not a table.
+func (c *tableCache) get(b *metadata.Bucket) *tableInfo {
+	if b.Schema == "" {
+		return nil
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	t := c.byName[b.Name]
+	if t == nil || t.bucket != b {
+		if c.byName == nil || len(c.byName) > metadata.MaxBuckets { // evict deleted tables
+			c.byName = map[string]*tableInfo{}
+		}
+		t = newTableInfo(b)
+		c.byName[b.Name] = t
+	}
+	return t
+}
+
+// localTable looks up a table in this node's metadata. It returns nil if there is none.
+func (a *api) localTable(name string) *tableInfo {
+	if b, ok := a.node.Metadata().Bucket(name); ok {
+		return a.tables.get(b)
+	}
+	return nil
+}
+
+// localTables returns the tables in this node's metadata, sorted by name.
+func (a *api) localTables() (tables []*tableInfo) {
+	for _, b := range a.node.Metadata().Buckets() {
+		if t := a.tables.get(b); t != nil {
+			tables = append(tables, t)
+		}
+	}
+	slices.SortFunc(tables, func(a, b *tableInfo) int { return strings.Compare(a.Name, b.Name) })
+	return tables
+}
+
+// parseTableName returns the table name in a parameter that holds a name or an ARN.
+func parseTableName(nameOrARN string) (string, error) {
+	name := nameOrARN
+	if strings.HasPrefix(name, "arn:") {
+		parts := strings.SplitN(name, ":", 6)
+		if len(parts) < 6 || parts[2] != "dynamodb" || !strings.HasPrefix(parts[5], "table/") {
+			return "", invalidf("%.300q is not the ARN of a table", nameOrARN)
+		}
+		name = strings.TrimPrefix(parts[5], "table/")
+	}
+	if err := checkName(name); err != nil {
+		return "", invalidf("TableName %v", err)
+	}
+	return name, nil
+}
+
+// findTable looks up a table by name or ARN. It asks other nodes only if this node does not know it.
+func (a *api) findTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
+	name, err := parseTableName(nameOrARN)
+	if err != nil {
+		return nil, err
+	}
+	if t := a.localTable(name); t != nil {
+		return t, nil
+	}
+	return a.latestTable(ctx, name)
+}
+
+// latestTable is like findTable, but its result reflects every acknowledged change to the table.
+func (a *api) latestTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
+	name, err := parseTableName(nameOrARN)
+	if err != nil {
+		return nil, err
+	}
+	if err := a.refreshTables(ctx); err != nil {
+		return nil, err
+	}
+	if t := a.localTable(name); t != nil {
+		return t, nil
+	}
+	return nil, errorf(resourceNotFound, "Requested resource not found: Table: %s not found", name)
+}
+
+func (a *api) refreshTables(ctx context.Context) error {
+	if !a.node.RefreshMetadata(ctx) {
+		return unavailablef("cannot look up tables, because a majority of the nodes is unreachable")
+	}
+	return nil
+}
+
+// tableToManage is like latestTable for a caller that is about to change or delete the table.
+func (a *api) tableToManage(ctx context.Context, nameOrARN string) (*tableInfo, error) {
+	t, err := a.latestTable(ctx, nameOrARN)
+	if err != nil {
+		return nil, err
+	}
+	if t.bucket.Restore != nil {
+		return nil, errorf(resourceInUse, "table %s is being restored", t.Name)
+	}
+	return t, a.node.CheckRequest(ctx, pb.Cluster_AlterBucket_FullMethodName, &pb.AlterBucketRequest{Name: t.Name})
+}
+
+// alterSchema calls change on a copy of a table's schema and stores the result with a compare-and-set.
+// It starts again if another request has changed the schema in between.
+func (a *api) alterSchema(ctx context.Context, nameOrARN string, change func(*tableInfo) error) (*tableInfo, error) {
+	for attempt := 0; ; attempt++ {
+		current, err := a.tableToManage(ctx, nameOrARN)
+		if err != nil {
+			return nil, err
+		}
+		t := newTableInfo(current.bucket)
+		if err := change(t); err != nil {
+			return nil, err
+		}
+		t.Revision = uuid.NewString()
+		_, err = a.client.AlterBucket(ctx, t.Name, client.BucketChange{Schema: t.Encode(), IfSchema: t.bucket.Schema})
+		if !errors.Is(err, client.ErrPrecondition) {
+			return t, err
+		}
+		if !pauseAfterConflict(ctx, attempt) {
+			return nil, errorf(resourceInUse, "other requests are changing table %s", t.Name)
+		}
+	}
+}
+
+// pauseAfterConflict waits for a random time before a compare-and-set is attempted again. It returns
+// false if ctx ends first.
+func pauseAfterConflict(ctx context.Context, attempt int) bool {
+	limit := backoff.Policy{Min: 2 * time.Millisecond, Max: 16 * time.Millisecond}.Delay(attempt)
+	return workers.Sleep(ctx, backoff.FullJitter(limit, rand.Uint64()))
+}

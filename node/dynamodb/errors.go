@@ -1,0 +1,154 @@
+package dynamodb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// errorType is the qualified name of a DynamoDB exception.
+type errorType string
+
+const (
+	dynamoDBNamespace errorType = "com.amazonaws.dynamodb.v20120810#"
+	commonNamespace   errorType = "com.amazon.coral.service#"
+	validationError   errorType = "com.amazon.coral.validate#ValidationException"
+
+	accessDenied        = commonNamespace + "AccessDeniedException"
+	incompleteSignature = commonNamespace + "IncompleteSignatureException"
+	invalidSignature    = commonNamespace + "InvalidSignatureException"
+	missingCredentials  = commonNamespace + "MissingAuthenticationTokenException"
+	serializationError  = commonNamespace + "SerializationException"
+	unknownOperation    = commonNamespace + "UnknownOperationException"
+	unrecognizedClient  = commonNamespace + "UnrecognizedClientException"
+
+	backupsUnavailable  = dynamoDBNamespace + "ContinuousBackupsUnavailableException"
+	conditionFailed     = dynamoDBNamespace + "ConditionalCheckFailedException"
+	idempotencyMismatch = dynamoDBNamespace + "IdempotentParameterMismatchException"
+	internalServerError = dynamoDBNamespace + "InternalServerError"
+	invalidRestoreTime  = dynamoDBNamespace + "InvalidRestoreTimeException"
+	limitExceeded       = dynamoDBNamespace + "LimitExceededException"
+	recoveryUnavailable = dynamoDBNamespace + "PointInTimeRecoveryUnavailableException"
+	resourceInUse       = dynamoDBNamespace + "ResourceInUseException"
+	resourceNotFound    = dynamoDBNamespace + "ResourceNotFoundException"
+	serviceUnavailable  = dynamoDBNamespace + "ServiceUnavailable"
+	tableAlreadyExists  = dynamoDBNamespace + "TableAlreadyExistsException"
+	tableNotFound       = dynamoDBNamespace + "TableNotFoundException"
+	throttled           = dynamoDBNamespace + "ThrottlingException"
+	transactionCanceled = dynamoDBNamespace + "TransactionCanceledException"
+	transactionConflict = dynamoDBNamespace + "TransactionConflictException"
+)
+
+// apiError is an error response. A write to an item can have taken effect only if the status is 500.
+type apiError struct {
+	Type errorType `json:"__type"`
+	// DynamoDB capitalizes the name of the message field in some exceptions, and some SDKs accept only
+	// the exact name, so responses have both.
+	Message            string `json:"message"`
+	CapitalizedMessage string `json:"Message"`
+	// Item is the item that did not meet a condition, if the request asked for it.
+	Item                attr.Item            `json:",omitempty"`
+	CancellationReasons []cancellationReason `json:",omitempty"`
+
+	status int
+}
+
+func (e *apiError) Error() string { return e.Message }
+
+func (e *apiError) withStatus(status int) *apiError {
+	e.status = status
+	return e
+}
+
+func errorf(t errorType, format string, args ...any) *apiError {
+	message := fmt.Sprintf(format, args...)
+	return &apiError{Type: t, Message: message, CapitalizedMessage: message, status: http.StatusBadRequest}
+}
+
+func invalidf(format string, args ...any) *apiError { return errorf(validationError, format, args...) }
+
+// asInvalid converts err to a ValidationException. It returns nil if err is nil.
+func asInvalid(err error) error {
+	if err == nil {
+		return nil
+	}
+	return invalidf("%.1000v", err)
+}
+
+func unavailablef(format string, args ...any) *apiError {
+	return errorf(serviceUnavailable, format, args...).withStatus(http.StatusServiceUnavailable)
+}
+
+func internalf(format string, args ...any) *apiError {
+	return errorf(internalServerError, format, args...).withStatus(http.StatusInternalServerError)
+}
+
+// typesByReason maps native error reasons to exceptions. It takes precedence over typesByCode.
+var typesByReason = map[string]errorType{
+	"RESTORING":            resourceNotFound,
+	"UNKNOWN_INDEX":        validationError,
+	"INDEX_BUILDING":       validationError,
+	"VALUE_TOO_LARGE":      validationError,
+	"TRANSACTION_CONFLICT": transactionConflict,
+	"IDEMPOTENCY_MISMATCH": idempotencyMismatch,
+	"CLOCK_OFFSET":         serviceUnavailable,
+	"DISK_FULL":            serviceUnavailable,
+	"STALE_EPOCH":          serviceUnavailable,
+}
+
+var typesByCode = map[codes.Code]errorType{
+	codes.InvalidArgument:    validationError,
+	codes.FailedPrecondition: validationError,
+	codes.Unauthenticated:    unrecognizedClient,
+	codes.PermissionDenied:   accessDenied,
+	codes.NotFound:           resourceNotFound,
+	codes.AlreadyExists:      resourceInUse,
+	codes.ResourceExhausted:  throttled,
+	codes.Unavailable:        serviceUnavailable,
+	codes.DeadlineExceeded:   serviceUnavailable,
+	codes.Canceled:           serviceUnavailable,
+}
+
+// toAPIError converts a non-nil error of this package, the client or the node.
+func toAPIError(err error) *apiError {
+	if e, ok := errors.AsType[*apiError](err); ok {
+		return e
+	}
+	e, ok := errors.AsType[*client.Error](err)
+	if !ok {
+		s := status.Convert(err)
+		if errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) {
+			s = status.FromContextError(err)
+		}
+		e = &client.Error{Code: s.Code(), Message: s.Message()}
+	}
+	t, known := typesByReason[e.Reason]
+	if !known {
+		t, known = typesByCode[e.Code]
+	}
+	switch {
+	case !known || e.Is(client.ErrOutcomeUnknown):
+		return internalf("%s", e.Message)
+	case t == serviceUnavailable:
+		return unavailablef("%s", e.Message)
+	}
+	return errorf(t, "%s", e.Message)
+}
+
+// hasType reports whether err is reported as the exception t.
+func hasType(err error, t errorType) bool { return err != nil && toAPIError(err).Type == t }
+
+// replaceType changes the exception type of err if it is from, and returns other errors unchanged.
+func replaceType(err error, from, to errorType) error {
+	if hasType(err, from) {
+		return errorf(to, "%s", toAPIError(err).Message)
+	}
+	return err
+}

@@ -1,0 +1,104 @@
+package dynamodb
+
+import (
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/expr"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+// keyRange is a key condition in key order: the values of the leading key attributes, and bounds on
+// the next attribute. A bound or prefix is nil if the condition has none.
+type keyRange struct {
+	equal            []attr.Value
+	from, to, prefix *attr.Value
+	exclusive        bool // of the only bound
+}
+
+// parseKeyCondition checks a key condition against the key of a table or index.
+func parseKeyCondition(condition *expr.Condition, key table.Key) (r keyRange, _ error) {
+	terms, err := condition.KeyTerms()
+	if err != nil {
+		return r, err
+	}
+	used := 0
+	for position, a := range key.Attributes() {
+		i := slices.IndexFunc(terms, func(t expr.KeyTerm) bool { return t.Name == a.Name })
+		if position < len(key.Partition) && (i < 0 || terms[i].Op != expr.Equal) {
+			return r, fmt.Errorf("the key condition must test partition key attribute %q for equality", a.Name)
+		}
+		if i < 0 || position > len(r.equal) {
+			break
+		}
+		for _, v := range terms[i].Values {
+			if err := key.CheckValues(attr.Item{a.Name: v}); err != nil {
+				return r, err
+			}
+		}
+		r.add(terms[i])
+		used++
+	}
+	if used < len(terms) {
+		return r, errors.New("the key condition can use only key attributes, " +
+			"and can test one only if it tests the preceding ones for equality")
+	}
+	return r, nil
+}
+
+func (r *keyRange) add(t expr.KeyTerm) {
+	switch v := &t.Values[0]; t.Op {
+	case expr.Equal:
+		r.equal = append(r.equal, *v)
+	case expr.Less, expr.LessOrEqual:
+		r.to, r.exclusive = v, t.Op == expr.Less
+	case expr.Greater, expr.GreaterOrEqual:
+		r.from, r.exclusive = v, t.Op == expr.Greater
+	case expr.Between:
+		r.from, r.to = v, &t.Values[1]
+	case expr.BeginsWith:
+		r.prefix = v
+	}
+}
+
+// sortKeyRange converts a condition on a table's key. Native bounds are inclusive, so the result can
+// cover one item more than the condition.
+func (r keyRange) sortKeyRange() client.Range {
+	if len(r.equal) == 2 {
+		r.from, r.to = &r.equal[1], &r.equal[1]
+	}
+	encode := func(v *attr.Value) []byte {
+		if v == nil {
+			return nil
+		}
+		return v.KeyBytes()
+	}
+	return client.Range{From: encode(r.from), To: encode(r.to), Prefix: encode(r.prefix)}
+}
+
+// indexRange converts a condition on an index's key.
+func (r keyRange) indexRange() (out client.IndexRange) {
+	encode := func(v attr.Value) string {
+		if v.Type == attr.Binary {
+			return base64.StdEncoding.EncodeToString([]byte(v.Text))
+		}
+		return v.Text
+	}
+	for _, v := range r.equal {
+		out.Equal = append(out.Equal, encode(v))
+	}
+	if r.from != nil {
+		out.From = &client.IndexBound{Value: encode(*r.from), Exclusive: r.exclusive}
+	}
+	if r.to != nil {
+		out.To = &client.IndexBound{Value: encode(*r.to), Exclusive: r.exclusive}
+	}
+	if r.prefix != nil {
+		out.Prefix = encode(*r.prefix)
+	}
+	return out
+}

@@ -1,0 +1,128 @@
+package dynamodb
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/internal/nodehttp"
+)
+
+const targetPrefix = "DynamoDB_20120810."
+
+// requestLimits bounds the requests of an operation.
+type requestLimits struct {
+	maxBodyBytes int64
+	// minTimeout replaces the node's request timeout if that is shorter.
+	minTimeout time.Duration
+}
+
+var (
+	itemLimits      = requestLimits{maxBodyBytes: 16 << 20}
+	multiItemLimits = requestLimits{maxBodyBytes: 16 << 20, minTimeout: 20 * time.Second}
+	tableLimits     = requestLimits{maxBodyBytes: nodehttp.SmallBodyBytes, minTimeout: 20 * time.Second}
+)
+
+type operation struct {
+	requestLimits
+	handler
+}
+
+type handler interface {
+	// run executes a request and returns the value to encode as its response.
+	run(r *request, ctx context.Context, body []byte) (any, error)
+}
+
+// typedHandler is a handler whose request body is decoded into an Input and validated first.
+type typedHandler[Input any] func(*request, context.Context, *Input) (any, error)
+
+func (h typedHandler[Input]) run(r *request, ctx context.Context, body []byte) (any, error) {
+	input := new(Input)
+	if err := r.decode(ctx, body, input); err != nil {
+		return nil, err
+	}
+	return h(r, ctx, input)
+}
+
+func newOperation[Input any](limits requestLimits, h typedHandler[Input]) operation {
+	return operation{limits, h}
+}
+
+// object is a JSON object in a response.
+type object = map[string]any
+
+var operations = map[string]operation{
+	"GetItem":    newOperation(itemLimits, (*request).getItem),
+	"PutItem":    newOperation(itemLimits, (*request).putItem),
+	"UpdateItem": newOperation(itemLimits, (*request).updateItem),
+	"DeleteItem": newOperation(itemLimits, (*request).deleteItem),
+
+	"Query":              newOperation(multiItemLimits, (*request).query),
+	"Scan":               newOperation(multiItemLimits, (*request).scan),
+	"BatchGetItem":       newOperation(multiItemLimits, (*request).batchGetItem),
+	"BatchWriteItem":     newOperation(multiItemLimits, (*request).batchWriteItem),
+	"TransactGetItems":   newOperation(itemLimits, (*request).transactGetItems),
+	"TransactWriteItems": newOperation(itemLimits, (*request).transactWriteItems),
+
+	"CreateTable":       newOperation(tableLimits, (*request).createTable),
+	"DescribeTable":     newOperation(tableLimits, (*request).describeTable),
+	"UpdateTable":       newOperation(tableLimits, (*request).updateTable),
+	"DeleteTable":       newOperation(tableLimits, (*request).deleteTable),
+	"ListTables":        newOperation(tableLimits, (*request).listTables),
+	"DescribeEndpoints": newOperation(tableLimits, (*request).describeEndpoints),
+
+	"DescribeTimeToLive": newOperation(tableLimits, (*request).describeTimeToLive),
+	"UpdateTimeToLive":   newOperation(tableLimits, (*request).updateTimeToLive),
+	"ListTagsOfResource": newOperation(tableLimits, (*request).listTagsOfResource),
+	"TagResource":        newOperation(tableLimits, (*request).tagResource),
+	"UntagResource":      newOperation(tableLimits, (*request).untagResource),
+
+	"DescribeContinuousBackups": newOperation(tableLimits, (*request).describeContinuousBackups),
+	"UpdateContinuousBackups":   newOperation(tableLimits, (*request).updateContinuousBackups),
+	"RestoreTableToPointInTime": newOperation(tableLimits, (*request).restoreTableToPointInTime),
+}
+
+// unsupportedFeatures maps part of the name of an operation or parameter to the feature that it
+// belongs to. The first match applies.
+var unsupportedFeatures = []struct{ namePart, feature string }{
+	{"Kinesis", "Kinesis streaming"},
+	{"Stream", "DynamoDB Streams; use starling watch"},
+	{"Execute", "PartiQL"},
+	{"GlobalTable", "global tables"},
+	{"Replica", "global tables"},
+	{"MultiRegion", "global tables"},
+	{"ResourcePolicy", "IAM policies; use starling user grant"},
+	{"Backup", "on-demand backups; use RestoreTableToPointInTime"},
+	{"Export", "exports to S3; use starling export"},
+	{"Import", "imports from S3; use starling import"},
+	{"SSE", "KMS encryption"},
+}
+
+// unsupportedMessage returns the error message for an unknown operation or parameter.
+func unsupportedMessage(kind, name string) string {
+	message := "Starling does not support the " + kind + " " + name[:min(len(name), 100)]
+	for _, u := range unsupportedFeatures {
+		if strings.Contains(name, u.namePart) {
+			return message + " (" + u.feature + ")"
+		}
+	}
+	return message
+}
+
+// findOperation returns the operation that an X-Amz-Target header names.
+func findOperation(target string) (operation, error) {
+	name, hasPrefix := strings.CutPrefix(target, targetPrefix)
+	op, found := operations[name]
+	switch {
+	case target == "":
+		return op, errorf(unknownOperation, "a DynamoDB request needs an X-Amz-Target header; the HTTP API is under /v1")
+	case !found || !hasPrefix:
+		return op, errorf(unknownOperation, "%s", unsupportedMessage("operation", name))
+	}
+	return op, nil
+}
+
+// describeEndpoints tells SDKs that use endpoint discovery to keep their endpoint.
+func (r *request) describeEndpoints(context.Context, *struct{}) (any, error) {
+	return object{"Endpoints": []object{{"Address": r.http.Host, "CachePeriodInMinutes": 24 * 60}}}, nil
+}

@@ -1,0 +1,231 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"iter"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/expr"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+const (
+	// maxPageBytes is the total size of the evaluated items at which a page ends.
+	maxPageBytes = 1 << 20
+	// maxPageTime ends a page early, so that a slow scan makes progress instead of timing out.
+	maxPageTime = 10 * time.Second
+)
+
+// pageParams holds the parameters that Query and Scan share.
+type pageParams struct {
+	TableName                 string  `check:"required"`
+	IndexName                 *string `check:"name"`
+	Select                    string  `check:"enum=ALL_ATTRIBUTES|ALL_PROJECTED_ATTRIBUTES|SPECIFIC_ATTRIBUTES|COUNT"`
+	Limit                     *int32  `check:"min=1"`
+	ConditionalOperator       string  `check:"enum=AND|OR"`
+	ConsistentRead            bool
+	ExclusiveStartKey         attr.Item
+	FilterExpression          *string
+	ExpressionAttributeValues map[string]attr.Value
+	projectionParams
+	capacityParams
+}
+
+type pageOutput struct {
+	Items               []json.RawMessage `json:",omitzero"`
+	Count, ScannedCount int
+	LastEvaluatedKey    attr.Item         `json:",omitempty"`
+	ConsumedCapacity    *consumedCapacity `json:",omitempty"`
+}
+
+// page builds the response to one Query or Scan request.
+type page struct {
+	*request
+	in         *pageParams
+	table      *tableInfo
+	index      *table.Index // nil if the request reads the table itself
+	filter     *expr.Condition
+	projection *expr.Projection
+	limit      int        // 0 if there is none
+	startKey   client.Key // the bucket key of ExclusiveStartKey
+	// These fields are false if the projection of the index limits the attributes that the filter
+	// sees, or that the response contains. Only a local index can go beyond its projection.
+	fetchesWholeItems, returnsWholeItems bool
+
+	out                           pageOutput
+	evaluatedBytes, responseBytes int
+}
+
+// newPage validates the shared parameters. The caller has already given its own expressions to parser.
+func (r *request) newPage(
+	ctx context.Context, in *pageParams, parser *expr.Parser, legacyFilter *expr.Condition,
+) (*page, error) {
+	p := &page{
+		request: r, in: in, projection: in.parseProjection(parser),
+		filter: cmp.Or(parser.Condition("FilterExpression", in.FilterExpression), legacyFilter),
+	}
+	if in.Limit != nil {
+		p.limit = int(*in.Limit)
+	}
+	if in.Select != "COUNT" {
+		p.out.Items = []json.RawMessage{}
+	}
+	if err := parser.Finish(); err != nil {
+		return nil, asInvalid(err)
+	}
+	if err := p.findTableAndIndex(ctx); err != nil {
+		return nil, err
+	}
+	return p, cmp.Or(p.parseSelect(), p.parseStartKey())
+}
+
+func (p *page) findTableAndIndex(ctx context.Context) (err error) {
+	if p.table, err = p.findTable(ctx, p.in.TableName); err != nil || p.in.IndexName == nil {
+		return err
+	}
+	name := *p.in.IndexName
+	if p.table.Index(name) == nil { // the index may have just been created through another node
+		if p.table, err = p.latestTable(ctx, p.in.TableName); err != nil {
+			return err
+		}
+	}
+	switch p.index = p.table.Index(name); {
+	case p.index == nil:
+		return invalidf("The table does not have the specified index: %s", name)
+	case p.in.ConsistentRead && !p.index.Local:
+		return invalidf("Consistent reads are not supported on global secondary indexes")
+	}
+	return nil
+}
+
+func (p *page) parseSelect() error {
+	switch selected := p.in.Select; {
+	case selected != "" && (selected == "SPECIFIC_ATTRIBUTES") != (p.projection != nil):
+		return invalidf("ProjectionExpression or AttributesToGet is required if Select is SPECIFIC_ATTRIBUTES, " +
+			"and not allowed with other values")
+	case p.index == nil && selected == "ALL_PROJECTED_ATTRIBUTES":
+		return invalidf("Select ALL_PROJECTED_ATTRIBUTES requires IndexName")
+	case p.index == nil || p.index.ProjectsAll():
+		p.fetchesWholeItems, p.returnsWholeItems = true, true
+		return nil
+	}
+	isUnprojected := func(name string) bool { return !p.table.Projects(p.index, name) }
+	p.returnsWholeItems = p.in.Select == "ALL_ATTRIBUTES" || slices.ContainsFunc(p.projection.Attributes(), isUnprojected)
+	p.fetchesWholeItems = p.returnsWholeItems || p.index.Local && slices.ContainsFunc(p.filter.Attributes(), isUnprojected)
+	if p.returnsWholeItems && !p.index.Local {
+		return invalidf("global secondary index %s does not project all requested attributes", p.index.Name)
+	}
+	return nil
+}
+
+func (p *page) parseStartKey() (err error) {
+	if p.in.ExclusiveStartKey == nil {
+		return nil
+	}
+	if p.startKey, err = p.table.KeyOf(p.in.ExclusiveStartKey); err != nil {
+		return invalidf("ExclusiveStartKey is invalid: %v", err)
+	}
+	if len(p.positionOf(p.in.ExclusiveStartKey)) != len(p.in.ExclusiveStartKey) {
+		return invalidf("ExclusiveStartKey does not match the key schema")
+	}
+	return nil
+}
+
+// positionOf returns the LastEvaluatedKey that resumes after item.
+func (p *page) positionOf(item attr.Item) attr.Item {
+	position := p.table.Key.Extract(item)
+	if p.index != nil && p.index.Key.IsPresent(item) {
+		maps.Copy(position, p.index.Key.Extract(item))
+	}
+	return position
+}
+
+// nativePages is the result of a native query or scan.
+type nativePages = iter.Seq2[client.Page, error]
+
+// readItems reserves memory for a native page and calls visit with each decoded item until visit
+// returns false. more is false if it did.
+func (p *page) readItems(ctx context.Context, native client.Page, visit func(client.Item, attr.Item) bool) (more bool, _ error) {
+	size := p.responseBytes
+	for _, stored := range native.Items {
+		size += storedBytes(stored.Versions)
+	}
+	if err := p.reserveResponse(ctx, size); err != nil {
+		return false, err
+	}
+	for _, stored := range native.Items {
+		item, err := p.table.decodeItem(stored.Key, stored.Versions)
+		if err != nil || item != nil && !visit(stored, item) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// fill evaluates the items of source that satisfy keyCondition, which may be nil, until the page is full.
+func (p *page) fill(ctx context.Context, source nativePages, keyCondition *expr.Condition) (any, error) {
+	var last attr.Item
+	start := time.Now()
+	for native, err := range source {
+		if err != nil {
+			return nil, err
+		}
+		more, err := p.readItems(ctx, native, func(_ client.Item, item attr.Item) bool {
+			if !keyCondition.Matches(item) {
+				return true
+			}
+			last = item
+			return p.evaluate(item)
+		})
+		if err != nil {
+			return nil, err
+		}
+		if !more || last != nil && time.Since(start) > maxPageTime {
+			p.out.LastEvaluatedKey = p.positionOf(last)
+			break
+		}
+	}
+	meter := p.in.newMeter()
+	meter.addRead(p.table, p.index, p.evaluatedBytes, p.in.ConsistentRead)
+	p.out.ConsumedCapacity = meter.single()
+	return p.out, nil
+}
+
+// fetchedAttributes applies the index's projection to item, unless the request fetches whole items.
+func (p *page) fetchedAttributes(item attr.Item) attr.Item {
+	if p.fetchesWholeItems {
+		return item
+	}
+	return p.table.Project(p.index, item)
+}
+
+// evaluate adds an item to the response if it passes the filter, and reports whether the page has room
+// for more. An item counts toward the page's limits even if the filter rejects it.
+func (p *page) evaluate(item attr.Item) bool {
+	if p.index != nil && !p.index.Key.IsPresent(item) {
+		return true
+	}
+	item = p.fetchedAttributes(item)
+	p.out.ScannedCount++
+	p.evaluatedBytes += item.Size()
+	if p.filter.Matches(item) {
+		if p.fetchesWholeItems && !p.returnsWholeItems {
+			item = p.table.Project(p.index, item)
+		}
+		if p.out.Count++; p.out.Items != nil {
+			encoded := p.projection.Apply(item).Encode()
+			p.out.Items, p.responseBytes = append(p.out.Items, encoded), p.responseBytes+len(encoded)
+		}
+	}
+	return !p.reachesLimit(p.out.ScannedCount, p.evaluatedBytes)
+}
+
+func (p *page) reachesLimit(numItems, size int) bool {
+	return numItems == p.limit || size >= maxPageBytes
+}

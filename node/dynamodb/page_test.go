@@ -1,0 +1,111 @@
+package dynamodb
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// createSortedTable creates a table with the key (k, s), and a local and a global index on (k, x).
+func (c caller) createSortedTable(name string) string {
+	const key = `"KeySchema":[{"AttributeName":"k","KeyType":"HASH"},{"AttributeName":%q,"KeyType":"RANGE"}]`
+	index := `"Projection":{"ProjectionType":"KEYS_ONLY"},` + fmt.Sprintf(key, "x")
+	c.do("CreateTable", `"TableName":%q,"BillingMode":"PAY_PER_REQUEST",`+key+`,"AttributeDefinitions":[
+		{"AttributeName":"k","AttributeType":"S"},{"AttributeName":"s","AttributeType":"N"},{"AttributeName":"x","AttributeType":"N"}],
+		"LocalSecondaryIndexes":[{"IndexName":"local",%s}],"GlobalSecondaryIndexes":[{"IndexName":"global",%[3]s}]`,
+		name, "s", index).ok()
+	return fmt.Sprintf(`"TableName":%q`, name)
+}
+
+// readAll returns the attribute s of the items on all pages. Each page comes from another node.
+func (c caller) readAll(operation, members string, limit int) (all []int) {
+	c.Helper()
+	for i, start := 0, []byte("null"); ; i++ {
+		got := c.at(i%3).do(operation, `%s,"Limit":%d,"ExclusiveStartKey":%s`, members, limit, start).ok()
+		var page pageOutput
+		must(0, json.Unmarshal([]byte(got.body), &page))
+		if page.ScannedCount > limit || (page.ScannedCount == limit) != (page.LastEvaluatedKey != nil) || i > 100 {
+			c.Fatalf("%s: page %d with limit %d is %s", members, i, limit, got.body)
+		}
+		for _, item := range page.Items {
+			all = append(all, must(strconv.Atoi(must(attr.ParseItem(item))["s"].Text)))
+		}
+		if page.LastEvaluatedKey == nil {
+			return all
+		}
+		start = page.LastEvaluatedKey.Encode()
+	}
+}
+
+// testPaging compares paged queries and scans with sorting and filtering in memory.
+func testPaging(c caller) {
+	t := c.createSortedTable("paging")
+	inA, others := []int{-10, -9, -2, -1, 0, 1, 2, 10}, []int{21, 22, 23, 24, 25}
+	xOf := func(s int) int { return -s % 3 }
+	for _, s := range inA {
+		c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"s":{"N":"%d"},"x":{"N":"%d"}}`, t, s, xOf(s)).ok()
+	}
+	for _, s := range others {
+		c.do("PutItem", `%s,"Item":{"k":{"S":"%d"},"s":{"N":"%[2]d"}}`, t, s).ok()
+	}
+	for _, source := range []string{"", `,"IndexName":"global"`, `,"IndexName":"local","ConsistentRead":true`} {
+		name, valueOf, all := "x", xOf, inA
+		if source == "" {
+			name, valueOf, all = "s", func(s int) int { return s }, slices.Concat(inA, others)
+		}
+		for op, signs := range map[string][]int{"<": {-1}, "<=": {-1, 0}, "=": {0}, ">=": {0, 1}, ">": {1}} {
+			want := slices.DeleteFunc(slices.Clone(inA), func(s int) bool { return !slices.Contains(signs, cmp.Compare(valueOf(s), 0)) })
+			slices.SortStableFunc(want, func(a, b int) int { return valueOf(a) - valueOf(b) })
+			for i, limit := range []int{1, 1, 3, 3} {
+				query := fmt.Sprintf(`%s%s,"KeyConditionExpression":"k = :k AND %s %s :v","ScanIndexForward":%t,`+
+					`"ExpressionAttributeValues":{":k":{"S":"a"},":v":{"N":"0"}}`, t, source, name, op, i%2 == 0)
+				if got := c.readAll("Query", query, limit); !slices.Equal(got, want) {
+					c.Errorf("%s: got %v, want %v", query, got, want)
+				}
+				slices.Reverse(want)
+			}
+		}
+		for _, total := range []int{1, 3, 4} {
+			var got []int
+			for i := range total {
+				got = append(got, c.readAll("Scan", fmt.Sprintf(`%s%s,"Segment":%d,"TotalSegments":%d,`+
+					`"FilterExpression":"s >= :v","ExpressionAttributeValues":{":v":{"N":"-1"}}`, t, source, i, total), 2)...)
+			}
+			if slices.Sort(got); !slices.Equal(got, all[3:]) {
+				c.Errorf("scan%s in %d segments: got %v, want %v", source, total, got, all[3:])
+			}
+		}
+	}
+}
+
+func testPageSize(c caller) {
+	t := c.createSortedTable("large")
+	for s := range 4 {
+		c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"s":{"N":"%d"},"x":{"N":"-%[2]d"},"v":{"S":%q}}`,
+			t, s, strings.Repeat("v", 350<<10)).ok()
+	}
+	query := t + `,"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`
+	c.do("Query", `%s,"Select":"COUNT"`, query).ok("Count=3", "Items=", "LastEvaluatedKey.s.N=2")
+	query += `,"IndexName":"local","ConsistentRead":true`
+	c.do("Query", "%s", query).ok("Count=4", "LastEvaluatedKey=")
+	c.do("Query", `%s,"FilterExpression":"attribute_exists(v)"`, query).ok("Count=3", "Items.0.v=", "LastEvaluatedKey.s.N=1")
+}
+
+func TestSegmentsPartitionTheRing(t *testing.T) {
+	for _, total := range []uint64{2, 3, 7, 256, 1_000_000} {
+		for number := uint64(1); number < total; number += 1 + total/100 {
+			s, previous := segment{number, total}, segment{number - 1, total}
+			if first := s.firstToken(); !s.contains(first) || !previous.contains(first-1) ||
+				previous.endsBefore(float64(first-1)/math.MaxUint64) {
+				t.Errorf("segment %v starts at %d", s, first)
+			}
+		}
+	}
+}

@@ -1,0 +1,179 @@
+package dynamodb
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/expr"
+	"github.com/starling-db/starling/node/kv"
+)
+
+type queryInput struct {
+	pageParams
+	KeyConditionExpression     *string
+	KeyConditions, QueryFilter map[string]expr.Comparison
+	ScanIndexForward           *bool
+}
+
+// queryPage is the page of a Query request.
+type queryPage struct {
+	*page
+	keyCondition *expr.Condition
+	keys         keyRange
+	reverse      bool
+}
+
+func (r *request) query(ctx context.Context, in *queryInput) (any, error) {
+	q, err := r.parseQuery(ctx, in)
+	switch {
+	case err != nil:
+		return nil, err
+	case q.index == nil:
+		return q.fill(ctx, q.queryTable(ctx), q.keyCondition)
+	case in.ConsistentRead:
+		return q.fill(ctx, func(yield func(client.Page, error) bool) { yield(q.sortPartition(ctx)) }, nil)
+	}
+	bounds := q.keys.indexRange()
+	bounds.Reverse = q.reverse
+	return q.fillFromIndex(ctx, bounds)
+}
+
+func (r *request) parseQuery(ctx context.Context, in *queryInput) (q *queryPage, err error) {
+	p := expr.NewParser(in.ExpressionAttributeNames, in.ExpressionAttributeValues)
+	q = &queryPage{
+		reverse: in.ScanIndexForward != nil && !*in.ScanIndexForward,
+		keyCondition: cmp.Or(p.Condition("KeyConditionExpression", in.KeyConditionExpression),
+			p.LegacyConditions("KeyConditions", in.KeyConditions, "")),
+	}
+	legacyFilter := p.LegacyConditions("QueryFilter", in.QueryFilter, in.ConditionalOperator)
+	if q.page, err = r.newPage(ctx, &in.pageParams, p, legacyFilter); err != nil {
+		return nil, err
+	}
+	if q.keyCondition == nil {
+		return nil, invalidf("either KeyConditionExpression or KeyConditions is required")
+	}
+	key := q.table.Key
+	if q.index != nil {
+		key = q.index.Key
+	}
+	if q.keys, err = parseKeyCondition(q.keyCondition, key); err != nil {
+		return nil, asInvalid(err)
+	}
+	if slices.ContainsFunc(q.filter.Attributes(), key.Has) {
+		return nil, invalidf("the filter of a query cannot use key attributes; use the key condition instead")
+	}
+	if start := in.ExclusiveStartKey; start != nil && !(key.IsPresent(start) && q.keyCondition.Matches(start)) {
+		return nil, errStartKeyOutOfRange
+	}
+	return q, nil
+}
+
+var errStartKeyOutOfRange = invalidf("ExclusiveStartKey is incomplete, or lies outside the requested range or segment")
+
+// queryTable reads the items of one partition key that follow ExclusiveStartKey.
+func (q *queryPage) queryTable(ctx context.Context) nativePages {
+	bounds, resumes := q.keys.sortKeyRange(), q.in.ExclusiveStartKey != nil
+	if bounds.Reverse = q.reverse; resumes && q.reverse {
+		bounds.To = q.startKey.Sort
+	} else if resumes {
+		bounds.From = q.startKey.Sort
+	}
+	if q.limit > 0 {
+		bounds.Limit = min(q.limit, maxPageBytes) + 1 // the first item may lie on an exclusive bound
+	}
+	isStartKey := func(item client.Item) bool { return resumes && bytes.Equal(item.Key.Sort, q.startKey.Sort) }
+	return func(yield func(client.Page, error) bool) {
+		for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equal[0].KeyBytes(), bounds) {
+			if native.Items = slices.DeleteFunc(native.Items, isStartKey); !yield(native, err) {
+				return
+			}
+		}
+	}
+}
+
+// fillFromIndex fills the page from the part of a native index that follows ExclusiveStartKey.
+func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any, error) {
+	if bounds.Limit = p.limit; p.in.ExclusiveStartKey != nil {
+		native, _ := p.table.bucket.Index(p.index.Name) // newTableInfo has checked that it exists
+		entries, err := native.Definition.Range(index.Condition{
+			Equal: bounds.Equal, From: (*index.Bound)(bounds.From), To: (*index.Bound)(bounds.To), Prefix: bounds.Prefix,
+		})
+		if err != nil {
+			return nil, asInvalid(err)
+		}
+		entries.Reverse = bounds.Reverse
+		token, ok := kv.IndexTokenAfter(p.table.bucket.ID, native, entries,
+			p.startKey.Partition, p.startKey.Sort, p.in.ExclusiveStartKey.Encode())
+		if !ok {
+			return nil, errStartKeyOutOfRange
+		}
+		bounds.Resume = token
+	}
+	return p.fill(ctx, p.client.Indexes(p.table.Name).Query(ctx, p.index.Name, bounds), nil)
+}
+
+// localEntry is an item together with its sort key in a local index.
+type localEntry struct {
+	client.Item
+	indexKey []byte
+	size     int // as counted toward maxPageBytes
+}
+
+// compareEntries orders entries as the native index does, in the direction of the query.
+func (q *queryPage) compareEntries(a, b localEntry) int {
+	if q.reverse {
+		a, b = b, a
+	}
+	return cmp.Or(bytes.Compare(a.indexKey, b.indexKey), bytes.Compare(a.Key.Sort, b.Key.Sort))
+}
+
+// sortPartition implements a consistent read of a local index. A native index query can miss an item
+// that is being written, so sortPartition reads all items of the partition key instead. It keeps only
+// the matches that belong on this page.
+func (q *queryPage) sortPartition(ctx context.Context) (sorted client.Page, _ error) {
+	var entries []localEntry
+	name, start := q.index.Key.Sort[0].Name, q.in.ExclusiveStartKey
+	collect := func(stored client.Item, item attr.Item) bool {
+		if !q.index.Key.IsPresent(item) || !q.keyCondition.Matches(item) {
+			return true
+		}
+		if item = q.fetchedAttributes(item); !q.fetchesWholeItems { // drop the attributes that do not count toward the page's size
+			stored.Versions[0].Value = item.Encode()
+		}
+		e := localEntry{stored, item[name].KeyBytes(), item.Size()}
+		if start == nil || q.compareEntries(e, localEntry{client.Item{Key: q.startKey}, start[name].KeyBytes(), 0}) > 0 {
+			entries = append(entries, e)
+		}
+		return true
+	}
+	for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equal[0].KeyBytes(), client.Range{}) {
+		if err == nil {
+			_, err = q.readItems(ctx, native, collect)
+		}
+		if err != nil {
+			return sorted, err
+		}
+		entries = q.firstPageOf(entries)
+	}
+	for _, e := range entries {
+		sorted.Items = append(sorted.Items, e.Item)
+	}
+	return sorted, nil
+}
+
+// firstPageOf sorts entries and drops those that follow a full page.
+func (q *queryPage) firstPageOf(entries []localEntry) []localEntry {
+	slices.SortFunc(entries, q.compareEntries)
+	size := 0
+	for i, e := range entries {
+		if size += e.size; q.reachesLimit(i+1, size) {
+			return slices.Delete(entries, i+1, len(entries))
+		}
+	}
+	return entries
+}

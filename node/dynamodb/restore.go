@@ -1,0 +1,136 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+const noArchiveMessage = "point-in-time recovery requires a backup archive for the cluster (see starling backup --help)"
+
+func (r *request) describeContinuousBackups(ctx context.Context, in *tableNameInput) (any, error) {
+	response, _, err := r.recoveryStatus(ctx, in.TableName)
+	return response, err
+}
+
+// recoveryStatus reports point-in-time recovery as enabled if the cluster is archiving.
+func (r *request) recoveryStatus(ctx context.Context, tableName string) (response object, enabled bool, _ error) {
+	t, err := r.latestTable(ctx, tableName)
+	if err != nil {
+		return nil, false, replaceType(err, resourceNotFound, tableNotFound)
+	}
+	archive, err := r.client.DescribeArchive(ctx)
+	if err != nil {
+		return nil, false, err
+	}
+	recovery := object{"PointInTimeRecoveryStatus": "DISABLED"}
+	if archive.On {
+		recovery["PointInTimeRecoveryStatus"] = "ENABLED"
+		// A restore goes to the start of a second, at which the table must have existed.
+		earliest := max(archive.From.Add(time.Second-1).Unix(), t.bucket.Created.Time().Unix()+1)
+		if latest := archive.Until.Unix(); latest >= earliest {
+			recovery["EarliestRestorableDateTime"], recovery["LatestRestorableDateTime"] = earliest, latest
+		}
+	}
+	description := object{"ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery}
+	return object{"ContinuousBackupsDescription": description}, archive.On, nil
+}
+
+type updateContinuousBackupsInput struct {
+	TableName                        string `check:"required"`
+	PointInTimeRecoverySpecification struct {
+		PointInTimeRecoveryEnabled *bool `check:"required"`
+	} `check:"required"`
+}
+
+// updateContinuousBackups succeeds only if the cluster is already in the requested state, because
+// archiving cannot be configured per table.
+func (r *request) updateContinuousBackups(ctx context.Context, in *updateContinuousBackupsInput) (any, error) {
+	response, enabled, err := r.recoveryStatus(ctx, in.TableName)
+	switch {
+	case err != nil || enabled == *in.PointInTimeRecoverySpecification.PointInTimeRecoveryEnabled:
+		return response, err
+	case enabled:
+		return nil, invalidf("point-in-time recovery cannot be disabled for one table, because the cluster archives all")
+	}
+	return nil, errorf(backupsUnavailable, noArchiveMessage)
+}
+
+type restoreTableInput struct {
+	SourceTableName         string `check:"name"`
+	SourceTableArn          string `check:"arn"`
+	TargetTableName         string `check:"required,name"`
+	RestoreDateTime         *float64
+	UseLatestRestorableTime bool
+}
+
+func (in *restoreTableInput) nativeRequest() (restore client.RestoreRequest, err error) {
+	switch {
+	case !exactlyOne(in.SourceTableName != "", in.SourceTableArn != ""):
+		return restore, invalidf("exactly one of SourceTableName and SourceTableArn is required")
+	case !exactlyOne(in.RestoreDateTime != nil, in.UseLatestRestorableTime):
+		return restore, invalidf("exactly one of RestoreDateTime and UseLatestRestorableTime is required")
+	case in.RestoreDateTime == nil:
+	case *in.RestoreDateTime < 1 || *in.RestoreDateTime > 1<<33: // the native API reads 0 as the latest time
+		return restore, errorf(invalidRestoreTime, "RestoreDateTime is out of range")
+	default:
+		restore.At = time.Unix(int64(*in.RestoreDateTime), 0)
+	}
+	restore.To = in.TargetTableName
+	restore.Bucket, err = parseTableName(cmp.Or(in.SourceTableName, in.SourceTableArn))
+	return restore, err
+}
+
+func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTableInput) (any, error) {
+	restore, err := in.nativeRequest()
+	if err != nil {
+		return nil, err
+	}
+	if err := r.refreshTables(ctx); err != nil {
+		return nil, err
+	}
+	if _, exists := r.node.Metadata().Bucket(restore.To); exists {
+		return nil, errorf(tableAlreadyExists, "Table already exists: %s", restore.To)
+	}
+	// The source may have been deleted, so a dry run checks that the archived bucket is a table.
+	plan, err := r.client.RestoreBucket(ctx, restore)
+	if err != nil {
+		return nil, r.restoreError(ctx, restore.Bucket, err)
+	}
+	if _, err := table.ParseSchema(plan.Bucket.Schema); err != nil {
+		return nil, errorf(tableNotFound, "cannot restore %s: %v", restore.Bucket, err)
+	}
+	restore.At, restore.Apply = plan.At, true
+	if _, err := r.client.RestoreBucket(ctx, restore); err != nil {
+		return nil, r.restoreError(ctx, restore.Bucket, err)
+	}
+	t, err := r.findTable(ctx, restore.To)
+	if err != nil {
+		return nil, err
+	}
+	d := newTableDescription(t.Schema, t.clientBucket(), nil)
+	d.RestoreSummary = object{
+		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
+		"RestoreInProgress": t.bucket.Restore != nil,
+	}
+	return object{"TableDescription": d}, nil
+}
+
+// restoreError converts the error of a native restore, which has one reason for several causes.
+func (r *request) restoreError(ctx context.Context, source string, err error) error {
+	if !errors.Is(err, client.ErrArchive) && !errors.Is(err, client.ErrUnknownBucket) {
+		return replaceType(err, resourceInUse, tableAlreadyExists)
+	}
+	message := toAPIError(err).Message
+	switch _, enabled, statusErr := r.recoveryStatus(ctx, source); {
+	case hasType(statusErr, tableNotFound):
+		return errorf(tableNotFound, "table %s does not exist and cannot be restored: %s", source, message)
+	case !enabled:
+		return errorf(recoveryUnavailable, "%s", message)
+	}
+	return errorf(invalidRestoreTime, "%s", message)
+}

@@ -1,0 +1,158 @@
+package dynamodb
+
+import (
+	"context"
+	"slices"
+
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+type updateTableInput struct {
+	TableName                   string `check:"required"`
+	AttributeDefinitions        attributeDefinitions
+	GlobalSecondaryIndexUpdates []indexUpdate
+	tableSettings
+}
+
+type indexUpdate struct {
+	Create *indexDefinition
+	Update *struct {
+		IndexName string `check:"required,name"`
+		table.Capacity
+	}
+	Delete *struct {
+		IndexName string `check:"required,name"`
+	}
+}
+
+// indexChange names the index, if any, that an UpdateTable request creates or deletes.
+type indexChange struct{ created, deleted string }
+
+func (in *updateTableInput) indexChange() (c indexChange, _ error) {
+	if len(in.GlobalSecondaryIndexUpdates) == 0 && in.tableSettings == (tableSettings{}) {
+		return c, invalidf("UpdateTable requires at least one setting or index to change")
+	}
+	for _, u := range in.GlobalSecondaryIndexUpdates {
+		switch {
+		case !exactlyOne(u.Create != nil, u.Update != nil, u.Delete != nil):
+			return c, invalidf("each of GlobalSecondaryIndexUpdates must have exactly one of Create, Update and Delete")
+		case u.Update != nil:
+		case c != indexChange{}:
+			return c, errorf(limitExceeded, "a request can create or delete only one index")
+		case u.Create != nil:
+			c.created = u.Create.IndexName
+		default:
+			c.deleted = u.Delete.IndexName
+		}
+	}
+	return c, nil
+}
+
+// changeSchema applies the request to t. An index to be deleted stays in the stored schema, where
+// newTableInfo ignores it once its native index has been dropped.
+func (in *updateTableInput) changeSchema(t *tableInfo) error {
+	for _, existing := range t.KeyAttributes() {
+		hasOtherType := func(a table.Attribute) bool { return a.Name == existing.Name && a.Type != existing.Type }
+		if slices.ContainsFunc(in.AttributeDefinitions, hasOtherType) {
+			return invalidf("key attribute %q has type %s, which cannot be changed", existing.Name, existing.Type)
+		}
+	}
+	if in.BillingMode != "" && in.BillingMode != t.BillingMode {
+		t.ProvisionedThroughput, t.OnDemandThroughput = nil, nil
+		for i := range t.Indexes {
+			t.Indexes[i].ProvisionedThroughput, t.Indexes[i].OnDemandThroughput = nil, nil
+		}
+	}
+	for _, u := range in.GlobalSecondaryIndexUpdates {
+		if err := u.applyTo(t, in.AttributeDefinitions); err != nil {
+			return err
+		}
+	}
+	return in.applyTo(t.Schema)
+}
+
+func (u indexUpdate) applyTo(t *tableInfo, defs attributeDefinitions) error {
+	switch {
+	case u.Delete != nil:
+		_, err := t.globalIndex(u.Delete.IndexName)
+		return err
+	case u.Update != nil:
+		ix, err := t.globalIndex(u.Update.IndexName)
+		if err == nil {
+			updateCapacity(&ix.Capacity, u.Update.Capacity)
+		}
+		return err
+	case len(t.Indexes)-t.NumLocalIndexes() >= table.MaxGlobalIndexes:
+		return errorf(limitExceeded, "a table can have at most %d global secondary indexes", table.MaxGlobalIndexes)
+	}
+	if _, err := t.bucket.Index(u.Create.IndexName); err == nil {
+		return invalidf("table %s already has an index named %s", t.Name, u.Create.IndexName)
+	}
+	return defs.addIndex(t.Schema, *u.Create, false)
+}
+
+func (t *tableInfo) globalIndex(name string) (*table.Index, error) {
+	if ix := t.Index(name); ix != nil && !ix.Local {
+		return ix, nil
+	}
+	return nil, errorf(resourceNotFound, "table %s has no global secondary index %s", t.Name, name)
+}
+
+func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, error) {
+	change, err := in.indexChange()
+	if err != nil {
+		return nil, err
+	}
+	t, err := r.alterSchema(ctx, in.TableName, in.changeSchema)
+	switch {
+	case err != nil:
+	case change.created != "":
+		err = r.createIndex(ctx, t.Name, *t.Index(change.created))
+	case change.deleted != "":
+		err = r.client.Indexes(t.Name).Drop(ctx, change.deleted)
+	}
+	if err != nil {
+		return nil, err
+	}
+	d, err := r.describe(ctx, t)
+	for i, ix := range d.GlobalSecondaryIndexes {
+		if ix.IndexName == change.deleted {
+			d.GlobalSecondaryIndexes[i].IndexStatus = "DELETING"
+		}
+	}
+	return object{"TableDescription": d}, err
+}
+
+// createIndex creates the native index for an index that has been added to the schema.
+func (r *request) createIndex(ctx context.Context, tableName string, ix table.Index) error {
+	if _, err := r.client.Indexes(tableName).Create(ctx, ix.Name, ix.Fields()); err != nil {
+		return err
+	}
+	// A concurrent schema change that did not see the native index omits ix. If that change has been
+	// stored, add ix again. Otherwise, this compare-and-set makes it start over.
+	_, err := r.alterSchema(ctx, tableName, func(t *tableInfo) error {
+		if t.Index(ix.Name) == nil {
+			t.Indexes = append(t.Indexes, ix)
+		}
+		return asInvalid(t.Validate())
+	})
+	return err
+}
+
+// tableNameInput is the input of an operation whose only parameter is the table.
+type tableNameInput struct {
+	TableName string `check:"required"`
+}
+
+func (r *request) deleteTable(ctx context.Context, in *tableNameInput) (any, error) {
+	t, err := r.tableToManage(ctx, in.TableName)
+	if err != nil {
+		return nil, err
+	}
+	if t.DeletionProtection {
+		return nil, invalidf("table %s is protected against deletion; disable its deletion protection first", t.Name)
+	}
+	d := newTableDescription(t.Schema, t.clientBucket(), nil)
+	d.TableStatus = "DELETING"
+	return object{"TableDescription": d}, r.client.DropBucket(ctx, t.Name)
+}

@@ -1,0 +1,222 @@
+package dynamodb
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+// cancellationReason is the outcome of one action of a canceled transaction.
+type cancellationReason struct {
+	Code    string
+	Message string    `json:",omitempty"`
+	Item    attr.Item `json:",omitempty"`
+}
+
+var cancellationCodes = map[errorType]string{
+	conditionFailed: "ConditionalCheckFailed", validationError: "ValidationError", transactionConflict: "TransactionConflict",
+}
+
+// cancellationError returns a TransactionCanceledException, given the error, if any, of each action.
+func cancellationError(errs []error) error {
+	reasons, codes := make([]cancellationReason, len(errs)), make([]string, len(errs))
+	for i, err := range errs {
+		reasons[i].Code = "None"
+		if err != nil {
+			e := toAPIError(err)
+			reasons[i] = cancellationReason{cancellationCodes[e.Type], e.Message, e.Item}
+		}
+		codes[i] = reasons[i].Code
+	}
+	// Some SDKs do not expose the reasons, so applications parse this message.
+	e := errorf(transactionCanceled, "Transaction cancelled, please refer cancellation reasons for specific reasons [%s]",
+		strings.Join(codes, ", "))
+	e.CancellationReasons = reasons
+	return e
+}
+
+// transactionError converts the error of a native transaction. A native conflict does not identify
+// the item, so it is reported for every action.
+func transactionError(err error, numActions int) error {
+	if hasType(err, transactionConflict) {
+		return cancellationError(slices.Repeat([]error{err}, numActions))
+	}
+	return err
+}
+
+func itemRefs[T interface{ ref() client.ItemRef }](targets []T) (refs []client.ItemRef) {
+	for _, t := range targets {
+		refs = append(refs, t.ref())
+	}
+	return refs
+}
+
+func (r *request) reserveSnapshot(ctx context.Context, snapshot []*client.Result) error {
+	size := 0
+	for _, stored := range snapshot {
+		size += storedBytes(stored.Versions)
+	}
+	return r.reserveResponse(ctx, size)
+}
+
+type transactGetItemsInput struct {
+	TransactItems []struct {
+		Get *getParams `check:"required"`
+	} `check:"required,min=1,max=100"`
+	capacityParams
+}
+
+func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInput) (_ any, err error) {
+	reads := make([]itemRead, len(in.TransactItems))
+	for i, item := range in.TransactItems {
+		if reads[i], err = r.parseGet(ctx, item.Get); err != nil {
+			return nil, err
+		}
+	}
+	if err := checkDistinct(reads); err != nil {
+		return nil, err
+	}
+	snapshot, err := r.client.Transactions().Get(ctx, itemRefs(reads))
+	if err != nil {
+		return nil, transactionError(err, len(reads))
+	}
+	if err := r.reserveSnapshot(ctx, snapshot); err != nil {
+		return nil, err
+	}
+	meter, responses := in.newMeter(), make([]getItemOutput, len(reads))
+	meter.transactional = true
+	for i, read := range reads {
+		var size int
+		if responses[i].Item, size, err = read.project(snapshot[i]); err != nil {
+			return nil, err
+		}
+		meter.addRead(read.table, nil, size, true)
+	}
+	return meter.addTo(object{"Responses": responses}), nil
+}
+
+type transactWriteItemsInput struct {
+	TransactItems      []transactWriteItem `check:"required,min=1,max=100"`
+	ClientRequestToken *string             `check:"min=1,max=36"`
+	writeStatsParams
+}
+
+type transactWriteItem struct {
+	Put *struct {
+		writeParams
+		Item attr.Item `check:"required"`
+	}
+	Update *struct {
+		keyedAction
+		UpdateExpression *string `check:"required"`
+	}
+	Delete, ConditionCheck *keyedAction
+}
+
+type keyedAction struct {
+	writeParams
+	Key attr.Item `check:"required"`
+}
+
+func (a *keyedAction) spec(kind writeKind, updateExpression *string) writeSpec {
+	return writeSpec{writeParams: a.writeParams, kind: kind, itemOrKey: a.Key, updateExpression: updateExpression}
+}
+
+func (t transactWriteItem) spec() (writeSpec, error) {
+	switch {
+	case !exactlyOne(t.Put != nil, t.Update != nil, t.Delete != nil, t.ConditionCheck != nil):
+		return writeSpec{}, invalidf("each of TransactItems must have exactly one of ConditionCheck, Put, Update and Delete")
+	case t.Put != nil:
+		return writeSpec{writeParams: t.Put.writeParams, kind: kindPut, itemOrKey: t.Put.Item}, nil
+	case t.Update != nil:
+		return t.Update.spec(kindUpdate, t.Update.UpdateExpression), nil
+	case t.Delete != nil:
+		return t.Delete.spec(kindDelete, nil), nil
+	case t.ConditionCheck.ConditionExpression == nil:
+		return writeSpec{}, invalidf("ConditionCheck requires ConditionExpression")
+	}
+	return t.ConditionCheck.spec(kindConditionCheck, nil), nil
+}
+
+func (r *request) parseTransaction(ctx context.Context, in *transactWriteItemsInput) ([]*itemWrite, error) {
+	writes := make([]*itemWrite, len(in.TransactItems))
+	for i, item := range in.TransactItems {
+		spec, err := item.spec()
+		if err != nil {
+			return nil, err
+		}
+		if writes[i], err = r.parseWrite(ctx, spec, in.writeStatsParams); err != nil {
+			return nil, err
+		}
+	}
+	return writes, checkDistinct(writes)
+}
+
+// transactWriteItems evaluates the actions on a snapshot, and commits the results on the condition that
+// no item has changed. Transactions.Update repeats this after a conflict.
+func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItemsInput) (any, error) {
+	writes, err := r.parseTransaction(ctx, in)
+	if err != nil {
+		return nil, err
+	}
+	tx := r.client.Transactions()
+	if in.ClientRequestToken != nil {
+		// Hash a canonical encoding instead of the body, because SDKs encode maps in random order.
+		hash := sha256.New()
+		if err := json.NewEncoder(hash).Encode(in.TransactItems); err != nil {
+			return nil, err
+		}
+		tx = tx.WithToken(*in.ClientRequestToken).WithFingerprint(string(hash.Sum(nil)))
+	}
+	changes := make([]itemChange, len(writes))
+	commit, err := tx.Update(ctx, itemRefs(writes), func(snapshot []*client.Result) ([]client.Action, error) {
+		if err := r.reserveSnapshot(ctx, snapshot); err != nil {
+			return nil, err
+		}
+		return planTransaction(writes, snapshot, changes)
+	})
+	if err != nil {
+		return nil, transactionError(err, len(writes))
+	}
+	meter := in.newMeter()
+	meter.transactional = true
+	for i, w := range writes {
+		if commit.Repeated { // DynamoDB charges a repeated transaction as a read
+			meter.addRead(w.table, nil, changes[i].before.Size(), true)
+		} else {
+			meter.addWrite(w.table, changes[i])
+		}
+	}
+	return meter.addTo(object{}), nil
+}
+
+// planTransaction applies each write to its item in the snapshot, records the result in changes, and
+// returns the native actions that store the results.
+func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []itemChange) ([]client.Action, error) {
+	var actions []client.Action
+	errs := make([]error, len(writes))
+	for i, w := range writes {
+		c := &changes[i]
+		if c.before, errs[i] = w.table.decodeItem(w.key, snapshot[i].Versions); errs[i] == nil {
+			c.after, errs[i] = w.apply(c.before)
+		}
+		switch {
+		case errs[i] != nil:
+		case w.kind == kindConditionCheck:
+			actions = append(actions, w.ref().Check())
+		case w.kind == kindDelete:
+			actions = append(actions, w.ref().Delete())
+		default:
+			actions = append(actions, w.ref().Put(c.after.Encode()))
+		}
+	}
+	if len(actions) < len(writes) {
+		return nil, cancellationError(errs)
+	}
+	return actions, nil
+}

@@ -1,0 +1,197 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/lease"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/kv"
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// leaseBucket holds the lease of the node that deletes expired items. No table can have this name.
+	leaseBucket = "dynamodb:leases"
+	// ttlPollInterval is the interval at which a node looks for tables to sweep.
+	ttlPollInterval = 2 * time.Second
+	// sweepBatchItems is the number of items that a sweep reads from one table before it moves on.
+	sweepBatchItems = 1000
+	// sweepConcurrency limits the deletes in flight.
+	sweepConcurrency = 16
+	// sweepIdleFactor is the ratio of a sweep's pauses to its working time.
+	sweepIdleFactor = 4
+	// After a pass over a table, the next one waits for passIdleFactor times as long as the pass took,
+	// but at most for maxPassInterval.
+	passIdleFactor  = 30
+	maxPassInterval = 10 * time.Minute
+)
+
+func (r *request) describeTimeToLive(ctx context.Context, in *tableNameInput) (any, error) {
+	t, err := r.latestTable(ctx, in.TableName)
+	if err != nil {
+		return nil, err
+	}
+	description := object{"TimeToLiveStatus": "DISABLED"}
+	if t.TTLAttribute != "" {
+		description = object{"TimeToLiveStatus": "ENABLED", "AttributeName": t.TTLAttribute}
+	}
+	return object{"TimeToLiveDescription": description}, nil
+}
+
+type updateTimeToLiveInput struct {
+	TableName               string `check:"required"`
+	TimeToLiveSpecification struct {
+		AttributeName string `check:"required,max=255"`
+		Enabled       *bool  `check:"required"`
+	} `check:"required"`
+}
+
+func (r *request) updateTimeToLive(ctx context.Context, in *updateTimeToLiveInput) (any, error) {
+	spec := in.TimeToLiveSpecification
+	_, err := r.alterSchema(ctx, in.TableName, func(t *tableInfo) error {
+		switch {
+		case t.TTLAttribute == "" && *spec.Enabled:
+			t.TTLAttribute = spec.AttributeName
+		case t.TTLAttribute == "":
+			return invalidf("TimeToLive is already disabled")
+		case t.TTLAttribute != spec.AttributeName:
+			return invalidf("TimeToLive is active on a different AttributeName: %q", t.TTLAttribute)
+		case *spec.Enabled:
+			return invalidf("TimeToLive is already enabled")
+		default:
+			t.TTLAttribute = ""
+		}
+		return nil
+	})
+	return object{"TimeToLiveSpecification": spec}, err
+}
+
+// isExpired reports whether v is a Unix time in seconds before now. As in DynamoDB, a time more than
+// five years ago is considered a mistake, and does not expire the item.
+func isExpired(v attr.Value, now time.Time) bool {
+	seconds, err := strconv.ParseFloat(v.Text, 64)
+	return v.Type == attr.Number && err == nil &&
+		seconds < unixSeconds(now) && seconds > unixSeconds(now.AddDate(-5, 0, 0))
+}
+
+var _ node.APIJob = (*api)(nil)
+
+// Run deletes expired items until ctx is canceled. A lease avoids duplicate work; correctness does not
+// depend on it, because every delete is conditional.
+func (a *api) Run(ctx context.Context) {
+	ctx = a.node.InternalContext(ctx)
+	for workers.Sleep(ctx, ttlPollInterval) {
+		if a.node.NotReady() != "" || len(a.tablesWithTTL()) == 0 {
+			continue
+		}
+		held, err := lease.Acquire(ctx, a.client, "ttl", lease.Bucket(leaseBucket), lease.Label(a.node.Config.Name))
+		if err != nil {
+			a.logSweepError(ctx, leaseBucket, err)
+			continue
+		}
+		sweepCtx, cancel := context.WithCancel(ctx)
+		stop := context.AfterFunc(held.Context(), cancel)
+		a.sweepTables(sweepCtx)
+		stop()
+		cancel()
+		_ = held.Release() // if this fails, the lease expires
+	}
+}
+
+func (a *api) tablesWithTTL() []*tableInfo {
+	return slices.DeleteFunc(a.localTables(),
+		func(t *tableInfo) bool { return t.TTLAttribute == "" || t.bucket.Restore != nil })
+}
+
+// logSweepError logs err and pauses, so that a lasting failure does not flood the log.
+func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
+	if ctx.Err() == nil && !errors.Is(err, client.ErrUnknownBucket) {
+		a.node.Log.Warn("failed to delete expired DynamoDB items; will retry", "bucket", bucket, "error", err)
+		workers.Sleep(ctx, 5*ttlPollInterval)
+	}
+}
+
+// sweepProgress is the state of the current pass over a table.
+type sweepProgress struct {
+	resume    []byte        // the scan's resume token
+	elapsed   time.Duration // the time spent on the pass, excluding pauses
+	notBefore time.Time     // the earliest start of the pass
+}
+
+// sweepTables sweeps the tables round-robin until ctx is canceled or no table has TTL enabled.
+func (a *api) sweepTables(ctx context.Context) {
+	var progress map[uint64]*sweepProgress // by bucket ID
+	for tables := a.tablesWithTTL(); len(tables) > 0 && ctx.Err() == nil; tables = a.tablesWithTTL() {
+		previous, idle := progress, true
+		progress = map[uint64]*sweepProgress{}
+		for _, t := range tables {
+			p := previous[t.bucket.ID]
+			if p == nil { // start at random, so that frequent changes of the lease holder starve no key range
+				p = &sweepProgress{resume: kv.ScanTokenAt(t.bucket.ID, ring.Token(rand.Uint64()))}
+			}
+			if progress[t.bucket.ID] = p; !time.Now().Before(p.notBefore) {
+				a.advanceSweep(ctx, t.Name, p)
+				idle = false
+			}
+		}
+		if idle {
+			workers.Sleep(ctx, ttlPollInterval)
+		}
+	}
+}
+
+// advanceSweep sweeps the next batch of a table's items and then pauses.
+func (a *api) advanceSweep(ctx context.Context, tableName string, p *sweepProgress) {
+	start, numItems := time.Now(), 0
+	for native, err := range a.client.Scan(ctx, tableName, client.ScanOptions{Resume: p.resume, Limit: sweepBatchItems}) {
+		if err == nil {
+			p.resume, numItems = native.Resume, numItems+len(native.Items)
+			err = a.deleteExpired(ctx, tableName, native.Items)
+		}
+		if err != nil {
+			a.logSweepError(ctx, tableName, err)
+			return
+		}
+	}
+	elapsed := time.Since(start)
+	if p.elapsed += elapsed; numItems < sweepBatchItems {
+		interval := min(max(passIdleFactor*p.elapsed, ttlPollInterval), maxPassInterval)
+		*p = sweepProgress{notBefore: time.Now().Add(interval)}
+	}
+	workers.Sleep(ctx, sweepIdleFactor*elapsed)
+}
+
+// deleteExpired deletes the expired items among those that a scan returned, unless they have been
+// written since.
+func (a *api) deleteExpired(ctx context.Context, tableName string, items []client.Item) error {
+	t, now := a.localTable(tableName), time.Now()
+	if t == nil || t.TTLAttribute == "" { // the table was changed during the scan
+		return nil
+	}
+	expired := slices.DeleteFunc(items, func(stored client.Item) bool {
+		item, _ := t.decodeItem(stored.Key, stored.Versions) // an invalid item has no expiry time
+		return !isExpired(item[t.TTLAttribute], now)
+	})
+	for chunk := range slices.Chunk(expired, sweepConcurrency) {
+		errs := make([]error, len(chunk))
+		workers.ParallelFor(len(chunk), func(i int) {
+			_, err := a.client.Delete(ctx, tableName, chunk[i].Key, client.IfVersion(chunk[i].Versions[0].Dot))
+			if !errors.Is(err, client.ErrPrecondition) {
+				errs[i] = err
+			}
+		})
+		if err := cmp.Or(errs...); err != nil {
+			return err
+		}
+	}
+	return nil
+}

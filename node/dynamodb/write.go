@@ -1,0 +1,232 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/expr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+type writeKind int
+
+const (
+	kindPut writeKind = iota
+	kindUpdate
+	kindDelete
+	kindConditionCheck // only in transactions
+)
+
+// itemWrite is a validated write of one item: a single request, or a part of a batch or transaction.
+type itemWrite struct {
+	target
+	kind writeKind
+	// item is the new item of a put, and holds only the key attributes otherwise.
+	item                attr.Item
+	condition           *expr.Condition
+	update              *expr.Update
+	returnItemOnFailure bool
+}
+
+// itemChange holds an item before and after a write. An item is nil if it does not exist.
+type itemChange struct{ before, after attr.Item }
+
+// apply returns the item that results from applying w to old, without I/O. It does not modify old.
+func (w *itemWrite) apply(old attr.Item) (attr.Item, error) {
+	if !w.condition.Matches(old) {
+		err := errorf(conditionFailed, "The conditional request failed")
+		if w.returnItemOnFailure {
+			err.Item = old
+		}
+		return nil, err
+	}
+	base := old
+	switch {
+	case w.kind == kindPut:
+		return w.item, nil
+	case w.kind == kindDelete:
+		return nil, nil
+	case w.kind == kindConditionCheck, old == nil && !w.update.CreatesItem():
+		return old, nil
+	case old == nil:
+		base = w.item
+	}
+	updated, err := w.update.Apply(base)
+	if err == nil {
+		err = w.table.CheckUpdate(old, updated)
+	}
+	return updated, asInvalid(err)
+}
+
+// writeParams holds the parameters that single writes and the actions of a transaction share.
+type writeParams struct {
+	TableName                           string `check:"required"`
+	ConditionExpression                 *string
+	ExpressionAttributeNames            map[string]string
+	ExpressionAttributeValues           map[string]attr.Value
+	ReturnValuesOnConditionCheckFailure string `check:"enum=ALL_OLD|NONE"`
+}
+
+type legacyConditionParams struct {
+	Expected            map[string]expr.Expected
+	ConditionalOperator string `check:"enum=AND|OR"`
+}
+
+// writeSpec collects the unparsed parameters of an itemWrite.
+type writeSpec struct {
+	writeParams
+	legacyConditionParams
+	kind             writeKind
+	itemOrKey        attr.Item
+	updateExpression *string
+	attributeUpdates map[string]expr.AttributeUpdate
+}
+
+// writeStatsParams holds the parameters that ask for statistics about a write.
+type writeStatsParams struct {
+	capacityParams
+	ReturnItemCollectionMetrics string `check:"enum=SIZE|NONE"`
+}
+
+// parseWrite validates a write and checks that the caller may make it.
+func (r *request) parseWrite(ctx context.Context, in writeSpec, stats writeStatsParams) (w *itemWrite, err error) {
+	p := expr.NewParser(in.ExpressionAttributeNames, in.ExpressionAttributeValues)
+	w = &itemWrite{
+		kind: in.kind, item: in.itemOrKey, returnItemOnFailure: in.ReturnValuesOnConditionCheckFailure == "ALL_OLD",
+		update: cmp.Or(p.Update(in.updateExpression), p.LegacyUpdate(in.attributeUpdates)),
+		condition: cmp.Or(p.Condition("ConditionExpression", in.ConditionExpression),
+			p.LegacyExpected(in.Expected, in.ConditionalOperator)),
+	}
+	if err := p.Finish(); err != nil {
+		return nil, asInvalid(err)
+	}
+	if w.table, err = r.findTable(ctx, in.TableName); err != nil {
+		return nil, err
+	}
+	parseKey := w.table.ParseKey
+	if w.kind == kindPut {
+		parseKey = w.table.ItemKey
+	}
+	if w.key, err = parseKey(w.item); err != nil {
+		return nil, asInvalid(err)
+	}
+	for _, name := range w.update.Attributes() {
+		if w.table.Key.Has(name) {
+			return nil, invalidf("cannot update attribute %q, because it is part of the key", name)
+		}
+	}
+	// DynamoDB returns these metrics only for tables with a local index.
+	if stats.ReturnItemCollectionMetrics == "SIZE" && w.table.NumLocalIndexes() > 0 {
+		return nil, invalidf("Starling does not support ReturnItemCollectionMetrics: item collections have no size limit")
+	}
+	return w, r.authorizeWrite(ctx, w)
+}
+
+// authorizeWrite checks the caller's permission ahead of the native call. A batch must be rejected
+// before any part is written, and a queued write may be merged into a native call of another kind.
+func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
+	key := &pb.ItemKey{PartitionKey: w.key.Partition}
+	switch w.kind {
+	case kindConditionCheck:
+		return nil
+	case kindDelete:
+		return r.node.CheckRequest(ctx, pb.KV_Delete_FullMethodName, &pb.DeleteRequest{Bucket: w.table.Name, Key: key})
+	}
+	return r.node.CheckRequest(ctx, pb.KV_Put_FullMethodName, &pb.PutRequest{Bucket: w.table.Name, Key: key})
+}
+
+// store writes item, or deletes the target if item is nil.
+func (a *api) store(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
+	if item == nil {
+		_, err = a.client.Delete(ctx, t.table.Name, t.key, opts...)
+	} else {
+		_, err = a.client.Put(ctx, t.table.Name, t.key, item.Encode(), opts...)
+	}
+	return err
+}
+
+// blindWrite executes an unconditional put or delete without reading the item.
+func (a *api) blindWrite(ctx context.Context, w *itemWrite) (c itemChange, err error) {
+	if w.kind == kindPut {
+		c.after = w.item
+	}
+	return c, a.store(ctx, w.target, c.after)
+}
+
+// singleWriteParams holds the parameters that PutItem, UpdateItem and DeleteItem share.
+type singleWriteParams struct {
+	writeParams
+	legacyConditionParams
+	writeStatsParams
+}
+
+type putItemInput struct {
+	singleWriteParams
+	Item         attr.Item `check:"required"`
+	ReturnValues string    `check:"enum=NONE|ALL_OLD"`
+}
+
+func (r *request) putItem(ctx context.Context, in *putItemInput) (any, error) {
+	return r.writeItem(ctx, &in.singleWriteParams, writeSpec{kind: kindPut, itemOrKey: in.Item}, in.ReturnValues)
+}
+
+type deleteItemInput struct {
+	singleWriteParams
+	Key          attr.Item `check:"required"`
+	ReturnValues string    `check:"enum=NONE|ALL_OLD"`
+}
+
+func (r *request) deleteItem(ctx context.Context, in *deleteItemInput) (any, error) {
+	return r.writeItem(ctx, &in.singleWriteParams, writeSpec{kind: kindDelete, itemOrKey: in.Key}, in.ReturnValues)
+}
+
+type updateItemInput struct {
+	singleWriteParams
+	Key              attr.Item `check:"required"`
+	UpdateExpression *string
+	AttributeUpdates map[string]expr.AttributeUpdate
+	ReturnValues     string `check:"enum=NONE|ALL_OLD|UPDATED_OLD|ALL_NEW|UPDATED_NEW"`
+}
+
+func (r *request) updateItem(ctx context.Context, in *updateItemInput) (any, error) {
+	return r.writeItem(ctx, &in.singleWriteParams, writeSpec{
+		kind: kindUpdate, itemOrKey: in.Key, updateExpression: in.UpdateExpression, attributeUpdates: in.AttributeUpdates,
+	}, in.ReturnValues)
+}
+
+type writeItemOutput struct {
+	Attributes       attr.Item         `json:",omitempty"`
+	ConsumedCapacity *consumedCapacity `json:",omitempty"`
+}
+
+func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec writeSpec, returnValues string) (any, error) {
+	spec.writeParams, spec.legacyConditionParams = in.writeParams, in.legacyConditionParams
+	w, err := r.parseWrite(ctx, spec, in.writeStatsParams)
+	if err != nil {
+		return nil, err
+	}
+	execute := r.readModifyWrite
+	if w.kind != kindUpdate && w.condition == nil && returnValues != "ALL_OLD" {
+		execute = r.blindWrite
+	}
+	change, err := execute(ctx, w)
+	if err != nil {
+		return nil, err
+	}
+	meter := in.newMeter()
+	meter.addWrite(w.table, change)
+	out := writeItemOutput{ConsumedCapacity: meter.single()}
+	switch returnValues {
+	case "ALL_OLD":
+		out.Attributes = change.before
+	case "ALL_NEW":
+		out.Attributes = change.after
+	case "UPDATED_OLD":
+		out.Attributes = w.update.UpdatedOld(change.before)
+	case "UPDATED_NEW":
+		out.Attributes = w.update.UpdatedNew(change.before, change.after)
+	}
+	return out, nil
+}

@@ -1,0 +1,179 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+const (
+	maxQueuedWrites = 1024
+	// maxGroupBytes limits the total size of the intermediate items that one group commit computes.
+	maxGroupBytes = 1 << 20
+)
+
+// writeQueues implements group commit for read-modify-write requests, which would otherwise keep
+// invalidating each other's reads. Requests for one item wait in a queue. The request at the head is
+// the leader: it reads the item, applies the queued writes in order, and stores the result with one
+// compare-and-set. No request in the group is answered before then, not even with a failed condition,
+// because the condition may have been evaluated on an item that is never stored.
+//
+// The zero value is ready for use.
+type writeQueues struct {
+	mu     sync.Mutex
+	queues map[queueKey][]*queuedWrite
+}
+
+// queueKey includes the access key, because the leader reads and writes with its own permissions.
+type queueKey struct {
+	itemID
+	accessKeyID string
+}
+
+type queuedWrite struct {
+	*itemWrite
+	ctx context.Context
+	// wake is closed when the write is finished or has become the leader. Until then, only the
+	// current leader accesses the fields below.
+	wake     chan struct{}
+	finished bool
+	change   itemChange
+	err      error
+}
+
+// push appends w to a queue. It returns false if the queue is full.
+func (q *writeQueues) push(key queueKey, w *queuedWrite) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.queues == nil {
+		q.queues = map[queueKey][]*queuedWrite{}
+	}
+	switch len(q.queues[key]) {
+	case maxQueuedWrites:
+		return false
+	case 0:
+		close(w.wake)
+	}
+	q.queues[key] = append(q.queues[key], w)
+	return true
+}
+
+// waiting returns the writes in a queue, starting with the leader. Only the leader may call it.
+func (q *writeQueues) waiting(key queueKey) []*queuedWrite {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.queues[key]
+}
+
+// finish removes the first n writes from a queue and wakes them and the next leader.
+func (q *writeQueues) finish(key queueKey, n int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	queue := q.queues[key]
+	for _, w := range queue[1:n] {
+		w.finished = true
+		close(w.wake)
+	}
+	if n == len(queue) {
+		delete(q.queues, key)
+		return
+	}
+	close(queue[n].wake)
+	q.queues[key] = slices.Delete(queue, 0, n)
+}
+
+// readModifyWrite executes w atomically. It can outlast ctx by the timeout of one group commit.
+func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange, error) {
+	key := queueKey{w.id(), r.accessKeyID}
+	queued := &queuedWrite{itemWrite: w, ctx: ctx, wake: make(chan struct{})}
+	if !r.queues.push(key, queued) {
+		return itemChange{}, errContended
+	}
+	if <-queued.wake; !queued.finished {
+		r.leadGroup(ctx, key)
+	}
+	return queued.change, queued.err
+}
+
+var errContended = errorf(throttled, "too many concurrent writes to this item")
+
+// leadGroup commits a group of writes from the head of a queue, and records their results.
+func (r *request) leadGroup(ctx context.Context, key queueKey) {
+	group := r.queues.waiting(key)[:1]
+	defer func() { r.queues.finish(key, len(group)) }()
+	if ctx.Err() != nil {
+		group[0].err = errContended
+		return
+	}
+	// The other writes must not fail because the leader's client disconnects.
+	commitCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.node.Config.RequestTimeout)
+	defer cancel()
+	for attempt := 0; ; attempt++ {
+		// The group is chosen before the read, so that no write is evaluated on a read that precedes it.
+		attempted, err := r.tryCommit(commitCtx, r.queues.waiting(key))
+		// Only a rejection permits a new evaluation. After an unknown outcome, the client has already
+		// resent the write with its request ID, and evaluating again could apply an update twice.
+		if !errors.Is(err, client.ErrPrecondition) {
+			group = attempted
+			for _, w := range group {
+				w.err = cmp.Or(err, w.err)
+			}
+			return
+		}
+		if !pauseAfterConflict(ctx, attempt) {
+			group[0].err = errContended
+			return
+		}
+	}
+}
+
+// tryCommit makes one attempt to commit a prefix of writes, and returns that prefix. The results that
+// it records in the writes are valid only if it succeeds.
+func (r *request) tryCommit(ctx context.Context, writes []*queuedWrite) ([]*queuedWrite, error) {
+	t := writes[0].target
+	stored, err := r.client.Get(ctx, t.table.Name, t.key)
+	if err != nil {
+		return writes, err
+	}
+	if err := r.reserveResponse(ctx, storedBytes(stored.Versions)); err != nil {
+		return writes, err
+	}
+	before, err := t.table.decodeItem(t.key, stored.Versions)
+	if err != nil {
+		return writes, err
+	}
+	after, group := applyInOrder(before, writes)
+	switch {
+	case before == nil && after == nil, !slices.ContainsFunc(group, func(w *queuedWrite) bool { return w.err == nil }):
+		return group, nil // the item is unchanged, so the read is the group's linearization point
+	case before == nil:
+		return group, r.store(ctx, t, after, client.IfAbsent())
+	}
+	return group, r.store(ctx, t, after, client.IfVersion(stored.Versions[0].Dot))
+}
+
+// applyInOrder applies writes to item until it reaches maxGroupBytes, and records the result of each.
+// It returns the final item and the writes that it processed.
+func applyInOrder(item attr.Item, writes []*queuedWrite) (attr.Item, []*queuedWrite) {
+	size := 0
+	for i, w := range writes {
+		if size >= maxGroupBytes {
+			return item, writes[:i]
+		}
+		if w.ctx.Err() != nil {
+			w.err = errContended
+			continue
+		}
+		w.change.before = item
+		if w.change.after, w.err = w.apply(item); w.err == nil {
+			item = w.change.after
+		}
+		size += item.Size()
+	}
+	return item, writes
+}
