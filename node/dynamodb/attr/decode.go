@@ -109,10 +109,10 @@ func (d *decoder) value(level int) (v Value) {
 		if d.accept("null") {
 			continue // Some serializers write the unused types as null.
 		}
-		if !v.Missing() {
+		repeated := !v.Missing()
+		if v = d.contents(t, level); repeated {
 			d.check(errTypeCount)
 		}
-		v = d.contents(t, level)
 	}
 	if v.Missing() {
 		d.check(errTypeCount)
