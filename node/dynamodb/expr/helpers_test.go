@@ -1,0 +1,134 @@
+package expr
+
+import (
+	"encoding/json"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+)
+
+func decode[T any](text string) (v T) {
+	if err := json.Unmarshal([]byte(text), &v); err != nil {
+		panic(fmt.Sprintf("%s: %v", text, err))
+	}
+	return v
+}
+
+// plain converts an object in ordinary JSON. Nested objects such as {"NS":["1"]} and {"B":""} keep
+// their DynamoDB meaning.
+func plain(text string) attr.Item { return plainValue(decode[any](text)).Map }
+
+func plainValue(x any) (v attr.Value) {
+	switch x := x.(type) {
+	case string:
+		return attr.Value{Type: attr.String, Text: x}
+	case float64:
+		return decode[attr.Value](fmt.Sprintf(`{"N":"%g"}`, x))
+	case bool:
+		return attr.Value{Type: attr.Bool, Bool: x}
+	case []any:
+		v.Type = attr.List
+		for _, element := range x {
+			v.List = append(v.List, plainValue(element))
+		}
+	case map[string]any:
+		if data, _ := json.Marshal(x); v.UnmarshalJSON(data) == nil {
+			return v
+		}
+		v = attr.Value{Type: attr.Map, Map: attr.Item{}}
+		for name, element := range x {
+			v.Map[name] = plainValue(element)
+		}
+	default:
+		v.Type = attr.Null
+	}
+	return v
+}
+
+var (
+	testNames  = map[string]string{"#n": "n", "#dot": "x.y"}
+	testValues = plain(`{":1":1, ":2":2, ":3":3, ":10":10, ":huge":9e125, ":a":"a", ":ab":"ab", ":b":"b",
+		":text2":"2", ":N":"N", ":bin":{"B":"YQ=="}, ":true":true, ":null":null, ":list":[7], ":map":{"k":1},
+		":ns":{"NS":["2","10"]}, ":ss":{"SS":["a"]}}`)
+	testItem = plain(`{"n":2, "s":"ab", "u":"ü😀", "b":{"B":"YWI="}, "t":true, "z":null, "x.y":1,
+		"l":[1,"a",{"k":1}], "m":{"k":1}, "ns":{"NS":["10","2"]}, "ss":{"SS":["ab","b"]}}`)
+	placeholderPattern = regexp.MustCompile(`[#:]\w+`)
+)
+
+// referenced returns the entries of all that occur in text, or nil if there are none.
+func referenced[V any](text string, all map[string]V) map[string]V {
+	subset := map[string]V{}
+	for _, placeholder := range placeholderPattern.FindAllString(text, -1) {
+		if v, ok := all[placeholder]; ok {
+			subset[placeholder] = v
+		}
+	}
+	if len(subset) == 0 {
+		return nil
+	}
+	return subset
+}
+
+func parserFor(text string) *Parser {
+	return NewParser(referenced(text, testNames), referenced(text, testValues))
+}
+
+func parseCondition(text string) (*Condition, error) {
+	p := parserFor(text)
+	return p.Condition("FilterExpression", &text), p.Finish()
+}
+
+func parseUpdate(text string) (*Update, error) {
+	p := parserFor(text)
+	return p.Update(&text), p.Finish()
+}
+
+func parseProjection(text string) (*Projection, error) {
+	p := parserFor(text)
+	return p.Projection(&text), p.Finish()
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// checkError requires an error that contains want, or no error if want is empty.
+func checkError(t *testing.T, input string, err error, want string) {
+	t.Helper()
+	if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		t.Errorf("%.100s: got error %v, want %q", input, err, want)
+	}
+}
+
+// checkErrors calls run with inputs that are grouped by their expected error.
+func checkErrors[T any](t *testing.T, run func(string) (T, error), cases map[string][]string) {
+	t.Helper()
+	for want, inputs := range cases {
+		for _, input := range inputs {
+			_, err := run(input)
+			checkError(t, input, err, want)
+		}
+	}
+}
+
+func checkItem(t *testing.T, input string, got attr.Item, want string) {
+	t.Helper()
+	if text := must(json.Marshal(got)); string(text) != string(must(json.Marshal(plain(want)))) {
+		t.Errorf("%s: got %s, want %s", input, text, want)
+	}
+}
+
+// numbered joins count copies of format, which contains one %d, with commas.
+func numbered(format string, count int) string {
+	parts := make([]string, count)
+	for i := range parts {
+		parts[i] = fmt.Sprintf(format, i)
+	}
+	return strings.Join(parts, ",")
+}
