@@ -124,3 +124,21 @@ func TestDamagedBlob(t *testing.T) {
 		}
 	}
 }
+
+func TestSegmentWithDamagedBlob(t *testing.T) {
+	mem := vfs.NewMem()
+	s := open(t, mem)
+	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	s.nextSegment(t)
+	s.merge(t, MergeRequest{Key: key("k", ""), State: s.foreign(t, largeValue(0)), SenderProcessID: 9})
+	segment := s.nextSegment(t)
+	must(t, s.engine.db.Flush())
+	blob, err := mem.OpenReadWrite(blobFiles(t, mem)[0], vfs.WriteCategoryUnspecified)
+	must(t, err)
+	_, err = blob.WriteAt([]byte("damage"), 100)
+	must(t, errors.Join(err, blob.Close()))
+	err = segment.ForEachItem(t.Context(), func(uint64) bool { return true }, func(uint64, []byte, []byte) error { return nil })
+	if err == nil {
+		t.Error("the segment was read without an error")
+	}
+}

@@ -477,6 +477,8 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 	case errors.Is(err, pebble.ErrNotFound):
 	case err != nil:
 		return l.log.engine.readError(key, err)
+	case len(value) == 0: // Pebble returns an empty value if it cannot read the blob file
+		return l.log.engine.readError(key, cmp.Or(closer.Close(), errEmptyValue))
 	default:
 		if err := errors.Join(l.log.emitRecord(key, value, emit), closer.Close()); err != nil {
 			return err
