@@ -45,6 +45,8 @@ type Row struct {
 	Number int
 	// Line is the line on which the row begins, or 0 if unknown.
 	Line int
+	// File is the path of the row's file. Only a Reader from OpenFiles sets it.
+	File string
 	// EndOffset is the byte offset of the end of the row, or 0 if the Reader is not Seekable.
 	EndOffset int64
 	// Value is the row as JSON, and is empty for an empty row. A JSON Lines row is returned
@@ -57,7 +59,7 @@ type Row struct {
 	Warning string
 }
 
-// Reader reads the rows of one file.
+// Reader reads the rows of one file, or of several; see OpenFiles.
 type Reader struct {
 	// Format is the specified or detected format.
 	Format Format
@@ -65,6 +67,7 @@ type Reader struct {
 	// conversion. Row.EndOffset is then a file offset from which Resume can continue.
 	Seekable bool
 	next     func() (Row, error)
+	files    *fileSequence // set by OpenFiles
 }
 
 // Next returns the next row, or io.EOF after the last row. Any other error is fatal.
@@ -80,6 +83,8 @@ func (r *Reader) Next() (Row, error) {
 // content.
 type Options struct {
 	Format Format
+	// JSONOnly makes format detection choose JSON Lines for any text that is not JSON.
+	JSONOnly bool
 	// Quotes applies to CSV and TSV. Open rejects it for JSON.
 	Quotes QuoteMode
 	// SkipLines is the number of lines to ignore at the start of the file.
@@ -102,6 +107,9 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	format := o.Format
 	if format == Auto {
 		format = detectJSON(text)
+	}
+	if format == Auto && o.JSONOnly {
+		format = JSONLines
 	}
 	switch {
 	case format != JSONLines && format != JSON:

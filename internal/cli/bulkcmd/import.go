@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/rows"
+	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
 // importStateSuffix is appended to the input path to form the default state file path.
@@ -43,6 +44,9 @@ type importFlags struct {
 	retryTimeout time.Duration
 	batchSize    int
 	batchSizeSet bool // --batch was given, so the size must not change
+
+	target *client.Bucket // nil if the bucket does not exist
+	table  *table.Schema  // nil unless the bucket is a DynamoDB table
 }
 
 func importCommand(env *cmdenv.Env) *cobra.Command {
@@ -54,8 +58,8 @@ func importCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Import items from FILE, or from stdin if FILE is -. Importing the output of starling export -o json
 recreates the exported items. For any other input, each row is stored as a JSON object, and
 --partition-key and --sort-key name the fields that form its key (use user.id for a nested field).
-The bucket is created if it does not exist; when you import an export, the new bucket gets the
-original bucket's conflict policy.
+A missing bucket is created; for an export, it gets the original bucket's conflict policy.
+A DynamoDB table accepts only DynamoDB JSON, and FILE may be the directory of a DynamoDB export.
 
 The format (JSON Lines, JSON array, or CSV or TSV with a header) and compression (gzip or zstd) are
 detected automatically. JSON Lines rows are stored byte for byte; CSV and TSV fields become strings.
@@ -74,7 +78,7 @@ is still failing after --retry-timeout.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := cmp.Or(
-				cmdflag.ParseIfSet(&f.format, "--format", format, rows.ParseFormat),
+				cmdflag.ParseIfSet(&f.format, "--format", format, parseImportFormat),
 				cmdflag.ParseIfSet(&f.quotes, "--quotes", quotes, rows.ParseQuoteMode),
 				f.validate(args[1]),
 			); err != nil {
@@ -89,7 +93,7 @@ is still failing after --retry-timeout.`,
 	flags := cmd.Flags()
 	flags.StringVar(&f.keyFields.Partition, "partition-key", "", "field to use as the partition key")
 	flags.StringVar(&f.keyFields.Sort, "sort-key", "", "field to use as the sort key")
-	flags.StringVar(&format, "format", "", "input format: jsonl, json, csv or tsv (default: detected automatically)")
+	flags.StringVar(&format, "format", "", "input format: jsonl, json, csv, tsv or dynamodb (default: detected)")
 	flags.StringVar(&quotes, "quotes", "",
 		"quoting style: csv (as in spreadsheets) or none (quotation marks are literal text) "+
 			"(default: csv for CSV files; for TSV files, the quoting style is detected from the data)")
@@ -153,6 +157,12 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 		return err
 	}
 	if f.clusterID, err = clusterID(ctx, c); err != nil {
+		return err
+	}
+	if f.target, err = cmdenv.FindBucket(ctx, c, f.bucket); err != nil {
+		return err
+	}
+	if err := f.detectTable(); err != nil {
 		return err
 	}
 	in, err := openInput(env, path, f)
@@ -253,7 +263,7 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	return nil
 }
 
-// importInput is the file or stream that an import reads, together with its saved progress.
+// importInput is the file, directory or stream that an import reads, with its saved progress.
 type importInput struct {
 	rows      *rows.Reader
 	file      *os.File
@@ -269,6 +279,13 @@ type importInput struct {
 }
 
 func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
+	if path != "-" && isDirectory(path) {
+		in, err := openExportDirectory(env, path, f)
+		if err != nil {
+			return nil, fmt.Errorf("import: %w", err)
+		}
+		return in, nil
+	}
 	in := &importInput{}
 	from := env.In
 	if path != "-" {
@@ -285,18 +302,25 @@ func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, erro
 		in.rows = rows.Resume(from, in.resumeLine, in.resumeOffset)
 		return in, nil
 	}
-	opts := rows.Options{Format: f.format, Quotes: f.quotes, SkipLines: f.skipRows}
+	var err error
+	if in.rows, err = rows.Open(from, f.rowOptions()); err != nil {
+		in.close()
+		return nil, fmt.Errorf("import %s: %w", path, err)
+	}
+	return in, nil
+}
+
+func (f *importFlags) rowOptions() rows.Options {
+	opts := rows.Options{Format: f.format, Quotes: f.quotes, SkipLines: f.skipRows, JSONOnly: f.table != nil}
+	if f.format == formatDynamoDB {
+		opts.Format = rows.Auto
+	}
 	for _, field := range []string{f.keyFields.Partition, f.keyFields.Sort} {
 		if field != "" {
 			opts.KeyFields = append(opts.KeyFields, field)
 		}
 	}
-	var err error
-	if in.rows, err = rows.Open(from, opts); err != nil {
-		in.close()
-		return nil, fmt.Errorf("import %s: %w", path, err)
-	}
-	return in, nil
+	return opts
 }
 
 // positionUnit returns the word for a position in the input: "line" or "row".
@@ -308,6 +332,9 @@ func (in *importInput) positionUnit() string {
 }
 
 func (in *importInput) close() {
+	if in.rows != nil {
+		in.rows.Close()
+	}
 	if in.file != nil {
 		_ = in.file.Close() // opened read-only
 	}

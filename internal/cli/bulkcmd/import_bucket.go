@@ -10,15 +10,11 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// prepareBucket finds or creates the target bucket, and adapts the import to its conflict policy.
+// prepareBucket creates a missing target bucket, and adapts the import to its conflict policy.
 // It must be called after the first row has been read, because the rows of an export carry the
 // conflict policy of the original bucket.
 func (i *importer) prepareBucket(ctx context.Context) error {
-	name := i.flags.bucket
-	bucket, err := cmdenv.FindBucket(ctx, i.client, name)
-	if err != nil {
-		return err
-	}
+	name, bucket := i.flags.bucket, i.flags.target
 	if bucket == nil && i.flags.noCreate {
 		return fmt.Errorf("import: bucket %s: %w", name, client.ErrUnknownBucket)
 	}

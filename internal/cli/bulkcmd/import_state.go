@@ -24,7 +24,7 @@ type importState struct {
 	// numbered.
 	Quotes   string `json:"quotes,omitempty"`
 	SkipRows int    `json:"skip_rows,omitempty"`
-	// Size, Modified and Head identify the input file.
+	// Size, Modified and Head identify the input file. A directory has only Head; see listDataFiles.
 	Size     int64  `json:"input_bytes"`
 	Modified string `json:"input_modified"`
 	Head     string `json:"input_head_sha256"`
@@ -54,11 +54,28 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 		return err
 	}
 	sum := sha256.Sum256(head)
-	in.baseState = importState{
-		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format), Size: info.Size(),
-		Quotes: string(f.quotes), SkipRows: f.skipRows,
-		Modified: info.ModTime().UTC().Format(time.RFC3339Nano), Head: hex.EncodeToString(sum[:]),
+	in.baseState = f.newState()
+	in.baseState.Size, in.baseState.Head = info.Size(), hex.EncodeToString(sum[:])
+	in.baseState.Modified = info.ModTime().UTC().Format(time.RFC3339Nano)
+	if err := in.loadState(env); err != nil || in.resumeOffset == 0 {
+		return err
 	}
+	if _, err := in.file.Seek(in.resumeOffset, io.SeekStart); err != nil {
+		return fmt.Errorf("failed to resume after row %d: %w", in.resumeLine, err)
+	}
+	return nil
+}
+
+// newState returns the part of an import's state that does not depend on the input.
+func (f *importFlags) newState() importState {
+	return importState{
+		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format),
+		Quotes: string(f.quotes), SkipRows: f.skipRows,
+	}
+}
+
+// loadState sets the position at which to resume, if the state file matches in.baseState.
+func (in *importInput) loadState(env *cmdenv.Env) error {
 	var old importState
 	found, err := in.stateFile.load(&old)
 	if err != nil || !found {
@@ -70,9 +87,6 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
 			in.stateFile.path)
 		return nil
-	}
-	if _, err := in.file.Seek(old.Offset, io.SeekStart); err != nil {
-		return fmt.Errorf("failed to resume after row %d: %w", old.Line, err)
 	}
 	in.resumeLine, in.resumeOffset = old.Line, old.Offset
 	return nil

@@ -25,8 +25,8 @@ const (
 func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 	items := make([]client.PutItem, len(batch))
 	for n := range batch {
-		if r := &batch[n]; i.keepLatestOnly && len(r.siblings) > 0 {
-			r.item, r.siblings, r.siblingsDropped = r.siblings[len(r.siblings)-1], nil, true
+		if i.keepLatestOnly {
+			batch[n].dropSiblings()
 		}
 		items[n] = batch[n].item
 	}

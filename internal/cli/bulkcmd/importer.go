@@ -42,6 +42,13 @@ type row struct {
 	siblingsDropped bool
 }
 
+// dropSiblings keeps only the latest of the row's values.
+func (r *row) dropSiblings() {
+	if len(r.siblings) > 0 {
+		r.item, r.siblings, r.siblingsDropped = r.siblings[len(r.siblings)-1], nil, true
+	}
+}
+
 // importer writes rows to a bucket. The reader shards rows across workers by key, so rows with the
 // same key are written sequentially, in input order.
 type importer struct {
@@ -177,10 +184,7 @@ func (i *importer) nextRow() (row, error) {
 		if read.Number <= i.in.resumeLine {
 			continue // completed by an earlier run
 		}
-		r := row{number: read.Number, endOffset: read.EndOffset, position: fmt.Sprintf("line %d", read.Line)}
-		if read.Line == 0 {
-			r.position = fmt.Sprintf("value %d", read.Number)
-		}
+		r := row{number: read.Number, endOffset: read.EndOffset, position: rowPosition(read)}
 		if read.Err == nil && len(read.Value) == 0 {
 			i.finishRow(r, nil, false)
 			continue
@@ -203,6 +207,17 @@ func (i *importer) nextRow() (row, error) {
 	}
 }
 
+func rowPosition(r rows.Row) string {
+	position := fmt.Sprintf("line %d", r.Line)
+	if r.Line == 0 {
+		position = fmt.Sprintf("value %d", r.Number)
+	}
+	if r.File != "" {
+		return r.File + ": " + position
+	}
+	return position
+}
+
 func (i *importer) warn(message string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -212,6 +227,9 @@ func (i *importer) warn(message string) {
 // parse converts a row to an item. The first row that is a JSON object determines whether the file
 // is an export.
 func (i *importer) parse(r *row, value []byte) error {
+	if i.flags.table != nil {
+		return i.parseTableRow(r, value)
+	}
 	fields := i.flags.keyFields
 	if !i.formatKnown {
 		var object map[string]json.RawMessage
@@ -233,6 +251,12 @@ func (i *importer) parse(r *row, value []byte) error {
 		r.item.Key, err = fields.key(value)
 		return err
 	}
+	return i.parseExportRow(r, value)
+}
+
+// parseExportRow converts a row of "starling export -o json". It leaves r unchanged if the item has
+// expired.
+func (i *importer) parseExportRow(r *row, value []byte) error {
 	item, err := parseExportLine(value)
 	if err != nil {
 		return err

@@ -1,0 +1,115 @@
+package bulkcmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/rows"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+// formatDynamoDB is the value of --format that requires the target bucket to be a DynamoDB table.
+const formatDynamoDB rows.Format = "dynamodb"
+
+func parseImportFormat(s string) (rows.Format, error) {
+	if _, err := rows.ParseFormat(s); err != nil && s != string(formatDynamoDB) {
+		return rows.Auto, fmt.Errorf("invalid format %q: must be jsonl, json, csv, tsv or dynamodb", s)
+	}
+	return rows.Format(s), nil
+}
+
+// detectTable sets f.table if the target bucket is a DynamoDB table, and rejects the flags that do
+// not apply to the bucket.
+func (f *importFlags) detectTable() error {
+	err := client.ErrUnknownBucket
+	if f.target != nil {
+		f.table, err = table.ParseSchema(f.target.Schema)
+	}
+	var flag string
+	switch {
+	case err != nil && f.format == formatDynamoDB:
+		return fmt.Errorf("import: bucket %s: %w; --format dynamodb requires a table created with the DynamoDB API",
+			f.bucket, err)
+	case err != nil:
+		return nil
+	case f.keyFields.Partition != "":
+		flag = "--partition-key"
+	case f.quotes != rows.QuotesAuto:
+		flag = "--quotes"
+	case f.format == rows.CSV || f.format == rows.TSV:
+		flag = "--format " + string(f.format)
+	default:
+		return nil
+	}
+	return cmdenv.Usagef("import: %s does not apply to DynamoDB table %s, which defines its own keys "+
+		"and accepts only DynamoDB JSON", flag, f.bucket)
+}
+
+// parseTableRow is like parse for a DynamoDB table. It accepts a plain item, as "starling export"
+// writes it, a row of a DynamoDB export, and a row of "starling export -o json".
+func (i *importer) parseTableRow(r *row, value []byte) error {
+	itemErr := setTableItem(&r.item, i.flags.table, value)
+	if itemErr == nil {
+		return nil
+	}
+	var object map[string]json.RawMessage
+	jsonErr := json.Unmarshal(value, &object)
+	if item := object["Item"]; item != nil && len(object) == 1 {
+		return setTableItem(&r.item, i.flags.table, item)
+	}
+	if reason := unsupportedExport(value, object); reason != "" {
+		return cmdenv.Usagef("import: %s: %s", r.position, reason)
+	}
+	if jsonErr != nil {
+		return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(jsonErr))
+	}
+	switch err := i.parseExportRow(r, value); {
+	case errors.Is(err, errNotExportFormat):
+		return itemErr
+	case err != nil || len(r.item.Key.Partition) == 0: // an expired item has no key
+		return err
+	}
+	i.isExport = true
+	r.dropSiblings()
+	exportedKey := r.key()
+	if err := setTableItem(&r.item, i.flags.table, r.item.Value); err != nil {
+		return err
+	}
+	if r.key() != exportedKey {
+		return errors.New("the exported key does not match the item's key attributes in this table")
+	}
+	return nil
+}
+
+// setTableItem sets the key and value of put from an item in DynamoDB JSON.
+func setTableItem(put *client.PutItem, schema *table.Schema, text []byte) error {
+	item, err := attr.ParseItem(text)
+	if err == nil {
+		put.Key, err = schema.ItemKey(item)
+	}
+	if err != nil {
+		return fmt.Errorf("invalid DynamoDB item: %w", err)
+	}
+	put.Value = item.Encode()
+	return nil
+}
+
+// unsupportedExport explains why a row shows that its whole file cannot be imported, or returns "".
+// object holds the row's fields if it is a JSON object.
+func unsupportedExport(line []byte, object map[string]json.RawMessage) string {
+	isString := func(field string) bool { return bytes.HasPrefix(object[field], []byte(`"`)) }
+	switch {
+	case bytes.HasPrefix(line, []byte("$ion_")):
+		return "Amazon Ion is not supported; export the table as DynamoDB JSON"
+	case isString("exportArn") || isString("dataFileS3Key"):
+		return "the file is the manifest of a DynamoDB export; import the directory that contains it"
+	case object["Keys"] != nil && bytes.Contains(object["Metadata"], []byte("WriteTimestampMicros")):
+		return "incremental DynamoDB exports are not supported; use a full export"
+	}
+	return ""
+}
