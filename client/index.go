@@ -152,7 +152,8 @@ func checkIndexText(indexes []Index) *Error {
 	for _, ix := range indexes {
 		if !utf8.ValidString(ix.Name) ||
 			slices.ContainsFunc(ix.Fields, func(f IndexField) bool { return !utf8.ValidString(f.Pointer) }) {
-			return invalidOptionError(reasonInvalidArgument, "the definition of index %.100q is not valid UTF-8", ix.Name)
+			return invalidOptionError(reasonInvalidArgument,
+				"the definition of index %.100q is not valid UTF-8", ix.Name)
 		}
 	}
 	return nil

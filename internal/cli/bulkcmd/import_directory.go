@@ -34,7 +34,8 @@ func openExportDirectory(env *cmdenv.Env, dir string, f *importFlags) (*importIn
 		return nil, err
 	}
 	if len(paths) == 0 {
-		return nil, fmt.Errorf("%s has no data files of a full DynamoDB export; incremental exports are not supported", dir)
+		return nil, fmt.Errorf(
+			"%s has no data files of a full DynamoDB export; incremental exports are not supported", dir)
 	}
 	in.baseState.Head, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
 	return in, in.loadState(env)
@@ -59,7 +60,8 @@ func listDataFiles(dir, statePath string) (paths []string, fingerprint string, e
 		case err != nil:
 			return nil, "", err
 		case !info.Mode().IsRegular():
-			return nil, "", fmt.Errorf("%s is not a data file; specify the directory of one export (AWSDynamoDB/ID)", path)
+			return nil, "", fmt.Errorf(
+				"%s is not a data file; specify the directory of one export (AWSDynamoDB/ID)", path)
 		case !os.SameFile(info, state):
 			fmt.Fprintf(hash, "%q %d %d\n", name, info.Size(), info.ModTime().UnixNano())
 			paths = append(paths, path)
