@@ -4,9 +4,10 @@ import "strings"
 
 // Every call declares the options that it supports, and rejects all others before it sends
 // anything. To add an option, add a constant and a row of optionKinds, and list the constant in the
-// sets of the calls that honor it. The test in test/options checks every pair.
+// sets of the calls that honor it. The test in test/options checks every combination of call and
+// option.
 
-// optionSet is a set of kinds of CallOption.
+// optionSet is a bit set with one bit per kind of CallOption.
 type optionSet uint32
 
 const (
@@ -86,8 +87,8 @@ var optionKinds = []struct {
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
 }
 
-// parse applies the options of a call that supports the set s. If any other option is present, the
-// optionErr field of the result holds the call's error.
+// parse applies opts for a call that supports only the options in s. If opts includes an
+// unsupported option, parse sets optionErr in the result.
 func (s optionSet) parse(opts []CallOption) callOptions {
 	var o callOptions
 	o.apply(opts)
@@ -115,7 +116,7 @@ func (s optionSet) String() string {
 	return strings.Join(names, ", ")
 }
 
-// markValidated is the CallOption that a composite call, such as Update, adds when it forwards
-// options that it has validated. The underlying reads and writes then ignore the options that they
-// do not support.
+// markValidated is a CallOption that turns off the check for unsupported options. A composite call,
+// such as Update, validates its options once and then passes all of them, plus markValidated, to
+// its reads and writes. Each read or write ignores the options that it does not support.
 func markValidated(o *callOptions) { o.validated = true }

@@ -36,7 +36,8 @@ type options struct {
 	dial       func(ctx context.Context, addr string) (net.Conn, error)
 	tls        *tls.Config // nil means plaintext
 	credential *credential // nil unless the client authenticates with a token
-	rand       io.Reader
+	// rand supplies the random bits of request IDs.
+	rand io.Reader
 	// datacenter is the client's own datacenter.
 	datacenter string
 	// resolvers is keyed by bucket name.
@@ -93,9 +94,9 @@ func MaxTries(n int) Option {
 }
 
 // InDatacenter sets the client's datacenter. The Client prefers nodes in that datacenter, and
-// [LocalOne] and [LocalQuorum] refer to it. Nodes in other datacenters reject calls at those two
-// levels. Without this option, the levels refer to the datacenter of the node that receives the
-// call.
+// [LocalOne] and [LocalQuorum] refer to it. A node in another datacenter rejects the client's
+// LocalOne and LocalQuorum calls. Without this option, the levels refer to the datacenter of the
+// node that receives the call.
 func InDatacenter(name string) Option {
 	return func(o *options) { o.datacenter = name }
 }
@@ -146,7 +147,8 @@ type callOptions struct {
 	// validated is set if a composite call, such as Update, has already checked the options and is
 	// forwarding them to one of its reads or writes.
 	validated bool
-	// optionErr is the error that any call with these options returns.
+	// optionErr is set if an option is invalid or unsupported. The call then returns this error
+	// without sending a request.
 	optionErr *Error
 }
 
@@ -210,9 +212,10 @@ func NoTTL() CallOption {
 // ignored; see [DefaultCallTimeout] for the default limit.
 func Timeout(d time.Duration) CallOption { return func(o *callOptions) { o.timeout = d } }
 
-// WithContext attaches a causal context to a put or delete. The write replaces the versions that c
-// covers, which are those seen by the call that returned c. In a linearizable bucket, the context
-// acts as a condition: the write fails with [ErrPrecondition] if the item has been written since.
+// WithContext attaches a causal context to a put or delete. The context c comes from an earlier
+// call, and the write replaces the versions that the earlier call saw. In a linearizable bucket,
+// the context acts as a condition: the write fails with [ErrPrecondition] if the item has been
+// written since.
 func WithContext(c Context) CallOption { return func(o *callOptions) { o.causalContext = c } }
 
 // WithRequestID sets the request ID of a put or delete. Pass the ID of an earlier call to repeat

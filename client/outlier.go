@@ -28,7 +28,7 @@ const (
 )
 
 // outlierState tracks whether a node is much slower than the others. Such a node is marked slow
-// ("ejected"), and calls try it last. The endpoint's mutex guards it.
+// ("ejected"), and calls try it last. The endpoint's mutex guards these fields.
 type outlierState struct {
 	latency         time.Duration // smoothed single-item latency; 0 if unknown
 	consecutiveSlow int           // consecutive slow responses
@@ -48,7 +48,8 @@ func slowThreshold(typical time.Duration) time.Duration {
 	return max(slowLatencyFactor*typical, minSlowThreshold)
 }
 
-// recordLatency records the latency of a response or the duration of a timeout.
+// recordLatency records that the node responded, or timed out, after d. typical is the median
+// latency across nodes, or 0 if unknown. Repeated slow responses mark the node slow.
 func (s *outlierState) recordLatency(d, typical time.Duration, now time.Time) {
 	if s.latency == 0 {
 		s.latency = d

@@ -79,8 +79,8 @@ func (c *Client) Query(
 	}
 }
 
-// narrowToPrefix tightens the bounds around the prefix. The bounds are inclusive, so the range may
-// still contain the first sort key after the prefix.
+// narrowToPrefix tightens From and To around Prefix. For example, the prefix "ab" gives the range
+// from "ab" to "ac". To is inclusive, so the results may include "ac", which queryPage filters out.
 func (r *Range) narrowToPrefix() {
 	if len(r.Prefix) == 0 {
 		return

@@ -10,10 +10,10 @@ import (
 // identified by name or ID, and a skipped node cannot rejoin. Use SkipNodes for members that the
 // current rebalance is removing, and for departing nodes that still have data to hand off.
 //
-// If acceptLoss is true, new owners proceed without the skipped nodes' data even if too few other
-// replicas remain to guarantee that no acknowledged write is lost. If force is true, nodes are
-// skipped even if some members still see them as alive. Possible errors include [ErrUnknownNode]
-// and [ErrRingChange].
+// If too few other replicas remain, proceeding without the skipped nodes' data can lose
+// acknowledged writes. Set acceptLoss to let the new owners proceed anyway. If force is true, nodes
+// are skipped even if some members still see them as alive. Possible errors include
+// [ErrUnknownNode] and [ErrRingChange].
 //
 // Supported options: [Timeout].
 func (c *Client) SkipNodes(ctx context.Context, nodes []string, acceptLoss, force bool, opts ...CallOption) error {

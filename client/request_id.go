@@ -42,9 +42,10 @@ func (g *idGenerator) forCall(o *callOptions) (RequestID, error) {
 }
 
 // To deduplicate retries, an item stores the request IDs of its writes, but a frequently written
-// item retains only the most recent ones. If several nodes coordinate writes to such an item, even
-// a first attempt can be rejected with REQUEST_TOO_OLD. If the client generated the ID and no
-// attempt can have taken effect, the client safely resends the write with a new ID.
+// item retains only the most recent IDs. A node rejects a write with REQUEST_TOO_OLD if the item
+// may already have evicted the write's ID. If several nodes coordinate writes to such an item, even
+// a first attempt can be rejected this way. If the client generated the ID and no attempt can have
+// taken effect, the client safely resends the write with a new ID.
 
 // needsNewID reports whether a write that failed with err may be resent with a new request ID. It
 // is never true if the caller supplied the ID, because REQUEST_TOO_OLD is then reported as an
@@ -67,8 +68,8 @@ func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes 
 }
 
 // invokeWrite executes a put or delete like invoke, and resends it with a new request ID if
-// needsNewID allows that. send returns the sender for a request ID. The result includes the ID of
-// the attempt that succeeded.
+// needsNewID allows that. send(id) returns a function that makes one attempt with that request ID.
+// The result includes the ID of the attempt that succeeded.
 func invokeWrite[T any](
 	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) attemptFunc[T],
 ) (reply T, id RequestID, err error) {

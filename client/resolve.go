@@ -112,8 +112,9 @@ func (o *options) resolverFor(bucket string, call *callOptions) Resolver {
 	return o.resolvers[cmp.Or(bucket, defaultBucket)]
 }
 
-// resolve merges versions into one, or into none if the Resolver returns ErrDelete. resolved holds
-// the original siblings, and is nil if there was nothing to merge.
+// resolve merges sibling versions. The first result holds the merged version, or is empty if the
+// Resolver returns ErrDelete. The second result holds the original siblings. If r is nil or there
+// are no siblings, resolve returns versions unchanged and a nil second result.
 func (r Resolver) resolve(op string, key Key, versions []Version) (one, resolved []Version, err error) {
 	if r == nil || len(versions) < 2 {
 		return versions, nil, nil

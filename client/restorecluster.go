@@ -12,8 +12,9 @@ import (
 
 // ClusterRestoreRequest specifies a restore for [Client.RestoreCluster].
 type ClusterRestoreRequest struct {
-	// At is the restore time, in whole seconds. Zero selects the time of an earlier call that
-	// restored from the same cluster, or else the latest restorable second.
+	// At is the point in time to restore to, in whole seconds. If At is zero and an earlier call
+	// restored from the same cluster, that call's point in time is reused. Otherwise, zero selects
+	// the latest restorable second.
 	At time.Time
 	// Cluster is the hexadecimal ID of the cluster that wrote the archive. It can be empty if the
 	// archive holds only one cluster.
@@ -37,7 +38,7 @@ type ClusterRestoration struct {
 	Cluster, ClusterID string
 	// Buckets has one entry per bucket, sorted by name.
 	Buckets []Restoration
-	// Resumed lists the buckets whose restore an earlier call has started.
+	// Resumed lists the buckets that an earlier call has already started to restore.
 	Resumed []string
 	// Users lists the archived users and roles. Role names start with "@".
 	Users []string

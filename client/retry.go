@@ -107,9 +107,9 @@ func (b *retryBackoff) next() time.Duration {
 func (b *retryBackoff) reset() { b.delays.Reset() }
 
 const (
-	// baseAttemptTimeout is the maximum timeout for the first attempt of a single-item call while
-	// other nodes remain. In a fast cluster, the timeout shrinks to attemptTimeoutFactor times the
-	// typical latency, but not below minAttemptTimeout.
+	// baseAttemptTimeout is the maximum timeout for the first attempt of a single-item call if the
+	// client has other nodes to try. In a fast cluster, the timeout shrinks to attemptTimeoutFactor
+	// times the typical latency, but not below minAttemptTimeout.
 	baseAttemptTimeout   = 500 * time.Millisecond
 	minAttemptTimeout    = 100 * time.Millisecond
 	attemptTimeoutFactor = 5
@@ -144,7 +144,8 @@ const (
 // retryBudget is a token bucket that limits retries to a fraction of a Client's calls, which
 // prevents retry storms.
 type retryBudget struct {
-	mu          sync.Mutex
+	mu sync.Mutex
+	// tokensSpent ranges from 0 (the full budget is available) to maxRetryBurst (exhausted).
 	tokensSpent float64
 }
 

@@ -23,7 +23,8 @@ type ScanOptions struct {
 	KeysOnly bool
 	// Prefix restricts the scan to partition keys with this prefix, and requires the read
 	// permission only on that prefix. The nodes still read the whole bucket. An empty page may
-	// repeat the previous resume token, so do not start a new scan for each page.
+	// repeat the previous resume token, so a program that starts a new scan for each page may never
+	// advance. Keep using one iterator instead.
 	Prefix []byte
 }
 
@@ -74,11 +75,13 @@ type scanStream struct {
 	cancel context.CancelFunc
 	// finished is true after the last page.
 	finished bool
-	// prefixIgnored is true once a node has returned an item without the prefix, as older nodes do.
-	// Such items count toward a stream's limit, so later streams omit the scan's limit.
+	// prefixIgnored is true once a node has returned an item that does not match
+	// ScanOptions.Prefix. Older nodes ignore the prefix and count such items toward the limit. The
+	// client therefore stops sending ScanOptions.Limit and enforces that limit itself.
 	prefixIgnored bool
-	// rereadItems, if nonzero, is the limit of a stream that rereads the start of a page that had
-	// more matches than the scan's limit allows.
+	// rereadItems is used only if prefixIgnored is true. A page can then hold more matching items
+	// than ScanOptions.Limit allows. The client requests that page again with rereadItems as the
+	// limit, so that the page ends at the last wanted item. Zero means no limit.
 	rereadItems int
 	// limited is true if the stream was opened with a limit.
 	limited bool
@@ -112,8 +115,8 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	})
 	r.prefixIgnored = r.prefixIgnored || len(items) < len(reply.GetItems())
 	if limit := r.options.Limit; r.prefixIgnored && limit > 0 && len(items) > limit {
-		// The page's resume token would skip the surplus items, so have the node end the page at
-		// the last item within the limit.
+		// The page has more items than the limit allows. If the client dropped the surplus, a scan
+		// resumed from the page's token would skip those items. Request a shorter page instead.
 		r.close()
 		r.rereadItems = countThroughMatch(reply.GetItems(), r.options.Prefix, limit)
 		return r.next(ctx)

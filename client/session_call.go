@@ -35,14 +35,16 @@ type sessionCall struct {
 	err       error
 }
 
-// callGroup wakes a caller that waits for several calls, when all have completed or one has failed.
+// callGroup lets one caller wait for several calls. It wakes the caller when all calls have
+// completed, and whenever a call fails.
 type callGroup struct {
 	remaining atomic.Int32
 	done      chan struct{} // has capacity for one signal per call
 }
 
-// maxCallOverheadBytes is the maximum protobuf overhead per call in a frame: the request's tag and
-// length, plus a tag and a varint each for its ID and its timeout.
+// maxCallOverheadBytes is the maximum protobuf overhead per call in a frame. The request's tag
+// takes 1 byte and its length up to 5. The ID and the timeout each take a 1-byte tag and a varint
+// of up to 10 bytes.
 const maxCallOverheadBytes = 1 + 5 + 2*(1+10)
 
 func newSessionCall(kind protowire.Number, request proto.Message, size int) *sessionCall {

@@ -61,6 +61,8 @@ type Task struct {
 	// damaged.
 	ArchiveIncomplete bool
 
+	// version changes whenever the task does. WaitTask sends it to the node to wait for a newer
+	// snapshot.
 	version uint64
 }
 

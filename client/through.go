@@ -32,17 +32,19 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	return c
 }
 
-// gatewayTries is the attempt limit of a Gateway. It is lower than DefaultTries because all attempts
-// go to one node, whereas the remote caller can try another.
+// gatewayTries is the maximum number of attempts per call through a Gateway. It is lower than
+// DefaultTries because all attempts go to the same node. Failing sooner lets the remote caller try
+// another node.
 const gatewayTries = 3
 
-// Gateway is like [Through], but for a server that makes calls on behalf of many remote callers, such
-// as the HTTP API. The Client retries transient failures. Its concurrency limit is fixed at the
-// maximum, because an adaptive limit would queue all callers behind the busiest one, ahead of the
-// node's per-user limits.
+// Gateway is like [Through], but for a server that makes calls on behalf of many remote callers,
+// such as the HTTP API. The Client retries transient failures. Its concurrency limit is fixed at
+// the maximum. With an adaptive limit, the busiest caller would fill the Client's queue and delay
+// everyone else before the node could apply its per-user limits.
 //
-// The Client does not retry a call that the node sheds, because one throttled caller would drain the
-// shared retry budget. It also does not split a denied [Client.BatchDelete] into single deletes.
+// The Client does not retry a call that the node rejects as overloaded, because one throttled
+// caller would drain the shared retry budget. It also does not split a denied [Client.BatchDelete]
+// into single deletes.
 func Gateway(conn grpc.ClientConnInterface) *Client {
 	c := Through(conn)
 	c.isGateway, c.opts.maxTries = true, gatewayTries

@@ -101,8 +101,8 @@ func readTLS(dir string) (*tlsFiles, error) {
 	return f, nil
 }
 
-// verifyClientCert validates the client certificate as a node would, because a node cannot report
-// why it rejects one.
+// verifyClientCert runs the checks that a node applies to the client certificate. A node cannot
+// tell the client why it rejected a certificate, so checking locally gives a better error.
 func (f *tlsFiles) verifyClientCert() error {
 	if f.cert.Leaf == nil {
 		return nil

@@ -51,9 +51,10 @@ func rankLiveness(l pb.Liveness) livenessRank {
 	return rankSuspect
 }
 
-// newTopology decodes a Ring reply. A node omits the ring epoch if the client already has it, in
-// which case newTopology reuses the epoch in previous, provided that its number matches. A node
-// that has not joined a cluster has no epoch, in which case calls go to any node.
+// newTopology decodes a Ring reply. If the client already has the current ring epoch, the reply
+// carries only the epoch's number, and newTopology reuses the epoch from previous. A node that has
+// not joined a cluster sends no epoch at all. The topology's epoch is then nil, and calls go to any
+// node.
 func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) {
 	t := &topology{
 		nodes:     make([]nodeRoute, 0, len(reply.GetNodes())),
@@ -117,8 +118,8 @@ func (t *topology) bucketNames() map[uint64]string {
 	return names
 }
 
-// knownEpoch returns the number of the cached epoch, which the server need not resend, or nil if
-// there is none.
+// knownEpoch returns the number of the cached epoch, or nil if there is none. The client sends this
+// number in Ring requests so that the node can omit an unchanged epoch.
 func (t *topology) knownEpoch() *uint64 {
 	if t.epoch == nil {
 		return nil
@@ -127,8 +128,8 @@ func (t *topology) knownEpoch() *uint64 {
 }
 
 // preferenceList returns the preference list for a partition key, and the number of owners at its
-// start. During a rebalance, the owners include both the old and the new owners, and nodes that are
-// both come first. It returns nil if the ring or bucket is unknown.
+// start. During a rebalance, the owners of both the old and the new ring count, and nodes that own
+// the key in both rings come first. preferenceList returns nil if the ring or bucket is unknown.
 func (t *topology) preferenceList(bucket string, partition []byte) (nodes []nodeRoute, owners int) {
 	b, ok := t.buckets[bucket]
 	if !ok || t.epoch == nil {
@@ -152,8 +153,8 @@ func (t *topology) preferenceList(bucket string, partition []byte) (nodes []node
 	return nodes, owners
 }
 
-// routeTarget holds the properties of a call that determine its route. A nil partition means any
-// node.
+// routeTarget holds the properties of a call that determine its route. If partitionKey is nil, the
+// call can go to any node.
 type routeTarget struct {
 	bucket       string
 	partitionKey []byte

@@ -114,9 +114,9 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 	return dots
 }
 
-// send sends one touch request. It returns ErrUnsupported if the cluster has an older node, in
-// which case no attempt has taken effect, regardless of earlier errors. It sets *uncertain if a
-// failed attempt may have taken effect.
+// send sends one touch request, with retries. It sets *uncertain if a failed attempt may have taken
+// effect. It returns ErrUnsupported if a node in the cluster is too old to support Touch. In that
+// case no attempt has taken effect, even if *uncertain is set.
 func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions, uncertain *bool) (*Written, error) {
 	op := writeCall(t.opName, t.bucket, t.key, 0, o)
 	id, err := t.client.requestIDs.forCall(o)

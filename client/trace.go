@@ -79,7 +79,8 @@ func (t *Tracer) traceparentInterceptor(
 }
 
 // withAttemptTracing wraps send so that each request is reported to the Tracer. ctx is the call's
-// context. A request to any node other than first is a hedge.
+// context. The parameter first is the node that the attempt goes to initially. A request to any
+// other node is reported as a hedge.
 func withAttemptTracing[T any](
 	ctx context.Context, p *retryState, first *endpoint, send attemptFunc[T],
 ) attemptFunc[T] {

@@ -30,11 +30,13 @@ var (
 	ErrIdempotencyMismatch = errors.New("idempotency token reused")
 )
 
-// Transactions reads and writes up to 100 distinct items of linearizable buckets atomically. Its
-// calls and single-item calls are together strictly serializable. The keys and values of one call may
-// total 4 MiB. A Transactions is safe for concurrent use, and cheap to create.
+// Transactions reads and writes up to 100 distinct items of linearizable buckets atomically.
+// Transactions are strictly serializable, both with each other and with single-item calls. The keys
+// and values of one call may total 4 MiB. A Transactions is safe for concurrent use, and cheap to
+// create.
 type Transactions struct {
-	client             *Client
+	client *Client
+	// token and fingerprint are set by WithToken and WithFingerprint.
 	token, fingerprint []byte
 }
 
@@ -43,16 +45,18 @@ func (c *Client) Transactions() Transactions { return Transactions{client: c} }
 
 // WithToken returns a handle whose transaction has an idempotency token of up to 256 bytes, such as
 // an order number. For ten minutes after the commit, the same user can repeat the transaction from
-// any process without effect. A rejected transaction does not use up its token. An empty token is
-// the same as none.
+// any process without applying it twice. A rejected transaction does not use up its token. An empty
+// token is the same as none.
 func (t Transactions) WithToken(token string) Transactions {
 	t.token = []byte(token)
 	return t
 }
 
-// WithFingerprint returns a handle whose transaction is identified by up to 64 bytes instead of by
-// its actions. Use it if a repeated request can result in other actions. Reusing a token with another
-// fingerprint fails with [ErrIdempotencyMismatch].
+// WithFingerprint returns a handle whose transaction has the given fingerprint, of up to 64 bytes.
+// When an idempotency token is reused, the node compares fingerprints to check that the transaction
+// is the same. If they differ, the call fails with [ErrIdempotencyMismatch]. By default, the
+// fingerprint is derived from the actions. Set it explicitly if repeating the same application
+// request can produce different actions.
 func (t Transactions) WithFingerprint(fingerprint string) Transactions {
 	t.fingerprint = []byte(fingerprint)
 	return t
@@ -70,8 +74,9 @@ type Commit struct {
 // and [FailedAction] returns the action's position. After any error but [ErrOutcomeUnknown], the call
 // has no effect.
 //
-// To resolve an unknown outcome, repeat the call with its [Error.RequestID]. Repeating it with only
-// the same token is also safe, but a rejection is then not final: the first call can still commit.
+// To resolve an unknown outcome, repeat the call with its [Error.RequestID]. It is also safe to
+// repeat the call with the same idempotency token and a new request ID. However, if that repeat is
+// rejected, the original call can still commit later.
 //
 // Supported options: [Timeout] and [WithRequestID].
 func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallOption) (*Commit, error) {
@@ -127,7 +132,8 @@ func FailedAction(err error) (position int, ok bool) {
 }
 
 // Committed reports whether a transaction with the handle's token has committed in the last ten
-// minutes. It waits for one that is in progress, but a delayed request can still commit afterward.
+// minutes. If such a transaction is in progress, Committed waits for its outcome. A false result is
+// not final, because a delayed request can still arrive and commit.
 //
 // Supported options: [Timeout].
 func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, error) {

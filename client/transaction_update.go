@@ -15,15 +15,18 @@ import (
 // errSnapshotChanged means that an item was written between the read and the commit of an update.
 var errSnapshotChanged = errors.New("an item changed after it was read")
 
-// Update performs an atomic read-modify-write. It passes a snapshot of items to f, and commits the
-// actions that f returns on the condition that none of the items has changed. Otherwise it starts
-// again, until the deadline ([ErrTransactionConflict]), so f must have no side effects.
+// Update performs an atomic read-modify-write. It reads a snapshot of items and passes it to the
+// callback f, which returns the actions to commit. The commit succeeds only if none of the items
+// has changed since the snapshot. Otherwise Update starts again, so f must have no side effects. If
+// conflicts continue until the deadline, Update returns [ErrTransactionConflict].
 //
 // Actions on the items that were read must not have conditions. f may also return actions on other
 // items. If f returns an error, Update returns it; if f returns no actions, Update writes nothing.
 //
-// If the handle's token has already committed, Update succeeds regardless of f. The default
-// fingerprint covers only items. Use a token to repeat an Update after [ErrOutcomeUnknown].
+// To repeat an Update safely after [ErrOutcomeUnknown], use [Transactions.WithToken]. If a
+// transaction with that token has already committed, Update succeeds regardless of what f returns.
+// The default fingerprint (see [Transactions.WithFingerprint]) is a hash of the buckets and keys in
+// items, and does not depend on the actions.
 //
 // Supported options: [Timeout], which limits all attempts together.
 func (t Transactions) Update(
@@ -75,7 +78,8 @@ func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*
 	if _, rejected := FailedAction(err); !rejected {
 		return commit, err
 	}
-	// The rejection is final only if f computed the actions from the current versions.
+	// A condition failed. Read the items again to find out why. If they have changed, the actions
+	// were computed from a stale snapshot, and Update retries. Otherwise the rejection is final.
 	latest, readErr := t.Get(ctx, items)
 	if readErr != nil {
 		return nil, readErr
@@ -86,8 +90,9 @@ func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*
 	return nil, err
 }
 
-// endWithoutWrite ends an update whose function returned err or no actions. The function may have
-// seen the update's own earlier commit.
+// endWithoutWrite ends an Update whose callback returned err or no actions. An earlier Update with
+// the same idempotency token may have committed, and the callback may have declined because it saw
+// those writes. If the token has committed, endWithoutWrite therefore reports success.
 func (t Transactions) endWithoutWrite(ctx context.Context, err error) (*Commit, error) {
 	if len(t.token) > 0 {
 		if committed, err := t.Committed(ctx); err != nil {
@@ -102,7 +107,9 @@ func (t Transactions) endWithoutWrite(ctx context.Context, err error) (*Commit, 
 	return &Commit{}, nil
 }
 
-// requireUnchanged returns actions with the condition that each item still has its causal context.
+// requireUnchanged returns a copy of actions that commits only if no item has changed since it was
+// read. contexts[i] is the causal context from the read of items[i]. An item without an action gets
+// a Check action.
 func requireUnchanged(actions []Action, items []ItemRef, contexts []Context) ([]Action, error) {
 	actions = slices.Clone(actions)
 	for i, item := range items {

@@ -235,11 +235,11 @@ type Written struct {
 	Expires time.Time
 	// Repeated is true if this call was a retry of a write that had already taken effect.
 	Repeated bool
-	// OnlyVersion is true if a read quorum confirmed that the item had no other version when it
-	// stored this one. False means unknown. Only [Client.BatchPut] sets it.
+	// OnlyVersion is true if a read quorum confirmed that the item had no other version when this
+	// version was stored. False means unknown. Only [Client.BatchPut] sets it.
 	OnlyVersion bool
 	// Explain is nil unless the call used [WithExplain].
 	Explain *Explain
 
-	clockOffset time.Duration
+	clockOffset time.Duration // see Written.ClockOffset
 }

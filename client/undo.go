@@ -18,9 +18,9 @@ type UndoRequest struct {
 	From, To time.Time
 	// Prefix restricts the undo to partition keys with this prefix.
 	Prefix []byte
-	// Fence is the fencing token ([WithFence]) with which to write the items that have one. If it
-	// is 0, each item is written with the token that it had at From, so the undo skips an item that
-	// has since been written with a higher token.
+	// Fence is the fencing token ([WithFence]) that the undo uses for items that are protected by a
+	// fencing token. If Fence is 0, the undo uses the token that each item had at time From, and
+	// therefore skips items that have since been written with a higher token.
 	Fence uint64
 	// Apply reverts the items. If it is false, the task only lists them.
 	Apply bool
@@ -29,8 +29,8 @@ type UndoRequest struct {
 // UndoOutcome is the result of an undo for one item.
 type UndoOutcome string
 
-// Outcomes of an undo. Each is also the name of a counter of the task, and the counter "changed"
-// is their sum.
+// Outcomes of an undo. The undo task has a [TaskCounter] named after each outcome, and a counter
+// named "changed" that holds their sum.
 const (
 	// UndoWouldRevert means that the item would have been reverted if [UndoRequest.Apply] were set.
 	UndoWouldRevert UndoOutcome = "would-revert"
@@ -63,13 +63,14 @@ type UndoItem struct {
 	Transactional bool
 }
 
-// StartUndo starts a task that returns the items that changed during a time window to their state
-// at the start of the window. It skips the items that were written after the window. Values keep
-// their original expiration time. Use [Client.WaitTask] to wait for the task, and
-// [Client.UndoItems] to list the items.
+// StartUndo starts a task that reverts the changes made during a time window. Each changed item
+// gets back the state that it had at the start of the window. The task skips the items that were
+// written after the window. Values keep their original expiration time. Use [Client.WaitTask] to
+// wait for the task, and [Client.UndoItems] to list the items.
 //
-// Items are reverted one by one, so an undo can revert a part of a transaction: writes to skipped
-// items, and writes outside the bucket, prefix or window, remain. See [UndoItem.Transactional].
+// Items are reverted one by one, so an undo can revert only part of a transaction. A transaction's
+// write stays in place if the undo skips the item, or if the write is outside the bucket, prefix or
+// window. See [UndoItem.Transactional].
 //
 // To resume an undo that failed, was canceled or was interrupted because its node stopped, start it
 // again. If it is still running, StartUndo returns the running task.

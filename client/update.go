@@ -108,7 +108,7 @@ type updateCall struct {
 	readsLeft int
 }
 
-// readModifyWrite reads the item, applies f and writes the result.
+// readModifyWrite reads the item, passes it to Update's callback f, and writes the result.
 func (u *updateCall) readModifyWrite(ctx context.Context, f func(*Result) ([]byte, error)) (*Updated, error) {
 	current, err := u.read(ctx)
 	if err != nil {
@@ -141,9 +141,9 @@ func (u *updateCall) readModifyWrite(ctx context.Context, f func(*Result) ([]byt
 	return current.toUpdated(updated.Written), nil
 }
 
-// resolveSiblings writes back the resolved value until no siblings remain or the reads are
-// exhausted, and updates done. It ignores errors because the change itself is already written, and
-// the next reader resolves any remaining siblings.
+// resolveSiblings writes back the resolved value until no siblings remain or readsLeft reaches
+// zero, and stores the item's final state in *done. It ignores errors because the change itself is
+// already written, and the next reader resolves any remaining siblings.
 func (u *updateCall) resolveSiblings(ctx context.Context, done *Updated) {
 	backoff := newBackoff()
 	for done.Versions > 1 && u.readsLeft > 0 {

@@ -14,8 +14,8 @@ import (
 // This file validates the values passed to options. The client rejects a value only if every node
 // would reject it too. option_set.go decides which options a call supports.
 
-// invalidOptionError returns the error for an invalid option. reason is the one that a node would
-// return.
+// invalidOptionError returns the error for an invalid option. reason must be the error reason that
+// a node would return for the same mistake.
 func invalidOptionError(reason, format string, args ...any) *Error {
 	return &Error{
 		Code: codes.InvalidArgument, Reason: reason, Message: fmt.Sprintf(format, args...),

@@ -14,15 +14,15 @@ import (
 // another node is tried.
 const longPollTimeout = 30 * time.Second
 
-// A node answers a long poll shortly before the call's deadline, at most longPollReplyMargin before
-// it.
+// longPollReplyMargin is how early a node may end a long poll in which nothing changed. The node
+// replies up to this long before the call's deadline, so that the reply arrives in time.
 const longPollReplyMargin = 100 * time.Millisecond
 
-// WaitChange blocks until the current version of an item in a linearizable bucket differs from
-// known, and returns that version. It returns nil if the item was deleted or has expired. Obtain
-// known from [Written.Dot] or from the Dot of a [Version] that was read, or pass the zero Dot to
-// wait for an absent item to be created. Values larger than 64 KiB are omitted, leaving the
-// version's Value nil.
+// WaitChange blocks until the current version of an item in a linearizable bucket has a different
+// dot than the argument known, and returns that version. It returns nil if the item was deleted or
+// has expired. Obtain known from [Written.Dot] or from the Dot of a [Version] that was read, or
+// pass the zero Dot to wait for an absent item to be created. Values larger than 64 KiB are
+// omitted, leaving the version's Value nil.
 //
 // WaitChange returns as soon as the item changes, or when ctx is done. If the item changes several
 // times in quick succession, it may report only the last change. Waiting puts almost no load on the
@@ -77,8 +77,8 @@ func (c *Client) WaitChange(
 }
 
 // pollChange performs one long poll. If the node stops responding, it returns that node and no
-// error, and the caller fails over. An error would trigger a retry, and because all calls that wait
-// on the node fail at once, their retries would exhaust the retry budget.
+// error, and the caller fails over. Returning an error would trigger an ordinary retry instead. All
+// calls that wait on the node fail at once, so those retries would exhaust the retry budget.
 func pollChange(ctx context.Context, c *Client, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,

@@ -13,8 +13,8 @@ import (
 // all its owners are up, and every replica that is asked succeeds. They leave all other items to
 // Put and Get, so fallbacks, replanning, read repair and error reporting are implemented once.
 
-// maxBatchWait is how long a batch waits for a silent replica before it leaves the affected items
-// to Put or Get, which can use other nodes.
+// maxBatchWait is the longest that a batch waits for a replica to answer. After that, the caller
+// retries the affected items with Put or Get, which can use other nodes.
 const maxBatchWait = 500 * time.Millisecond
 
 // BatchReplicas gives the coordinator access to many items of a replica at once. The asynchronous
@@ -45,7 +45,8 @@ type BatchScope struct {
 	Group  int // the bucket's replication group at Epoch
 	Epoch  uint64
 	Policy causal.Policy
-	Sync   bool
+	// Sync requires replicas to fsync the writes before acknowledging them.
+	Sync bool
 }
 
 // BatchWrite is one put or delete in a batch.
@@ -58,8 +59,8 @@ type BatchWrite struct {
 type CreatedBatch struct {
 	// States has one entry per write.
 	States []BatchState
-	// NotifyWhenDurable calls done once the local replica has the requested durability, with one
-	// outcome for each state that was written.
+	// NotifyWhenDurable calls done once the local writes are as durable as BatchScope.Sync
+	// requires. done receives one outcome for each state that was written.
 	NotifyWhenDurable func(done func([]WriteOutcome, error))
 }
 
@@ -84,8 +85,9 @@ const (
 	WriteFailed WriteOutcome = iota
 	// WriteStored means that the replica holds the state with the requested durability.
 	WriteStored
-	// WriteOnlyVersion is WriteStored from a replica that counts toward read quorums and holds no
-	// version other than the new one.
+	// WriteOnlyVersion means the same as WriteStored, and also that the new version is the item's
+	// only version on the replica. Only a replica that counts toward read quorums gives this
+	// answer.
 	WriteOnlyVersion
 )
 
@@ -141,8 +143,8 @@ func (p *batchPlacer) isCommonCase(pl *placement) bool {
 		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })
 }
 
-// batchWait returns how long a batch waits for silent replicas. It leaves at least half of the
-// request's time for the single-item path.
+// batchWait returns how long a batch waits for replicas to answer. It leaves at least half of the
+// request's remaining time for retrying items with Put or Get.
 func batchWait(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(maxBatchWait, time.Until(deadline)/2)

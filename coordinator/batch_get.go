@@ -25,8 +25,9 @@ type GetBatchResult struct {
 	GetResult
 }
 
-// GetBatch reads many items from the local replica, and asks each other owner that the read quorums
-// need for all its digests in one message. It returns one result per item.
+// GetBatch reads many items and returns one result per item. It reads the states from the local
+// replica and compares them with digests from enough other owners to form a read quorum. Each of
+// those owners receives a single message that covers all of its items.
 func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBatchResult {
 	results := make([]GetBatchResult, len(req.Items))
 	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
@@ -57,12 +58,14 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	return results
 }
 
-// getBatch is the state of the reads that a batch handles.
+// getBatch holds the state of one GetBatch call.
 type getBatch struct {
 	c      *Coordinator
 	placer *batchPlacer
-	level  int
-	// plans has one entry per placement. It is nil if a batch cannot read the placement's items.
+	// level is the read consistency level, GetBatchRequest.R.
+	level int
+	// plans is parallel to placer.placements. An entry is nil if the items with that placement must
+	// be read with Get instead.
 	plans    []*batchReadPlan
 	items    []getBatchItem
 	keys     []causal.ItemKey // parallel to items
@@ -108,8 +111,9 @@ func (b *getBatch) add(index int, key causal.ItemKey) {
 	b.items, b.keys = append(b.items, getBatchItem{index: index, plan: plan}), append(b.keys, key)
 }
 
-// plan chooses the replicas for the items with placement pl, by running Get's state machine for the
-// case in which they all agree. It returns nil unless this node would supply the state.
+// plan chooses the replicas to read for the items with placement pl. To make the same choice as
+// Get, it runs a quorum.Get with simulated replies that all agree. It returns nil unless the full
+// state would come from this node and only digests from the others.
 func (b *getBatch) plan(pl *placement) *batchReadPlan {
 	if !b.placer.isCommonCase(pl) {
 		return nil
@@ -167,7 +171,8 @@ func (b *getBatch) readLocal(ctx context.Context) (_ []BatchRead, ok bool) {
 	}
 }
 
-// compareDigests counts the matches of each item, until all owners have answered or ctx ends.
+// compareDigests counts, for each item, the remote digests that equal the local digest. It returns
+// when all owners have answered or ctx ends.
 func (b *getBatch) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchRead) {
 	for range b.messages {
 		select {

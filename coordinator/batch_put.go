@@ -14,8 +14,9 @@ import (
 )
 
 const (
-	// maxChunkItems and maxChunkBytes limit a chunk, the part of a batch that shares one storage
-	// batch and one message per owner. maxChunkItems must not exceed storage.MaxBatchPuts.
+	// maxChunkItems and maxChunkBytes limit the size of a chunk. PutBatch splits its writes into
+	// chunks, and each chunk uses one storage batch and one message per owner. maxChunkItems must
+	// not exceed storage.MaxBatchPuts.
 	maxChunkItems = 512
 	maxChunkBytes = 1 << 20
 	// maxBatchedValueBytes is the size above which a value gains nothing from a batch.
@@ -50,14 +51,14 @@ type PutBatchResult struct {
 	Status BatchStatus
 	// PutResult is valid if Status is Succeeded.
 	PutResult
-	// OnlyVersionAcks is the number of owners that confirmed that the new version is the item's only
-	// one. It is zero if any owner that acknowledged the write did not confirm that.
+	// OnlyVersionAcks counts the owners that answered WriteOnlyVersion, meaning that they hold no
+	// sibling of the new version. It is zero if any owner answered WriteStored instead.
 	OnlyVersionAcks int
 }
 
 // PutBatch creates the versions of many writes in one storage batch, and sends each other owner one
-// message with all its items. It returns one result per write, once every write has succeeded or
-// cannot succeed in this batch.
+// message with all the items that it owns. PutBatch returns one result per write, once every write
+// has succeeded or cannot succeed in this batch.
 //
 // The caller must pass every write that did not succeed to DispatchPut, with the same request ID,
 // and with MayHaveApplied set if its status is Attempted. As with Put, an owner that misses a write
@@ -90,15 +91,16 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 	return results
 }
 
-// placedWrite is a write that a batch may handle.
+// placedWrite is a write that qualifies for batching, together with its position on the ring.
 type placedWrite struct {
 	token     ring.Token
 	index     int // in PutBatchRequest.Writes
 	placement int // index in batchPlacer.placements
 }
 
-// placeWrites returns the writes that a batch may handle, sorted by key. Large values are excluded,
-// including those that Put would relay to another datacenter.
+// placeWrites returns the writes that qualify for batching, sorted by ring token and then by key.
+// Large values do not qualify. With several datacenters the size limit is lower, because Put can
+// send a large value to each remote datacenter only once (see planRelays).
 func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 	maxValueBytes := maxBatchedValueBytes
 	if isMultiDatacenter(p.epoch) {
@@ -122,13 +124,15 @@ func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 	return placed
 }
 
-// putChunk is the state of a chunk's writes. One goroutine at a time uses it.
+// putChunk tracks one chunk of a PutBatch: the writes that share one storage batch and one message
+// per owner. Only one goroutine uses it at a time.
 type putChunk struct {
 	c      *Coordinator
 	placer *batchPlacer
 	req    *PutBatchRequest
-	// tallies has one state machine per placement, because all items of a placement are sent in the
-	// same messages. An entry is nil if the chunk has no such item.
+	// tallies counts acknowledgments, and is parallel to placer.placements. Items with the same
+	// placement travel in the same messages, so they can share one quorum.Put. An entry is nil if
+	// the chunk has no item with that placement.
 	tallies []*quorum.Put
 	items   []chunkItem
 	states  []BatchState // parallel to items
@@ -136,7 +140,7 @@ type putChunk struct {
 	msgCtx   context.Context
 	messages []*chunkMessage
 	answers  chan chunkAnswer // has capacity for all messages
-	inFlight int
+	inFlight int              // number of unanswered messages
 }
 
 type chunkItem struct {
@@ -256,8 +260,9 @@ func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 	k.c.batches.WriteBatch(k.msgCtx, m.to, k.placer.scope, states, done)
 }
 
-// record applies an owner's answer. A failure at any owner sends the item to Put, even if the other
-// owners would form a quorum, because Put can then use a fallback.
+// record applies an owner's answer. If any owner fails to store an item, the item is marked as
+// failed, even if the other owners would form a quorum. The caller of PutBatch then retries the
+// item with Put, which can use a fallback.
 func (k *putChunk) record(a chunkAnswer) {
 	m := a.message
 	m.outcomes = a.outcomes
@@ -273,8 +278,8 @@ func (k *putChunk) record(a chunkAnswer) {
 			item.mayHaveSiblings = true
 		}
 	}
-	// The tallies count every answer as an acknowledgment, which it is for all items that have not
-	// failed.
+	// Count the answer as an acknowledgment even if it reports failures. That is safe because the
+	// affected items were marked as failed above, and failed items ignore the tallies.
 	for i, tally := range k.tallies {
 		if tally != nil {
 			tally.Ack(slices.Index(k.placer.placements[i].nodes, m.to))
@@ -282,8 +287,9 @@ func (k *putChunk) record(a chunkAnswer) {
 	}
 }
 
-// isWaiting reports whether any item still needs acknowledgments. With skipSloppy, it ignores the
-// items for which Put could use a fallback instead of a silent owner.
+// isWaiting reports whether any item still needs acknowledgments. If skipSloppy is set, isWaiting
+// ignores items that allow a sloppy quorum and have a fallback. Put can retry those items without
+// waiting for an unresponsive owner.
 func (k *putChunk) isWaiting(skipSloppy bool) bool {
 	for i := range k.items {
 		item := &k.items[i]
@@ -298,8 +304,9 @@ func (k *putChunk) isWaiting(skipSloppy bool) bool {
 	return false
 }
 
-// awaitQuorums records answers until no item is waiting or the request ends. The timedOut argument
-// and the result report whether timeout has fired.
+// awaitQuorums records answers until no item is waiting or the request ends. All chunks of a batch
+// share the timeout channel, which fires only once. The timedOut argument reports whether it fired
+// before this call, and the result reports whether it has fired by now.
 func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, timedOut bool) bool {
 	for len(k.answers) > 0 || k.isWaiting(timedOut) {
 		select {
@@ -317,7 +324,8 @@ func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, t
 	return timedOut
 }
 
-// reportSlowOwners reports the owners that have not acknowledged to the failure detector.
+// reportSlowOwners notifies the failure detector of each owner that has not acknowledged its
+// message.
 func (k *putChunk) reportSlowOwners() {
 	for _, m := range k.messages {
 		if m.outcomes == nil && m.to != k.c.self {
@@ -372,7 +380,7 @@ func (k *putChunk) finish() {
 				missed = append(missed, k.states[item].Item)
 			}
 		}
-		// Concurrent hints share their fsyncs.
+		// Store the hints concurrently, so that they can share fsyncs.
 		workers.ParallelFor(len(missed), func(i int) { k.c.storeHint(missed[i], m.to, k.placer.scope.Epoch) })
 	}
 }

@@ -37,7 +37,8 @@ type ChangeResult struct {
 	// IsDuplicate is set, State may be stale, because the coordinator can answer without contacting
 	// other owners.
 	State causal.State
-	// AsOf is the timestamp against which the caller must check State for expiration.
+	// AsOf is the time at which the change was evaluated. The caller must use it as the current
+	// time when it checks whether State has expired.
 	AsOf causal.HLC
 	// Trace describes the Paxos round that carried the change. It is set if Explain was set or
 	// Admission.WantsExplain returned true.

@@ -31,8 +31,8 @@ type changeWaiter struct {
 	dot causal.Dot // dot of the new version
 	err error      // set if the change could not be evaluated
 	// numProposals counts the proposals that included the change. Owners may have accepted any of
-	// them. proposedEvaluation and proposedBallot are the change's evaluation and the ballot in the
-	// last of these proposals.
+	// them. proposedEvaluation and proposedBallot describe the last of these proposals: how the
+	// change was evaluated for it, and its ballot.
 	numProposals       int
 	proposedEvaluation evaluation
 	proposedBallot     causal.Ballot

@@ -11,16 +11,17 @@ import (
 )
 
 // datacenterQuorum is the quorum required of an item's owners in one datacenter. During a
-// rebalance, the current and the next ring layout each have their own.
+// rebalance, the current and the next ring layout each have a separate datacenterQuorum.
 type datacenterQuorum struct {
 	quorum.OwnerSet
-	name   string
-	layout int // 0 for the current layout, 1 for the next
+	name   string // name of the datacenter
+	layout int    // 0 for the current layout, 1 for the next
 }
 
 // initDatacenterQuorums sets up the quorums of a per-datacenter consistency level, and does nothing
 // for other levels. Each datacenter that the level covers needs its own quorum, in both layouts
-// during a rebalance. A local level is rejected if the local datacenter has no owner.
+// during a rebalance. For LocalOne and LocalQuorum, it returns an error if this node's datacenter
+// has no owner of the item.
 func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeID) error {
 	if !ring.IsPerDatacenter(level) {
 		return nil
@@ -32,9 +33,8 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 	}
 	for layout, groups := range layouts {
 		numBefore, localDC := len(pl.dcQuorums), selfDC
-		// If this rebalance introduces the name of this node's datacenter, the current layout has
-		// no nodes under that name. Use the datacenter that the node has in the current layout
-		// instead.
+		// The rebalance may move this node to a datacenter with a new name, which the current
+		// layout does not know. In that case, use the node's old datacenter for the current layout.
 		if layout == 0 && pl.epoch.Base.NodesIn(selfDC) == 0 {
 			if oldDC, member := pl.epoch.Base.DatacenterOf(self); member {
 				localDC = oldDC
@@ -101,10 +101,13 @@ func (pl *placement) datacenter(set int) string {
 	return pl.dcQuorums[set].name
 }
 
-// reportedCount returns the numbers of required, received and live replicas to report in a reply.
-// For a per-datacenter level, it sums the counts of all datacenters and, during a rebalance, picks
-// the layout with fewer answers. For other levels it returns worst unchanged, which is the count of
-// the owner set farthest from its quorum.
+// reportedCount returns the numbers of required, received and live replicas to report to the
+// client. worst is the count of the owner set that is farthest from its quorum, and countOn returns
+// the count of any one set.
+//
+// The result is worst unless the consistency level is per-datacenter. In that case it is the sum
+// over the datacenters. During a rebalance, each ring layout has its own sum, and the result is the
+// sum with fewer answers.
 func (pl *placement) reportedCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
 	if pl.dcQuorums == nil {
 		return worst
@@ -184,9 +187,9 @@ func (c *Coordinator) latencyAllowance(epoch *ring.Epoch, id ring.NodeID) time.D
 	return min(c.cluster.Latency(id), maxLatencyAllowance)
 }
 
-// RouteByDatacenter is Route for a write at a per-datacenter consistency level. Only owners may
-// coordinate such a write, and at a local level only those in this node's datacenter. It returns an
-// error if too few owners are live.
+// RouteByDatacenter is like Route, but for a write at a per-datacenter consistency level. Only
+// owners may coordinate such a write. For LocalOne and LocalQuorum, they must also be in this
+// node's datacenter. It returns an error if too few owners are live.
 func (c *Coordinator) RouteByDatacenter(req PutRequest) (Route, error) {
 	pl := c.itemPlacement(req.Item, req.Group, nil)
 	_, plan, err := c.planRead(req.Op(), pl, req.W, true)

@@ -13,8 +13,9 @@ import (
 // respect the deadline of its context.
 //
 // Write, Read and Vote are asynchronous. They call done exactly once, from any goroutine, possibly
-// before they return and at the latest shortly after the deadline. done returns quickly. A request
-// therefore needs no goroutine per replica, even for answers that arrive after the reply.
+// before they return and at the latest shortly after the deadline. The coordinator's done callbacks
+// return quickly. With callbacks, a request needs no goroutine per replica, even for answers that
+// arrive after the client has its reply.
 type Replicas interface {
 	// Write merges a state into a replica. It calls done once the state has the requested
 	// durability.
@@ -104,8 +105,9 @@ type Admission interface {
 	// WaitingForMemory reports whether the request is blocked on this node's memory quota. The
 	// delay is then local, so no replica is considered slow.
 	WaitingForMemory(context.Context) bool
-	// WantsExplain reports whether to build a Trace for an attempt that took the given time,
-	// although the caller did not request one. It is called once at the end of each attempt.
+	// WantsExplain reports whether to build a Trace even though the client did not request one, for
+	// example because the request was slow. It is called once at the end of each attempt, with the
+	// attempt's duration.
 	WantsExplain(ctx context.Context, elapsed time.Duration) bool
 }
 

@@ -22,8 +22,9 @@ var (
 	ErrWriteBackFailed = errors.New("read repair could not write the item's newest version to enough replicas")
 	// ErrTooFewResponses means that too few replicas answered a read.
 	ErrTooFewResponses = errors.New("too few replicas responded")
-	// ErrAbsenceUnconfirmed means that only fallbacks, or owners still receiving their data,
-	// answered a read and none has the item, so its existence is unknown.
+	// ErrAbsenceUnconfirmed means that a read cannot tell whether the item exists. No replica that
+	// answered has the item, but each of them is a fallback or an owner that is still receiving its
+	// data.
 	ErrAbsenceUnconfirmed = errors.New(
 		"cannot confirm that the data does not exist, because no fully synchronized owner responded",
 	)
@@ -41,9 +42,9 @@ var (
 	ErrQueueFull = errors.New("too many writes are queued for this item")
 )
 
-// ClosedTimestampError is a replica's rejection of a version at or below its closed timestamp, up
-// to which it has promised to reject new writes. The coordinator must create the version again with
-// a timestamp above ClosedTimestamp.
+// ClosedTimestampError means that a replica rejected a new version because its timestamp is too
+// old. Each replica has a closed timestamp, and has promised to reject new writes at or below it.
+// The coordinator must create the version again with a timestamp above ClosedTimestamp.
 type ClosedTimestampError struct {
 	ClosedTimestamp causal.HLC
 	Err             error

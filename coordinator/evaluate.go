@@ -52,8 +52,8 @@ const (
 	// IfValue holds if the item is present and its value equals Condition.Value.
 	IfValue
 	// IfLatestSeen holds if the write's causal context includes the item's latest version, even if
-	// that is a tombstone. If the item has no version, it holds if the read that produced the
-	// context found no value.
+	// that is a tombstone. If the item has no version at all, the condition holds only if the
+	// context comes from a read that found no value.
 	IfLatestSeen
 	// IfAtLeast holds if the current number, before any increment, is at least Condition.Min. An
 	// absent item counts as 0.
@@ -82,7 +82,8 @@ const (
 	// Locked means that another transaction holds the item's lock. Only a TransactionStep has this
 	// result; ordinary changes wait.
 	Locked
-	// StaleAttempt means that a lock was refused because its attempt may have written the item already.
+	// StaleAttempt means that a request to lock the item was refused, because the same attempt of
+	// the transaction may have committed and written the item already.
 	StaleAttempt
 )
 
@@ -97,8 +98,9 @@ type evaluation struct {
 	state causal.State
 }
 
-// evaluate applies the change to base without side effects. dot identifies the new version, and its
-// HLC serves as the current time. isRetry reports that an earlier attempt may still take effect.
+// evaluate applies the change to base, the item's current state, without side effects. dot
+// identifies the new version, and its HLC serves as the current time. isRetry reports that an
+// earlier attempt may still take effect.
 func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) evaluation {
 	if ch.Step.Kind != NoStep {
 		return ch.evaluateStep(base, dot)
@@ -108,7 +110,9 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	case causal.RequestApplied:
 		return evaluation{decision: register.AlreadyApplied, state: base}
 	case causal.RequestRejected:
-		// A lease holder must learn that it lost the lease, whichever attempt is answered.
+		// An earlier attempt was refused. If the fencing token is stale, report that instead of
+		// PreviouslyRefused. The writer may have missed the earlier reply, and must learn that it
+		// has lost its lease.
 		if ch.checkCondition(last, present) == StaleFencingToken {
 			return evaluation{decision: register.AlreadyRefused, reason: StaleFencingToken, state: base}
 		}
@@ -116,7 +120,8 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	case causal.RequestEvicted:
 		return evaluation{decision: register.Refuse, requestIDExpired: true, state: base}
 	}
-	// The lock precedes the condition, because its transaction may have committed a new value.
+	// Check for a lock before checking the condition. The transaction that holds the lock may
+	// already have committed a new value, which base does not show yet.
 	if base.Lock() != nil && ch.If.Kind != alwaysFalse {
 		return evaluation{decision: register.Refuse, reason: Locked, state: base}
 	}
@@ -134,8 +139,9 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	case reason == NotRefused:
 		return evaluation{decision: register.Apply, state: causal.ApplyRegisterWrite(base, dot, write, ch.FencingToken)}
 	case isRetry || last != nil && last.Expired(dot.HLC):
-		// Commit the refusal, so that no earlier attempt can apply later and no node with a slower
-		// clock can return a value that was reported as expired.
+		// Commit the refusal through Paxos. For a retry, this stops a delayed earlier attempt from
+		// taking effect after the client was told that the write failed. For an expired value, it
+		// stops a node with a slower clock from returning that value later.
 		return evaluation{
 			decision: register.RecordRefusal, reason: reason,
 			state: causal.RecordRejection(base, dot, ch.Write.RequestID),

@@ -14,17 +14,19 @@ import (
 )
 
 // This file implements reads and writes with session guarantees, for all conflict policies except
-// causal.Linear. Callers must first advance the clock to the token's latest timestamp. See
+// causal.Linear. A session token records the versions that a client session has read or written.
+// Callers must first advance this node's clock to Token.Latest. See
 // docs/internals/session-guarantees.md.
 
 // ErrSessionBehind means that the reachable replicas may lack a version that the session has
 // observed. Nothing was written.
 var ErrSessionBehind = errors.New("no reachable replica is known to have the session's earlier reads and writes")
 
-// searchBackoff is the delay between two reads of a replica that is behind a session.
+// searchBackoff is the delay between polls of the replicas while Coordinator.search looks for
+// versions that a session has already observed.
 var searchBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// maxSearchReads limits the reads that one search has in flight.
+// maxSearchReads limits the concurrent reads of one call to Coordinator.search.
 const maxSearchReads = 32
 
 // GetWithToken is like Get, but its result reflects all versions that the session has observed. On
@@ -34,6 +36,8 @@ func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *s
 	if err != nil {
 		return result, err
 	}
+	// The token must list every observed version that is not known to be on a majority of the
+	// owners. If the token is too full for that, write the versions to a majority instead.
 	if !found.OnMajority && !token.CanList(req.Item, numAboveWatermark(found.State)) {
 		if err := c.writeBack(ctx, req, found.State, ring.Majority); err != nil {
 			return result, err
@@ -44,8 +48,8 @@ func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *s
 	return result, nil
 }
 
-// PreReadWithToken is GetWithToken for the read that precedes a write. It leaves token unchanged.
-// If token is nil, it is the same as Get.
+// PreReadWithToken is like GetWithToken, but for the read that precedes a write. It leaves token
+// unchanged. If token is nil, it is the same as Get.
 func (c *Coordinator) PreReadWithToken(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token,
 ) (GetResult, error) {
@@ -56,7 +60,8 @@ func (c *Coordinator) PreReadWithToken(
 	return result, err
 }
 
-// numAboveWatermark counts the versions of s that some owner may lack.
+// numAboveWatermark counts the versions of s that are newer than its low watermark. Some owners may
+// not have received those versions yet.
 func numAboveWatermark(s causal.State) (n int) {
 	for i := range s.Versions {
 		if s.Versions[i].Dot.HLC > s.Floor {
@@ -66,8 +71,9 @@ func numAboveWatermark(s causal.State) (n int) {
 	return n
 }
 
-// readForToken reads at the requested level, and then from further replicas until token accepts the
-// merged state. The counts and the trace in the result describe the first read.
+// readForToken reads an item at the requested consistency level. If the result may lack a version
+// that the session has observed (see Token.Accepts), it reads further replicas and merges their
+// states. The counts and the trace in the result describe only the first read.
 func (c *Coordinator) readForToken(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token,
 ) (GetResult, sessiontoken.Copy, error) {
@@ -82,7 +88,8 @@ func (c *Coordinator) readForToken(
 	if err := c.catchUp(ctx, req, token, &found); err != nil {
 		return result, found, err
 	}
-	// Other clients rely on the result of a strict read being on R owners.
+	// catchUp found a newer state than the first read did. Write it back to R owners, because a
+	// strict read guarantees that later reads by other clients do not return an older state.
 	if (req.Strict || ring.IsPerDatacenter(req.R)) && found.State.Digest() != result.State.Digest() {
 		err = c.writeBack(ctx, req, found.State, req.R)
 	}
@@ -90,13 +97,16 @@ func (c *Coordinator) readForToken(
 	return result, found, err
 }
 
-// readMajority reports whether a successful read merged the states of a majority of the owners, and
-// left its result on enough owners for every later majority read.
+// readMajority reports whether a successful read has both guarantees of a strict majority read: its
+// result includes the states of a majority of the owners, and every later majority read will see
+// that result. agreed reports that the replicas returned the same state, and fallbacks is the
+// number of answers from fallbacks.
 func (r *inflightGet) readMajority(agreed bool, fallbacks int) bool {
 	if r.req.Strict && r.req.R == ring.Majority {
 		return true
 	}
-	// During a rebalance, the number of fallbacks describes only one of the layouts.
+	// During a rebalance, fallbacks counts the answers in only one of the two ring layouts, so zero
+	// does not prove that only owners answered.
 	onlyOwners := r.req.Strict || fallbacks == 0 && r.pl.layoutOwnerSets == nil
 	return agreed && onlyOwners && includesMajority(r.req.R, r.pl.n)
 }
@@ -106,7 +116,8 @@ func includesMajority(level, n int) bool {
 	return !ring.IsLocal(level) && ring.RequiredResponses(level, n) > n/2
 }
 
-// catchUp merges the states of other replicas into found, until token accepts it.
+// catchUp merges the states of other replicas into found, until found reflects every version of the
+// item that the session has observed (see Token.Accepts).
 func (c *Coordinator) catchUp(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
 ) error {
@@ -136,8 +147,9 @@ type searchAnswer struct {
 	err   error
 }
 
-// search polls all owners and fallbacks and merges their states into found, until token accepts it
-// or ctx ends. It has at most one read in flight per node.
+// search polls all owners and fallbacks and merges their states into found, until ctx ends or found
+// reflects every version of the item that the session has observed. It has at most one read in
+// flight per node.
 func (c *Coordinator) search(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.Copy,
 ) error {
@@ -232,6 +244,8 @@ func (c *Coordinator) writeBackOnce(ctx context.Context, req GetRequest, state c
 func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, done func(PutResult, error)) {
 	token, pl := req.SessionToken, c.itemPlacement(req.Item, req.Group, nil)
 	req.SessionToken = nil
+	// If the token is too full to list the new version, the write must reach a majority of the
+	// owners, where later reads of the session can find it.
 	if !token.CanList(req.Item, 1) {
 		req.W, req.Strict = atLeastMajority(req.W, pl.n), true
 	}
@@ -276,14 +290,18 @@ func (c *Coordinator) wroteMajority(req PutRequest, pl *placement, result PutRes
 	return strict && includesMajority(req.W, pl.n) || !pl.epoch.Joint() && result.Received-result.Fallbacks > pl.n/2
 }
 
-// fetchDependencies returns a state that reflects the session's versions of the item, or nil if the
-// write needs none. It returns even the local state, because hinted handoff or a rebalance may drop
-// the local replica before the write.
+// fetchDependencies returns a state that reflects the write's dependencies: the versions of the
+// item that the session has observed. The write merges that state together with its new version.
+// The result is nil if no such merge is needed.
+//
+// fetchDependencies returns the state even if the local replica already has it, because hinted
+// handoff or a rebalance may drop the local copy before the write.
 func (c *Coordinator) fetchDependencies(
 	ctx context.Context, req PutRequest, pl *placement, token *sessiontoken.Token,
 ) (*causal.State, error) {
 	found := sessiontoken.Copy{Item: req.Item, Policy: req.Policy}
-	// Under last-write-wins, the later timestamp alone replaces the dependencies.
+	// Under last-write-wins, nothing needs fetching. The new version has a later timestamp than
+	// every version that the session has observed, so it replaces them anyway.
 	if req.Policy == causal.LastWriteWins || token.Accepts(found) {
 		return nil, nil
 	}

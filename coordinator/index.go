@@ -32,8 +32,8 @@ type IndexPage struct {
 // IndexReply is one node's answer to an IndexRequest.
 type IndexReply struct {
 	IndexPage
-	// Excluded lists the partitions in which the node is excluded from quorums, and Incomplete those
-	// that it is still streaming. Both are sorted.
+	// Excluded lists the partitions in which the node is excluded from quorums. Incomplete lists
+	// the partitions whose data the node is still receiving. Both are sorted.
 	Excluded, Incomplete []uint32
 }
 
@@ -43,14 +43,15 @@ type indexAnswer struct {
 	err   error
 }
 
-// IndexCandidates merges the next index entries of a strict read quorum of every partition, at the
-// consistency level r. An entry may be stale, so the caller must read its item and compare the term.
+// IndexCandidates returns the next page of entries of a secondary index. It merges the entries from
+// enough nodes to give every partition a strict read quorum at consistency level r. An entry may be
+// stale, so the caller must read the item and check that it still has the indexed value.
 func (c *Coordinator) IndexCandidates(ctx context.Context, req IndexRequest, r int) (IndexPage, error) {
 	return runWithReplanSync(ctx, c, func() (IndexPage, error) { return c.attemptIndexRead(ctx, req, r) })
 }
 
-// attemptIndexRead contacts all live owners at once. Nearly all are needed anyway, and the others
-// serve as hedged reads.
+// attemptIndexRead makes one attempt, and contacts all live owners at once. A quorum in every
+// partition requires nearly all nodes anyway, and the surplus requests serve as hedged reads.
 func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r int) (IndexPage, error) {
 	epoch := c.cluster.Epoch()
 	req.Group = epoch.Column(req.Bucket, req.Group)
@@ -86,8 +87,9 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 	}
 }
 
-// mergeIndexPages returns the union of the pages, up to the nearest entry at which a node reached its
-// limit. Beyond that entry, the union could lack entries of that node.
+// mergeIndexPages returns the sorted union of the pages. If a node stopped at its limit, its later
+// entries are unknown, so the result ends no later than that node's last entry. For example, if two
+// nodes stopped at "f" and "k", the result ends at "f".
 func mergeIndexPages(r index.Range, pages []IndexPage) IndexPage {
 	var entries, limits [][]byte
 	for _, p := range pages {

@@ -12,7 +12,8 @@ const indexOp = "query index"
 
 var errPartitionsExcluded = errors.New("the node is rebuilding or repairing some of its partitions")
 
-// indexTally counts the answers to an index read in every owner set of every partition.
+// indexTally counts the answers to an index read. Each partition has one or more owner sets (see
+// quorum.OwnerSet), and the read needs a quorum in all of them.
 type indexTally struct {
 	sets       []indexOwnerSet
 	setsByNode map[ring.NodeID][]int // positions in sets, for each node to contact
@@ -26,13 +27,14 @@ type indexOwnerSet struct {
 	quorum.Count
 	partition  uint32
 	datacenter string
-	size       int
+	size       int  // number of owners in the set
 	pending    int  // owners that have not answered yet
 	complete   bool // an owner that has all its data has answered
 }
 
-// isSatisfied applies the rule by which a get confirms that an item is absent: owners that are still
-// streaming suffice only if they are a majority, or if no other owner can answer.
+// isSatisfied reports whether the set has its quorum. An owner that is still receiving its data may
+// lack entries. If only such owners have answered, they must be a majority, unless no other owner
+// can answer. Get uses the same rule to confirm that an item is absent.
 func (s *indexOwnerSet) isSatisfied() bool {
 	return s.Received >= s.Required && (s.complete || s.Received > s.size/2 || s.pending == 0)
 }
@@ -106,7 +108,8 @@ func (t *indexTally) record(a indexAnswer) {
 	}
 }
 
-// worstSet returns a set that cannot reach its quorum, else one that has not reached it yet, else nil.
+// worstSet returns a set that can no longer reach its quorum or, if there is none, a set that is
+// still waiting for answers. It returns nil if all sets have their quorum.
 func (t *indexTally) worstSet() (worst *indexOwnerSet) {
 	for i := range t.sets {
 		switch s := &t.sets[i]; {

@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/internal/register"
 )
 
-// GetChosenState performs a linearizable read of an item's register. Unlike GetLinearizable, it does
-// not resolve a lock, so the version of a locked item may predate a committed transaction.
+// GetChosenState returns the latest state that Paxos has chosen for an item. Unlike
+// GetLinearizable, it does not resolve a transaction's lock. If the item is locked, the result may
+// therefore lack the write of a transaction that has already committed.
 //
 // The read takes one round trip if a majority of the owners have voted for the same version.
 // Otherwise it first asks more owners to accept the newest version, and uses a new ballot if they
@@ -42,7 +43,8 @@ func (c *Coordinator) GetChosenState(ctx context.Context, req GetRequest) (GetRe
 			continue
 		case !prevBallot.IsZero() && state.Ballot() == prevBallot && l.pl.isMajority(l.answeredOwners.Has):
 			// Two attempts in a row found the same unfinished proposal, so no coordinator is
-			// completing it. Owners have promised a higher ballot, so a new Paxos round is needed.
+			// completing it. This read cannot complete it either, because owners have promised a
+			// higher ballot, so a new Paxos round is needed.
 			return l.recommit()
 		}
 		prevBallot = state.Ballot()
@@ -106,9 +108,11 @@ type linearizableRead struct {
 type attemptOutcome uint8
 
 const (
+	// noAgreement means that the attempt found no state that a majority has voted for.
 	noAgreement attemptOutcome = iota
 	// foundChosenState means that the attempt read a state that Paxos has chosen.
 	foundChosenState
+	// ringChanged means that the attempt must be repeated with a newer ring epoch.
 	ringChanged
 )
 

@@ -16,11 +16,12 @@ import (
 // This file evaluates the steps of a transaction on one item, and makes single-item requests
 // respect locks. Package node/transaction implements the protocol across items.
 
-// TransactionStep makes a Change a step of a transaction's attempt. The zero value is an ordinary
-// change. All steps are idempotent.
+// TransactionStep turns a Change into one step of a transaction: locking or unlocking the item. The
+// zero value means an ordinary change. All steps are idempotent.
 type TransactionStep struct {
 	Kind StepKind
-	// Record and Attempt are the fields of the causal.Lock.
+	// Record is the key of the transaction record, which stores whether the transaction has
+	// committed. Attempt identifies one attempt to run the transaction. See causal.Lock.
 	Record  [16]byte
 	Attempt causal.RequestID
 }
@@ -42,15 +43,18 @@ const (
 	ReleaseLock
 )
 
-// LockResolver decides the outcome of locks from their transaction records.
+// LockResolver resolves a lock by reading the transaction record, which stores whether the lock's
+// transaction is pending, committed or aborted.
 type LockResolver interface {
-	// ResolveLock applies or releases a lock, unless its attempt is still pending. If abortOverdue is
-	// set, it first aborts an attempt that is past its deadline.
+	// ResolveLock unlocks the item if the lock's transaction has ended, and applies the lock's
+	// write if that transaction committed. If the transaction is still pending, the lock stays and
+	// pending is true. If abortOverdue is set, ResolveLock first aborts a transaction attempt that
+	// is past its deadline.
 	ResolveLock(ctx context.Context, item causal.ItemKey, l *causal.Lock, abortOverdue bool) (pending bool, err error)
 }
 
-// SetLockResolver must be called before the first request. It breaks a dependency cycle: the
-// resolver reads and writes transaction records through c.
+// SetLockResolver sets the LockResolver, and must be called before the first request. The resolver
+// cannot be passed to New, because it needs the Coordinator to read and write transaction records.
 func (c *Coordinator) SetLockResolver(r LockResolver) { c.locks = r }
 
 var (
@@ -60,10 +64,11 @@ var (
 	ErrLockUnresolved = errors.New("failed to resolve a transaction's lock on the item")
 )
 
-// lockPolling paces the reads of a pending transaction's record by a blocked write.
+// lockPolling is the backoff for a write that is blocked by a lock. After each delay, the write
+// checks whether the lock's transaction has ended.
 var lockPolling = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.Millisecond}
 
-// evaluateStep is evaluate for a step of a transaction.
+// evaluateStep is like evaluate, but for a change that locks or unlocks the item for a transaction.
 func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 	held := base.Lock() != nil && base.Lock().Attempt == ch.Step.Attempt
 	switch kind := ch.Step.Kind; {
@@ -72,7 +77,9 @@ func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 	case kind == ReleaseLock && held:
 		return evaluation{decision: register.Apply, state: causal.ReleaseLock(base, dot.HLC)}
 	case kind == ApplyLock, kind == ReleaseLock:
-		// Unlike AlreadyApplied, Refuse makes a majority confirm that base is the current state.
+		// The attempt does not hold the lock in base, so there seems to be nothing to unlock. But
+		// base may be stale. Return Refuse rather than AlreadyApplied, because Refuse makes a
+		// majority confirm that base is the current state.
 		return evaluation{decision: register.Refuse, state: base}
 	case held:
 		return evaluation{decision: register.AlreadyApplied, state: base}
@@ -80,10 +87,13 @@ func (ch *Change) evaluateStep(base causal.State, dot causal.Dot) evaluation {
 	return ch.evaluateLock(base, dot)
 }
 
-// evaluateLock tries to take a lock that the attempt does not hold. Refusals are not recorded: if a
-// delayed request takes the lock after the attempt has aborted, the lock is merely released again.
+// evaluateLock tries to lock the item for a transaction attempt that does not hold the lock yet.
+//
+// It does not record the attempt's ID when it refuses, so a delayed copy of the request can still
+// take the lock after the attempt has aborted. That is harmless: the lock is released again.
 func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
-	// After a commit, however, a delayed request would apply the write twice.
+	// Refuse if the attempt may already have committed and written this item. If a delayed request
+	// locked the item again, the write would be applied twice.
 	if base.LookupRequest(ch.Step.Attempt, dot.HLC, true) != causal.RequestUnseen {
 		return evaluation{decision: register.Refuse, reason: StaleAttempt, state: base}
 	}
@@ -105,8 +115,12 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	return evaluation{decision: register.Apply, state: causal.AcquireLock(base, dot, lock)}
 }
 
-// requeueAfterUnlock evaluates an ordinary change again once the lock that blocked it is gone. It
-// blocks. unknown is the error to report on failure if the change was proposed before.
+// requeueAfterUnlock handles a non-transactional change that found its item locked. It blocks until
+// the lock is gone and then queues the change again.
+//
+// If an earlier Paxos proposal included the change, the change may still take effect. The caller
+// then passes an outcome-unknown error as unknown, which is reported in place of any failure here.
+// Otherwise unknown is nil.
 func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, unknown error) {
 	switch err := c.awaitUnlock(w.ctx, w.req.Item, w.state.Lock()); {
 	case err == nil:
@@ -135,8 +149,9 @@ func (c *Coordinator) awaitUnlock(ctx context.Context, item causal.ItemKey, l *c
 	}
 }
 
-// unresolvedLockError does not wrap cause, because an unknown outcome of an unlock is not an unknown
-// outcome of the request.
+// unresolvedLockError returns the error for a request that failed to resolve a lock. It includes
+// the text of cause but does not wrap it. The unlock may have failed with ErrOutcomeUnknown, and
+// callers must not mistake that for the outcome of their own request.
 func unresolvedLockError(cause error) error {
 	if errors.Is(cause, ErrClosed) {
 		return ErrClosed
@@ -146,10 +161,12 @@ func unresolvedLockError(cause error) error {
 
 // GetLinearizable performs a linearizable read: the result includes every change and transaction
 // that took effect before the read began, and no later read returns an older state. It ignores the
-// request's quorum settings. Any node may call it. It never waits for a transaction: if the result is
-// locked, the transaction had not committed, and the version holds the item's value.
+// request's quorum settings. Any node may call it.
 //
-// The error is ErrLockUnresolved or one of GetChosenState.
+// It never waits for a pending transaction. If the returned state has a lock, the lock's
+// transaction had not committed yet, so the returned value was still current.
+//
+// The error is ErrLockUnresolved or any error that GetChosenState returns.
 func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetResult, error) {
 	for {
 		result, err := c.GetChosenState(ctx, req)
@@ -162,6 +179,7 @@ func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetR
 		case pending:
 			return result, nil
 		}
-		// Read again even if the attempt has no record: it may have committed and finished.
+		// The lock is resolved, so read the item again. This is necessary even if the transaction's
+		// record was not found, because the transaction may have committed and been cleaned up.
 	}
 }

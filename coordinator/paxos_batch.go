@@ -14,9 +14,9 @@ import (
 // This file evaluates the changes of a Paxos round and builds their results.
 
 // evaluateBatch evaluates each change against the result of the previous one. The batch is
-// committed as a whole, so it returns the decision that requires the most work (see decisionRank).
-// It ignores the retry flag that package register passes, because each change tracks its own
-// earlier attempts.
+// committed as a whole, so evaluateBatch returns the final state and the decision that requires the
+// most work (see decisionRank). It ignores the retry flag that package register passes, because
+// each change tracks its own earlier attempts.
 func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decision, causal.State) {
 	state, batchDecision := base.WithoutWatermarks(), register.AlreadyApplied
 	for _, w := range r.waiters {
@@ -106,9 +106,10 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 // recorded. If exactly that proposal is known to have taken effect, restoreProposedResult restores
 // the result that was computed for it.
 //
-// That is not known if the change was proposed several times, if it is a retry, or if a retry may
-// have overtaken this first attempt. The write may then have been applied to a different value than
-// the one in the proposal, so the result reports the stored version.
+// Another proposal of the same request may have taken effect instead: the change was proposed
+// several times, or is a retry, or may have been overtaken by a retry. The write may then have been
+// applied to a different value than this coordinator saw. In those cases the result reports the
+// stored version.
 func (w *changeWaiter) restoreProposedResult() {
 	asProposed := w.decision == register.AlreadyRefused && w.proposedEvaluation.decision == register.RecordRefusal ||
 		w.decision == register.AlreadyApplied && w.proposedEvaluation.decision == register.Apply
@@ -123,7 +124,8 @@ func (w *changeWaiter) restoreProposedResult() {
 }
 
 // wroteLatestVersion reports whether the item's latest version is the one that w's request wrote.
-// The tombstone that replaces an expired value keeps the request id, but not the value.
+// Comparing request IDs is not enough, because the tombstone that replaces an expired value
+// inherits the value's request ID.
 func (w *changeWaiter) wroteLatestVersion() bool {
 	vs := w.state.Versions
 	return len(vs) > 0 && vs[0].RequestID == w.req.Write.RequestID && vs[0].Tombstone == w.req.Write.Tombstone
@@ -151,9 +153,12 @@ func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 	r.waiters = withoutWaiters(r.waiters, waiters)
 }
 
-// failIfMajorityCannotAccept fails the round and returns true if err is an CannotAcceptError and
-// the remaining owners cannot form a majority. It first waits for outstanding votes on a proposal:
-// if no owner could store a change's only proposal, the change definitely had no effect.
+// failIfMajorityCannotAccept fails the round and returns true if err is a CannotAcceptError and the
+// remaining owners cannot form a majority.
+//
+// If a proposal is in flight, it first waits for the outstanding votes, to learn whether all owners
+// failed to store the proposal. If so, a change that was proposed only this once had no effect, and
+// gets a definite error instead of an unknown outcome.
 func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) bool {
 	able := func(replica int) bool { return !r.cannotAcceptOwners.Has(replica) }
 	unable, isUnable := errors.AsType[*CannotAcceptError](err)

@@ -28,7 +28,7 @@ const (
 // drains the item's queue may use it.
 type paxosRound struct {
 	c                *Coordinator
-	key              string
+	key              string // identifies the item; see queueKey
 	queue            *changeQueue
 	waiters          []*changeWaiter // changes that have not been answered yet
 	proposer         *register.Change[causal.State]
@@ -50,7 +50,7 @@ type paxosRound struct {
 	causes             []NodeFailure     // latest error of each owner
 	recorder           voteRecorder
 	numBroadcasts      int
-	cannotAcceptOwners quorum.ReplicaSet // owners that returned an CannotAcceptError
+	cannotAcceptOwners quorum.ReplicaSet // owners that returned a CannotAcceptError
 	// highestBallot holds the highest ballot number that each owner has reported, or
 	// unresponsiveBallot if its last vote was an error.
 	highestBallot map[ring.NodeID]uint64
@@ -125,9 +125,9 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 // sorts above all ballot numbers.
 const unresponsiveBallot = math.MaxUint64
 
-// nextBallot returns a ballot above those reported by a majority of the owners. It does not use the
-// overall maximum, because one owner may have promised a ballot that is ahead of all clocks, which
-// the others would reject.
+// nextBallot returns a ballot above those reported by a majority of the owners. It does not try to
+// exceed the highest ballot of all. Ballot numbers are timestamps, and one owner may have promised
+// a ballot far in the future. The other owners would reject a ballot that high.
 func (r *paxosRound) nextBallot() register.Ballot {
 	var ballotNum uint64
 	for _, n := range slices.Sorted(maps.Values(r.highestBallot)) {
@@ -152,7 +152,7 @@ func (r *paxosRound) beginAttempt() bool {
 	old := r.pl
 	r.pl, r.lastMessage = r.c.itemPlacement(item.Item, item.Group, nil), register.Message[causal.State]{}
 	if r.resetGranted(); old != nil && old.epoch != r.pl.epoch {
-		r.prevGranted = 0 // its indexes refer to the old ring
+		r.prevGranted = 0 // its replica indexes refer to the old ring
 	}
 	r.failOverdue(time.Now())
 	switch {

@@ -25,8 +25,9 @@ type placement struct {
 	numOwners       int
 	layoutOwnerSets []quorum.OwnerSet // the owners of each layout; nil unless rebalancing
 	// dcQuorums holds the owner sets for a per-datacenter consistency level. If it is set, it is
-	// used instead of layouts.
+	// used instead of layoutOwnerSets.
 	dcQuorums []datacenterQuorum
+	// health is parallel to nodes.
 	health    []Health
 	selfIndex int // index of this node in nodes, or -1
 }
@@ -174,8 +175,8 @@ func (pl *placement) nodeHealth(id ring.NodeID) Health {
 }
 
 // sortByLatency returns a sorted copy of nodes. Nodes in the local datacenter precede all others.
-// Among both the local and the remote nodes, this node comes first, then nodes of unknown latency,
-// then the rest by recent latency.
+// Within each of those two groups, the order is: this node, nodes of unknown latency, and then the
+// rest from fastest to slowest.
 func (c *Coordinator) sortByLatency(pl *placement, nodes []ring.NodeID) []ring.NodeID {
 	out := slices.Clone(nodes)
 	latency := func(id ring.NodeID) time.Duration {

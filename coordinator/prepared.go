@@ -55,9 +55,11 @@ func (ls *preparedCache) put(key string, l *preparedBallot) {
 	ls.youngBytes += size
 }
 
-// ballotGenerator generates ballots above all ballots that this coordinator has generated or held
-// as prepared ballots.
+// ballotGenerator generates increasing Paxos ballots. Each new ballot is higher than every earlier
+// one, and higher than every prepared ballot that was passed to observe.
 type ballotGenerator struct {
+	// proposerID is a random number that distinguishes this coordinator's ballots from others with
+	// the same ballot number.
 	proposerID uint64
 
 	mu      sync.Mutex

@@ -10,12 +10,12 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// collect reads the page from R candidates of each owner set, and from further candidates if a read
-// fails or is slow. In each set, at least one response must come from an owner, because fallbacks
-// hold only hinted writes and cannot show that a page is complete.
+// collect reads the page from R replicas of each owner set (see quorum.OwnerSet), and from further
+// replicas if a read fails or is slow. In each set, at least one response must come from an owner,
+// because fallbacks hold only hinted writes and cannot show that a page is complete.
 //
-// The quorum state machine for gets enforces the same rule when an item is absent. To reuse it,
-// collect reports every response with the digest of an absent item. Differences between the
+// quorum.Get likewise requires an owner's answer before it reports an item as absent. To reuse that
+// rule, collect reports every response with the digest of an absent item. Differences between the
 // responses are resolved later, per item.
 func (r *inflightRange) collect(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)

@@ -8,12 +8,13 @@ import (
 )
 
 // initForRebalance fills in the placement during a rebalance, when both the current and the next
-// ring layout need a quorum. It lists the owners in both layouts first, then those only in the
-// current layout, which hold the item, then those only in the next layout, which may not have
-// received it yet. The fallbacks of both layouts follow.
+// ring layout need a quorum. The order of pl.nodes is as follows. First come the nodes that are
+// owners in both layouts. Next come the owners in only the current layout, which hold the item.
+// Then come the owners in only the next layout, which may not have received the item yet. The
+// fallbacks of both layouts come last.
 //
-// If the next layout has more partitions, the epoch uses its partitions. Each of them lies within
-// one partition of the current layout, so it has exactly one owner set per layout.
+// If the rebalance splits partitions, pl.partition is one of the new, smaller partitions. Each new
+// partition lies within one old partition, so it has exactly one set of owners in each layout.
 func (pl *placement) initForRebalance() {
 	base, next := pl.epoch.Owners(pl.partition, pl.group), pl.epoch.NextOwners(pl.partition, pl.group)
 	pl.n = max(len(base), len(next))
@@ -42,8 +43,8 @@ func (pl *placement) ownerSet(owners []ring.NodeID) quorum.OwnerSet {
 }
 
 // requiredResponses returns how many owners of the current layout must answer at a consistency
-// level. A numeric level is not capped at N, so the request is rejected if the bucket's N has
-// dropped below it since the request was admitted.
+// level. A positive level is an explicit replica count, and is not capped at N. If the bucket's N
+// has dropped below that count since the request was admitted, the request is rejected.
 func (pl *placement) requiredResponses(level int) int {
 	if level > 0 {
 		return level

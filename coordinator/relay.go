@@ -55,9 +55,10 @@ type relayedWrite struct {
 	done       func(error) // nil after it has been called
 }
 
-// relay is Replicas.Write for a request with RelayVia set. It reports the first acknowledgment from
-// either path. It reports only failures of the direct path, because an error from the relay may
-// concern the relay itself.
+// relay is like Replicas.Write, but sends the write through the owner req.RelayVia. If that fails
+// or takes longer than timeout, relay also sends the write directly. done receives the first
+// acknowledgment from either path. Only the direct path can report a failure, because an error on
+// the relayed path may concern the relaying owner rather than the receiver.
 func (c *Coordinator) relay(
 	ctx context.Context, to ring.NodeID, req WriteRequest, timeout time.Duration, done func(error),
 ) {

@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// StaleEpochError is a replica's rejection of a request whose epoch predates a change of the item's
-// owners. If the replica answered instead, the request could succeed with a quorum of former
+// StaleEpochError means that a replica rejected a request because the item's owners have changed
+// since the request's epoch. Without this check, a request could succeed with a quorum of former
 // owners.
 type StaleEpochError struct {
 	// Node is the rejecting replica, and Epoch is its current epoch.
@@ -61,7 +61,7 @@ func runWithReplan[Result any](
 	})
 }
 
-// runWithReplanSync is the blocking form of replan. It calls beginRequest itself.
+// runWithReplanSync is the blocking form of runWithReplan. It calls beginRequest itself.
 func runWithReplanSync[Result any](
 	ctx context.Context, c *Coordinator, attempt func() (Result, error),
 ) (result Result, err error) {
@@ -78,9 +78,10 @@ func runWithReplanSync[Result any](
 	}
 }
 
-// refreshEpochForReplan reports whether a failed request should be replanned: a replica rejected
-// its epoch as stale, and this node now has an epoch newer than plannedEpoch, fetching it if
-// necessary. Each replan requires a newer epoch, so replanning terminates.
+// refreshEpochForReplan reports whether a request that failed with err should be retried with a
+// newer ring. If a replica rejected the request's epoch as stale, it fetches the newer epoch unless
+// this node already has one. It returns true if this node's epoch then exceeds plannedEpoch. Each
+// retry requires a newer epoch, so the retries terminate.
 func (c *Coordinator) refreshEpochForReplan(ctx context.Context, plannedEpoch uint64, err error) bool {
 	stale := newestStaleEpochError(err)
 	if stale == nil || ctx.Err() != nil {

@@ -53,8 +53,8 @@ type requestHandler interface {
 	// checkOutcome reports whether the outcome is known, and returns the error if the request
 	// failed.
 	checkOutcome() (bool, error)
-	// quorumError returns the error for a request that ended before reaching its quorum because of
-	// cause.
+	// quorumError returns the error for a request that ended before it reached its quorum. cause is
+	// the reason why it ended, such as an expired deadline.
 	quorumError(cause error) error
 	// reply answers the caller.
 	reply(error)

@@ -36,9 +36,10 @@ type TraceMessage struct {
 	Repaired      bool
 }
 
-// traceRecorder records a request's messages until the reply. Every request records them, because
-// only at the end is it known whether the request was slow. To keep this cheap, the recorder is
-// embedded in the request's state and reads the clock once per message and once per answer.
+// traceRecorder records a request's messages until the client has its reply. Slow requests are
+// reported with a trace, and any request may turn out to be slow, so every request records its
+// messages. To keep this cheap, the recorder is embedded in the request's state and reads the clock
+// once per message and once per answer.
 type traceRecorder struct {
 	start      time.Time
 	entries    []traceEntry
@@ -82,8 +83,8 @@ var actionNames = [...]string{
 
 func (r *traceRecorder) elapsedMicros() uint32 { return uint32(time.Since(r.start).Microseconds()) }
 
-// recordSend records a message and returns the index of its entry, the handle for recordAnswer, or
-// -1 after the reply.
+// recordSend records a message and returns the index of its entry, which recordAnswer takes as its
+// handle. Once the client has its reply, recordSend records nothing and returns -1.
 func (r *traceRecorder) recordSend(m traceEntry) int {
 	if r.closed {
 		return -1
@@ -132,7 +133,8 @@ func (r *traceRecorder) markRepaired(replica int) {
 }
 
 // finish stops recording. It returns a trace if the caller or Admission.WantsExplain wants one, and
-// nil otherwise. The to callback returns the recipient of an entry.
+// nil otherwise. The last argument is a function that maps a trace entry to the node that received
+// the message.
 func (r *traceRecorder) finish(
 	ctx context.Context, c *Coordinator, pl *placement, strict bool, count quorum.Count, causes []NodeFailure,
 	to func(traceEntry) (node, hintFor ring.NodeID, fallback bool),

@@ -18,7 +18,8 @@ type vote struct {
 	epochAdvanced bool // this node now has a newer ring epoch
 }
 
-// isMajority reports whether the counted owners form a majority, in each layout during a rebalance.
+// isMajority reports whether the owners for which counted returns true form a majority. During a
+// rebalance, they must form a majority in both the old and the new ring layout.
 func (pl *placement) isMajority(counted func(replica int) bool) bool {
 	return len(pl.majorityShortfalls(counted)) == 0
 }
@@ -63,8 +64,8 @@ func (c *Coordinator) broadcast(
 			if err != nil {
 				a = register.Answer[causal.State]{}
 			}
-			// Owners that refused also need a hint, because the competing coordinator that holds
-			// their promise may never propose a value.
+			// An owner that refused the proposal also needs a hint. It has promised a higher ballot
+			// to a competing coordinator, but that coordinator may never send it a value.
 			if !a.Granted && a.Accepted.Compare(req.Ballot) < 0 {
 				hints.add(pl.nodes[replica], err)
 			}
@@ -89,8 +90,9 @@ func (c *Coordinator) broadcast(
 	}
 }
 
-// fetchEpochAndResendVote fetches the epoch that an owner reported, in the background, and then
-// sends the vote to votes again, with epochAdvanced set if this node now has a newer epoch.
+// fetchEpochAndResendVote handles a vote that failed with a StaleEpochError. In the background, it
+// fetches the newer epoch and then puts the same vote on the votes channel again. It sets the
+// vote's epochAdvanced field if this node now has a newer epoch.
 func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {

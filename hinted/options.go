@@ -2,10 +2,11 @@
 // that were unreachable.
 //
 // Package storage stores the hints, as one record per item with the set of owners that lack it, so
-// a hint and its item cannot diverge. This package replays them. As soon as a target is up, a
-// Replayer sends its hints oldest first, throttled to protect foreground traffic. A hint is deleted
-// once the target has acknowledged it durably, provided that the item has not changed since it was
-// sent. Hints never expire, because a hint may be a copy that counted toward a write quorum.
+// a hint and its item cannot diverge. This package replays them. A hint's target is the owner that
+// missed the write. As soon as a target is up, a Replayer sends that target's hints oldest first,
+// throttled to protect foreground traffic. A hint is deleted once the target has acknowledged it
+// durably, provided that the item has not changed since it was sent. Hints never expire, because a
+// hint may be a copy that counted toward a write quorum.
 package hinted
 
 import (
@@ -34,7 +35,7 @@ type Handoff struct {
 	State causal.State
 }
 
-// Members describes the targets of hints.
+// Members provides the health and names of the nodes to which hints are delivered (the targets).
 type Members interface {
 	// FullyHealthy reports whether a target can be reached.
 	FullyHealthy(ring.NodeID) bool
@@ -48,8 +49,8 @@ type Sender interface {
 	// target has merged and fsynced the item. It must return soon after ctx is done.
 	//
 	// If an item's owners have changed since the hint was written, Send delivers the state to the
-	// current owners instead. It then returns nil once a quorum of them has the state, or all of
-	// them if this node is leaving the cluster.
+	// current owners instead. The item's error is then nil once a quorum of those owners has the
+	// state. If this node is leaving the cluster, all of them must have it.
 	Send(ctx context.Context, target ring.NodeID, batch []Handoff) []error
 	// IsLocalOwner reports whether this node owns the item. When an item's last hint is deleted, an
 	// owner keeps the record and a fallback drops it.

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// maxBatchFailures is the number of consecutive failures of one batch after which the next pass
-// skips it, so that items that the target always rejects do not block the others.
+// maxBatchFailures is how many times in a row a batch may fail before the next pass skips it. The
+// target may reject some items every time, and they must not block the hints behind them.
 const maxBatchFailures = 3
 
 // errDown ends a pass whose target is no longer up.
@@ -114,9 +114,10 @@ func (p *pass) skipCorrupt(err error) error {
 	return nil
 }
 
-// loadBatch builds a batch from the current states of a prefix of hints, up to maxBatchBytes. It
-// processes at least one hint and returns the last one processed. It skips unreadable hints and
-// hints that can only be sent once their target is up again, and deletes obsolete hints.
+// loadBatch reads the current item state for each hint in order, until the batch reaches
+// maxBatchBytes. It processes at least one hint and returns the last hint processed. It deletes
+// obsolete hints and skips unreadable ones. If the target is down, it also skips hints whose items
+// still have the same owners.
 func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
 	var bytes int64
 	var obsolete []storage.HintAck
@@ -144,8 +145,8 @@ func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Han
 	return batch, last, p.deleteObsolete(ctx, obsolete)
 }
 
-// deleteObsolete deletes hints that were delivered, or whose bucket was dropped, since they were
-// listed.
+// deleteObsolete deletes hints that became unnecessary after the pass listed them, because they
+// were delivered in the meantime or their bucket was dropped.
 func (p *pass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
 	_, errs := p.o.Store.Ack(ctx, obsolete)
 	return p.skipCorrupt(errors.Join(errs...))
@@ -158,8 +159,8 @@ func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 	for _, h := range batch {
 		size += h.State.Size()
 	}
-	// Acquire the quota in chunks, so that a target that goes down stops consuming the rate that
-	// all targets share.
+	// All targets share one rate limit. Acquire the bytes in chunks and check the target's health
+	// after each, so that little of the limit is wasted on a target that goes down.
 	for chunk := max(p.o.Budget.Hints.Burst(), 1); size > 0; size -= chunk {
 		if err := p.o.Budget.Hints.WaitBytes(ctx, min(size, chunk)); err != nil {
 			return err

@@ -17,7 +17,8 @@ type Replayer struct {
 	o        Options
 	counters counters
 
-	// pendingWakes holds the targets passed to Wake, whose backoff Run has yet to cancel.
+	// pendingWakes holds the targets that were passed to Wake. Run cancels their backoff and clears
+	// the set.
 	pendingWakes struct {
 		sync.Mutex
 		targets map[ring.NodeID]bool // bounded by the nodes of the cluster
@@ -47,8 +48,9 @@ func New(o Options) *Replayer {
 	return r
 }
 
-// RingChanged signals that owners may have changed, so that the hints of targets that are down are
-// checked for new owners. It does not block and may be called before Run.
+// RingChanged signals that the owners of items may have changed. The Replayer then rechecks the
+// hints for targets that are down, because some may now be deliverable to new owners. RingChanged
+// does not block and may be called before Run.
 func (r *Replayer) RingChanged() {
 	r.ringGen.Add(1)
 	workers.Notify(r.wake)

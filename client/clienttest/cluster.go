@@ -106,8 +106,8 @@ func (c *Cluster) Client(opts ...client.Option) *client.Client {
 
 // ClientAt is like [Cluster.Client], but places the client next to a node in the network. During a
 // [Cluster.Partition], the client reaches only the nodes on that node's side, and [Cluster.Delay]
-// affects it as it does the node. Stopping the node does not stop the client. A [client.DialWith]
-// option overrides the placement.
+// on that node also delays the client. Stopping the node does not stop the client. A
+// [client.DialWith] option overrides the placement.
 func (c *Cluster) ClientAt(node int, opts ...client.Option) *client.Client {
 	c.t.Helper()
 	c.checkNodes(node)

@@ -104,7 +104,8 @@ func (d *Decoder) fail(problem string) {
 	}
 }
 
-// endElement restores ascending order, and returns v unless d has failed.
+// endElement finishes reading an element and clears the effect of Decoder.Descending. It returns v,
+// or the zero value if decoding has failed.
 func endElement[T any](d *Decoder, v T) (zero T) {
 	if d.mask = 0; d.err != nil {
 		return zero

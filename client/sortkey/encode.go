@@ -2,8 +2,8 @@
 // bytewise, and each encoding makes that order equal to the order of the values.
 //
 // Encodings carry no type information, so keys that are compared must have the same type at each
-// position of a tuple. No encoding is a prefix of another of the same type. The leading elements of
-// a tuple therefore work as the prefix of a query.
+// position of a tuple. Within one type, no encoded value is a prefix of another. To find all tuples
+// that start with certain elements, you can therefore use those elements as a query's prefix.
 //
 // The encodings are stable across releases. Every function returns a new slice.
 package sortkey
@@ -29,9 +29,9 @@ func Uint(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 // Int encodes v as 8 big-endian bytes in two's complement, with the sign bit inverted.
 func Int(v int64) []byte { return Uint(uint64(v) ^ signBit) }
 
-// Float encodes v as 8 big-endian bytes in IEEE 754 format, with all bits of a negative number
-// inverted and the sign bit of any other number set. The order is that of [cmp.Compare]: negative
-// zero equals zero, and every NaN is encoded as 8 zero bytes and sorts first.
+// Float encodes v as 8 big-endian bytes in IEEE 754 format. If v is negative, all bits are
+// inverted. Otherwise the sign bit is set. The order is that of [cmp.Compare]: negative zero equals
+// zero, and every NaN is encoded as 8 zero bytes and sorts first.
 func Float(v float64) []byte { return Uint(orderedBits(v)) }
 
 func orderedBits(v float64) uint64 {

@@ -28,8 +28,8 @@ func (g *Get) hasUnconfirmedEmptyQuorum() bool {
 
 // isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm
 // a nonempty state, but absence must be confirmed by owners of each owner set. During a rebalance,
-// neither ring layout can confirm for the other: a future owner may not have received the data yet,
-// and a former owner may not know that the rebalance has ended.
+// the old and the new owners must each confirm the absence: a future owner may not have received
+// the data yet, and a former owner may not know that the rebalance has ended.
 func (g *Get) isResultConfirmed(d causal.Digest) bool {
 	if d != emptyDigest {
 		return true
@@ -43,9 +43,9 @@ func (g *Get) isResultConfirmed(d causal.Digest) bool {
 }
 
 // absenceConfirmedBy reports whether the owners of a set confirm that the item is absent. One owner
-// that has all its data suffices. Incomplete owners, which are still receiving their data, suffice
-// if they are a majority or if all other owners have failed, because a read must not fail merely
-// because no complete owner exists.
+// that has all its data suffices. Owners that are still receiving their data suffice only if they
+// are a majority or if all other owners have failed. They are accepted in those cases because the
+// set may have no owner with all its data, and reads must still succeed.
 func (g *Get) absenceConfirmedBy(set *OwnerSet) bool {
 	incomplete, others := 0, 0
 	for i := range g.replicas[:min(g.plan.NumOwners, len(g.replicas))] {

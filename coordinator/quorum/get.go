@@ -30,8 +30,8 @@ type Action struct {
 	Replica int
 }
 
-// GetPlan is the input of a get. Replica indexes refer to the candidates, in the order in which
-// they should be contacted.
+// GetPlan is the input of a get. The candidates are the replicas that the get may contact. They are
+// identified by index, in the order in which they should be contacted.
 type GetPlan struct {
 	// N is the number of replicas of the item, at least R.
 	N int
@@ -54,7 +54,8 @@ func (p GetPlan) ShouldReject() (Count, bool) {
 	return count, count.Live < count.Required
 }
 
-// WorstSet returns the index of the owner set that the count of ShouldReject describes.
+// WorstSet returns the index of the owner set that is farthest from its quorum. ShouldReject
+// returns the counts of that set.
 func (p GetPlan) WorstSet() int {
 	set, _ := p.worstSet()
 	return set
@@ -107,9 +108,9 @@ func NewGet(plan GetPlan) *Get {
 	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]getReplica, max(0, plan.NumCandidates))}
 }
 
-// Start returns the initial reads, sent to as few owners as give R in each set: a full read for the
-// first and digest reads for the others. Fallbacks are used if there are too few owners. Start must
-// be called once, before any event is reported.
+// Start returns the initial reads. It chooses as few owners as it can while including R from each
+// owner set. The first gets a full read, and the others get digest reads. Fallbacks are used if
+// there are too few owners. Start must be called once, before any event is reported.
 func (g *Get) Start() []Action {
 	var actions []Action
 	kind, chosen := ReadFull, g.initialReplicas()
@@ -137,8 +138,10 @@ func (g *Get) initialReplicas() (chosen ReplicaSet) {
 	}
 }
 
-// nextCandidate returns the best uncontacted, non-excluded candidate for the owner sets in wanted,
-// or -1. It prefers owners, then members of more wanted sets, then lower indexes.
+// nextCandidate returns the next replica to contact, or -1 if there is none. The replica must
+// belong to an owner set in wanted, must not have been contacted, and must not be in excluded.
+// Owners are preferred to fallbacks. Ties go to the replica that is in more of the wanted sets, and
+// then to the lowest index.
 func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
@@ -160,9 +163,10 @@ func (g *Get) nextCandidate(wanted setMask, excluded ReplicaSet) int {
 // replica's latest answer counts. An answer to a full read that lacks the state is treated as a
 // failure. An unsolicited answer from a replica that has not been contacted counts normally.
 //
-// Once R replicas have answered, RecordReply requests missing states, from one replica per digest.
-// If none of them has the item and the absence is unconfirmed, it contacts another candidate. After
-// the result is decided, RecordReply only records whether the replica holds that result.
+// Once R replicas have answered, RecordReply returns one full read for each digest whose state is
+// still unknown. If no replica that answered has the item and the absence is unconfirmed, it
+// contacts another candidate. After the result is decided, RecordReply only records whether the
+// replica holds that result.
 func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action {
 	p := g.replica(replica)
 	if p == nil || p.asked && !p.reading {
@@ -200,9 +204,9 @@ func (g *Get) MarkReadFailed(replica int) []Action {
 }
 
 // MarkSlow reports that a read is overdue; it may still be answered. MarkSlow returns a hedged
-// read. If the overdue read was fetching a state, the hedge goes to a replica with the same digest.
-// Otherwise it goes to the next candidate, at most once per slow replica, and is a full read if no
-// state has arrived yet.
+// read. If the slow replica had returned a digest and was being asked for the full state, the hedge
+// goes to another replica with that digest. Otherwise the hedge goes to the next candidate, at most
+// once per slow replica, and is a full read if no state has arrived yet.
 func (g *Get) MarkSlow(replica int) []Action {
 	p := g.replica(replica)
 	if p == nil || !p.reading || p.slow {
@@ -217,8 +221,10 @@ func (g *Get) MarkSlow(replica int) []Action {
 
 // contactSubstitute contacts a substitute for a slow or failed replica, at most once per replica.
 // It contacts a second substitute if the first does not belong to all of the replica's owner sets.
-// If some state has already arrived, a digest read is enough. The exception is a replica that had
-// already returned a digest: its state is still needed, so the substitute gets a full read.
+//
+// If the original replica had returned a digest, its state is still needed, so the first substitute
+// gets a full read. Otherwise that substitute gets a digest read if any full state has arrived, and
+// a read of the given kind if none has.
 func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	p := &g.replicas[replica]
 	wanted := g.sets.containing(replica)
@@ -257,8 +263,9 @@ func (g *Get) read(replica int, kind Kind) Action {
 	return Action{Kind: kind, Replica: replica}
 }
 
-// fetchStates requests the missing states once R replicas of each set have answered. It contacts
-// one replica per digest, and another if that replica is slow.
+// fetchStates returns full reads for the digests whose states are still unknown. It does nothing
+// until R replicas of each owner set have answered. It asks one replica per digest, and another if
+// that replica is slow.
 func (g *Get) fetchStates() []Action {
 	if g.verdict != ReadPending || !g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) {
 		return nil
@@ -288,10 +295,10 @@ func (g *Get) haveState(d causal.Digest) bool {
 // even if others differ. R owners intersect every write quorum (R+W>N), and they also intersect the
 // N-R+1 owners that hold the result of an earlier read.
 //
-// An answer counts only if its state is available, so that the merge of a conflict covers R
-// replicas. Absence must be confirmed by an owner; otherwise the read could miss an item that a
-// slow owner has. These rules apply to each owner set separately, because an earlier write or a
-// later read may use any of the sets.
+// A digest counts only once some replica has returned the matching full state. If the digests
+// differ, the caller can then merge the states of R replicas. Absence must be confirmed by an
+// owner; otherwise the read could miss an item that a slow owner has. These rules apply to each
+// owner set separately, because an earlier write or a later read may use any of the sets.
 func (g *Get) updateVerdict() {
 	if g.verdict != ReadPending {
 		return
@@ -391,9 +398,9 @@ func (g *Get) ProgressForSet(set int) Count {
 	return count
 }
 
-// StaleReplicas returns the replicas that need a repair after the reply: those that answered,
-// before or after the verdict, with a different digest and were not sent the result. It returns nil
-// until there is a result.
+// StaleReplicas returns the replicas that need a background read repair. Such a replica returned a
+// digest that differs from the result's, and has not been sent a write-back. Answers that arrived
+// after the verdict are included. StaleReplicas returns nil until there is a result.
 func (g *Get) StaleReplicas() []int {
 	var stale []int
 	for replica, p := range g.replicas {

@@ -8,10 +8,11 @@ type ReplicaDigest struct {
 	Digest  causal.Digest
 }
 
-// NewGetFromAnswers returns a Get for full states that the caller has already collected from R
-// replicas of each owner set. The result is the merge of all answers, even if R of them agree, as
-// for the items of a range page. The verdict is Conflict if the digests differ, unless there is a
-// single owner set with R = 1.
+// NewGetFromAnswers returns a Get that skips the read phase, because the caller has already
+// collected full states from at least R replicas of each owner set. Range reads use it to write
+// back the items of a page. The result is the merge of all answers, even if R of them agree. The
+// verdict is therefore Conflict if any digests differ, unless there is a single owner set with R =
+// 1.
 func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g := NewGet(plan)
 	g.Start()
@@ -26,12 +27,14 @@ func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	return g
 }
 
-// StartWriteBack starts the write-back phase. digest identifies the merge of all states for which
-// IsPartOfResult is true. It must be called once, after the verdict Conflict. It returns
-// write-backs for every replica that answered with a different digest, and for as many further
-// candidates as are needed for N-R+1 replicas in each owner set to hold the merged state. The
-// verdict becomes WrittenBack once they do. Every later read of R replicas in any set then reaches
-// one of them, so reads are monotonic.
+// StartWriteBack starts the write-back phase. Call it once, after the verdict becomes Conflict. The
+// caller first merges the states of all replicas for which IsPartOfResult is true, and passes the
+// digest of the merged state.
+//
+// In each owner set, N-R+1 replicas must hold the merged state. Every later read of R replicas then
+// includes one of them, so reads are monotonic. StartWriteBack returns a write-back for every
+// replica that answered with a different digest, and for further candidates if those are too few.
+// The verdict becomes WrittenBack once enough replicas hold the state.
 //
 // With R = 1, a conflict can arise only between the answers of different owner sets. It then
 // suffices that one replica per set holds the merged state.

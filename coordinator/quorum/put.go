@@ -27,9 +27,11 @@ type PutPlan struct {
 
 // ShouldReject reports whether the put must be rejected without writing anything. It is rejected if
 // some owner set has Live < Required, where Live counts the owners that are up and, unless the
-// quorum is strict, one fallback per owner that is down. It is also rejected if the coordinator's
-// own copy would not count, because it is a fallback and the quorum is strict or no owner is down.
-// In the second case, an owner should coordinate instead.
+// quorum is strict, one fallback per owner that is down.
+//
+// The put is also rejected if the coordinator is a fallback that cannot substitute for any owner,
+// because the quorum is strict or no owner is down. The coordinator's own copy would not count, so
+// an owner should coordinate instead.
 func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() }
 
 // ShouldReject is like PutPlan.ShouldReject. It is valid only before any event is reported.
@@ -68,9 +70,9 @@ type Put struct {
 	sets            ownerSets
 	numOwners       int
 	writes          []replicaWrite // per replica
-	self            int
-	datacenters     []int // PutPlan.Datacenters
-	unusedFallbacks []int // unused fallbacks, in order of preference
+	self            int            // PutPlan.Self
+	datacenters     []int          // PutPlan.Datacenters
+	unusedFallbacks []int          // unused fallbacks, in order of preference
 	initialSends    []Send
 }
 
@@ -78,8 +80,8 @@ type Put struct {
 type replicaWrite struct {
 	status writeStatus
 	owner  int // index of the replica itself, or of the owner that it substitutes for
-	// replaced reports that a fallback was already requested for this copy, so that a copy that is
-	// slow and then fails does not use two fallbacks.
+	// replaced reports that a fallback was already requested in place of this replica. It prevents
+	// a second fallback if the write is first slow and then fails.
 	replaced bool
 }
 
@@ -113,9 +115,9 @@ func NewPut(plan PutPlan) *Put {
 	return p
 }
 
-// nextUncoveredOwner returns the next owner that needs a fallback at the start, or -1. It picks the
-// first owner that belongs to the most owner sets that still lack a quorum, so that scarce
-// fallbacks go where the put would otherwise fail.
+// nextUncoveredOwner returns an owner that is down and has no fallback yet, or -1 if there is none.
+// There may be too few fallbacks for all such owners. It therefore scores each owner by how many of
+// its owner sets still lack a quorum, and returns the first owner with the highest score.
 func (p *Put) nextUncoveredOwner() int {
 	var live setCounts
 	for owner := range p.numOwners {
@@ -134,9 +136,10 @@ func (p *Put) nextUncoveredOwner() int {
 	return best
 }
 
-// Start returns the initial sends: one to every owner that is up, because Dynamo writes to N and
-// waits for W, and, unless the quorum is strict, one to a fallback for each other owner. The
-// coordinator's own copy is included. The caller must not modify the result.
+// Start returns the initial sends. Every owner that is up gets one, because a put writes to all N
+// owners even though it waits for only W. Unless the quorum is strict, a fallback substitutes for
+// each owner that is down. The sends include the coordinator's own copy. The caller must not modify
+// the result.
 func (p *Put) Start() []Send { return p.initialSends }
 
 // Ack reports that a replica holds the state with the requested durability. It always returns nil;
@@ -160,8 +163,9 @@ func (p *Put) MarkFailed(replica int) []Send {
 }
 
 // MarkSlow reports that a write is overdue; it may still be acknowledged. The next fallback
-// substitutes for the same owner, and the first acknowledgment of the two counts. After the put has
-// succeeded, MarkSlow uses no further fallback, because most slow writes complete.
+// substitutes for the same owner, and whichever of the slow replica and the fallback acknowledges
+// first counts for that owner. After the put has succeeded, MarkSlow uses no further fallback,
+// because most slow writes complete.
 func (p *Put) MarkSlow(replica int) []Send {
 	if !p.isInFlight(replica) || p.Verdict() == PutSucceeded {
 		return nil
@@ -169,8 +173,8 @@ func (p *Put) MarkSlow(replica int) []Send {
 	return p.replaceWithFallback(replica)
 }
 
-// replaceWithFallback assigns a fallback to the owner whose copy on the replica is slow or has
-// failed.
+// replaceWithFallback returns a send to a fallback in place of a slow or failed replica. If that
+// replica is itself a fallback, the new fallback substitutes for the same owner.
 func (p *Put) replaceWithFallback(replica int) []Send {
 	c := &p.writes[replica]
 	if c.replaced || p.ownerHasStatus(c.owner, writeAcked) {
@@ -181,7 +185,7 @@ func (p *Put) replaceWithFallback(replica int) []Send {
 }
 
 // assignFallback assigns the next fallback, if any, to an owner. A fallback substitutes for only
-// one owner, because its hint names the owner that handoff delivers it to.
+// one owner, because it stores the write as a hint for one specific owner.
 func (p *Put) assignFallback(owner int) []Send {
 	if len(p.unusedFallbacks) == 0 {
 		return nil
@@ -199,9 +203,10 @@ func (p *Put) assignFallback(owner int) []Send {
 	return []Send{p.send(replica, owner)}
 }
 
-// PickFallback returns the position in remaining of the fallback for an owner: the first in the
-// owner's datacenter, or else the first overall. datacenters is as in PutPlan. Sloppy reads use the
-// same function, so that they contact the fallbacks that received the writes.
+// PickFallback chooses a fallback for an owner from remaining, the unused fallbacks, and returns
+// its position in that slice. It picks the first fallback in the owner's datacenter, or else the
+// first overall. datacenters is as in PutPlan. Sloppy reads use the same function, so that they
+// contact the fallbacks that received the writes.
 func PickFallback(remaining, datacenters []int, owner int) (at int) {
 	if datacenters == nil {
 		return 0

@@ -16,8 +16,9 @@ import (
 const (
 	// accessPollInterval is how often a node checks its users and permissions for changes.
 	accessPollInterval = 500 * time.Millisecond
-	// accessStandbyDelay is how long the other members wait for the first live member to archive a
-	// change before they archive it themselves.
+	// accessStandbyDelay is how long a node waits before it archives a change to the users and
+	// permissions. One node (see Members.IsFirstLiveMember) archives the change without waiting, so
+	// the others normally find nothing left to write.
 	accessStandbyDelay = 3 * time.Second
 	// accessRecheckInterval is how often a node verifies that the newest archived copy of the users
 	// and permissions is still intact.
@@ -38,7 +39,7 @@ type accessCopier struct {
 func (ac *accessCopier) run(ctx context.Context) {
 	var seen uint64   // fingerprint of the permissions at the last poll
 	var marked uint64 // see markArchivedCopyOutdated
-	var due time.Time // when to compare them with the archive
+	var due time.Time // when to next compare the permissions with the archive
 	for workers.Sleep(ctx, accessPollInterval) {
 		if !ac.o.State.Snapshot().Archiving.On {
 			seen = 0
@@ -54,7 +55,8 @@ func (ac *accessCopier) run(ctx context.Context) {
 			}
 			seen = fingerprint
 		}
-		// The member that marked the copy as outdated may be unable to replace it.
+		// If the cluster metadata marks the archived copy as outdated, check the archive soon. The
+		// member that set the mark may be unable to write a new copy itself.
 		if _, outdated := ac.o.State.UsersBackup(); outdated && due.Sub(ac.o.Now()) > accessStandbyDelay {
 			due = ac.o.Now().Add(accessStandbyDelay)
 		}
@@ -73,8 +75,9 @@ func (ac *accessCopier) run(ctx context.Context) {
 	}
 }
 
-// setAccessProblem reports a failure unless the node already reports another problem. A node that
-// cannot reach the archive reports that separately, and the other members write the copy.
+// setAccessProblem records a failure to archive the users and permissions, or clears it if err is
+// nil. It suppresses the failure if the node already reports another problem. For example, a node
+// that cannot reach the archive reports just that, and the other members write the copy.
 func (a *Archiver) setAccessProblem(err error) {
 	a.mu.Lock()
 	hasOtherProblem := len(a.problems) > 1 || len(a.problems) == 1 && a.problems[problemAccessCopy] == nil
@@ -87,11 +90,13 @@ func (a *Archiver) setAccessProblem(err error) {
 	}
 }
 
-// markArchivedCopyOutdated records in the cluster metadata that this node's permissions differ from
-// the archived copy that the metadata names. If no newer copy is ever written, a restore can then
-// warn that changes are missing. lastMarkedFingerprint is the fingerprint of the permissions at the
-// last call. A node marks each state of its permissions only once, because the archive can hold
-// changes that the node never receives.
+// markArchivedCopyOutdated compares this node's users and permissions with the archived copy that
+// is recorded in the cluster metadata. If they differ, it marks the copy as outdated in the
+// metadata. If no newer copy is ever written, a restore can then warn that changes are missing.
+//
+// *lastMarkedFingerprint identifies the permissions that the last successful call compared. The
+// function does nothing until they change. The archive can hold changes that this node never
+// receives, so the node would otherwise mark every new copy as outdated.
 func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
 	local, err := ac.o.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
@@ -110,8 +115,9 @@ func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarked
 	return nil
 }
 
-// errAccessCopyTooSoon postpones archiving the users and permissions, because the new copy's name,
-// which has one-second resolution, would not sort after that of the newest copy.
+// errAccessCopyTooSoon postpones archiving the users and permissions. Copies are named by their
+// time in whole seconds, and a new copy's name must sort after all others. The node must therefore
+// wait until its clock has passed the second of the newest copy.
 var errAccessCopyTooSoon = errors.New("an access copy was written in this second")
 
 // archiveAccess archives a copy of the users and permissions, unless the newest copy already
@@ -179,8 +185,9 @@ type accessCopies struct {
 	names archive.AccessCopies
 }
 
-// listAccessCopies lists the access copies in a cluster's folder. The result also includes
-// recorded, the names that the cluster metadata refers to, whether or not these objects exist.
+// listAccessCopies lists the access copies in a cluster's folder. The recorded arguments are names
+// of copies from the cluster metadata. The result includes those names even if the objects are
+// missing from the archive.
 func listAccessCopies(
 	ctx context.Context, st *store.Store, key archive.Key, recorded ...string,
 ) (*accessCopies, error) {

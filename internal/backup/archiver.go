@@ -21,8 +21,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Archiver spools and uploads this node's log, and tracks the archive frontier (the time up to
-// which all members' writes are archived) by exchanging reports with the other members.
+// Archiver writes this node's log segments to the spool, a queue of files on the local disk, and
+// uploads them to the archive. It also exchanges progress reports with the other members to track
+// the archive frontier, the time up to which all members' writes are archived.
 type Archiver struct {
 	o        *Options
 	conn     *archiveConn
@@ -30,8 +31,8 @@ type Archiver struct {
 	peers    *peerReports // modified only under mu, together with the ledger
 	restores *restoreTable
 
-	// spooledUntil is the time up to which every segment is either spooled or empty. Only Start,
-	// tick and Shutdown modify it, under mu.
+	// spooledUntil is the time up to which all nonempty log segments have been written to the
+	// on-disk spool. Only Start, tick and Shutdown modify it, under mu.
 	spooledUntil causal.HLC
 
 	mu               sync.Mutex
@@ -47,12 +48,15 @@ type Archiver struct {
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
 	// overflowEnd is the end of the last period in which segments were discarded because the spool
-	// was full. Each partition needs a full backup whose low watermark has reached that time. See
-	// overflow.go.
+	// was full. The archived log has a gap there, so each partition needs a full backup whose low
+	// watermark has reached that time. See overflow.go.
 	overflowEnd causal.HLC
-	// To take over a server process that has ended is to archive the writes that this node received
-	// from it. takeoverRequests maps each process that this node has yet to take over to the time
-	// after which its writes must be archived. takeovers lists the takeovers that have started.
+	// A server process can end before it has archived its writes. This node then takes the process
+	// over: it archives the writes that it received from that process.
+	//
+	// takeoverRequests holds the takeovers that have not started yet. It maps a process ID to a
+	// time, and the process's writes after that time must be archived. takeovers lists the
+	// takeovers that have started.
 	takeoverRequests    map[uint64]causal.HLC
 	takeovers           []takeover
 	needsStateSave      bool             // a process presumed dead is alive; see saveStateIfDirty
@@ -119,7 +123,7 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 		from = a.resumeFromSavedState(l, state, s)
 	}
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
-	// the first log segment ends no earlier than the start time that is passed to Start.
+	// the first log segment ends no earlier than the time passed to SegmentLog.Start below.
 	_ = a.o.Clock.Observe(from)
 	a.o.Store.SegmentLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
 	if err := a.o.Store.SegmentLog().Start(ctx, from); err != nil {
@@ -132,8 +136,9 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	return a.saveState(false, a.o.Store.SetMeta)
 }
 
-// resumeFromSavedState loads the archiving progress that the previous server process saved into l,
-// and returns the end of the last segment that the process spooled.
+// resumeFromSavedState fills the ledger l from state, the archiving progress that this node saved
+// before it restarted. It returns the time from which to resume recording changes, which is
+// normally the end of the last spooled segment.
 func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
 	l.archivedUntil, l.takenOver = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
@@ -222,8 +227,10 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 	return write(stateKey, b)
 }
 
-// saveStateIfDirty saves the state if a process that was presumed dead has turned out to be alive,
-// so that this node does not report that process's writes as archived after a restart.
+// saveStateIfDirty saves the archiving state if needsStateSave is set. That happens when this node
+// archived the writes of a peer process that seemed dead, and the process turns out to be alive.
+// The saved state still claims that all of that process's writes are archived, and this node must
+// not repeat the claim after a restart.
 func (a *Archiver) saveStateIfDirty() error {
 	a.mu.Lock()
 	unsaved := a.needsStateSave
@@ -248,7 +255,7 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 		a.o.FS.RemoveAll(a.o.FS.PathJoin(a.o.Config.Dir, "spool")))
 }
 
-// tickLoop spools a segment every second.
+// tickLoop calls tick every second, to write the finished log segment to the on-disk spool.
 func (a *Archiver) tickLoop(ctx context.Context) {
 	for {
 		// Wake just after each second boundary, so that the finished segment is spooled promptly.
@@ -264,8 +271,9 @@ func (a *Archiver) tickLoop(ctx context.Context) {
 // writes that it received from that peer. It does not block.
 func (a *Archiver) OnPeerDown() { workers.Notify(a.tickCh) }
 
-// reportLoop sends this node's report to its peers whenever it changes, such as after an upload.
-// The archive frontier cannot advance until they receive it.
+// reportLoop sends this node's archiving progress (see Report) to its peers whenever it changes,
+// such as after an upload. The peers need the report to advance the archive frontier, the time up
+// to which all members' writes are archived.
 func (a *Archiver) reportLoop(ctx context.Context) {
 	for {
 		select {
@@ -314,8 +322,10 @@ func (a *Archiver) tick(ctx context.Context) error {
 }
 
 // updateLedger updates the members' health and archiving progress in a.ledger, and returns the
-// archive frontier. urgent requests an immediate upload, because this node has spooled the writes
-// of an ended process, or because the uploaded log headers lag behind the frontier.
+// archive frontier (the time up to which all members' writes are archived).
+//
+// urgent requests an immediate upload. It is set if this node has spooled writes on behalf of a
+// server process that has ended, or if uploadedHeadersAreStale is true.
 func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, urgent bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -331,9 +341,10 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	return frontier, healthy && (a.uploadedHeadersAreStale(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
-// uploadedHeadersAreStale reports whether the uploaded log headers are out of date: both the
-// archive frontier and the newest write are later than the time that they show as restorable. The
-// caller holds mu.
+// uploadedHeadersAreStale reports whether another upload would make more writes restorable. The
+// headers of the uploaded log objects determine the latest restorable time. They are stale if the
+// archive frontier has passed that time and something has been written since that time. The caller
+// holds mu.
 func (a *Archiver) uploadedHeadersAreStale(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
 	return frontier > restorable && a.ledger.newestWrite() > restorable
@@ -378,8 +389,9 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 	defer a.mu.Unlock()
 	r := new(pb.ArchiveReport)
 	if a.started {
-		// The clock must be read before HasStartedServing, so that any later write has a later
-		// timestamp. The wall clock is not used because it may be wrong.
+		// A node that is not serving yet has written nothing, so it reports that it was idle up to
+		// the current HLC time. Read the HLC before calling HasStartedServing, so that any later
+		// write has a later timestamp. The wall clock is not used because it may be wrong.
 		if latest := a.o.Clock.Latest().Boundary(); !a.o.Status.HasStartedServing() {
 			a.ledger.idleUntil = max(a.ledger.idleUntil, latest)
 		}
@@ -391,7 +403,8 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 	return r
 }
 
-// OnPeerReport records the report of a process of another member. r may be nil.
+// OnPeerReport records the archiving progress that member id has reported. process identifies the
+// member's current server process. r may be nil.
 func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveReport) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -414,17 +427,19 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 		if node := a.ledger.nodeForProcess(e.GetProcess()); node.IsZero() || !a.o.Members.Responsive(node) {
 			a.requestTakeover(e.GetProcess(), causal.HLC(e.GetArchived()))
 		} else if a.o.Now().Sub(a.lastPeerRecheckTime) > time.Second {
-			// The peer reports the member as failed, but it looks alive to this node, so the
-			// archive frontier waits for it. Exchange reports in case it has just died.
+			// The peer reports that a third member has failed, but that member looks alive to this
+			// node. This node therefore does not archive the member's writes, and the archive
+			// frontier cannot advance. Exchange reports now, to find out whether the member has
+			// just died.
 			a.lastPeerRecheckTime = a.o.Now()
 			workers.Notify(a.reportCh)
 		}
 	}
 }
 
-// errNotAttempted is the error reported by a node that has not yet contacted its archive. Nodes of
-// all releases compare its text, and that of problemUnreachable, with the reports of their peers,
-// so neither may change.
+// errNotAttempted is the error reported by a node that has not yet contacted its archive. Do not
+// change the text of this error or of problemUnreachable: nodes of all releases look for those
+// exact strings in their peers' reports.
 var errNotAttempted = errors.New("it has yet to try")
 
 // Drained reports whether all of this node's spooled changes have been uploaded.

@@ -6,7 +6,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// boundaryAfter returns the end of the second that contains a time in Unix milliseconds.
+// boundaryAfter returns the last HLC timestamp of the second that contains ms, a time in Unix
+// milliseconds.
 func boundaryAfter(ms int64) causal.HLC { return causal.NewHLC(ms+1000, 0).Boundary() }
 
 // boundaryAge returns the time that has passed since a segment boundary (the end of a second).

@@ -18,10 +18,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// An archive can lose objects after they were uploaded, so the restorable times come from a survey
-// of the archive itself, called a check. A node reuses the result for a time that is proportional
-// to the number of object store requests that the check made. This bounds the request rate for an
-// archive of any size.
+// An archive can lose objects after they were uploaded. To find out which points in time can be
+// restored, a node therefore inspects the archive itself. This is called a check. The more object
+// store requests a check made, the longer the node reuses its result. This bounds the request rate
+// for an archive of any size.
 
 // checkReusePolicy determines how long the result of an archive check is reused. The duration is
 // perRequest multiplied by the number of store requests that the check made, but at least minAge.
@@ -39,8 +39,9 @@ const (
 	checkTimeout = 15 * time.Minute
 	// listPageSize is the number of objects that S3 lists per request.
 	listPageSize = 1000
-	// maxFrontierLag is how far the archive may be behind the members' reports without being
-	// reported as incomplete.
+	// maxFrontierLag is a tolerance for archive checks. The members report the time up to which
+	// they have uploaded all writes. If the archive's latest restorable time is more than
+	// maxFrontierLag before that time, the check reports the archive as incomplete.
 	maxFrontierLag = 5 * time.Second
 	// maxMissingInCheck is the maximum number of missing archive parts that a check's result lists.
 	maxMissingInCheck = 10
@@ -79,9 +80,10 @@ func (mon *Monitor) currentBackupState() checkedBackupState {
 	return checkedBackupState{snap.Archiving, done}
 }
 
-// Check returns the result of a recent check of which times the archive can restore, and starts a
-// new check if there is none. If ctx ends first, the check continues and Check returns the previous
-// result, which is empty if there is none. The caller must not modify the result.
+// Check reports which points in time can be restored from the archive. It reuses a recent result if
+// there is one, and otherwise starts a new check and waits for it. If ctx ends first, the check
+// continues in the background, and Check returns the previous result or an empty one. The caller
+// must not modify the result.
 func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 	subject, c := mon.currentBackupState(), &mon.checkCache
 	for range 2 { // a check that was already running may predate the current backup state
@@ -113,8 +115,8 @@ func (mon *Monitor) lastCheck() *checkResult {
 	return mon.checkCache.lastResult
 }
 
-// checkLoop runs the archive checks that clients request. On the first live member, it also runs
-// periodic checks.
+// checkLoop runs the archive checks that clients request. On one node of the cluster (see
+// Members.IsFirstLiveMember), it also runs periodic checks.
 func (mon *Monitor) checkLoop(ctx context.Context) {
 	for c := &mon.checkCache; workers.SleepOrWake(ctx, time.Minute, mon.checkCh); {
 		subject := mon.currentBackupState()
@@ -162,7 +164,8 @@ func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *chec
 	return result
 }
 
-// survey inspects this cluster's archive, and adds the number of store requests to requests.
+// survey inspects this cluster's archive to find the restorable times and any missing parts. It
+// increments *requests for each object store request.
 func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*maintenance.Report, error) {
 	st, key, err := mon.conn.open(ctx)
 	if err != nil {
@@ -178,9 +181,9 @@ func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*mainte
 	return opened.Survey(ctx, ClusterFolder(mon.o.State.Snapshot().ClusterID))
 }
 
-// assessSurvey compares the restorable times that a survey of the archive found with uploaded, the
-// time up to which the members have uploaded all writes. starting means that the first full backup
-// is not expected to be complete yet.
+// assessSurvey converts a survey of the archive into the result of a check. The members have
+// uploaded all writes up to the time uploaded, so it is a problem if the archive cannot be restored
+// to about that time. starting means that the first full backup is not expected to be complete yet.
 func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
 	out := new(pb.ArchiveCheck)
 	for _, span := range report.Restorable {
@@ -218,8 +221,8 @@ func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool
 	return out
 }
 
-// requestCounter is a store.Backend that counts the requests that its reads and listings would take
-// on S3.
+// requestCounter is a store.Backend that counts how many S3 requests its Read and List calls would
+// cost, whatever the actual backend is.
 type requestCounter struct {
 	store.Backend
 	requests *atomic.Int64
@@ -245,8 +248,8 @@ func (c requestCounter) List(ctx context.Context, prefix, after string) iter.Seq
 	}
 }
 
-// lastCheckStats returns the metrics of the last check. Only the first live member reports them,
-// because the results of the other members are not kept up to date.
+// lastCheckStats returns the metrics of the last check. Only the node that runs the periodic checks
+// (see checkLoop) reports them, because other nodes' results may be out of date.
 func (mon *Monitor) lastCheckStats() (unrestorable, failed bool) {
 	last := mon.lastCheck()
 	if last == nil || !mon.o.Members.IsFirstLiveMember() {

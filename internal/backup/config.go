@@ -9,14 +9,14 @@ type Config struct {
 	Dir  string
 
 	Archive                  string
-	ArchiveKey               string
+	ArchiveKey               string // path of the key file
 	ArchiveCredentials       string
 	ArchiveCredentialsSource string
 	ArchiveCA                string
 	ArchiveInterval          time.Duration
-	ArchiveLock              time.Duration
-	ArchiveSpool             int64
-	BaseInterval             time.Duration
+	ArchiveLock              time.Duration // object lock duration
+	ArchiveSpool             int64         // maximum bytes on disk that await upload
+	BaseInterval             time.Duration // interval between full backups
 	RepairWindow             Schedule
 }
 

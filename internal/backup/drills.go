@@ -66,8 +66,9 @@ type namedDrill struct {
 // maxDrillsRead bounds the number of reports that Drills.read considers.
 const maxDrillsRead = 1000
 
-// read reads reports, newest first, until enough returns true. known holds cached reports, which
-// are not downloaded again.
+// read returns a cluster's drill reports, newest first. Before it reads each report, it passes the
+// reports so far to the callback enough, and stops if the callback returns true. known holds cached
+// reports, which are not downloaded again.
 func (ds *Drills) read(
 	ctx context.Context, cluster string, known []namedDrill, enough func([]namedDrill) bool,
 ) ([]namedDrill, error) {
@@ -104,14 +105,15 @@ func (ds *Drills) read(
 	return drills, nil
 }
 
-// filterRestoreDrills filters out failover drills, which do not test backups. A damaged report is
-// kept, because it may belong to a restore drill.
+// filterRestoreDrills returns the reports of restore drills. It drops failover drills, which do not
+// test backups. A damaged report is kept, because it may belong to a restore drill.
 func filterRestoreDrills(all []namedDrill) []namedDrill {
 	return slices.DeleteFunc(slices.Clone(all), func(d namedDrill) bool { return d.GetFailover() != nil })
 }
 
-// readDrill reads a drill report. It returns a damaged report as a drill whose only problem is the
-// damage, so that the other reports can still be listed.
+// readDrill reads a drill report. If the report is damaged, readDrill returns a placeholder whose
+// Problems field describes the damage. It returns no error in that case, so that the other reports
+// can still be listed.
 func readDrill(ctx context.Context, st *store.Store, key archive.Key, name string) (*pb.Drill, error) {
 	o, err := history.Open(ctx, st, key, name)
 	d := new(pb.Drill)

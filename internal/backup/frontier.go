@@ -36,18 +36,19 @@ func (a *Archiver) latestRestorable() causal.HLC {
 	return a.ledger.latestRestorable()
 }
 
-// advanceLastWrite advances this node's last write time to the segment boundary at. Reporting that
-// time makes all members upload their logs up to that time, even if the cluster is idle.
+// advanceLastWrite makes this node report a write at the given time, which must be a segment
+// boundary (the end of a second). All members then upload their logs up to that time, even if the
+// cluster is idle.
 func (a *Archiver) advanceLastWrite(at causal.HLC) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.ledger.lastWrite = max(a.ledger.lastWrite, at)
 }
 
-// checkArchivedOrPromptUpload reports whether the archive is complete up to the segment boundary
-// at. If it is not, the function prompts all members to upload a log object, which an idle cluster
-// does only once a minute. It does so by reporting a write in this node's latest segment. It does
-// not block.
+// checkArchivedOrPromptUpload reports, without blocking, whether the archive is complete up to the
+// given segment boundary (the end of a second). If it is not, this node reports a write in its
+// latest spooled segment, which prompts all members to upload their logs. An idle cluster would
+// otherwise upload only once a minute.
 func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -62,10 +63,10 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 	return false
 }
 
-// metadataFrontierLoop advances the latest restorable time past each change of the cluster
-// metadata, which includes each newly archived copy of the users and permissions. An idle cluster
-// uploads only once a minute, so without this loop a restore to the latest time would lack the last
-// changes to buckets and permissions.
+// metadataFrontierLoop prompts a log upload after each change to the cluster metadata, so that the
+// change soon becomes restorable. Archiving a new copy of the users and permissions also changes
+// the metadata. An idle cluster uploads only once a minute, so without this loop a restore to the
+// latest time would lack the last changes to buckets and permissions.
 func (a *Archiver) metadataFrontierLoop(ctx context.Context) {
 	seen := a.o.State.Fingerprint()
 	var pending causal.HLC // the boundary after the last change, until it is restorable
@@ -92,9 +93,11 @@ func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 	return 0
 }
 
-// changeFeedFrontier returns the time up to which all writes are archived. It returns zero, which
-// stops change feed checkpoints from advancing, while a peer waits for a member that this node
-// considers failed: that member may have restarted out of this node's reach.
+// changeFeedFrontier returns the time up to which all writes are archived.
+//
+// If this node considers a member failed but a peer is still waiting for that member, the member
+// may have restarted where this node cannot reach it, and may have unarchived writes.
+// changeFeedFrontier then returns zero, which stops change feed checkpoints from advancing.
 func (a *Archiver) changeFeedFrontier(snap *metadata.Snapshot) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()

@@ -38,8 +38,8 @@ const (
 	leavesPerRange = storage.LeafCount / archive.NumSections
 )
 
-// fullBackupRunner writes the full backups of the partitions that this node leads, and those of
-// restored buckets.
+// fullBackupRunner writes full backups. It backs up the partitions whose watermark rounds this node
+// runs (see Rounds.LedPartitions), and also backs up newly restored buckets.
 type fullBackupRunner struct {
 	o               *Options
 	archiver        *Archiver
@@ -117,8 +117,9 @@ func (f *fullBackupRunner) duePartitions(
 		if last.end > before && last.lowWatermark >= overflowEnd && last.isUpToDate(archiving) {
 			continue
 		}
-		// A restore replays the log from the low watermark, so the log must be complete from there
-		// on.
+		// A restore loads the full backup and then replays the log, starting at the backup's low
+		// watermark. The partition must therefore wait until its low watermark has passed the time
+		// from which the archived log is complete.
 		lowWatermark := max(from, last.end, archiving.FullBackupRequestedAt)
 		if !last.isUpToDate(archiving) {
 			lowWatermark = max(lowWatermark, minWatermark)
@@ -246,7 +247,7 @@ func (f *fullBackupRunner) upload(
 	if err := f.uploader.checkRoutable(ctx); err != nil {
 		return 0, err
 	}
-	// Opening the spool deletes any such file that a crash leaves behind.
+	// If the node crashes and leaves this temporary file behind, spool.Open deletes it.
 	path := f.o.FS.PathJoin(f.o.Config.Dir, "spool", fmt.Sprintf("base-%d.new", number))
 	file, err := f.o.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -284,7 +285,9 @@ type fullBackupWriter struct {
 	store  *storage.Store
 	packer archive.Packer
 	header archive.FullBackupHeader
-	// restoreThrottle is set for a restored bucket, which clients cannot use until its backup ends.
+	// restoreThrottle is set only when backing up a newly restored bucket. Clients cannot use the
+	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
+	// limit for background scans.
 	restoreThrottle *restoreThrottle
 }
 
