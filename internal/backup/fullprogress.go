@@ -13,12 +13,14 @@ import (
 )
 
 // A full backup is required when backups are enabled, and whenever an operator requests one. Each
-// node reports how many of the partitions that it leads meet the latest requirement.
+// partition is backed up by the node that leads its watermark rounds. Each node reports how many of
+// its partitions it has backed up since a full backup was last required.
 
 // backupRecord describes the last full backup that this node wrote of a partition.
 type backupRecord struct{ lowWatermark, end causal.HLC }
 
-// backupRecords holds the zero record for a partition that this node has never backed up.
+// backupRecords maps each partition to this node's last full backup of it. Looking up a partition
+// that this node has never backed up yields the zero record.
 type backupRecords map[antientropy.GroupPartition]backupRecord
 
 // isUpToDate reports whether the full backup ended after backups were enabled, and also
@@ -47,11 +49,13 @@ func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
 	}
 }
 
-// requiredLowWatermark returns the time that the low watermark of a requested full backup must
-// exceed, and starts a watermark round to advance the low watermarks. It returns causal.MaxHLC
-// until all members have archived the time of the request. The time of the request itself is not
-// enough: if the archive has lost log objects, restores treat a node's log as incomplete up to the
-// end of its next object, which can be after the request.
+// requiredLowWatermark returns a threshold for a full backup that was requested at the given time:
+// the backup's low watermark must exceed the threshold. The result is causal.MaxHLC until all
+// members have archived their writes up to the request. After that, the function returns the
+// current time and starts a watermark round to advance the low watermarks.
+//
+// The request time itself would be too low. If a log object was lost, the gap extends to the end of
+// the node's next object, which can be after the request.
 func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC {
 	if requested == 0 {
 		return 0
@@ -88,8 +92,8 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 	return r
 }
 
-// setFullBackupReport adds r to this node's report. If an operator has requested the full backup,
-// peers learn of any progress at once.
+// setFullBackupReport adds r to the backup report that this node sends to its peers. If an operator
+// has requested the full backup, peers learn of any progress at once.
 func (a *Archiver) setFullBackupReport(r *pb.FullBackupReport, requested bool) {
 	if before := a.fullBackupReport.Swap(r); requested && before.GetWritten() != r.Written {
 		workers.Notify(a.reportCh)
@@ -97,8 +101,9 @@ func (a *Archiver) setFullBackupReport(r *pb.FullBackupReport, requested bool) {
 }
 
 // fullBackupProgress adds up the members' reports. It returns nil while some members run a version
-// that sends no report. The full backup is done only if it is usable at the time restorable, so a
-// caller that also reports the latest restorable time must pass the value that it reports.
+// that sends no report. restorable is the latest restorable time; the full backup counts as done
+// only if it ends by then. A caller that also displays the latest restorable time must pass the
+// same value, so that the two results agree.
 func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causal.HLC) *pb.FullBackupProgress {
 	if !snap.MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
@@ -126,7 +131,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 			continue
 		}
 		out.Written += r.GetWritten()
-		// A full backup is usable only once the log has reached its end.
+		// A full backup is usable only once the log has been archived up to the backup's end time.
 		finished = finished && r.GetPending() == 0 && causal.HLC(r.GetEndHlc()) <= restorable
 		if r.GetProblem() != "" {
 			out.Problem = cmp.Or(out.Problem, "node "+mon.o.Members.Name(m.ID)+": "+r.GetProblem())

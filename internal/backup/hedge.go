@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// requestHedger is a hedged request: it starts an upload on one route, adds the next route whenever
-// an attempt fails or all attempts stall, and takes the first success. A route is the ID of the
-// node that writes to the archive.
+// requestHedger runs a hedged upload over several routes. A route is the ID of the node that writes
+// to the archive: this node, or a peer that acts as a proxy. The hedger starts with one route, adds
+// the next whenever an attempt fails or all attempts stall, and takes the first success.
 type requestHedger struct {
 	self ring.NodeID
 	// stallTimeout is how long all attempts may make no progress before another one starts.
@@ -29,8 +29,8 @@ type hedgedUpload interface {
 	// routes returns the routes in order of preference. The result must include this node, for the
 	// direct upload.
 	routes() []ring.NodeID
-	// attempt uploads through one route, and notifies progressed without blocking whenever it makes
-	// progress. It must return when ctx is canceled.
+	// attempt uploads through the node via. Whenever it makes progress, it does a non-blocking send
+	// on the progressed channel. It must return when ctx is canceled.
 	attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error
 	// onStall is called, on the goroutine of requestHedger.run, when all attempts have stalled.
 	onStall()

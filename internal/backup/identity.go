@@ -1,18 +1,19 @@
 package backup
 
-// A proxy must write to the sender's archive. Addresses cannot establish that: one archive can have
-// different URLs or mount paths on different nodes, and one path can lead to different disks. Nodes
-// therefore compare archive IDs. The ID is the random salt of the archive's marker, so it differs
-// for every archive made by "backup init" or "backup copy", even with the same key. A byte-for-byte
-// copy made with another tool has the same ID as its source.
+// A node can upload through a peer (a proxy), but only if both use the same archive. Comparing
+// addresses is not enough: one archive can have different URLs or mount paths on different nodes,
+// and one path can lead to different disks. Nodes therefore compare archive IDs. The ID is the
+// random salt of the archive's marker, so it differs for every archive made by "backup init" or
+// "backup copy", even with the same key. A byte-for-byte copy made with another tool has the same
+// ID as its source.
 
 // archiveIdentity is the ID of the archive that this node last opened, and the address that it
 // used.
 type archiveIdentity struct{ id, address string }
 
 // expectedArchiveID returns the ID of the archive that must receive this node's objects, or "" if
-// it is unknown. A node that has never opened its archive accepts the one that a majority of the
-// other members use.
+// it is unknown. If this node has never opened its archive, the result is the ID that a majority of
+// the other members report.
 func (u *Uploader) expectedArchiveID() string {
 	members := u.o.State.Snapshot().Members()
 	if id := u.conn.currentIdentity().idFor(u.o.Config.Archive); id != "" {
@@ -27,8 +28,9 @@ func (u *Uploader) expectedArchiveID() string {
 	return majority(reported)
 }
 
-// idFor returns the ID if it applies to the configured address, and "" if the operator has changed
-// the address since. A node that has lost its archive setting keeps the ID.
+// idFor returns the remembered archive ID, given the currently configured address. It returns "" if
+// the operator has changed the address since the archive was opened. An empty address (a lost
+// setting) does not count as a change.
 func (i archiveIdentity) idFor(address string) string {
 	if address != "" && address != i.address {
 		return ""

@@ -16,21 +16,23 @@ const (
 	// failureGracePeriod is how long nodes wait for a report from a dead member before they proceed
 	// without that member.
 	failureGracePeriod = 10 * time.Second
-	// maxTakenOverProcesses is how many ended server processes a node remembers having taken over
-	// (see progressLedger).
+	// maxTakenOverProcesses limits a node's list of takeovers. In a takeover, the node archives the
+	// writes that it received from a server process that has ended (see progressLedger).
 	maxTakenOverProcesses = 64
 	// maxHeaderMembers is the largest number of members that a log header lists in full.
 	maxHeaderMembers = 100
 )
 
 // progressLedger tracks how far each member's changes have been archived, and computes the archive
-// frontier. It performs no I/O, reads no clock, and is not safe for concurrent use.
+// frontier, the time up to which all members' writes are archived. It performs no I/O, reads no
+// clock, and is not safe for concurrent use.
 //
-// Each change is archived by the process that coordinated it. A process that ends may not have
-// archived the writes of its last seconds. Some of them may not even be on its disk, but other
-// replicas have them. Each member therefore takes over the process: it archives the writes that it
-// received from the process, and then reports the process as covered. Until then, the frontier
-// stays at the time up to which the process had archived.
+// Each change is archived by the server process (one run of a node) that coordinated it. When a
+// process ends, its last few seconds of writes may be unarchived. Some may not even be on its disk,
+// but other replicas have them. Each member therefore takes over the process: the member archives
+// the writes that it received from that process, and then lists the process in
+// ArchiveReport.Covered. Until all live members have done so, the frontier cannot pass the ended
+// process's last archived time.
 //
 // After a restart, the new process asks its peers to take over its predecessor. Members take over
 // an unresponsive peer without being asked. The frontier does not wait for the ended process's own
@@ -38,9 +40,10 @@ const (
 type progressLedger struct {
 	self    ring.NodeID
 	process uint64
-	// archivedUntil is the time up to which this node has archived its changes, except those that
-	// its ended processes left unarchived. lastWrite is the end of the last segment in which this
-	// node wrote. This process coordinated no writes up to idleUntil.
+	// archivedUntil is the time up to which this node has archived its changes, not counting any
+	// that its earlier processes left unarchived. lastWrite is the end time of the last log segment
+	// that holds a write of this node. idleUntil is a time up to which the current process
+	// coordinated no writes, and so has nothing to archive.
 	archivedUntil, lastWrite, idleUntil causal.HLC
 	members                             map[ring.NodeID]*memberProgress
 	endedProcesses                      map[uint64]*endedProcess
@@ -85,8 +88,8 @@ func newProgressLedger(self ring.NodeID, process uint64) *progressLedger {
 	}
 }
 
-// applyReport records a report from a process of another member, and reports whether the frontier
-// may be able to advance as a result.
+// applyReport records a peer's progress report. process identifies the peer's current run. The
+// result is true if the report may allow the archive frontier to advance.
 func (l *progressLedger) applyReport(
 	id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time,
 ) (changed bool) {
@@ -109,9 +112,9 @@ func (l *progressLedger) applyReport(
 	m.takenOver = r.GetCovered()
 	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
-		// A restore can detect log objects that are missing after a disk rollback only if the log
-		// headers name the cluster metadata. A new process therefore uses a peer's metadata name
-		// until it has checked the archive itself.
+		// Until this process has checked the archive itself, borrow the metadata name from a peer.
+		// Every log header should name the cluster metadata. Otherwise a restore assumes an older
+		// release, and skips its check for log objects that were lost around a disk rollback.
 		l.metadataName = cmp.Or(l.metadataName, log.Metadata)
 	}
 	m.endedProcesses = m.endedProcesses[:0]
@@ -223,8 +226,9 @@ func (l *progressLedger) canForgetProcess(process uint64, node ring.NodeID) bool
 	return m == nil || m.process != process && !slices.Contains(m.endedProcesses, process)
 }
 
-// unmarkTakenOver removes a process that has turned out to be alive from every member's list of
-// processes that it has taken over. It reports whether this node had taken over the process.
+// unmarkTakenOver undoes the takeover of a process that was presumed dead but is alive. It removes
+// the process from the takenOver lists of this node and all peers, and reports whether this node's
+// list contained it.
 func (l *progressLedger) unmarkTakenOver(process uint64) bool {
 	without := func(covered []uint64) []uint64 {
 		if !slices.Contains(covered, process) {
@@ -251,15 +255,15 @@ func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 }
 
 // frontierWaitsFor reports whether the archive frontier must wait for a member to archive its own
-// writes. It need not if the member is dead and its peers archive the writes instead. A dead member
-// that has not reported since backups were enabled has written nothing.
+// writes. The frontier does not wait if the member is dead and its peers archive the writes
+// instead. A dead member that has not reported since backups were enabled has written nothing.
 func (l *progressLedger) frontierWaitsFor(id ring.NodeID) bool {
 	m := l.members[id]
 	return m == nil || !m.dead || m.process != 0 && l.endedProcesses[m.process] == nil
 }
 
-// progressByNode returns, for each node that the frontier waits for, the time up to which all its
-// writes are archived.
+// progressByNode maps each node to the time up to which all of its writes are archived. It omits
+// dead nodes whose writes have been archived by their peers.
 func (l *progressLedger) progressByNode(members []ring.NodeID) map[ring.NodeID]causal.HLC {
 	out := map[ring.NodeID]causal.HLC{l.self: max(l.archivedUntil, l.idleUntil)}
 	for _, id := range members {
@@ -297,7 +301,8 @@ func (l *progressLedger) frontier(members []ring.NodeID) (h causal.HLC, slowest 
 	return h, slowest
 }
 
-// header returns the header of the log object that completes this node's log up to a time.
+// header returns the header for this node's next log object. Once that object is uploaded, the
+// node's log is archived up to the time upTo.
 func (l *progressLedger) header(members []ring.NodeID, upTo causal.HLC) (header archive.LogHeader) {
 	header.Frontier, _ = l.frontier(members)
 	before := l.archivedUntil

@@ -15,8 +15,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// A key in a LockResolver's sorter is a record key and one of these tags, so that the states of a
-// record precede its locks.
+// Each key in LockResolver.sorter starts with the key of a transaction record, followed by one of
+// these tags. The states of a record therefore sort directly before the item locks that refer to
+// that record.
 const (
 	tagRecord = iota
 	tagLock   // followed by the item's key
@@ -24,9 +25,13 @@ const (
 	recordKeyBytes = len(causal.Lock{}.Record)
 )
 
-// LockResolver decides the locks in a cut. A cut respects causality: if it has a transaction's
-// commit it has every lock, and if it has an applied lock it has the commit. Applying exactly the
-// locks whose attempts have committed in the same cut therefore yields whole transactions.
+// LockResolver decides the outcome of the transaction locks in an archived snapshot of a bucket (a
+// history.Cut). It applies a lock's pending write only if the transaction's record shows a commit
+// as of the snapshot time.
+//
+// This yields whole transactions, because a snapshot respects causality. If the snapshot includes a
+// commit, it includes all locks of that transaction. If it includes an applied write, it includes
+// the commit.
 //
 // Locks are joined with their records by an external sort. Without locks, a LockResolver does no
 // I/O. It is not safe for concurrent use.
@@ -34,9 +39,12 @@ type LockResolver struct {
 	fs     vfs.FS
 	dir    string
 	sorter *storage.Sorter // nil until the first lock
-	// oldest is a boundary before the start of all attempts that hold the locks.
+	// oldest is a time before the start of every transaction attempt that holds one of the added
+	// locks.
 	oldest causal.HLC
-	// numReads counts the reads of the records. Damage restarts a read, and only the last is valid.
+	// numReads counts the attempts to read the transaction records. A damaged object causes a new
+	// attempt. Each sorter entry carries its attempt's number, so that join can ignore the entries
+	// of failed attempts.
 	numReads uint32
 }
 
@@ -56,7 +64,8 @@ func (r *LockResolver) Close() error {
 // HasPendingWrite reports whether the value of s depends on the outcome of a transaction.
 func HasPendingWrite(s causal.State) bool { return s.Lock() != nil && s.Lock().Pending != nil }
 
-// WithoutLock drops the lock of s, if any. A locked value would not expire.
+// WithoutLock returns s without its transaction lock, if any. Archived locks must be dropped,
+// because a locked value never expires.
 func WithoutLock(s causal.State) causal.State {
 	if s.Lock() == nil {
 		return s
@@ -64,7 +73,8 @@ func WithoutLock(s causal.State) causal.State {
 	return causal.ReleaseLock(s, s.Transaction().Changed)
 }
 
-// Add takes the merged state of an item in the cut. It ignores an item without a pending write.
+// Add registers an item for Resolve. s is the item's fully merged state in the snapshot. Add
+// ignores an item without a pending transactional write.
 func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 	if !HasPendingWrite(s) {
 		return nil
@@ -79,10 +89,12 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 	return r.sorter.Add(slices.Concat(l.Record[:], []byte{tagLock}, key), sorterValue(0, s))
 }
 
-// Resolve calls apply for each added item whose transaction has committed in cut. The state holds
-// the transaction's write, dated when the lock was taken, and supersedes the locked state in a
-// history.Merger. Missing records are a *history.IncompleteError, unless the cut is partial; Resolve
-// then returns the gaps.
+// Resolve calls apply for each added item whose transaction had committed by the time of cut. The
+// state passed to apply holds the transaction's write, with the lock's timestamp. It supersedes the
+// locked state in a history.Merger.
+//
+// If transaction records are missing from the archive, Resolve fails with a
+// *history.IncompleteError. If cut came from PlanPartialCut, Resolve returns the gaps instead.
 func (r *LockResolver) Resolve(
 	ctx context.Context, cut *history.Cut, apply func(key []byte, s causal.State) error,
 ) ([]history.Gap, error) {
@@ -96,7 +108,8 @@ func (r *LockResolver) Resolve(
 	return gaps, r.join(ctx, apply)
 }
 
-// readRecords adds the records that may decide the locks to the sorter.
+// readRecords reads the archived transaction records that the added locks may refer to, and adds
+// them to the sorter.
 func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]history.Gap, error) {
 	b, found, err := findRecordBucket(ctx, cut)
 	if err != nil {
@@ -105,7 +118,8 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 	if !found {
 		return cut.ReportGap("the cluster metadata that identifies the transaction records is missing or damaged")
 	}
-	// Older records are irrelevant, so a few seconds of the log usually suffice.
+	// Records from before the oldest lock's transaction are irrelevant. Pretend that their bucket
+	// was created at that time, so that usually only a few seconds of the log are read.
 	if b.Created = max(b.Created, r.oldest.Next()); b.Created > cut.At() {
 		return nil, nil
 	}
@@ -126,6 +140,8 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 	return records.MissingParts(), err
 }
 
+// join walks the sorter, in which each transaction record precedes its locks, and calls apply for
+// each lock whose transaction attempt has committed.
 func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal.State) error) error {
 	var merger history.Merger
 	var committed causal.RequestID // of the preceding record; attempt IDs are unique across records
@@ -146,7 +162,8 @@ func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal
 	})
 }
 
-// applyArchivedLock applies the lock of s. The result depends only on s.
+// applyArchivedLock returns s with the pending write of its transaction lock applied. The result
+// depends only on s, so all nodes compute the same state.
 func applyArchivedLock(s causal.State) causal.State {
 	ballot := s.Ballot()
 	ballot.Number++
@@ -154,7 +171,8 @@ func applyArchivedLock(s causal.State) causal.State {
 	return causal.ApplyLock(s, dot).WithBallot(ballot)
 }
 
-// sorterValue encodes a state from the given read of the records, which is 0 for a locked item.
+// sorterValue encodes s as a value for LockResolver.sorter. For a transaction record, read is the
+// current LockResolver.numReads. For a locked item, it is 0.
 func sorterValue(read uint32, s causal.State) []byte {
 	return causal.AppendState(binary.BigEndian.AppendUint32(nil, read), s)
 }

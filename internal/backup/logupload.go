@@ -22,8 +22,8 @@ const (
 	idleUploadInterval = time.Minute
 	// maxObjectBytes is the approximate maximum size of an archive object.
 	maxObjectBytes = 256 << 20
-	// maxObjectFiles limits the spool files in one object, so that its header stays below the
-	// maximum size.
+	// maxObjectFiles limits how many files from the spool (the on-disk upload queue) go into one
+	// log object, so that the object's header stays below the maximum size.
 	maxObjectFiles = 10_000
 	// An upload's timeout is baseRequestTimeout plus one second per minBytesPerSecond bytes.
 	baseRequestTimeout = time.Minute
@@ -83,8 +83,8 @@ type logBatch struct {
 	header archive.LogHeader
 	name   archive.Name
 	upTo   causal.HLC // with this batch, the node's log is archived up to this time
-	// takeovers lists the ended processes whose writes on this node are all archived once the batch
-	// is uploaded.
+	// takeovers lists the takeovers that this batch completes. Once the batch is uploaded, this
+	// node has archived all writes that it received from those ended processes.
 	takeovers []takeover
 }
 
@@ -139,8 +139,9 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	}
 	b.name.From = b.name.From.Next().Boundary()
 	if b.name.From == a.lastObjectEnd && slices.ContainsFunc(b.files, spool.File.IsOverflow) {
-		// Restore planning reads the header of any object that does not start where the previous
-		// one ends. Overlap by a second, so that it notices the spool overflow.
+		// This batch records a spool overflow, which only the object's header reveals. Restore
+		// planning reads just a sample of the headers, but always includes an object that does not
+		// start where the previous one ends. Start a second early to be in that sample.
 		b.name.From = a.lastObjectEnd.Boundary()
 	}
 	b.header = a.ledger.header(members, b.upTo)
@@ -210,8 +211,8 @@ func (a *Archiver) uploadLog(ctx context.Context, o plaintextObject) error {
 	return result.err
 }
 
-// packJob is a pack (a merge of consecutive log objects) to upload and the spool that holds its
-// files.
+// packJob is a request to upload a pack (a merge of consecutive log objects). spool holds the
+// pack's files.
 type packJob struct {
 	spool *spool.Spool
 	pack  *spool.Pack
@@ -244,8 +245,8 @@ func logObject(s *spool.Spool, name archive.Name, log archive.LogHeader, files [
 }
 
 const (
-	// metadataStandbyDelay is how long the other members wait for the first live member to archive
-	// new cluster metadata before they archive it themselves.
+	// metadataStandbyDelay is how long a node waits before it archives new cluster metadata itself.
+	// Normally one designated node (see Members.IsFirstLiveMember) does so right away.
 	metadataStandbyDelay = 30 * time.Second
 	// metadataRecheckInterval is how often the first live member checks that the archive still
 	// holds the current cluster metadata.
@@ -296,9 +297,9 @@ func hasMetadata(ctx context.Context, st *store.Store, key archive.Key, fingerpr
 	return false, nil
 }
 
-// awaitSegment waits for about the duration pause and, while archiving, until the next segment is
-// spooled, so that the upload includes it. An urgent upload ends the wait early. It returns false
-// if ctx is done.
+// awaitSegment delays the next upload by roughly the given pause. While backups are enabled, it
+// ends the wait just after a new log segment is written to the spool, so that the upload includes
+// that segment. An urgent upload ends the wait early. It returns false if ctx is done.
 func (a *Archiver) awaitSegment(ctx context.Context, pause time.Duration) bool {
 	for from := a.o.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
 		if a.uploadNow.Swap(false) || a.o.Now().Sub(from) >= pause-segmentDuration/2 {

@@ -27,8 +27,8 @@ type Monitor struct {
 	checkCh    chan struct{} // wakes checkLoop
 }
 
-// CheckAllReady returns an error that names the live members that cannot use the archive, if any.
-// It waits up to readyTimeout for all of them to report success.
+// CheckAllReady checks that every live member can use the archive. It waits up to readyTimeout for
+// all of them to report success, and otherwise returns an error that names the failing members.
 func (mon *Monitor) CheckAllReady(ctx context.Context) error {
 	if err := mon.conn.check(ctx); err != nil {
 		return err

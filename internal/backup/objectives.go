@@ -19,8 +19,8 @@ const (
 	// maxCachedDrills is how many restore drills it caches.
 	drillRefreshInterval = 10 * time.Minute
 	maxCachedDrills      = 20
-	// drillCacheTTL is the maximum age of the cache for status requests, and drillRefreshTimeout is
-	// how long such a request waits for a reload.
+	// drillCacheTTL is how old the cached drill reports may be before a status request reloads
+	// them. drillRefreshTimeout is how long the request waits for that reload.
 	drillCacheTTL       = 10 * time.Second
 	drillRefreshTimeout = time.Second
 )

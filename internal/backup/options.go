@@ -73,7 +73,8 @@ type Peers interface {
 
 // Prober pings other nodes. Each ping carries an archive report in both directions.
 type Prober interface {
-	// BroadcastBackupProgress pings all live members, unless there are too many.
+	// BroadcastBackupProgress pings all live members, so that they learn this node's archiving
+	// progress right away. It does nothing in a very large cluster.
 	BroadcastBackupProgress(context.Context)
 }
 

@@ -11,11 +11,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// When the spool is full, the node discards log segments and later finds the changes by scanning
-// its database. After such an overflow, the log lacks the items that the node handed off or dropped
-// meanwhile. Those items can belong to any partition, so restores are refused until all partitions
-// have full backups whose low watermarks have passed the end of the overflow. Archiver.overflowEnd
-// holds that time.
+// When the spool (the on-disk queue of log segments that await upload) is full, the node discards
+// log segments and later finds the changes by scanning its database. After such an overflow, the
+// log lacks the items that the node handed off or dropped meanwhile. Those items can belong to any
+// partition, so restores are refused until all partitions have full backups whose low watermarks
+// have passed the end of the overflow. Archiver.overflowEnd holds that time.
 
 const (
 	// overflowKey is the storage metadata key that persists Archiver.overflowEnd across restarts.
@@ -39,10 +39,11 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 	return a.overflowEnd
 }
 
-// replacesDiscardedSegments reports whether a segment spans a period whose segments this process or
-// an earlier one has discarded. Only a widened segment, whose changes are found by scanning the
-// database, can do so. The first segment of a process is always widened, so this function also
-// loads the persisted overflowEnd after a restart.
+// replacesDiscardedSegments reports whether a log segment covers a period whose segments were
+// discarded in a spool overflow, possibly before a restart. This is only possible if the segment
+// was extended back in time, so that its changes are found by a database scan. The first segment
+// after a restart is always of that kind, so this function is also the place that loads the
+// persisted overflowEnd.
 func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, error) {
 	if !segment.NeedsScan() {
 		return false, nil

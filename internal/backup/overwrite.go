@@ -9,8 +9,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// AllowsOverwrite reports whether a store lets Create replace an existing object. It finds out by
-// creating the marker object, which identifies a new archive, a second time.
+// AllowsOverwrite reports whether a store lets Create replace an existing object. It tests this by
+// creating the archive's marker object (see archive.MarkerName) a second time. It is meant for a
+// newly created archive.
 func AllowsOverwrite(ctx context.Context, st *store.Store, key archive.Key, rand io.Reader) (bool, error) {
 	object, size, err := key.NewMarker(rand)
 	if err == nil {

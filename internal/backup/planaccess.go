@@ -16,8 +16,8 @@ import (
 )
 
 // usersAt returns the users and grants that were in effect at a time, with warnings for the
-// operator. It fails if an archived copy of them that it needs is missing or damaged. If partial is
-// set, it uses the nearest intact copies instead.
+// operator. It reads the archived copies from just before and after that time, and fails if either
+// is missing or damaged. If partial is set, it uses the nearest intact copies instead.
 func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool) (*auth.Backup, []string, error) {
 	split := slices.IndexFunc(c.names, func(n archive.AccessName) bool { return n.At >= at })
 	if split < 0 {
@@ -48,8 +48,9 @@ func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool)
 	return b, warnings, nil
 }
 
-// hasUnarchivedChanges reports whether some changes to users and permissions were never archived:
-// the metadata marks an archived copy of them as outdated, and no later copy exists.
+// hasUnarchivedChanges reports whether some changes to users and permissions were never archived.
+// That is the case if the cluster metadata marks the archived copy as outdated and the archive has
+// no later copy.
 func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
 	name, outdated := metadata.UsersBackup()
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)

@@ -56,13 +56,14 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 		})
 }
 
-// maxLiveLag is how far the archive of a running cluster may lag behind the current time.
+// maxLiveLag is the threshold for guessing that a cluster is still running: its latest restorable
+// time must be more recent than this.
 const maxLiveLag = 2 * idleUploadInterval
 
-// planWithHistory calls plan with the history and the archive folder of a cluster, which findFolder
-// selects. If the archive does not cover atMs, it calls plan again and includes the objects that S3
-// delete markers hide. It skips that retry if the cluster is running and has simply not archived
-// that time yet.
+// planWithHistory reads a cluster's archive, and calls plan with the History and the name of the
+// cluster's folder. If plan finds data missing, it is called again with a History that includes
+// deleted objects of a versioned S3 bucket. That retry is skipped if the cluster is running and has
+// simply not archived the requested time, atMs, yet.
 func planWithHistory[T any](
 	ctx context.Context, pl *Planner, cluster string, atMs int64, plan func(*history.History, string) (T, error),
 ) (out T, err error) {
@@ -143,7 +144,8 @@ func (pl *Planner) planBucket(
 	return p, err
 }
 
-// lastBucketNamed returns the last bucket that was created with the given name at or before at.
+// lastBucketNamed returns the newest bucket with the given name that had been created by the given
+// time.
 func lastBucketNamed(
 	versions []*metadata.Archived, name string, at causal.HLC,
 ) (last metadata.ArchivedBucket, found bool) {
@@ -158,8 +160,9 @@ func lastBucketNamed(
 	return last, found
 }
 
-// planWithFallback is like planAt, but if the request has no time and only the newest log objects
-// are missing, it plans a restore to the last time before them.
+// planWithFallback is like planAt, but can fall back to an earlier time. If the request specifies
+// no time and only the newest log objects are missing, it uses the latest time that does not need
+// those objects.
 func (pl *Planner) planWithFallback(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest, at causal.HLC,
 ) (*Plan, error) {
@@ -261,8 +264,8 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 	return out
 }
 
-// sourceBucketAt finds the bucket that had a name at a time, given the metadata that readMetadata
-// returned.
+// sourceBucketAt finds the bucket that had the given name at the restore time, and builds the
+// parameters for restoring it. versions is the result of readMetadata.
 func sourceBucketAt(
 	versions []*metadata.Archived, name string, at causal.HLC,
 ) (bucket *pb.Bucket, r *pb.Restore, err error) {
@@ -307,7 +310,8 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 	if r.GetAllowPartial() {
 		return h.PlanPartialCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 	}
-	// The metadata is no longer required once the restore has been planned.
+	// This function runs again when the restore executes. By then r has all required information,
+	// and the metadata only enables an extra check, so tolerate missing or damaged metadata.
 	versions, _, err := readMetadata(ctx, h, causal.HLC(r.GetAtHlc()), false)
 	if err != nil && !errors.Is(err, store.ErrNotFound) && !errors.As(err, new(*archive.DamagedError)) {
 		return nil, err
@@ -318,9 +322,10 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 	return h.PlanCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 }
 
-// readMetadata returns the cluster metadata that describes the time at: the first version written
-// after that time, and the version before it. If partial is set, it replaces damaged versions by
-// earlier or, failing that, later ones, and describes the damage.
+// readMetadata returns up to two versions of the cluster metadata, newest first: the first version
+// archived at or after the given time, and the version before it. If partial is set, it skips
+// damaged versions and describes them in skipped. It then substitutes earlier versions or, failing
+// that, later ones.
 func readMetadata(
 	ctx context.Context, h *history.History, at causal.HLC, partial bool,
 ) (versions []*metadata.Archived, skipped []string, err error) {

@@ -25,7 +25,8 @@ type ClusterPlan struct {
 	Cluster, ClusterID string
 	// Buckets is sorted by name.
 	Buckets []BucketPlan
-	// Users is never nil. Its grants on single buckets refer only to Buckets.
+	// Users holds the users and grants to restore, and is never nil. It omits grants on buckets
+	// that are not in the Buckets field.
 	Users *auth.Backup
 	// Warnings describes each difference from the source cluster, one sentence each.
 	Warnings []string
@@ -92,8 +93,8 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	return p, nil
 }
 
-// markStartedBuckets marks the buckets whose restore is among this cluster's restores, and reports
-// whether all of them are.
+// markStartedBuckets sets Started for each planned bucket that has a matching restore in
+// localRestores. It reports whether all buckets have one.
 func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
 		p.Buckets[i].Started = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {
@@ -126,9 +127,10 @@ func (pl *Planner) sourceFolder(
 		st.Location, folder, strings.Join(others, ", "), history.ErrNotRestorable)
 }
 
-// clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. Unless a
-// time is requested, it is that of the last cluster restore from the same folder: the latest
-// restorable time may have advanced since, and all buckets must get the same time.
+// clusterRestoreTime returns the restore time in Unix milliseconds, or 0 for the latest. If no time
+// is requested, it reuses the time of the last whole-cluster restore from the same folder, if any.
+// A repeated command then restores the remaining buckets to the same time, even if the latest
+// restorable time has advanced.
 func clusterRestoreTime(localRestores []metadata.RestoreRecord, folder string, requested int64) int64 {
 	var last *pb.Restore
 	for _, r := range localRestores {
@@ -234,10 +236,10 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 	return names, warnings
 }
 
-// restoringAt reports whether a bucket was being restored at a time, given its records from several
-// versions of the metadata. If any one record shows that the restore had ended, it had. The records
-// can disagree, because for a restore run by an older release, the recorded end time advances with
-// each later change to the bucket.
+// restoringAt reports whether a restore into a bucket was running at the given time. records holds
+// the bucket's restore records from several versions of the metadata. They can disagree: if an
+// older release ran the restore, the recorded end time advances with each later change to the
+// bucket. The earliest end time therefore counts.
 func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 	var begun, ended uint64 // start times of the last restore that had begun and of the last that had ended
 	for _, r := range records {

@@ -18,8 +18,8 @@ import (
 )
 
 // A proxy is a member that uploads an object to the archive on behalf of another node, the sender.
-// The sender passes its header to the proxy in an UploadObject request. While that request is
-// pending, the proxy reads the blocks from the sender and streams them to the archive. The proxy
+// The sender passes the object's header to the proxy in an UploadObject request. While that request
+// is pending, the proxy reads the blocks from the sender and streams them to the archive. The proxy
 // encrypts the object, so the sender needs neither the archive's address nor its key. It needs only
 // the archive's ID; see identity.go.
 
@@ -44,8 +44,9 @@ type transferID struct {
 	number uint64
 }
 
-// add makes an object readable by a proxy until remove is called. Numbers start at the random
-// process ID, so that a proxy cannot continue a transfer with the data of a restarted sender.
+// add makes an object readable by a proxy until remove is called. It returns the transfer number by
+// which the proxy requests the data. The numbers start at this process's random ID, so after a
+// restart an old number cannot refer to a different object.
 func (t *proxyTransfers) add(proxy ring.NodeID, process uint64, o plaintextObject) (number uint64, remove func()) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,9 +106,9 @@ func (u *Uploader) ReadObject(from ring.NodeID, req *pb.ReadObject) (*pb.ReadObj
 	return &pb.ReadObjectReply{Data: data}, nil
 }
 
-// UploadObject uploads an object for another node. It never passes the object on to a third node,
-// and it refuses at once if this node's own uploads are failing or stalled, or go to another
-// archive.
+// UploadObject uploads an object for another node. It never passes the object on to a third node.
+// It refuses at once if this node's own uploads are failing or stalled, or if the two nodes use
+// different archives.
 func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.UploadObject) error {
 	o, err := proxiedObject(from, req)
 	if err != nil {

@@ -23,9 +23,10 @@ const (
 	maxReplyBlocks = 16
 )
 
-// ReadChanges returns a page of a bucket's items from this node's spool, for a change feed. It
-// reads the files in write order, which is not always time order: files that hold the writes of
-// ended processes can end before their predecessors.
+// ReadChanges serves a change feed. It returns a page of a bucket's items from this node's spool
+// (its on-disk log segments). It reads the files in the order in which they were written. That is
+// not always time order, because a node spools older writes when it takes over from a failed server
+// process.
 func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
 	s, started := f.archiver.spoolIfStarted()
 	if !started {
@@ -74,7 +75,8 @@ type spoolReader struct {
 	numBytes  int // size of the items in the reply
 }
 
-// read reads files, starting at the position from, until the reply is full.
+// read adds the matching items in files to the reply until the reply is full. If from is not nil,
+// reading resumes at that position.
 func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.SpoolPosition) error {
 	defer r.unpacker.Close()
 	pos := r.reply.Next

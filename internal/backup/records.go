@@ -16,17 +16,21 @@ import (
 
 // recordBucket returns the bucket of transaction records, if the metadata lists it.
 //
-// The result is deliberately not Linearizable. Looking ahead for rejected proposals would make a
-// transaction's outcome depend on how much of the later log exists, so two restores could disagree.
-// An undecided commit is atomic too: it is proposed only when all locks are held, and none is
+// The result deliberately leaves Linearizable unset. With that flag, a reader searches the log
+// after the restore time for rejected Paxos proposals. A transaction's outcome would then depend on
+// how much of that log exists, so two restores could disagree.
+//
+// A commit that was proposed but not yet decided therefore counts as committed. The transaction is
+// still restored atomically: a commit is proposed only when all locks are held, and no lock is
 // released before a state with a higher ballot aborts the attempt.
 func recordBucket(t *metadata.Archived) (history.Bucket, bool) {
 	b := t.BucketsAt(causal.MaxHLC)[metadata.TransactionBucket]
 	return history.Bucket{ID: b.GetId(), Created: causal.HLC(b.GetCreatedHlc())}, b.GetInternal()
 }
 
-// findRecordBucket looks for the bucket of transaction records in the archive of a cut. The bucket
-// is never dropped, so the newest readable metadata suffices.
+// findRecordBucket looks for the bucket of transaction records in the archived metadata of the
+// cluster from which cut reads. The bucket is never dropped, so the newest readable metadata
+// suffices.
 func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, found bool, err error) {
 	names, err := cut.History().MetadataNames(ctx, causal.MaxHLC)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
@@ -43,7 +47,8 @@ func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, 
 		if err != nil {
 			return b, false, err
 		}
-		// A node that was partitioned may have archived outdated metadata, so continue to the cut.
+		// A node behind a network partition may have archived outdated metadata that lacks the
+		// bucket. Keep trying older metadata objects, back to the restore time.
 		if b, found = recordBucket(t); found || n.At < cut.At() {
 			break
 		}
@@ -51,8 +56,9 @@ func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, 
 	return b, found, nil
 }
 
-// CommittedAttempt returns the attempt that a state of a transaction record shows as committed, or
-// the zero ID. It also returns the items that this attempt may not have unlocked yet.
+// CommittedAttempt decodes s as a transaction record. If the transaction has committed, it returns
+// the ID of the attempt that committed, and the items that may still be locked. Otherwise it
+// returns the zero ID.
 func CommittedAttempt(s causal.State) (id causal.RequestID, items []*pb.TransactionRecord_Item, err error) {
 	if !s.Live() {
 		return id, nil, nil

@@ -47,8 +47,8 @@ const (
 	restoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
-	// idleBatchFactor multiplies the batch limits while there is no client traffic for large
-	// batches to delay.
+	// idleBatchFactor multiplies the batch limits while there is no client traffic. Large batches
+	// are faster, but would delay client requests.
 	idleBatchFactor = 8
 	// maxRestoreBackoff is the maximum delay before a failed step is retried.
 	maxRestoreBackoff = time.Minute
@@ -122,8 +122,8 @@ func (rs *restorer) step(ctx context.Context, snap *metadata.Snapshot, b *metada
 }
 
 // verifyAndBackUp runs anti-entropy on a restored bucket and then writes its full backup. The
-// backup is needed because restored versions are older than the segments in which they were
-// written.
+// backup is needed because the archived log lacks the restored items: their timestamps are older
+// than the log segments that were open when they were written.
 func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
 	for _, m := range snap.Members() {
 		if m.ID.Compare(rs.o.Self) <= 0 || !rs.o.Members.Responsive(m.ID) {
@@ -136,8 +136,9 @@ func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 	return rs.fullBackups.backUpRestoredBucket(ctx, snap, b)
 }
 
-// phaseComplete reports whether a restore phase that this node has finished is complete: all
-// members must satisfy done, including a majority of each partition's owners. A member that has
+// phaseComplete reports whether the whole cluster has finished a phase of the restore of b. This
+// node must already have finished it. A peer has finished if done returns true for its report. All
+// live members, and a majority of each partition's owners, must have finished. A member that has
 // been dead for failureGracePeriod is not waited for; repair catches it up when it returns.
 func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
 	finished := map[ring.NodeID]bool{rs.o.Self: true}
@@ -209,7 +210,8 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 }
 
 // sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one
-// time), and then writes them. It describes the transaction records that a partial restore lacks.
+// time), and then writes them. If the restore tolerates an incomplete archive, missing describes
+// the gaps in the archived transaction records.
 func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
 ) (missing []string, err error) {
@@ -279,8 +281,9 @@ func (w *bucketWriter) add(key []byte) error {
 	if err != nil {
 		return err
 	}
-	// A restored version may be older than the replica's watermarks, which would reject it as
-	// already deleted. Giving the state the same watermarks prevents that.
+	// A restored version may be older than the replica's watermarks. The merge would then assume
+	// that the replica had seen and deleted the version, and would drop it. Setting the incoming
+	// state's Floor to those watermarks prevents that.
 	claim := w.rs.o.Store.WatermarksFor(w.b.Group, k.Token)
 	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
 	w.merges = append(w.merges, storage.MergeRequest{
@@ -319,9 +322,9 @@ func (w *bucketWriter) flush() error {
 	return nil
 }
 
-// restoredState returns the versions of s that were visible at the time at, rewritten for the new
-// bucket. They get the restore's start time as their timestamp, keep their remaining TTL, and lose
-// their causal history, which refers to the old bucket. The result is the same on all nodes.
+// restoredState returns the versions of s that were visible at the restore time, rewritten for the
+// new bucket. They get the restore's start time as their timestamp, keep their remaining TTL, and
+// lose their causal history, which refers to the old bucket. The result is the same on all nodes.
 func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket) causal.State {
 	if !s.LiveAt(at.Next()) {
 		return causal.State{}
@@ -353,7 +356,8 @@ func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket
 	return causal.State{Versions: out}
 }
 
-// sortDotsOnly reassigns the dots of versions so that their current order is the canonical one.
+// sortDotsOnly sorts the dots among the versions, and leaves all other fields in place. Sorting the
+// versions by dot afterwards therefore keeps their current order.
 func sortDotsOnly(versions []causal.Version) {
 	dots := make([]causal.Dot, len(versions))
 	for i := range versions {
@@ -365,10 +369,10 @@ func sortDotsOnly(versions []causal.Version) {
 	}
 }
 
-// restoredPaxosMeta returns the Paxos state of a restored version, which starts a new register. It
-// returns nil unless the bucket is linearizable. The fencing token is kept, since later leases have
-// higher tokens. The outcomes of older request IDs are marked as forgotten, so that a retried
-// request is not applied twice.
+// restoredPaxosMeta returns the Paxos state of a restored version, which starts over with a fresh
+// ballot. It returns nil unless the bucket is linearizable. The fencing token is kept, since later
+// leases have higher tokens. The outcomes of older request IDs are marked as forgotten, so that a
+// retried request is not applied twice.
 func restoredPaxosMeta(old *causal.PaxosMeta, dot causal.Dot) *causal.PaxosMeta {
 	if old == nil {
 		return nil

@@ -12,13 +12,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// LaterStateNotice is reported among the missing parts of a restore, but implies no damage to the
-// archive. The CLI recognizes it by its text, which must therefore not change.
+// LaterStateNotice warns that a restore may include part of a later transaction. It is listed with
+// the restore's missing archive parts, although the archive is not damaged. The CLI recognizes it
+// by its text, which must therefore not change.
 const LaterStateNotice = "a transaction may be restored in part, because the archive has only a later state " +
 	"of an item; restore to another second"
 
-// applyCommittedLocks adds to the sorted states of a cut the pending writes that have committed. It
-// describes the transaction records that a partial restore lacks.
+// applyCommittedLocks completes the transactions that had committed, but still held locks, at the
+// restore time. items holds the item states that were read from cut, and the transactions' writes
+// are added to it. If the restore tolerates an incomplete archive, missing describes the gaps in
+// the archived transaction records.
 func (rs *restorer) applyCommittedLocks(
 	ctx context.Context, cut *history.Cut, items *storage.Sorter,
 ) (missing []string, err error) {
@@ -40,8 +43,8 @@ func (rs *restorer) applyCommittedLocks(
 	return missing, err
 }
 
-// describeLaterWrites returns a notice if a cut that has been read may include a part of a later
-// transaction.
+// describeLaterWrites returns LaterStateNotice if the restored items may include part of a
+// transaction from after the restore time. It must be called after cut.ForEachItem.
 func describeLaterWrites(ctx context.Context, cut *history.Cut) ([]string, error) {
 	if !cut.MayHaveLaterTransaction() {
 		return nil, nil

@@ -28,8 +28,10 @@ type restoreState struct {
 	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
 	// finished.
 	verifiedAndBackedUp bool
-	items               uint64
-	problem             string
+	// items counts the items written so far.
+	items uint64
+	// problem is the error message of the last step, or "" if that step succeeded.
+	problem string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
 	archiveIncomplete bool
 	missingParts      []string  // the parts of the archive that the restored data lacks

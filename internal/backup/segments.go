@@ -15,24 +15,27 @@ import (
 )
 
 const (
-	// maxRetainedSegments is how many segments newer than the archive frontier stay open, in case a
-	// peer's process ends and this node must archive its writes. Older changes are found by their
-	// timestamps instead.
+	// maxRetainedSegments limits how many finished log segments this node retains until all members
+	// have archived that period. If a peer's process ends, this node uses these segments to find
+	// and archive the peer's writes. It finds older writes by scanning the database for their
+	// timestamps.
 	maxRetainedSegments = 20
 )
 
-// takeover tracks how this node archives the writes that it received from a server process that
-// ended, or is presumed dead, before it had archived them itself.
+// takeover tracks archiving on behalf of another server process. That process ended, or is presumed
+// dead, before it had archived all of its writes. This node therefore archives the writes that it
+// received from the process as a replica.
 type takeover struct {
 	process uint64
-	from    causal.HLC
+	// from is the time up to which the process had archived its own writes.
+	from causal.HLC
 	// until is the time up to which segments must be uploaded before the process's writes count as
 	// archived.
 	until causal.HLC
 }
 
-// spoolPending spools the finished segments, and the writes that this node received from ended
-// processes.
+// spoolPending writes the finished log segments to the spool (the on-disk upload queue). It also
+// spools the writes that this node received from ended server processes (see takeover).
 func (a *Archiver) spoolPending(ctx context.Context) error {
 	for _, segment := range a.unspooledSegments() {
 		if err := a.writeSegment(ctx, segment); err != nil {
@@ -45,8 +48,9 @@ func (a *Archiver) spoolPending(ctx context.Context) error {
 	return nil
 }
 
-// handleOverflow discards all pending segments if err means that the spool or disk is full, and
-// widens the open segment to span their period. The wide segment lacks data that this node handed
+// handleOverflow does nothing unless err means that the spool (the on-disk upload queue) or the
+// disk is full. In that case, it discards all finished log segments, and extends the current
+// segment back in time to cover their period. The extended segment lacks data that this node handed
 // off or dropped meanwhile, so handleOverflow also records that the segment must be marked as an
 // overflow and followed by a full backup.
 func (a *Archiver) handleOverflow(err error) error {
@@ -62,9 +66,10 @@ func (a *Archiver) handleOverflow(err error) error {
 	return errors.Join(err, a.persistOverflowEnd(a.o.Clock.Latest()))
 }
 
-// writeSegment spools a segment's changes by this process and by any ended processes whose writes
-// this node archives. It labels a segment with archive.OverflowProcess if it replaces those
-// discarded by handleOverflow.
+// writeSegment writes a log segment to the spool (the on-disk upload queue). It includes the
+// changes coordinated by this process and by the processes that this node has taken over. If the
+// segment replaces segments that handleOverflow discarded, it is labeled with
+// archive.OverflowProcess.
 func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) error {
 	covered := a.takenOverProcesses()
 	include := func(process uint64) bool {
@@ -101,8 +106,9 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 	return nil
 }
 
-// spoolSegment spools those changes of a segment that were made by the processes for which
-// include returns true, and records process as their origin. It reports whether there were any.
+// spoolSegment writes a segment's changes to the spool, and reports whether there were any. include
+// selects the changes by the ID of the server process that made them. process is the ID with which
+// the spooled segment is labeled.
 func (a *Archiver) spoolSegment(
 	ctx context.Context, segment *storage.Segment, process uint64, include func(uint64) bool,
 ) (hasChanges bool, err error) {
@@ -126,9 +132,10 @@ func (a *Archiver) spoolSegment(
 }
 
 // spoolAllowance returns how many bytes the disk can spare for a segment. A node whose disk is full
-// must still spool its last writes, or it would stop the archive frontier of the whole cluster. The
-// waiting segments may then use an eighth of the disk reserve, but never its last quarter, which
-// compactions need.
+// must still spool its last writes, or the whole cluster's latest restorable time would stop
+// advancing. On a full disk, the segments that await upload may use an eighth of the reserved disk
+// space, but must leave a quarter of the reserve free for compactions. waiting is the current size
+// of those segments in bytes.
 func spoolAllowance(space storage.SpaceStats, waiting int64) int64 {
 	if !space.Full {
 		return math.MaxInt64
@@ -146,8 +153,8 @@ func (a *Archiver) takenOverProcesses() (out []uint64) {
 	return out
 }
 
-// takeOverEndedProcesses spools the writes that this node received from ended processes. It keeps
-// the one-second granularity for segments that are still retained.
+// takeOverEndedProcesses spools the writes that this node received from ended processes. Writes in
+// segments that are still retained (see maxRetainedSegments) remain restorable to the exact second.
 func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	a.mu.Lock()
 	for process, e := range a.ledger.endedProcesses { // this node must also archive their writes
@@ -175,8 +182,9 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	return nil
 }
 
-// requestTakeover requests that this node archive the writes that it received from an ended process
-// after from, unless it already does. The caller holds mu.
+// requestTakeover queues a takeover of an ended server process: this node will archive the writes
+// that it received from the process after the given time. It does nothing if an existing takeover
+// covers that period. The caller holds mu.
 func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 	if slices.ContainsFunc(a.takeovers, func(c takeover) bool { return c.process == process && c.from <= from }) {
 		return
@@ -194,7 +202,8 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened boo
 		a.o.Store.SegmentLog().ExtendBackTo(c.from)
 	}
 	for _, segment := range segments {
-		// A widened segment already includes the changes of all processes.
+		// Skip a segment that needs a database scan, because the scan already includes the changes
+		// of all processes.
 		if segment.End <= c.from || segment.NeedsScan() {
 			continue
 		}
@@ -206,7 +215,8 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened boo
 	return widened, nil
 }
 
-// releaseSegments closes the spooled segments that the archive frontier has passed or that exceed
+// releaseSegments closes the spooled segments that end by frontier, the time up to which all
+// members have archived their writes. It also closes the oldest spooled segments in excess of
 // maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
 	segments := a.o.Store.SegmentLog().FinishedSegments()

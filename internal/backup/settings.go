@@ -29,7 +29,7 @@ func (e *DestinationOccupiedError) Error() string {
 // restore creates it. members is the size of the cluster.
 //
 // An existing bucket takes the archived settings, except for its conflict policy and replication
-// factor, which a restore cannot change. The error is an *DestinationOccupiedError if the policy
+// factor, which a restore cannot change. The error is a *DestinationOccupiedError if the policy
 // differs, or if the bucket has fewer replicas than a new bucket would have. The default bucket is
 // exempt from the second rule because it cannot be dropped.
 func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []string, error) {
@@ -61,7 +61,7 @@ func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []st
 	return b, append(notes, adaptQuorums(b, int(archived.GetN()))...), nil
 }
 
-// checkDestinationSettings returns an *DestinationOccupiedError if the settings of an existing
+// checkDestinationSettings returns a *DestinationOccupiedError if the settings of an existing
 // bucket prevent a restore into it.
 func checkDestinationSettings(want, existing *pb.Bucket) error {
 	var differences []string
@@ -79,8 +79,8 @@ func checkDestinationSettings(want, existing *pb.Bucket) error {
 	return &DestinationOccupiedError{existing.GetName(), "has " + strings.Join(differences, " and ")}
 }
 
-// adaptQuorums adapts R and W, which were chosen for the replication factor oldN, to that of b. If
-// read and write quorums overlapped, they still do.
+// adaptQuorums adjusts b's R and W after its replication factor has changed from oldN. If the read
+// and write quorums overlapped before, they still overlap afterwards.
 func adaptQuorums(b *pb.Bucket, oldN int) (notes []string) {
 	n := int(b.GetN())
 	r, _ := metadata.ResolveConsistency(b.GetR(), metadata.MaxReplicas)

@@ -22,16 +22,16 @@ import (
 
 // A node that cannot upload an object asks another member, a proxy, to upload it under the same
 // name. The archive looks the same either way, and the node counts its changes as archived only
-// after an upload has succeeded, so proxies do not affect the frontier's invariants.
+// after an upload has succeeded, so proxies do not change how archiving progress is tracked.
 //
 // An abandoned attempt can still reach the archive at any later time. All attempts to write one
 // name must therefore have the same contents.
 
 const (
-	// minLogStallTimeout and maxLogStallTimeout bound how long the upload of a log object or of the
-	// cluster metadata may make no progress before another route (direct or through a proxy) is
-	// tried as well. bulkStallTimeout is the corresponding timeout for full backups and packs,
-	// which do not affect the recovery point.
+	// If an upload makes no progress for its stall timeout, another route (direct or through a
+	// proxy) is tried in parallel. For log objects and cluster metadata, the timeout lies between
+	// minLogStallTimeout and maxLogStallTimeout. Full backups and packs (merged log objects) use
+	// bulkStallTimeout, because they do not affect the recovery point.
 	minLogStallTimeout = 2 * time.Second
 	maxLogStallTimeout = 30 * time.Second
 	bulkStallTimeout   = time.Minute
@@ -40,7 +40,7 @@ const (
 	// nodes, and the limit is suspended for overdueCooldown.
 	logOverdueAfter = 4 * time.Second
 	overdueCooldown = 30 * time.Second
-	// probeInterval is how often a node that depends on proxies tries the archive itself.
+	// probeInterval is how often a node that depends on proxies retries a direct upload.
 	probeInterval = 10 * time.Second
 	// maxProxies is how many proxies one upload tries before it pauses.
 	maxProxies = 3
@@ -146,7 +146,7 @@ func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 }
 
 // put uploads an object directly or through a proxy. It tries the next route when an attempt fails
-// or when no attempt has made progress for the duration stall.
+// or when no attempt has made progress for the given stall timeout.
 func (u *Uploader) put(ctx context.Context, o plaintextObject, stall time.Duration) error {
 	return u.putHedged(ctx, objectUpload{u: u, object: o}, requestHedger{stallTimeout: stall}).err
 }
@@ -210,8 +210,9 @@ func (u *Uploader) routes() []ring.NodeID {
 	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.directStalledAt) < probeInterval)
 }
 
-// orderRoutes returns self and up to maxProxies of the candidates, starting at index at and
-// wrapping around. self comes first, or second if it has stalled recently.
+// orderRoutes returns the nodes through which to try an upload: self and up to maxProxies
+// candidates. It takes the candidates from candidates[at] onward, wrapping around. self comes
+// first, or second if a direct upload has stalled recently.
 func orderRoutes(self ring.NodeID, candidates []ring.NodeID, at int, stalled bool) []ring.NodeID {
 	routes := slices.Concat(candidates[at:], candidates[:at])[:min(len(candidates), maxProxies)]
 	if stalled && len(routes) > 0 {
@@ -273,7 +274,7 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	return err
 }
 
-// progressReader notifies progressed after each read.
+// progressReader signals the progressed channel after each read.
 type progressReader struct {
 	io.ReaderAt
 	progressed chan struct{}
@@ -285,7 +286,9 @@ func (w progressReader) ReadAt(p []byte, offset int64) (int, error) {
 	return w.ReaderAt.ReadAt(p, offset)
 }
 
-// fileReader opens a file for each read, so that a proxy's late read cannot race with closing it.
+// fileReader opens and closes the file for each read. A peer that uploads on this node's behalf can
+// still be reading after the upload was canceled, which would race with closing a shared file
+// handle.
 type fileReader struct {
 	fs   vfs.FS
 	path string

@@ -19,8 +19,8 @@ import (
 // the client has received it.
 const maxConcurrentPolls = 4
 
-// Feed serves change feeds to clients, and this node's spool to the feeds of other members. It is
-// safe for concurrent use.
+// Feed serves change feeds to clients. It also lets the feeds on other members read this node's
+// spool (its on-disk log segments). It is safe for concurrent use.
 type Feed struct {
 	o        *Options
 	conn     *archiveConn
@@ -31,11 +31,12 @@ type Feed struct {
 
 // Watch is the change feed of one bucket for one client. It is not safe for concurrent use.
 //
-// Each call to Poll notes the archive frontier and then reads the new spool files of all members.
-// All writes up to the frontier were already spooled by then, including those that members archived
-// on behalf of a failed peer. Once all members have replied, every change up to that frontier has
-// therefore been emitted. The changes of an unresponsive or departed node are read from the
-// archive, which is also complete up to the frontier.
+// Each call to Poll first notes the archive frontier, the time up to which all members have
+// archived their writes. It then reads the new files in each member's spool (its on-disk log
+// segments). All writes up to the frontier were already spooled by then, including those that
+// members archived on behalf of a failed peer. Once all members have replied, every change up to
+// that frontier has therefore been emitted. The changes of an unresponsive or departed node are
+// read from the archive, which is also complete up to the frontier.
 type Watch struct {
 	feed *Feed
 	itemFilter
@@ -48,8 +49,8 @@ type Watch struct {
 	departureEpochs map[ring.NodeID]uint64
 }
 
-// Watch returns a change feed that starts after the segment boundary since. Calls to emit are
-// serialized, and emit takes ownership of the items.
+// Watch returns a change feed that starts after the given time, which must be the last HLC
+// timestamp of a second. Calls to emit are serialized, and emit takes ownership of the items.
 func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([]*pb.RangeItem) error) *Watch {
 	return &Watch{
 		feed: f, itemFilter: itemFilter{bucket, prefix}, emit: emit, emitSem: make(chan struct{}, 1), checkpoint: since,
@@ -74,13 +75,14 @@ func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 	}
 }
 
-// mayHaveWrittenAfter reports whether a departed node may have coordinated writes after since.
-// The ring history is bounded and has gaps, so the answer is true unless the history records an
-// epoch that excludes the node and is well before since.
+// mayHaveWrittenAfter reports whether a departed node may have coordinated writes after the given
+// time. The ring history is bounded and has gaps, so the default answer is true. The answer is
+// false only if an epoch without the node was installed at least a minute before that time.
 func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, since causal.HLC) bool {
 	return !slices.ContainsFunc(history, func(c metadata.EpochChange) bool {
-		// A forcibly removed node was still a member in the epoch of its departure. That epoch
-		// either began a rebalance or preceded a recovery, which marks the node as lost.
+		// The epoch d.Epoch does not always exclude the node. A forcibly removed node is still a
+		// member in that epoch, which either began a rebalance (KIND_BEGUN) or preceded a recovery
+		// (d.DataLost).
 		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
 		return excluded && !causal.HLC(c.InstalledAt).Time().Add(time.Minute).After(since.Time())
 	})

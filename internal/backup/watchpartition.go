@@ -12,8 +12,8 @@ import (
 
 // A watch sees the writes of an unreachable member only once the other members have declared it
 // failed and archived their replicas of those writes. That does not happen if this node is in a
-// minority, or if the other members still reach it. In both cases the watch would omit new writes
-// for as long as the network partition lasts, so this node refuses to serve it.
+// minority, or if the other members can still reach that member. In both cases the watch would omit
+// new writes for as long as the network partition lasts, so this node refuses to serve watches.
 
 // checkConnected returns a NOT_READY error, which sends clients to another node, if a network
 // partition may hide writes from this node.
@@ -50,15 +50,16 @@ func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.N
 	return n
 }
 
-// findPartialPartition detects a partial network partition. It finds a member that has not
-// responded to this node for failureGracePeriod, and a live peer whose latest report does not treat
-// that member as failed.
+// findPartialPartition detects a partial network partition. hidden is a member that has not
+// responded to this node for failureGracePeriod. via is a live peer whose latest report does not
+// treat that member as failed.
 func (l *progressLedger) findPartialPartition(
 	reports map[ring.NodeID]*pb.ArchiveReport, alive func(ring.NodeID) bool, now time.Time,
 ) (hidden, via ring.NodeID, found bool) {
 	for _, s := range l.peerSightings(alive) {
-		// All nodes stop waiting for a member that is down at about the same time, except that a
-		// peer that starts later has its own grace period.
+		// If a member is really down, all nodes stop listing it at about the same time. The
+		// exception is a peer that started recently and is still in its own grace period, so ignore
+		// that peer.
 		if s.at.Sub(l.members[s.reporter].firstReportAt) <= failureGracePeriod+silenceTimeout {
 			continue
 		}
@@ -80,7 +81,8 @@ func (l *progressLedger) findPartialPartition(
 			if r == nil || !alive(id) || slices.Contains(peer.takenOver, process) {
 				continue
 			}
-			// A peer that has just started needs time to learn of the process and take it over.
+			// A peer that has just started needs time to learn that the process has ended and to
+			// archive its writes.
 			if now.Sub(peer.firstReportAt) > silenceTimeout && !slices.ContainsFunc(r.GetEnded(), same) {
 				return e.node, id, true
 			}
@@ -89,8 +91,8 @@ func (l *progressLedger) findPartialPartition(
 	return hidden, via, false
 }
 
-// stoppedWaitingAt returns the time at which the archive frontier stopped waiting for a failed
-// member. stopped is false if it still waits.
+// stoppedWaitingAt returns when this node stopped waiting for a failed member's writes to be
+// archived (see frontierWaitsFor). stopped is false if this node is still waiting.
 func (l *progressLedger) stoppedWaitingAt(m *memberProgress) (at time.Time, stopped bool) {
 	if e := l.endedProcesses[m.process]; e != nil {
 		return e.takeoverDoneAt, e.takeoverDone
@@ -106,10 +108,11 @@ type peerSighting struct {
 }
 
 // peerSightings returns the members that this node considers failed but that a live peer's latest
-// log header still lists. A peer lists a member until that member has failed and its writes are
-// archived, and again once it restarts. The peer sends the header in the same report as its own
-// progress, so this node learns of a restarted member before the archive frontier can pass that
-// member's writes.
+// log header still lists. A peer stops listing a member once the member has failed and its writes
+// are archived. The peer lists it again after it restarts.
+//
+// A peer's header and its archiving progress arrive in the same report. This node therefore learns
+// of a restarted member before it could wrongly count that member's new writes as archived.
 func (l *progressLedger) peerSightings(alive func(ring.NodeID) bool) (out []peerSighting) {
 	for via, peer := range l.members {
 		if !alive(via) {

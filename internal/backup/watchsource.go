@@ -24,8 +24,8 @@ const (
 	// silenceTimeout is how long a member must be silent before its changes are read from the
 	// archive.
 	silenceTimeout = 5 * time.Second
-	// maxSourceFailureDuration is how long the reads of one node's changes may fail without
-	// progress before the watch ends.
+	// maxSourceFailureDuration is how long a watch keeps retrying when it cannot read a node's
+	// changes. After this long without progress, the watch fails.
 	maxSourceFailureDuration = 30 * time.Second
 )
 
@@ -33,13 +33,13 @@ const (
 type watchSource struct {
 	since causal.HLC        // all changes up to this time have been emitted
 	next  *pb.SpoolPosition // the next position to read in the node's spool
-	// spoolHasGap is set if the spool removed files before they were read.
+	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
 	spoolHasGap bool
 	// silentSince is when the node stopped responding, or zero if it answered the last request.
 	silentSince time.Time
-	// archivedAtLastRead is the time up to which the node had reported its log as archived when the
-	// watch last read that log from the archive. It is nil if the watch has not done so since the
-	// node last responded.
+	// archivedAtLastRead avoids rereading the archive for an unresponsive node that has archived
+	// nothing new. It holds the node's reported archiving progress as of the watch's last archive
+	// read. It is reset to nil when the node responds.
 	archivedAtLastRead *causal.HLC
 	// drained is set when the node has departed and all of its changes have been read.
 	drained bool
@@ -98,9 +98,10 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member
 	return complete, err
 }
 
-// fallBackToArchive reads from the archive the changes that a node does not return. A failure ends
-// the watch at once if the node's spool no longer has them, and otherwise after
-// maxSourceFailureDuration. Until then, the events of other nodes continue.
+// fallBackToArchive reads a node's changes from the archive when the node cannot supply them. If
+// the archive is unreadable and the node has already deleted the changes, the watch fails at once.
+// If the node may still have them, the watch retries for maxSourceFailureDuration and meanwhile
+// emits the other nodes' changes.
 func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {
@@ -114,9 +115,9 @@ func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchS
 	return err == nil, err
 }
 
-// readSpool emits the changes that a member had spooled at the first request. Later changes are
-// left for the next poll, which would otherwise never end for a client that is slower than the
-// writers.
+// readSpool pages through a member's on-disk log segments and emits the changes. It stops at the
+// end position in the first reply, and leaves later changes for the next poll. Otherwise a poll
+// would never end if the client is slower than the writers.
 func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	for end := uint64(0); ; {
 		reply, err := w.requestChanges(ctx, id, &pb.ReadChanges{

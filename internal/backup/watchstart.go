@@ -19,9 +19,10 @@ import (
 // log.
 const watchRetention = 24 * time.Hour
 
-// ResolveWatchStart returns the segment boundary after which a change feed from the given time
-// starts. A zero from means now, and the feed then starts up to lookback earlier, as far as the
-// archive reaches. Errors are suitable for clients.
+// ResolveWatchStart converts a change feed's requested start time to a segment boundary (the last
+// HLC timestamp of a second). The feed delivers the changes after that boundary. If from is zero,
+// the start is the current time minus lookback, but not before backups were enabled. Errors are
+// suitable for clients.
 func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
 	for {
 		snap := f.o.State.Snapshot()
@@ -40,8 +41,9 @@ func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback t
 	}
 }
 
-// resolveWatchStart implements ResolveWatchStart. For a zero from, it returns 0 until the second in
-// which backups were enabled has ended.
+// resolveWatchStart implements ResolveWatchStart. It returns 0, meaning "try again", if from is
+// zero and backups were enabled within the current second. offset is the maximum clock offset
+// between nodes.
 func resolveWatchStart(
 	archiving metadata.Archiving, from time.Time, now causal.HLC, offset, lookback time.Duration,
 ) (causal.HLC, error) {
@@ -68,7 +70,7 @@ func notArchivingError() error {
 		Message: "the change feed requires archiving; enable it first (starling backup enable)"}
 }
 
-// checkRetained returns an error if the changes after the boundary since are no longer retained.
+// checkRetained returns an error if the changes after the given time are no longer retained.
 func checkRetained(archiving metadata.Archiving, since causal.HLC, now time.Time) error {
 	first, oldest := archiving.LogStart.Time(), now.Add(-watchRetention)
 	if since >= archiving.LogStart && !since.Next().Time().Before(oldest) {

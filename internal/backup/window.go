@@ -26,7 +26,8 @@ const UndoDir = "undo"
 // UndoWindow holds archived views (cuts) of a live bucket before, during and after the period that
 // an undo reverts. The caller must close it.
 type UndoWindow struct {
-	// From is the boundary before the period, and To is the period's last timestamp.
+	// The period to revert is (From, To]. From is a segment boundary, the last HLC timestamp of a
+	// second.
 	From, To causal.HLC
 	// Start is the bucket at From. End is the bucket at the first segment boundary at or after To.
 	Start, End *history.Cut
@@ -40,12 +41,13 @@ type UndoWindow struct {
 	cancel context.CancelFunc // cancels the context with which the cuts read
 }
 
-// Close aborts all reads of the cuts. It may be called more than once.
+// Close aborts all reads of the window's archived views. It may be called more than once.
 func (w *UndoWindow) Close() { w.cancel() }
 
-// OpenUndoWindow checks that the archive has an exact and complete record of a bucket from the
-// boundary from until now. It waits briefly for the time to, or for the current time in a
-// last-write-wins bucket, to be archived. The window remains usable after ctx is done.
+// OpenUndoWindow prepares an undo of the period (from, to]. It checks that the archive has an exact
+// and complete record of the bucket since the start of the period. It first waits briefly until the
+// end of the period is archived or, for a last-write-wins or add-wins bucket, until the current
+// time is archived. The window remains usable after ctx is done.
 func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*UndoWindow, error) {
 	archiving := pl.o.State.Snapshot().Archiving
 	switch {
@@ -79,9 +81,9 @@ func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Buck
 	end := boundaryAfter(w.To.Millis())
 	awaited := end
 	if b.Policy == causal.LastWriteWins || b.Policy == causal.AddWins {
-		// Under these policies, a revert hides any newer write that its read of the live item
-		// missed. Wait until the log reaches the current time, so that w.AfterEnd reveals such
-		// writes.
+		// An undo reads the live item before reverting it, and that read can miss a recent write.
+		// Under these policies, the revert would then hide that write. Wait until the log reaches
+		// the current time, so that w.AfterEnd reveals such writes.
 		awaited = max(end, boundaryAfter(pl.o.Now().UnixMilli()))
 	}
 	h, err := pl.awaitArchived(ctx, awaited)
@@ -112,7 +114,8 @@ func (pl *Planner) findCuts(ctx context.Context, w *UndoWindow, b *metadata.Buck
 	return err
 }
 
-// exactCut is History.PlanCut for callers that cannot accept an older value of any item.
+// exactCut is like History.PlanCut, but fails if the archive cannot reproduce the exact state at
+// the given time (see History.IsInexactAt).
 func exactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {
@@ -128,7 +131,7 @@ func exactCut(
 }
 
 // checkNotRestoredSince returns an error unless the latest restore into b, if any, had ended by the
-// boundary at. Restored items are not in the log, so the archived state at an earlier time would
+// given time. Restored items are not in the log, so the archived state at an earlier time would
 // lack them.
 func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.Bucket, at causal.HLC) error {
 	if b.RestoreStartedAt() == 0 || causal.HLC(b.Proto().GetAlteredHlc()) <= at { // ending a restore alters the bucket
@@ -156,7 +159,8 @@ func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.
 		b.Name, history.ErrNotRestorable)
 }
 
-// awaitArchived reads this cluster's archive once it is complete up to the boundary at.
+// awaitArchived waits up to windowArchiveTimeout for all writes up to the given time to be
+// archived. It then reads this cluster's archive, even if the wait timed out.
 func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.History, error) {
 	st, key, err := pl.conn.open(ctx)
 	if err != nil {

@@ -18,7 +18,8 @@ import (
 // item and not in its header, because headers are not encrypted.
 const AccessPrefix = "access/"
 
-// SealAccess encrypts contents as an access copy (see AccessPrefix). Its results are those of Seal.
+// SealAccess encrypts contents as an access copy (see AccessPrefix). Like Seal, it returns a reader
+// of the encrypted object and the object's size.
 func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Reader, int64, error) {
 	var p Packer
 	var packed bytes.Buffer
@@ -50,8 +51,8 @@ func (k Key) AccessFingerprint(contents []byte) uint64 {
 }
 
 // AccessName is the object name of an access copy, a snapshot of the users and permissions. The
-// copy includes every change up to the time At that its writer knew of. It includes no change after
-// the next segment boundary, one second later.
+// copy includes all changes up to the time At, as far as the writing node knew them. It may include
+// changes from the second after At, but no later ones.
 type AccessName MetadataName
 
 // String returns the name, which has the form access/TIME-FINGERPRINT. Names sort by time.

@@ -97,15 +97,17 @@ func (o *Object) readIndex() (bucketIndex, error) {
 		sealed = append(sealed, rest...)
 	}
 	var x bucketIndex
-	// Damage is left for a full read to report, because the items can be found without the index.
+	// Ignore a damaged index here, because the caller can find the items without it. Object.Items
+	// reports the damage when the whole object is read.
 	if frame, err := o.cipher.Open(sealed[:0], nonce(numIndexBlocks), sealed, nil); err == nil {
 		x, _ = decodeIndex(frame, o.NumBlocks()-numIndexBlocks)
 	}
 	return x, nil
 }
 
-// indexChecker verifies that an object's bucket index lists the block of each item that is read. It
-// checks nothing unless the read includes the index block.
+// indexChecker verifies an object's bucket index while the items are read: the index entry of each
+// item's bucket must list the item's block. The check is skipped unless the read includes the index
+// block.
 type indexChecker struct{ index bucketIndex }
 
 // onBlock must be called with each decrypted block. It decodes the index when its block arrives.

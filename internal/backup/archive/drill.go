@@ -35,9 +35,9 @@ func ParseDrillBucket(name string) (start time.Time, ok bool) {
 // between nodes, and so does not depend on the size.
 const smallRestoreBytes = 16 << 20
 
-// EstimateRestoreTime estimates how long restoring the given number of bytes takes, given that
-// restoring measuredBytes took elapsed. It tends to overestimate, because it also scales the fixed
-// overhead in the measurement.
+// EstimateRestoreTime extrapolates from an earlier restore, which processed measuredBytes in the
+// duration elapsed, to a restore of the given size. It tends to overestimate, because it also
+// scales the earlier restore's fixed overhead.
 func EstimateRestoreTime(elapsed time.Duration, measuredBytes, bytes uint64) time.Duration {
 	return time.Duration(float64(elapsed) * max(1, float64(bytes)/float64(max(measuredBytes, smallRestoreBytes))))
 }

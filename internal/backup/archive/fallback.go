@@ -2,7 +2,8 @@ package archive
 
 import "sync"
 
-// SetFallbackVersions registers other versions of the object from which to read damaged blocks.
+// SetFallbackVersions is for stores that keep several versions of an object, such as versioned S3
+// buckets. If a block is damaged, o reads it from one of the versions instead. The callback
 // versions is called at most once, and only if a block is damaged. A block decrypts only if it was
 // written with this object's header, so versions with other content are never mixed in.
 // SetFallbackVersions must be called before the object's blocks are read.

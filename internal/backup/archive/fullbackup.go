@@ -16,10 +16,12 @@ const NumLeaves = 1 << 16
 //	range = first(2) last(2) low watermark(8) end(8) blocks(varint)
 type Range struct {
 	FirstLeaf, LastLeaf uint16
-	// LowWatermark is the time up to which every write is either in the range or superseded. A
-	// restore replays the log from this time.
+	// LowWatermark is the time up to which the backup of this range is complete: it holds every
+	// write up to then, unless a newer write superseded it. A restore replays the log from this
+	// time.
 	LowWatermark causal.HLC
-	// End is a segment boundary. No version in the range is newer.
+	// End is an upper bound on the timestamps of the versions in the range. It is a segment
+	// boundary (the last HLC timestamp of a second).
 	End       causal.HLC
 	NumBlocks int
 }

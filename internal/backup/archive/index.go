@@ -8,16 +8,19 @@ import (
 	"slices"
 )
 
-// The bucket index lists the blocks that a reader of each bucket needs. It takes the first two
-// blocks of an object. The first is empty, which shows in the header that there is an index. The
-// second is a zstd skippable frame. Both decompress to nothing, so a reader that does not know
-// the index authenticates it like any other block and finds no items in it.
+// The bucket index lists, for each bucket, the blocks that hold the bucket's items. It occupies the
+// first two blocks of an object. The first block is empty, so a reader can tell from the block
+// sizes in the header that an index exists. The second block holds the index as a zstd skippable
+// frame. Both decompress to nothing, so a reader that does not know the index authenticates it like
+// any other block and finds no items in it.
 //
 //	frame = magic(4) length(4) version(1) count(varint) entry*
 //	entry = fingerprint delta(varint) run*
 //	run   = (4*skipped blocks + 2*more + long)(varint) [blocks-2 (varint), if long]
 //
-// Runs never touch, so the count of skipped blocks omits the block after the previous run.
+// A run is a range of consecutive blocks. The bit "more" is set if another run follows, and "long"
+// if the run has several blocks. "skipped blocks" is the gap before the run. At least one block
+// separates any two runs, so the gap between runs is stored minus one.
 const (
 	numIndexBlocks = 2
 	indexMagic     = 0x184D2A5B // one of zstd's skippable frames; little-endian, like the length
@@ -25,8 +28,8 @@ const (
 	// fingerprintBits is the size of the hash of a bucket ID in the index. Buckets whose
 	// fingerprints collide share an entry, so their readers read more but miss nothing.
 	fingerprintBits = 20
-	// maxCoalescedGapBytes is the maximum number of unneeded bytes that are read to save one
-	// request.
+	// maxCoalescedGapBytes is the largest gap between two runs of blocks that coalesceBlockRuns may
+	// close. A reader then downloads the unneeded bytes in the gap, but saves one request.
 	maxCoalescedGapBytes = 128 << 10
 )
 
@@ -54,9 +57,9 @@ func newIndex(contents []BlockContent) bucketIndex {
 }
 
 // coalesceBlockRuns joins one bucket's runs of consecutive blocks across the smallest gaps, so that
-// a reader needs fewer requests. The bytes to read may grow by a quarter, or to 1/NumLanes of the
-// object's size if that is more. offsets holds the byte offset of each block, followed by the end
-// of the last block.
+// a reader needs fewer requests. The reader then also downloads the gaps, so its total is limited
+// to 1.25 times the size of the original runs or 1/NumLanes of the object, whichever is larger.
+// offsets holds the byte offset of each block, followed by the end of the last block.
 func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	bucketBytes := 0
 	for _, r := range runs {
@@ -173,8 +176,8 @@ func (x bucketIndex) encode() []byte {
 	return b
 }
 
-// decodeIndex decodes the index of an object that has the given number of other blocks. It returns
-// nil for an index with a newer format version.
+// decodeIndex decodes a bucket index. blocks is the number of blocks that follow the index in the
+// object. The result is nil for an index with a newer format version.
 func decodeIndex(frame []byte, blocks int) (bucketIndex, error) {
 	d := decoder{b: frame}
 	header := d.take(9)

@@ -5,9 +5,10 @@ import (
 	"slices"
 )
 
-// NumLanes is the number of groups into which a Packer divides buckets. Buckets share blocks only
-// within a lane. The bound keeps blocks large enough to compress well however many buckets there
-// are, and a small bucket shares its lane with only about 1/NumLanes of the data.
+// NumLanes is the number of lanes. A lane is a group of buckets whose items a Packer may put in the
+// same block. Limiting the number of lanes keeps blocks large enough to compress well, even with
+// many buckets. A small bucket is still cheap to read, because its lane holds only about 1/NumLanes
+// of the data.
 const NumLanes = 20
 
 // weightDecayPerBatch is the factor by which a bucket's weight (see laneAssignment) shrinks with
@@ -22,6 +23,7 @@ type laneBalancer struct {
 	laneWeights [NumLanes]float64 // sum of the weights in each lane
 }
 
+// laneAssignment holds one bucket's lane (see NumLanes) and recent data volume.
 type laneAssignment struct {
 	lane   int
 	weight float64 // exponentially decaying sum of the bucket's bytes
@@ -61,8 +63,8 @@ func (b *laneBalancer) lightestLane() int {
 }
 
 // rebalance moves buckets out of lanes (groups of buckets that share blocks) that carry clearly
-// more than their share of the data. The margins keep random variation from moving buckets back and
-// forth.
+// more than their share of the data. The margins (the factors 1.25 and 0.9) keep random variation
+// from moving buckets back and forth.
 func (b *laneBalancer) rebalance() {
 	total := 0.0
 	for _, load := range b.laneWeights {

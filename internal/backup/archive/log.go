@@ -26,13 +26,15 @@ func SectionOf(key []byte) int {
 //	segment = from(8) end(8) process(8) blocks of a section(varint)*16
 //
 // A restore to a time strictly between From and End is inexact: an item that changed both before
-// and after that time is restored to an older state. This affects segments that span more than a
-// second or that hold changes that belong to an earlier segment.
+// and after that time is restored to an older state. Restore times are whole seconds, so this
+// affects only segments that span more than a second or that include delayed changes from an
+// earlier second.
 type Segment struct {
 	From, End causal.HLC
 	// Process identifies the server process (one run of a node) that made the changes. It differs
 	// from the object's writer if that process exited before archiving them.
-	Process     uint64
+	Process uint64
+	// BlockCounts adds up to the number of blocks in the segment. See NumSections.
 	BlockCounts [NumSections]int
 }
 
@@ -54,15 +56,15 @@ type LogHeader struct {
 	// MembersTruncated is set if Members lists only some of the members, because there are too
 	// many.
 	MembersTruncated bool
-	// Metadata identifies, by its fingerprint, the latest cluster metadata that the writer knew to
-	// be in the archive. Metadata.At is when the writer learned that it was archived. Metadata is
-	// zero if unknown.
+	// Metadata identifies the latest archived cluster metadata, as known to the node that wrote
+	// this header. Only the fingerprint identifies the metadata object: Metadata.At is when the
+	// node learned of the upload. Metadata is zero if unknown.
 	Metadata MetadataName
 	Segments []Segment
 }
 
-// MemberProgress records the boundary up to which a node had archived its writes, as known to the
-// writer of a log header.
+// MemberProgress is an entry in a log header. It records that, as far as the header's writer knew,
+// Node had archived all of its writes up to the time ArchivedUntil.
 type MemberProgress struct {
 	Node          [16]byte
 	ArchivedUntil causal.HLC
@@ -126,7 +128,8 @@ func (s Segment) Append(dst []byte) []byte {
 	return dst
 }
 
-// minSegmentSize is the minimum encoded size of a Segment in bytes.
+// minSegmentSize is the minimum encoded size of a Segment in bytes: 8 each for From, End and
+// Process, and 1 for each block count.
 const minSegmentSize = 3*8 + NumSections
 
 // LogHeader decodes the object's payload as the header of a log object.

@@ -7,8 +7,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// A log header stores its MembersTruncated and Metadata fields as entries of the member list,
-// chosen so that readers that predate these fields compute the same frontier:
+// A log header encodes its MembersTruncated and Metadata fields as pseudo-members in the member
+// list. Older releases treat these entries as real members. The values are chosen so that those
+// releases still compute the same result in Frontier:
 //
 //   - A partial list has an entry with the zero ID and time 0. That node never catches up, so only
 //     the header's Frontier field counts, as with an empty list.
@@ -22,8 +23,8 @@ func (l LogHeader) HasMember(node [16]byte) bool {
 // OmitsMember reports whether the header lists all members and the node is not among them.
 func (l LogHeader) OmitsMember(node [16]byte) bool { return l.listsAllMembers() && !l.HasMember(node) }
 
-// RetractsMemberProgress reports whether the header omits a member that an earlier header lists, or
-// records less progress for it. This happens when the member goes down or restarts.
+// RetractsMemberProgress reports whether any member in the earlier header is missing from l, or has
+// a lower ArchivedUntil in l. This happens when the member goes down or restarts.
 func (l LogHeader) RetractsMemberProgress(earlier LogHeader) bool {
 	return slices.ContainsFunc(earlier.Members, func(prev MemberProgress) bool {
 		return !slices.ContainsFunc(l.Members, func(m MemberProgress) bool {

@@ -25,14 +25,16 @@ const (
 // objects consecutively from 1, so that a missing one can be detected. The numbers of full backups
 // can have gaps.
 type Name struct {
-	Kind            Kind
-	Node            [16]byte
+	Kind Kind
+	Node [16]byte
+	// Process identifies one run of the node's server. Number is the object's sequence number
+	// within that run.
 	Process, Number uint64
 	// From and End are the segment boundaries that delimit the object's time range.
 	From, End causal.HLC
-	// NumEarlierMerged is the number of preceding log objects that a pack (a merge of consecutive
-	// log objects) also contains, so that readers can skip them. It is 0 if the object is not a
-	// pack.
+	// NumEarlierMerged is nonzero only for a pack, which is a merge of consecutive log objects. The
+	// pack contains the objects numbered Number-NumEarlierMerged through Number, so readers can
+	// skip those objects.
 	NumEarlierMerged uint64
 }
 
@@ -57,7 +59,8 @@ func formatNameTime(boundary causal.HLC) string { return boundary.Next().Time().
 
 // ParseName is the inverse of String. ok is false for any text that String does not produce.
 //
-// Planning parses every name in an archive, so ParseName avoids package fmt and time.Parse.
+// Planning a restore parses every name in an archive, so ParseName avoids package fmt and
+// time.Parse.
 func ParseName(name string) (n Name, ok bool) {
 	kind, rest, _ := strings.Cut(name, "/")
 	node, rest, _ := strings.Cut(rest, "/")
@@ -150,5 +153,6 @@ func ParseMetadataName(name string) (n MetadataName, ok bool) {
 	return n, n.String() == name
 }
 
-// FormatBoundary formats the second that begins after a segment boundary, in RFC 3339 format.
+// FormatBoundary formats a segment boundary (the last HLC timestamp of a second) in RFC 3339
+// format. It rounds up, so 12:03:05.999 is shown as 12:03:06.
 func FormatBoundary(boundary causal.HLC) string { return boundary.Next().Time().Format(time.RFC3339) }

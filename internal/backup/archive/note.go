@@ -22,9 +22,9 @@ const (
 
 var coverageNamePattern = regexp.MustCompile("^" + CoveragePrefix + "[0-9a-z]+$")
 
-// IsCoverageName reports whether name is that of a coverage note (see CoveragePrefix). Other names
-// that start with CoveragePrefix belong to files that other programs have left, which must be
-// neither read as notes nor deleted.
+// IsCoverageName reports whether name is that of a coverage note (see CoveragePrefix). The prefix
+// alone is not enough, because other programs can leave files with that prefix, such as an editor's
+// backup file. Such files must not be read as notes or deleted.
 func IsCoverageName(name string) bool { return coverageNamePattern.MatchString(name) }
 
 // AppendCoverage appends to dst the payload of a coverage note, which states that the archive has

@@ -30,8 +30,8 @@ const (
 	// BlockSize only if it holds a large item, so this also limits the item size.
 	maxBlockSize = 1 << 30
 	// firstReadSize is the size of the first read of an object. It covers the header and bucket
-	// index of a typical log object, and is small because a restore of any bucket reads it from
-	// every object.
+	// index of a typical log object. It is small because a restore makes this read on every object,
+	// even on objects without items of the restored bucket.
 	firstReadSize = 512
 )
 
@@ -290,9 +290,9 @@ func (o *Object) readBlock(r io.Reader, block int, sealed []byte) ([]byte, error
 	return packed, nil
 }
 
-// readUntilFull reads until p is full or r ends, and returns only the errors of r other than
-// io.EOF. Unlike io.ReadFull, it distinguishes a truncated object from a broken connection, for
-// which net/http returns io.ErrUnexpectedEOF.
+// readUntilFull reads until p is full or r ends. It does not treat io.EOF as an error. io.ReadFull
+// would report a truncated object as io.ErrUnexpectedEOF, but net/http returns the same error for a
+// broken connection, and the caller must tell the two apart.
 func readUntilFull(r io.Reader, p []byte) (n int, err error) {
 	for n < len(p) && err == nil {
 		var read int

@@ -6,8 +6,9 @@ import (
 	"sort"
 )
 
-// ContainedInPacks reports, for each name, whether it is a log object whose contents are also in a
-// larger pack (a merge of consecutive log objects) among names. It takes O(n log n) time.
+// ContainedInPacks finds redundant log objects. Element i of the result is true if names also
+// includes a larger pack (a merge of consecutive log objects) that contains names[i]. It takes O(n
+// log n) time.
 func ContainedInPacks(names []Name) []bool {
 	packs := make(map[uint64]packIndex) // by process
 	for _, n := range names {
@@ -23,7 +24,8 @@ func ContainedInPacks(names []Name) []bool {
 	}
 	out := make([]bool, len(names))
 	for i, n := range names {
-		// A larger pack extends beyond n on at least one side.
+		// Look for a pack that covers all of n's object numbers and also starts earlier or ends
+		// later than n.
 		index, first := packs[n.Process], n.FirstNumber()
 		out[i] = n.Kind == KindLog && first > 0 &&
 			(index.maxNumber(first-1) >= n.Number || index.maxNumber(first) > n.Number)

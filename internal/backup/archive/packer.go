@@ -14,6 +14,7 @@ const batchSizeBytes = 4 * BlockSize
 
 // BlockContent describes the items in a block.
 type BlockContent struct {
+	// Lane is the index of the group of buckets to which the block belongs. See NumLanes.
 	Lane    int
 	Buckets []uint64 // bucket IDs, ascending
 }
@@ -24,7 +25,7 @@ type BlockContent struct {
 type Packer struct {
 	// BlockCounts counts the blocks written since Begin, in the form of Segment.BlockCounts.
 	BlockCounts [NumSections]int
-	// BlockSizes and Contents have an entry for each of these blocks.
+	// BlockSizes and Contents have an entry for each block written since Begin.
 	BlockSizes []int
 	Contents   []BlockContent
 
@@ -32,7 +33,7 @@ type Packer struct {
 	zstd     *zstd.Encoder
 	balancer laneBalancer
 	// lanesPinned is set from the first flush until End. While it is set, the balancer does not
-	// move buckets between lanes.
+	// move buckets between lanes (groups of buckets that share blocks).
 	lanesPinned bool
 
 	batch              []byte                  // encoded items

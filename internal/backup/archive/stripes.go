@@ -6,15 +6,18 @@ import (
 )
 
 // A pack (a merge of consecutive log objects) has hundreds of log segments, each with a block per
-// lane (group of buckets). In time order, a reader of one bucket would need a request per segment.
-// A pack therefore stores its blocks in stripes: all blocks of some lanes in time order, then those
-// of other lanes. The header lists a segment once for each stripe in which it has blocks. Every
-// reader accepts that, because large segments have always been written in several parts.
+// lane (group of buckets). If the blocks were stored in time order, a reader of one bucket would
+// need a request per segment. A pack therefore stores its blocks in stripes. A stripe is a
+// contiguous part of the object that holds all blocks of one or more lanes, in time order.
+//
+// The header lists a segment once for each stripe in which the segment has blocks. Older releases
+// accept the repeated entries, because large segments have always been written in several parts.
 const (
 	// minStripedSegments is the minimum number of segments for which striping saves enough
 	// requests.
 	minStripedSegments = 8
-	// maxStripeOverhead limits the added header entries to this fraction of the object.
+	// maxStripeOverhead limits the size of the extra header entries that striping needs, as a
+	// fraction of the total size of the blocks.
 	maxStripeOverhead = 1.0 / 50
 )
 
@@ -28,6 +31,7 @@ type SegmentBlocks struct {
 // StripePiece lists the blocks of one segment that belong to one stripe. A stripe is a contiguous
 // part of a merged log object that holds the blocks of a subset of the buckets.
 type StripePiece struct {
+	// Segment is an index into the segments that were passed to ArrangeInStripes.
 	Segment int
 	Blocks  []int // block indexes within the segment, ascending
 }
@@ -69,8 +73,9 @@ func ArrangeInStripes(segments []SegmentBlocks) (pieces []StripePiece) {
 	return pieces
 }
 
-// movesToEarlierStripe reports whether a bucket of the segment has moved to an earlier stripe,
-// where its blocks would precede older ones.
+// movesToEarlierStripe reports whether s assigns any bucket to an earlier stripe (part of the
+// object) than the bucket's entry in current. The bucket's new blocks would then be stored before
+// its older blocks. stripeOf is the result of chooseStripes.
 func movesToEarlierStripe(s SegmentBlocks, stripeOf [NumLanes]int, current map[uint64]int) bool {
 	return slices.ContainsFunc(s.Contents, func(c BlockContent) bool {
 		return slices.ContainsFunc(c.Buckets, func(b uint64) bool { return current[b] > stripeOf[c.Lane] })

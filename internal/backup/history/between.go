@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// PlanLogOnlyCut returns a Cut that reads only the log and no full backups. Its items are the
-// versions that were written or touched (see causal.Version.Touched) after the boundary from, up to
-// the boundary to. Unlike the difference of two snapshots, it includes deletes whose tombstones
-// have been purged. The error matches ErrNotRestorable if the log of that period is incomplete.
+// PlanLogOnlyCut returns a Cut that reads only the log and no full backups. The Cut yields the
+// versions that were written or touched (see causal.Version.Touched) in the time range (from, to].
+// Unlike the difference of two snapshots, it includes deletes whose tombstones have been purged.
+// The error matches ErrNotRestorable if the log of that period is incomplete.
 func (h *History) PlanLogOnlyCut(_ context.Context, b Bucket, from, to causal.HLC) (*Cut, error) {
 	if to > h.Frontier {
 		return nil, fmt.Errorf("%s has not been archived yet: %w", archive.FormatBoundary(to), ErrNotRestorable)

@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// maxEndSkew bounds how far the end time of a log object may precede that of an earlier object of
-// the same process.
+// maxEndSkew bounds how far the end times of one server process's log objects can be out of order.
+// An object ends at most this long before any object with a lower number.
 const maxEndSkew = time.Minute
 
-// ForEachChange calls visit, in write order, for each item of a bucket that one node archived in
-// segments ending after since. An item is valid only during the call. s must be the folder of a
-// single cluster. ForEachChange lists only the objects from about since onward.
+// ForEachChange reads one node's log, and calls visit in write order for each item of the bucket.
+// It skips the segments that end at or before the time since, and avoids listing most older
+// objects. An item is valid only during the call. s must be the folder of a single cluster.
 func ForEachChange(
 	ctx context.Context, s *store.Store, k archive.Key, node [16]byte, bucket uint64, since causal.HLC,
 	visit func(archive.Item) error,
@@ -66,7 +66,7 @@ func visitChanges(
 	return ctx.Err()
 }
 
-// logsSince lists a node's log objects that end after since.
+// logsSince lists the log objects of a node whose end time is later than the given time.
 func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.HLC) (names []archive.Name, err error) {
 	nodePrefix := fmt.Sprintf("%s/%x/", archive.KindLog, node)
 	for after := ""; ; {
@@ -91,9 +91,10 @@ func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.
 	}
 }
 
-// searchLogStart returns the name after which to list a process's objects to find all that may end
-// after since. It performs a binary search on object numbers, because the process may have written
-// far more objects than the caller needs.
+// searchLogStart returns a start position for Store.List in process, the folder of one server
+// process. All log objects that end after the time since sort after this position. It performs a
+// binary search on object numbers, because the process may have written far more objects than the
+// caller needs.
 func searchLogStart(ctx context.Context, s *store.Store, process string, since causal.HLC) (string, error) {
 	since = archive.BoundaryBefore(since.Next().Time().Add(-maxEndSkew))
 	name := func(number int64) string { return fmt.Sprintf("%s%010d", process, number) }
@@ -113,8 +114,8 @@ func searchLogStart(ctx context.Context, s *store.Store, process string, since c
 	return name(low), nil
 }
 
-// nextLog returns the first valid object name with the prefix that sorts after the given name, or
-// nil if there is none.
+// nextLog returns the first valid object name that s.List(ctx, prefix, after) yields, or nil if
+// there is none.
 func nextLog(ctx context.Context, s *store.Store, prefix, after string) (*archive.Name, error) {
 	for entry, err := range s.List(ctx, prefix, after) {
 		if err != nil {

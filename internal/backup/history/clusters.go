@@ -9,7 +9,8 @@ import (
 )
 
 // ListClusterFolders returns the folders of the clusters that have written to an archive, in order.
-// It ignores other folders. If it finds none, it looks for folders that delete markers hide.
+// It ignores other folders. If it finds none, it also searches the old object versions of a
+// versioned store, in case the objects were deleted.
 func ListClusterFolders(ctx context.Context, s *store.Store) (folders []string, err error) {
 	for after := ""; ; {
 		folder, err := nextFolder(ctx, s, after)

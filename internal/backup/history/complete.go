@@ -39,8 +39,9 @@ func (e *IncompleteError) Error() string {
 // Unwrap returns ErrNotRestorable.
 func (e *IncompleteError) Unwrap() error { return ErrNotRestorable }
 
-// LastCompleteTime returns an earlier restore time that avoids the gaps at the ends of nodes' logs.
-// ok is false if there is no such time, or if another gap starts before it.
+// LastCompleteTime suggests an earlier restore time for the case that nodes' newest log objects are
+// missing (see Gap.AtLogTail). A restore to that time does not need those objects. ok is false if
+// there is no such time, or if another gap starts before that time.
 func (e *IncompleteError) LastCompleteTime() (at causal.HLC, ok bool) {
 	at = e.At
 	for _, g := range e.Gaps {
@@ -114,8 +115,9 @@ func (c *Cut) checkComplete() error {
 	return nil
 }
 
-// ReportGap handles a missing part that a reader of the cut has found. It returns the gap if the cut
-// is partial, and otherwise an *IncompleteError.
+// ReportGap lets a caller report that data needed for this snapshot is missing. If c tolerates gaps
+// (see PlanPartialCut), ReportGap returns a Gap with the description. Otherwise it returns an
+// *IncompleteError.
 func (c *Cut) ReportGap(description string) ([]Gap, error) {
 	gaps := []Gap{{Description: description, Span: archive.AllTime[0]}}
 	if !c.allowGaps {
@@ -124,8 +126,8 @@ func (c *Cut) ReportGap(description string) ([]Gap, error) {
 	return gaps, nil
 }
 
-// MissingParts returns the parts that the cut needs and the archive lacks. Reading the cut's items
-// can reveal further gaps.
+// MissingParts returns the gaps in the archive that affect this snapshot. ForEachItem reads more
+// log headers, so it can reveal further gaps.
 func (c *Cut) MissingParts() (out []Gap) {
 	h, replayFrom := c.h, max(c.minWatermark, c.logStart)
 	if c.lacksFullBackup {
@@ -173,8 +175,9 @@ func (d *damageList) recordIfDamaged(err error) error {
 	return nil
 }
 
-// finishRead returns the result of a read that has ended without an error: the first damage that
-// was not known when the cut was planned, or any gap that the headers just read have revealed.
+// finishRead runs after all of c's objects have been read. It returns an error if the read found
+// damage that was unknown when c was planned. Otherwise it calls checkComplete again, because the
+// log headers that were just read can reveal new gaps.
 func (c *Cut) finishRead() error {
 	for _, damaged := range c.damage.errs {
 		if n, _ := archive.ParseName(damaged.Name); c.h.damaged[n] == nil ||
@@ -185,11 +188,12 @@ func (c *Cut) finishRead() error {
 	return c.checkComplete()
 }
 
-// ReadWithFallback calls read, which calls ForEachItem on the cut that it is given. If read fails
-// because objects are damaged, ReadWithFallback plans the cut again without them and repeats the
-// call. A damaged pack (merged log object) is replaced by the log objects that were merged into it.
-// A damaged full backup is replaced by an older one and a longer replay of the log. read must
-// discard the items of a failed call. ReadWithFallback returns the last cut that it passed to read.
+// ReadWithFallback passes c to the callback read, which should call Cut.ForEachItem. If the
+// callback fails because objects are damaged, ReadWithFallback plans a new Cut without those
+// objects and retries. A damaged pack (merged log object) is replaced by the log objects that were
+// merged into it. A damaged full backup is replaced by an older one and a longer replay of the log.
+// read must discard the items of a failed call. ReadWithFallback returns the last cut that it
+// passed to read.
 func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
 	for {
 		err := read(c)
@@ -237,7 +241,7 @@ func (h *History) Damaged() (out []*archive.DamagedError) {
 	return out
 }
 
-// Damaged returns the damaged objects that were found while the cut was planned and read.
+// Damaged returns the damaged objects that were found while c was planned and read.
 func (c *Cut) Damaged() (out []error) {
 	out = slices.Clone(c.backups.damageErrs)
 	for _, damaged := range c.h.Damaged() {
@@ -248,9 +252,10 @@ func (c *Cut) Damaged() (out []error) {
 	return out
 }
 
-// useDamagedBackups assigns the token ranges (leaves; see archive.NumLeaves) that have no intact
-// full backup to damaged backups, most of whose blocks may be readable. The watermarks are
-// unchanged, so the log can still supply newer versions of the items in unreadable blocks.
+// useDamagedBackups falls back to damaged full backups for the token ranges (leaves; see
+// archive.NumLeaves) that have no intact one. Most blocks of a damaged backup may still be
+// readable. The watermarks are unchanged, so the log can still supply newer versions of the items
+// in unreadable blocks.
 func (b *backupSet) useDamagedBackups() {
 	for _, p := range b.damagedRanges {
 		b.ranges = append(b.ranges, p)

@@ -28,8 +28,8 @@ func ReadCoverage(ctx context.Context, s *store.Store, k archive.Key) (spans arc
 	return spans, err
 }
 
-// readCoverageOnce makes one attempt to read the coverage notes. listed is false if the listing
-// failed.
+// readCoverageOnce makes one attempt to read the coverage notes (see archive.CoveragePrefix).
+// listed is false if the listing failed.
 func readCoverageOnce(
 	ctx context.Context, s *store.Store, k archive.Key,
 ) (spans archive.Spans, listed bool, err error) {

@@ -16,9 +16,10 @@ import (
 // different or damaged content.
 var ErrNameTaken = errors.New("the archive already contains a different object with that name")
 
-// CheckExistingMatches resolves a store.ErrExists. It returns nil if the existing object has the
-// header that the caller tried to write, as it does after an attempt whose response was lost.
-// Otherwise the caller's data is not in the archive, and the error matches ErrNameTaken.
+// CheckExistingMatches is called after a write has failed with store.ErrExists. It returns nil if
+// the existing object has the given header payload and block sizes. That happens when an earlier
+// attempt succeeded but its response was lost. Otherwise the caller's data is not in the archive,
+// and the error matches ErrNameTaken.
 func CheckExistingMatches(
 	ctx context.Context, s *store.Store, k archive.Key, name string, payload []byte, sizes []int,
 ) error {

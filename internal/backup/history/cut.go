@@ -25,12 +25,13 @@ type Bucket struct {
 	ID uint64
 	// Created is the bucket's creation time. No version in the bucket is older.
 	Created causal.HLC
-	// RestoreStartedAt is when a restore into the bucket started, if that was before the time of
-	// the cut. The log lacks restored items, so the cut needs full backups from after that time.
+	// RestoreStartedAt is set if the bucket was itself filled by a restore that started before the
+	// time being read. The log lacks restored items, so reading the bucket requires full backups
+	// from after RestoreStartedAt.
 	RestoreStartedAt causal.HLC
-	// SuccessorID, if not 0, is the ID that a bucket would get if it were created under the same
-	// name after this one was dropped. Reading the Cut fails if the log shows that such a bucket
-	// already existed at the restore time.
+	// SuccessorID, if not 0, is the ID that the bucket would get if it were dropped and created
+	// again under the same name. Reading the Cut fails if the log shows that such a bucket already
+	// existed at the restore time.
 	SuccessorID       uint64
 	successorCheckEnd causal.HLC // bucketItems looks for writes to SuccessorID up to this time
 	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
@@ -41,8 +42,9 @@ type Bucket struct {
 // Cut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
 // backups and log objects to read; ForEachItem reads them.
 type Cut struct {
-	h            *History
-	bucket       Bucket
+	h      *History
+	bucket Bucket
+	// at is the time of the snapshot.
 	at           causal.HLC
 	backups      *backupSet
 	minWatermark causal.HLC // lowest watermark in backups
@@ -53,7 +55,8 @@ type Cut struct {
 	allowGaps       bool
 	logOnly         bool // the cut reads no full backups; see PlanLogOnlyCut
 	damage          damageList
-	// hasLaterTransaction is the result of MayHaveLaterTransaction.
+	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
+	// after the snapshot time. See MayHaveLaterTransaction.
 	hasLaterTransaction bool
 }
 
@@ -68,19 +71,21 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	return c, nil
 }
 
-// At returns the time of the cut.
+// At returns the time of the snapshot.
 func (c *Cut) At() causal.HLC { return c.at }
 
-// History returns the view of the archive that the cut reads.
+// History returns the view of the archive that c reads.
 func (c *Cut) History() *History { return c.h }
 
-// ForBucket plans the same cut of another bucket. The result is partial if c is.
+// ForBucket plans a snapshot of another bucket at the same time as c. If c tolerates gaps (see
+// PlanPartialCut), the result does too.
 func (c *Cut) ForBucket(ctx context.Context, b Bucket) (*Cut, error) {
 	return c.h.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
 }
 
-// MayHaveLaterTransaction reports whether ForEachItem replaced a rejected proposal by a state that
-// may include a transaction's write from after the cut.
+// MayHaveLaterTransaction reports whether the items from ForEachItem may include a transaction's
+// write from after the snapshot time. This can happen when ForEachItem replaces a rejected Paxos
+// proposal by a later state of the item (see rejectionFilter.emitReplacements).
 func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 
 // ForEachItem calls visit concurrently with item keys (see archive.Item) and partial item states.
@@ -130,8 +135,8 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 	return c.finishRead()
 }
 
-// readLogObject calls visit with the versions in a log object that are newer than the low watermark
-// of the full backup that covers their token.
+// readLogObject calls visit with the versions in a log object. It skips changes after the snapshot
+// time, and changes at or below the low watermark of the item's full backup.
 func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
 	b, at, watermarks := c.bucket, c.at, c.backups.watermarks
 	log, o, err := c.h.openLog(ctx, n)
@@ -142,7 +147,8 @@ func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]by
 		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
 			var versions, touched []causal.Version
 			for _, v := range s.Versions {
-				// Taking or releasing a lock does not change the dot.
+				// A transaction that locks or unlocks the item does not change the version's dot,
+				// so also consider the time of the last lock change.
 				switch changed := max(v.Dot.HLC, s.Transaction().Changed); {
 				case changed > at:
 				case changed > watermarks[leaf], causal.HLC(s.Ballot().Number) > watermarks[leaf]:
@@ -215,9 +221,10 @@ type backupSet struct {
 	damagedRanges []backupRange
 }
 
-// chooseFullBackups finds, for each leaf (see archive.NumLeaves), the bucket's newest full backup
-// that ends no later than at and is not known to be damaged. A leaf without one is restored from
-// the log alone, starting at the bucket's creation.
+// chooseFullBackups selects a full backup of the bucket for each leaf of the token space (see
+// archive.NumLeaves). It takes the newest backup that ends by the restore time and is not known to
+// be damaged. A leaf without such a backup is restored from the log alone, starting at the bucket's
+// creation.
 func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC) (*backupSet, error) {
 	out := &backupSet{watermarks: make([]causal.HLC, archive.NumLeaves)}
 	missing := archive.NumLeaves
@@ -256,8 +263,8 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 	return out, nil
 }
 
-// usableRanges returns the ranges of a full backup that a restore of bucket b to the time at can
-// use.
+// usableRanges returns the token ranges in the full backup n that can serve as a starting point for
+// restoring bucket b to the given time.
 func (h *History) usableRanges(
 	ctx context.Context, n archive.Name, b Bucket, at causal.HLC,
 ) (out []backupRange, err error) {
@@ -279,8 +286,8 @@ func (h *History) usableRanges(
 	return out, nil
 }
 
-// assignLeaves assigns the leaves (see archive.NumLeaves) of r that no newer backup covers to the
-// last entry of b.ranges, and returns their number.
+// assignLeaves makes r the source for each of its leaves (see archive.NumLeaves) that has no newer
+// backup, and returns the number of such leaves. r must be the last entry of b.ranges.
 func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
 		if b.rangeByLeaf[leaf] == 0 {
@@ -291,9 +298,9 @@ func (b *backupSet) assignLeaves(r archive.Range) (numAssigned int) {
 	return numAssigned
 }
 
-// IsInexactAt reports whether at falls strictly inside a log segment. A restore to such a time can
-// return an older state of an item that changed both before and after it. If inexact is true, until
-// is the next time that may be exact.
+// IsInexactAt reports whether the given time falls strictly inside a log segment. A restore to such
+// a time can return an older state of an item that changed both before and after it. If inexact is
+// true, until is the next time that may be exact.
 func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.HLC, inexact bool, err error) {
 	type nodeSegment struct {
 		node  [16]byte
@@ -322,7 +329,9 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 		if wide.slice.End == at || wide.slice.BlockCounts == ([archive.NumSections]int{}) {
 			continue
 		}
-		// If a process crashed, its peers may have archived its writes with exact boundaries.
+		// The restore time is inside this segment. If the node crashed, its peers may have archived
+		// the same writes in segments that end at the restore time. The restore is then still
+		// exact.
 		covered := make(map[[16]byte]bool)
 		for _, o := range segments {
 			if o.node != wide.node {

@@ -39,8 +39,8 @@ type Gap struct {
 	// IsMetadata is set if the missing part is cluster metadata. Such a gap affects only restores
 	// to times within Span.
 	IsMetadata bool
-	// informational is set for a damaged full backup, which is listed only to explain why other
-	// parts are needed.
+	// informational is set for a damaged full backup. Such a gap does not prevent a restore by
+	// itself, but explains why the restore needs older parts of the archive.
 	informational bool
 }
 
@@ -58,7 +58,8 @@ func (g Gap) String() string {
 		archive.FormatBoundary(g.Span.End))
 }
 
-// Affects reports whether the gap affects a restore to at that replays the log from replayFrom.
+// Affects reports whether the gap affects a restore that replays the log over the time range
+// (replayFrom, at].
 func (g Gap) Affects(replayFrom, at causal.HLC) bool {
 	if g.IsMetadata {
 		return g.Span.From < at && at <= g.Span.End
@@ -203,9 +204,9 @@ func (h *History) holeGaps(l *nodeLog) (out []Gap) {
 }
 
 // wasDownWhenBackupsDisabled reports whether the hole x in a node's log is harmless. Disabling
-// backups leaves a hole in every node's log, and all logs resume at the same time. If the node was
-// already down then, its hole starts earlier than those of its peers, but nothing is missing
-// because the peers archived its writes.
+// backups leaves a hole in every node's log, and all logs resume at the same time. If a node was
+// already down when backups were disabled, its hole starts earlier than its peers' holes. Nothing
+// is missing in that case, because the peers archived the node's writes.
 func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
 	if h.maxReportedTimeWithin(l.node, l.names[x.prevIndex].End, l.names[x.nextIndex].From) > 0 {
 		return false
@@ -227,8 +228,8 @@ func (h *History) wasDownWhenBackupsDisabled(l *nodeLog, x logHole) bool {
 	return false
 }
 
-// maxReportedTimeWithin returns the highest archived time that peers reported for a node strictly
-// between from and end, or 0.
+// maxReportedTimeWithin looks at the times up to which a node had archived, according to its peers'
+// log headers. It returns the highest such time in the open interval (from, end), or 0.
 func (h *History) maxReportedTimeWithin(node [16]byte, from, end causal.HLC) (highest causal.HLC) {
 	for reported := range h.evidence.archivedTimes[node] {
 		if from < reported && reported < end {
@@ -258,8 +259,8 @@ func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// maxReportedTimeBeyond returns the highest archived time that peers reported for a node, if that
-// is after the end of the node's log, or 0.
+// maxReportedTimeBeyond returns the time up to which l's node had archived, according to its peers'
+// log headers. It returns 0 unless that time is after the end of l.
 func (h *History) maxReportedTimeBeyond(l *nodeLog) causal.HLC {
 	end := l.end()
 	if header := h.sampledHeaders[l.names[len(l.names)-1]]; header != nil {
@@ -291,9 +292,9 @@ func (h *History) lastReadable(l *nodeLog, i int) int {
 	return i
 }
 
-// completeUntil returns the latest restore time for which a node's log objects up to index i
-// suffice. This can be earlier than the object's end, because a later object can hold the last
-// writes of a process that crashed before then.
+// completeUntil returns the latest time that can be restored if the node's log objects after index
+// i are lost. The result can precede the end of object i: when a process crashes, its last writes
+// are archived late, so they can be in one of the lost objects.
 func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 	if i >= 0 && !h.completeLogSpans.Overlaps(archive.Span{From: l.names[i].End, End: l.names[i].End.Next()}) {
 		return l.names[i].End // prune and copy account for later objects that hold earlier writes
@@ -329,13 +330,16 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	if first, ok := h.evidence.firstListedAt[node]; ok && firstListed == causal.MaxHLC {
 		firstListed = first
 	} else if ok {
-		// A header outside the sample can name the node much earlier. The sampled headers since
-		// that one then omit the node because it was down.
+		// A header outside the sample may list the node much earlier than any sampled header does.
+		// In that case the node had already joined, and the sampled headers in between omit it only
+		// because it was down.
 		firstListed = min(firstListed, archive.BoundaryBefore(first.Next().Time().Add(joinPropagationDelay)))
 	}
 	for n, header := range h.sampledHeaders {
-		// A header that names only some members does not prove that the node was absent. However,
-		// prune keeps an object of every node that was a member during a retained time range.
+		// The node was not yet a member at n if n's header lists all members and omits the node. A
+		// truncated member list proves nothing, but n also counts if the log between n and
+		// firstListed was pruned. That is safe because pruning keeps an object of every node that
+		// was a member during a retained time range.
 		if n.End < firstListed &&
 			(header.OmitsMember(node) || !h.completeLogSpans.Contains(archive.Span{From: n.End, End: firstListed})) {
 			after = max(after, n.From)
@@ -344,8 +348,8 @@ func (h *History) joinedAfter(node [16]byte) (after causal.HLC) {
 	return after
 }
 
-// maxMetadataUploadDelay is how long after a change the cluster metadata is assumed to be archived.
-// A second node uploads it if the first has not done so after 30 s.
+// maxMetadataUploadDelay is the assumed upper bound on the delay between a change of the cluster
+// metadata and its upload. A second node uploads it if the first has not done so after 30 s.
 const maxMetadataUploadDelay = time.Minute
 
 func (h *History) metadataGaps() (out []Gap) {
@@ -355,7 +359,8 @@ func (h *History) metadataGaps() (out []Gap) {
 	}
 	for fingerprint, at := range h.evidence.metadataFirstSeen {
 		n := archive.MetadataName{At: at, Fingerprint: fingerprint}
-		// A copy can lack metadata that was written while the original was being listed.
+		// Ignore metadata from after the end of the complete log. If this archive is a copy, it can
+		// lack metadata that was written while the source archive was being listed.
 		if present[n.Fingerprint] || n.At >= h.completeLogSpans.End() {
 			continue
 		}

@@ -6,7 +6,8 @@
 // backup and replays the log after that backup's low watermark.
 //
 // The archive has no catalog, so completeness is inferred from object names, peers' log headers and
-// coverage notes. A cut that needs a missing part fails unless the caller asked for a partial cut.
+// coverage notes (see archive.CoveragePrefix). Planning a Cut that needs a missing part fails,
+// unless the caller uses PlanPartialCut.
 package history
 
 import (
@@ -25,8 +26,8 @@ import (
 type History struct {
 	store *store.Store
 	key   archive.Key
-	// listedLogs holds all log objects, and logs holds the subset that restores read. Both are
-	// sorted by CompareLogs.
+	// listedLogs holds all log objects. logs holds the subset that selectLogs has chosen for
+	// reading, without redundant objects. Both are sorted by CompareLogs.
 	listedLogs, logs []archive.Name
 	fullBackups      []archive.Name // sorted by CompareFullBackups
 	metadata         []archive.MetadataName
@@ -43,9 +44,9 @@ type History struct {
 	damaged        map[archive.Name]error // also holds log objects that were deleted after the listing
 	// lateObjects holds the log objects that were written after the listing.
 	lateObjects map[archive.Name]bool
-	// coverageGaps holds one gap that spans all time if a coverage note (see
-	// archive.CoveragePrefix) is damaged, because it is then unknown which parts of the log are
-	// complete.
+	// coverageGaps is empty unless a coverage note is damaged. These notes record which parts of
+	// the log are complete (see archive.CoveragePrefix), so damage results in one gap that spans
+	// all time.
 	coverageGaps []Gap
 
 	// Frontier is the last segment boundary up to which the nodes had archived all acknowledged
@@ -77,8 +78,8 @@ func Read(ctx context.Context, s *store.Store, k archive.Key) (*History, error) 
 	return h, h.load(ctx, append(logs, fullBackups...), before.Intersect(after), nil)
 }
 
-// readCoverage returns the time ranges whose log is complete. A damaged coverage note becomes a gap
-// that spans all time.
+// readCoverage returns the time ranges whose log is complete. If an object that records these
+// ranges is damaged, readCoverage records a gap that spans all time.
 func (h *History) readCoverage(ctx context.Context) (archive.Spans, error) {
 	spans, err := ReadCoverage(ctx, h.store, h.key)
 	if !isDamaged(err) {
@@ -88,8 +89,9 @@ func (h *History) readCoverage(ctx context.Context) (archive.Spans, error) {
 	return archive.AllTime, nil
 }
 
-// FromListing is like Read for a caller that has listed the log objects and full backups, has read
-// the retained time ranges, and may know some objects to be damaged.
+// FromListing is like Read, but reuses the caller's listing. names holds the log objects and full
+// backups, retained holds the time ranges whose log is complete, and damaged holds any objects that
+// are already known to be damaged.
 func FromListing(
 	ctx context.Context, s *store.Store, k archive.Key, names []archive.Name, retained archive.Spans,
 	damaged ...*archive.DamagedError,
@@ -182,9 +184,10 @@ func (h *History) openLogFrom(
 	return l, o, err
 }
 
-// MetadataNames returns the names of the cluster metadata objects for a restore to at, in the order
-// in which to consult them. The first is the earliest object from at or later, or the newest if
-// there is none. Older objects follow, for entries that have since been replaced.
+// MetadataNames returns the names of the cluster metadata objects that a restore to the given time
+// should consult, in order. The list starts with the earliest object written at or after that time,
+// or else with the newest object. Older objects follow, newest first, because they can hold entries
+// that were later replaced.
 func (h *History) MetadataNames(_ context.Context, at causal.HLC) ([]archive.MetadataName, error) {
 	names := slices.Clone(h.metadata)
 	if len(names) == 0 {

@@ -10,8 +10,9 @@ import (
 // zero value is ready to use.
 //
 // The log can hold a touch (an update of Version.Touched) of a version that is older than the full
-// backup. If the backup lacks that version, it was superseded by a write that may since have been
-// purged, so the touch must not resurrect it.
+// backup. If the backup lacks that version, a later write superseded it. That write may have been a
+// delete whose tombstone is already purged, so merging the touch as a version could resurrect the
+// item. The Merger therefore applies touches only to versions that exist in the merged state.
 type Merger struct {
 	state   causal.State
 	touches []causal.Version

@@ -13,7 +13,8 @@ type overflow struct {
 	span archive.Span
 }
 
-// recordOverflows records the overflow segments of a log header. The caller holds c.mu.
+// recordOverflows records the periods in which, according to a log header, the node's upload queue
+// was full (see archive.OverflowProcess). The caller holds c.mu.
 func (c *headerEvidence) recordOverflows(n archive.Name, header archive.LogHeader) {
 	for _, s := range header.Segments {
 		if !s.IsOverflow() {
@@ -35,9 +36,9 @@ func (c *headerEvidence) overflowGaps() (out []Gap) {
 	return out
 }
 
-// mayHoldOverflow reports whether the object at index i can contain an overflow segment. Writers
-// ensure that such an object is the first of its process, or does not start at the time where the
-// previous object ends.
+// mayHoldOverflow reports whether the object at index i can contain an overflow segment (see
+// archive.OverflowProcess). Writers ensure that such an object is the first of its process, or does
+// not start at the time where the previous object ends.
 func (l *nodeLog) mayHoldOverflow(i int) bool {
 	return i == 0 || l.names[i].Process != l.names[i-1].Process || l.names[i].From != l.names[i-1].End
 }

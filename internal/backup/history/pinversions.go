@@ -66,10 +66,10 @@ func (r pinnedView) List(ctx context.Context, prefix, after string) iter.Seq2[st
 	}
 }
 
-// RetryWithHiddenObjects calls plan with a cluster's store. If plan reports missing data, and
-// delete markers hide objects, RetryWithHiddenObjects calls it again with a view that includes
-// those objects. If that fails too, it returns the first result. Listing versions is too slow for
-// the first attempt.
+// RetryWithHiddenObjects calls plan with a cluster's store. In a versioned store, deleted objects
+// still exist behind delete markers. If plan reports missing data, it is called again with a view
+// that includes those hidden objects. If the retry fails too, the first result is returned. The
+// first attempt omits hidden objects because listing versions is slow.
 func RetryWithHiddenObjects[T any](ctx context.Context, s *store.Store, plan func(*store.Store) (T, error)) (T, error) {
 	first, err := plan(s)
 	if s.Versions == nil || !errors.Is(err, ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {

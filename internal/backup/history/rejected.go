@@ -14,14 +14,18 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// The archive of a linearizable bucket contains Paxos proposals. The newest one at the time of a
-// cut may be undecided, and its write may be rejected after the cut. A coordinator rejects a write
-// that was already proposed only by committing a state that lists its request id as refused, so
-// the log after the cut identifies these proposals. A chosen proposal is never mistaken for one:
-// every state with a higher ballot descends from it.
+// The archive of a linearizable bucket contains Paxos proposals. An item's newest proposal may
+// still be undecided at the restore time, and its write may be rejected afterwards. A restore must
+// omit such a write.
+//
+// To reject a write that was already proposed, a coordinator must commit a state that lists the
+// write's request ID as refused. The log after the restore time therefore identifies the rejected
+// proposals. A chosen proposal never looks rejected, because every state with a higher ballot
+// descends from it.
 
-// rejectionLookahead bounds how long after the time of a Cut an earlier write can still be
-// rejected: the retry window and a margin for clock offsets.
+// rejectionLookahead is how far past the restore time the log is searched for rejections of earlier
+// writes. A write can only be rejected within its retry window; the rest is a margin for clock
+// offsets.
 const rejectionLookahead = causal.RetryWindow + 5*time.Second
 
 // rejectionFilter removes from a Cut the Paxos proposals that were rejected after the Cut's time.
@@ -30,18 +34,18 @@ type rejectionFilter struct {
 	items map[string]*contestedItem // by item key
 }
 
-// contestedItem is a linearizable item with write requests from before the restore time that the
-// later log lists as refused.
+// contestedItem tracks a linearizable item for which a write was requested before the restore time
+// and is listed as refused in the log after that time.
 type contestedItem struct {
 	// refusedBallots maps each refused request id to the highest ballot of a state that lists it.
 	refusedBallots map[causal.RequestID]causal.Ballot
-	// firstRejectingState is the oldest state after the cut that lists a refused request.
+	// firstRejectingState is the oldest state after the restore time that lists a refused request.
 	firstRejectingState causal.State
-	// newestRejected is the newest rejected proposal in the cut, and newestSurviving is the newest
-	// other state.
+	// newestRejected is the newest rejected proposal up to the restore time. newestSurviving is the
+	// newest state up to that time that was not rejected.
 	newestRejected, newestSurviving causal.State
-	// inFullBackup is set if a full backup contains a rejected proposal in place of its
-	// predecessor.
+	// inFullBackup is set if a full backup captured a rejected proposal, and therefore lacks the
+	// item's state from before that proposal.
 	inFullBackup bool
 }
 
@@ -49,8 +53,9 @@ func lookaheadEnd(at causal.HLC) causal.HLC {
 	return archive.BoundaryBefore(at.Next().Time().Add(rejectionLookahead))
 }
 
-// LookaheadGaps returns the missing and damaged parts of the log that could reject linearizable
-// writes from before a time. It omits parts that were pruned.
+// LookaheadGaps returns the gaps in the log shortly after the given restore time. A restore reads
+// that part of the log to learn which earlier linearizable writes were rejected. The result omits
+// parts that were pruned.
 func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: lookaheadEnd(at)}})
 	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.IsMetadata || !retained.Overlaps(g.Span) })
@@ -102,7 +107,8 @@ func (c *Cut) readRejections(ctx context.Context, n archive.Name, horizon causal
 	return ctx.Err()
 }
 
-// add records the requests from before the cut that a later state lists as refused.
+// add records the request IDs that s lists as refused. s is an item state from the log after the
+// restore time. Requests that were issued after the restore time are ignored.
 func (r *rejectionFilter) add(key []byte, s causal.State, at causal.HLC) {
 	if s.Ballot().IsZero() {
 		return
@@ -140,8 +146,9 @@ func (r *rejectionFilter) filter(
 	}
 }
 
-// recordAndCheckRejected reports whether s contains a rejected write. One proposal can apply
-// several writes.
+// recordAndCheckRejected reports whether s contains a rejected write, and accordingly merges s into
+// item.newestRejected or item.newestSurviving. One proposal can apply several writes, so it also
+// checks the request IDs in the version's causal history.
 func (r *rejectionFilter) recordAndCheckRejected(item *contestedItem, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -155,9 +162,10 @@ func (r *rejectionFilter) recordAndCheckRejected(item *contestedItem, s causal.S
 	return true
 }
 
-// emitReplacements handles the items for which the cut holds a rejected proposal but not the state
-// before it. For each, it emits the first later state that records the rejection. That state may be
-// slightly newer than the cut, but omitting it would lose an acknowledged write.
+// emitReplacements handles items whose rejected proposal was dropped, but whose previous state is
+// missing from the snapshot. For each such item, it calls visit with the first state that records
+// the rejection. That state may be slightly newer than the restore time, but omitting it would lose
+// an acknowledged write.
 func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) error) error {
 	for key, item := range r.items {
 		if !item.lacksPredecessor() {
@@ -170,8 +178,9 @@ func (r *rejectionFilter) emitReplacements(visit func([]byte, causal.State) erro
 	return nil
 }
 
-// mayEmitLaterTransaction reports whether a replacement is newer than at, and either was written by
-// a transaction or follows other new writes, whose origin is unknown.
+// mayEmitLaterTransaction reports whether emitReplacements may emit a transaction's write from
+// after the restore time. A state from after that time counts if a transaction wrote it. It also
+// counts if it follows other new writes, because those may have come from a transaction.
 func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 	for _, item := range r.items {
 		later := item.firstRejectingState
@@ -186,8 +195,8 @@ func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 	return false
 }
 
-// lacksPredecessor reports whether the item's newest state in the cut is a rejected proposal, and
-// the cut lacks the state that this proposal replaced.
+// lacksPredecessor reports whether the item's newest state at the restore time is a rejected
+// proposal, and the state before that proposal is missing from the snapshot.
 func (c *contestedItem) lacksPredecessor() bool {
 	if c.newestRejected.Ballot().Compare(c.newestSurviving.Ballot()) <= 0 {
 		return false

@@ -11,48 +11,56 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// The first segment of a process spans the time since the last upload that is recorded on its disk.
-// After a disk rollback (the data directory is replaced by an older copy), that segment overlaps
-// the log of the previous process but lacks its changes, so contiguity in time does not prove that
-// the earlier log is complete. Overlap does not prove a loss either, because an ordinary crash also
-// causes it.
+// This file detects lost log objects when a disk rollback hides the loss.
 //
-// Peer reports distinguish the two cases. A process cannot have uploaded up to a time that lies
-// strictly inside its first segment, so such a report refers to an earlier process, whose log must
-// reach that time.
+// When a server process starts, its first log segment reaches back to the last upload that its disk
+// records. After a disk rollback, that record is too old. The first segment then covers a period
+// that the previous process had already archived, but lacks the changes of that period. If the
+// previous process's last objects are lost, the log still looks contiguous. Overlapping logs do not
+// prove a loss either, because an ordinary crash also causes overlap.
+//
+// The peers' log headers reveal the loss, because they report how far the node had uploaded.
+// Suppose that a reported time lies strictly inside the first segment of a process. A process
+// uploads whole segments, so the report must refer to an earlier process. The log of that earlier
+// process must therefore reach the reported time.
 //
 // In older releases, peer reports also include the progress of a starting process that has not
 // uploaded anything yet. The rule therefore applies only if neither the peer nor the new process
 // ran such a release. Their headers show this: older releases do not name the cluster metadata.
 
-// maxOpeningObjects is the number of a process's objects that are searched for its first segment.
+// maxOpeningObjects limits how many log objects of a server process readOpeningSegments examines to
+// find the first segment that the process wrote itself.
 const maxOpeningObjects = 8
 
-// maxRestartOverlap is how far the writes of a process can extend beyond the first segment of its
-// successor after a quick restart. That segment ends at a boundary before the successor's HLC,
-// which can lag by a second, and the nodes' clocks differ.
+// maxRestartOverlap is a safety margin for quick restarts. The old process's last writes can have
+// timestamps up to this long after the end of the new process's first segment. The end of that
+// segment is rounded down to a whole second, the new process's HLC can lag, and the nodes' clocks
+// differ.
 const maxRestartOverlap = 3 * time.Second
 
-// downtime is a period in which a node uploaded nothing, according to its remaining objects.
+// downtime is a period in which a node seems to have uploaded nothing, judging by its log objects
+// that are still in the archive.
 type downtime struct {
 	archive.Span
 	log *nodeLog
-	// prevIndex is the index of the last object of the earlier processes, or -1.
+	// prevIndex is the index in log.names of the last object from before the restart, or -1.
 	prevIndex int
-	// process is the process whose log spans the period.
+	// process is the ID of the server process that started after the downtime. Its first segments
+	// span the period.
 	process uint64
 }
 
-// contradictedBy reports whether a peer's log object that ends at headerEnd records an upload
-// within the period. Headers from the period's last second or later are ignored, because they can
-// record the start time of a process that crashed before its first upload.
+// contradictedBy reports whether a peer's log header shows that the node uploaded during the
+// supposed downtime. reported is the node's upload progress in that header, and headerEnd is the
+// end time of the peer's object. Headers from the period's last second or later are ignored,
+// because they can record the start time of a process that crashed before its first upload.
 func (d downtime) contradictedBy(reported, headerEnd causal.HLC) bool {
 	return d.From < reported && reported < d.End && headerEnd < d.End.Boundary()
 }
 
 // openingSegments sorts the segments of a log object by end time, and returns them up to and
 // including the first one that the uploading process wrote itself. The segments before that one
-// were left in the spool by earlier processes.
+// were left in the spool (the on-disk upload queue) by earlier processes.
 func openingSegments(n archive.Name, segments []archive.Segment) []archive.Segment {
 	slices.SortStableFunc(segments, func(a, b archive.Segment) int { return cmp.Compare(a.End, b.End) })
 	if i := slices.IndexFunc(segments, func(s archive.Segment) bool { return isOwnSegment(n, s) }); i >= 0 {
@@ -65,9 +73,10 @@ func isOwnSegment(n archive.Name, s archive.Segment) bool {
 	return s.Process == n.Process || s.Process == archive.OverflowProcess
 }
 
-// readOpeningSegments returns the first segments that a server process uploaded: any that earlier
-// processes left in the spool, followed by its own first segment. It returns nil if they are
-// unknown or the process ran an older release. It calls probe for the headers that it needs.
+// readOpeningSegments returns the first segments that the server process r uploaded. These are any
+// segments that earlier processes left on disk, followed by the first segment that r wrote itself.
+// The result is nil if the segments are unknown or r ran an older release. The probe callback
+// requests that an object's header be added to h.sampledHeaders.
 func (h *History) readOpeningSegments(
 	l *nodeLog, r processRange, probe func(archive.Name),
 ) (segments []archive.Segment) {
@@ -108,8 +117,8 @@ func (h *History) lastReadableOfProcess(l *nodeLog, r processRange) int {
 }
 
 // findDowntimes returns, for each server process of a node, the period between the end of the
-// earlier processes' logs and the start of that process. It calls probe for the headers that it
-// needs.
+// earlier processes' logs and the start of that process. The probe callback requests that an
+// object's header be added to h.sampledHeaders.
 func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []downtime) {
 	openings, starts := make([][]archive.Segment, len(l.processes)), make([]causal.HLC, len(l.processes))
 	for i, r := range l.processes {
@@ -164,9 +173,9 @@ func (h *History) updateDowntimes() (out []archive.Name) {
 	return out
 }
 
-// objectsWithin returns a node's undamaged objects that end within a period. It includes the
-// objects that were merged into packs, because a pack (merged log object) keeps only the header of
-// the last of them.
+// objectsWithin returns a node's undamaged objects that end within a period. It includes objects
+// that were merged into a pack (a larger log object), because a pack keeps only the header of its
+// last object.
 func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Name {
 	after := func(t causal.HLC) int {
 		return sort.Search(len(h.listedLogs), func(i int) bool {
@@ -180,9 +189,10 @@ func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Na
 	})
 }
 
-// searchLastReport performs a binary search of a peer's objects for the last header that lists the
-// node before it went down. That header reports the node's furthest progress. The search stops at
-// the first header that is not in the sample yet.
+// searchLastReport looks for a peer's last report on the node that was down during d. That report
+// shows how far the node had uploaded. The function runs a binary search over names, the peer's log
+// objects. If it needs a header that has not been read yet, it requests the header through probe
+// and returns.
 func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(archive.Name)) {
 	highest := causal.HLC(0)
 	for len(names) > 0 {
@@ -201,9 +211,9 @@ func (h *History) searchLastReport(d downtime, names []archive.Name, probe func(
 	}
 }
 
-// rollbackGaps returns the downtimes in which a node uploaded objects, according to its peers. A
-// gap covers the entire downtime, because the node may have uploaded more than its peers recorded.
-// The caller must hold h.evidence.mu.
+// rollbackGaps returns a gap for each period in which a node seems to have been down, although its
+// peers report that it uploaded objects. A gap covers the entire downtime, because the node may
+// have uploaded more than its peers recorded. The caller must hold h.evidence.mu.
 func (h *History) rollbackGaps() (out []Gap) {
 	for _, d := range h.downtimes {
 		for reported, headerEnd := range h.evidence.uploadTimes[d.log.node] {

@@ -30,19 +30,20 @@ const (
 // the other nodes had archived, and which cluster metadata existed.
 type headerEvidence struct {
 	mu sync.Mutex
-	// archivedTimes holds, for each node, the times up to which its peers recorded it as archived.
+	// archivedTimes holds, for each node, every ArchivedUntil value that its peers' log headers
+	// report for it.
 	archivedTimes map[[16]byte]map[causal.HLC]struct{}
-	// uploadTimes holds, for each node, the reported times up to which the node is known to have
-	// uploaded log objects (see rollback.go). Each time maps to the end time of the earliest peer
-	// object that reports it.
+	// uploadTimes is like archivedTimes, but omits reports from older releases, which do not prove
+	// that the node uploaded anything (see rollback.go). Each time maps to the end time of the
+	// earliest peer object that reports it.
 	uploadTimes map[[16]byte]map[causal.HLC]causal.HLC
-	// firstListedAt holds, for each node, the end of the earliest peer object that reports its
-	// progress.
+	// firstListedAt maps a node to the end time of the earliest log object in which a peer reports
+	// that node's progress.
 	firstListedAt map[[16]byte]causal.HLC
 	// metadataFirstSeen maps the fingerprints of cluster metadata to the earliest time they were
 	// recorded.
 	metadataFirstSeen map[uint64]causal.HLC
-	// overflows holds the spool overflows that the headers record.
+	// overflows holds the periods in which a node's upload queue was full.
 	overflows map[overflow]struct{}
 }
 
@@ -135,8 +136,8 @@ func (h *History) selectLogs() {
 	slices.Sort(h.processEnds)
 }
 
-// irreplaceablePacks returns the packs (merged log objects) that contain an object that is not in
-// logs.
+// irreplaceablePacks returns the packs (merged log objects) for which at least one of the original,
+// unmerged objects is missing from logs.
 func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
 	if len(packs) == 0 {
 		return nil
@@ -225,8 +226,9 @@ func (h *History) nextBisectionProbes() (out []archive.Name) {
 	return out
 }
 
-// readSample adds headers to the sample, or records that their objects are damaged or were deleted
-// after the listing. A concurrent prune deletes the oldest objects, which are always in the sample.
+// readSample reads the headers of the named objects into h.sampledHeaders. It records damaged and
+// deleted objects in h.damaged instead of failing. Deleted objects are to be expected: the sample
+// always includes the oldest objects, which a concurrent prune deletes.
 func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 	headers, errs := make([]archive.LogHeader, len(names)), make([]error, len(names))
 	group, ctx := errgroup.WithContext(ctx)
@@ -288,7 +290,8 @@ func (h *History) relistLaggingLogs(ctx context.Context) error {
 		} else if end >= reported {
 			continue
 		}
-		// The folder of a new process can sort before the last object.
+		// List the node's whole folder. The node may have restarted, and the new process's
+		// subfolder can sort before the last known object.
 		if _, err := h.listLateObjects(ctx, l, folder, ""); err != nil {
 			return err
 		}

@@ -11,8 +11,9 @@ import (
 // Shadowed lists the objects of a cluster that were deleted or overwritten in a versioned store,
 // and may have to be read from an older version.
 type Shadowed struct {
-	// Hidden has the newest version of each object that a delete marker hides. It includes pruned
-	// objects, but no notes (see notePrefix) and no log objects that were merged into a larger one.
+	// Hidden has the newest version of each deleted object, which the store keeps behind a delete
+	// marker. It includes pruned objects, but no notes (see notePrefix) and no log objects that
+	// were merged into a larger one.
 	Hidden []store.Version
 	// Overwritten are the names of the objects with several versions.
 	Overwritten map[string]bool

@@ -16,9 +16,10 @@ func (c *headerEvidence) hasMetadata() bool {
 
 // bucketItems returns the items of a bucket in the blocks [first, end).
 //
-// The log headers of older releases do not name the cluster metadata. If the metadata that records
-// a bucket's replacement is missing, the only evidence is a write to the new bucket with the same
-// name, b.SuccessorID. bucketItems fails if it finds such a write up to b.successorCheckEnd.
+// A bucket can be dropped and created again under the same name, with the ID b.SuccessorID. If the
+// cluster metadata that records this is lost, a restore would read the wrong bucket. Log headers
+// normally reveal lost metadata, but headers from older releases do not. bucketItems therefore
+// fails if it finds a write to b.SuccessorID at or before b.successorCheckEnd.
 func bucketItems(o *archive.Object, first, end int, b Bucket) iter.Seq2[archive.Item, error] {
 	if b.SuccessorID == 0 || b.successorCheckEnd == 0 {
 		return o.BucketItems(b.ID, first, end)

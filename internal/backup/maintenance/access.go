@@ -11,12 +11,13 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// kindAccess is the Kind of access copies, which hold users and permissions. In their Name, From
-// and End both hold the time, and Number holds the fingerprint.
+// kindAccess is the Kind of access copies, which hold users and permissions. An inventory
+// represents such a copy as an archive.Name, with the copy's time in both From and End, and its
+// fingerprint in Number.
 const kindAccess archive.Kind = "access"
 
-// accessCopies returns the listed access copies (snapshots of the users and permissions) together
-// with those in recorded, the names that the cluster metadata refers to.
+// accessCopies returns the names of all known snapshots of the users and permissions. It combines
+// the names in the archive's listing with recorded, the names found in the cluster metadata.
 func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	names := slices.Clone(recorded)
 	for _, o := range s.accessCopyObjects {
@@ -25,9 +26,9 @@ func (s *inventory) accessCopies(recorded ...string) archive.AccessCopies {
 	return archive.ParseAccessCopies(names)
 }
 
-// checkAccessCopies reports the copies of the users and permissions that the cluster metadata names
-// but the archive lacks, unless they were pruned. If readAll is set, it also reads the listed
-// copies and reports damaged ones.
+// checkAccessCopies checks the archived copies of the users and permissions. recorded holds the
+// names of the copies according to the cluster metadata. Each missing copy is a problem, unless it
+// was pruned. If readAll is set, it also reads the listed copies and reports damaged ones.
 func (s *inventory) checkAccessCopies(
 	ctx context.Context, recorded []string, readAll bool,
 ) (problems []Problem, err error) {

@@ -8,22 +8,24 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// backupUse records that restores of a bucket to certain times start from one range of a full
-// backup, or from the log alone.
+// backupUse describes the starting point for restoring a bucket to any time in targetTimes. The
+// starting point is one token range of a full backup, or an empty bucket if there is no backup.
 type backupUse struct {
 	// backupIndex is the index of the full backup, or -1 if there is none.
 	backupIndex int
-	// watermark is the time after which these restores replay the log.
+	// watermark is the time from which such a restore replays the log.
 	watermark causal.HLC
-	// targetTimes holds the target times of these restores.
+	// targetTimes holds the restore times for which this starting point is used.
 	targetTimes archive.Span
 }
 
-// findBackupUses returns the full backups from which restores of a bucket start, and for which
-// target times. backups must be sorted by history.CompareFullBackups. For each token range (leaf;
-// see archive.NumLeaves), a restore uses the first backup in that order that ends by the target
-// time, so a backup is used from its own end until the end of a newer one, and never again. headers
-// is nil at the indexes of damaged backups.
+// findBackupUses determines which full backups a restore of bucket b would use, for every possible
+// target time. For each token range (leaf; see archive.NumLeaves), a restore uses the newest backup
+// that ends by the target time. A backup therefore serves the target times from its own end until
+// the end of the next newer backup.
+//
+// backups must be sorted by history.CompareFullBackups. headers[i] is the header of backups[i], or
+// nil if that backup is damaged.
 func findBackupUses(backups []Object, headers []*archive.FullBackupHeader, b history.Bucket) (out []backupUse) {
 	id, created := b.ID, b.Created
 	supersededAt := make([]causal.HLC, archive.NumLeaves) // per leaf, the time after which a newer backup is used

@@ -11,7 +11,7 @@ import (
 
 // BucketReport holds the restorable times of one bucket.
 type BucketReport struct {
-	// Bucket is the bucket's entry in the latest cluster metadata that has one.
+	// Bucket comes from the latest version of the cluster metadata that lists the bucket.
 	Bucket
 	Restorable archive.Spans
 }
@@ -19,7 +19,8 @@ type BucketReport struct {
 // WasDropped reports whether the bucket has been dropped.
 func (b BucketReport) WasDropped() bool { return b.Dropped != causal.MaxHLC }
 
-// bucketKey identifies a bucket across restores into it.
+// bucketKey identifies a bucket. Unlike a history.Bucket, it does not change when data is restored
+// into the bucket.
 type bucketKey struct {
 	id      uint64
 	created causal.HLC

@@ -63,12 +63,12 @@ func (a *Archive) OpenCopy(ctx context.Context, dest *store.Store) (*Archive, er
 	return Open(ctx, o)
 }
 
-// maxFinalPassTime is the threshold at which Copy stops. After a pass that took less time than
-// this, Copy does not look for objects that were written during the pass.
+// maxFinalPassTime decides when Copy stops. Copy makes repeated passes to pick up newly written
+// objects, and stops once a pass takes less time than this.
 const maxFinalPassTime = time.Minute
 
-// Copy copies a cluster's objects that the destination lacks. It deletes no backup data there, and
-// resumes an interrupted copy.
+// Copy copies a cluster's objects to another archive, skipping those that already exist. It deletes
+// no backup data there, and resumes an interrupted copy.
 func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyResult, error) {
 	out := &CopyResult{Cluster: cluster, Skipped: make(map[string]error)}
 	a, _, err := a.withOlderVersions(ctx, cluster)
@@ -81,9 +81,9 @@ func (a *Archive) Copy(ctx context.Context, to *Archive, cluster string) (*CopyR
 	}
 	for {
 		start := a.opts.Now()
-		// A listing is not atomic, so it may lack some objects from before the latest restorable
-		// time that is computed from it. Compute that time from one listing, and copy from the
-		// next, which is certain to include those objects.
+		// A listing is not atomic. It can show that a time is restorable, yet miss some of the
+		// objects needed for that time. So compute the latest restorable time from one listing, and
+		// copy from a second listing, which is certain to include those objects.
 		if err := src.findLatestRestorable(ctx); err != nil {
 			return nil, err
 		}
@@ -131,7 +131,8 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 	}
 	if len(missing) == 0 {
 		// There are no new objects, so the destination matches the source as of the start of this
-		// pass, and its coverage needs no upper limit.
+		// pass. Its log is complete wherever the source's log is, so do not cap the recorded time
+		// ranges at srcCompleteUntil.
 		c.result.LatestRestorable = c.srcCompleteUntil
 		return 0, c.dst.writeCoverage(ctx, archive.Union(append(c.initialCoverage, c.finalCoverage...)...))
 	}
@@ -157,7 +158,8 @@ func (c *copyPass) copyTo(ctx context.Context, to *Archive, cluster string) (n i
 }
 
 // missingObjects returns the objects that the destination lacks, except those already skipped.
-// Metadata and access copies come first, followed by the other objects in order of start time.
+// Cluster metadata and snapshots of the users and permissions come first, followed by the other
+// objects in order of start time.
 func (c *copyPass) missingObjects() (out []Object) {
 	present := make(map[archive.Name]bool)
 	for _, objects := range [][]Object{c.dst.accessCopyObjects, c.dst.metadata, c.dst.fullBackups, c.dst.logs,
@@ -194,8 +196,8 @@ func (c *copyPass) copyOtherEntries(ctx context.Context) error {
 		})
 }
 
-// copyOne copies an object, or skips it if it was deleted or its header is damaged. It also skips
-// an access copy whose contents are damaged.
+// copyOne copies an object, or skips it if it was deleted or its header is damaged. It also skips a
+// snapshot of the users and permissions whose contents are damaged.
 func (c *copyPass) copyOne(ctx context.Context, o Object) error {
 	object, err := c.src.open(ctx, o)
 	if err == nil {

@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// kindMetadata is the Kind of cluster metadata objects. In their Name, From and End both hold the
-// time, and Number holds the fingerprint.
+// kindMetadata is the Kind of cluster metadata objects. An inventory represents such an object as
+// an archive.Name, with the object's time in both From and End, and its fingerprint in Number.
 const kindMetadata archive.Kind = "cluster"
 
 // Object is a listed archive object.
@@ -64,8 +64,8 @@ type inventory struct {
 	history *history.History
 	// damaged maps the paths of unreadable objects to their errors.
 	damaged map[string]*archive.DamagedError
-	// deleted holds the objects that were deleted after the listing. If it is nil, reading such an
-	// object is an error.
+	// deleted holds the objects that were deleted after the listing. A nil map means that deletions
+	// are not tolerated: readHeaders then fails on a deleted object.
 	deleted map[archive.Name]bool
 }
 
@@ -175,8 +175,9 @@ func (s *inventory) open(ctx context.Context, o Object) (*archive.Object, error)
 	return history.Open(ctx, s.store, s.archive.opts.Key, o.Path())
 }
 
-// readHeaders calls read on each object. It records damaged and deleted objects, whose results are
-// nil.
+// readHeaders opens the objects in parallel, passes each to the callback read, and returns the
+// results in the same order. The result is nil for a damaged or deleted object, which is recorded
+// in s.damaged or s.deleted. phase labels the work in progress reports.
 func readHeaders[T any](
 	ctx context.Context, s *inventory, phase string, objects []Object, read func(*archive.Object) (T, error),
 ) ([]*T, error) {
@@ -217,8 +218,8 @@ func (s *inventory) allDamaged() []*archive.DamagedError {
 	})
 }
 
-// readFullBackups reads the headers of all full backups. An entry is nil if the backup is damaged,
-// which includes damage that check reports.
+// readFullBackups reads the headers of all full backups. It also calls check on each backup. An
+// entry of the result is nil if the header is damaged or if check finds damage.
 func (s *inventory) readFullBackups(
 	ctx context.Context, check func(*archive.Object) error,
 ) ([]*archive.FullBackupHeader, error) {

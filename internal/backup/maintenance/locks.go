@@ -11,9 +11,10 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// ExtendLocks locks every object that the plan's restore points need until at least period from
-// now, and returns the number of those objects. Nodes lock an object only once, but a retained time
-// can depend on it for much longer. ExtendLocks may be called before or after Apply.
+// ExtendLocks extends the S3 Object Lock of every object that is still needed, so that the lock
+// lasts for at least the given period from now. It returns the number of those objects. Nodes lock
+// an object only when they upload it, but a restore point can need the object long after that lock
+// expires. ExtendLocks may be called before or after Apply.
 func (p *PrunePlan) ExtendLocks(ctx context.Context, period time.Duration) (int, error) {
 	s, a := p.inventory, p.inventory.archive
 	unneeded := make(map[string]bool)

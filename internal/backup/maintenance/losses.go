@@ -14,8 +14,8 @@ import (
 // This file computes, for all times at once, whether a restore is possible. History.PlanCut makes
 // the same decision for one bucket and time. Both use History.Gaps.
 
-// firstBackupGracePeriod is how long after backups were enabled a missing full backup becomes a
-// problem.
+// firstBackupGracePeriod is the time allowed for the first full backup after backups are enabled.
+// Until it has passed, a missing full backup is not reported as a problem.
 const firstBackupGracePeriod = time.Minute
 
 // logLoss is a period whose log is missing.
@@ -33,14 +33,15 @@ type logLoss struct {
 // allTime is the span that covers all times.
 var allTime = archive.AllTime[0]
 
-// addProblem records a problem, the period of the log that it affects, and any times that it makes
-// unrestorable regardless of full backups.
+// addProblem adds a problem to the report. log is the period whose log is missing because of the
+// problem. lost holds any times that the problem makes unrestorable regardless of full backups.
 func (v *verifier) addProblem(problem string, log archive.Span, lost ...archive.Span) {
 	v.report.Problems = append(v.report.Problems, Problem{Description: problem})
 	v.losses = append(v.losses, &logLoss{log, allTime, len(v.report.Problems) - 1, lost})
 }
 
-// recordGaps records the gaps that pruning and the disabling of backups do not explain.
+// recordGaps reports each gap as a problem, unless the gap exists because the log was pruned or
+// backups were disabled.
 func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 	for _, g := range gaps {
 		enabled := func(l archivingPeriod) bool { return l.enabled && l.logStart.Next().Boundary() == g.Span.End }
@@ -57,9 +58,9 @@ func (v *verifier) recordGaps(gaps []history.Gap, periods []archivingPeriod) {
 	}
 }
 
-// recordDamage records the damaged objects that recordGaps has not recorded. Restores avoid damaged
-// full backups and merged log objects, so such an object does not in itself make a time
-// unrestorable.
+// recordDamage records the damaged objects that recordGaps has not recorded. A damaged full backup
+// or merged log object does not by itself make any time unrestorable, because a restore can fall
+// back to other objects.
 func (v *verifier) recordDamage() {
 	recorded := make(map[string]bool)
 	for _, p := range v.report.Problems {
@@ -92,8 +93,9 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 	}
 }
 
-// findRestorable computes the restorable times. A missing period of the log affects all later
-// times, until restores start from full backups whose low watermarks are after that period.
+// findRestorable computes the restorable times. A gap in the log makes all later times unrestorable
+// until the next full backups. Those backups must have low watermarks after the gap, so that a
+// restore does not replay that part of the log.
 func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timeline) {
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {

@@ -1,9 +1,9 @@
 // Package maintenance verifies, prunes and copies backup archives, and manages their retention
 // rules. It needs only the archive and its key, not a running cluster.
 //
-// Open returns an Archive, whose methods each operate on one cluster's folder. Before pruning or
-// copying changes any backup data, it writes a coverage note, an object that lists the time ranges
-// with a complete log, so an interruption cannot cause an incomplete restore.
+// Open returns an Archive, whose methods each operate on one cluster's folder. Pruning and copying
+// first write a coverage note, an object that lists the time ranges with a complete log. If they
+// are interrupted, the note keeps a restore from using an incomplete log.
 package maintenance
 
 import (
@@ -26,8 +26,8 @@ import (
 // may be high and most objects are small.
 const maxConcurrentRequests = 32
 
-// batchSize is the number of objects deleted or copied between updates of the archive's record of
-// which time ranges have a complete log.
+// batchSize is the number of objects that are deleted or copied in one batch. After each batch, the
+// archive's list of time ranges with a complete log is updated.
 const batchSize = 1000
 
 // Options configures an Archive.
@@ -131,8 +131,9 @@ func forEachParallel[T any](
 	return ctx.Err()
 }
 
-// TimeRange returns the wall-clock times of the first and last boundary in a span. A segment
-// boundary is the last timestamp before a whole second, and is reported as that second.
+// TimeRange returns the first and last restore time in a span, as wall-clock times. Restore times
+// are whole seconds, and a span excludes its start: (12:00:00, 12:00:05] yields 12:00:01 and
+// 12:00:05.
 func TimeRange(boundaries archive.Span) (first, last time.Time) {
 	return boundaries.From.Next().Time().Truncate(time.Second).Add(time.Second), boundaries.End.Next().Time()
 }

@@ -22,8 +22,8 @@ type PrunePlan struct {
 	ClusterName string
 	// RetainedFrom and Latest delimit the continuous range of times that remain restorable.
 	RetainedFrom, Latest causal.HLC
-	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete, which no
-	// retained time needs.
+	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete. All
+	// retained times can be restored without them.
 	UnneededFullBackups, UnneededLogs, UnneededMetadata []Object
 	// NumRetained is the number of objects that remain.
 	NumRetained int
@@ -39,10 +39,12 @@ type PrunePlan struct {
 	required  *requiredObjects
 }
 
-// PlanPrune finds the objects that no retained time needs, without modifying the archive. The
-// retention period and the retention rules determine the retained times. The period counts back
-// from the latest restorable time. An archive that has stopped growing, or whose recent log is
-// incomplete, therefore keeps its last restorable days, and a fast clock does no harm.
+// PlanPrune finds the objects that can be deleted, without modifying the archive. The retention
+// period and the retention rules determine which times must remain restorable.
+//
+// The period counts back from the latest restorable time, not from the current time. An archive
+// therefore keeps its last restorable days even if it has stopped growing, its recent log is
+// incomplete, or the local clock is ahead.
 func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.Duration) (*PrunePlan, error) {
 	s, err := a.buildInventory(ctx, cluster)
 	if err != nil {
@@ -115,7 +117,8 @@ func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBac
 	return nil
 }
 
-// boundaryMinus returns the boundary that precedes the boundary h by d.
+// boundaryMinus subtracts d from h. Both h and the result are segment boundaries (the last HLC
+// timestamp of a second).
 func boundaryMinus(h causal.HLC, d time.Duration) causal.HLC {
 	return archive.BoundaryBefore(h.Next().Time().Add(-d))
 }
@@ -178,8 +181,9 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	if err := s.writeCoverage(ctx, s.coverage.Intersect(p.required.logSpans)); err != nil {
 		return 0, err
 	}
-	// Once the coverage note exists, SetRule rejects restore points that need the objects to be
-	// deleted. Check for rules that were added between planning and writing the note.
+	// The archive now records which parts of the log are kept, so SetRule rejects any new restore
+	// point that depends on the objects to be deleted. A rule may have been added since PlanPrune,
+	// however, so check the rules again.
 	rules, err := s.archive.listRules(ctx, s.store)
 	if err != nil {
 		return 0, err
@@ -206,14 +210,15 @@ func (p *PrunePlan) reassertCoverage(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// writeCoverage deletes the objects in coverageNotes, which a concurrent prune may have written.
+	// Clear coverageNotes so that writeCoverage deletes no existing notes, which may belong to a
+	// concurrent prune.
 	s.coverage, s.coverageNotes = current, nil
 	return s.writeCoverage(ctx, current.Intersect(p.required.logSpans))
 }
 
 // writeCoverage records that the log is complete for the given time ranges. It writes one coverage
-// note and deletes the known earlier ones. If coverage spans all time, no note is needed and none
-// is written.
+// note (see archive.CoveragePrefix) and deletes the known earlier ones. If coverage spans all time,
+// no note is needed and none is written.
 func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) error {
 	if slices.Equal(coverage, s.coverage) && len(s.coverageNotes) < 2 {
 		return nil
@@ -242,7 +247,7 @@ func (s *inventory) writeCoverage(ctx context.Context, coverage archive.Spans) e
 }
 
 // deleteIfReadable deletes the objects whose headers are readable. An unreadable object may not be
-// what its name suggests, so remove skips it and counts it.
+// what its name suggests, so it is kept and counted in numSkipped.
 func (s *inventory) deleteIfReadable(ctx context.Context, objects []Object) (numSkipped int, err error) {
 	found, err := readHeaders(ctx, s, "checking objects before deleting them", objects, checkHeader)
 	if err != nil {

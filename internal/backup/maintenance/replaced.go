@@ -2,9 +2,10 @@ package maintenance
 
 import "slices"
 
-// clippedLifetimes returns the bucket lifetimes, each ending when a newer bucket takes its name. If
-// the metadata that records a drop is missing, older metadata still lists the dropped bucket, but a
-// restore resolves the name to the newer one.
+// clippedLifetimes returns t.lifetimes, but ends each lifetime no later than the creation of a
+// newer bucket with the same name. This matters if the metadata that recorded the drop is missing.
+// Older metadata then still lists the dropped bucket, although a restore by that name would find
+// the newer bucket.
 func (t *timeline) clippedLifetimes() []bucketLifetime {
 	byName := make(map[string][]Bucket)
 	for _, b := range t.buckets {

@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// requiredObjects holds the full backups and log ranges that restores to the retained times read.
+// requiredObjects lists the full backups and the periods of the log that pruning must keep, so that
+// every retained time stays restorable.
 type requiredObjects struct {
 	fullBackups []bool // indexed like inventory.fullBackups
 	logSpans    archive.Spans
@@ -64,9 +65,10 @@ func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 	return out
 }
 
-// neededLogs reports, for each log object, whether it overlaps the given times. It also marks the
-// same node's preceding and following objects, whose numbers prove that none is missing in between,
-// and whose names identify the node's processes.
+// neededLogs reports, for each log object, whether it must be kept to cover the given time ranges.
+// An object is needed if it overlaps a range. So are each node's objects just before and after a
+// range: their numbers prove that no object is missing in between, and their names identify the
+// node's server processes.
 func neededLogs(logs []Object, times archive.Spans) []bool {
 	out := make([]bool, len(logs))
 	for first := 0; first < len(logs); {
@@ -82,9 +84,12 @@ func neededLogs(logs []Object, times archive.Spans) []bool {
 	return out
 }
 
-// markNeededLogs marks the objects of one node that one period needs. If the node joined after the
-// period, its first object stays, because a retained header of a peer can name the node. Without
-// that object, a restore could not tell that the node had no earlier log.
+// markNeededLogs does the work of neededLogs for one node and one span. It sets out[i] if logs[i]
+// is needed.
+//
+// If the node joined after the span, its first object is still needed. A peer's retained log header
+// may list the node, and without that first object a restore could not tell that the node had no
+// earlier log.
 func markNeededLogs(logs []Object, span archive.Span, out []bool) {
 	before, _ := slices.BinarySearchFunc(logs, span.From, func(o Object, h causal.HLC) int {
 		return cmp.Or(cmp.Compare(o.End, h), -1)

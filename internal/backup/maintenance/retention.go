@@ -63,13 +63,14 @@ func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRul
 	return out, nil
 }
 
-// maxArchiveLag is how far in the past a restore point may be and still be expected to reach the
-// archive.
+// maxArchiveLag applies to a new restore point whose time has not been archived yet. The point is
+// accepted if it is less than this far in the past, on the assumption that the archive will catch
+// up.
 const maxArchiveLag = time.Hour
 
-// SetRule creates a retention rule, or changes the count of a daily or monthly rule. It rejects a
-// restore point that cannot be restored with an error that matches history.ErrNotRestorable. If the
-// name belongs to another restore point or kind of rule, the error matches ErrRuleExists.
+// SetRule creates a retention rule, or changes the count of a daily or monthly rule. If the rule
+// names a time that cannot be restored, the error matches history.ErrNotRestorable. If the name
+// belongs to another restore point or kind of rule, the error matches ErrRuleExists.
 func (a *Archive) SetRule(ctx context.Context, cluster string, k NamedRule) error {
 	if err := archive.ValidateRuleName(k.Name); err != nil {
 		return err
@@ -170,8 +171,8 @@ func (a *Archive) DeleteRule(ctx context.Context, cluster, name string) error {
 	return a.opts.Store.Sub(cluster).Delete(ctx, archive.RetentionPrefix+name)
 }
 
-// retainedTimes returns the times that must remain restorable: all times starting at from, and the
-// restore points of the rules.
+// retainedTimes returns the times that must remain restorable: every time t >= from, and the
+// restore points of the rules. Daily and monthly rules count back from latest.
 func retainedTimes(from, latest causal.HLC, rules []NamedRule) archive.Spans {
 	spans := []archive.Span{{From: from.Boundary(), End: causal.MaxHLC}}
 	for _, k := range rules {

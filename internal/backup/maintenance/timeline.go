@@ -25,7 +25,8 @@ func metadataSpan(metadata []Object, i int) archive.Span {
 	return span
 }
 
-// bucketLifetime is a range of target times for which a restore finds a bucket in the metadata.
+// bucketLifetime is a range of restore times at which a bucket exists, according to the archived
+// cluster metadata.
 type bucketLifetime struct {
 	history.Bucket
 	times archive.Span
@@ -47,14 +48,15 @@ type timeline struct {
 	periods         []archivingPeriod
 	accessCopyNames []string      // names of access copies
 	damagedTimes    archive.Spans // target times whose metadata is damaged
-	// restoreEnds holds, for each restored bucket, the time of the first metadata in which the
-	// restore has ended.
+	// restoreEnds has an entry for each bucket that was filled by a restore. The value is the time
+	// of the first metadata object that shows the restore as finished.
 	restoreEnds map[history.Bucket]causal.HLC
 }
 
-// restoringUntil returns the time up to which a bucket was being restored, or 0. Until then, the
-// bucket has no contents to restore. The full backups that end a restore can be dated slightly
-// after the metadata.
+// restoringUntil returns when the restore that filled bucket b ended. It returns 0 if there was no
+// such restore, and causal.MaxHLC if the restore has not ended. Before that time, the archive has
+// no usable contents for b. The result includes a two-second margin, because the restore's final
+// full backups can be dated slightly after the metadata that records its end.
 func (t *timeline) restoringUntil(b history.Bucket) causal.HLC {
 	if b.RestoreStartedAt == 0 {
 		return 0
@@ -102,8 +104,9 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 	return out, nil
 }
 
-// droppedByTime returns a time by which b had been dropped, given a later entry for its name, or
-// causal.MaxHLC if the entry does not show a drop.
+// droppedByTime returns an upper bound on when b was dropped. later is the entry with the same
+// bucket name in a later version of the metadata. The result is causal.MaxHLC if that entry does
+// not show a drop.
 func droppedByTime(b, later Bucket) causal.HLC {
 	switch {
 	case later.ID == b.ID:
@@ -114,7 +117,8 @@ func droppedByTime(b, later Bucket) causal.HLC {
 	return causal.MaxHLC
 }
 
-// add records d, the contents of metadata[i]. prev and following are its neighbors, and may be nil.
+// add extends the timeline with d, the decoded contents of metadata[i]. prev and following are the
+// previous and next versions of the metadata, and may be nil.
 func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 	t.clusterName, t.accessCopyNames = d.Cluster, append(t.accessCopyNames, d.AccessCopy)
 	times := metadataSpan(metadata, i)

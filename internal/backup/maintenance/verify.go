@@ -37,8 +37,9 @@ type Problem struct {
 	NoFullBackup bool
 }
 
-// Verify looks for missing and damaged objects. It reads the headers of all objects that restores
-// use, and the data of a random fraction (0 to 1) of them.
+// Verify looks for missing and damaged objects. It reads the header of every object that a restore
+// could use. It also reads the data of a random sample of those objects; fraction (0 to 1) is the
+// size of the sample.
 func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) (*Report, error) {
 	sampled, err := newSampler(a.opts.Rand, fraction)
 	if err != nil {
@@ -55,8 +56,8 @@ func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) 
 	return r, err
 }
 
-// examine examines a cluster's archive. If sampled is not nil, report reads every header, and the
-// data of the objects that sampled selects.
+// examine implements Verify and Survey. If sampled is nil, it reads only a few of the log headers.
+// Otherwise it reads all of them, and also the data of each object for which sampled returns true.
 func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
 	s, err := a.buildInventory(ctx, cluster)
 	if damaged, ok := errors.AsType[*archive.DamagedError](err); ok &&
@@ -97,7 +98,8 @@ func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name
 	if err != nil {
 		return nil, err
 	}
-	// A concurrent prune records the retained time ranges before it deletes objects.
+	// Read the retained time ranges again, so that objects deleted by a concurrent prune are not
+	// reported as missing. A prune updates these ranges before it deletes anything.
 	retained, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
 	if err != nil {
 		return nil, err

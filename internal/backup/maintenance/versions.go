@@ -70,7 +70,8 @@ func (a *Archive) checkMarker(ctx context.Context) ([]Problem, error) {
 	return nil, err
 }
 
-// findOverwritten returns the intact versions of the named objects whose newest content is damaged.
+// findOverwritten checks the named objects. For each object whose newest version is damaged, it
+// returns the newest intact version, if there is one.
 func (a *Archive) findOverwritten(
 	ctx context.Context, s *store.Store, names map[string]bool,
 ) (map[string]store.Version, error) {
@@ -89,9 +90,10 @@ func (a *Archive) findOverwritten(
 	return intact, err
 }
 
-// findWronglyDeleted returns the names of the objects that delete markers hide and that prune
-// cannot have deleted. Prune records the retained time ranges before it deletes anything, so the
-// caller must obtain the list of hidden versions before this function reads those ranges.
+// findWronglyDeleted returns the names of the deleted objects that pruning would have kept. hidden
+// lists the deleted objects of a versioned store. Prune records the retained time ranges before it
+// deletes anything, so the caller must obtain the list of hidden versions before this function
+// reads those ranges.
 func (a *Archive) findWronglyDeleted(
 	ctx context.Context, s *store.Store, hidden []store.Version,
 ) (names []string, err error) {
@@ -122,8 +124,9 @@ func (a *Archive) findWronglyDeleted(
 	return names, nil
 }
 
-// alwaysRetainedObjects returns the cluster metadata and the full backups that prune keeps with any
-// retention period. Whether it keeps an older full backup depends on that period.
+// alwaysRetainedObjects returns the cluster metadata and the full backups that are never pruned,
+// however short the retention period. It omits older full backups, because they may have been
+// pruned legitimately.
 func alwaysRetainedObjects(s *inventory, coverage archive.Spans) map[string]bool {
 	retained := make(map[string]bool)
 	for i, o := range s.metadata {

@@ -15,8 +15,8 @@ import (
 const maxFilesWithCachedContents = 1000
 
 // layout arranges the blocks of files in a log object, and returns the header's segment entries and
-// the blocks. If some blocks could not be inspected, the blocks stay in time order and
-// body.BlockContents is nil.
+// the blocks. If it cannot read some block to find out which buckets the block holds, the blocks
+// stay in time order and body.BlockContents is nil.
 func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.ObjectBody) {
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {
@@ -55,8 +55,8 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 	return entries, body
 }
 
-// blockContents returns the buckets in each block of a file. It caches the result of an inspection,
-// because a failed upload is retried every few seconds.
+// blockContents returns the buckets in each block of a file. If it has to read the file, it caches
+// the result, because a failed upload is retried every few seconds.
 func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 	s.mu.Lock()
 	if at, found := s.fileIndex(f); found {
@@ -128,7 +128,7 @@ func (e *extentReader) ReadAt(p []byte, offset int64) (n int, err error) {
 		if err != nil {
 			return n, err
 		}
-		// The footer follows the blocks, so even the last block does not end at EOF.
+		// A footer follows the last block, so EOF here means that the file is truncated.
 		if _, err = file.ReadAt(p[n:n+size], x.offset+at-x.start); errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}

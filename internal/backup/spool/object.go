@@ -6,11 +6,12 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// LogObjectContents returns the unencrypted contents of the log object that holds files: the
-// header, which is log with the files' segments added, the block sizes, and the blocks. Each read
-// of blocks opens the files that it needs, and fails if the spool has removed them.
+// LogObjectContents builds the unencrypted contents of a log object from spool files. header is the
+// encoding of log with the files' segments added, and sizes holds the block sizes. The blocks
+// reader opens the files on demand, and fails if the spool has removed them.
 //
-// The object has a bucket index, unless a file could not be inspected.
+// The object includes an index of each bucket's blocks, unless a file could not be read to build
+// it.
 func (s *Spool) LogObjectContents(
 	log archive.LogHeader, files []File,
 ) (header []byte, sizes []int, blocks io.ReaderAt) {

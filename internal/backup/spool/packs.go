@@ -29,17 +29,19 @@ type Pack struct {
 type Packs struct{ current Pack }
 
 // Add records an uploaded log object with its header and files. If the object starts a new pack,
-// Add returns the previous one, provided that it combines several objects, and otherwise nil.
-// Failing to upload a pack loses no data.
+// Add returns the finished pack for upload, unless that pack has only one object. In all other
+// cases it returns nil. Failing to upload a pack loses no data.
 func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (done *Pack) {
 	current := p.current
 	contiguous := name.Process == current.Name.Process && name.Number == current.Name.Number+1 &&
 		packPeriodIndex(name) == packPeriodIndex(current.Name)
-	// A pack keeps only the header of its last log object, so the pack must end before a header
-	// that lowers or drops the progress recorded for a failed peer.
+	// A pack keeps only the header of its last log object. After a peer fails, new headers omit the
+	// peer or record less progress for it. End the pack before such a header, to preserve the
+	// record of how far the peer had archived.
 	contiguous = contiguous && !log.RetractsMemberProgress(current.Log)
-	// A log object that records a spool overflow starts a new pack. Restores recognize such an
-	// object by the start time in its name, and the pack's name then has the same start time.
+	// A log object that records a spool overflow starts a new pack. A restore recognizes such an
+	// object by the start time in its name. That start time appears in the pack's name only if the
+	// object comes first.
 	if current.Name.Number > 0 &&
 		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.IsOverflow)) {
 		if current.Name.NumEarlierMerged > 0 {

@@ -13,7 +13,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxEndSkew is how much earlier a segment may end than one that was written before it.
+// maxEndSkew bounds how far the end times of spooled segments can be out of order. A segment ends
+// at most this long before any segment that was written earlier.
 const maxEndSkew = time.Minute
 
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
@@ -28,9 +29,10 @@ func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetMaxPriorDeletedEnd sets an upper bound on the end times of the files that earlier server
-// processes may have deleted. from is the time up to which those processes wrote segments. If the
-// spool still has files, the end time of the oldest one can tighten the bound.
+// SetMaxPriorDeletedEnd tells the spool how far this node had written segments before it restarted.
+// Any file that was deleted before the restart ended by that time. FilesFromNumberOrSince uses this
+// bound to detect gaps. If the spool still has files, the end time of the oldest file can tighten
+// the bound.
 func (s *Spool) SetMaxPriorDeletedEnd(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,8 +52,8 @@ func (s *Spool) NextFileNumber() uint64 {
 	return s.nextFileNumber
 }
 
-// FilesFromNumber returns the files numbered number or higher, in write order. complete is false if
-// any of them has been deleted.
+// FilesFromNumber returns the files whose sequence number is at least the given number, in write
+// order. complete is false if any of them has been deleted.
 func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return f.number >= number })
 	s.mu.Lock()
@@ -59,9 +61,9 @@ func (s *Spool) FilesFromNumber(number uint64) (files []File, complete bool) {
 	return files, s.removed.maxNumber < number
 }
 
-// FilesFromNumberOrSince returns, in write order, the files that are numbered number or higher
-// (unless number is 0) or that end after h. complete is false if a file that ends after h may have
-// been deleted.
+// FilesFromNumberOrSince returns, in write order, the files that end after the time h. If number is
+// not 0, it also includes all files from that sequence number onward. complete is false if a file
+// that ends after h may have been deleted.
 func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []File, complete bool) {
 	files = s.list(func(f File) bool { return number > 0 && f.number >= number || f.End > h })
 	s.mu.Lock()

@@ -163,8 +163,9 @@ func (s *Spool) path(f File) string {
 	return s.FS.PathJoin(s.Dir, fmt.Sprintf("%010d%s", f.number, suffix))
 }
 
-// Write stores a log segment with the items that fill adds, and returns its files. The segment is
-// written atomically, and is durable when Write returns. A *FullError reports a full spool.
+// Write stores a log segment and returns its files. The callback fill supplies the segment's items
+// by calling add for each one. The segment is written atomically, and is durable when Write
+// returns. A *FullError reports a full spool.
 func (s *Spool) Write(segment archive.Segment, fill func(add func(archive.Item) error) error) ([]File, error) {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()

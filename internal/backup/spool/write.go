@@ -15,6 +15,7 @@ type writer struct {
 	s              *Spool
 	segment        archive.Segment
 	nextFileNumber uint64 // number of the next file
+	// remainingBytes is the space left before the spool reaches MaxPendingBytes.
 	remainingBytes int64
 	files          []File
 

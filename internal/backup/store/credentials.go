@@ -79,8 +79,8 @@ func newCredentialSource(
 }
 
 // credentialCache renews credentials before they expire. It implements credentials.Provider, but
-// loads credentials only in ensureValid and reloadRejected, because minio-go calls providers under
-// a mutex and without the request's deadline.
+// the Provider methods only return cached values, because minio-go calls them under a mutex and
+// without the request's deadline. Loading happens in ensureValid and reloadRejected.
 type credentialCache struct {
 	source     credentialSource
 	opts       Options
@@ -101,7 +101,8 @@ func newCredentialCache(source credentialSource, o Options) *credentialCache {
 	return &credentialCache{source: source, opts: o, loadLock: make(chan struct{}, 1)}
 }
 
-// sourceVersion returns a value that changes when the source does. Only a file can change.
+// sourceVersion returns a value that changes whenever the credentials file is rewritten. It returns
+// "" for sources other than a file.
 func (c *credentialCache) sourceVersion() string {
 	if file, ok := c.source.(*fileSource); ok {
 		return fileVersion(file.path)
@@ -170,7 +171,8 @@ func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*ca
 	return creds, nil
 }
 
-// wrapError describes a failure to load credentials. Unless it is transient, it matches ErrDenied.
+// wrapError describes a failure to load credentials. Unless the failure is transient, the result
+// matches ErrDenied.
 func (c *credentialCache) wrapError(ctx context.Context, err error) error {
 	kind := permanent
 	if classified, ok := errors.AsType[classifiedError](err); ok {
@@ -203,8 +205,8 @@ func (c *credentialCache) RetrieveWithCredContext(*credentials.CredContext) (cre
 // IsExpired implements credentials.Provider.
 func (c *credentialCache) IsExpired() bool { return c.lastServed.Load() != c.current.Load() }
 
-// temporaryCredentials is the credentials document of credential_process, STS and the metadata
-// services, which differ only in the name of the token.
+// temporaryCredentials is the response format of credential_process, STS and the metadata services.
+// Some of them name the session token SessionToken, and others Token.
 type temporaryCredentials struct {
 	AccessKeyID         string `json:"AccessKeyId" xml:"AccessKeyId"`
 	SecretAccessKey     string
@@ -212,11 +214,11 @@ type temporaryCredentials struct {
 	Expiration          time.Time
 }
 
-// errNoCredentials replaces decoding errors, which can quote secrets.
+// errNoCredentials is returned instead of a decoder's error, whose text could contain secrets.
 var errNoCredentials = errors.New("the response is not a valid credentials document")
 
-// value converts t to minio-go's type. It returns errNoCredentials if decoding t failed with
-// decodeErr, or if a key is missing.
+// value converts t to minio-go's type. It returns errNoCredentials if a key is missing or if
+// decodeErr, the error from decoding t, is not nil.
 func (t temporaryCredentials) value(decodeErr error) (credentials.Value, error) {
 	if decodeErr != nil || t.AccessKeyID == "" || t.SecretAccessKey == "" {
 		return credentials.Value{}, errNoCredentials

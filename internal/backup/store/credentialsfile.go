@@ -65,7 +65,8 @@ func fileVersion(file string) string {
 	return fmt.Sprint(info.ModTime().UnixNano(), info.Size())
 }
 
-// parseProfile returns the keys of a profile that specifies credentials.
+// parseProfile returns the settings of one profile in an AWS credentials file. It fails if the
+// profile specifies no credentials.
 func parseProfile(text []byte, profile string) (map[string]string, error) {
 	file, err := ini.Load(text)
 	if err != nil { // the error quotes the line, which may be a secret

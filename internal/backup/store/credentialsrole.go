@@ -44,15 +44,16 @@ func credentialsClient(transport *http.Transport) *http.Client {
 	}
 }
 
-// localClient returns a client for services on this machine, which a proxy cannot reach.
+// localClient returns a client that bypasses any HTTP proxy, because a proxy cannot reach the
+// credential services on this machine.
 func (e roleEnvironment) localClient() *http.Client {
 	direct := e.transport.Clone()
 	direct.Proxy = nil
 	return credentialsClient(direct)
 }
 
-// serviceURL parses the address of a credential service. variable is the environment variable that
-// errors name as the address's source.
+// serviceURL parses the address of a credential service. variable names the environment variable
+// that supplied the address, for error messages.
 func serviceURL(variable, address string) (*url.URL, error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {

@@ -21,8 +21,9 @@ const chunkSize = 1 << 20
 type dirBackend struct {
 	root    string
 	timeout time.Duration // limit for one file system call; see fsSession
-	// markerSeen is set once the root has been seen to contain the archive's marker. From then on,
-	// a root without the marker is an empty mount point, not an empty archive.
+	// markerSeen is set once the root has been seen to contain the marker file that identifies an
+	// archive. From then on, a root without the marker is an empty mount point, not an empty
+	// archive.
 	markerSeen atomic.Bool
 	// openRoot is os.OpenRoot, except in tests.
 	openRoot func(string) (*os.Root, error)
@@ -71,10 +72,10 @@ func (d *dirBackend) wrapError(err error) error {
 	return fmt.Errorf("archive %s: %w", d.root, err)
 }
 
-// beginSession starts a session for one operation. In the session's first step, it opens the root
-// directory and calls the function first. All paths are resolved relative to the open root, so the
-// operation stays on the file system on which begin found the archive's marker file. The caller
-// must close the session unless begin fails.
+// beginSession starts an fsSession for one operation. The session's first step opens the root
+// directory, checks for the archive's marker file, and then runs the callback. All paths are
+// resolved relative to the open root, so the operation stays on the file system that was checked.
+// On success, the caller must close the session.
 func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *os.Root) error) (*fsSession, error) {
 	if n := stuckSteps.add(d.root, 0); n >= maxStuckSteps {
 		return nil, fmt.Errorf("%w: the file system has not responded to %d earlier requests", ErrUnavailable, n)
@@ -101,9 +102,9 @@ func (d *dirBackend) beginSession(ctx context.Context, first func(*fsSession, *o
 	return s, nil
 }
 
-// translateUnmountedError converts a "not found" error for the root or the marker into
-// ErrUnavailable if the marker was seen earlier, so that callers do not conclude that objects are
-// missing.
+// translateUnmountedError handles a "not found" error for the root directory or the archive's
+// marker file. If the marker was seen earlier, the volume has probably been unmounted. The result
+// is then ErrUnavailable, so that callers do not conclude that objects are missing.
 func (d *dirBackend) translateUnmountedError(err error) error {
 	if d.markerSeen.Load() && errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf(
@@ -150,7 +151,8 @@ type fileReader struct {
 	err               error
 }
 
-// fill reads the next chunk into r.buffer. It must run as a session step.
+// fill reads the next chunk into r.buffer. It must run inside fsSession.do, because the read can
+// hang.
 func (r *fileReader) fill() error {
 	n, err := r.file.ReadAt(r.buffer[:min(r.remaining, chunkSize)], r.offset)
 	r.pending, r.offset, r.remaining = r.buffer[:n], r.offset+int64(n), r.remaining-int64(n)

@@ -114,13 +114,13 @@ func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
 	return entries, nil
 }
 
-// wrapListError adds the directory to an error whose path is relative to it.
+// wrapListError adds dir to err, because the path in err is only relative to dir.
 func wrapListError(dir string, err error) error {
 	return &fs.PathError{Op: "list", Path: path.Clean(dir), Err: err}
 }
 
-// stat appends to entries the regular files and directories among names that match the listing's
-// prefix and start position.
+// stat calls Lstat on each name in dir, and appends the results to entries. It keeps only regular
+// files and directories that match the listing's prefix and start position.
 func (l *dirWalker) stat(entries []Entry, opened *os.Root, dir string, names []string) ([]Entry, error) {
 	for _, name := range names {
 		info, err := opened.Lstat(name)

@@ -16,8 +16,8 @@ const (
 	// cancelGracePeriod is how long a canceled operation waits for its current step, so that it can
 	// clean up after itself on a healthy file system.
 	cancelGracePeriod = 250 * time.Millisecond
-	// maxStuckSteps is the number of timed-out, still blocked steps (see fsSession) at which
-	// operations on a directory fail immediately.
+	// maxStuckSteps limits the steps (see fsSession) that have timed out but are still blocked in a
+	// system call. Once an archive directory has this many, new operations on it fail immediately.
 	maxStuckSteps = 32
 )
 
@@ -40,10 +40,11 @@ func (c *counterMap) add(key string, delta int) int {
 	return n
 }
 
-// fsSession runs the system calls of one operation. A call on a hung mount cannot be interrupted,
-// so each step runs in its own goroutine, which the session abandons on timeout or cancellation.
-// The abandoned goroutine releases the session's resources if its call ever returns. A step must
-// therefore not use the caller's memory, and its results are valid only if it returned nil.
+// fsSession runs the system calls of one operation in steps. A step is a function that makes a few
+// calls under one timeout. A call on a hung mount cannot be interrupted, so each step runs in its
+// own goroutine, which the session abandons on timeout or cancellation. The abandoned goroutine
+// releases the session's resources if its call ever returns. A step must therefore not use the
+// caller's memory, and its results are valid only if it returned nil.
 //
 // A session is not safe for concurrent use.
 type fsSession struct {

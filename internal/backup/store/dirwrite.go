@@ -57,8 +57,8 @@ func (d *dirBackend) write(ctx context.Context, name string, object io.Reader, s
 	}
 	return s.do(func() error {
 		err := publish(root, temp, name)
-		// Callers may rely on an existing object, whose writer may not have synced the directory
-		// yet.
+		// Sync the directory even if the object already exists. The caller may treat that object as
+		// durable, but its writer may not have synced the directory yet.
 		if err == nil || errors.Is(err, ErrExists) {
 			if err := syncDirectory(root, path.Dir(name)); err != nil {
 				return err
@@ -166,8 +166,9 @@ func makeDirectory(root *os.Root, dir string, rootInfo fs.FileInfo) error {
 }
 
 // inheritPermissions gives f the archive root's group and the given mode, regardless of the umask,
-// so that everyone who may use the root may also use f. When run as the superuser, it also sets the
-// root's owner. Failures are ignored, because some file systems have fixed owners and modes.
+// so that everyone who may use the root may also use f. When run as the superuser, it also gives f
+// the same owner as the archive root. Failures are ignored, because some file systems have fixed
+// owners and modes.
 func inheritPermissions(f *os.File, rootInfo fs.FileInfo, mode fs.FileMode) {
 	inheritOwner(f, rootInfo)
 	if f.Chmod(mode) != nil {

@@ -126,7 +126,8 @@ func (b *s3Backend) Read(ctx context.Context, name string, from, size int64) (io
 	return b.readVersion(ctx, name, "", from, size)
 }
 
-// List resumes after the last object that it has yielded if the request for a page fails.
+// List implements Backend. If the request for a page fails, the retry resumes after the last object
+// that was yielded.
 func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		o := minio.ListObjectsOptions{Prefix: b.prefix + prefix, Recursive: true}

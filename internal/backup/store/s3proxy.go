@@ -21,8 +21,8 @@ var (
 )
 
 // responseCheckingTransport rejects responses that did not come from an S3 server, such as the
-// error pages of a proxy. minio-go takes any 404 for a missing object, and any HTML page for an
-// empty listing.
+// error pages of a proxy. Without this check, minio-go would treat any 404 as a missing object, and
+// any HTML page as an empty listing.
 type responseCheckingTransport struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.

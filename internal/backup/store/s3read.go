@@ -107,8 +107,8 @@ func (r *resumingReader) Read(p []byte) (n int, err error) {
 }
 
 // receive reads from the current response. If the response ends before the range does, receive
-// closes it and backs off. A response without a length may end because the object does, which the
-// next request finds out.
+// closes it and backs off. If the response had no length, it may have ended simply because the
+// object is shorter than the range. The next request detects that case.
 func (r *resumingReader) receive(p []byte) int {
 	n, err := r.body.Read(p[:min(int64(len(p)), r.end-r.offset)])
 	r.offset += int64(n)

@@ -13,8 +13,8 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// minio-go sleeps after a failed attempt even if it will not make another one. Retries are made
-// here instead, so that sleep would only add to the backoff.
+// Disable minio-go's retry delay. minio-go sleeps after a failed attempt even if it will not retry.
+// This package does its own retries, so the sleep would only lengthen the backoff.
 func init() { minio.DefaultRetryUnit = 0 }
 
 // retryPolicy holds the time limits of S3 requests.
@@ -57,7 +57,8 @@ const (
 	transient                         // retried for the full budget
 )
 
-// classifiedError is an error whose kind is known where it arises.
+// classifiedError attaches an explicit failureKind to an error, so that classify does not have to
+// infer one.
 type classifiedError struct {
 	error
 	kind failureKind
@@ -164,9 +165,10 @@ func (r *retrier) run(request func(context.Context) error) error {
 // resetBackoff restarts the retry budget and the backoff.
 func (r *retrier) resetBackoff() { r.failures, r.credentialsReloaded = 0, false }
 
-// wait records a failure and sleeps until the next attempt. If there must be no next attempt, it
-// returns the operation's error. That error wraps cause only if cause is permanent: a broken
-// connection yields io.EOF or io.ErrUnexpectedEOF, which callers would take for a truncated object.
+// wait records a failure and sleeps until the next attempt. If the operation should not be retried,
+// wait returns its final error. That error wraps cause only for a permanent failure. A transient
+// cause such as a broken connection can match io.EOF or io.ErrUnexpectedEOF, which callers would
+// mistake for a truncated object.
 func (r *retrier) wait(cause error) error {
 	if err := r.ctx.Err(); err != nil {
 		return err
@@ -191,7 +193,8 @@ func (r *retrier) wait(cause error) error {
 		r.b.failFastTimeout.Store(int64(r.timeout))
 		budget = 0
 	}
-	// Leave the caller time to report the cause, or to respond without the store.
+	// Spend at most half of the time until the deadline on retries. The caller needs the rest to
+	// report the cause, or to respond without the store.
 	if deadline, ok := r.ctx.Deadline(); ok {
 		budget = min(budget, deadline.Sub(r.firstFailure)/2)
 	}

@@ -18,9 +18,9 @@ const (
 	// minProgressBytes is how many bytes of a response must arrive within each stall timeout.
 	// Without a minimum, a body that trickles in would never time out.
 	minProgressBytes = 16 << 10
-	// An upload's timeout is extended by the time it takes to send maxInFlightBytes bytes at
-	// minUploadBytesPerSecond bytes per second, because bytes in socket buffers and proxies still
-	// have to reach the store.
+	// Bytes that an upload has sent may still be in socket buffers and proxies. The upload's stall
+	// timeout is therefore extended by the time needed to deliver them, assuming at most
+	// maxInFlightBytes and a rate of minUploadBytesPerSecond.
 	minUploadBytesPerSecond = 256 << 10
 	maxInFlightBytes        = 16 << 20
 )
@@ -138,8 +138,8 @@ func (r *watchedRequestBody) Read(p []byte) (int, error) {
 type watchedResponseBody struct {
 	io.ReadCloser
 	w *watchdog
-	// bytes is the amount received in the time waited. Both are reset when bytes reaches
-	// minProgressBytes.
+	// bytes counts the bytes received, and waited is the time spent blocked in Read. Both are reset
+	// when bytes reaches minProgressBytes.
 	bytes  int
 	waited time.Duration
 }

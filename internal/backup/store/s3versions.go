@@ -22,7 +22,8 @@ func (v bucketVersions) Read(ctx context.Context, name, id string, from, size in
 }
 
 // List implements Versions. It ignores delete markers, which some servers list out of order. It
-// yields an object's versions only once it has all of them, so that it can resume after that name.
+// buffers the versions of each object until it has all of them, because a retry resumes after the
+// last object name that was yielded.
 func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Version, error] {
 	return func(yield func(Version, error) bool) {
 		b, r := v.b, v.b.newRetrier(ctx)
@@ -71,7 +72,8 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 	}
 }
 
-// Lock keeps the mode of a lock that is still in effect.
+// Lock implements Backend. If the object is still locked, its retention mode (governance or
+// compliance) is preserved. A new lock uses governance mode.
 func (b *s3Backend) Lock(ctx context.Context, name string, until time.Time) error {
 	until = until.Add(time.Second - 1).Truncate(time.Second)
 	// HEAD is more portable than GetObjectRetention, whose response differs between servers.

@@ -13,7 +13,8 @@ import (
 const (
 	// maxSinglePutSize is the largest object that S3 accepts in a single PUT.
 	maxSinglePutSize = 5 << 30
-	// uploadIDHeader carries a random ID, by which a retried upload recognizes its own object.
+	// uploadIDHeader stores a random upload ID with each object. If a retry finds that the object
+	// exists, the ID shows whether an earlier attempt of the same upload created it.
 	uploadIDHeader = "X-Amz-Meta-Starling-Upload"
 )
 

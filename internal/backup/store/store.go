@@ -25,15 +25,15 @@ import (
 type Backend interface {
 	// Create writes an object of the given size atomically and durably. If the name is taken,
 	// Create leaves the existing object unchanged and returns ErrExists. After any other error, the
-	// object may have been written or may still appear, so a retry must not add content under the
-	// same name.
+	// object may have been written or may still appear, so a retry under the same name must have
+	// the same content.
 	Create(ctx context.Context, name string, object io.Reader, size int64) error
 	// Replace is like Create, but overwrites an existing object. Nodes never call it.
 	Replace(ctx context.Context, name string, object io.Reader, size int64) error
 	// Read returns a reader of at most size bytes of an object, starting at offset from.
 	Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error)
-	// List yields, in name order, the objects whose names start with prefix and sort after the name
-	// after.
+	// List yields, in name order, the objects whose names start with prefix. The after argument is
+	// an exclusive lower bound on the names.
 	List(ctx context.Context, prefix, after string) iter.Seq2[Entry, error]
 	// Delete removes an object. Deleting a missing object is not an error.
 	Delete(ctx context.Context, name string) error

@@ -10,7 +10,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// The outcomes of an item. They are part of the API, and also name the counters of the task.
+// The possible outcomes of undoing one item. They are part of the API, and are also the names of
+// the undo task's counters.
 const (
 	outcomeWouldRevert     = "would-revert"
 	outcomeReverted        = "reverted"
@@ -28,9 +29,9 @@ const (
 	reasonLease        = "lease"
 )
 
-// rules are the parameters of an undo that decisions depend on.
+// rules holds the parameters of an undo that determine whether and how each item is reverted.
 type rules struct {
-	// The window contains the timestamps after from, up to and including to.
+	// The undo reverts the writes in the time window (from, to].
 	from, to causal.HLC
 	// fencingToken is the operator's fencing token, or 0.
 	fencingToken causal.HLC
@@ -44,13 +45,14 @@ type itemHistory struct {
 	before, after causal.State
 	// writtenAfterWindow is set if the log after the window contains a client's write.
 	writtenAfterWindow bool
-	// writtenInWindow is set if the window contains a client's write, and transactional if a
-	// transaction may have made such a write.
+	// writtenInWindow is set if a client wrote the item in the window. transactional is set if such
+	// a write may have been part of a transaction.
 	writtenInWindow, transactional bool
 }
 
-// decision is the action to take for an item. If outcome is outcomeWouldRevert, the live versions
-// must be replaced with versions, or deleted if there are none.
+// decision is the action to take for an item. If outcome is outcomeWouldRevert, the item's current
+// versions must be replaced with those in the versions field. If that field is empty, the item must
+// be deleted.
 type decision struct {
 	outcome, reason string
 	versions        []causal.Version
@@ -58,8 +60,8 @@ type decision struct {
 }
 
 // changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
-// had no visible effect. Both states are evaluated at the end of the window, because expiration is
-// not a change.
+// had no visible effect. It checks TTLs in both it.before and it.after as of the end of the window,
+// so that an expiration does not count as a change.
 func (r rules) changeKind(it *itemHistory) string {
 	after := visibleVersions(it.after, r.to)
 	switch {
@@ -73,8 +75,9 @@ func (r rules) changeKind(it *itemHistory) string {
 	return "updated"
 }
 
-// decide compares the archived states of an item with its live state at the time now. Values keep
-// their original expiration time, so a value that would have expired by now does not return.
+// decide chooses the action for an item by comparing its archived states with its current state,
+// live. Reverted values keep their original expiration time, so a value that would have expired by
+// now is not brought back.
 func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
 	want := visibleVersions(it.before, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
@@ -137,8 +140,9 @@ func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	})
 }
 
-// hasUnarchivedValue reports whether the live item has a value from before the window that the
-// archive lacks at that time, such as a write from the minority side of a network partition.
+// hasUnarchivedValue reports whether the live item has a value that was written before the undo's
+// window but is missing from the archived state at the window's start. An example is a write from
+// the minority side of a network partition.
 func (r rules) hasUnarchivedValue(it *itemHistory, live causal.State) bool {
 	return slices.ContainsFunc(visibleVersions(live, r.from), func(v causal.Version) bool {
 		return !v.Tombstone && v.Dot.HLC <= r.from && !it.before.Has(v.Dot)
@@ -153,9 +157,10 @@ func visibleVersions(s causal.State, now causal.HLC) []causal.Version {
 	return slices.DeleteFunc(slices.Clone(s.Versions), func(v causal.Version) bool { return v.Expired(now) })
 }
 
-// sameSiblings reports whether two sets of siblings have equal values and expiration times. A
-// revert sends a TTL, not a time, so the expiration time of a version that satisfies isOwnRevert
-// may be off by the duration of its write.
+// sameSiblings reports whether two sets of siblings have equal values and expiration times. It
+// tolerates a small difference in expiration time if an undo wrote the version, as reported by
+// isOwnRevert. An undo sends a TTL rather than an absolute time, so the write's latency shifts the
+// expiration.
 func sameSiblings(have, want []causal.Version, isOwnRevert func(*causal.Version) bool) bool {
 	if len(have) != len(want) {
 		return false
@@ -182,8 +187,9 @@ func fencingToken(s causal.State) causal.HLC {
 	return s.Versions[0].Paxos.FencingToken
 }
 
-// isLease reports whether s holds a record of package lease. Restoring one would return a lease to
-// a former holder, and deleting one would let a second holder acquire it.
+// isLease reports whether s holds a lease record (see package lease). An undo skips these records:
+// restoring one would return the lease to a former holder, and deleting one would let a second
+// holder acquire the lease.
 func isLease(s causal.State) bool {
 	if len(s.Versions) == 0 || s.Versions[0].Paxos == nil || s.Versions[0].ExpiresAt == 0 {
 		return false
@@ -192,7 +198,8 @@ func isLease(s causal.State) bool {
 	return json.Unmarshal(s.Versions[0].Value, &record) == nil && record.Holder != "" && record.TTL != ""
 }
 
-// nonceBytes is how many bytes of a revert's request ID, after the timestamp, are random.
+// nonceBytes is the number of random bytes in a revert's request ID. The ID consists of a 6-byte
+// timestamp, these bytes, and a checksum (see markRevertID).
 const nonceBytes = 4
 
 // markRevertID replaces the last bytes of a random request ID with a 48-bit checksum of the other
@@ -211,8 +218,9 @@ func isRevert(key causal.ItemKey, v *causal.Version) bool {
 	return v.Touched == 0 && markRevertID(key, v.RequestID) == v.RequestID
 }
 
-// overwroteUnseenWrite reports whether the causal history of a last-write-wins revert names a
-// client's write that the preceding read did not return, which means that the revert overwrote it.
+// overwroteUnseenWrite reports whether a revert in a last-write-wins bucket overwrote a concurrent
+// client write. read is the state that the undo read before reverting, and history is the revert's
+// causal history. A write was overwritten unseen if history lists it but read does not.
 func (r rules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
 	return slices.ContainsFunc(history.Replaced(), func(id causal.RequestID) bool {
 		_, seen := read.FindRequest(id)

@@ -14,12 +14,12 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// headerBytes is the size of a sorter record's header, which holds the record's recordSource and
-// the number of the read attempt that produced it.
+// headerBytes is the size of the header of each value in collector.sorter: 1 byte for the
+// recordSource, and 4 for the number of the read attempt (see collector.attempts).
 const headerBytes = 1 + 4
 
-// recordSource identifies the part of the archive (a cut of backup.UndoWindow) that a sorter record
-// was read from.
+// recordSource identifies the archived view (a field of backup.UndoWindow) from which a value in
+// collector.sorter was read.
 type recordSource byte
 
 const (
@@ -68,9 +68,11 @@ type collector struct {
 	// attempts counts how often each source was read. A damaged object restarts the read with other
 	// objects, and only the partial states of the last attempt are valid.
 	attempts [numSources]uint32
-	// commits holds the attempts of the transactions that committed in the window. It may be nil.
+	// commits holds the attempt IDs of the transactions that committed in the window. It may be
+	// nil.
 	commits *keyFilter
-	// sawLock is set if a state at the start or end of the window has a pending write.
+	// sawLock is set if, at the start or end of the window, any item was locked by a transaction
+	// that intended to write it.
 	sawLock atomic.Bool
 }
 
@@ -170,7 +172,8 @@ func (c *collector) read(
 // c.sorter.
 func (c *collector) readArchive(ctx context.Context) error {
 	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
-		// The window can end in the middle of a log segment.
+		// The window can end in the middle of a log segment, so Window.During can also hold writes
+		// from after the window.
 		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
 			return err
 		}
@@ -191,8 +194,8 @@ func (c *collector) readArchive(ctx context.Context) error {
 			return err
 		}
 	}
-	// Read the later log too, because the live item cannot reveal a later write that was deleted or
-	// expired and then purged.
+	// Also read the log after the window. A later write may since have been deleted or expired, and
+	// then purged, so that the live item shows no trace of it.
 	return c.read(ctx, sourceSinceEnd, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
 }
 
@@ -204,7 +207,8 @@ func (c *collector) addState(from recordSource, key []byte, s causal.State) erro
 	return c.sorter.Add(key, causal.AppendState(c.header(from), s))
 }
 
-// addIfWrittenInWindow records that a client wrote an item in the window, if s shows that.
+// addIfWrittenInWindow adds a marker for the item to the sorter if s contains a write from within
+// the undo's time window.
 func (c *collector) addIfWrittenInWindow(key []byte, s causal.State) error {
 	switch {
 	case !c.rules.hasWindowWrite(s):
@@ -215,7 +219,8 @@ func (c *collector) addIfWrittenInWindow(key []byte, s causal.State) error {
 	return c.sorter.Add(key, c.header(sourceInWindow))
 }
 
-// addIfWrittenAfterWindow records that a client wrote an item after the window, if s shows that.
+// addIfWrittenAfterWindow adds a marker for the item to the sorter if s contains a client's write
+// from after the undo's time window.
 func (c *collector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
