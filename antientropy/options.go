@@ -10,9 +10,12 @@
 // write up to some timestamp, which allows them to purge tombstones. Rebuild tracks a replica that
 // may have lost data until it has synced with every other owner.
 //
-// This package holds the protocols. Its subpackages run them on a node (repair), maintain the
-// replica watermarks (watermark), purge tombstones and dropped buckets (gc), find corrupt records
-// (scrub) and detect disk rollbacks (rollback).
+// This package holds the protocols. Its subpackages do the rest:
+//   - repair runs the protocols on a node.
+//   - watermark maintains the replica watermarks.
+//   - gc purges tombstones and dropped buckets.
+//   - scrub finds corrupt records.
+//   - rollback detects disk rollbacks.
 //
 // See docs/internals/anti-entropy.md for the design.
 package antientropy
@@ -31,12 +34,14 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Per-message limits. A Responder rejects requests that exceed the exported ones.
+// These constants limit the size of one message. A Responder rejects a request that exceeds any of
+// the three exported limits.
 const (
 	MaxRootsPerRequest     = 4096 // partitions per request
 	MaxTreeNodesPerRequest = 1024 // Merkle tree nodes per request
 	MaxHashesPerPage       = 1024 // item hashes per request
-	// Batches of states are kept small so that they do not noticeably delay client requests.
+	// maxBatchBytes and maxBatchItems keep batches of item states small, so that the batches do not
+	// noticeably delay client requests.
 	maxBatchBytes = 256 << 10 // a larger state is still sent
 	maxBatchItems = 32        // states per batch
 )
@@ -49,8 +54,8 @@ type Store interface {
 	MerkleTrees() *storage.MerkleTrees
 }
 
-// SharedGroup lists the buckets of one replication group and the partitions that two nodes both own
-// in it.
+// SharedGroup describes the data that two nodes share in one replication group: the group's
+// buckets, and the partitions that both nodes own.
 type SharedGroup struct {
 	// Group identifies the replication group.
 	Group int
@@ -72,13 +77,14 @@ type SyncPlan struct {
 
 // Peer is the transport to other owners. Blocking methods return promptly once ctx is done.
 type Peer interface {
-	// Call sends a request that was planned at the given epoch and returns the reply.
+	// Call sends req to a node and returns the reply. epoch is the ring epoch that the caller used
+	// to build the request.
 	Call(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error)
 	// Push sends items to a node and returns one error per item: nil once the item is merged and
 	// fsynced, or ErrItemRejected if the node refuses that particular item.
 	Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error
-	// Observe advances the local clock to a peer's timestamp. If it fails, the data that carried
-	// the timestamp is rejected.
+	// Observe advances the local clock to a timestamp received from a peer. If Observe returns an
+	// error, the caller must reject the data that carried the timestamp.
 	Observe(causal.HLC) error
 }
 
@@ -103,7 +109,8 @@ type Members interface {
 	FullyHealthy(ring.NodeID) bool
 }
 
-// StaleHandler is notified of local replicas that may have missed purged tombstones.
+// StaleHandler is notified when a local replica is stale: the replica may have missed a delete, and
+// another owner may already have purged the tombstone.
 type StaleHandler interface {
 	// OnStale is called when a peer's GC threshold for a partition exceeds the local low watermark.
 	// The peer may then have purged tombstones that this replica never received. Unless this node

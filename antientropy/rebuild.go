@@ -5,22 +5,25 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Rebuild tracks the rebuild of one replica, which is excluded from quorums until it has fully
-// synced with every other owner. It does no I/O and is not persisted.
+// Rebuild tracks the rebuild of one replica. The replica is excluded from quorums until it has
+// fully synced with every other owner. Rebuild does no I/O and is not persisted.
 type Rebuild struct {
+	// gcThreshold is the highest tombstone GC threshold known when the rebuild started.
 	gcThreshold causal.HLC
 	// syncedOwners holds the owners whose data has been fully merged.
 	syncedOwners map[ring.NodeID]rebuildSource
 }
 
-// rebuildSource describes another owner that the replica has synced with. The owner is trusted
-// unless it was rebuilding too.
+// rebuildSource describes another owner that the rebuilding replica has synced with.
 type rebuildSource struct {
+	// lowWatermark is the owner's low watermark from before the sync.
 	lowWatermark causal.HLC
-	trusted      bool
+	// trusted is false if the owner was rebuilding too. Its watermark is then ignored.
+	trusted bool
 }
 
-// NewRebuild starts a rebuild at the highest GC threshold known to this owner.
+// NewRebuild starts a rebuild. gcThreshold is the partition's highest tombstone GC threshold that
+// this node knows of.
 func NewRebuild(gcThreshold causal.HLC) *Rebuild {
 	return &Rebuild{gcThreshold: gcThreshold, syncedOwners: make(map[ring.NodeID]rebuildSource)}
 }
@@ -43,8 +46,9 @@ func (r *Rebuild) MarkSynced(id ring.NodeID, lowWatermark causal.HLC, trusted bo
 }
 
 // FinalWatermarks reports whether the replica has synced with all other owners and, if so, returns
-// its new watermarks. The low watermark is the highest among the trusted owners. If no owner is
-// trusted, all owners keep their combined data and restart from zero watermarks.
+// the replica's new watermarks. The new low watermark is the highest among the owners that were not
+// rebuilding themselves. If every owner was rebuilding, the owners keep their combined data and
+// restart from zero watermarks.
 func (r *Rebuild) FinalWatermarks(others []ring.NodeID) (lowWatermark, gcThreshold causal.HLC, finished bool) {
 	anyTrusted := false
 	for _, id := range others {

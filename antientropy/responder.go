@@ -92,9 +92,10 @@ func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply
 	return &pb.CompareNodesReply{Sums: merkle.AppendHashes(nil, hashes...)}, nil
 }
 
-// CompareItems compares one page of item hashes from a range of Merkle tree leaves. The reply holds
-// the local items that the initiator lacks and the initiator's hashes that have no local match. If
-// req sets Recount, CompareItems only recomputes the leaf hashes.
+// CompareItems compares one page of the initiator's item hashes with the local items in a range of
+// Merkle tree leaves. The reply lists the differences in both directions: local items that the
+// initiator lacks, and hashes that match no local item. If req.Recount is set, CompareItems only
+// recomputes the leaf hashes.
 func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.CompareItemsReply, error) {
 	shared, err := a.findGroup(req, req.GetPartition())
 	if err != nil {
@@ -233,13 +234,14 @@ func buildTree(s Store, plan SyncPlan, shared SharedGroup, p int) *merkle.Tree {
 // firstToken returns the lowest ring token of partition p.
 func firstToken(plan SyncPlan, p int) uint64 { return uint64(p) << (64 - plan.PartitionBits) }
 
-// outgoingWatermarks returns an empty state that carries the replica watermarks to send to a peer.
+// outgoingWatermarks converts replica watermarks to the form that is sent to a peer: a causal.State
+// that has watermarks but no versions.
 func outgoingWatermarks(c storage.Watermarks) causal.State {
 	return storage.WithWatermarks(c, c, causal.State{})
 }
 
-// decodeWatermarks returns an empty state that carries the message's replica watermarks. It caps
-// the GC threshold at the low watermark.
+// decodeWatermarks returns the replica watermarks of a peer's message, as a causal.State without
+// versions. It caps the GC threshold at the low watermark.
 func decodeWatermarks(req interface {
 	GetFloor() uint64
 	GetPurgeLevel() uint64

@@ -10,7 +10,8 @@ import (
 )
 
 // GroupPartition identifies a partition within a replication group. Buckets with the same
-// replication factor share a group, except that a bucket whose factor was changed has its own.
+// replication factor normally share a group. A bucket whose factor was changed gets a separate
+// group.
 type GroupPartition struct{ Group, Partition int }
 
 // RoundParticipants lists the nodes that take part in a partition's watermark round. Coordinators
@@ -20,16 +21,17 @@ type RoundParticipants struct {
 	Owners, Coordinators []ring.NodeID
 }
 
-// OwnerPair is two owners and the partitions of one replication group that they must sync during a
-// watermark round.
+// OwnerPair names two owners that must sync with each other during a watermark round, and the
+// partitions to sync. All the partitions belong to one replication group.
 type OwnerPair struct {
 	A, B       ring.NodeID // A has the lower ID
 	Group      int
 	Partitions []int // ascending
 }
 
-// WatermarkUpdate tells one owner which low watermarks to advance. It is valid only if the owner
-// has not restarted, that is, if its process ID still equals ProcessID.
+// WatermarkUpdate tells one owner which low watermarks to advance. The update is valid only if the
+// owner has not restarted during the round. A restart changes the owner's process ID, so the owner
+// checks that its ID still equals ProcessID.
 type WatermarkUpdate struct {
 	Node      ring.NodeID
 	ProcessID uint64
@@ -47,8 +49,8 @@ type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
 	parts        []*partitionState
-	// requestedPartitions holds the partitions that PartitionsToClose last returned for each
-	// coordinator.
+	// requestedPartitions holds the last result of PartitionsToClose for each coordinator. The
+	// coordinator's reply refers to partitions by their index in this list.
 	requestedPartitions map[ring.NodeID][]*partitionState
 	processIDs          map[ring.NodeID]uint64 // recorded by OnTimestampClosed, to detect restarts
 }
@@ -56,7 +58,9 @@ type Round struct {
 // partitionState is the progress of a watermark round for one partition.
 type partitionState struct {
 	RoundParticipants
-	failure      string // why the round failed for this partition, or empty
+	failure string // why the round failed for this partition, or empty
+	// minWatermark is the lowest low watermark that the owners have reported in this round. If the
+	// round succeeds, it becomes the partition's tombstone GC threshold.
 	minWatermark causal.HLC
 	pendingPairs map[[2]ring.NodeID]bool // pairs of owners that have yet to sync
 }
@@ -105,9 +109,9 @@ func (r *Round) Coordinators() []ring.NodeID {
 	return out
 }
 
-// PartitionsToClose returns the partitions for which a coordinator must close the round's timestamp
-// to new writes, omitting those that have already failed. OnTimestampClosed interprets the reply in
-// the same order.
+// PartitionsToClose returns the partitions for which coordinator id must promise to reject new
+// writes at or below r.LowWatermark. It omits a partition if the round has already failed for that
+// partition. OnTimestampClosed expects the reply to list the partitions in the same order.
 func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	var out []GroupPartition
 	r.requestedPartitions[id] = nil
@@ -136,8 +140,9 @@ func (p *partitionState) failf(format string, args ...any) {
 	}
 }
 
-// OnTimestampClosed records a coordinator's reply to the request to close the round's timestamp to
-// new writes. name is the node's display name, used in failure reasons.
+// OnTimestampClosed records a coordinator's reply to the round's first step, in which the
+// coordinator promises to reject new writes at or below r.LowWatermark. name is the node's display
+// name, used in failure reasons.
 func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
 	parts := r.requestedPartitions[id]
 	if err != nil {
@@ -180,7 +185,8 @@ func toSet(list []uint32) map[int]bool {
 func (r *Round) PairsToSync() []OwnerPair {
 	type pairKey struct {
 		pair [2]ring.NodeID
-		n    int
+		// n is the replication group.
+		n int
 	}
 	byPair := make(map[pairKey][]int)
 	for _, p := range r.parts {
@@ -209,8 +215,8 @@ func (r *Round) PairsToSync() []OwnerPair {
 	return out
 }
 
-// failUnlessAllClosed fails the partition unless all its coordinators have closed the round's
-// timestamp to new writes.
+// failUnlessAllClosed fails the round for partition p unless all of p's coordinators have promised
+// to reject new writes at or below r.LowWatermark.
 func (r *Round) failUnlessAllClosed(p *partitionState) {
 	for _, id := range p.Coordinators {
 		if r.processIDs[id] == 0 {
@@ -238,8 +244,9 @@ func (r *Round) OnSynced(pair OwnerPair, unresolved []uint32, err error) {
 	}
 }
 
-// FailIfRestarted records a coordinator's process ID after all sessions have finished. If the
-// coordinator restarted or is unreachable, its partitions fail.
+// FailIfRestarted checks a coordinator after all anti-entropy sessions have finished. process is
+// the coordinator's current process ID, which changes on every restart. If the coordinator has
+// restarted or is unreachable, the round fails for all of that coordinator's partitions.
 func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err error) {
 	for _, p := range r.coordinatedBy(id) {
 		switch {

@@ -19,8 +19,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// RoundAssignment lists the partitions whose watermark rounds a node leads at an epoch. A node
-// leads a partition if it is the first reachable owner.
+// RoundAssignment lists the partitions for which a node leads the watermark rounds at one epoch. A
+// partition's first reachable owner leads its rounds.
 type RoundAssignment struct {
 	Epoch uint64
 	Parts []RoundParticipants
@@ -29,8 +29,8 @@ type RoundAssignment struct {
 // RoundPeer sends the requests of a watermark round to any node, including the local one. All
 // methods return promptly once ctx is done.
 type RoundPeer interface {
-	// CloseTimestamp asks a node to advance its clock to the timestamp at, and to reject new writes
-	// with timestamps up to lowWatermark.
+	// CloseTimestamp asks a node to reject new writes with timestamps up to lowWatermark. The
+	// parameter at is the leader's current time; the node advances its clock to that time.
 	CloseTimestamp(
 		ctx context.Context, id ring.NodeID, epoch uint64, at, lowWatermark causal.HLC, parts []GroupPartition,
 	) (*pb.AttestReply, error)
@@ -51,8 +51,8 @@ type RoundCluster interface {
 	// ReadClock returns a new timestamp from the local clock.
 	ReadClock(context.Context) (causal.HLC, error)
 	NodeName(ring.NodeID) string
-	// MayBeUp reports whether a node may be reachable. A partition with a participant that is down
-	// fails without any requests being sent for it.
+	// MayBeUp reports whether a node may be reachable. If a participant is down, the round fails
+	// for that node's partitions, and the leader sends no requests for them.
 	MayBeUp(ring.NodeID) bool
 }
 
@@ -79,8 +79,9 @@ var errDown = errors.New("the node is down")
 type RoundLeader struct {
 	opts RoundOptions
 
-	mu      sync.Mutex
-	nextDue map[GroupPartition]time.Time // time of each led partition's next round
+	mu sync.Mutex
+	// nextDue holds the time of the next round for each partition that this node leads.
+	nextDue map[GroupPartition]time.Time
 	// requestedRoundTime is the time last passed to ScheduleAllAt. Every partition needs a round
 	// that starts at or after that time.
 	requestedRoundTime time.Time
@@ -96,8 +97,8 @@ type RoundFailure struct {
 	Reason string
 }
 
-// RoundStats counts the rounds led since startup, and the partitions for which they advanced the
-// watermarks or failed.
+// RoundStats counts the watermark rounds that this node has led since startup. A round covers many
+// partitions, and counts each of them as either advanced or failed.
 type RoundStats struct{ Rounds, PartitionsAdvanced, PartitionsFailed uint64 }
 
 // NewRoundLeader returns a RoundLeader that is idle until Run is called.
@@ -108,8 +109,8 @@ func NewRoundLeader(o RoundOptions) *RoundLeader {
 	}
 }
 
-// ShortenBackoff shortens the backoff of repeatedly failing partitions, because the cause may be
-// gone. It does not block.
+// ShortenBackoff brings forward the next round of each partition whose rounds keep failing. Call it
+// when the cause of the failures may be gone. It does not block.
 func (r *RoundLeader) ShortenBackoff() {
 	r.mu.Lock()
 	next := r.opts.Now().Add(min(maxStartDelay, r.opts.Interval))
@@ -122,8 +123,9 @@ func (r *RoundLeader) ShortenBackoff() {
 	workers.Notify(r.wake)
 }
 
-// ScheduleAllAt schedules a round for every partition no later than the given time. A partition
-// that completes a round before that time gets another one. It does not block.
+// ScheduleAllAt makes a round due for every partition no later than the given time. A round that
+// starts before that time does not satisfy the request, so another round follows it. ScheduleAllAt
+// does not block.
 func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -135,7 +137,8 @@ func (r *RoundLeader) ScheduleAllAt(at time.Time) {
 	}
 }
 
-// earlyRoundDelay is the minimum time between the rounds that ScheduleEarly causes for a partition.
+// earlyRoundDelay is how far in the future ScheduleEarly schedules a round. Repeated calls for a
+// partition therefore cause at most one round per earlyRoundDelay.
 const earlyRoundDelay = 20 * time.Second
 
 // ScheduleEarly schedules a round for a partition within earlyRoundDelay, if this node leads the
@@ -253,8 +256,9 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 	r.reschedule(assignment, start, round.Failures())
 }
 
-// fanOut runs call for each node with bounded concurrency. It then runs the returned callbacks
-// sequentially on the calling goroutine.
+// fanOut invokes call for each node, with bounded concurrency. Each invocation returns a callback.
+// When all invocations have returned, fanOut runs the callbacks one by one on the calling
+// goroutine, so the callbacks need no locking.
 func fanOut(ids []ring.NodeID, call func(ring.NodeID) func()) {
 	callbacks := make([]func(), len(ids))
 	var g errgroup.Group

@@ -22,8 +22,8 @@ type Runner struct {
 
 	mu    sync.Mutex
 	peers map[ring.NodeID]*peerSchedule // bounded by the cluster size
-	// lastSynced records when each partition was last synced with each peer by any kind of session,
-	// so that scheduled sessions can skip it.
+	// lastSynced records when each partition was last synced with each peer, by any kind of
+	// session. Scheduled sessions skip recently synced partitions.
 	lastSynced map[ring.NodeID]map[GroupPartition]time.Time
 	stats      Stats
 	// wake signals Run to check for due sessions. It has capacity 1.
@@ -32,7 +32,8 @@ type Runner struct {
 
 // peerSchedule is the scheduling state for one peer.
 type peerSchedule struct {
-	// lastSuccess is when the last full session finished, or when the peer was first scheduled.
+	// lastSuccess is when the last full session succeeded. Until one succeeds, it is the time when
+	// the peer was added to the schedule.
 	lastSuccess time.Time
 	// nextDue is when the next session is due.
 	nextDue time.Time
@@ -42,10 +43,14 @@ type peerSchedule struct {
 // Stats holds cumulative counters since startup. Most are sums of the per-session results in
 // pb.CompareResponse.
 type Stats struct {
-	Sessions, FailedSessions                       uint64
+	Sessions, FailedSessions uint64
+	// These fields count the partitions compared, the partitions and Merkle leaves that differed,
+	// and the local items compared.
 	Partitions, DifferingPartitions, Leaves, Items uint64
-	Fetched, Pushed, Rejected, Bytes               uint64
-	CorrectedLeaves                                uint64 // local Merkle leaf hashes corrected
+	// These fields count the items fetched from peers, pushed to peers and rejected by either side,
+	// and the bytes of item state transferred.
+	Fetched, Pushed, Rejected, Bytes uint64
+	CorrectedLeaves                  uint64 // local Merkle leaf hashes corrected
 }
 
 // New returns a Runner that schedules no sessions until Run is called.
@@ -92,9 +97,9 @@ func (r *Runner) Run(ctx context.Context) {
 
 // runScheduled syncs the partitions that have not been synced with the peer recently.
 func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
-	// The cutoff is the shortest possible time between two scheduled sessions, given the jitter.
-	// Partitions that a watermark round has synced in between are therefore skipped, but partitions
-	// last synced by the previous scheduled session are compared again.
+	// With 5% jitter, two scheduled sessions are at least 19/20 of the interval apart. This cutoff
+	// therefore never skips a partition because the previous scheduled session synced it. It skips
+	// only partitions that were synced later, for example by a watermark round.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {
 		unsynced := r.unsyncedSince(id, shared, since)
@@ -150,8 +155,8 @@ func (r *Runner) duePeers() []ring.NodeID {
 	now := r.opts.Now()
 	peers := r.opts.Planner.ScheduledPeers()
 	up := make(map[ring.NodeID]bool, len(peers))
-	// Call FullyHealthy without holding mu: its implementation may be calling ScheduleNow at the
-	// same time.
+	// Call FullyHealthy without holding mu, to avoid a deadlock: the Members implementation may be
+	// calling ScheduleNow, which takes mu, at the same time.
 	for _, id := range peers {
 		up[id] = r.opts.Members.FullyHealthy(id)
 	}
@@ -272,9 +277,9 @@ func (r *Runner) reschedule(id ring.NodeID, err error) {
 	p.nextDue = now.Add(r.opts.Interval - r.opts.Interval/20 + r.jitter(r.opts.Interval/10))
 }
 
-// OldestSyncTime returns the time of the last successful session with the least recently synced
-// peer, or false if there are no peers. A peer that has never been synced counts from when it was
-// first scheduled.
+// OldestSyncTime finds the least recently synced peer and returns the time of the last successful
+// session with it. For a peer that has never been synced, it uses the time when the peer was added
+// to the schedule. It returns false if there are no peers.
 func (r *Runner) OldestSyncTime() (time.Time, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -41,8 +41,9 @@ func (s Scope) isFullRepair() bool {
 	return !s.DryRun && s.Partitions == nil && s.Bucket == 0 && s.Group == 0
 }
 
-// stepCostBytes is the fixed cost that yield charges to the background work budget for each session
-// step (one request and its local reads), in addition to the bytes transferred.
+// stepCostBytes is the fixed cost of one session step (one request and its local reads), expressed
+// in bytes. session.yield charges this cost, plus the bytes transferred, to the budget that
+// throttles background work.
 const stepCostBytes = 4 << 10
 
 // errWindowClosed stops a scheduled session when the repair window (the time of day in which

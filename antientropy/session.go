@@ -69,17 +69,18 @@ type session struct {
 	peer  ring.NodeID
 	plan  SyncPlan
 	scope Scope
-	// startOffset rotates the list of differing partitions, so that nodes that repair the same
-	// replica start at different partitions.
+	// startOffset is a random number that selects which differing partition is repaired first. If
+	// several nodes repair the same replica, they therefore start at different partitions.
 	startOffset uint64
 	partition   int // the partition being compared
 	// scheduled is true if the Runner's schedule started the session, rather than a caller.
 	scheduled bool
-	// chargedBytes is the part of CompareResponse.Bytes that yield has already charged to the
-	// background work budget.
+	// chargedBytes is the value of CompareResponse.Bytes at the last call to the yield method.
+	// Those bytes have already been charged to the budget for background work.
 	chargedBytes uint64
 	// CompareResponse accumulates the session's results.
 	*pb.CompareResponse
+	// numCorrectedLeaves counts the wrong local Merkle leaf hashes that the session corrected.
 	numCorrectedLeaves int
 }
 
@@ -98,8 +99,8 @@ func (sess *session) run(ctx context.Context) error {
 	return nil
 }
 
-// errReplyMismatch rejects a reply of the wrong type, which would otherwise read as "no
-// differences".
+// errReplyMismatch reports a reply of the wrong type. Protobuf getters return empty values for such
+// a reply, so it would otherwise be mistaken for "no differences".
 var errReplyMismatch = fmt.Errorf("%w: the reply does not match the request", ErrInvalidMessage)
 
 func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, partitions []int) error {
@@ -189,8 +190,8 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 type leafSpan struct{ first, last, numDiffering int }
 
 // coalesceLeaves groups the sorted indexes of differing Merkle tree leaves into ranges. It joins
-// two ranges if all leaves between them are empty. Filling an empty replica then costs one request
-// and one fsync per page rather than per item.
+// two ranges if all leaves between them are empty. Each range costs at least one request and one
+// fsync. Joining ranges lets an empty replica pay that cost once per page instead of once per item.
 func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 	for _, leaf := range leaves {
 		if n := len(runs); n > 0 {
@@ -313,9 +314,10 @@ type remoteItem struct {
 	state causal.State
 }
 
-// fetchItems sends a page of hashes and returns the peer's differing items. It rejects a reply that
-// has items outside the page or does not advance the cursor. It skips items of buckets that are not
-// in the plan, such as buckets created after the session started.
+// fetchItems sends a page of item hashes to the peer and returns the peer's differing items. It
+// rejects the reply if an item lies outside the page, or if the paging cursor did not advance. It
+// skips an item whose bucket is not in sess.plan, for example because the bucket was created after
+// the session started.
 func (sess *session) fetchItems(
 	ctx context.Context, shared SharedGroup, page *pb.CompareItems,
 ) (resp *pb.CompareItemsReply, items []remoteItem, err error) {
@@ -408,8 +410,9 @@ func (sess *session) reconcile(
 		if !watermarks.Rebuilding {
 			sess.opts.StaleHandler.OnStale(GroupPartition{shared.Group, sess.partition}, peerWatermarks.PurgeLevel)
 		}
-		// Merging an empty state with the peer's watermarks drops versions whose tombstones the
-		// peer has purged.
+		// The peer may lack an item because the item was deleted and the peer has purged the
+		// tombstone. Merge an empty state that carries the peer's watermarks, which drops the
+		// deleted versions locally.
 		for _, key := range missing {
 			if _, sent := remote[string(key)]; !sent && !resp.GetDamaged() {
 				merges = append(merges, sess.newMerge(shared, key, peerWatermarks))
@@ -430,7 +433,8 @@ func (sess *session) reconcile(
 			localErr = err
 		}
 	}
-	// The peer may in turn hold versions whose tombstones this node has purged.
+	// The reverse is also possible: the peer may have missed a delete whose tombstone this node has
+	// purged. Push the local state of the fetched items, so that the peer drops deleted versions.
 	if outgoingWatermarks(watermarks).PurgeLevel > peerWatermarks.Floor {
 		for _, item := range items {
 			if !slices.ContainsFunc(missing, func(key []byte) bool { return bytes.Equal(key, item.key) }) {
@@ -465,8 +469,8 @@ func (sess *session) reconcile(
 	return errors.Join(sess.push(ctx, push, size), localErr)
 }
 
-// keysMissingOnPeer returns the keys of the local items whose hashes the peer did not match. It
-// omits keys after resp.Through, which a later page will compare.
+// keysMissingOnPeer returns the keys of the local items that are missing or different on the peer.
+// It omits keys after resp.Through, because a later page will compare them.
 func keysMissingOnPeer(local []storage.LeafItem, resp *pb.CompareItemsReply) (keys [][]byte) {
 	missing := make(map[uint64]bool, len(resp.GetLacks()))
 	for _, h := range resp.GetLacks() {

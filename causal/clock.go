@@ -7,12 +7,13 @@ import (
 	"time"
 )
 
-// ErrClockBound indicates that the clock has reached its persisted upper bound. It matches a
-// [*BoundError].
+// ErrClockBound indicates that a [Clock] cannot issue a timestamp, because the timestamp would
+// exceed the upper bound saved on disk. It matches a [*BoundError].
 var ErrClockBound = errors.New("causal: the hybrid logical clock cannot advance until a higher upper bound is saved to disk")
 
-// BoundError reports the timestamp that a clock tried to issue and the upper bound that prevented
-// it. The caller should persist a higher bound, call [Clock.RaiseBound] and retry.
+// BoundError reports that a [Clock] could not issue the timestamp Wanted, because Wanted exceeds
+// Bound, the upper limit saved on disk. The caller should persist a higher bound, call
+// [Clock.RaiseBound] and retry.
 type BoundError struct {
 	Wanted, Bound HLC
 }
@@ -66,8 +67,8 @@ func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
 	return &Clock{now: now, maxOffset: maxOffset, last: bound, bound: bound}
 }
 
-// Now returns a timestamp greater than all earlier ones. If that would exceed the upper bound, it
-// returns a [*BoundError] and leaves the clock unchanged.
+// Now returns a timestamp greater than all earlier ones. If that timestamp would exceed the
+// persisted upper bound (see [Clock]), Now returns a [*BoundError] and leaves the clock unchanged.
 func (c *Clock) Now() (HLC, error) { return c.next(c.now(), 0) }
 
 // NowAfter is like [Clock.Now], but the result is also greater than h. Because h may come from a
@@ -125,9 +126,9 @@ func (c *Clock) Latest() HLC {
 	return c.last
 }
 
-// Peek returns the greater of [Clock.Latest] and the wall time without issuing a timestamp. It
-// suits reads, because it ignores the upper bound and does not change the clock. Unlike Now, it can
-// go backward, as far as Latest, if the wall clock does.
+// Peek returns the greater of [Clock.Latest] and the wall time, without issuing a timestamp. It
+// does not change the clock and is not limited by [Clock.Bound], which makes it suitable for read
+// requests. If the wall clock is set back, the result can decrease, but never below Latest.
 func (c *Clock) Peek() HLC {
 	return max(NewHLC(c.now().UnixMilli(), 0), c.Latest())
 }
@@ -145,10 +146,12 @@ func (c *Clock) Bound() HLC {
 	return c.bound
 }
 
-// RaiseBound increases the upper bound, ignoring a lower value. The caller must already have
-// persisted bound. The new bound should exceed both the wall time and [Clock.Latest], but by less
-// than the maximum offset, because a restarted node resumes from the bound and its peers reject
-// timestamps that are further ahead.
+// RaiseBound lets the clock issue timestamps up to bound. It ignores a value below the current
+// bound. The caller must already have persisted bound.
+//
+// The new bound should exceed both the wall time and [Clock.Latest], but by less than
+// [Clock.MaxOffset]. A restarted node resumes from the bound, and its peers would reject timestamps
+// that are further ahead.
 func (c *Clock) RaiseBound(bound HLC) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

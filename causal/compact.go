@@ -5,16 +5,17 @@ import (
 	"slices"
 )
 
-// Without compaction, a causal history would grow by one request ID per overwrite and by one actor
-// per coordinator restart. This file bounds both; see docs/internals/causality.md.
+// Without compaction, a causal history would gain a request ID on every overwrite, and a version
+// vector entry on every coordinator restart. This file bounds both kinds of growth; see
+// docs/internals/causality.md.
 //
-// This history compaction is unrelated to LSM compaction. Its state is stored in the version
-// vector, under reserved actors that never create a version. Vectors are joined by maximum, which
-// is the correct merge rule for each of these entries, and older releases preserve them as ordinary
-// entries.
+// History compaction is unrelated to LSM compaction. It stores its state as extra version vector
+// entries, under reserved actors (writer IDs) that never create a version. Joining two vectors
+// keeps the maximum of each entry, which is also the correct way to merge this state. Older
+// releases preserve the extra entries like any others.
 const (
-	// evictionHorizonActor is the reserved actor whose vector entry holds the timestamp of the
-	// newest request ID that was evicted from the history while it could still be retried.
+	// The vector entry of evictionHorizonActor holds the eviction horizon: the timestamp of the
+	// newest request ID evicted from the history. Only IDs that could still be retried count.
 	evictionHorizonActor Actor = math.MaxUint64 - iota
 	// The vector entries of checkpointTimeActor and checkpointCutoffActor hold a compaction
 	// checkpoint: a time T and a cutoff X, respectively. The checkpoint asserts that every write up
@@ -24,21 +25,24 @@ const (
 )
 
 const (
-	// maxHistoryEntries limits the combined number of vector entries and request IDs in a history.
-	// Sharing one limit keeps the size of a hot item constant while its vector grows.
+	// maxHistoryEntries limits the combined number of vector entries and request IDs in a causal
+	// history. When the vector of a frequently written item grows, the item keeps fewer request
+	// IDs, so its size stays constant.
 	maxHistoryEntries = 128
 	// minRequestIDs is the number of request IDs that a history may keep regardless of the length
 	// of its vector.
 	minRequestIDs = 64
-	// checkpointMinActors is the minimum vector length that justifies the space for a checkpoint.
+	// checkpointMinActors is the vector length from which a history gets a compaction checkpoint. A
+	// checkpoint takes two entries itself, so it does not pay off in a shorter vector.
 	checkpointMinActors = 8
 )
 
-// Reserved reports whether a is one of the pseudo-actors whose version vector entries hold
-// compaction state. No version may be created with such an actor.
+// Reserved reports whether a is a reserved ID rather than the ID of a real writer. The version
+// vector entries of reserved IDs hold the state of history compaction. No version may be created
+// with such an ID.
 func (a Actor) Reserved() bool { return a >= checkpointCutoffActor }
 
-// vectorEntry returns the vector's HLC for a, or zero.
+// vectorEntry returns the timestamp of writer a in p's version vector, or zero if a has no entry.
 func (p Past) vectorEntry(a Actor) HLC {
 	if i, found := slices.BinarySearchFunc(p.vector, a, compareActor); found {
 		return p.vector[i].HLC
@@ -46,7 +50,8 @@ func (p Past) vectorEntry(a Actor) HLC {
 	return 0
 }
 
-// withVectorEntry returns p with the vector's HLC for a set to h. Zero removes the entry.
+// withVectorEntry returns p with the version vector entry of writer a set to h. If h is zero, the
+// entry is removed.
 func (p Past) withVectorEntry(a Actor, h HLC) Past {
 	switch i, found := slices.BinarySearchFunc(p.vector, a, compareActor); {
 	case p.vectorEntry(a) == h:
@@ -60,8 +65,9 @@ func (p Past) withVectorEntry(a Actor, h HLC) Past {
 	return p
 }
 
-// EvictionHorizon returns the time, in Unix milliseconds, up to which request IDs may have been
-// evicted from p within their retry window. It returns zero if none was evicted.
+// EvictionHorizon returns the timestamp, in Unix milliseconds, of the newest request ID evicted
+// from p to limit its size. If a request's ID is no newer than that, p may fail to recognize a
+// retry. The result is zero if no ID was evicted within its [RetryWindow].
 func (p Past) EvictionHorizon() int64 { return p.vectorEntry(evictionHorizonActor).Millis() }
 
 // EvictionHorizon returns the latest [Past.EvictionHorizon] of the versions, in Unix milliseconds.
@@ -75,10 +81,12 @@ func (s State) EvictionHorizon() (ms int64) {
 }
 
 // MayHaveEvictedIDs reports whether p holds so many request IDs that older ones may have been
-// evicted. Unlike [Past.EvictionHorizon], it also covers IDs that can no longer be retried.
+// evicted. Unlike [Past.EvictionHorizon], it counts an eviction even if the evicted ID is too old
+// to be retried.
 func (p Past) MayHaveEvictedIDs() bool { return len(p.requestIDs) >= minRequestIDs }
 
-// LatestExcept returns the highest HLC in the vector among the actors other than a.
+// LatestExcept returns the highest timestamp in p's version vector, ignoring writer a and the
+// reserved entries (see [Actor.Reserved]).
 func (p Past) LatestExcept(a Actor) (h HLC) {
 	for _, d := range p.vector {
 		if d.Actor != a && !d.Actor.Reserved() {
@@ -96,11 +104,13 @@ func (s State) BoundedContext() Past {
 	})
 }
 
-// compact bounds the size of p, the history of a new version with timestamp h that is written to s.
+// compact limits the size of p, the causal history of a new version. s is the item's state before
+// the write, and h is the new version's timestamp.
 func (p Past) compact(s State, h HLC) Past {
 	p = p.pruneByCheckpoint(s).addCheckpoint(s, h)
-	// Expired versions and duplicates of a retried write may be covered only by request ID. Such an
-	// ID is the only evidence that the stored version was replaced, so it is never evicted.
+	// p may replace a stored version by request ID alone, without covering its dot. This happens
+	// for expired versions and for duplicates of a retried write. The ID is then the only evidence
+	// that the version was replaced, so it is never evicted.
 	p = p.evictRequestIDs(func(id RequestID) bool {
 		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id && !p.Covers(v.Dot) })
 	})
@@ -135,9 +145,10 @@ func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	return p.withVectorEntry(evictionHorizonActor, NewHLC(horizon, 0))
 }
 
-// pruneByCheckpoint removes p's compaction checkpoint (see checkpointTimeActor) and the version
-// vector entries up to the checkpoint's cutoff. It does so only once the tombstone GC threshold of
-// s has passed the checkpoint, which proves that every owner has seen the replacing writes.
+// pruneByCheckpoint removes old entries from p's version vector. p's compaction checkpoint asserts
+// that every write up to a cutoff X was replaced by time T. Once the tombstone GC threshold of s
+// has passed T, every owner has seen the replacing writes. Only then does pruneByCheckpoint remove
+// the entries up to X, along with the checkpoint itself.
 func (p Past) pruneByCheckpoint(s State) Past {
 	checkpoint := p.vectorEntry(checkpointTimeActor)
 	if checkpoint == 0 || checkpoint > PurgeBefore(s.PurgeLevel, 0) {
@@ -146,7 +157,8 @@ func (p Past) pruneByCheckpoint(s State) Past {
 	replaced := p.vectorEntry(checkpointCutoffActor)
 	if len(s.Versions) > 0 {
 		// Keep the entries at or after the oldest stored version. A crash can lose the version that
-		// recorded the checkpoint, but keep the versions that it replaced.
+		// recorded the checkpoint. The versions that it replaced are then still stored, and p must
+		// continue to cover them.
 		replaced = min(replaced, s.Versions[0].Dot.HLC-1)
 	}
 	p.vector = slices.DeleteFunc(slices.Clone(p.vector), func(d Dot) bool {
@@ -156,11 +168,13 @@ func (p Past) pruneByCheckpoint(s State) Past {
 	return p
 }
 
-// addCheckpoint adds a compaction checkpoint (see checkpointTimeActor) at h, so that
-// pruneByCheckpoint can later remove old vector entries. It does so only if the vector is long and
-// has no checkpoint yet. Every write up to the low watermark of s is either in s or already
-// replaced. The checkpoint's cutoff is therefore that watermark, lowered to stay below any version
-// of s that p does not cover.
+// addCheckpoint adds a compaction checkpoint to p, so that pruneByCheckpoint can later remove old
+// vector entries. The checkpoint asserts that every write up to a cutoff was replaced by time h.
+// addCheckpoint does nothing if the vector is short or already has a checkpoint.
+//
+// The cutoff starts at the low watermark of s, because every write up to that time is either in s
+// or already replaced. If p does not cover some version of s, the cutoff is lowered to stay below
+// that version.
 func (p Past) addCheckpoint(s State, h HLC) Past {
 	if len(p.vector) < checkpointMinActors || p.vectorEntry(checkpointTimeActor) != 0 {
 		return p

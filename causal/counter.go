@@ -9,38 +9,46 @@ import (
 	"time"
 )
 
-// A counter is a state-based CRDT that is stored in the values of ordinary versions. Replicas merge
-// those versions as siblings, and a reader joins their values. Each write joins all values that its
-// coordinator holds and replaces their versions.
+// A counter is a state-based CRDT that is stored in the values of ordinary versions. Replicas keep
+// concurrent versions as siblings, and a reader joins their values. On each write, the coordinator
+// joins the values of all its versions into one new version, which replaces them.
 //
-// Invariant: a version's value includes the value of every version that it replaces. The versions
-// therefore have no request ID, by which one attempt of a write would replace another. See
-// docs/internals/data-types.md.
+// Invariant: a version's value includes the value of every version that it replaces. Counter
+// versions therefore have no request ID. With an ID, a retry would replace the first attempt's
+// version without including its value. See docs/internals/data-types.md.
 
 const (
-	// MaxCounterWriters limits the writers of a counter whose tallies have not been folded.
+	// MaxCounterWriters is the maximum number of writers for which a counter stores a separate
+	// [Tally]. The tallies of expired writers are eventually folded into one sum, and then no
+	// longer count toward the limit.
 	MaxCounterWriters = 4096
-	// CounterWriterLifetime is how far the timestamp of a writer's ID may lie after the timestamp of
-	// a request from that writer.
+	// CounterWriterLifetime is the maximum lifetime of a counter writer. The timestamp in a
+	// writer's ID is the end of its lifetime. That timestamp may be at most this far after the
+	// timestamp of any request from the writer.
 	CounterWriterLifetime = 10 * time.Minute
 
-	// deletedCounterExpiry is the ExpiresAt of a deleted counter. Its version must be invisible at
-	// any time but keep its value, so it cannot be a tombstone.
+	// deletedCounterExpiry is the ExpiresAt of a deleted counter, a time that is always in the
+	// past. The version must be hidden from readers, but must keep its value, which records the
+	// canceled increments. A tombstone has no value, so the version is marked as expired instead.
 	deletedCounterExpiry HLC = 1
 )
 
 var (
 	// ErrTooManyWriters indicates that a write would exceed [MaxCounterWriters].
 	ErrTooManyWriters = fmt.Errorf("causal: the counter has too many recent writers (maximum %d)", MaxCounterWriters)
-	// ErrWriterClosed indicates that a counter accepts no more tallies from a writer.
+	// ErrWriterClosed indicates that a writer's lifetime has ended, so the counter accepts no more
+	// updates from that writer.
 	ErrWriterClosed = errors.New("causal: the counter writer is closed")
 )
 
-// Tally is the running total of one writer's increments to one counter.
+// Tally is the running total of one writer's increments to one counter. A writer is a client-side
+// source of increments with a limited lifetime. It sends its whole total with every write, so a
+// retry is never counted twice.
 type Tally struct {
 	// Writer identifies the writer. Its timestamp is the end of the writer's lifetime.
 	Writer RequestID
-	// Sequence orders the tallies of a writer, starting at 1. The highest one counts.
+	// Sequence numbers a writer's tallies, starting at 1. The tally with the highest number
+	// supersedes the others.
 	Sequence uint64
 	Total    int64
 }
@@ -54,8 +62,9 @@ type CounterWrite struct {
 	ReadState State
 }
 
-// fold is the sum of the final tallies of all writers whose IDs have timestamps from firstMillis to
-// lastMillis. The zero value covers no writer. The sum is immutable, and may exceed 64 bits.
+// fold replaces the tallies (running totals) of expired writers with a single sum, which keeps a
+// counter small. It includes every writer whose ID has a timestamp from firstMillis to lastMillis.
+// The zero value includes no writer. The sum is immutable, and may exceed 64 bits.
 type fold struct {
 	firstMillis, lastMillis int64
 	sum                     *big.Int
@@ -69,13 +78,15 @@ func (f fold) compare(o fold) int {
 	return f.sum.Cmp(o.sum)
 }
 
-// tallySet is an immutable set of increments.
+// tallySet is an immutable set of increments. It holds one sum for all expired writers (the fold),
+// and a running total (a Tally) for each other writer.
 type tallySet struct {
 	fold    fold
 	tallies []Tally // sorted by writer; all writers are later than the fold
 }
 
-// splitTallies splits sorted tallies into the writers with timestamps up to ms and the later ones.
+// splitTallies splits a sorted list by the timestamp in each writer's ID. upTo holds the tallies
+// with timestamps up to and including ms, and after holds the rest.
 func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
 	i, _ := slices.BinarySearchFunc(tallies, ms+1, func(t Tally, ms int64) int {
 		return cmp.Compare(t.Writer.Millis(), ms)
@@ -83,7 +94,8 @@ func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
 	return tallies[:i], tallies[i:]
 }
 
-// join returns the union of s and o: the later fold, and the latest tally of each remaining writer.
+// join returns the union of s and o. Of the two folds (sums of expired writers), it keeps the one
+// that extends later. For each writer outside that fold, it keeps the latest tally.
 func (s tallySet) join(o tallySet) tallySet {
 	if s.fold.compare(o.fold) < 0 {
 		s, o = o, s
@@ -135,8 +147,9 @@ func (s tallySet) sum() *big.Int {
 	return &sum
 }
 
-// foldUpTo moves the writers with timestamps up to ms into the fold. s must have their final
-// tallies, so that every replica computes the same sum.
+// foldUpTo removes the tallies of the writers whose lifetimes ended by ms, and adds their totals to
+// the sum in s.fold. s must have the final tally of each such writer, so that every replica
+// computes the same sum.
 func (s tallySet) foldUpTo(ms int64) tallySet {
 	ended, active := splitTallies(s.tallies, ms)
 	if len(ended) == 0 {
@@ -149,14 +162,17 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 	}}
 }
 
-// counterState is the decoded value of a counter. canceled is the subset of added that deletes and
-// puts have observed, so those writes never remove a concurrent increment.
+// counterState is the decoded state of a counter, whose value is added minus canceled. added holds
+// all increments. A delete or put resets the counter by copying the increments that it has seen to
+// canceled. It therefore never cancels a concurrent increment.
 type counterState struct{ added, canceled tallySet }
 
 func (c counterState) join(o counterState) counterState {
 	c.added, c.canceled = c.added.join(o.added), c.canceled.join(o.canceled)
-	// After a deleted counter is purged, its next fold excludes the earlier writers. If the deleted
-	// state returns, for example from a backup, those writers must not be subtracted either.
+	// Suppose that a counter is deleted, purged and then incremented again. Its new fold (the sum
+	// of expired writers) excludes the writers from before the delete. The deleted state may later
+	// return, for example from a backup. The old writers are then missing from added, so they must
+	// be removed from canceled too.
 	first := c.added.fold.firstMillis
 	if c.canceled.fold.lastMillis < first {
 		c.canceled.fold = fold{}
@@ -169,7 +185,8 @@ func (c counterState) isDeleted() bool {
 	return c.added.fold.compare(c.canceled.fold) == 0 && slices.Equal(c.added.tallies, c.canceled.tallies)
 }
 
-// apply returns c with a tally that it does not have yet, and with the writers up to foldMillis folded.
+// apply returns c with the write w applied. c must not include w's tally yet. apply also collapses
+// the writers whose lifetimes ended by foldMillis into one sum (see fold).
 func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (counterState, error) {
 	if w.Writer.Millis() <= max(foldMillis, c.added.fold.lastMillis) {
 		return c, ErrWriterClosed
@@ -217,8 +234,9 @@ func CounterValue(s State) (*big.Int, error) {
 // versions of s. If s already includes the tally, repeated is true and the value is unchanged. The
 // new version is still needed, because the earlier attempt may not have reached a quorum.
 //
-// WriteCounter folds the writers up to cutoff, which must come from [PurgeBefore]. The requirements
-// of [Mint] for a and h apply, and h must not be later than RetryWindow after the writer's timestamp.
+// cutoff must come from [PurgeBefore]. WriteCounter collapses the tallies of writers whose
+// lifetimes ended by cutoff into one sum. The parameters a and h must meet the requirements of
+// [Mint]. In addition, h must be at most RetryWindow after the timestamp in the writer's ID.
 func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repeated bool, err error) {
 	c, err := joinCounter(s)
 	if err != nil {
@@ -236,8 +254,9 @@ func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repe
 	return v, repeated, nil
 }
 
-// isPurgeableCounter reports whether s is a deleted counter whose writes and writers all precede
-// cutoff. Until then, a writer could resend canceled increments as part of its running total.
+// isPurgeableCounter reports whether s is a deleted counter that can be removed. All its writes
+// must precede cutoff, and all its writers' lifetimes must have ended by cutoff. A live writer
+// could still send its running total, which would bring back increments that the delete canceled.
 func isPurgeableCounter(s State, cutoff HLC) bool {
 	hasDelete := slices.ContainsFunc(s.Versions, func(v Version) bool { return v.ExpiresAt == deletedCounterExpiry })
 	if !hasDelete || s.Versions[len(s.Versions)-1].Dot.HLC > cutoff {

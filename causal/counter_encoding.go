@@ -12,11 +12,14 @@ import (
 //	set     = count tally* last [first length sum]
 //	tally   = writer(16) sequence total(zigzag)
 //
-// last, first and sum describe the fold, which is absent if last is 0. sum is decimal text.
+// last, first and sum encode the fold type, the combined total of expired writers. If last is 0,
+// the set has no fold. sum is decimal text.
 const (
 	formatCounter = 1
-	minTallySize  = requestIDSize + 2
-	// maxFoldSumBytes is enough for the sum of 2^128 tallies.
+	// minTallySize is the size of a writer ID plus two one-byte varints.
+	minTallySize = requestIDSize + 2
+	// maxFoldSumBytes limits the decimal text of a fold's sum. Even the sum of 2^128 int64 totals
+	// has only 58 digits.
 	maxFoldSumBytes = 64
 )
 
@@ -38,8 +41,9 @@ func appendTallySet(b []byte, s tallySet) []byte {
 	return append(binary.AppendUvarint(b, uint64(len(sum))), sum...)
 }
 
-// CounterWriters returns the number of writers that count toward [MaxCounterWriters] in v, a
-// version of a counter. It decodes only the start of the value.
+// CounterWriters returns the number of writers that have a separate [Tally] in v, which must be a
+// version of a counter. [MaxCounterWriters] limits this number. Only the start of the value is
+// decoded.
 func (v *Version) CounterWriters() int {
 	d := decoder{b: v.Value}
 	d.byte()

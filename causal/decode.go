@@ -67,6 +67,7 @@ func DecodeState(b []byte) (State, error) {
 // decoder reads b starting at pos. Its error is sticky: after the first failure, all reads return
 // zero values.
 type decoder struct {
+	// errLabel names the structure being decoded, for DecodeError.What.
 	errLabel string
 	b        []byte
 	pos      int

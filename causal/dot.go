@@ -5,8 +5,9 @@ import (
 	"fmt"
 )
 
-// Actor is a 64-bit identifier that a node generates for its replica of one item. It is random
-// rather than sequential, because a counter would repeat after a disk rollback.
+// Actor is a writer ID, as used in dots and version vectors. A node generates an Actor for its
+// replica of an item, and creates the item's versions under that ID. The ID is random rather than
+// sequential, because a counter would repeat after a disk rollback.
 type Actor uint64
 
 // String formats the actor as 16 hexadecimal digits.

@@ -33,9 +33,9 @@ const (
 	minVersionSize = 1 + dotSize
 )
 
-// MaxVersions is the maximum number of versions in a decodable state. Sibling limits must be far
-// lower, because each coordinator enforces them only on its own copy and merges never reject
-// versions.
+// MaxVersions is the maximum number of versions in a decodable state. The limit on an item's
+// siblings must be far lower, because an item can exceed that limit: each coordinator checks only
+// its local copy, and a merge never rejects versions.
 const MaxVersions = 4096
 
 const (

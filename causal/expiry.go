@@ -38,10 +38,12 @@ func (v *Version) Expired(now HLC) bool {
 	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transaction().Lock == nil
 }
 
-// historyReplacingExpired returns a causal history that replaces only the versions that have
-// expired at now. It normally includes an expired version's dot, because dots, unlike request IDs,
-// are never evicted. If the dot would also cover an earlier sibling from the same actor that must
-// survive, it includes only the request ID. A version without a request ID is not covered.
+// historyReplacingExpired returns a causal history that replaces the versions that have expired at
+// now, and no others. It skips versions without a request ID.
+//
+// The history normally includes an expired version's dot as well as its request ID, because request
+// IDs can be evicted later. However, a dot also covers all earlier versions from the same writer
+// (Actor). If such an earlier sibling must survive, the history includes only the request ID.
 func (s State) historyReplacingExpired(now HLC) Past {
 	var history Past
 	for i := range s.Versions {

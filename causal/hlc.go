@@ -43,8 +43,9 @@ func (h HLC) Next() HLC {
 	return h + 1
 }
 
-// Boundary returns the last timestamp before the whole second that contains h, or zero if h is in
-// the first second. The one-second log segments of continuous backup end at such boundaries.
+// Boundary rounds h down to a whole second and returns the timestamp just before that. For example,
+// 12:00:05.300 yields the last timestamp of 12:00:04.999. The result is zero if h is in the first
+// second of Unix time. The one-second log segments of continuous backup end at such boundaries.
 func (h HLC) Boundary() HLC { return max(NewHLC(h.Millis()/1000*1000, 0), 1) - 1 }
 
 // String formats h as an RFC 3339 time with milliseconds, followed by a slash and the counter.

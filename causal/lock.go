@@ -5,7 +5,8 @@ import "encoding/binary"
 // Lock is a transaction's exclusive lock on a linearizable item. A locked item keeps its value and
 // dot, does not expire, and is not purged. A Lock is immutable.
 type Lock struct {
-	// Record is the partition key of the transaction record that decides the lock's outcome.
+	// Record is the partition key of the transaction record, the item that stores whether the
+	// transaction committed or aborted.
 	Record [16]byte
 	// Attempt identifies the attempt of the transaction that took the lock.
 	Attempt RequestID
@@ -24,8 +25,9 @@ type PendingWrite struct {
 // TransactionMeta is the state of a version that a transaction has locked or written. It is
 // immutable.
 type TransactionMeta struct {
-	// Changed is when a lock was last taken, released or applied. Backups and tombstone garbage
-	// collection find changes by timestamp, and locking does not change the dot.
+	// Changed is when a transaction last locked or unlocked the item. Backups and tombstone garbage
+	// collection find changed items by timestamp. They need this field because locking does not
+	// change the version's dot.
 	Changed HLC
 	// Written reports that a transaction wrote the version.
 	Written bool
@@ -52,12 +54,14 @@ func (s State) Transaction() TransactionMeta {
 // Lock returns the item's lock, or nil.
 func (s State) Lock() *Lock { return s.Transaction().Lock }
 
-// IsPlaceholder reports whether v is a tombstone that no client wrote. A linearizable item without
-// a version gets one to carry a lock or a rejected request ID.
+// IsPlaceholder reports whether v is a tombstone that no client wrote. A linearizable item stores
+// its lock and rejected request IDs in its version. If the item has no version, a placeholder is
+// created to hold them.
 func (v *Version) IsPlaceholder() bool { return v.Paxos != nil && v.Tombstone && v.RequestID.IsZero() }
 
-// AcquireLock returns the unlocked linearizable item s with the lock l, taken at d. It treats absent
-// and expired items as [RecordRejection] does. The caller must assign a ballot.
+// AcquireLock returns s with the lock l added. s must be an unlocked linearizable item, and d.HLC
+// is the time of locking. If s has no version, a tombstone with dot d holds the lock. An expired
+// value also becomes a tombstone (see [RecordRejection]). The caller must assign a ballot.
 func AcquireLock(s State, d Dot, l *Lock) State {
 	return RecordRejection(s, d, RequestID{}).withTransaction(d.HLC, s.Transaction().Written, l)
 }
@@ -66,9 +70,10 @@ func AcquireLock(s State, d Dot, l *Lock) State {
 // a ballot.
 func ReleaseLock(s State, now HLC) State { return s.withTransaction(now, s.Transaction().Written, nil) }
 
-// ApplyLock returns the locked item s after its transaction has committed. The pending write, if
-// any, becomes a version with the dot d. Its request ID is the attempt ID, so that a delayed request
-// for the same lock is recognized as a duplicate. The caller must assign a ballot.
+// ApplyLock unlocks the item s after its transaction has committed, and returns the new state. The
+// lock's pending write, if any, becomes a version with the dot d. That version's request ID is
+// Lock.Attempt, so that a delayed request for the same lock is recognized as a duplicate. The
+// caller must assign a ballot.
 func ApplyLock(s State, d Dot) State {
 	l := s.Lock()
 	w := l.Pending
@@ -89,7 +94,8 @@ func (s State) withTransaction(now HLC, written bool, l *Lock) State {
 //	transaction = changed(8) written(1) kind(1) [record(16) attempt(16)] [fencing token(8)]
 //	              [expiry(8) length value]
 //
-// Each kind has one more of the optional groups than the previous kind.
+// The kind determines which bracketed groups are present: none for kindUnlocked, the first for
+// kindCheck, the first two for kindDelete, and all three for kindPut.
 const (
 	kindUnlocked = iota
 	kindCheck

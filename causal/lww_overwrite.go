@@ -6,19 +6,23 @@ import "slices"
 type Overwrite uint8
 
 const (
-	// OverwriteSeen means that the winner followed the loser, or that both are the same write.
+	// OverwriteSeen means that the winning write was made with knowledge of the losing write, or
+	// that both are the same write.
 	OverwriteSeen Overwrite = iota
 	// OverwriteUnseen means that the winning write was first applied without knowledge of the loser.
 	OverwriteUnseen
-	// OverwriteUnknown means that the winner's history is too short to distinguish these cases.
+	// OverwriteUnknown means that the winner's causal history is too short to determine whether the
+	// winner had seen the loser.
 	OverwriteUnknown
 )
 
-// ClassifyOverwrite reports whether winner had seen loser, a version of the same last-write-wins
-// item with a lower dot. The history of winner must not have been purged.
+// ClassifyOverwrite reports whether winner had seen loser. Both are versions of one last-write-wins
+// item, and loser has the lower dot. The history of winner must not have been purged.
 //
-// discarded is normally the dot of loser. If both versions are attempts of one write, winner may
-// have overwritten a third write that loser had not seen. discarded then holds only that write's time.
+// discarded identifies the overwritten write, and is normally the dot of loser. The exception is
+// when winner and loser are two attempts of the same write. The later attempt may have overwritten
+// a third write that the earlier attempt had not seen. discarded then holds only the timestamp of
+// that third write.
 func ClassifyOverwrite(winner, loser *Version) (_ Overwrite, discarded Dot) {
 	id, history := loser.RequestID, winner.Past.requestIDs
 	switch {

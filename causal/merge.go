@@ -41,18 +41,21 @@ func (p Policy) String() string {
 	return "siblings"
 }
 
-// Merge joins two states of one item. The result is canonical, and has the higher of the two low
-// watermarks and of the two GC thresholds. Two copies of one dot are combined into a version with
-// the join of their histories, the later TTL update (see [Touch]), and all other fields from a.
+// Merge joins two states of one item. The result is canonical (see [State]), and has the higher low
+// watermark and the higher GC threshold. If both states have a version with the same dot, the two
+// copies are combined: their histories are joined, the later TTL update wins (see [Touch]), and all
+// other fields come from a.
 //
-// Suppose that a has a version that b lacks, or vice versa. The version is dropped if it is at or
-// below b's GC threshold, because b must have replaced it and then purged the evidence. A version
-// dropped in this way replaces nothing. However, the version is kept if a's low watermark has
-// reached b's threshold. In that case a has seen every purged write and still has the version, so b
-// must have lost it.
+// Suppose that state a has a version that state b lacks, and that the version is at or below b's GC
+// threshold. There are two cases, which also apply with a and b swapped:
+//   - a's low watermark is below b's threshold. Then b must have replaced the version and purged
+//     the evidence, so the version is dropped. The dropped version replaces no other version.
+//   - a's low watermark has reached b's threshold. Then a has seen every purged write, and none of
+//     them replaced the version. b must have lost the version, so it is kept.
 //
-// The caller must pass watermarks that hold for each state, although Merge tolerates a replica that
-// has since lost data. See docs/internals/anti-entropy.md for the merge rule and why it is safe.
+// The watermarks of each state must be valid for that state's versions. Merge does tolerate a
+// replica that lost data after its watermarks were set. See docs/internals/anti-entropy.md for the
+// merge rule and why it is safe.
 //
 // If the resulting versions equal those of one side, Merge returns that side's slice without
 // allocating.
@@ -72,9 +75,12 @@ func Merge(p Policy, a, b State) State {
 // survivor is a version that the merge keeps. otherCopy is set if both sides have the version.
 type survivor struct{ v, otherCopy *Version }
 
-// mergeSiblings first selects the surviving versions, and allocates a result only if it differs
-// from both inputs. A version present on both sides always survives, because each side is canonical
-// and joining two histories covers nothing that neither covered.
+// mergeSiblings merges a and b, keeping all concurrent versions. It first selects the surviving
+// versions, and allocates a result only if they differ from both inputs.
+//
+// A version present on both sides always survives. No version replaces another within one state, so
+// no history on either side covers the shared version. A join of those histories does not cover it
+// either.
 func mergeSiblings(a, b State) []Version {
 	var buf [16]survivor
 	survivors := buf[:0]
@@ -137,7 +143,8 @@ func compareFirstDots(a, b []Version) int {
 	return a[0].Dot.Compare(b[0].Dot)
 }
 
-// survivesMerge reports whether the merge keeps v, a version that local has and other lacks.
+// survivesMerge reports whether merging the states local and other keeps v. The version v must be
+// present in local and absent from other.
 func survivesMerge(v *Version, local, other State) bool {
 	if other.hasPurged(v, local) {
 		return false
@@ -151,15 +158,18 @@ func survivesMerge(v *Version, local, other State) bool {
 	return true
 }
 
-// hasPurged reports whether v, a version that local has and s lacks, must have been replaced and
-// purged in s. Two conditions must hold: v is at or below the GC threshold of s, and the low
-// watermark of local is below that threshold. The second means that local may have missed the write
-// that replaced v.
+// hasPurged reports whether the replica with state s must have replaced v and then purged the
+// evidence. The version v is present in the state local and absent from s. Two conditions must
+// hold:
+//   - v is at or below the GC threshold of s.
+//   - The low watermark of local is below that threshold, so local may have missed the write that
+//     replaced v.
 func (s State) hasPurged(v *Version, local State) bool {
 	return v.gcTimestamp() <= s.PurgeLevel && local.Floor < s.PurgeLevel
 }
 
-// survivesGC reports whether v, a version of local, is present in other or was not purged there.
+// survivesGC returns false if v was replaced and purged in the state other, and true otherwise. v
+// is a version of the state local.
 func survivesGC(v *Version, local, other State) bool {
 	return !other.hasPurged(v, local) || indexOf(other.Versions, v.Dot) >= 0
 }
@@ -195,7 +205,8 @@ func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version 
 	return []Version{v}
 }
 
-// highestSurvivor returns the highest version of local that other has not purged, or nil.
+// highestSurvivor returns the highest version in the state local, skipping versions that were
+// purged in the state other. It returns nil if none remains.
 func highestSurvivor(local, other State) *Version {
 	for i := len(local.Versions) - 1; i >= 0; i-- {
 		if survivesGC(&local.Versions[i], local, other) {

@@ -7,8 +7,8 @@ import (
 
 // Write is a put or delete from which [Mint] creates a version.
 type Write struct {
-	// Context is the causal history that the writer has seen and replaces. With an empty context,
-	// the write is concurrent with all existing versions.
+	// Context identifies the versions that the writer has seen; the write replaces them. With an
+	// empty context, the write is concurrent with all existing versions.
 	Context   Past
 	RequestID RequestID
 	// Value is retained, not copied. It is ignored for a tombstone.
@@ -17,17 +17,20 @@ type Write struct {
 	// TTL is the version's lifetime, counted from its timestamp. It is 0 for no expiration, or a
 	// value accepted by [IsValidTTL]. It is ignored for a tombstone.
 	TTL time.Duration
-	// KeepFullHistory keeps all of Context in the version's causal history. Set it while any
-	// coordinator of the item ignores [Past.EvictionHorizon] and could therefore reapply a retry
-	// whose request ID was evicted.
+	// KeepFullHistory disables history compaction, so the new version's causal history keeps all of
+	// Context. Set it while any coordinator of the item runs a release that ignores
+	// [Past.EvictionHorizon]. If a request ID were evicted, that coordinator could apply a retry of
+	// the request as a new write.
 	KeepFullHistory bool
 	// Counter is set for a write to a counter, which requires [WriteCounter] instead of Mint.
 	Counter *CounterWrite
 }
 
-// Mint creates a version from w with the dot (a, h). It returns s merged with that version, and the
-// version. The watermarks of s are preserved. They do not affect the merge, because a new write is
-// above them, but they allow old version vector entries to be pruned (see compact).
+// Mint creates a version from the write w. The version's dot consists of the writer ID a and the
+// timestamp h. Mint returns s merged with the new version, and the version itself.
+//
+// The result keeps the watermarks of s. The merge ignores them, because a new write is always above
+// them. Mint uses them only to prune old version vector entries (see compact).
 //
 // The caller must hold the item's lock and ensure that:
 //
@@ -46,12 +49,13 @@ type Write struct {
 // node accepts the version until its own clock is close to h.
 //
 // Under LastWriteWins, the history holds only request IDs that may still be retried (see
-// lwwHistory). Under AddWins, a put without a context replaces the values of s, and a tombstone
-// gets an actor that is derived from a.
+// lwwHistory). Under AddWins, a put without a context replaces the values of s, and a tombstone is
+// created under a second writer ID (see forAddWinsTombstones).
 //
-// A version must never replace itself. Its history therefore omits its own request ID, which is in
-// the context if the client read its unacknowledged write before retrying. The history also omits
-// actor a's timestamps from h onward, which only a forged context can contain.
+// A version must never replace itself, so Mint removes two things from its history. One is the
+// write's own request ID, which is in the context if the client read its unacknowledged write
+// before retrying. The other is any timestamp of writer a from h onward, which only a forged
+// context can contain.
 func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 	if p == AddWins && w.Tombstone {
 		a = a.forAddWinsTombstones()
@@ -83,10 +87,10 @@ func Mint(p Policy, s State, a Actor, h HLC, w Write) (State, Version) {
 // overwritten more often than this.
 const maxLWWRequestIDs = 64
 
-// lwwHistory returns the history of a new version under LastWriteWins. The highest dot always wins,
-// so no version vector is needed. The history only has to recognize retries of replaced writes,
-// which cannot arrive after the retry window. It therefore stays small however often the item is
-// overwritten.
+// lwwHistory returns the causal history of a new version under LastWriteWins. The highest dot
+// always wins, so no version vector is needed. The history serves only to recognize a retry of a
+// write that was already replaced. No retry can arrive after RetryWindow, so older request IDs are
+// dropped. The history therefore stays small however often the item is overwritten.
 func lwwHistory(s State, context Past, h HLC, id RequestID) Past {
 	windowStart := h.Millis() - RetryWindow.Milliseconds()
 	var buf [maxLWWRequestIDs + 2]RequestID

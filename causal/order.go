@@ -2,16 +2,17 @@ package causal
 
 import "cmp"
 
-// Ballot identifies a CASPaxos proposal for a linearizable item. Each process generates a new Actor
-// when it starts.
+// Ballot identifies a CASPaxos proposal for a linearizable item. Actor identifies the proposer, and
+// breaks ties between equal numbers. Each process generates a new Actor when it starts.
 type Ballot struct{ Number, Actor uint64 }
 
-// Compare orders ballots by number, then by actor.
+// Compare orders ballots by Number, and then by proposer ID (Actor).
 func (b Ballot) Compare(o Ballot) int {
 	return cmp.Or(cmp.Compare(b.Number, o.Number), cmp.Compare(b.Actor, o.Actor))
 }
 
-// Next returns the ballot that an acceptor implicitly promises to b's proposer when it accepts b.
+// Next returns the same proposer's next ballot. An acceptor that accepts b implicitly promises
+// b.Next(), so the proposer can skip the prepare phase on its next write.
 func (b Ballot) Next() Ballot { return Ballot{b.Number + 1, b.Actor} }
 
 // IsZero reports whether b is the zero ballot, which no proposal uses.
@@ -25,13 +26,13 @@ type PaxosMeta struct {
 	Ballot Ballot
 	// FencingToken is the highest fencing token with which the item was written, or 0.
 	FencingToken HLC
-	// NewestEvictedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was
-	// evicted from the version while it could still be retried (see RetryWindow). It is 0 if there
-	// is none.
+	// NewestEvictedMillis is the timestamp, in Unix milliseconds, of the newest request ID evicted
+	// from the version to limit its size. Only IDs that could still be retried count (see
+	// RetryWindow). It is 0 if there is none.
 	NewestEvictedMillis int64
-	// NewestRetriedMillis is the timestamp, in Unix milliseconds, of the newest request ID that was
-	// applied or rejected on a retry rather than on its first attempt, or 0. The first attempt of
-	// that request may still arrive.
+	// NewestRetriedMillis tracks requests that were applied or rejected on a retry, because their
+	// delayed first attempts may still arrive. It is the newest timestamp among their request IDs,
+	// in Unix milliseconds, or 0 if there is none.
 	NewestRetriedMillis int64
 	// RejectedIDs lists the request IDs of the conditional writes whose rejection was recorded, in
 	// ascending order.
@@ -57,9 +58,12 @@ func (v *Version) ballot() Ballot {
 	return v.Paxos.Ballot
 }
 
-// gcTimestamp returns the timestamp that garbage collection uses for v: the latest of the dot's, the
-// ballot's and the lock's. When a linearizable item records a rejected conditional write, only the
-// ballot advances, and the rejected request ID must be kept for as long as it can be retried.
+// gcTimestamp returns the time at which v last changed, for garbage collection. That is the latest
+// of the dot's timestamp, the ballot number (also a timestamp) and the last change of the
+// transaction lock.
+//
+// The dot alone is not enough. When a linearizable item records a rejected conditional write, only
+// the ballot advances. The rejected request ID must still be kept for as long as it can be retried.
 func (v *Version) gcTimestamp() HLC {
 	return max(v.Dot.HLC, HLC(v.ballot().Number), v.transaction().Changed)
 }

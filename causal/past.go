@@ -5,10 +5,12 @@ import (
 	"slices"
 )
 
-// Past is a causal history, which identifies the writes that a version replaces. It consists of a
-// version vector and the request IDs of those writes. A vector entry covers all of an actor's dots
-// up to its timestamp. The request IDs are also needed because a retried write can have dots that
-// the replacing writer never saw.
+// Past is a causal history: it identifies the writes that a version replaces. It consists of a
+// version vector and the request IDs of those writes. The vector has one timestamp per writer
+// ([Actor]), and covers all of that writer's dots up to the timestamp.
+//
+// The vector alone is not enough, because a retry on another coordinator gives the same write a
+// second dot. The request ID covers all of a write's dots, even unseen ones.
 //
 // A Past is immutable. The zero value is the empty history.
 type Past struct {
@@ -38,8 +40,8 @@ func normalizePast(vector []Dot, replaced []RequestID) Past {
 	return Past{vector: vector, requestIDs: replaced}
 }
 
-// Covers reports whether p includes the write d, that is, whether the version vector has an entry
-// for d's actor with a timestamp at or above d's.
+// Covers reports whether p includes the write d. It does if the version vector's entry for d's
+// writer (d.Actor) is at or above d's timestamp.
 func (p Past) Covers(d Dot) bool {
 	i, found := slices.BinarySearchFunc(p.vector, d.Actor, compareActor)
 	return found && p.vector[i].HLC >= d.HLC

@@ -5,11 +5,13 @@ import (
 	"time"
 )
 
-// PurgeBefore returns the highest timestamp whose tombstones and causal histories may be purged,
-// given the tombstone GC threshold and the maximum clock offset. A write that a tombstone replaced
-// can be retried for RetryWindow. The result lags the threshold by that window plus the offset. The
-// dot of such a retry is then still below the threshold, so merges drop it even without the
-// tombstone.
+// PurgeBefore returns the purge cutoff: tombstones and causal histories up to this timestamp may be
+// purged. gcThreshold is the tombstone GC threshold, and offset is the maximum clock offset.
+//
+// The cutoff trails gcThreshold by RetryWindow plus offset. Suppose that a write is deleted and
+// then retried, which is possible for RetryWindow. The retry can get a later dot than the
+// tombstone. The margin ensures that this dot is also below gcThreshold, so a merge drops the retry
+// even after the tombstone is purged.
 func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 	ms := gcThreshold.Millis() - (RetryWindow + offset).Milliseconds() - 1
 	if ms <= 0 {
@@ -18,9 +20,10 @@ func PurgeBefore(gcThreshold HLC, offset time.Duration) HLC {
 	return NewHLC(ms, gcThreshold.Counter())
 }
 
-// Purge garbage-collects s. It removes tombstones and causal histories of versions up to cutoff,
-// which must come from [PurgeBefore], and also those versions that expired by gcThreshold. It
-// returns s and false if there is nothing to remove.
+// Purge garbage-collects the versions of s with timestamps up to cutoff, which must come from
+// [PurgeBefore]. It removes such a version if the version is a tombstone or had expired by
+// gcThreshold. Otherwise it removes only the version's causal history. Purge returns s and false if
+// there is nothing to remove.
 //
 // A history is removed as a whole, based on its version's timestamp, because a partial history
 // would no longer cover the versions that it replaced.
@@ -46,8 +49,9 @@ func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	return s, true
 }
 
-// Purge is like the function [Purge], but also supports counters. The version of a deleted counter
-// cancels increments in its siblings, so a counter is removed only as a whole.
+// Purge is like the function [Purge], but also supports counters. It removes either all versions of
+// a counter or none. The version that records a delete cancels increments stored in its siblings,
+// so removing only that version would bring the increments back.
 func (p Policy) Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	switch {
 	case p != Counter:
@@ -70,8 +74,9 @@ func (v *Version) removable(gcThreshold, cutoff HLC) bool {
 	return v.Tombstone || v.Expired(gcThreshold) && v.Touched <= cutoff
 }
 
-// PurgeableAt returns the earliest [PurgeBefore] cutoff that guarantees that [Purge] removes
-// something from s. It returns zero if s has nothing to purge.
+// PurgeableAt returns the time at which s becomes eligible for garbage collection. Once the cutoff
+// from [PurgeBefore] reaches that time, [Purge] removes something from s. The result is zero if s
+// has nothing to purge.
 func (s State) PurgeableAt() HLC {
 	var earliest HLC
 	for i := range s.Versions {

@@ -5,10 +5,11 @@ import (
 	"time"
 )
 
-// These constants limit the applied and rejected request IDs that a version of a linearizable item
-// retains. The newest minRetainedIDs are kept for the whole retry window. Up to maxRetainedIDs are
-// kept while they are younger than burstRetention, the period in which clients retry unanswered
-// requests. The limits matter because every copy of the version carries 16 bytes per ID.
+// A linearizable item remembers the IDs of applied and rejected requests, so that it can recognize
+// retries. Each ID adds 16 bytes to every copy of the item, so these constants limit their number.
+// The newest minRetainedIDs are kept for the whole RetryWindow. Further IDs, up to maxRetainedIDs
+// in total, are kept only for burstRetention, the period in which clients retry unanswered
+// requests.
 const (
 	minRetainedIDs = 256
 	maxRetainedIDs = 1024
@@ -29,10 +30,12 @@ const (
 	RequestEvicted
 )
 
-// LookupRequest returns the status of a request ID in a linearizable item. The zero ID is always
-// unseen. isRetry indicates that the request may have been sent before. A first attempt can have an
-// outcome only if its own retry overtook it. It is therefore reported as evicted only if it is
-// outside the retry window, or if the item has also processed a retry with the same or a later
+// LookupRequest returns the outcome that the linearizable item s has recorded for a request ID. The
+// zero ID is always RequestUnseen. isRetry indicates that the request may have been sent before.
+//
+// A first attempt can already have an outcome only if a retry of the same request arrived before
+// it. For a first attempt, the result can therefore be RequestEvicted in only two cases: the ID is
+// older than RetryWindow, or the item has processed a retry whose ID has the same or a later
 // timestamp.
 func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus {
 	if id.IsZero() {
@@ -60,8 +63,8 @@ func (s State) LookupRequest(id RequestID, now HLC, isRetry bool) RequestStatus 
 	return RequestUnseen
 }
 
-// noValueDot is a sentinel dot that marks the causal context of a linearizable item that had no
-// value when it was read. It is older than every write.
+// noValueDot is a sentinel dot that is older than every write. When a read finds no value in a
+// linearizable item, the returned causal context includes this dot.
 var noValueDot = Dot{HLC: 1}
 
 // AbsentContext returns the context of a linearizable item without a version. It covers no write.
@@ -123,16 +126,16 @@ func RecordRejection(s State, d Dot, id RequestID) State {
 	return State{Versions: []Version{v}}
 }
 
-// MarkRetried returns s with a record that the request id was applied or rejected on a retry, so
-// that a delayed first attempt is not evaluated again. s must be the result of [ApplyRegisterWrite]
-// or [RecordRejection] for that retry.
+// MarkRetried records that a request was applied or rejected on a retry, and returns the new state.
+// If the request's first attempt arrives late, the record prevents a second evaluation. s must be
+// the result of [ApplyRegisterWrite] or [RecordRejection] for the retry.
 func (s State) MarkRetried(id RequestID) State {
 	return s.updatePaxosMeta(func(o *PaxosMeta) { o.NewestRetriedMillis = max(o.NewestRetriedMillis, id.Millis()) })
 }
 
-// MaybeRetried reports whether a retry, rather than the first attempt, may have applied or rejected
-// a request ID that s retains. An item records only the time of the newest such ID, so the result
-// is also true for older IDs.
+// MaybeRetried reports whether a request may have been applied or rejected on a retry, rather than
+// on its first attempt. s must still hold the request's ID. The item records only the timestamp of
+// the newest retried ID, so the result is also true for all older IDs.
 func (s State) MaybeRetried(id RequestID) bool {
 	return len(s.Versions) > 0 && s.Versions[0].Paxos != nil && s.Versions[0].Paxos.NewestRetriedMillis >= id.Millis()
 }
@@ -161,8 +164,9 @@ func (s State) updatePaxosMeta(update func(*PaxosMeta)) State {
 	return s
 }
 
-// keepNewestRequestIDs stores the newest request IDs from applied and rejected in v, evicting those
-// outside the retry window or the size limits. Both lists must be sorted.
+// keepNewestRequestIDs stores the IDs of applied and rejected requests in v. It evicts IDs that are
+// older than RetryWindow, and then the oldest IDs that exceed the size limits (see minRetainedIDs).
+// Both lists must be sorted.
 func (v *Version) keepNewestRequestIDs(applied, rejected []RequestID, now HLC) {
 	o := v.Paxos
 	for len(applied)+len(rejected) > 0 {

@@ -14,8 +14,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// RetryWindow is how long after the timestamp in its request ID a put may still create a version.
-// It bounds how long the request IDs of replaced versions must be retained.
+// RetryWindow is how long a put may be retried, measured from the timestamp in its request ID.
+// After that, the put can no longer create a version. The request ID of a replaced version
+// therefore needs to be retained only for this long.
 const RetryWindow = 60 * time.Second
 
 // ErrRequestID indicates a malformed request ID.

@@ -41,8 +41,9 @@ func (v *Version) replacesWithoutTiebreak(o *Version) bool {
 	return v.Past.HasRequestID(o.RequestID)
 }
 
-// Replaces reports whether v replaces o. It does if its history covers o's dot or request ID, or if
-// both have the same request ID and v has the higher dot.
+// Replaces reports whether v replaces o. That is the case if v's causal history covers o's dot or
+// request ID. It is also the case if both versions have the same request ID and v has the higher
+// dot.
 //
 // Two versions can cover each other only if a client used one request ID for two writes with
 // different contexts. The higher dot then wins, because dropping both would turn a client bug into
@@ -62,8 +63,9 @@ type State struct {
 	// Floor is the low watermark: every write up to this timestamp is in Versions or has been
 	// replaced. Zero guarantees nothing.
 	Floor HLC
-	// PurgeLevel is the tombstone GC threshold: for writes up to this timestamp, the tombstones and
-	// causal histories that replaced them may have been purged. It is at most Floor.
+	// PurgeLevel is the tombstone GC threshold. If a write up to this timestamp was deleted or
+	// overwritten, the replica may have purged the evidence (the tombstone or causal history).
+	// PurgeLevel is at most Floor.
 	PurgeLevel HLC
 }
 
@@ -90,9 +92,9 @@ func (s State) Context() Past {
 	return joinPasts(s.Versions, true)
 }
 
-// joinPasts returns the join of the histories of vs. If includeOwnWrites is true, it includes their
-// own dots and request IDs. Siblings usually share most of their history, so it avoids sorting
-// histories that the first one includes.
+// joinPasts returns the union of the causal histories of vs. If includeOwnWrites is true, the
+// result also includes the dot and request ID of each version. Siblings usually share most of their
+// history. To save sorting, joinPasts skips any history that is already included in vs[0].Past.
 func joinPasts(vs []Version, includeOwnWrites bool) Past {
 	if len(vs) == 0 {
 		return Past{}
@@ -132,11 +134,13 @@ func (s State) FindRequest(id RequestID) (v *Version, known bool) {
 	return nil, false
 }
 
-// OverwriteContext returns the context for a write that should replace all versions in s, the
-// result of a read. If s already knows the request ID, the write is a retry. The result is then
-// only the history of the original version, or of the version that replaced it. This way, the retry
-// cannot replace later writes, even if its coordinator missed the original and creates the version
-// again.
+// OverwriteContext returns the context for a write that should replace all versions in s. s is the
+// result of a read, and id is the write's request ID.
+//
+// If s already knows id, the write is a retry, and must not replace writes made after its first
+// attempt. The result is then only the history of the first attempt's version, or of the version
+// that replaced it. This matters if the retry's coordinator missed the first attempt and creates
+// the version again.
 func (s State) OverwriteContext(id RequestID) Past {
 	v, known := s.FindRequest(id)
 	switch {
@@ -183,8 +187,9 @@ type Digest [16]byte
 // String renders the digest in hexadecimal.
 func (d Digest) String() string { return hex.EncodeToString(d[:]) }
 
-// Salted returns d XORed with a replica's ID, so that it matches no other replica's digest. A
-// replica reports a salted digest for a linearizable version that must not count as its Paxos vote.
+// Salted returns d XORed with a replica's ID, so that the result matches no other replica's digest.
+// In a read of a linearizable item, matching digests count as Paxos votes for a version. A replica
+// salts its digest when its copy must not count as a vote.
 func (d Digest) Salted(replicaID [16]byte) Digest {
 	for i := range d {
 		d[i] ^= replicaID[i]

@@ -14,11 +14,12 @@ import (
 // copy would move a deleted value above the GC threshold and resurrect it. See
 // docs/internals/causality.md.
 
-// TTLUpdate describes a write that depends on the item's current values: a touch (which changes
-// only their expiration time), or a put that keeps their expiration time.
+// TTLUpdate describes a write that depends on the item's current values. There are two kinds. A
+// touch changes only the expiration time of the current values. A put that keeps the TTL writes a
+// new value with the current expiration time.
 type TTLUpdate struct {
-	// ReadState is the state that the coordinator read from the replicas, because its own copy may
-	// be stale.
+	// ReadState is the state that the coordinator read from the replicas. The read is needed
+	// because the coordinator's local copy may be stale.
 	ReadState State
 	// If TouchOnly is true, the write only applies its TTL to the live versions; a nonempty
 	// OnlyDots limits it to the versions with those dots. If TouchOnly is false, the write is a put
@@ -31,9 +32,10 @@ type TTLUpdate struct {
 // expiration time.
 func (r *TTLUpdate) IsTouch() bool { return r != nil && r.TouchOnly }
 
-// Touch returns s with the versions that are live at h set to expire ttl after h, or never if ttl
-// is 0. If only is not empty, it touches only the versions with these dots. It also returns the last
-// version that it touched, or nil and s itself if there is none.
+// Touch changes the expiration time of the versions of s that are live at time h. They then expire
+// at h plus ttl, or never if ttl is 0. If the list named only is not empty, Touch skips versions
+// whose dots are not in that list. It returns the new state and the last version that it changed.
+// If it changed none, it returns s and nil.
 //
 // h must be above s.MaxHLC(), and s must not be an item of a linearizable bucket.
 func Touch(s State, only []Dot, h HLC, ttl time.Duration) (State, *Version) {
@@ -61,16 +63,17 @@ func compareTTLUpdates(a, b *Version) int {
 	return cmp.Or(cmp.Compare(a.Touched, b.Touched), cmp.Compare(a.ExpiresAt, b.ExpiresAt))
 }
 
-// copyLaterTTLUpdate copies the last TTL update from other, a copy of the same version, if it is
-// later than v's.
+// copyLaterTTLUpdate copies the expiration time and touch timestamp from other to v, if other has
+// the later TTL update. v and other must be copies of the same version.
 func (v *Version) copyLaterTTLUpdate(other *Version) {
 	if compareTTLUpdates(v, other) < 0 {
 		v.Touched, v.ExpiresAt = other.Touched, other.ExpiresAt
 	}
 }
 
-// WithTouches returns s with any later TTL updates (see [Touch]) from copies applied to the
-// matching versions. Unlike [Merge], it never adds or removes a version.
+// WithTouches returns s with the TTL updates (see [Touch]) found in copies. A version of s is
+// updated if copies holds a version with the same dot and a later TTL update. Unlike [Merge],
+// WithTouches never adds or removes a version.
 func (s State) WithTouches(copies []Version) State {
 	if len(copies) > 0 {
 		s.Versions = slices.Clone(s.Versions)
@@ -91,8 +94,9 @@ func (s State) LastTouched() (h HLC) {
 	return h
 }
 
-// RemainingTTL returns the TTL that makes a write at h expire with the longest-lived value of s, or
-// 0 if that value never expires. It returns initial if s has no live value at h.
+// RemainingTTL returns the time from h until the last live value of s expires, or 0 if some live
+// value never expires. A write at h with this TTL keeps the item's expiration time. If s has no
+// live value at h, the result is the parameter initial.
 func (s State) RemainingTTL(h HLC, initial time.Duration) time.Duration {
 	var latestExpiry HLC
 	for i := range s.Versions {

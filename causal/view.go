@@ -1,8 +1,9 @@
 package causal
 
-// View returns the versions that clients see of s at the time now. Under AddWins and Counter, that
-// is at most one version, which is a tombstone or expired if the item has no value. Under the other
-// policies, it is s itself. View fails with [ErrMalformed] if a counter cannot be decoded.
+// View returns s as clients see it at the time now. Under AddWins and Counter, the result has at
+// most one version. If the item has no value, that version is a tombstone or has expired. Under the
+// other policies, the result is s itself. View fails with [ErrMalformed] if a counter cannot be
+// decoded.
 //
 // The result must not be stored, merged or used to compute a context.
 func (p Policy) View(s State, now HLC) (State, error) {

@@ -91,9 +91,10 @@ func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOp
 }
 
 // RevokeRights revokes permissions. A [Grant] with neither Right nor Role set revokes everything
-// that its grantee has. A revocation made on one side of a network partition remains in effect
-// after the partition heals, until the permission is granted again through a node that has seen the
-// revocation.
+// that its grantee has.
+//
+// A revocation made on one side of a network partition remains in effect after the partition heals.
+// To undo it, grant the permission again through a node that has seen the revocation.
 //
 // Supported options: [Timeout].
 func (c *Client) RevokeRights(ctx context.Context, grants []Grant, opts ...CallOption) error {

@@ -13,7 +13,7 @@ import (
 type ActivityScope struct {
 	// Node is the name of one node, or empty for all members.
 	Node string
-	// Range is the length of the history, up to 24 hours. Zero omits the history.
+	// Range is how far back [Activity.Intervals] reaches, up to 24 hours. Zero omits the intervals.
 	Range time.Duration
 	// Conflicts, if not nil, requests [Activity.Conflicts]. The call then fails with
 	// [ErrUnsupported] if the server version does not report conflicts.
@@ -79,9 +79,9 @@ type NodeResources struct {
 	DiskFull bool
 	// CertificateExpires is zero if the node has no certificate.
 	CertificateExpires time.Time
-	// LastFullRepairAge is the time since the least recently repaired of the node's partitions was
-	// fully repaired. It ignores partitions that have never been fully repaired, and is nil if there
-	// are no others.
+	// LastFullRepairAge is the longest time since a full repair among the node's partitions.
+	// Partitions that have never been fully repaired are ignored. It is nil if no partition has
+	// been fully repaired.
 	LastFullRepairAge *time.Duration
 	// UnrepairedPartitions is the number of the node's partitions that have never been fully repaired.
 	UnrepairedPartitions int

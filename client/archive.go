@@ -17,9 +17,9 @@ type Archive struct {
 	// Place is the location of the backup archive, as configured on the responding node, or empty
 	// if it has none.
 	Place string
-	// From is the start of the archived period: the archive has all changes made since then. A
-	// bucket that is older than From also needs its first full backup, which is taken soon after
-	// From. Such a bucket can be restored only to times after that backup.
+	// From is the start of the archived period: the archive has all changes made since then. To
+	// restore a bucket created before From, a full backup is also needed. The first full backup is
+	// taken soon after From, and such a bucket can be restored only to times after that backup.
 	From time.Time
 	// Until is the latest whole second for which the archive is complete, or zero if there is none
 	// yet.
@@ -123,20 +123,20 @@ type RestoreRequest struct {
 type Restoration struct {
 	// At is the point in time to which the bucket is restored.
 	At time.Time
-	// Exact is the next time after At whose state the archive can reproduce exactly. It is zero if
-	// the restore to At is itself exact. In an inexact restore, an item that changed more than once
-	// shortly before Exact may be restored with an older value.
+	// Exact is zero if the archive can reproduce the state at At exactly. Otherwise it is the next
+	// time for which an exact restore is possible. In an inexact restore, an item may get an older
+	// value if it changed more than once shortly before Exact.
 	Exact time.Time
 	// Cluster is the name of the cluster that wrote the archive.
 	Cluster string
 	// Bucket describes the new bucket. In a dry run, its ID, Created and Altered fields are zero.
 	Bucket Bucket
-	// Missing names the parts of the archive that a restore with [RestoreRequest.AllowPartial]
-	// lacks. Damage that nodes find later, while they read the data, appears in
-	// [Bucket.RestoreMissing].
+	// Missing names the missing or damaged parts of the archive that the restore skips because
+	// [RestoreRequest.AllowPartial] is set. Nodes may find more damage later, while they read the
+	// data; [Bucket.RestoreMissing] reports that damage.
 	Missing []string
-	// Warnings names damage that does not make the restore incomplete, including damage that made
-	// it select an earlier time.
+	// Warnings describes archive damage that still allows a complete restore. This includes damage
+	// that forced the restore to use an earlier time.
 	Warnings []string
 	// Adjustments lists how the settings of Bucket differ from the archived settings, such as a
 	// lower replication factor in a smaller cluster. Each entry is a sentence.
@@ -154,8 +154,8 @@ func (c *Client) SetArchiving(ctx context.Context, on bool, opts ...CallOption) 
 }
 
 // DescribeArchive returns the time range that the nodes have uploaded, any archiving problems, and
-// the progress of running restores. It does not detect objects that the archive has lost since; see
-// [Client.CheckArchive].
+// the progress of running restores. It does not notice if the archive has lost objects after their
+// upload; use [Client.CheckArchive] for that.
 //
 // Supported options: [Timeout].
 func (c *Client) DescribeArchive(ctx context.Context, opts ...CallOption) (*Archive, error) {

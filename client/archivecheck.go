@@ -25,7 +25,7 @@ type ArchiveCheck struct {
 	// Missing describes up to ten missing or corrupt parts of the archive. They may affect only
 	// earlier times.
 	Missing []string
-	// Error explains why the node could not examine the archive. It is empty if the node could.
+	// Error explains why the node could not examine the archive. It is empty if the check ran.
 	Error string
 }
 
@@ -43,7 +43,7 @@ type FullBackupProgress struct {
 	// Written is the number of partitions that have been backed up, and Partitions is their total
 	// number. A partition counts once for each replication factor in use.
 	Written, Partitions int
-	// Done is true once all partitions have been backed up and restores can use the full backup.
+	// Done is true once all partitions have been backed up and the backup is ready to restore from.
 	Done bool
 	// Problem explains what the full backup is waiting for. It is empty if no cause of delay is
 	// known.
@@ -60,14 +60,14 @@ func (c *Client) CheckArchive(ctx context.Context, opts ...CallOption) (*Archive
 	return describeArchive(ctx, c, &pb.DescribeArchiveRequest{Check: true}, opts)
 }
 
-// StartFullBackup asks all nodes to write a new full backup, and returns the time of the request.
-// Restores from that full backup need no data that was archived before the request. The backup
-// continues if the caller exits or nodes restart. To follow it, poll [Client.DescribeArchive] until
+// StartFullBackup asks all nodes to write a new full backup, and returns the time of the request. A
+// restore from that backup needs no data that was archived before the request. The backup continues
+// if the caller exits or nodes restart. To follow it, poll [Client.DescribeArchive] until
 // [FullBackupProgress.Done] is set and [FullBackupProgress.Requested] is not before the returned
 // time.
 //
-// The error matches [ErrArchive] if archiving is disabled or another member runs an older version,
-// and [ErrUnsupported] if the responding node does.
+// The error matches [ErrUnsupported] if the responding node is too old to support the call. It
+// matches [ErrArchive] if another member is too old, or if archiving is disabled.
 //
 // Supported options: [Timeout].
 func (c *Client) StartFullBackup(ctx context.Context, opts ...CallOption) (time.Time, error) {

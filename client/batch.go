@@ -21,8 +21,8 @@ const (
 	maxBatchBytes = 8 << 20
 	// maxParallelBatches limits the batch requests in flight for one call.
 	maxParallelBatches = 8
-	// maxParallelWrites limits the writes in flight for a batch that is sent as one RPC per item,
-	// such as a conditional one.
+	// maxParallelWrites limits the writes in flight when a batch has to be sent as one RPC per
+	// item, for example because the writes have a condition.
 	maxParallelWrites = 64
 )
 
@@ -77,8 +77,8 @@ type GetOutcome struct {
 // writes, so they can create siblings.
 //
 // BatchPut supports the options of [Client.Put], except [InSession], [WithContext] and
-// [WithRequestID]. The last two are fields of [PutItem]. A condition or [WithFence] applies to
-// every item and requires one request per item.
+// [WithRequestID]. Set each item's context and request ID in its [PutItem] instead. A condition or
+// [WithFence] applies to every item, and the client then sends one request per item.
 func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, opts ...CallOption) []PutOutcome {
 	o := batchPutOptions.parse(opts)
 	return putBatch(ctx, c, "put", bucket, items, &o)
@@ -96,8 +96,8 @@ func (c *Client) BatchSet(ctx context.Context, bucket string, items []PutItem, o
 	return putBatch(ctx, c, "set", bucket, items, &o)
 }
 
-// putBatch implements BatchPut and BatchSet. name is the operation on one item, and o.causalContext
-// applies to the items that have no context.
+// putBatch implements BatchPut and BatchSet. name is "put" or "set", for use in errors and metrics.
+// o.causalContext applies to the items that have no context.
 func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutItem, o *callOptions) []PutOutcome {
 	if o.isConditional() && o.optionErr == nil {
 		return putEachConditionally(ctx, c, name, bucket, items, o)
@@ -152,8 +152,9 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 	return outcomes
 }
 
-// runWriteBatch is runBatch for puts or deletes. ids and outcomes are indexed by batchItem.index.
-// It resends an item with a new request ID if needsNewID allows that.
+// runWriteBatch sends a batch of puts or deletes with runBatch, and stores the results in outcomes.
+// ids holds the request IDs. Both slices are indexed by batchItem.index. If an item's error calls
+// for a fresh request ID (see needsNewID), the item is resent with a new ID.
 func runWriteBatch[R writeReply](
 	ctx context.Context, c *Client, op call, work []batchItem, ids []RequestID, outcomes []PutOutcome,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
@@ -228,15 +229,16 @@ func firstFailure[O any](outcomes []O, failure func(O) error) error {
 	return nil
 }
 
-// batchItem holds the fields needed to assign an item of a batch call to a per-node request: its
-// position in the caller's slice, its partition key, and its approximate size in the request.
+// batchItem describes one item of a batch call, for grouping the items into per-node requests.
 type batchItem struct {
+	// index is the item's position in the caller's slice.
 	index        int
 	partitionKey []byte
+	// requestBytes is the item's approximate size in a request.
 	requestBytes int
 	// callerSuppliedID is true if the caller supplied the request ID.
 	callerSuppliedID bool
-	// overwritesAll is true if the item is written with overwriteAllContext.
+	// overwritesAll is true if the write replaces all existing versions, as Set does.
 	overwritesAll bool
 }
 
@@ -282,8 +284,8 @@ func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
 	wg.Wait()
 }
 
-// groupByNode groups items by the node that each would be sent to first. Each group becomes one
-// request, so a node gets several groups if its items exceed the size limits of a request.
+// groupByNode groups items by their preferred node, the first node on each item's route. Each group
+// becomes one request. A node gets several groups if its items exceed the size limits of a request.
 func (d *discovery) groupByNode(op call, items []batchItem) [][]batchItem {
 	var groups [][]batchItem
 	type open struct{ group, bytes int }
@@ -346,19 +348,22 @@ func sendGroupWithRetries[R any](ctx context.Context, c *Client, op call, group 
 // batchGroup holds the retry state of a group: the items of a batch call that are sent to one node
 // in a single request.
 type batchGroup[R any] struct {
-	retry        *retryState
+	retry *retryState
+	// addr is the address of the node that the last attempt was sent to.
 	addr         string
 	pendingItems []batchItem
-	// maybeApplied holds the items, by index in the caller's slice, for which a failed attempt may
-	// have taken effect.
+	// maybeApplied marks the items that a failed attempt may have written anyway. Its keys are
+	// indexes into the caller's slice.
 	maybeApplied map[int]bool
 	onItemDone   func(index int, reply R, err error)
 }
 
-// handleReplies delivers the final replies and leaves the other items pending. It returns the
-// failure of one pending item, which determines how the whole group is retried, or nil if no item
-// is pending. It prefers a failure classified as retryOnceOnOtherNode, because that retry is
-// immediate and happens only once.
+// handleReplies calls onItemDone for each item that succeeded or failed permanently. The other
+// items stay pending, and are retried together.
+//
+// It returns the failure that determines how to retry, or nil if no item is pending. If the items
+// failed differently, it prefers a failure classified as retryOnceOnOtherNode, because that retry
+// is immediate and happens only once.
 func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt

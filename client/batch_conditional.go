@@ -5,9 +5,9 @@ import (
 	"sync"
 )
 
-// putEachConditionally implements putBatch with a condition or a fencing token. The batch request
-// can carry neither, so each item is a conditional write of its own. The timeout applies to the
-// whole call.
+// putEachConditionally implements putBatch for writes with a condition or a fencing token. The
+// batch RPC has no fields for these, so each item is sent as a separate conditional write. The
+// timeout applies to the whole call.
 func putEachConditionally(
 	ctx context.Context, c *Client, name, bucket string, items []PutItem, o *callOptions,
 ) []PutOutcome {

@@ -12,8 +12,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// deleteChunkKeys is the number of keys that share one timeout in BatchDelete. It is small enough
-// that a timeout chosen for a single delete also suits the chunk.
+// deleteChunkKeys is the number of keys in each chunk of a BatchDelete. Each chunk gets the call's
+// full timeout. Chunks are small, so that a timeout chosen for a single delete is enough.
 const deleteChunkKeys = 256
 
 // BatchDelete deletes any number of items independently and returns their outcomes in the same
@@ -24,7 +24,9 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 	o := deleteOptions.parse(opts)
 	if o.isConditional() || !o.requestID.IsZero() || !o.causalContext.IsZero() || o.validateWrite() != nil {
 		return writeConcurrently(len(keys), func(i int) (*Written, error) {
-			if o.session != nil { // Delete would accept it
+			// BatchDelete does not support InSession. Reject it here, because Delete would accept
+			// it.
+			if o.session != nil {
 				return nil, o.optionErr.withOp("delete")
 			}
 			return c.Delete(ctx, bucket, keys[i], opts...)
@@ -73,9 +75,11 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 	})
 }
 
-// sendBatchDelete sends one attempt of a batch of deletes. It sends the deletes individually if the
-// node's release lacks KV.BatchDelete, or if splitDenied is set and the node denies the batch, which it
-// does if the user may not delete any one of the keys.
+// sendBatchDelete sends one attempt of a batch of deletes. It falls back to one RPC per key in two
+// cases:
+//   - The node runs a release without KV.BatchDelete.
+//   - splitDenied is set and the node returns PermissionDenied. One forbidden key makes the node
+//     deny the whole batch, so separate RPCs let the permitted deletes succeed.
 func (e *endpoint) sendBatchDelete(
 	ctx context.Context, r *pb.BatchDeleteRequest, splitDenied bool, opts ...grpc.CallOption,
 ) ([]batchReply[*pb.DeleteResponse], error) {

@@ -26,9 +26,9 @@ type Bucket struct {
 	// NextN is the replication factor after the rebalance in progress, or 0 if it is not changing.
 	// It is set only in responses.
 	NextN int
-	// Datacenters holds the number of replicas in each datacenter, and NextDatacenters the numbers
-	// after the rebalance if NextN is set. They are set only in responses; use
-	// [Client.StageChanges] to change them.
+	// Datacenters holds the number of replicas in each datacenter. If NextN is set, NextDatacenters
+	// holds the numbers that will apply after the rebalance. Both fields are set only in responses;
+	// use [Client.StageChanges] to change them.
 	Datacenters, NextDatacenters Datacenters
 	// R and W are the default consistency levels for reads and writes. Both default to [Quorum].
 	R, W Level
@@ -57,9 +57,10 @@ type Bucket struct {
 	// rejects reads and writes. It is set only in responses.
 	Restoring bool
 	// RestoreMissing names the parts of the backup archive that were missing or damaged when the
-	// bucket was last restored. It is set only in responses, once that restore has ended. It also
-	// has an entry if an intact archive held only a later state of an item, so that a transaction
-	// may be restored in part.
+	// bucket was last restored. It is set only in responses, once that restore has ended.
+	//
+	// Even an intact archive can cause an entry. If the archive held only a later state of an item,
+	// a transaction that wrote the item may have been restored only in part.
 	RestoreMissing []string
 	// Internal is true for the bucket of transaction records, which [Client.Ring] lists and
 	// [Client.ListBuckets] omits. It is set only in responses.

@@ -47,8 +47,8 @@ type Event struct {
 // and [ErrSiblings] if it has more than one value.
 func (e Event) Value() ([]byte, error) { return singleValue(e.Versions) }
 
-// Last returns the Dot of the newest version. In a last-write-wins bucket, it orders the events for
-// an item: the event with the lower Last is older.
+// Last returns the Dot of the newest version. In a last-write-wins bucket, use this Dot to order an
+// item's events: the event with the lower Dot is older.
 func (e Event) Last() Dot {
 	if len(e.Versions) == 0 {
 		return Dot{}
@@ -117,9 +117,9 @@ type changeStream struct {
 	quorumFailures int
 }
 
-// maxQuorumFailures is how many streams may fail to read an item of a linearizable bucket before
-// Watch returns the error. A stream cannot advance past that item, so retrying forever would hide
-// the failure.
+// maxQuorumFailures is the number of quorum failures after which Watch returns the error. In a
+// linearizable bucket, the feed must read each changed item from a quorum, and cannot skip an item.
+// Retrying forever would stall the feed and hide the failure.
 const maxQuorumFailures = 3
 
 // run yields changes until the caller stops iterating or an error ends the feed.
@@ -157,8 +157,8 @@ func (s *changeStream) yieldExistingItems(
 	if err != nil {
 		return false, err
 	}
-	// A quorum read sees all writes that precede the feed, regardless of the bucket's default
-	// level.
+	// Scan at Quorum, whatever the bucket's default level, so that the scan sees all writes made
+	// before the feed starts.
 	opts := append(append([]CallOption{R(Quorum)}, s.rawCallOpts...), WithResolver(nil))
 	for page, err := range s.client.Scan(ctx, s.bucket, ScanOptions{Prefix: s.options.Prefix}, opts...) {
 		if err != nil {
@@ -213,9 +213,9 @@ func (s *changeStream) next(ctx context.Context) (*pb.WatchResponse, error) {
 	}
 }
 
-// reopen opens the stream of a feed that has already started. While nodes are unavailable, it
-// retries until the call timeout, regardless of the attempt limit. A Gateway does not, because it has
-// only one node, whose shutdown it would delay.
+// reopen reconnects a change feed after its stream broke. While nodes are unavailable, it retries
+// until the call timeout, regardless of the attempt limit. A Client created by Gateway does not
+// keep retrying: it runs inside its only node, and would delay that node's shutdown.
 func (s *changeStream) reopen(ctx context.Context) (*pb.WatchResponse, error) {
 	deadline := s.client.opts.callDeadline(ctx, s.callOpts.timeout, time.Now())
 	for {

@@ -9,7 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxSampleRoundTrip is the longest round trip for which a clock sample may replace an earlier one.
+// maxSampleRoundTrip limits the round-trip time of a sample of the server's clock. A slower sample
+// is imprecise, so it is used only if there is no earlier sample.
 const maxSampleRoundTrip = time.Second
 
 // serverClock estimates the server's clock. Between samples it advances with the local monotonic
@@ -18,7 +19,7 @@ type serverClock struct {
 	now func() time.Time
 	// lastWriteMillis is the latest timestamp assigned to a write from this client, in Unix
 	// milliseconds. The next write never gets an earlier timestamp, even if its coordinator's clock
-	// is behind. A point-in-time restore that includes a write therefore also includes this
+	// is behind. As a result, if a point-in-time restore includes a write, it also includes this
 	// client's earlier writes.
 	lastWriteMillis atomic.Int64
 

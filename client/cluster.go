@@ -112,8 +112,9 @@ type NodeStatus struct {
 	// Troubles holds the node's health counters. It is nil if the node did not respond or runs a
 	// version that does not report them.
 	Troubles *NodeTroubles
-	// MissingRanges is the number of token ranges that the node owns, or gains in the current
-	// rebalance, and has not finished streaming. It is 0 if the node did not report it.
+	// MissingRanges is the number of token ranges that have not been fully streamed to the node. It
+	// covers ranges that the node owns or will own after the current rebalance. It is 0 if the node
+	// did not report the number.
 	MissingRanges int
 	// Security holds the node's security settings. It is nil if the node did not respond or runs a
 	// version that does not report them.
@@ -122,19 +123,20 @@ type NodeStatus struct {
 
 // NodeSecurity describes a node's effective security settings and its certificates.
 type NodeSecurity struct {
-	// TLS is the TLS mode between nodes, and ClientTLS is that of the client and HTTP ports. Each
-	// is "require", "accept" or "off".
+	// TLS is the TLS mode between nodes. ClientTLS is the TLS mode of the client and HTTP ports.
+	// Each is "require", "accept" or "off".
 	TLS, ClientTLS string
-	// Auth is true if the node enforces permissions. Insecure is true if the node runs with
-	// --insecure on.
+	// Auth is true if the node enforces permissions. Insecure is true if the node was started with
+	// "--insecure on".
 	Auth, Insecure bool
 	// OpenTo is like [Status.OpenTo], but for this node.
 	OpenTo string
 	// TrustedCAs holds the sorted fingerprints of the CA certificates that the node trusts. A
 	// fingerprint is the first 4 bytes of the certificate's SHA-256 hash, in hexadecimal.
 	TrustedCAs []string
-	// CertificateExpires is when the node's certificate expires, and CAExpires is when the
-	// earliest-expiring CA certificate in its chain does. Both are zero if the node does not use TLS.
+	// CertificateExpires is when the node's certificate expires. CAExpires is the earliest
+	// expiration time among the CA certificates in that certificate's chain. Both are zero if the
+	// node does not use TLS.
 	CertificateExpires, CAExpires time.Time
 	// CertificateRenews is when the certificate is due for automatic renewal. It is zero if the
 	// node cannot renew the certificate.
@@ -153,7 +155,8 @@ type NodeTroubles struct {
 	// ForeignGossip is the number of gossip messages received from other clusters. RejectedNodes is
 	// the number of gossip messages about nodes that were refused admission.
 	ForeignGossip, RejectedNodes uint64
-	// StuckLocks and StuckRecords are the numbers of overdue transaction locks and records that the
+	// StuckLocks and StuckRecords count the leftovers of unfinished transactions: overdue item
+	// locks and overdue transaction records. They include only the locks and records that the
 	// node's last recovery pass failed to resolve.
 	StuckLocks, StuckRecords uint64
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
@@ -219,7 +222,7 @@ type Placement struct {
 
 // Hints lists the hints that live nodes store for hinted handoff.
 type Hints struct {
-	// Hints has one entry for each pair of holder and target.
+	// Hints has one entry for each pair of nodes in which one node stores hints for the other.
 	Hints []HintStatus
 	// Missing lists the names of the nodes that did not respond. Their hints are not included.
 	Missing []string

@@ -6,10 +6,13 @@ import (
 	"iter"
 )
 
-// Collection is a handle to a set or map in a [ConflictMerge] bucket. A collection is a partition key
-// whose sort keys are the elements of the set or the fields of the map, so its size is unlimited and
-// does not affect the cost of a write. It accepts writes on both sides of a network partition: an add
-// wins over a concurrent remove, and a field keeps the newest of its concurrent values.
+// Collection is a handle to a set or map in a [ConflictMerge] bucket. Each set element or map field
+// is stored as a separate item. The partition key names the collection, and the sort key names the
+// element or field. A collection's size is therefore unlimited and does not affect the cost of a
+// write.
+//
+// A collection accepts writes on both sides of a network partition. An add wins over a concurrent
+// remove, and a field keeps the newest of its concurrent values.
 //
 // To write many elements in one request, use [Client.BatchPut] or [Client.BatchDelete]. To read a
 // range of them, use [Client.Query]. A Collection is safe for concurrent use, and cheap to create.
@@ -43,8 +46,8 @@ func (s Collection) Put(ctx context.Context, field string, value []byte, opts ..
 	})
 }
 
-// Remove removes an element of a set or a field of a map. It affects only the writes that it
-// observes. It supports the options of [Client.Delete].
+// Remove removes an element of a set or a field of a map. A concurrent Add or Put survives if the
+// removal has not seen it. Remove supports the options of [Client.Delete].
 func (s Collection) Remove(ctx context.Context, element string, opts ...CallOption) (*Written, error) {
 	o := (deleteOptions | optSession).parse(opts)
 	return s.write(ctx, "delete", o, func(ctx context.Context) (*Written, error) {
@@ -52,8 +55,8 @@ func (s Collection) Remove(ctx context.Context, element string, opts ...CallOpti
 	})
 }
 
-// write calls send unless the bucket has another conflict policy, under which the write would
-// succeed but lack the guarantees of a collection.
+// write checks that the bucket's conflict policy is ConflictMerge, and then calls send. Under any
+// other policy, the node would accept the write, but without the guarantees of a collection.
 func (s Collection) write(
 	ctx context.Context, op string, o callOptions, send func(context.Context) (*Written, error),
 ) (*Written, error) {

@@ -104,7 +104,8 @@ func (c *Client) Add(ctx context.Context, bucket string, key Key, n int64, opts 
 // a linearizable bucket.
 func (o *callOptions) isConditional() bool { return o.condition != nil || o.fencingToken != 0 }
 
-// effectiveCondition returns the write's condition, which may be its causal context, or nil.
+// effectiveCondition returns the write's condition, or nil if it has none. In a linearizable
+// bucket, a causal context also acts as a condition: the item must be unchanged since the read.
 func (o *callOptions) effectiveCondition() (*pb.Condition, *Error) {
 	switch {
 	case o.causalContext.IsZero() || o.causalContext == overwriteAllContext:

@@ -8,13 +8,14 @@ import (
 
 // ConflictQuery selects the contents of a [ConflictReport].
 type ConflictQuery struct {
-	// SampleBucket names the last-write-wins bucket whose sampled keys to return, which requires the
-	// read permission on the whole bucket. If it is empty, the report contains no keys.
+	// SampleBucket names a last-write-wins bucket. The report then includes sample keys of that
+	// bucket's conflicts, which requires the read permission on the whole bucket. If SampleBucket
+	// is empty, the report contains no keys.
 	SampleBucket string
 }
 
-// ConflictReport describes the versions that last-write-wins discarded although the winning write
-// had not seen them. Obtain it from [Client.Activity].
+// ConflictReport describes the conflicts in last-write-wins buckets. A conflict occurs when a write
+// discards a version that it had not seen. Obtain the report from [Client.Activity].
 type ConflictReport struct {
 	// Buckets has an entry for each last-write-wins bucket, sorted by name.
 	Buckets []BucketConflicts

@@ -18,8 +18,9 @@ const incrementOp = "increment"
 // sides of a network partition, and counts each one exactly once despite retries. A Counter is safe
 // for concurrent use, and cheap to create.
 //
-// [Client.Delete] cancels the increments that it observes, and [Client.Set] replaces them with a
-// decimal integer. Concurrent increments survive both.
+// [Client.Delete] resets a counter by canceling the increments that the delete has seen.
+// [Client.Set] does the same, and sets a new value, given as a decimal integer. Concurrent
+// increments survive both calls.
 type Counter struct {
 	client *Client
 	bucket string
@@ -33,10 +34,12 @@ func (c *Client) Counter(bucket string, key Key) Counter { return Counter{c, buc
 // request. After [ErrOutcomeUnknown], the increment counts at most once; after any other error, it
 // does not count.
 //
-// It is safe to repeat a call, for one minute and from any process, only if the first call used
-// [WithRequestID]. Otherwise [Error.RequestID] is zero, which Add rejects. Calls with a request ID,
-// and those with [WithExplain] or [InSession], do not share requests. A counter sustains about 20
-// of them per second, and rejects more with [ErrTooManySiblings].
+// A call is safe to repeat only if it used [WithRequestID]. Any process can then repeat it with the
+// same ID for one minute. Without that option, [Error.RequestID] is zero, and Add rejects a zero
+// ID.
+//
+// A call with WithRequestID, [WithExplain] or [InSession] never shares a request. A counter
+// sustains about 20 such calls per second, and rejects more with [ErrTooManySiblings].
 //
 // Supported options: [W], [Consistency], [Sloppy], [Strict], [WithDurability], [Timeout],
 // [WithRequestID], [InSession] and [WithExplain].

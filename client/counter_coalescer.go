@@ -10,14 +10,16 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// maxIncrementQueues is the number of counters above which a Client forgets idle ones. A forgotten
-// counter gets a new writer ID on its next increment.
+// maxIncrementQueues limits the per-counter queues that a Client keeps. At the limit, it evicts
+// idle queues. The next increment of an evicted counter starts a new running total under a new
+// writer ID (see counterWriter).
 const maxIncrementQueues = 1 << 16
 
 // incrementCoalescer keeps one request in flight per counter, and combines the increments that
 // arrive meanwhile into the next request.
 type incrementCoalescer struct {
-	// enabled is false for a Client from Through, whose calls may come from different users.
+	// enabled is false for a Client created by Through or Gateway. Its calls may come from
+	// different users, so they must not share a request.
 	enabled bool
 
 	mu      sync.Mutex // guards the fields below, and the batches and sending field of each queue
@@ -34,8 +36,8 @@ type incrementKey struct {
 	durability              Durability
 }
 
-// incrementQueue holds the unsent increments for one incrementKey. Each has a blocked caller, which
-// bounds the queue.
+// incrementQueue holds the unsent increments for one incrementKey. Each caller blocks while its
+// increment is queued, so the number of callers bounds the queue.
 type incrementQueue struct {
 	batches []*incrementBatch // more than one only if their sum could overflow
 	sending bool              // a goroutine is running drain, and owns writer
@@ -44,11 +46,12 @@ type incrementQueue struct {
 
 // incrementBatch is a group of increments that share a request.
 type incrementBatch struct {
-	// The positive and negative increments have separate sums, so that withdrawing one cannot cause
-	// an overflow.
+	// Positive and negative increments are summed separately. A caller that gives up removes its
+	// increment from the batch, and with a single sum that removal could overflow.
 	positive, negative int64
-	callers            int
-	deadline           time.Time // the latest deadline of any caller
+	// callers counts the increments in the batch whose callers have not given up.
+	callers  int
+	deadline time.Time // the latest deadline of any caller
 
 	cancel context.CancelFunc // aborts the request; nil until the batch is sent
 
@@ -174,8 +177,9 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		b.written, b.err = q.writer.add(ctx, b.positive+b.negative)
 		b.cancel()
 		close(b.done)
-		// Let the callers of b run, so that those that increment again join the next batch. Otherwise
-		// they split into two groups that wait for each other's requests.
+		// Wait until the callers of batch b have woken up, so that any who increment again can join
+		// the next batch. Otherwise the callers would split into two groups, each waiting for the
+		// other group's request.
 		b.waiting.Wait()
 	}
 }
@@ -194,7 +198,8 @@ func (ic *incrementCoalescer) nextBatch(ctx context.Context, q *incrementQueue) 
 	return ctx, b
 }
 
-// close rejects new increments and waits for the senders. The Client's context must be canceled.
+// close rejects new increments and waits for the sending goroutines to exit. The caller must have
+// canceled the Client's context first.
 func (ic *incrementCoalescer) close() {
 	ic.mu.Lock()
 	ic.closed = true

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// writerLifetime is how long a counterWriter uses one ID. It is below the servers' limit, so that a
-// correction of the estimated server time does not invalidate the ID.
+// writerLifetime is how long a counterWriter uses one writer ID. It is a minute less than servers
+// allow, so that the ID stays valid if the Client corrects its estimate of the server time.
 const writerLifetime = causal.CounterWriterLifetime - time.Minute
 
 // counterWriter sends the increments of one Client to one counter as a running total, which makes
@@ -17,10 +17,12 @@ const writerLifetime = causal.CounterWriterLifetime - time.Minute
 type counterWriter struct {
 	counter Counter
 	opts    callOptions
-	// tally includes all increments that were acknowledged or whose outcome is unknown. It is zero
-	// if the next request needs a new writer ID.
+	// tally holds the writer ID and the running total. The total includes every increment that was
+	// acknowledged or whose outcome is unknown. tally is zero if the next request needs a new
+	// writer ID.
 	tally causal.Tally
-	// bucketID identifies the bucket that acknowledged tally, or is 0 if none has.
+	// bucketID is the bucket ID from the last successful reply for this writer ID, or 0. It lets
+	// the server notice if the bucket has since been re-created under the same name.
 	bucketID uint64
 }
 
@@ -48,7 +50,8 @@ func (w *counterWriter) send(ctx context.Context, delta int64) (*Written, error)
 	request, writer := w.counter.request(id, w.tally.Total+delta, &w.opts), w.tally.Writer
 	request.Writer, request.Sequence, request.BucketId = writer[:], w.tally.Sequence, w.bucketID
 
-	// The result omits the request ID, because repeating a call with it would count twice.
+	// Do not expose the request ID in the result or error. The server deduplicates this request by
+	// writer ID, so a caller who retried with the request ID would count the increment twice.
 	op := writeCall(incrementOp, w.counter.bucket, w.counter.key, 0, &w.opts)
 	reply, err := invokeWithRetries(ctx, c, op, sendIncrement(request))
 	if err == nil || errors.Is(err, ErrOutcomeUnknown) {

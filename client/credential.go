@@ -26,9 +26,9 @@ const (
 	// is not resent with every call. While the previous token is valid, the delay is
 	// tokenRefreshInterval instead.
 	renewRetryDelay = time.Second
-	// minTokenAgeToReplace is how old a bearer token must be for the Client to fetch a new one when
-	// a node rejects it. If a token that was just fetched is rejected, fetching again would not
-	// help.
+	// When a node rejects the bearer token, the Client fetches a new token only if the rejected
+	// token is at least minTokenAgeToReplace old. If a token that was just fetched is rejected,
+	// fetching again would not help.
 	minTokenAgeToReplace = 10 * time.Second
 )
 
@@ -117,7 +117,8 @@ type cachedToken struct {
 	fetchedAt time.Time
 	renewAt   time.Time // when to renew
 	expires   time.Time // zero if unknown
-	rejected  bool
+	// rejected is true if a node has rejected the token.
+	rejected bool
 }
 
 func (h *cachedToken) usable(now time.Time) bool {
@@ -194,9 +195,10 @@ func (k *credential) renew(c *Client, done chan struct{}) {
 	close(done)
 }
 
-// invalidateTokenForRetry handles a node's rejection of the bearer token with the given generation.
-// It reports whether the call should be retried with a new token. If so, and the rejected token is
-// still the cached one, it marks that token as rejected, so that the next call fetches a new one.
+// invalidateTokenForRetry is called when a node rejects a bearer token. generation identifies that
+// token (see credential.generation). The result reports whether to retry the call with a new token.
+// Before returning true, the method invalidates the rejected token if it is still cached, so that
+// the retry fetches a new token.
 func (k *credential) invalidateTokenForRetry(generation uint64) bool {
 	if k == nil {
 		return false

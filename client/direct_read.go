@@ -13,11 +13,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Client-coordinated reads, which identifiers call "direct reads". A Client that has the ring
-// coordinates most gets itself: it requests the item from one owner and digests from R-1 others. If
-// they all match, the result equals that of a quorum read, with two fewer messages and one fewer
-// hop. In every other case the Client falls back to a server-coordinated get, so the Client never
-// has to reconcile replicas itself. See docs/internals/read-path.md.
+// This file implements client-coordinated reads, called "direct reads" in the code. A Client that
+// has the ring coordinates most Get calls itself. It requests the item from one owner and digests
+// from R-1 others. If all digests match, the result is the same as a quorum read's, with two fewer
+// messages and one fewer hop. In every other case the Client falls back to a server-coordinated
+// get, so it never has to reconcile replicas itself. See docs/internals/read-path.md.
 
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
@@ -42,10 +42,11 @@ type directRead struct {
 	calls       []directReadCall
 	inlineCalls [2]directReadCall // inline storage for calls in the common case
 	group       callGroup
-	// limiterOutcome is the result to report to the adaptive concurrency limiter. lateOwnerAddr is
-	// the address of an owner that did not respond in time, which the fallback get tries last.
+	// limiterOutcome is the result to report to the adaptive concurrency limiter.
 	limiterOutcome adaptive.Outcome
-	lateOwnerAddr  string
+	// lateOwnerAddr is the address of an owner that did not respond in time. If the read falls back
+	// to a server-coordinated get, that owner is tried last.
+	lateOwnerAddr string
 }
 
 // directReadCall is the request to one owner.
@@ -60,7 +61,8 @@ type ownerCandidate struct {
 	id ring.NodeID
 	nodeRoute
 	endpoint *endpoint
-	slow     bool
+	// slow is true if the node is slow or has failed recently (see endpoint.shouldAvoid).
+	slow bool
 }
 
 // get attempts a client-coordinated read. If the caller must fall back to a
@@ -150,11 +152,14 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 	return r
 }
 
-// orderOwners sorts owners in place, so that owners[0] is the one to ask for the item and the rest
-// follow in the order in which to ask for digests. While all owners are healthy, the same one
-// always returns the item, which leaves more cache space on the others. That is the second of the
-// nearest owners, because the first already coordinates the item's writes. If an owner is unhealthy
-// or only one is needed, the choice is round-robin, so that a hot key does not load a single node.
+// orderOwners sorts owners in place. The read then asks owners[0] for the item, and the following
+// owners for digests. need is the number of owners to ask, and numLocal is the number of live
+// owners in the client's datacenter.
+//
+// While all owners are healthy, the same owner always returns a given item, which saves cache space
+// on the others. Among the nearest owners, the second in the preference list is chosen, because the
+// first already coordinates the item's writes. If an owner is unhealthy or need is 1, the choice is
+// round-robin instead, so that a hot key does not overload one node.
 func (d *directReader) orderOwners(owners []ownerCandidate, need, numLocal int) {
 	c := d.client
 	slices.SortStableFunc(owners, byProximity(c.opts.datacenter))
@@ -187,9 +192,9 @@ func byProximity(datacenter string) func(a, b ownerCandidate) int {
 	return func(a, b ownerCandidate) int { return distance(&a) - distance(&b) }
 }
 
-// requiredOwners returns the number of owners that a read at level l must contact, given the
-// bucket's default level def. It returns 0, which rules out a client-coordinated read, if the level
-// cannot be satisfied or is per datacenter, like LocalQuorum.
+// requiredOwners returns the number of owners that a read at level l must contact. def is the
+// bucket's default level. The result is 0 if the Client cannot coordinate the read itself: either
+// the level cannot be satisfied, or it counts replicas per datacenter, like LocalQuorum.
 func (l Level) requiredOwners(def Level, owners int) int {
 	switch {
 	case l == Default && def == Default:

@@ -6,18 +6,19 @@ import (
 )
 
 const (
-	// rejectionCooldown is how long client-coordinated reads skip a node that rejected one, for
-	// example because the ring changed or the node is rebuilding.
+	// After a node rejects a client-coordinated read, the Client sends it no such reads for
+	// rejectionCooldown. A node rejects them if, for example, the ring has changed or the node is
+	// rebuilding.
 	rejectionCooldown = time.Second
-	// A node counts as unresponsive if a response is overdue and the node has answered no
-	// client-coordinated read for unresponsiveAfter. Such reads then skip it for
+	// A node is unresponsive if a response is overdue and its last reply to any client-coordinated
+	// read is older than unresponsiveAfter. The Client then sends it no such reads for
 	// unresponsiveCooldown. One late response alone is not enough, because that is normal under
 	// load.
 	unresponsiveAfter    = 100 * time.Millisecond
 	unresponsiveCooldown = 250 * time.Millisecond
-	// When failed client-coordinated reads outnumber successful ones by breakerThreshold, the
-	// Client suspends them for breakerCooldown, because a failure costs about as much as a success
-	// saves. It then allows breakerHalfOpenFailures more failures before suspending them again.
+	// A failed client-coordinated read wastes about as much work as a successful one saves. When
+	// failures outnumber successes by breakerThreshold, the Client therefore suspends these reads
+	// for breakerCooldown. After that, breakerHalfOpenFailures more failures suspend them again.
 	breakerThreshold        = 256
 	breakerCooldown         = time.Second
 	breakerHalfOpenFailures = 32
@@ -48,6 +49,7 @@ func (r *directReadCooldown) startIfUnresponsive(now time.Time) (silent bool) {
 // directReadBreaker is a circuit breaker that suspends client-coordinated reads when they mostly
 // fail.
 type directReadBreaker struct {
+	// netFailures is the number of failures minus successes. A success at zero is not counted.
 	netFailures         atomic.Int32
 	suspendedUntilNanos atomic.Int64 // end of the suspension, in Unix nanoseconds
 }
@@ -69,16 +71,17 @@ func (p *directReadBreaker) onFailure(now time.Time) {
 	}
 }
 
-// servesDirectReads reports whether the node can serve a client-coordinated read over a session
-// that is already open.
+// servesDirectReads reports whether the node can serve a client-coordinated read now. That requires
+// an open KV.Session stream to the node.
 func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
 	return !e.directReadCooldown.active(now) && e.session.hasStream() && e.session.canCarry(0) &&
 		!e.session.hasLargeValues(bucket)
 }
 
-// directReadOwners filters owners to those that can serve a client-coordinated read, and sets their
-// endpoints. It returns nil if an owner in the client's datacenter has no session stream yet. The
-// caller then falls back to a server-coordinated get, which opens a session.
+// directReadOwners returns the owners that can serve a client-coordinated read, with their endpoint
+// fields set. It returns nil if the Client has not yet opened a KV.Session stream to some owner in
+// the client's datacenter. The caller then falls back to a server-coordinated get, which opens a
+// stream.
 func (p *pool) directReadOwners(owners []ownerCandidate, datacenter, bucket string, now time.Time) []ownerCandidate {
 	p.mu.Lock()
 	defer p.mu.Unlock()

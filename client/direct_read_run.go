@@ -69,10 +69,12 @@ func (r *directRead) cancelCalls() {
 	}
 }
 
-// wait blocks until all owners have responded or one has failed. It returns false if an owner is
-// late or ctx is done. Giving up leads to a server-coordinated get, which only adds load if all
-// nodes are slow. wait therefore gives up on a late owner only if that owner is unresponsive or the
-// budget for hedged reads allows another request.
+// wait blocks until all owners have responded or one has failed, and then returns true. It returns
+// false if ctx is done or if it gives up on a late owner.
+//
+// Giving up causes a second, server-coordinated get. When all nodes are slow, that get adds load
+// without helping. The method therefore gives up early only if the late owner is unresponsive, or
+// if the budget for hedged reads allows another request.
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
@@ -119,9 +121,9 @@ func hasExpiredVersion(item *pb.GetResponse, latest causal.HLC) bool {
 	return false
 }
 
-// replyOrStartCooldown returns the reply to a completed call. If the node could not serve the read,
-// it returns nil. Depending on the error, it then also makes client-coordinated reads skip that
-// node for a while.
+// replyOrStartCooldown returns the reply to a completed call, or nil if the node could not serve
+// the read. Some errors also start a cooldown, during which the Client sends that node no
+// client-coordinated reads.
 func (c *directReadCall) replyOrStartCooldown(r *directRead) *pb.OwnReply {
 	reply, err := c.result()
 	direct := reply.GetOwn()

@@ -15,8 +15,8 @@ import (
 // ringFetchTimeout limits a ring request to a single node.
 const ringFetchTimeout = 3 * time.Second
 
-// discovery maintains a Client's view of the ring and routes calls by it. It is safe for concurrent
-// use.
+// discovery maintains a Client's copy of the ring, and uses it to choose the nodes for each call.
+// It is safe for concurrent use.
 type discovery struct {
 	// seeds holds the addresses passed to Open.
 	seeds []string
@@ -66,8 +66,8 @@ func (d *discovery) refreshLoop(ctx context.Context, interval time.Duration) {
 const (
 	// probeInterval is the interval between checks for slow nodes that are due for a probe.
 	probeInterval = 250 * time.Millisecond
-	// probesToReadmit is the number of consecutive fast responses required to reinstate a slow
-	// node. A single one could be chance.
+	// probesToReadmit is the number of consecutive probes that a slow node must answer quickly
+	// before the Client stops avoiding it. A single fast response could be luck.
 	probesToReadmit = 3
 )
 
@@ -109,9 +109,10 @@ func (d *discovery) requestRefresh() {
 	workers.Notify(d.refreshCh)
 }
 
-// refreshRing requests the ring from each node in turn until it finds one that sees a majority of
-// the nodes as alive. An isolated node considers itself the only live node, so using its view would
-// route all calls to it. If no node sees a majority, the view with the most live nodes is used.
+// refreshRing requests the ring from each node in turn, until a node reports a majority of the
+// nodes as alive. The majority check guards against an isolated node, which reports only itself as
+// alive and would therefore attract all calls. If no node reports a majority, refreshRing uses the
+// reply with the most live nodes.
 func (d *discovery) refreshRing(ctx context.Context) error {
 	var last error
 	var best *topology

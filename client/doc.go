@@ -49,8 +49,8 @@
 // siblings.
 //
 // [Client.Update] performs a read-modify-write and handles contexts and siblings for you. Under the
-// siblings conflict policy, concurrent updates that increment a plain number lose increments; the
-// Counter example shows a counter that does not.
+// siblings conflict policy, do not use it to increment a plain number, because concurrent updates
+// would lose increments. The Counter example shows how to count safely.
 //
 // Package [github.com/starling-db/starling/client/typed] provides the same operations for Go values
 // instead of byte slices.

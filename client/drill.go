@@ -49,7 +49,8 @@ type FailoverDrill struct {
 	// Avoided is the time that the other nodes took to start avoiding the failed node, or 0 if they
 	// never did.
 	Avoided time.Duration
-	// Gap is the longest interval without a successful write or without a successful read.
+	// Gap is the longest interval without a successful write, or the longest without a successful
+	// read, whichever is greater.
 	Gap time.Duration
 	// Writes and Reads count the successful calls, and Failed counts the failed ones.
 	Writes, Reads, Failed int64

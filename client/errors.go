@@ -397,7 +397,8 @@ func (e *Error) markUnsupported() {
 	e.sentinels = []error{ErrUnsupported}
 }
 
-// featuresByOp names the features of the operations whose RPCs older nodes lack.
+// featuresByOp maps an operation name to the feature that it belongs to, for error messages. It
+// lists operations that older nodes do not implement.
 var featuresByOp = map[string]string{
 	incrementOp:   "counters",
 	transactOp:    "transactions",
@@ -408,7 +409,8 @@ var featuresByOp = map[string]string{
 	queryIndexOp:  "secondary indexes",
 }
 
-// translateUnimplemented makes e a definite rejection if an older node did not know the RPC.
+// translateUnimplemented turns e into ErrUnsupported if an older node did not know the RPC. It also
+// sets e.Reason, so that the retry logic knows that the attempt had no effect.
 func translateUnimplemented(e *Error) {
 	if feature := featuresByOp[e.Op]; feature != "" && e.Code == codes.Unimplemented {
 		e.Message = "the node's Starling version does not support " + feature + ": upgrade all nodes"

@@ -34,13 +34,14 @@ const (
 	reasonNoGuarantees = "SESSIONS_UNSUPPORTED"
 )
 
-// Session provides read-your-writes, monotonic reads, monotonic writes and writes-follow-reads to
-// the calls that pass it to [InSession], through any node and at any consistency level. The
-// guarantees cover the calls that succeeded before a call began.
+// Session provides four guarantees: read-your-writes, monotonic reads, monotonic writes and
+// writes-follow-reads. A call joins a session with the [InSession] option, and may use any node and
+// any consistency level. For each call, the guarantees cover the session's calls that had succeeded
+// before it began.
 //
 // A Session is safe for concurrent use, works with any Client of its cluster, and need not be
-// closed. Use one per end user: a session that has accessed more than 64 recently written items
-// falls back to quorums.
+// closed. Use one Session per end user. A session tracks up to 64 recently written items, and falls
+// back to quorums if it accesses more.
 type Session struct {
 	mu    sync.Mutex
 	token sessiontoken.Token
@@ -49,9 +50,10 @@ type Session struct {
 // NewSession starts a [Session]. It contacts no node.
 func (c *Client) NewSession() *Session { return new(Session) }
 
-// ResumeSession continues the session whose [Session.Token] is given. An empty token starts a new
-// session, and concatenated tokens join their sessions. If the token is corrupt, the error matches
-// [ErrInvalidSession]. A token from another cluster fails in the session's first call.
+// ResumeSession continues a session from its [Session.Token]. An empty token starts a new session.
+// To merge several sessions, pass the concatenation of their tokens. If the token is corrupt, the
+// error matches [ErrInvalidSession]. If the token is from another cluster, the session's first call
+// fails.
 func (c *Client) ResumeSession(token string) (*Session, error) {
 	parsed, err := sessiontoken.Parse(token)
 	if err != nil {
@@ -80,7 +82,8 @@ func (s *Session) snapshot() sessiontoken.Token {
 // The call fails with [ErrUnsupported] until all nodes run a release with session guarantees.
 func InSession(s *Session) CallOption { return func(o *callOptions) { o.session = s } }
 
-// send makes one attempt of a KV request, and advances the session if it succeeds.
+// send makes one attempt of a KV request within the session. On success, it updates the session
+// token from the reply.
 func (s *Session) send(
 	ctx context.Context, e *endpoint, request any, opts []grpc.CallOption,
 ) (*pb.GuaranteedResponse, error) {
@@ -118,7 +121,8 @@ func (s *Session) sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.In
 	}
 }
 
-// noGuaranteesError returns a status with a reason, which shows that the attempt had no effect.
+// noGuaranteesError returns the error for a node that does not support session guarantees. The
+// status includes an error reason, so that the retry logic knows that the attempt had no effect.
 func noGuaranteesError() error {
 	const message = "some nodes run a release without session guarantees: upgrade all nodes"
 	st, err := status.New(codes.Unimplemented, message).

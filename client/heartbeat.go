@@ -32,7 +32,8 @@ type heartbeat struct{ lastPingNanos, lastReplyNanos atomic.Int64 }
 // poll and returns errNodeUnresponsive.
 func (e *endpoint) pollWhileResponsive(ctx context.Context, maxSilence time.Duration, poll func(context.Context) error,
 ) error {
-	if e.conn == nil { // an in-process Client (see Through) has no connection to ping
+	// An in-process Client (see Through) has no connection to ping.
+	if e.conn == nil {
 		return poll(ctx)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)

@@ -49,7 +49,8 @@ func (h *hedgeState) deposit() {
 	h.mu.Unlock()
 }
 
-// tryWithdraw spends one hedge. It returns false if the budget is exhausted.
+// tryWithdraw takes one token from the hedging budget, to pay for one hedged read. It returns false
+// if the budget is exhausted.
 func (h *hedgeState) tryWithdraw() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -108,7 +109,7 @@ func (q *p95Estimator) add(d time.Duration) {
 	}
 }
 
-// recordReadLatency records the latency of a read, or a lower bound on it.
+// recordReadLatency records the latency of a read. For an abandoned read, d is the time waited.
 func (e *endpoint) recordReadLatency(d time.Duration) {
 	e.mu.Lock()
 	e.readLatency.add(d)

@@ -18,10 +18,12 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A Client is pinned to the first cluster whose ring it receives, even if a node of another cluster
-// takes over one of its addresses. Two checks enforce this. Every call carries the cluster ID, and
-// a node rejects calls for another cluster. Older nodes ignore the ID, so the Client also fetches
-// the ring over each new connection before it sends anything else.
+// reasonWrongCluster is the error reason for a call that reached a node of another cluster.
+//
+// A Client is pinned to the first cluster that sends it a ring, even if another cluster later
+// reuses a node's address. Two checks enforce this. First, every call carries the cluster ID, and a
+// node rejects calls meant for another cluster. Second, because older nodes ignore the ID, the
+// Client fetches and checks the ring on each new connection before sending anything else.
 
 const reasonWrongCluster = "WRONG_CLUSTER"
 
@@ -113,8 +115,9 @@ type clusterVerifier struct {
 	verifySem chan struct{}
 }
 
-// verifyCallKey is the context key that marks the Ring call that verifies a connection. Its value
-// is a *uint64 in which GetRequestMetadata stores the connection's sequence number.
+// verifyCallKey is a context key. It marks a Ring call as the verification of a connection (see
+// clusterVerifier). Its value is a *uint64, in which GetRequestMetadata stores the connection's
+// sequence number.
 type verifyCallKey struct{}
 
 // countDials wraps a dial function so that every new connection starts unverified.
@@ -144,8 +147,8 @@ func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (
 	return nil, nil
 }
 
-// verify probes the current connection on behalf of a call, and returns an error if the call must
-// not be sent.
+// verify checks that the current connection reaches the Client's cluster. It runs just before a
+// call is sent, and returns an error if the call must not be sent.
 func (k *clusterVerifier) verify(ctx context.Context) error {
 	call, _ := credentials.RequestInfoFromContext(ctx)
 	if call.Method == pb.Cluster_Login_FullMethodName {
@@ -177,9 +180,9 @@ func (k *clusterVerifier) verify(ctx context.Context) error {
 	case failure.Reason == "" && failure.Code == codes.Unavailable:
 		return nil // the connection that gRPC picked is gone; another one is verified in turn
 	case failure.Reason == reasonNotReady:
-		// The node may not have joined a cluster yet. A Client that has no cluster either may still
-		// call it, for example to get its status. It may not open a session stream, which would
-		// stay open and unverified after the node joins a cluster.
+		// The node may not have joined a cluster yet. If the Client is not pinned to a cluster
+		// either, allow the call, for example to get the node's status. Do not allow a session
+		// stream, because it would stay open and unverified after the node joins a cluster.
 		if k.client.discovery.identity.Load() == nil && call.Method != pb.KV_Session_FullMethodName {
 			return nil
 		}

@@ -40,7 +40,7 @@ type IndexType string
 const (
 	// IndexString accepts strings, and orders them by their UTF-8 bytes.
 	IndexString IndexType = "string"
-	// IndexNumber accepts numbers and strings that contain one, and orders them without rounding.
+	// IndexNumber accepts numbers and numeric strings, and orders them without rounding.
 	IndexNumber IndexType = "number"
 	// IndexBase64 accepts strings in padded standard base64, and orders them by the decoded bytes.
 	IndexBase64 IndexType = "base64"
@@ -84,8 +84,9 @@ type Indexes struct {
 func (c *Client) Indexes(bucket string) Indexes { return Indexes{c, bucket} }
 
 // Create defines an index on one to eight fields. A value is indexed only if it is JSON and has all
-// of them. The nodes build the index in the background; see [Indexes.Wait]. If the index exists with
-// the same fields, created is false. If the fields differ, Create returns [ErrIndexExists].
+// of those fields. The nodes build the index in the background; see [Indexes.Wait]. If the index
+// exists with the same fields, created is false. If the fields differ, Create returns
+// [ErrIndexExists].
 //
 // Supported options: [Timeout].
 func (x Indexes) Create(

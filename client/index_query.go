@@ -12,9 +12,11 @@ import (
 type IndexRange struct {
 	// Equal holds the required values of the index's leading fields.
 	Equal []string
-	// From and To bound the first field that Equal does not cover. A nil bound is unbounded.
+	// From and To bound the field that follows the fields in Equal. For example, in an index on
+	// (city, age) with a city in Equal, they bound the age. A nil bound leaves that end open.
 	From, To *IndexBound
-	// Prefix is a required prefix of that field, which must not be a number.
+	// Prefix is a required prefix of the field that follows the fields in Equal. That field must
+	// not have the type [IndexNumber].
 	Prefix string
 	// Limit is the maximum number of items to return. Zero means no limit.
 	Limit int

@@ -25,8 +25,9 @@ func KeepTTL() CallOption {
 	}
 }
 
-// combineWithKeepTTL returns the TTL to send if the caller asks for t. That is t itself, unless the
-// call uses KeepTTL, in which case t applies only if the item has no value yet.
+// combineWithKeepTTL returns the TTL to send when the caller asks for the TTL t. Without KeepTTL,
+// the result is t. With KeepTTL, the result preserves an existing value's expiration time, and
+// applies t only if the item has no value.
 func (o *callOptions) combineWithKeepTTL(t *pb.TimeToLive) *pb.TimeToLive {
 	if o.ttl.GetKeep() != nil {
 		return keepTTLProto(t)
@@ -47,9 +48,9 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep} // older nodes reject None: false
 }
 
-// translateKeepTTLUnsupported rewrites the error with which older nodes reject KeepTTL. For
-// KeepTTL, and only then, this package sends a TTL with None set to false, which older nodes reject
-// as invalid.
+// translateKeepTTLUnsupported turns e into ErrUnsupported if an older node rejected KeepTTL. This
+// package encodes KeepTTL with the TTL's None field set to false, which older nodes reject as
+// invalid. No other request uses that encoding, so the error message identifies the cause.
 func translateKeepTTLUnsupported(e *Error) {
 	if e.Reason == reasonInvalidArgument && (strings.Contains(e.Message, "must be a time or none") ||
 		strings.Contains(e.Message, "neither a time nor none")) {

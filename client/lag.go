@@ -51,9 +51,9 @@ type Lag struct {
 	// Mended is the number of replicas, local and remote, that this node's anti-entropy exchanges
 	// have repaired since it started.
 	Mended uint64
-	// Setback explains why the repair lag is not shrinking. Nodes periodically verify that all
-	// owners of a partition have the same data, which is called a watermark round. Setback is the
-	// most common reason why the rounds that this node leads fail, or empty if none are failing.
+	// Setback explains why the repair lag is not shrinking. Nodes periodically run watermark
+	// rounds, which verify that all owners of a partition have the same data. Setback is the most
+	// common failure reason among the rounds led by this node, or empty if none are failing.
 	Setback string
 	// SetbackPartitions is the number of partitions whose verification fails for the reason in
 	// Setback.
@@ -90,9 +90,9 @@ type PartitionLag struct {
 	// Rebuilding is true if the replica is excluded from quorums until it has been synchronized
 	// with all other replicas.
 	Rebuilding bool
-	// Reason explains why the last attempt to verify that all owners have the same data (a
-	// watermark round) failed. It is empty if the attempt succeeded or the node that leads it did
-	// not respond.
+	// Reason explains why the partition's last watermark round failed. A watermark round verifies
+	// that all owners have the same data. Reason is empty if the round succeeded, or if the node
+	// that leads the partition's rounds did not respond.
 	Reason string
 }
 

@@ -34,7 +34,7 @@ const (
 	LocalOne Level = -3
 	// LocalQuorum requires a majority of the owners in the coordinator's datacenter.
 	LocalQuorum Level = -4
-	// EachQuorum requires a majority of the owners in every datacenter that has any.
+	// EachQuorum requires a majority of the owners in every datacenter that stores a replica.
 	EachQuorum Level = -5
 
 	invalidLevel Level = -6
@@ -207,8 +207,8 @@ type Conflict uint8
 const (
 	// ConflictDefault selects the default policy, [ConflictSiblings].
 	ConflictDefault Conflict = iota
-	// ConflictSiblings keeps concurrent values as siblings until a write that has seen them
-	// replaces them.
+	// ConflictSiblings keeps concurrent values as siblings. A later write replaces the siblings
+	// that it has seen.
 	ConflictSiblings
 	// ConflictLWW (last write wins) keeps the value with the later timestamp, by the cluster's
 	// clock. The other write is lost even if it was acknowledged.

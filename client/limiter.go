@@ -8,10 +8,10 @@ import (
 	"github.com/starling-db/starling/internal/limit/adaptive"
 )
 
-// Bounds of the adaptive concurrency limit, which applies to single-item calls with values of at
-// most maxThrottledValueBytes bytes. The limit adapts to the observed latency, and calls beyond it
-// wait. Limiting on the client matters because shedding a request costs a node a large fraction of
-// the work of serving it.
+// These constants bound the adaptive concurrency limit. The limit applies to single-item calls with
+// values of at most maxThrottledValueBytes. It adapts to the observed latency, and excess calls
+// wait. The Client throttles itself because load shedding is not cheap for a node: rejecting a
+// request takes a large fraction of the work of serving it.
 const (
 	minConcurrency         = 2
 	initialConcurrency     = 16

@@ -38,9 +38,9 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
 }
 
-// CreateToken issues a token for user that is valid for ttl, at most 366 days. Users can create
-// tokens for themselves, and a user with [PermissionAdmin] can create them for anyone. A Client
-// that authenticates with a token cannot create one that outlives it.
+// CreateToken issues a token for user. The token is valid for ttl, which can be at most 366 days.
+// Users can create tokens for themselves, and a user with [PermissionAdmin] can create them for
+// anyone. If the Client itself authenticates with a token, the new token cannot outlive that token.
 //
 // A token is invalidated early when the user's password changes, when all of the user's permissions
 // are revoked, by [Client.RevokeToken], or after [Client.ChangeKeys]. Possible errors include
@@ -57,13 +57,14 @@ func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration
 	return Token{secret.New(reply.Token), time.UnixMilli(reply.ExpiresMs), reply.Id}, nil
 }
 
-// RevokeToken invalidates one token and all tokens that were created with it, and returns its ID.
-// token is a [Token.ID] or a [Token.Text]. An ID, or a token that is no longer valid, requires
-// [PermissionAdmin]. The revocation reaches all reachable nodes within seconds.
+// RevokeToken invalidates a token, and all tokens that were created with it. It returns the revoked
+// token's ID. The token argument is either the secret ([Token.Text]) or the [Token.ID]. Revoking by
+// ID requires [PermissionAdmin], and so does revoking a token that is no longer valid. The
+// revocation reaches all reachable nodes within seconds.
 //
-// RevokeToken fails without effect until all nodes run a release that supports it. Afterward, older
-// releases can no longer join the cluster. Possible errors include [ErrPermission] and
-// [ErrInvalidArgument].
+// RevokeToken fails without effect until all nodes run a release that supports it. Once a token has
+// been revoked, nodes with older releases can no longer join the cluster. Possible errors include
+// [ErrPermission] and [ErrInvalidArgument].
 //
 // Supported options: [Timeout].
 func (c *Client) RevokeToken(ctx context.Context, token string, opts ...CallOption) (id string, err error) {
@@ -85,7 +86,7 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 }
 
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
-// login. The present argument is the current password of the authenticated user.
+// login. Pass the authenticated user's current password as present, and the new one as password.
 func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
 	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
 		pb.ClusterClient.SetPassword,

@@ -49,8 +49,8 @@ func classifyOutcome(err error) int {
 	return outcomeFailed
 }
 
-// latencyBounds holds the upper bounds of the latency histogram, which has one more bucket for
-// longer calls.
+// latencyBounds holds the upper bound of each bucket of the latency histogram. An extra, final
+// bucket counts the calls that exceed the last bound.
 var latencyBounds = [...]time.Duration{
 	250 * time.Microsecond, 500 * time.Microsecond,
 	time.Millisecond, 2500 * time.Microsecond, 5 * time.Millisecond,

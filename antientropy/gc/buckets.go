@@ -36,8 +36,10 @@ type Leadership interface {
 }
 
 // BucketReaper deletes dropped buckets: first their local data, and then their entries in the
-// cluster metadata. RunDataDeletion and RunMetadataPurge take the metadata manager as an argument,
-// because the manager depends on IsBucketDeleted.
+// cluster metadata.
+//
+// The metadata manager calls IsBucketDeleted, so the reaper must be created before the manager.
+// RunDataDeletion and RunMetadataPurge therefore take the manager as an argument.
 type BucketReaper struct {
 	opts ReaperOptions
 	// progressByBucket holds the deletion progress of each dropped bucket, by bucket ID.
@@ -92,7 +94,8 @@ func (r *BucketReaper) RunDataDeletion(ctx context.Context, state *metadata.Mana
 // performs the purge. It runs until ctx is done.
 func (r *BucketReaper) RunMetadataPurge(ctx context.Context, state *metadata.Manager, leader Leadership) {
 	for workers.Sleep(ctx, metadataPurgeInterval) {
-		// Most nodes have deleted the data of buckets dropped before this cutoff.
+		// A node's two deletion passes are two request timeouts apart. If a bucket was dropped
+		// before this cutoff, most nodes have therefore finished deleting its data.
 		upTo := causal.NewHLC(r.opts.Clock.WallTime().Add(-2*r.opts.RequestTimeout-metadataPurgeInterval).UnixMilli(), 0)
 		if err := state.PruneOrphanBuckets(ctx); err != nil && ctx.Err() == nil {
 			r.opts.Logger.Warn("failed to record that the local data of dropped buckets has been deleted", "error", err)

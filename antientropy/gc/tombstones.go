@@ -1,5 +1,5 @@
-// Package gc reclaims the space of deleted data. Purger removes the tombstones that watermark
-// rounds have proved to be on every owner, and BucketReaper deletes dropped buckets.
+// Package gc reclaims the space of deleted data. Purger removes a tombstone once watermark rounds
+// have proved that every owner has seen it. BucketReaper deletes dropped buckets.
 package gc
 
 import (
@@ -34,8 +34,8 @@ func NewPurger(store *storage.Store, state *metadata.Manager, logger *slog.Logge
 // TriggerPurge asks Run to make a garbage collection pass. It does not block.
 func (p *Purger) TriggerPurge() { workers.Notify(p.wake) }
 
-// Stats returns the number of items that purging has rewritten or removed since startup, and how
-// many of those it removed entirely.
+// Stats returns two item counts since startup. purged counts the items that were rewritten or
+// removed. removed counts only the items that were removed entirely.
 func (p *Purger) Stats() (purged, removed uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

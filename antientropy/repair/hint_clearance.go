@@ -8,15 +8,17 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// noHintConfirmations records, for each partition whose watermark rounds this node leads, which
-// members have confirmed since the last ring change that they hold no hints at or below a round's
-// proposed low watermark.
+// noHintConfirmations records which members have confirmed, since the last ring change, that they
+// hold no old hints for a partition. A hint is old if its timestamp is at or below the low
+// watermark that a watermark round proposes. The leader of the partition's rounds keeps this
+// record.
 //
-// Any eligible coordinator of an earlier layout may still hold hints, and those nodes are not
-// tracked. After a ring change, a partition's rounds therefore include each member until it has
-// once reported no such hints. From then on it can acquire hints only as a current coordinator, and
-// current coordinators take part in every round. The state is not persisted: a new or restarted
-// leader asks all members again, which is safe.
+// A node that was an eligible coordinator in an earlier ring may still hold hints, and such nodes
+// are not tracked. After a ring change, every member therefore takes part in a partition's rounds
+// until that member reports no old hints. One report is enough: afterwards the member can acquire
+// hints only as a current coordinator, and current coordinators take part in every round.
+//
+// The record is not persisted. A new or restarted leader asks all members again, which is safe.
 type noHintConfirmations struct {
 	mu    sync.Mutex
 	epoch uint64
@@ -32,9 +34,10 @@ func (c *noHintConfirmations) resetLocked(epoch uint64) {
 	}
 }
 
-// participants returns the nodes that a partition's round needs: its eligible coordinators, plus
-// any node in holders that has not yet confirmed that it has no old hints (see
-// noHintConfirmations). holders lists all nodes that may hold acknowledged writes.
+// participants returns the nodes that must take part in a partition's watermark round. The eligible
+// coordinators always take part. holders lists all nodes that may hold acknowledged writes. After a
+// ring change, each holder also takes part until it confirms that it has no old hints (see
+// noHintConfirmations).
 func (c *noHintConfirmations) participants(
 	epoch *ring.Epoch, part antientropy.GroupPartition, holders []ring.NodeID,
 ) []ring.NodeID {

@@ -2,9 +2,9 @@
 // the cluster metadata, sends and serves their peer requests, and applies their results to the
 // replica watermarks.
 //
-// Sessions compares and repairs replicas with another owner. Rounds leads and takes part in
-// watermark rounds. Rebuilder restores the replicas that are excluded from quorums because they may
-// have lost data.
+// The Sessions type compares and repairs replicas with another owner. The Rounds type leads
+// watermark rounds and takes part in them. The Rebuilder type restores replicas that may have lost
+// data and are therefore excluded from quorums.
 package repair
 
 import (
@@ -29,24 +29,27 @@ import (
 // Members describes the other nodes.
 type Members interface {
 	Name(ring.NodeID) string
-	// Health returns a node's health as used for request routing. Up reports whether that is
-	// coordinator.Up.
+	// Health returns a node's health as used for request routing.
 	Health(ring.NodeID) coordinator.Health
+	// FullyHealthy reports whether the node's health is coordinator.Up.
 	FullyHealthy(ring.NodeID) bool
 }
 
 // Peers sends requests to other nodes and keeps the ring epochs of both sides consistent.
 type Peers interface {
+	// CallBulk sends a request on the peer stream for bulk transfers and returns the reply.
 	CallBulk(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
 	// EpochNumber returns this node's epoch, or 0 before bootstrap.
 	EpochNumber() uint64
-	// RequireSameEpoch rejects a request that was planned at an epoch other than current.
+	// RequireSameEpoch returns an error if a request's epoch, reqEpoch, is not the current epoch.
 	RequireSameEpoch(current *ring.Epoch, reqEpoch uint64) error
-	// FetchEpoch advances this node's ring to at least epoch, which the given node has.
+	// FetchEpoch brings this node's ring up to at least the given epoch. The parameter from names a
+	// node that already has that epoch.
 	FetchEpoch(ctx context.Context, from ring.NodeID, epoch uint64) error
 }
 
-// ClockBound raises the persisted upper bound of the hybrid logical clock.
+// ClockBound raises the upper bound of the hybrid logical clock. The bound is stored on disk and
+// the clock issues no timestamp above it, so that timestamps do not repeat after a restart.
 type ClockBound interface {
 	RaiseUpperBound(ctx context.Context, wanted causal.HLC) error
 }

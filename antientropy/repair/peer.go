@@ -51,7 +51,8 @@ func (p sessionPeer) Observe(h causal.HLC) error {
 	return err
 }
 
-// wrapRejection wraps errors that are permanent for one item in antientropy.ErrItemRejected.
+// wrapRejection wraps err in antientropy.ErrItemRejected if the error concerns only one item and a
+// retry would not help. It returns other errors unchanged.
 func wrapRejection(err error) error {
 	if sizeErr, ok := errors.AsType[*transport.SizeError](err); ok {
 		return fmt.Errorf("%w: %w", antientropy.ErrItemRejected, sizeErr)

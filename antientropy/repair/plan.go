@@ -25,8 +25,8 @@ func (s *Sessions) ScheduledPeers() []ring.NodeID {
 }
 
 // Plan returns the buckets and partitions to compare when this node initiates a session with a
-// peer. During a rebalance only current owners sync, because future owners stream the data and
-// would otherwise receive it twice.
+// peer. During a rebalance, only current owners sync. Future owners get the data through range
+// streaming, so a session would send it to them a second time.
 func (s *Sessions) Plan(id ring.NodeID) antientropy.SyncPlan {
 	return s.SharedPlan(s.opts.Self, id, func(e *ring.Epoch, p, k int, a, b ring.NodeID) bool {
 		owners := e.Owners(p, k)
@@ -39,9 +39,10 @@ func (s *Sessions) responderPlan(id ring.NodeID) antientropy.SyncPlan {
 	return s.SharedPlan(s.opts.Self, id, (*ring.Epoch).Shares)
 }
 
-// SharedPlan returns the buckets and partitions that two nodes share according to isShared. During
-// a rebalance, nodes share a partition only if they own it in the same ring layout (the current or
-// the next one); range streaming moves data between layouts.
+// SharedPlan returns the buckets and partitions that nodes a and b share. isShared reports whether
+// they share partition p of replication group k. During a rebalance, two nodes share a partition
+// only if both are current owners or both are future owners. Range streaming moves data from
+// current to future owners.
 func (s *Sessions) SharedPlan(
 	a, b ring.NodeID, isShared func(e *ring.Epoch, p, k int, a, b ring.NodeID) bool,
 ) antientropy.SyncPlan {

@@ -47,8 +47,8 @@ func (b *Rebuilder) Run(ctx context.Context) {
 	}
 }
 
-// Rebuild syncs each rebuilding replica with the reachable owners that it still needs, and then
-// finishes the rebuilds that are complete.
+// Rebuild makes one pass over the rebuilding replicas. It syncs each replica with every reachable
+// owner that the replica has not yet synced with. It then finishes the rebuilds that are complete.
 func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 	if b.opts.Store.MerkleTrees().NeedsRecount() {
 		return // unverified Merkle hashes could hide differences
@@ -82,7 +82,8 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 			}
 		}
 	}
-	// Clear the watermarks of partitions whose group has no buckets or that this node does not own.
+	// A partition needs no rebuild if this node does not own it, or if its replication group has no
+	// buckets. Clear the watermarks of such partitions.
 	if len(unowned) > 0 {
 		err := b.opts.Watermarks.UpdateUnlessSplit(ctx, unowned, r.PartitionBits,
 			func(_ antientropy.GroupPartition, c *storage.Watermarks) {
@@ -179,8 +180,8 @@ func rebuildSources(
 	return slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return id == self || lost[id] })
 }
 
-// finishRebuilds restores the watermarks of replicas that have synced with all their sources, so
-// that they count toward quorums again.
+// finishRebuilds finds the replicas that have synced with all the required owners (see
+// rebuildSources). It restores their watermarks, so that they count toward quorums again.
 func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 	epoch := b.opts.State.Epoch()
 	if watermark.PartitionBits(epoch) != state.PartitionBits {

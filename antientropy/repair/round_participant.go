@@ -15,10 +15,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// CloseTimestamp handles the first step of a watermark round. The node durably promises to reject
-// new writes up to the requested timestamp, and reports each partition's low watermark and whether
-// it is rebuilding or has hints at or below that timestamp. A zero timestamp requests only the
-// process ID.
+// CloseTimestamp handles the first step of a watermark round. This node durably promises to reject
+// new writes with timestamps up to m.Through. For each partition, the reply reports the low
+// watermark, whether the replica is rebuilding, and whether this node holds hints at or below
+// m.Through. If m.Through is zero, the reply holds only the process ID, which the leader uses to
+// detect restarts.
 func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
 	out := &pb.AttestReply{Process: r.opts.Store.ProcessID()}
 	if m.GetThrough() == 0 {
@@ -55,8 +56,8 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 			return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 				Message: "this node cannot take part in the anti-entropy watermark round while a topology change is in progress"}
 		}
-		// After the first epoch any member may be asked to take part, because it may have
-		// coordinated writes in an earlier epoch.
+		// In epoch 0, only eligible coordinators take part. In later epochs any member may be
+		// asked, because it may have coordinated writes in an earlier epoch.
 		if current.Number == 0 && !current.IsGuardian(p.Partition, p.Group, r.opts.Self) {
 			return nil, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
 				Message: fmt.Sprintf("this node is not an eligible coordinator for partition %d at N=%d",
@@ -87,8 +88,8 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 	return out, nil
 }
 
-// partitionsWithHints returns the subset of parts for which this node holds a hint whose version
-// timestamp is at or before h.
+// partitionsWithHints returns the partitions in parts that still have an old hint on this node. A
+// hint is old if its version's timestamp is at or before h.
 func (r *Rounds) partitionsWithHints(
 	ctx context.Context, h causal.HLC, parts map[antientropy.GroupPartition]int,
 ) (map[antientropy.GroupPartition]bool, error) {
@@ -166,8 +167,9 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 			if c.Rebuilding {
 				return
 			}
-			// The new GC threshold is the lowest low watermark that any owner reported in the
-			// round. This owner's current low watermark is at least the one that it reported.
+			// The new GC threshold is the minimum of the low watermarks that the owners reported in
+			// the round. This owner was among them, so the threshold should not exceed
+			// c.LowWatermark.
 			c.GCThreshold = max(c.GCThreshold, min(gcThresholds[part], c.LowWatermark))
 			c.LowWatermark = max(c.LowWatermark, lowWatermark)
 		})

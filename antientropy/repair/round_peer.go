@@ -19,8 +19,8 @@ const pairSyncTimeout = time.Hour
 // to the owners. A request to another node is an RPC; a request to this node is a local call.
 type roundPeer struct{ rounds *Rounds }
 
-// sendAttestRequest sends a pb.Attest request, which Rounds.CloseTimestamp serves, to any node
-// including this one.
+// sendAttestRequest sends m to node id, which may be this node. The receiver handles the request in
+// Rounds.CloseTimestamp, the first step of a watermark round.
 func (p roundPeer) sendAttestRequest(
 	ctx context.Context, id ring.NodeID, epoch uint64, m *pb.Attest,
 ) (*pb.AttestReply, error) {

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Rounds leads the watermark rounds of the partitions whose first reachable owner is this node, and
-// takes part in the rounds that other nodes lead.
+// Rounds runs this node's side of watermark rounds. The node leads a partition's rounds if it is
+// the partition's first reachable owner. It also takes part in rounds led by other nodes.
 type Rounds struct {
 	opts                *Options
 	sessions            *Sessions
@@ -50,8 +50,8 @@ func (r *Rounds) Failures() map[antientropy.GroupPartition]antientropy.RoundFail
 	return r.leader.Failures()
 }
 
-// ExpediteRounds schedules watermark rounds for the earliest time at which their new low watermark
-// will be above all writes made so far.
+// ExpediteRounds schedules watermark rounds that will cover all writes made so far. A round's low
+// watermark trails the clock by maxWriteDuration, so the rounds become due just after that delay.
 func (r *Rounds) ExpediteRounds() {
 	r.leader.ScheduleAllAt(r.opts.Clock.WallTime().Add(r.maxWriteDuration() + time.Second))
 }
@@ -81,7 +81,8 @@ func (r *Rounds) MayBeUp(id ring.NodeID) bool {
 	return id == r.opts.Self || r.opts.Members.Health(id) != coordinator.Down
 }
 
-// ReadClock returns a new timestamp, first raising the clock's persisted upper bound if necessary.
+// ReadClock returns a new timestamp. The clock may not exceed an upper bound that is stored on disk
+// (see causal.Clock), so ReadClock first raises that bound if necessary.
 func (r *Rounds) ReadClock(ctx context.Context) (causal.HLC, error) {
 	for {
 		h, err := r.opts.Clock.Now()
@@ -115,9 +116,9 @@ func (r *Rounds) ObserveEpoch() bool {
 	}
 }
 
-// knewEpochBefore reports whether this node learned of epoch before the timestamp h. Until it did,
-// it took part in writes planned at the previous epoch. Those writes may have been acknowledged by
-// nodes that a watermark round at the new epoch does not include.
+// knewEpochBefore reports whether this node learned of epoch before the timestamp h. Before it
+// learned of the epoch, the node took part in writes that were routed with the previous ring. A
+// watermark round at the new epoch may not include the nodes that acknowledged those writes.
 func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 	seen := r.lastEpoch.Load()
 	return epoch == 0 || seen.epoch == epoch && seen.observedAt < h

@@ -42,8 +42,8 @@ func (s *Sessions) ScheduleNow(id ring.NodeID) { s.runner.ScheduleNow(id) }
 // Stats returns the cumulative counters of the sessions that this node initiated.
 func (s *Sessions) Stats() antientropy.Stats { return s.runner.Stats() }
 
-// OldestSyncTime returns the time of the last successful session with the least recently synced
-// peer, or false if there are no peers.
+// OldestSyncTime finds the least recently synced peer and returns the time of the last successful
+// session with it. It returns false if there are no peers.
 func (s *Sessions) OldestSyncTime() (time.Time, bool) { return s.runner.OldestSyncTime() }
 
 // Run verifies the Merkle trees if necessary, and then runs scheduled sessions until ctx is done.

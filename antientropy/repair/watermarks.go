@@ -14,9 +14,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// ReadWatermarks returns the requested replica watermarks to a peer. For disk rollback detection,
-// it also records the upper bound of the peer's clock, and returns the bound that the peer reported
-// before its last restart.
+// ReadWatermarks serves a peer's request for this node's replica watermarks.
+//
+// The request also carries the peer's clock bound, the persisted upper limit on its timestamps.
+// ReadWatermarks records that bound, and replies with the highest bound that the peer reported
+// before its last restart. The peer uses the reply to detect a rollback of its disk.
 func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClaims) (*pb.ReadClaimsReply, error) {
 	if !s.opts.State.Snapshot().Bootstrapped() {
 		return nil, rpcerr.NotReady("this node is not in a cluster yet")

@@ -1,10 +1,11 @@
 // Package rollback detects that a node's data directory was reverted to an earlier state, for
 // example from a disk image, and has therefore lost acknowledged writes.
 //
-// Members record each other's clock bounds (the persisted upper bound of a hybrid logical clock)
-// and write-ahead log positions. A node that starts below a position that a peer recorded for one
-// of its earlier processes was rolled back. Detector then durably excludes all local replicas from
-// quorums until they are rebuilt.
+// Members record two values about each other that normally only grow: the clock bound (the
+// persisted upper limit on a node's timestamps) and the write-ahead log position. After a restart,
+// a node compares the values on its disk with the values that peers recorded before the restart. If
+// the disk has a lower value, the disk was rolled back. Detector then durably excludes all local
+// replicas from quorums until they are rebuilt.
 package rollback
 
 import (
@@ -24,9 +25,9 @@ import (
 
 // Listener is notified of a disk rollback.
 type Listener interface {
-	// OnRollback durably invalidates the other state that depends on the lost writes, such as Paxos
-	// promises. It is called before the replicas are marked as rebuilding, and again if either
-	// step fails.
+	// OnRollback durably invalidates any state outside the replicas that depends on the lost
+	// writes, such as Paxos promises. The Detector calls OnRollback and then marks the replicas as
+	// rebuilding. If either step fails, OnRollback is called again on the next attempt.
 	OnRollback() error
 }
 
@@ -38,8 +39,8 @@ type Members interface {
 
 // WatermarkFetcher queries the replica watermarks of peers.
 type WatermarkFetcher interface {
-	// FetchSharedWatermarks returns a peer's reply and its watermarks for the partitions that it
-	// shares with this node.
+	// FetchSharedWatermarks asks a peer for its watermarks of the partitions that both nodes own.
+	// It returns the raw reply and the decoded watermarks.
 	FetchSharedWatermarks(ctx context.Context, id ring.NodeID) (*pb.ReadClaimsReply, []storage.Watermarks, error)
 }
 
@@ -52,18 +53,19 @@ type Options struct {
 	Members    Members
 	Watermarks *watermark.Table
 	Listener   Listener
-	// Ready is closed when the node starts serving. Stopping is canceled when it starts to shut
-	// down.
-	Ready    <-chan struct{}
+	// Ready is closed when the node starts serving.
+	Ready <-chan struct{}
+	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	// Background tracks the goroutines that the node waits for at shutdown.
 	Background *sync.WaitGroup
 	Logger     *slog.Logger
 }
 
-// Detector detects a rollback of this node's disk. It records the clock bounds and write-ahead log
-// positions of peers, and checks their records of this node's values against the local disk. It is
-// safe for concurrent use.
+// Detector detects a rollback of this node's disk. Peers record this node's write-ahead log
+// position and clock bound (the persisted upper limit on its timestamps). The Detector compares
+// those records with the local disk, and keeps the same records about each peer. It is safe for
+// concurrent use.
 type Detector struct {
 	opts            Options
 	startClockBound causal.HLC // persisted clock bound at startup
@@ -76,9 +78,10 @@ type Detector struct {
 	rollbackSem chan struct{}
 
 	mu sync.Mutex
-	// reportedPosition holds the highest clock bound and log position that peers have recorded for
-	// this node, if they are ahead of the disk at startup. handledPosition is the value of
-	// reportedPosition that HandleRollback last processed.
+	// reportedPosition is the evidence of a rollback: the highest clock bound and log position that
+	// peers recorded for this node. Each field stays zero unless a peer's record is ahead of the
+	// disk at startup. handledPosition is the value of reportedPosition that HandleRollback last
+	// processed.
 	reportedPosition, handledPosition nodePosition
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
@@ -101,14 +104,17 @@ func Open(o Options, startClockBound causal.HLC) (*Detector, error) {
 	return d, nil
 }
 
-// nodePosition is a node's clock bound and write-ahead log position.
+// nodePosition measures how far a node's disk has progressed. Only a disk rollback lowers it.
 type nodePosition struct {
+	// clock is the persisted upper limit on the node's timestamps.
 	clock causal.HLC
-	log   uint64
+	// log is the node's write-ahead log position.
+	log uint64
 }
 
-// RecordClockBound records a member's clock bound and returns the highest bound reported by that
-// member before its last restart.
+// RecordClockBound records a member's clock bound, the persisted upper limit on its timestamps.
+// process is the member's process ID, which changes on every restart. The result is the highest
+// bound that the member reported before its last restart.
 func (d *Detector) RecordClockBound(id ring.NodeID, process, bound uint64) causal.HLC {
 	if process == 0 || !d.opts.State.Snapshot().IsMember(id) {
 		return 0
@@ -126,8 +132,9 @@ func (d *Detector) PeerLogPosition(id ring.NodeID) *pb.RememberedLog {
 	return d.peerLogPositions.recordedPosition(id)
 }
 
-// OnClockReport checks a member's record of this node's clock bound, and handles any disk rollback
-// that it reveals in the background.
+// OnClockReport is called when a member reports the clock bound (the persisted timestamp limit)
+// that it recorded for this node. If the report reveals a disk rollback, OnClockReport starts
+// HandleRollback in the background.
 func (d *Detector) OnClockReport(reported causal.HLC) {
 	select {
 	case <-d.opts.Ready: // before the node is ready, CheckWithPeers does this check
@@ -138,8 +145,9 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 	}
 }
 
-// CheckClockRollback reports whether a member's record of this node's clock bound reveals an
-// unhandled disk rollback. If so, the caller must call HandleRollback.
+// CheckClockRollback reports whether there is a disk rollback that has not been handled yet. If so,
+// the caller must call HandleRollback. reported is this node's clock bound (its persisted timestamp
+// limit) as a member recorded it before this node restarted.
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -155,10 +163,13 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	return true
 }
 
-// CheckLogRollback checks a peer's record of this node's write-ahead log position, received in the
-// connection handshake. If it reveals a disk rollback and the node knows which partitions it owns,
-// CheckLogRollback blocks until the local replicas are durably excluded from quorums. The
-// connection carries no other traffic until CheckLogRollback returns.
+// CheckLogRollback checks r, a peer's record of this node's write-ahead log position, for evidence
+// of a disk rollback. The record arrives in the connection handshake, and the connection carries no
+// other traffic until CheckLogRollback returns.
+//
+// After a rollback, CheckLogRollback blocks until the local replicas are durably excluded from
+// quorums. If the node does not yet know which partitions it owns, CheckWithPeers excludes them
+// later instead.
 func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.RememberedLog) {
 	if _, known := d.peerLogPositions.get(id); process == 0 || !known && !d.isMember(id) {
 		return // older releases do not report log positions
@@ -182,9 +193,9 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 	}
 }
 
-// HandleRollback marks all local replicas as rebuilding, at most once per process, if peers have
-// reported a disk rollback. It then durably advances the clock bound and log position to the
-// reported values, so that the next startup does not detect the same rollback.
+// HandleRollback does nothing unless peers have reported a disk rollback. On the first report since
+// startup, it marks all local replicas as rebuilding. It then durably advances the clock bound and
+// log position to the reported values, so that the next startup does not detect the same rollback.
 func (d *Detector) HandleRollback() {
 	d.rollbackSem <- struct{}{} // the holder blocks only on disk I/O
 	defer func() { <-d.rollbackSem }()
@@ -223,8 +234,8 @@ func (d *Detector) markAllRebuilding() error {
 	if err := d.opts.Listener.OnRollback(); err != nil {
 		return err
 	}
-	// Repeat if the epoch changes, because the new epoch may have created a replication group that
-	// copied the watermarks before they were marked.
+	// Repeat if the epoch changes meanwhile. The new epoch may have created a replication group,
+	// and that group may have copied watermarks that were not yet marked as rebuilding.
 	for {
 		epoch := d.epochNumber()
 		err := d.opts.Watermarks.Update(d.opts.Stopping, d.opts.Watermarks.LocalPartitions(),
@@ -251,9 +262,9 @@ func (d *Detector) saveConfirmations() {
 	}
 }
 
-// CheckWithPeers queries all live members for evidence of a disk rollback. Call it before
-// serving. Evidence from unreachable members arrives later: recorded positions through pings, and
-// GC thresholds through anti-entropy.
+// CheckWithPeers queries all live members for evidence of a disk rollback. Call it before serving.
+// Members that are unreachable now supply their evidence later: pings carry their records of this
+// node's position, and anti-entropy carries their GC thresholds.
 func (d *Detector) CheckWithPeers(ctx context.Context, peers WatermarkFetcher) {
 	d.mu.Lock()
 	d.ownershipKnown = true
@@ -278,8 +289,9 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 	if d.CheckClockRollback(causal.HLC(reply.GetRemembered())) {
 		d.HandleRollback()
 	}
-	// Adopt the peer's closed timestamp, up to which it has promised to reject new writes. It
-	// covers every watermark round that the peer took part in.
+	// Adopt the peer's closed timestamp: the peer has promised to reject new writes up to that
+	// time. The timestamp covers every watermark round that the peer took part in, so adopting it
+	// restores any promises that this node made in those rounds and then lost.
 	if closed := causal.HLC(reply.GetAttested()); closed > d.opts.Store.WatermarkStore().ClosedTimestamp() &&
 		d.opts.Clock.Observe(closed) == nil {
 		if err := d.opts.Store.WatermarkStore().CloseTimestamp(ctx, closed); err != nil {
@@ -295,8 +307,7 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 	}
 }
 
-// Detected reports whether a peer has recorded a later clock bound or log position for this node
-// than its disk had at startup, which indicates a disk rollback.
+// Detected reports whether a peer has revealed a rollback of this node's disk since startup.
 func (d *Detector) Detected() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()

@@ -10,13 +10,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// logPositions tracks the write-ahead log positions of peers, and which peers have yet to confirm
-// this node's own position. A peer confirms it by reporting a record of this node's log that shows
-// no rollback. A node detects a disk rollback when its log ends before a position that a peer
-// recorded.
+// logPositions tracks the write-ahead log positions of peers. It also tracks which peers have
+// confirmed this node's log position at startup.
+//
+// On connecting, a peer reports the last position that it recorded for this node. If this node's
+// log ended before that position at startup, the disk was rolled back. Otherwise the report
+// confirms the startup position.
 type logPositions struct {
 	*peerPositions
-	// confirmedVersion is the value of version when a peer last confirmed this node's log position.
+	// confirmedVersion is the value of the change counter peerPositions.version when a peer last
+	// confirmed this node's log position. saveConfirmations persists the state up to this version.
 	confirmedVersion uint64
 }
 
@@ -25,8 +28,8 @@ func newLogPositions() *logPositions {
 }
 
 // markAllUnconfirmed records that every member has yet to confirm startPosition, this node's log
-// position at startup. If a member never confirmed an earlier startup, that earlier position is
-// kept instead. start also discards the entries of former members.
+// position at startup. If a member never confirmed an earlier startup, its entry keeps that earlier
+// position. markAllUnconfirmed also discards the entries of former members.
 func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -42,18 +45,20 @@ func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.N
 	l.markChangedLocked()
 }
 
-// recordedPosition returns the member's recorded log position, to be sent to it in the connection
-// handshake.
+// recordedPosition returns this node's record of a member's log position. The connection handshake
+// sends the record back to that member.
 func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
 	pos, _ := l.get(id)
 	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.current, Earlier: pos.maxPrevious}
 }
 
-// confirmOrDetectRollback compares a member's record of this node's log position with the position
-// at startup. If the member has not confirmed an earlier startup, the lower of the two startup
-// positions applies. If the member recorded a later position before this process started, the disk
-// was rolled back and confirmOrDetectRollback returns the recorded position. Otherwise it marks the
-// member as confirmed and returns 0.
+// confirmOrDetectRollback checks r, a member's record of this node's log position. It considers
+// only positions recorded before this process started. If such a position is later than
+// startPosition, the disk was rolled back, and the result is the recorded position. Otherwise the
+// member is marked as confirmed, and the result is 0.
+//
+// startPosition is this node's log position at startup. If the member never confirmed an earlier
+// startup, the check uses the lower of the two startup positions.
 func (l *logPositions) confirmOrDetectRollback(
 	id ring.NodeID, r *pb.RememberedLog, process, startPosition uint64,
 ) uint64 {
@@ -126,8 +131,8 @@ func (d *Detector) initLogPositions() {
 func (d *Detector) isMember(id ring.NodeID) bool { return d.opts.State.Snapshot().IsMember(id) }
 
 const (
-	// logSaveInterval is the minimum time between unsynced saves of the log positions. The next
-	// synced item write makes them durable.
+	// logSaveInterval is the minimum time between two saves of the log positions. These saves do
+	// not fsync; they become durable with the next fsync of an item write.
 	logSaveInterval = 10 * time.Millisecond
 	// logSyncDelay is the maximum time that saved positions stay unsynced before an explicit fsync.
 	logSyncDelay = 50 * time.Millisecond

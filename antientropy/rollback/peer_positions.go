@@ -18,8 +18,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// peerPositions records a monotonic value that each member reports: its clock bound or its log
-// position. A member whose disk was rolled back restarts below the recorded value. The values are
+// peerPositions records one monotonic value per member: either the member's clock bound (the
+// persisted upper limit on its timestamps) or its write-ahead log position. If a member's disk is
+// rolled back, the member restarts with a lower value than the one recorded here. The values are
 // persisted so that they survive a cluster-wide power loss.
 type peerPositions struct {
 	metaKey            string // key of the storage metadata record
@@ -42,7 +43,8 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 	}
 }
 
-// numClockFields is the number of persisted peerPosition fields for clock bounds.
+// numClockFields is the number of uint64 values persisted per member for clock bounds:
+// peerPosition's processID, four supersededProcesses, current and maxPrevious.
 const numClockFields = 7
 
 func newClockPositions() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
@@ -54,15 +56,16 @@ type peerPosition struct {
 	supersededProcesses [4]uint64 // earlier process IDs, most recent first
 	current             uint64    // highest value reported by the member's current process
 	maxPrevious         uint64    // highest value reported by earlier processes
-	// unconfirmedStartPosition is used only for log positions. It is this node's log position at
-	// startup, or 0 once the member has sent its own record of this node's log position for
-	// comparison. If this node restarts again before then, the value is kept, because writes made
-	// since a disk rollback could otherwise hide the rollback.
+	// unconfirmedStartPosition is this node's own log position at startup. It becomes 0 once the
+	// member has reported its record of this node's log for comparison. If this node restarts
+	// before that report, the field keeps the earlier position. Otherwise, writes made after a disk
+	// rollback could advance the log far enough to hide the rollback. The field is not used for
+	// clock bounds.
 	unconfirmedStartPosition uint64
 }
 
-// advance returns the position updated with a process's report. It ignores late reports from a
-// process that has since been replaced by a restart.
+// advance returns pos updated with a value that the member reported. process identifies the
+// member's run, and changes on every restart. A late report from an earlier run is ignored.
 func (pos peerPosition) advance(process, value uint64) peerPosition {
 	if slices.Contains(pos.supersededProcesses[:], process) {
 		return pos
@@ -77,8 +80,8 @@ func (pos peerPosition) advance(process, value uint64) peerPosition {
 	return pos
 }
 
-// record applies a process's report and returns the node's updated position. It ignores a node that
-// has no entry and is not a member.
+// record stores a value that node id reported under the given process ID, and returns the node's
+// updated position. It ignores a node that has no entry and is not a member.
 func (p *peerPositions) record(id ring.NodeID, process, value uint64, isMember func(ring.NodeID) bool) peerPosition {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -172,8 +175,8 @@ func (p *peerPositions) save(s *storage.Store, sync bool) (bytes int, err error)
 	return len(b), err
 }
 
-// newSaver returns a function that saves p and signals the save loop to retry on failure. It logs
-// only the first of consecutive failures.
+// newSaver returns a function that saves p. If a save fails, the function signals p.changedCh, so
+// that the calling loop retries. In a series of failures, only the first is logged.
 func (d *Detector) newSaver(p *peerPositions) func(sync bool) (bytes int) {
 	failing := false
 	return func(sync bool) int {
@@ -227,8 +230,9 @@ func (d *Detector) RunClockBoundSaver(ctx context.Context) {
 	}
 }
 
-// PeerClockBound returns the highest clock bound reported by a member's process, or 0 if that is
-// not the member's latest known process.
+// PeerClockBound returns the highest clock bound (persisted timestamp limit) that a member has
+// reported since its last restart. It returns 0 if process is not the member's latest known process
+// ID.
 func (d *Detector) PeerClockBound(id ring.NodeID, process uint64) causal.HLC {
 	if pos, _ := d.peerClockBounds.get(id); pos.processID == process {
 		return causal.HLC(pos.current)

@@ -163,8 +163,9 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 	return s.opts.Store.Quarantine().Repair(ctx, m)
 }
 
-// convergeOwners reads an item from all the given owners, writes the merged state to those that
-// differ, and returns it. The writes replace any hints that were lost with the corrupt record.
+// convergeOwners reads an item from all the given owners and returns the merged state. It also
+// writes that state to each owner whose copy differs. The corrupt record may have been the source
+// of hints for those owners, and these writes take the place of the lost hints.
 func (s *Scrubber) convergeOwners(
 	ctx context.Context, item causal.ItemKey, b *metadata.Bucket, epoch uint64, owners []ring.NodeID,
 ) (causal.State, error) {
@@ -176,9 +177,9 @@ func (s *Scrubber) convergeOwners(
 	var merged causal.State
 	replies := make([]coordinator.ReadReply, len(owners))
 	err := s.callOwners(owners, "read from", func(i int, done func(error)) {
-		// An owner that is rebuilding must answer too, because it may hold the only other copy of a
-		// write. That owner's rebuild cannot finish until this node has repaired the item, so
-		// waiting for it would deadlock.
+		// Read even from an owner that is rebuilding, because it may hold the only other copy of a
+		// write. Waiting for its rebuild would deadlock: the rebuild cannot finish until this node
+		// has repaired the item.
 		s.opts.Replicas.ReadRemote(ctx, owners[i], coordinator.ReadRequest{Item: item, Group: b.Group, Epoch: epoch},
 			true, func(r coordinator.ReadReply, err error) {
 				replies[i] = r

@@ -1,7 +1,7 @@
 // Package scrub finds and repairs corrupt records. Scrubber reads the whole store in rate-limited
-// passes to verify checksums. A record that a pass or any other read finds corrupt is quarantined,
-// which excludes its item from quorums, and is then replaced by the merged state of all other
-// owners.
+// passes to verify checksums. When a pass or any other read finds a corrupt record, Scrubber
+// quarantines the record. The item is then "damaged": its local replica is excluded from quorums
+// until Scrubber repairs it with the merged state of all other owners.
 package scrub
 
 import (
@@ -64,8 +64,7 @@ type Options struct {
 	Logger         *slog.Logger
 }
 
-// Scrubber verifies stored records and repairs the corrupt ones. Its counters start at zero in each
-// process.
+// Scrubber verifies stored records and repairs the corrupt ones. A restart resets its counters.
 type Scrubber struct {
 	opts Options
 
@@ -78,7 +77,8 @@ type Scrubber struct {
 	// repairWake signals that there are new damaged items or that a failed repair may now succeed.
 	// It has capacity 1.
 	repairWake chan struct{}
-	// indexWake signals that a record pass has ended. It has capacity 1.
+	// indexWake tells RunIndexLoop that a scrub pass over the item records has ended. It has
+	// capacity 1.
 	indexWake chan struct{}
 }
 
@@ -105,8 +105,8 @@ func (s *Scrubber) Run(ctx context.Context, p storage.ScrubProgress) {
 	if s.opts.Disabled {
 		return
 	}
-	// An empty store is scrubbed at once. Otherwise its first pass would slow down the initial load,
-	// only to verify records that were just written.
+	// If the store is new and empty, run the first pass at once. A delayed pass would compete with
+	// the initial data load, only to verify records that were just written.
 	if buckets, err := s.opts.Store.Buckets(); err == nil && len(buckets) == 0 && p == (storage.ScrubProgress{}) {
 		p.CurrentStartMillis = s.opts.Clock.WallTime().UnixMilli()
 	}
@@ -175,8 +175,9 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 	return p, s.opts.Store.MerkleTrees().SaveScrubProgress(p)
 }
 
-// RunIndexLoop scrubs the secondary indexes after each record pass, until ctx is done. An index pass
-// can take much longer or wait for disk space, so record passes do not wait for it.
+// RunIndexLoop scrubs the secondary indexes each time Run finishes a pass over the item records,
+// until ctx is done. Scrubbing the indexes can take much longer, or wait for disk space, so it has
+// a separate loop and does not delay Run.
 func (s *Scrubber) RunIndexLoop(ctx context.Context) {
 	if s.opts.Disabled {
 		return
@@ -207,10 +208,13 @@ func (s *Scrubber) newThrottle(ctx context.Context) func(bytes int) error {
 // Stats holds the scrub and quarantine counters.
 type Stats struct {
 	// Bytes and Records count the data that scrub passes have verified.
-	Bytes, Records        uint64
+	Bytes, Records uint64
+	// Quarantined and Repaired count the items quarantined and repaired since startup.
 	Quarantined, Repaired uint64
 	AwaitingRepair        uint64 // items whose last repair attempt failed
 
+	// QuarantineBytes is the size of the saved corrupt records. QuarantineDropped counts the
+	// records discarded from quarantine for lack of space.
 	QuarantineBytes, QuarantineDropped uint64
 	// TimeSinceLastPass is the time since the last full scrub pass ended or, if none has, since the
 	// first pass started.

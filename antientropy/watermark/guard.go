@@ -10,16 +10,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Guard is the lock on a node's watermarks. It is separate from Table because the cluster metadata
-// manager, on which Table depends, calls PrepareEpochChange.
+// Guard is the lock on a node's watermarks. It is separate from Table to avoid a dependency cycle:
+// Table needs the cluster metadata manager, and the manager calls Guard.PrepareEpochChange.
 type Guard struct {
 	store    *storage.Store
 	stopping context.Context
 	sem      chan struct{} // held across the fsync of an update
 }
 
-// NewGuard returns the Guard for the watermarks in store. Its writes fail once stopping is
-// canceled.
+// NewGuard returns the Guard for the watermarks in store. Once the context stopping is canceled,
+// the Guard can no longer write to the store.
 func NewGuard(stopping context.Context, store *storage.Store) *Guard {
 	return &Guard{store: store, stopping: stopping, sem: make(chan struct{}, 1)}
 }
@@ -31,9 +31,9 @@ func (g *Guard) Lock() (release func()) {
 	return func() { <-g.sem }
 }
 
-// PrepareEpochChange initializes the replication groups that the new epoch creates for buckets
-// whose replication factor changes. Each new group inherits the watermarks and the completed range
-// transfers of the group that its bucket leaves. Without the watermarks, purged data could
+// PrepareEpochChange initializes the replication groups that a new epoch creates. When a bucket's
+// replication factor changes, the bucket moves to a new group. The new group inherits the old
+// group's watermarks and completed range transfers. Without the watermarks, purged data could
 // reappear, and a rebuilding replica would count toward quorums.
 //
 // Call it before storing the epoch, and call done once the epoch is in effect. Watermarks are
@@ -55,9 +55,9 @@ func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error
 	return release, nil
 }
 
-// inheritGroupState copies the watermarks and completed range transfers of each replication group
-// in newGroups to the groups that it maps to. Any existing state of the new groups is left over
-// from an earlier attempt and is replaced.
+// inheritGroupState copies watermarks and completed range transfers from old replication groups to
+// new ones. newGroups maps each old group to its new groups. If a new group already has state, that
+// state is left over from an earlier attempt and is replaced.
 func (g *Guard) inheritGroupState(from *ring.Epoch, newGroups map[int][]int) error {
 	bits := PartitionBits(from)
 	watermarks := make(map[antientropy.GroupPartition]storage.Watermarks)

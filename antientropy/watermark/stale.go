@@ -10,10 +10,12 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// OnStale is called when another owner's tombstone GC threshold exceeds the local low watermark, so
-// the local replica may have missed purged deletes. It normally starts a rebuild. A new owner that
-// has no low watermark yet is not stale, because it may not have streamed the partition or
-// completed a watermark round yet.
+// OnStale is called when another owner's tombstone GC threshold exceeds the local low watermark.
+// The local replica may then have missed a delete whose tombstone is already purged, so OnStale
+// normally starts a rebuild.
+//
+// OnStale does nothing if this node is a new owner without a low watermark. Such a node gets its
+// first watermark only when it has streamed the partition or completed a watermark round.
 func (t *Table) OnStale(part antientropy.GroupPartition, gcThreshold causal.HLC) {
 	if local := t.Get(part); local.LowWatermark == 0 && t.mayBeNewOwner(part) {
 		return

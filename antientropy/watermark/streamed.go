@@ -9,9 +9,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// HandleSourceGCThreshold implements transfer.Watermarks. It handles a streaming source whose
-// tombstone GC threshold is above the local watermarks. A complete replica may have lost data and
-// is passed to OnStale. A replica that is still being streamed only raises its own threshold.
+// HandleSourceGCThreshold implements transfer.Watermarks. It is called during range streaming when
+// the source node's tombstone GC threshold is above the local watermarks. If the local replica is
+// supposed to be complete, it may have lost data, so OnStale handles it. If the local replica is
+// still being streamed, only its GC threshold is raised.
 func (t *Table) HandleSourceGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
 	if err := t.opts.Clock.Observe(gcThreshold); err != nil {
 		return err

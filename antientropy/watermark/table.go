@@ -1,11 +1,12 @@
-// Package watermark maintains the watermarks of a node's replicas: the low watermark up to which a
-// replica has every write, the threshold below which tombstones may be purged, and whether the
-// replica is being rebuilt.
+// Package watermark maintains the watermarks of a node's replicas. Each replica has:
+//   - A low watermark. The replica has every write up to this timestamp.
+//   - A GC threshold. Tombstones below this timestamp may be purged.
+//   - A flag that records whether the replica is being rebuilt.
 //
-// A replica's watermarks must never cover data that it lacks, so they are raised only after the
-// data is durable and cleared before the data is dropped. Watermark rounds, rebuilds, rollback
-// detection and range streaming all make their updates through Table, and Guard serializes those
-// updates with each other and with the creation of replication groups.
+// Watermarks must never cover data that the replica lacks. They are therefore raised only after the
+// data is durable, and cleared before the data is dropped. Watermark rounds, rebuilds, rollback
+// detection and range streaming all update watermarks through Table. Guard serializes these updates
+// with each other and with the creation of replication groups.
 package watermark
 
 import (
@@ -123,8 +124,8 @@ func (t *Table) UpdateUnlessSplit(
 	}, update)
 }
 
-// updateSelected is like Update, but calls parts to select the partitions for the
-// current ring size of 2^bits partitions.
+// updateSelected is like Update, but gets the list of partitions from the callback parts. The
+// callback's argument is log2 of the ring's current number of partitions.
 func (t *Table) updateSelected(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
