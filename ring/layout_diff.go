@@ -6,14 +6,16 @@ import "slices"
 // different node, because its move changes the majorities of both datacenters even if the owners
 // stay the same.
 type layoutDiff struct {
-	a, b           *Layout
-	memberIndexInB []int // maps a member index in a to its index in b, or to an index unused in b
-	unmatched      []int // scratch space: members seen in only one of the two lists
+	a, b *Layout // the old and the new layout
+	// memberIndexInB maps a member index in a to the same node's index in b. A node that left the
+	// ring or changed datacenter gets an index that no member of b has.
+	memberIndexInB []int
+	unmatched      []int // scratch space: members seen in only one of the two compared owner lists
 }
 
 func compareLayouts(a, b *Layout) *layoutDiff {
 	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatched: make([]int, 0, 2*MaxReplicas)}
-	common := make([][2]int, 0, len(a.members)) // datacenters in a and b of each common member
+	common := make([][2]int, 0, len(a.members)) // per node in both layouts: its DC in a and in b
 	for i, m := range a.members {
 		j, ok := b.memberIndex(m.ID)
 		if d.memberIndexInB[i] = j; !ok {
@@ -31,9 +33,12 @@ func compareLayouts(a, b *Layout) *layoutDiff {
 	return d
 }
 
-// matchDatacenters reports, for each pair of an old and a new datacenter index, whether both refer
-// to the same datacenter. They do if their names are equal, or if the datacenter was renamed: the
-// new name was unused, and exactly the same nodes belong to it.
+// matchDatacenters reports which old and new datacenters are the same. old and next list the
+// datacenter names of two layouts. pairs holds the old and new datacenter index of each node that
+// is in both layouts, and the result has an entry for each pair.
+//
+// Two datacenters are the same if their names are equal. They are also the same after a rename: the
+// new name is not in old, and exactly the same nodes belong to both.
 func matchDatacenters(old, next []string, pairs [][2]int) map[[2]int]bool {
 	same := make(map[[2]int]bool)
 	for _, pair := range pairs {
@@ -48,8 +53,9 @@ func matchDatacenters(old, next []string, pairs [][2]int) map[[2]int]bool {
 	return same
 }
 
-// diffPrefixes reports, at index N-1, whether the first N owners of partition pa in a differ from
-// those of pb in b. It compares sets, because quorums do not depend on order.
+// diffPrefixes compares partition pa of the old layout with partition pb of the new layout.
+// differs[N-1] is true if their first N owners differ. The owners are compared as sets, because
+// quorums do not depend on order.
 func (d *layoutDiff) diffPrefixes(pa, pb int) (differs [MaxReplicas]bool) {
 	a, b := d.a.ownerIndexes(pa), d.b.ownerIndexes(pb)
 	d.unmatched = d.unmatched[:0]

@@ -3,8 +3,8 @@ package ring
 import "slices"
 
 // Consistency levels that can be used for R or W in place of a replica count. The first three are
-// datacenter-aware. The others depend on the bucket's replication factor, so they resolve to
-// different counts in the old and new layouts while it changes.
+// datacenter-aware. Majority and All depend on the bucket's replication factor. While that factor
+// is being changed, they can mean different counts in the old and new layouts.
 const (
 	// LocalOne is one owner in the datacenter of the coordinator.
 	LocalOne = -1 - iota
@@ -26,8 +26,8 @@ func IsLocal(level int) bool { return level == LocalOne || level == LocalQuorum 
 
 // RequiredResponses returns the number of responses that an R or W level requires. owners is the
 // number of owners in one datacenter for a datacenter-aware level, and the replication factor
-// otherwise. A count above owners, which can remain after the replication factor is lowered, means
-// all owners.
+// otherwise. A numeric level can exceed owners after the replication factor is lowered. Such a
+// level requires all owners.
 func RequiredResponses(level, owners int) int {
 	switch {
 	case level >= 0:
@@ -44,7 +44,7 @@ func RequiredResponses(level, owners int) int {
 type Group struct {
 	// Datacenter is the name of the datacenter.
 	Datacenter string
-	// Owners lists its owners in preference order.
+	// Owners lists the partition's owners in this datacenter, in preference order.
 	Owners []NodeID
 }
 
@@ -94,8 +94,8 @@ func (e *Epoch) Groups(p, group int) []Group {
 // NextGroups returns the result of [Epoch.NextOwners], grouped by datacenter.
 func (e *Epoch) NextGroups(p, group int) []Group { return e.nextPlacement(group).ownersByDC(p) }
 
-// DatacenterOf returns the datacenter of a node and reports whether the node is a member of an
-// active layout. If the node is in both layouts, Next takes precedence.
+// DatacenterOf returns the datacenter of a node and reports whether the node is a member of e.Base
+// or e.Next. If the node is in both layouts, Next takes precedence.
 func (e *Epoch) DatacenterOf(id NodeID) (name string, member bool) {
 	if name, member = e.partitioningLayout().DatacenterOf(id); member {
 		return name, true

@@ -1,17 +1,17 @@
 package ring
 
-// ownerHistory holds the ownership history of one or more replication groups, with one row per
-// partition. See Epoch.Changed, Epoch.Origin and Epoch.NextOrigin for the meaning of the tables.
+// ownerHistory records the epochs in which partitions changed owners. Each table has one row per
+// partition and one column per replication group. A cell is one entry of a table.
 type ownerHistory struct {
-	lastChanged epochTable
-	origin      epochTable
-	nextOrigin  epochTable // set only in a joint epoch
+	lastChanged epochTable // see Epoch.Changed
+	origin      epochTable // see Epoch.Origin
+	nextOrigin  epochTable // see Epoch.NextOrigin; set only during a rebalance
 }
 
 // begin returns the ownership history for the joint epoch that starts a rebalance. No owner set is
-// marked as changing yet; see markMoved. Each partition is split into the given number of parts,
-// and cells is the resulting number of entries per table. The caller may modify the lastChanged and
-// nextOrigin tables of the result.
+// marked as changing yet; see markMoved. Each partition is split into parts partitions (1 means no
+// split). columns is the number of replication groups, and cells is the number of entries per table
+// after the split. The caller may modify the lastChanged and nextOrigin tables of the result.
 func (t *ownerHistory) begin(parts, columns, cells int) ownerHistory {
 	origin := t.origin.split(parts, columns)
 	return ownerHistory{lastChanged: t.lastChanged.split(parts, columns).clone(cells), origin: origin,
@@ -25,12 +25,13 @@ func (t *ownerHistory) markMoved(cell int, epoch uint64) {
 }
 
 // isMoving reports whether the owners for a table entry (one partition of one replication group)
-// are changing in this joint epoch.
+// are changing in the current rebalance.
 func (t *ownerHistory) isMoving(cell int) bool { return t.origin.cell(cell) != t.nextOrigin.cell(cell) }
 
 // lastChangedAfterRebalance returns the table of last ownership changes for the epoch that commits
-// or aborts a rebalance. Every entry that was being rebalanced is set to that epoch, because only
-// its old or only its new owners remain active.
+// or aborts a rebalance. During a rebalance, a moving partition has both old and new owners. Ending
+// the rebalance drops one of the two sets. That is another ownership change, so every moving entry
+// is set to epoch.
 func (t *ownerHistory) lastChangedAfterRebalance(cells int, epoch uint64) epochTable {
 	changed := t.lastChanged.clone(cells)
 	for i := range cells {
@@ -41,12 +42,13 @@ func (t *ownerHistory) lastChangedAfterRebalance(cells int, epoch uint64) epochT
 	return changed
 }
 
-// commit returns the history of the stable epoch that adopts the new owners.
+// commit returns the history for the epoch that completes a rebalance and adopts the new owners.
 func (t *ownerHistory) commit(cells int, epoch uint64) ownerHistory {
 	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch), origin: t.nextOrigin}
 }
 
-// abort returns the history of the stable epoch that restores the old owners and undoes any split.
+// abort returns the history for the epoch that cancels a rebalance. That epoch restores the old
+// owners and undoes any partition split. See begin for parts, columns and cells.
 func (t *ownerHistory) abort(parts, columns, cells int, epoch uint64) ownerHistory {
 	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch).unsplit(parts, columns),
 		origin: t.origin.unsplit(parts, columns)}

@@ -7,11 +7,12 @@ import (
 
 // placement selects the owners of a replication group in one layout. A replication group is a set
 // of buckets that share owners (see Epoch.Columns). All of an epoch's owner lookups go through a
-// placement. The owners are the first n nodes of each owner list or, if replica counts are set per
-// datacenter, the first nodes from each datacenter.
+// placement. Normally, a partition's owners are the first n nodes of its owner list. If replica
+// counts are set per datacenter, each datacenter instead supplies its first nodes in the preference
+// list.
 type placement struct {
 	layout *Layout
-	n      int
+	n      int          // replication factor
 	byDC   *dcPlacement // nil unless replica counts are set per datacenter
 }
 
@@ -30,9 +31,9 @@ type memberList struct {
 	ids     []NodeID
 }
 
-// newPlacement returns the placement of n replicas in l. It ignores centers, the replica counts per
-// datacenter, if none of the listed datacenters has a node, because the data would otherwise have
-// no owner.
+// newPlacement returns the placement of n replicas in l. centers optionally gives the replica count
+// for each datacenter. If none of those datacenters has a node, centers is ignored, because the
+// data would otherwise have no owner.
 func newPlacement(l *Layout, n int, centers Centers) placement {
 	if !slices.ContainsFunc(l.dcNames, func(name string) bool { return centers[name] > 0 }) {
 		return placement{layout: l, n: n}
@@ -72,7 +73,7 @@ func (s placement) owners(p int) []NodeID {
 }
 
 // selectOwners returns the first nodes of each datacenter in partition p's preference list, up to
-// that datacenter's quota. The result is cached and must not be modified.
+// that datacenter's replica count. The result is cached and must not be modified.
 func (s placement) selectOwners(p int) *memberList {
 	if cached := s.byDC.owners[p].Load(); cached != nil {
 		return cached
@@ -84,8 +85,8 @@ func (s placement) selectOwners(p int) *memberList {
 
 // coordinators returns the eligible coordinators of partition p: its owners, followed by their
 // fallbacks. With per-datacenter replica counts, each datacenter has as many fallbacks as owners,
-// if it has enough nodes. Other datacenters have none, so they never store the data, even
-// temporarily. The caller must not modify the slice.
+// if it has enough nodes. Datacenters without owners have no fallbacks, so they never store the
+// data, even temporarily. The caller must not modify the slice.
 func (s placement) coordinators(p int) []NodeID {
 	if s.byDC == nil {
 		return s.layout.Guardians(p, s.n)

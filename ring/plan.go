@@ -13,11 +13,12 @@ type PlanInput struct {
 	// Partitions is the partition count Q, a power of two from 1 to MaxPartitions. It must equal
 	// the count in Previous, if set; use [Split] to increase it.
 	Partitions int
-	// Replicas is the length of the owner lists, from 1 to min(MaxReplicas, len(Members)). Use the
-	// maximum, so that a bucket's replication factor can grow later without a new layout.
+	// Replicas is the length of each partition's owner list, from 1 to min(MaxReplicas,
+	// len(Members)). Use the maximum, so that a bucket's replication factor can grow later without
+	// a new layout.
 	Replicas int
-	// Previous is the current layout, from which Plan minimizes data movement. It is nil for a new
-	// ring.
+	// Previous is the current layout, or nil for a new ring. Plan stays as close to it as possible,
+	// to minimize data movement.
 	Previous *Layout
 	// Version is the version number of the new layout.
 	Version uint64
@@ -40,10 +41,10 @@ type PlanInput struct {
 // unbalanced. After a change, the balance can be off by up to a tenth of the partitions if each
 // zone has barely more nodes than it contributes to one owner list.
 //
-// Minimal movement is approximate, but nearly optimal for three replicas: when one node joins,
-// existing nodes become new owners of at most one partition. With more than three zones or with
-// several datacenters, some joins must move more under any layout (see docs/internals/topology.md).
-// Planning 16,384 partitions takes at most three seconds.
+// Minimal movement is approximate, but nearly optimal for three replicas: when one node joins, at
+// most one partition moves to a node other than the joining node. With more than three zones or
+// with several datacenters, some joins must move more partitions under any layout (see
+// docs/internals/topology.md). Planning 16,384 partitions takes at most three seconds.
 //
 // Errors wrap [ErrInvalidPlanInput].
 func Plan(in PlanInput) (*Layout, error) {
@@ -64,6 +65,8 @@ func Plan(in PlanInput) (*Layout, error) {
 	return pl.layout(in.Version), nil
 }
 
+// plan fills pl.cells with the owners of every partition. It first meets the placement constraints
+// and balances the nodes, and then reduces data movement.
 func (pl *planner) plan() {
 	pl.copyValidInitialCells()
 	for m := range pl.replicas {

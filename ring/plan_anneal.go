@@ -13,11 +13,13 @@ const typicalReplicas = 3
 var newOwnerCost = [MaxReplicas]int{1, 1, typicalReplicas - 1: 8, 1, 1, 1, 1}
 
 const (
-	// These constants limit the random moves (attempts) in one annealing pass. A pass repeats the
-	// cooling schedule. The first schedule makes attemptsPerRow attempts for each partition (row)
-	// that moves data, and each later schedule doubles that. The first pass makes at most
-	// attemptsPerPartition attempts per partition. No pass exceeds maxAttemptsPerPass, which takes
-	// about a second.
+	// These constants limit how many random changes to the layout (attempts) one annealing pass
+	// tries. A pass calls annealer.run repeatedly. The first run makes attemptsPerRow attempts for
+	// each partition with a nonzero data movement cost. Each later run makes twice as many as the
+	// run before.
+	//
+	// The budget of the first pass is attemptsPerPartition times the number of partitions. No pass
+	// exceeds maxAttemptsPerPass attempts, which take about a second.
 	attemptsPerRow, attemptsPerPartition, maxAttemptsPerPass = 1 << 10, 1 << 10, 1 << 22
 
 	// If the layout still moves more data than necessary after a pass, annealing restarts with
@@ -30,38 +32,48 @@ const (
 	initialInverseTemp, coolingSteps = 5, 64
 )
 
-// annealer uses simulated annealing to reduce the data movement of a complete, balanced layout. Its
-// moves preserve the balance. It works on the planner's grid, which has one row per partition and
-// one column per owner position. In one kind of move, two rows swap cells in as many columns as the
-// zone constraints require (a Kempe chain interchange). In the other, one node replaces another,
-// provided that both stay within their slotBounds.
+// annealer uses simulated annealing to reduce the data movement of a complete, balanced layout. It
+// works on the planner's grid, which has one row per partition and one column per position in the
+// owner list.
 //
-// The search starts from rows with a nonzero cost, in which an existing node becomes a new owner.
-// Nodes that join the ring cost nothing, because they must stream their quota wherever they are
-// placed.
+// A move is a small change to the grid that preserves the balance. There are two kinds. In trySwap,
+// two rows exchange their nodes in one column, and in any further columns that the zone constraints
+// require (a Kempe chain interchange). In tryAssign, one node replaces another, provided that both
+// stay within their slotBounds.
+//
+// The search concentrates on rows with a nonzero cost. A row has a cost if it makes an existing
+// node a new owner of the partition. Nodes that join the ring cost nothing, because they must
+// stream the same number of partitions wherever they are placed.
 type annealer struct {
 	*planner
 	*slotBounds
-	rng          splitMix
-	surplusSlots []int   // per column and node: partitions owned up to that column, minus minSlots
-	moveCost     [][]int // [column][previous column]: cost of moving a node between the two
-	rowCosts     []int   // indexed by row
-	totalCost    int
+	rng splitMix
+	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that the node owns at
+	// replication factor N, minus its minimum (minSlots).
+	surplusSlots []int
+	// moveCost[to][from] is the cost of moving a node between two positions of an owner list. from
+	// equals replicas if the node was not in the list.
+	moveCost  [][]int
+	rowCosts  []int // data movement cost of each row (partition)
+	totalCost int   // sum of rowCosts
 
-	nonzeroCostRows rowSet  // rows whose data movement cost is not zero
-	highCostRows    rowSet  // rows that cost at least as much as a new owner at N = typicalReplicas
-	rowsByNode      [][]int // per column and node: the rows that have the node in the column
-	rowIndex        []int   // indexed like cells: the row's position in its rowsByNode list
+	nonzeroCostRows rowSet // rows whose data movement cost is not zero
+	highCostRows    rowSet // rows that cost at least newOwnerCost[typicalReplicas-1]
+	// rowsByNode[column*len(members)+node] lists the rows that have the node in that column.
+	rowsByNode [][]int
+	// rowIndex[row*replicas+column] is the index of the row in the rowsByNode list for that cell.
+	rowIndex []int
 
-	// pairCounts holds, for each node and zone, how often the node shares a row with a node of that
-	// zone. It is nil unless diversify is running.
+	// pairCounts[node*len(zoneSize)+zone] counts how often the node shares a partition with a node
+	// of that zone. It is nil unless diversifyZonePairs is running.
 	pairCounts []int
 
-	inverseTemp              int
-	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for the rows that a move would produce
+	inverseTemp              int              // inverse temperature; see acceptsMove
+	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for the two rows after a move
 }
 
-// anneal reduces the data movement of the filled grid, keeping the best result of several passes.
+// anneal rearranges the complete layout in pl.cells so that less data has to move. It runs several
+// passes of simulated annealing and keeps the best result.
 func (pl *planner) anneal() {
 	if !pl.hasPrevious {
 		return
@@ -87,8 +99,9 @@ func (pl *planner) anneal() {
 	}
 }
 
-// avoidableMoves returns how often an existing node becomes one of a partition's first
-// typicalReplicas owners, beyond what the quotas require.
+// avoidableMoves estimates the unnecessary data movement at replication factor typicalReplicas. It
+// counts how often an existing node becomes a new owner of a partition, and subtracts the
+// partitions that existing nodes must gain for the ring to be balanced.
 func (a *annealer) avoidableMoves() int {
 	n, prefix := 0, min(typicalReplicas, a.replicas)
 	for p := range a.partitions {
@@ -101,8 +114,8 @@ func (a *annealer) avoidableMoves() int {
 	if !a.onlyAddsNodes {
 		return n - a.gainedSlots()[prefix-1]
 	}
-	// Adding nodes rarely requires an existing node to own more partitions, so such gains may
-	// themselves be avoidable. Subtract only the gains that a node needs to reach minSlots.
+	// When nodes are only added, an existing node rarely needs more partitions than it had. Treat a
+	// gain as necessary only if the node was below its minimum partition count (minSlots).
 	oldCounts := a.prefixCounts(a.countColumns(a.previousCells))
 	for node, isNew := range a.isNew {
 		if idx := (prefix-1)*len(a.members) + node; !isNew {
@@ -112,8 +125,8 @@ func (a *annealer) avoidableMoves() int {
 	return n
 }
 
-// gainedSlots returns, at index N-1, the total number of partitions (slots) that existing nodes
-// have gained since the previous layout at replication factor N.
+// gainedSlots compares each existing node's partition count with its count in the previous layout,
+// and sums the increases. Element N-1 of the result is the sum for replication factor N.
 func (pl *planner) gainedSlots() []int {
 	sum := make([]int, pl.replicas)
 	oldCounts := pl.prefixCounts(pl.countColumns(pl.previousCells))
@@ -125,8 +138,8 @@ func (pl *planner) gainedSlots() []int {
 	return sum
 }
 
-// run performs one cooling schedule with the given number of attempts. It stops early if the cost
-// reaches its lower bound.
+// run tries the given number of random moves while it lowers the temperature step by step. It stops
+// early if the cost reaches its lower bound.
 func (a *annealer) run(attempts int) {
 	lowerBound := a.minCost()
 	for i := range coolingSteps {
@@ -200,10 +213,11 @@ func (a *annealer) setRowCost(p, cost int) {
 	a.rowCosts[p] = cost
 }
 
-// rowSet is a set of rows with constant-time insertion, removal and random selection.
+// rowSet is a set of partition numbers (rows of the planner's grid) with constant-time insertion,
+// removal and random selection.
 type rowSet struct {
 	rows  []int
-	index []int // position of each row in rows, or hole if absent
+	index []int // position of each row in rows, or emptyCell if absent
 }
 
 func newRowSet(partitions int) rowSet {
@@ -222,14 +236,14 @@ func (s *rowSet) setPresent(p int, present bool) {
 	}
 }
 
-// addToRowsByNode adds row p to the rowsByNode list of node in column m.
+// addToRowsByNode records in a.rowsByNode that node is at position m of partition p's owner list.
 func (a *annealer) addToRowsByNode(p, m, node int) {
 	rows := &a.rowsByNode[m*len(a.members)+node]
 	a.rowIndex[p*a.replicas+m] = len(*rows)
 	*rows = append(*rows, p)
 }
 
-// removeFromRowsByNode removes row p from the rowsByNode list of node in column m.
+// removeFromRowsByNode undoes addToRowsByNode.
 func (a *annealer) removeFromRowsByNode(p, m, node int) {
 	rows := &a.rowsByNode[m*len(a.members)+node]
 	idx, last := a.rowIndex[p*a.replicas+m], (*rows)[len(*rows)-1]
@@ -244,9 +258,9 @@ func (a *annealer) acceptsMove(delta int) bool {
 	return exponent <= 0 || exponent < 64 && a.rng.next()>>(64-exponent) == 0
 }
 
-// tryRandomMove attempts one random move on a row that has a nonzero cost or contains a new node.
-// New nodes cost nothing in any row, and relocating them often lets other nodes return to their
-// previous cells.
+// tryRandomMove tries one random change to a partition's owner list. It picks a partition that has
+// a nonzero cost or is owned by a joining node. A joining node costs nothing wherever it is, and
+// relocating it often lets another node return to its previous position.
 func (a *annealer) tryRandomMove() {
 	m := a.rng.intN(a.replicas)
 	if len(a.newNodes) > 0 && a.rng.intN(4) == 0 {
@@ -274,13 +288,14 @@ func (a *annealer) tryRandomMove() {
 	}
 }
 
-// randomPreviousOwner returns the node that held a random cell of row p in the previous layout. It
-// returns emptyCell if that cell was unassigned or its node has left the ring.
+// randomPreviousOwner picks a random position in partition p's previous owner list and returns the
+// node there. It returns emptyCell if the position was unassigned or the node has left the ring.
 func (a *annealer) randomPreviousOwner(p int) int {
 	return a.previousCells[p*a.replicas+a.rng.intN(a.replicas)]
 }
 
-// trySwapForNode tries to swap column m of row p with a random row that has node in that column.
+// trySwapForNode tries to bring node to position m of partition p's owner list. It picks a random
+// partition that has node at position m, and calls trySwap on the two partitions.
 func (a *annealer) trySwapForNode(p, m, node int) {
 	if node == emptyCell {
 		return
@@ -294,9 +309,11 @@ func (a *annealer) randomNonzeroCostRow() int {
 	return a.nonzeroCostRows.rows[a.rng.intN(len(a.nonzeroCostRows.rows))]
 }
 
-// trySwap tries to swap column m between rows p and q, along with every other column that would
-// then violate the placement constraints (see planner.conflicts).
+// trySwap tries to exchange the nodes at position m of the owner lists of partitions p and q. If an
+// exchanged node conflicts with the node at another position (see planner.conflicts), that position
+// is exchanged too, and so on.
 func (a *annealer) trySwap(p, q, m int) {
+	// p0 and q0 are the owner lists before the swap, and p1 and q1 are the lists after it.
 	p0, q0 := a.row(p), a.row(q)
 	if p == q || p0[m] == q0[m] {
 		return
@@ -337,9 +354,9 @@ func (a *annealer) trySwap(p, q, m int) {
 	a.setRowCost(q, costQ)
 }
 
-// newNodePenalty returns the square of the number of new nodes among a row's first typicalReplicas
-// owners. It makes the planner avoid replacing two of a partition's owners in one rebalance,
-// because requests are faster when a quorum of owners is unchanged.
+// newNodePenalty returns the square of the number of joining nodes among the first typicalReplicas
+// entries of row, an owner list. It makes the planner avoid replacing two of a partition's owners
+// in one rebalance, because requests are faster when a quorum of owners is unchanged.
 func (a *annealer) newNodePenalty(row []int) int {
 	n := 0
 	if len(a.newNodes) > 1 {
@@ -352,15 +369,17 @@ func (a *annealer) newNodePenalty(row []int) int {
 	return n * n
 }
 
-// tryAssign tries to put node in column m of row p. If node is already in the row, it swaps columns
-// with the current owner of the cell.
+// tryAssign tries to put node at position m of partition p's owner list. If node is already
+// elsewhere in the list, it trades places with the node at m. Otherwise, the node at m leaves the
+// list.
 func (a *annealer) tryAssign(p, m, node int) {
 	row := a.row(p)
 	other := row[m]
 	if node == other {
 		return
 	}
-	// In the prefixes that end at columns [from, to), node "in" replaces node "out".
+	// At each replication factor N with from < N <= to, node "in" gains the partition and node
+	// "out" loses it. Both nodes must stay within their slotBounds.
 	from, to, in, out := m, a.replicas, node, other
 	y := slices.Index(row, node)
 	if y >= 0 {

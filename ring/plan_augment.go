@@ -2,17 +2,19 @@ package ring
 
 import "slices"
 
-// placeByAugmenting puts node into an empty cell (hole) of grid column m when placeBySwap cannot.
+// placeByAugmenting gives node one more cell in column m of the grid (see planner). holes lists the
+// rows in which that column is empty. The method is the fallback for placeBySwap, and is needed
+// only if rows contain several nodes from one zone or datacenter.
+//
 // It finds the shortest augmenting path by breadth-first search: node takes the cell of a second
-// node, which takes the cell of a third, and so on until a node fits an empty cell. This is needed
-// only if rows contain several nodes from one zone or datacenter. It returns the rows that still
-// have holes, and reports whether it placed the node.
+// node, the second node takes the cell of a third, and so on until a node fits an empty cell. It
+// returns the remaining holes and reports whether it placed node.
 func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	steps := make([]pathStep, len(pl.members))
 	for i := range steps {
 		steps[i].row = emptyCell
 	}
-	rows := make([][]int, len(pl.zoneSize))
+	rows := make([][]int, len(pl.zoneSize)) // per zone: the rows that its nodes have yet to try
 	for queue := []int{node}; len(queue) > 0; queue = queue[1:] {
 		next := queue[0]
 		for i, p := range holes {
@@ -31,7 +33,7 @@ func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	return holes, false
 }
 
-// rowsOwnedByOthers returns the rows in which column m holds a node other than the given one.
+// rowsOwnedByOthers returns the partitions whose owner at position m is assigned and is not node.
 func (pl *planner) rowsOwnedByOthers(m, node int) []int {
 	rows := make([]int, 0, pl.partitions)
 	for p := range pl.partitions {
@@ -42,9 +44,12 @@ func (pl *planner) rowsOwnedByOthers(m, node int) []int {
 	return rows
 }
 
-// expandSearch appends to queue each unvisited node that queue[0] can displace from column m of one
-// of the rows. It also returns the rows that queue[0] could not enter because it is already in
-// them. Other nodes of the same zone may still be able to enter those rows.
+// expandSearch performs one step of the breadth-first search in placeByAugmenting. For each
+// partition in rows, it checks whether node queue[0] can replace the owner at position m. If so,
+// and that owner has not been visited, it appends the owner to queue and records the step in steps.
+//
+// remaining lists the partitions that were ruled out because queue[0] is already among their
+// earlier owners. Another node of the same zone may still fit there.
 func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (newQueue, remaining []int) {
 	next := queue[0]
 	remaining = rows[:0]
@@ -61,12 +66,13 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 	return queue, remaining
 }
 
-// pathStep records, for a node on an augmenting path, the row in which it gives up its cell and the
-// node that takes the cell.
+// pathStep describes how one node on an augmenting path is displaced: the node loses its position
+// in partition row to the node replacement.
 type pathStep struct{ row, replacement int }
 
-// applyPath applies an augmenting path from node to last. It moves last into row p, and each
-// earlier node into the cell that the following one vacates.
+// applyPath applies the augmenting path that placeByAugmenting found. The path starts at node and
+// ends at last. last fills the empty position m of partition p. Every other node on the path takes
+// the position that its successor vacates.
 func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	pl.forceSetCell(p, m, last)
 	for last != node {
@@ -76,8 +82,8 @@ func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	}
 }
 
-// fitsPrefix reports whether node can take column m of row p without conflicting with an earlier
-// column. Unlike fits, it ignores the columns after m.
+// fitsPrefix reports whether node can take position m of partition p's owner list without
+// conflicting with a node at an earlier position. Unlike fits, it ignores later positions.
 func (pl *planner) fitsPrefix(p, m, node int) bool {
 	for x, other := range pl.row(p)[:m] {
 		if pl.conflicts(m, node, x, other) {
@@ -87,7 +93,8 @@ func (pl *planner) fitsPrefix(p, m, node int) bool {
 	return true
 }
 
-// forceSetCell puts node in column m of row p and removes conflicting nodes from later columns.
+// forceSetCell puts node at position m of partition p's owner list, and removes conflicting nodes
+// from later positions.
 func (pl *planner) forceSetCell(p, m, node int) {
 	var after [MaxReplicas]int
 	row := after[:pl.replicas]

@@ -6,19 +6,19 @@ import (
 )
 
 // slotBounds gives the number of partitions (slots) that each node may own at each replication
-// factor N in a balanced layout. This is a range, because the quotas are only one of several
-// balanced assignments when nodes tie for a slot. All slices are indexed by
+// factor N in a balanced layout. The number is a range because of rounding: if 3 equal nodes share
+// 16 partitions, any one of them may own 6 instead of 5. All slices are indexed by
 // (N-1)*len(members)+node.
 type slotBounds struct {
-	minSlots   []int
-	allowExtra []bool // whether the node may have minSlots+1 slots
-	// exchangePool gives the ID of each node's pool (see slotPools). The planner may move a slot
-	// from one node to another only if both are in the same pool.
+	minSlots   []int  // the fewest partitions that the node may own
+	allowExtra []bool // whether the node may also own minSlots+1 partitions
+	// exchangePool gives the ID of each node's pool (see slotPools). The planner may move a
+	// partition from one node to another only if both are in the same pool.
 	exchangePool []int
 }
 
-// computeBounds returns the balanced range of slot counts for each node, given the number of
-// partitions that each node should own in each column (see quotas).
+// computeBounds returns how many partitions each node may own in a balanced layout. quota is one
+// balanced distribution, in the format that planner.quotas returns.
 func (pl *planner) computeBounds(quota []int) *slotBounds {
 	members, numPools := len(pl.members), 1+len(pl.dcSize)+len(pl.zoneSize)
 	b := &slotBounds{make([]int, len(quota)), make([]bool, len(quota)), nil}
@@ -29,6 +29,8 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 		}
 		pool := pl.slotPools(m, total)
 		b.exchangePool = append(b.exchangePool, pool...)
+		// For each pool, find the slotPriority of the last partition that was assigned and of the
+		// next one that would be. Nodes that tie at this boundary may trade a partition.
 		lastPriority, nextPriority := make([]float64, numPools), slices.Repeat([]float64{math.Inf(1)}, numPools)
 		for i, n := range total {
 			if n > 0 {
@@ -52,18 +54,21 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 	return b
 }
 
-// dcCapacity returns the maximum number of grid cells that one datacenter may hold in columns 0 to
-// m.
+// dcCapacity returns the maximum number of partition replicas that one datacenter may hold at
+// replication factor m+1.
 func (pl *planner) dcCapacity(m int) int { return pl.partitions * (pl.dcPassByColumn[m] + 1) }
 
-// zoneCapacity returns the maximum number of grid cells that zone z may hold in columns 0 to m.
+// zoneCapacity returns the maximum number of partition replicas that zone z may hold at replication
+// factor m+1.
 func (pl *planner) zoneCapacity(m, z int) int {
 	return pl.partitions * (pl.zonePassByDC[pl.zoneDC[z]][pl.dcPassByColumn[m]] + 1)
 }
 
-// slotPools assigns each node to a pool of nodes that may exchange slots in columns 0 to m. A zone
-// or datacenter whose weight would earn it more slots than its capacity forms its own pool. All
-// other nodes are in pool 0.
+// slotPools returns a pool ID for each node. Nodes in the same pool may trade partitions at
+// replication factor m+1. total holds each node's partition count at that factor.
+//
+// The weight of a zone or datacenter can entitle it to more replicas than zoneCapacity or
+// dcCapacity allows. Its nodes then form a separate pool. All other nodes are in pool 0.
 func (pl *planner) slotPools(m int, total []int) (pool []int) {
 	zones, numDCs := len(pl.zoneSize), len(pl.dcSize)
 	zoneSlots, dcSlots := make([]int, zones), make([]int, numDCs)
@@ -92,8 +97,9 @@ func (pl *planner) slotPools(m int, total []int) (pool []int) {
 	return pool
 }
 
-// slotPriority returns the reciprocal of the Sainte-Laguë quotient of a node that holds the given
-// number of slots. The node with the lowest value gets the next slot.
+// slotPriority ranks a node for receiving another partition, given that it already has slots
+// partitions. The node with the lowest value is next. The value is the reciprocal of the quotient
+// in the Sainte-Laguë apportionment method (see quotas).
 func (pl *planner) slotPriority(node, slots int) float64 {
 	return float64(2*slots+1) / float64(pl.members[node].Weight)
 }

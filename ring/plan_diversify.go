@@ -1,17 +1,21 @@
 package ring
 
 const (
-	// diversifyAttempts is the number of swaps that diversify tries per partition.
+	// diversifyAttempts is the number of swaps that diversifyZonePairs tries per partition.
 	diversifyAttempts = 64
-	// maxPairCounts limits the number of (node, zone) pairs that diversify tracks. A ring with more
-	// pairs has plenty of rows without any given zone, and needs no diversification.
+	// maxPairCounts limits the number of (node, zone) pairs that diversifyZonePairs tracks. A ring
+	// with more pairs skips that step. It has so many zones that each zone is already absent from
+	// plenty of owner lists.
 	maxPairCounts = 1 << 20
 )
 
-// diversifyZonePairs shuffles the first typicalReplicas owners between rows, without adding data
-// movement, so that a later join needs to move only the new node's share. A new node can enter a
-// row that contains its zone only by replacing the node from that zone. Two patterns would
-// therefore force other nodes to move:
+// diversifyZonePairs prepares the layout for future joins, so that a join moves data only to the
+// new node. It shuffles the first typicalReplicas owners between rows (the owner lists of
+// partitions) without adding data movement.
+//
+// Suppose that a new node joins some zone. If a row already has a node from that zone, the new node
+// can enter the row only by replacing that node. Two patterns would therefore force other nodes to
+// move:
 //
 //   - A node has almost no rows without that zone, so it cannot hand over partitions to the new
 //     node. To avoid this, each node should share rows equally often with every other zone.
@@ -33,11 +37,13 @@ func (pl *planner) diversifyZonePairs() {
 	}
 }
 
-// adjustPairCounts adds a row to pairCounts if sign is 1, or removes it if sign is -1. It returns
-// the change in the imbalance that diversify minimizes, which is a sum of squared pair counts and
-// squared zone sizes.
+// adjustPairCounts adds the owner list row to pairCounts if sign is 1, or removes it if sign is -1.
+// It returns the change in the imbalance score that diversifyZonePairs minimizes. The score sums
+// the square of each pair count and the weighted square of each row's total zone size.
 func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
-	size := 0 // sum of the zone sizes in quarters of the mean, each capped at four times the mean
+	// size is the total size of the owners' zones. It is scaled so that an average zone counts as
+	// 4, and no zone counts as more than 16.
+	size := 0
 	for x, node := range row[:typicalReplicas] {
 		size += min(16, (4*a.zoneSize[a.memberZone[node]]*len(a.zoneSize)+len(a.members)/2)/len(a.members))
 		for y, other := range row[:typicalReplicas] {
@@ -51,8 +57,9 @@ func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
 	return delta + sign*size*size*a.partitions/16
 }
 
-// tryUpdatePairCounts replaces rows p0 and q0 with p1 and q1 in pairCounts, unless that would
-// increase the imbalance. It reports whether it replaced them.
+// tryUpdatePairCounts updates pairCounts for a swap that turns the owner lists p0 and q0 into p1
+// and q1. If the swap would increase the imbalance score (see adjustPairCounts), it leaves the
+// counts unchanged and returns false.
 func (a *annealer) tryUpdatePairCounts(p0, q0, p1, q1 []int) bool {
 	if a.adjustPairCounts(p0, -1)+a.adjustPairCounts(q0, -1)+a.adjustPairCounts(p1, 1)+a.adjustPairCounts(q1, 1) <= 0 {
 		return true

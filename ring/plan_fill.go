@@ -1,8 +1,9 @@
 package ring
 
-// assignOpenCells assigns the reassignable cells of column m (see isReassignable) to the nodes that
-// are below their quota. It works round-robin, so that no node is left with only the cells that are
-// hard to fill. It changes no other cell, so a node may remain below its quota.
+// assignOpenCells gives cells in column m of the grid (see planner) to the nodes that are below
+// their quota. The nodes take one cell at a time, round-robin, so that no node is left with only
+// the cells that are hard to fill. Only open cells change (see isReassignable), so a node may
+// remain below its quota.
 func (pl *planner) assignOpenCells(m int) {
 	open := pl.groupByNewOwnerCount(pl.reassignableRows(m))
 	lost := pl.formerRowsByNode()
@@ -23,8 +24,8 @@ func (pl *planner) assignOpenCells(m int) {
 	}
 }
 
-// isReassignable reports whether column m of row p can be reassigned: the cell is empty, or its
-// owner is above its quota.
+// isReassignable reports whether position m of partition p's owner list is open to another node.
+// The position is open if it is empty, or if its node exceeds its quota for position m.
 func (pl *planner) isReassignable(p, m int) bool {
 	node := pl.row(p)[m]
 	return node == emptyCell || *pl.unmetQuotaAt(m, node) < 0
@@ -40,7 +41,7 @@ func (pl *planner) reassignableRows(m int) []int {
 	return open
 }
 
-// nodesBelowQuota returns the nodes that need more cells in column m.
+// nodesBelowQuota returns the nodes that need position m in more owner lists to meet their quota.
 func (pl *planner) nodesBelowQuota(m int) []int {
 	var pending []int
 	for node := range pl.members {
@@ -51,8 +52,8 @@ func (pl *planner) nodesBelowQuota(m int) []int {
 	return pending
 }
 
-// formerRowsByNode returns, for each node, the rows that it owned in the previous layout but no
-// longer appears in. Returning a node to such a row moves the least data.
+// formerRowsByNode returns, for each node, the partitions that the node owned in the previous
+// layout and has since lost. Giving such a partition back to the node moves the least data.
 func (pl *planner) formerRowsByNode() [][]int {
 	lost := make([][]int, len(pl.members))
 	for i, node := range pl.previousCells {
@@ -72,9 +73,10 @@ func (pl *planner) rowContains(p, node int) bool {
 	return false
 }
 
-// groupByNewOwnerCount groups rows by the number of their owners that must stream the partition.
-// Filling the groups in order gives every row one new owner before any row gets a second. Each
-// partition thus keeps a quorum of owners that already have its data, where possible.
+// groupByNewOwnerCount groups the partitions in rows by how many new owners they have. A new owner
+// is one that must stream the partition. Filling the groups in order gives every partition one new
+// owner before any partition gets a second. Each partition thus keeps a quorum of owners that
+// already have its data, where possible.
 func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 	groups := make([][]int, pl.replicas+1)
 	for _, p := range rows {
@@ -89,9 +91,9 @@ func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 	return groups
 }
 
-// findOpenRow returns a row in which node can take column m. It prefers lost, the rows that node
-// owned in the previous layout. It then tries open, the reassignable rows as grouped by
-// groupByNewOwnerCount, in order.
+// findOpenRow returns a partition in whose owner list node can take position m. It first tries the
+// partitions in lost, which node owned in the previous layout. It then tries each group in open,
+// which is the result of groupByNewOwnerCount. pass seeds the choice within a group.
 func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint64) (p int, ok bool) {
 	for _, p := range lost {
 		if pl.isReassignable(p, m) && pl.fits(p, m, node) {
@@ -106,9 +108,10 @@ func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint6
 	return 0, false
 }
 
-// probeOpenRows returns a row from open in which node can take column m. It starts at a
-// pseudorandom position, so that each node shares partitions with many others and the load of a
-// failed node is spread widely. It removes rows that are no longer open from the list.
+// probeOpenRows returns a partition from open in whose owner list node can take position m. It
+// starts at a pseudorandom index, so that each node shares partitions with many others and the load
+// of a failed node is spread widely. Along the way, it drops partitions from open if position m is
+// no longer reassignable.
 func (pl *planner) probeOpenRows(m, node int, open *[]int, pass uint64) (p int, ok bool) {
 	rows := *open
 	if len(rows) == 0 {
@@ -144,8 +147,9 @@ func hashInts(numbers ...uint64) uint64 {
 	return h
 }
 
-// releaseSurplus empties cells of column m while their owners are above their quota. These are the
-// cells that assignOpenCells could not reassign directly.
+// releaseSurplus removes nodes from position m of the owner lists until no node exceeds its quota
+// for that position. It handles the surplus that assignOpenCells could not give directly to other
+// nodes.
 func (pl *planner) releaseSurplus(m int) {
 	for p := range pl.partitions {
 		if node := pl.row(p)[m]; node != emptyCell && *pl.unmetQuotaAt(m, node) < 0 {
@@ -154,9 +158,11 @@ func (pl *planner) releaseSurplus(m int) {
 	}
 }
 
-// fillColumn assigns an owner to every cell of column m. It tries direct assignments before swaps
-// between rows. If the previous column missed its quotas, the nodes can need more cells than are
-// empty, and the unmet quota carries over to the next column.
+// fillColumn assigns a node to position m of every owner list, which is column m of the grid. It
+// tries direct assignments first, and then swaps between partitions.
+//
+// Quota that a node could not meet in one column carries over to the next. The nodes may therefore
+// need more cells than this column has free.
 func (pl *planner) fillColumn(m int) {
 	pl.reorderRows(m)
 	pl.assignOpenCells(m)
@@ -172,9 +178,10 @@ func (pl *planner) fillColumn(m int) {
 	pl.fillRemainingHoles(m)
 }
 
-// fillRemainingHoles fills the empty cells in column m that could not be filled within the quotas.
-// It uses the node with the largest deficit that fits, if necessary removing conflicting nodes from
-// later columns. The resulting quota errors carry over to the next column, if there is one.
+// fillRemainingHoles fills the cells that are still empty in column m of the grid (see planner),
+// even if that exceeds a quota. Among the nodes that fit a cell, it picks the node with the largest
+// deficit. If no node fits, it makes room by removing conflicting nodes from later columns. Each
+// node's resulting surplus or shortfall carries over to the next column, if there is one.
 func (pl *planner) fillRemainingHoles(m int) {
 	for p := range pl.partitions {
 		if pl.row(p)[m] != emptyCell {
@@ -203,7 +210,8 @@ func (pl *planner) fillRemainingHoles(m int) {
 	}
 }
 
-// deficit returns the number of cells that node still needs in columns m and m+1.
+// deficit returns how many more partitions node needs to meet its quotas for owner list positions m
+// and m+1.
 func (pl *planner) deficit(m, node int) int {
 	n := *pl.unmetQuotaAt(m, node)
 	if m+1 < pl.replicas {

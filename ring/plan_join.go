@@ -3,51 +3,61 @@ package ring
 import "slices"
 
 const (
-	// These constants bound the number of rows that are compared each time a new node is given a
-	// partition. The more partitions the new nodes need, the fewer rows are compared.
+	// Each time a new node is given a partition, the planner picks the best of several candidate
+	// partitions. These constants bound the number of candidates. The more partitions the new nodes
+	// need, the fewer candidates are compared each time.
 	minCandidates, maxCandidates = 8, 100
-	// maxJoinWork limits the total number of rows that a newNodeInserter examines while inserting
-	// new nodes.
+	// maxJoinWork limits the total number of owner lists that a newNodeInserter examines while
+	// inserting new nodes.
 	maxJoinWork = 1 << 22
 
-	// These terms dominate the score of a candidate insertion (see displacementChain). Filling an
-	// empty cell ranks first, followed by rows with fewer new nodes, so that partitions keep a
-	// quorum of owners that already have the data where possible.
+	// These terms outweigh all others in the score of a candidate insertion (see
+	// displacementChain). holeBonus favors an insertion that fills an empty position in an owner
+	// list. extraNewNodePenalty applies for each new node that is already in the list, so that a
+	// partition keeps a quorum of owners that have its data, where possible.
 	holeBonus, extraNewNodePenalty int64 = 1 << 54, -1 << 45
 )
 
-// newNodeInserter inserts new nodes into the rows of the previous layout such that no existing node
-// becomes a new owner at any replication factor. A new node displaces an owner, which either
-// displaces a later owner or leaves the row, and so on; this sequence is a chain. At every
-// replication factor at which the new node is an owner, exactly one existing node therefore loses
-// the partition. The inserter prefers chains that take partitions from nodes that have more than
-// their share.
+// newNodeInserter inserts joining nodes into the owner lists (rows) of the previous layout. It
+// never makes an existing node a new owner at any replication factor.
+//
+// A joining node displaces an owner. That owner either leaves the list or displaces a later owner,
+// and so on. This sequence is a displacement chain. For example, inserting X at the front of [A B
+// C] can give [X B A]: X displaces A, A displaces C, and C leaves. At each replication factor where
+// X gains the partition, exactly one existing node loses it. The inserter prefers chains that take
+// partitions from nodes with more than their share.
 type newNodeInserter struct {
 	*planner
 	*slotBounds
-	rowsExamined   int   // counts toward maxJoinWork
-	surplusSlots   []int // per column and node: partitions owned up to that column, minus minSlots
-	remainingSlots []int // at index N-1: partitions that new nodes have yet to take at that N
-	insertedPerRow []int // new nodes inserted into each row
-	numCandidates  int   // rows to compare for each insertion
+	rowsExamined int // counts toward maxJoinWork
+	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that an existing node owns
+	// at replication factor N, minus its minimum (minSlots).
+	surplusSlots []int
+	// remainingSlots[N-1] is the number of partitions that the new nodes still need at replication
+	// factor N.
+	remainingSlots []int
+	insertedPerRow []int // per partition: number of new nodes inserted
+	numCandidates  int   // partitions to compare for each insertion
 
-	// State of the search for the best displacementChain.
-	firstRelaxedColumn int // first column in which a node may fall below minSlots
+	// State of the search for the best displacementChain. A chain may take a node below its minimum
+	// partition count only at replication factors above firstRelaxedColumn.
+	firstRelaxedColumn int // lowered when the search finds no chain
 	current, best      displacementChain
 }
 
-// displacementChain describes how a row changes when a new node is inserted.
+// displacementChain describes how a partition's owner list (row) changes when a new node is
+// inserted.
 type displacementChain struct {
-	row       int // the row that changes, or hole if no chain has been found
+	row       int // the partition, or emptyCell if no chain has been found
 	oldRow    []int
 	newRow    [MaxReplicas]int
 	displaced [MaxReplicas]int // at index N-1: the node that is no longer among the first N owners
-	score     int64
+	score     int64            // higher is better
 }
 
 // insertNewNodes inserts the new nodes into pl.initialCells. It does nothing if insertion alone
-// cannot produce a valid layout, because existing nodes must also gain partitions or existing rows
-// violate the zone constraints.
+// cannot produce a valid layout. That is the case if existing nodes must also gain partitions, or
+// if existing owner lists violate the zone constraints.
 func (pl *planner) insertNewNodes() {
 	if !pl.onlyAddsNodes || len(pl.newNodes) == 0 || len(pl.newNodes) == len(pl.members) || !pl.initialCellsValid() {
 		return
@@ -64,8 +74,8 @@ func (pl *planner) insertNewNodes() {
 	}
 }
 
-// initialCellsValid reports whether every row of pl.initialCells satisfies the placement
-// constraints.
+// initialCellsValid reports whether every owner list in pl.initialCells satisfies the placement
+// constraints (see conflicts).
 func (pl *planner) initialCellsValid() bool {
 	for p := range pl.partitions {
 		row := pl.initialCells[p*pl.replicas : (p+1)*pl.replicas]
@@ -103,9 +113,10 @@ func newInserter(pl *planner, quota []int) *newNodeInserter {
 	return j
 }
 
-// insertAll inserts the new nodes column by column. slots holds the number of cells that each node
-// should get in each column, and is decremented as they are assigned. If a node fits in no row, its
-// remaining cells in that column are left for fillColumn.
+// insertAll inserts the new nodes into the owner lists, one position at a time.
+// slots[m*len(members)+node] is the number of lists in which the node should get position m;
+// insertAll counts it down. If a node fits in no list, fillColumn later assigns the rest of the
+// node's quota for that position.
 func (j *newNodeInserter) insertAll(slots []int) {
 	for m := range j.replicas {
 		for progress := true; progress; {
@@ -123,7 +134,8 @@ func (j *newNodeInserter) insertAll(slots []int) {
 	}
 }
 
-// isBalanced reports whether all slots were assigned and every node is within its slot bounds.
+// isBalanced reports whether the new nodes have received all their partitions and every node's
+// partition count is within slotBounds.
 func (j *newNodeInserter) isBalanced() bool {
 	for idx, surplus := range j.surplusSlots {
 		if surplus != 0 && !(surplus == 1 && j.allowExtra[idx]) {
@@ -137,10 +149,12 @@ func (j *newNodeInserter) initialRow(p int) []int {
 	return j.initialCells[p*j.replicas : (p+1)*j.replicas]
 }
 
-// insert puts a new node into column m of the best of up to numCandidates rows, and reports whether
-// it found a row.
+// insert puts a new node at position m of one partition's owner list. It picks the best of up to
+// numCandidates partitions, and returns false if it finds none.
 func (j *newNodeInserter) insert(m, node, seed int) bool {
 	start := int(hashInts(uint64(m), uint64(node), uint64(seed)) % uint64(j.partitions))
+	// At first, no node may fall below its minimum partition count. If that fails, allow it at
+	// replication factors above typicalReplicas, and finally at all of them.
 	for _, j.firstRelaxedColumn = range []int{j.replicas, typicalReplicas, 0} {
 		j.best.row = emptyCell
 		for i, numValidRows := 0, 0; i < j.partitions && numValidRows < j.numCandidates &&
@@ -157,8 +171,8 @@ func (j *newNodeInserter) insert(m, node, seed int) bool {
 	return false
 }
 
-// evaluateRow scores the displacement chains that put node in column m of row p, updating j.best.
-// It reports whether any chain is valid.
+// evaluateRow scores every way to insert node at position m of partition p's owner list, and
+// updates j.best. It reports whether any of them is valid.
 func (j *newNodeInserter) evaluateRow(p, m, node int) bool {
 	j.rowsExamined++
 	row := j.initialRow(p)
@@ -172,9 +186,10 @@ func (j *newNodeInserter) evaluateRow(p, m, node int) bool {
 	return j.extendChain(m, row[m], int64(j.insertedPerRow[p])*extraNewNodePenalty)
 }
 
-// extendChain recursively tries every way to continue the current displacement chain after column
-// m. displaced is the node that was pushed out of columns 0 to m. It updates j.best and reports
-// whether any continuation is valid.
+// extendChain recursively tries every way to complete the owner list j.current.newRow, whose
+// positions 0 to m are decided. displaced is the node that was pushed out of those positions. At
+// each later position, either the existing node stays or displaced replaces it. extendChain updates
+// j.best and reports whether any completion is valid.
 func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool) {
 	t := &j.current
 	for x := range m {
@@ -207,16 +222,16 @@ func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool)
 	return fits
 }
 
-// displacementScore returns the benefit of removing node from columns 0 to m of a row, and reports
-// whether that is allowed.
+// displacementScore returns how much the balance improves if node loses one partition at
+// replication factor m+1. ok reports whether the node may lose one.
 func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	if node == emptyCell {
 		return holeBonus, true
 	}
 	idx := m*len(j.members) + node
-	// The gain is the decrease in the sum of squared surpluses, where a surplus is the number of
-	// partitions that a node owns above minSlots. If the node may own minSlots+1 partitions, its
-	// surplus is measured from halfway between the two.
+	// A node's surplus s is the number of partitions that it owns above minSlots. The gain is the
+	// decrease in the squared surplus: s² - (s-1)² = 2s - 1. If the node may also own minSlots+1
+	// partitions, s is measured from minSlots+0.5, which lowers the gain by 1.
 	gain = 2*int64(j.surplusSlots[idx]) - 1
 	if j.allowExtra[idx] {
 		gain--
@@ -224,12 +239,13 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	if j.surplusSlots[idx] <= 0 {
 		gain *= int64(newOwnerCost[m]) * 64
 	}
-	// Scale the gain up when the new nodes have fewer partitions left to take in columns 0 to m.
+	// The fewer partitions the new nodes still need at this replication factor, the more the gain
+	// counts.
 	return gain << 20 / int64(j.remainingSlots[m]), m >= j.firstRelaxedColumn || j.surplusSlots[idx] > 0
 }
 
-// applyBest applies j.best, the highest-scoring insertion of a new node at column m, to its row and
-// updates the slot counts.
+// applyBest applies j.best, which inserts a new node at position m of an owner list, and updates
+// the partition counts.
 func (j *newNodeInserter) applyBest(m int) {
 	b := &j.best
 	copy(b.oldRow, b.newRow[:])

@@ -2,14 +2,15 @@ package ring
 
 import "container/heap"
 
-// quotas returns how many partitions each node should own in each column, indexed like
-// pl.carryOver.
+// quotas returns how often each node should appear at each position (column) of the owner lists.
+// The result is indexed by column*len(members)+node.
 //
-// For each column, it apportions one slot per partition by the Sainte-Laguë method, giving each
-// slot to the node that has the fewest relative to its weight. The method is proportional, is
-// unbiased between large and small nodes, and never revokes a slot when the total grows. No node
-// gets more slots than there are partitions, and no datacenter or zone exceeds its capacity. Ties
-// go to a node that owned more in the previous layout, and then to the lower ID.
+// Each column has one slot per partition. The slots are distributed like parliamentary seats, by
+// the Sainte-Laguë method: each slot goes to the node that has the fewest slots relative to its
+// weight. The method is proportional, is unbiased between large and small nodes, and never revokes
+// a slot when the total grows. No node gets more slots than there are partitions, and no datacenter
+// or zone exceeds its capacity. Ties go to a node that owned more in the previous layout, and then
+// to the lower ID.
 func (pl *planner) quotas() []int {
 	quota := make([]int, pl.replicas*len(pl.members))
 	slots := slotHeap{weight: make([]uint64, len(pl.members)), assignedSlots: make([]int, len(pl.members)),
@@ -48,21 +49,21 @@ func (pl *planner) quotas() []int {
 	return quota
 }
 
-// slotHeap is a min-heap of nodes whose root is the node that is apportioned the next partition
-// (slot).
+// slotHeap is a min-heap of nodes. Its root is the node that should receive the next slot, which is
+// one position in one partition's owner list.
 type slotHeap struct {
-	weight        []uint64
-	assignedSlots []int // per node: slots assigned in all columns so far
-	previousSlots []int // per node: slots in the same columns of the initial grid
-	nodes         []int
+	weight        []uint64 // per node
+	assignedSlots []int    // per node: slots assigned so far, over all owner list positions
+	previousSlots []int    // per node: slots in planner.initialCells, up to the current position
+	nodes         []int    // the heap of member indexes
 }
 
 func (h *slotHeap) Len() int { return len(h.nodes) }
 
 func (h *slotHeap) Less(x, y int) bool {
 	a, b := h.nodes[x], h.nodes[y]
-	// The products cannot overflow: slot counts are at most MaxPartitions, and weights have 32
-	// bits.
+	// Compare (2*slots+1)/weight of the two nodes by cross-multiplying. The products cannot
+	// overflow: slot counts are at most MaxPartitions, and weights have 32 bits.
 	na, nb := uint64(2*h.assignedSlots[a]+1)*h.weight[b], uint64(2*h.assignedSlots[b]+1)*h.weight[a]
 	if na != nb {
 		return na < nb

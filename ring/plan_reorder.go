@@ -1,9 +1,9 @@
 package ring
 
-// reorderRows brings column m closer to its quotas by moving nodes within rows. Such a move is
-// cheap, because the node already owns the partition at the higher replication factors. Only owners
-// that are above their quota move or leave. It tries three kinds of move, best first: trySwapInRow,
-// tryMoveOwnerBack and tryMoveOwnerForward.
+// reorderRows moves nodes within their owner lists (rows), to bring the nodes closer to their
+// quotas for position m. Such a move is cheap, because the node already owns the partition at the
+// higher replication factors. Only owners that are above their quota move or leave. reorderRows
+// tries three kinds of move, best first: trySwapInRow, tryMoveOwnerBack and tryMoveOwnerForward.
 func (pl *planner) reorderRows(m int) {
 	if !pl.hasPrevious {
 		return
@@ -21,18 +21,18 @@ func (pl *planner) reorderRows(m int) {
 	}
 }
 
-// aboveQuota reports whether node has more cells in column m than its quota.
+// aboveQuota reports whether node holds position m in more owner lists than its quota allows.
 func (pl *planner) aboveQuota(m, node int) bool {
 	return node != emptyCell && *pl.unmetQuotaAt(m, node) < 0
 }
 
-// belowQuota reports whether node has fewer cells in column m than its quota.
+// belowQuota reports whether node holds position m in fewer owner lists than its quota requires.
 func (pl *planner) belowQuota(m, node int) bool {
 	return node != emptyCell && *pl.unmetQuotaAt(m, node) > 0
 }
 
-// trySwapInRow swaps columns m and x of row p if the quotas call for it, and reports whether it
-// did.
+// trySwapInRow swaps the nodes at positions m and x of partition p's owner list if that brings both
+// closer to their quotas. It reports whether it swapped them.
 func (pl *planner) trySwapInRow(p, m, x int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(m, later) || !pl.aboveQuota(x, later) || !pl.belowQuota(x, first) {
@@ -41,8 +41,9 @@ func (pl *planner) trySwapInRow(p, m, x int) bool {
 	return pl.trySetCellPair(p, m, later, x, first)
 }
 
-// tryMoveOwnerBack moves the owner of column m back to column x, whose owner leaves the row, and
-// gives column m to a node from pending. It reports whether it made the move.
+// tryMoveOwnerBack moves the node at position m of partition p's owner list to the later position
+// x. The node that was at x leaves the list, and a node from pending takes position m. It reports
+// whether it made the move.
 func (pl *planner) tryMoveOwnerBack(p, m, x int, pending []int) bool {
 	first, later := pl.row(p)[m], pl.row(p)[x]
 	if !pl.belowQuota(x, first) || !pl.aboveQuota(x, later) {
@@ -56,15 +57,15 @@ func (pl *planner) tryMoveOwnerBack(p, m, x int, pending []int) bool {
 	return false
 }
 
-// tryMoveOwnerForward moves the owner of column x forward to column m and leaves column x empty. It
-// reports whether it made the move.
+// tryMoveOwnerForward moves the node at position x of partition p's owner list to the earlier
+// position m, and leaves x empty. It reports whether it made the move.
 func (pl *planner) tryMoveOwnerForward(p, m, x int) bool {
 	later := pl.row(p)[x]
 	return pl.belowQuota(m, later) && pl.aboveQuota(x, later) && pl.trySetCellPair(p, m, later, x, emptyCell)
 }
 
-// trySetCellPair puts nodes a and b into columns x and y of row p if both satisfy the placement
-// constraints there, and reports whether it placed them.
+// trySetCellPair puts node a at position x and node b at position y of partition p's owner list. If
+// that would violate the placement constraints, it changes nothing and returns false.
 func (pl *planner) trySetCellPair(p, x, a, y, b int) bool {
 	row := pl.row(p)
 	oldX, oldY := row[x], row[y]

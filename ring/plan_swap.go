@@ -2,16 +2,18 @@ package ring
 
 import "math/bits"
 
-// maxSwapWork, divided by the number of partitions, limits the swaps that are evaluated to place
-// one node. The number of placements grows with the number of partitions, so planning stays within
-// seconds at any size.
+// maxSwapWork bounds the planning time. One call to placeBySwap evaluates at most
+// maxSwapWork/partitions swaps. A larger ring needs more calls but each call does less work, so
+// planning stays within seconds at any size.
 const maxSwapWork = 1 << 20
 
-// placeBySwap puts node into column m of one of the rows in holes, in which that column is empty.
-// If necessary, it swaps cells of the same column between that row and another, which preserves
-// every node's count in every column. Conflicting cells after column m are emptied, and are
-// refilled when fillColumn reaches their column. It applies the cheapest swap that it evaluates,
-// returns the rows that still have holes, and reports whether it placed the node.
+// placeBySwap puts node into an empty cell in column m of the grid (see planner). holes lists the
+// rows that have such a cell. It returns the remaining holes and reports whether it placed node.
+//
+// If node conflicts with other nodes in the row, placeBySwap swaps those nodes with the nodes of a
+// second row, using the cheapest swap that it finds. Swapped nodes stay in their columns, so their
+// quotas are unaffected. Conflicting cells after column m are emptied, and fillColumn refills them
+// later.
 func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	budget := maxSwapWork / pl.partitions
 	candidates := pl.swapCandidates(m, node, budget)
@@ -21,7 +23,7 @@ func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	for i := 0; i < len(holes) && budget > 0; i++ {
 		idx := (start + i) % len(holes)
 		p := holes[idx]
-		// Try the row with itself first (j == -1), which places the node without a swap.
+		// The first iteration (j == -1) has q == p, which tries to place the node without a swap.
 		for j := -1; j < len(candidates) && budget > 0; j++ {
 			q := p
 			if j >= 0 {
@@ -43,10 +45,12 @@ func (pl *planner) placeBySwap(m, node int, holes []int) ([]int, bool) {
 	return holes[:len(holes)-1], true
 }
 
-// swapCandidates returns up to limit rows that can be swap partners for placing node in column m.
-// In such a row, no earlier column conflicts with node, and the owner of column m is not
-// interchangeable with node. Columns 0 to m therefore never contain node itself. They also lack its
-// datacenter or zone in the current round-robin pass, unless that pass starts at column m.
+// swapCandidates returns up to limit partitions that placeBySwap can use as the other side of a
+// swap. A partition qualifies if its owner list has room for node: the owners before position m do
+// not conflict with node, and the owner at m is not interchangeable with node.
+//
+// Positions 0 to m of such a list never contain node. The round-robin pass that includes position m
+// (see assignPasses) has not used node's datacenter or zone either, unless the pass starts at m.
 func (pl *planner) swapCandidates(m, node, limit int) []int {
 	var rows []int
 	start := int(hashInts(uint64(m), uint64(node)) % uint64(pl.partitions))
@@ -60,7 +64,8 @@ func (pl *planner) swapCandidates(m, node, limit int) []int {
 	return rows
 }
 
-// rowSwap holds the proposed contents of rows p and q, and the resulting increase in cost.
+// rowSwap is a proposed exchange of nodes between partitions p and q. rowP and rowQ are the
+// resulting owner lists, and cost is the increase in data movement (see rowCost).
 type rowSwap struct {
 	p, q int
 	rowP [MaxReplicas]int
@@ -68,12 +73,15 @@ type rowSwap struct {
 	cost int
 }
 
-// planSwap computes the effect of putting node in the hole at column m of row p. It follows the
-// alternating chain from that cell: any cell that conflicts with an incoming cell is swapped to the
-// other row. It fails if the chain returns to column m or to a cell that was already swapped. If a
-// row may contain each zone (or node) only once and row q lacks node's zone (or node itself), the
-// chain is the alternating path in the proof of König's theorem and cannot fail. If p == q, node
-// must fit without a swap.
+// planSwap computes a swap that lets node fill the empty position m of partition p's owner list. If
+// node conflicts with the owner at an earlier position, partitions p and q exchange their owners at
+// that position. An exchange can cause new conflicts, which are resolved in the same way. planSwap
+// fails if this chain returns to position m or to a position that was already exchanged. If p == q,
+// node must fit without an exchange.
+//
+// The chain cannot fail if a list may contain each zone only once and q's list lacks node's zone.
+// It is then the alternating path in the proof of König's edge coloring theorem. In a ring with one
+// zone, the same holds for nodes instead of zones.
 func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 	t.p, t.q = p, q
 	a, b := t.rowP[:pl.replicas], t.rowQ[:pl.replicas]
@@ -105,7 +113,8 @@ func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 	return t, true
 }
 
-// clearConflicts empties each cell after column m if it conflicts with a cell in columns 0 to m.
+// clearConflicts empties each position after m in the owner list row if its node conflicts with a
+// node at positions 0 to m.
 func (pl *planner) clearConflicts(row []int, m int) {
 	for y := m + 1; y < len(row); y++ {
 		for x := range m + 1 {

@@ -6,31 +6,40 @@ import "slices"
 // row or index.
 const emptyCell = -1
 
-// planner computes a layout by filling a grid with one row per partition and one column per
-// position in the owner lists. A cell holds a member index or hole. A prefix is columns 0 to m of
-// the grid, and a node has one slot in a prefix for each row in which it appears there.
+// planner computes a layout by filling a grid. Row p is the owner list of partition p, and column m
+// is position m of every list. A cell holds a node, as an index into members, or emptyCell. An
+// empty cell is also called a hole. At replication factor N, the owners are the first N columns.
+// Each cell that a node holds in those columns is called a slot, and stands for one partition that
+// the node owns.
 //
-// The quotas specify how often each node appears in each column. They can always be met exactly in
-// a single datacenter that has either one zone or at least as many zones as columns. The grid is
-// then a proper edge coloring, with one color per partition, of a bipartite multigraph between
-// columns and zones (or nodes). König's theorem guarantees a coloring with as many colors as the
-// maximum degree, which is the number of partitions, and planSwap implements the step of its proof.
-// In other topologies, the same steps almost always meet the quotas.
+// A node's quota for a column is how often the node should appear in that column. The quotas can
+// always be met exactly in a single datacenter that has either one zone or at least as many zones
+// as columns. In other topologies, the planner almost always meets them.
+//
+// The guarantee follows from König's edge coloring theorem. Take a bipartite multigraph with the
+// columns on one side and the zones (or, with one zone, the nodes) on the other, and add one edge
+// per unit of quota. A valid grid is an edge coloring with one color per partition. No vertex has
+// more edges than there are partitions, so such a coloring exists. planSwap implements the
+// recoloring step of the proof.
 type planner struct {
 	members []Member
 	topology
-	partitions     int
-	replicas       int
-	dcPassByColumn []int   // per column: its round-robin pass over datacenters; see assignPasses
-	zonePassByDC   [][]int // [datacenter][datacenter pass]: the round-robin pass over its zones
+	partitions int
+	replicas   int // length of each owner list, and so the number of columns
+	// An owner list takes nodes from the datacenters in round-robin passes (see assignPasses).
+	// dcPassByColumn[m] is the number of the pass that position m belongs to.
+	dcPassByColumn []int
+	// Each datacenter rotates through its zones in the same way. zonePassByDC[d][i] is the number
+	// of the zone pass for the node that datacenter d supplies in datacenter pass i.
+	zonePassByDC [][]int
 
 	hasPrevious   bool   // whether there is a previous layout
 	onlyAddsNodes bool   // whether all previous members remain, unchanged
-	previousCells []int  // the previous grid in new member indexes; departed nodes are holes
+	previousCells []int  // the previous grid in new member indexes; emptyCell for departed nodes
 	isNew         []bool // per node: whether it is absent from previousCells
 	newNodes      []int  // the nodes for which isNew is true
 	initialCells  []int  // the initial grid: previousCells with new nodes inserted
-	initialCounts []int  // indexed like carryOver: how often each node occurs in each column of initialCells
+	initialCounts []int  // countColumns(initialCells)
 	cells         []int  // the grid, in row-major order
 	// unmetQuota[column*len(members)+node] is the number of cells that the node still needs in the
 	// column to meet its quota. It is negative if the node exceeds its quota.
@@ -78,10 +87,11 @@ func newPlanner(members []Member, in PlanInput) *planner {
 	return pl
 }
 
-// assignPasses returns the number of the round-robin pass that each position in an owner list
-// belongs to, given the sizes of the datacenters or zones. Pass r has one position for each
-// datacenter or zone that has more than r members. Once all members are used, each further position
-// is its own pass.
+// assignPasses divides the positions of an owner list into round-robin passes over datacenters or
+// zones, and returns the pass number of each position. sizes holds the node count of each
+// datacenter or zone. A pass takes one node from each that still has an unused node. For example,
+// sizes [3 1] give the passes [0 0 1 2]. Once all nodes are used, each further position is a
+// separate pass.
 func assignPasses(sizes []int, positions int) []int {
 	round := make([]int, 0, positions)
 	for r := 0; len(round) < positions; r++ {
@@ -117,8 +127,8 @@ func (pl *planner) loadPrevious(prev *Layout) {
 	}
 }
 
-// countColumns returns how often each node occurs in each column of cells, indexed like
-// pl.carryOver.
+// countColumns counts how often each node occurs at each position (column) of the owner lists in
+// cells. The result is indexed by column*len(members)+node.
 func (pl *planner) countColumns(cells []int) []int {
 	counts := make([]int, pl.replicas*len(pl.members))
 	for i, node := range cells {
@@ -129,8 +139,9 @@ func (pl *planner) countColumns(cells []int) []int {
 	return counts
 }
 
-// prefixCounts converts per-column counts into cumulative counts for the prefix that ends at each
-// column.
+// prefixCounts turns the result of countColumns into running totals over the columns. Element
+// (N-1)*len(members)+node is then the number of partitions that the node owns at replication factor
+// N.
 func (pl *planner) prefixCounts(counts []int) []int {
 	sums := slices.Clone(counts)
 	for idx := len(pl.members); idx < len(sums); idx++ {
@@ -139,13 +150,15 @@ func (pl *planner) prefixCounts(counts []int) []int {
 	return sums
 }
 
+// row returns the owner list of partition p. The slice aliases pl.cells.
 func (pl *planner) row(p int) []int { return pl.cells[p*pl.replicas : (p+1)*pl.replicas] }
 
-// unmetQuotaAt returns a pointer to the number of cells that node still needs in column m.
+// unmetQuotaAt returns a pointer to the number of additional owner lists in which node should get
+// position m.
 func (pl *planner) unmetQuotaAt(m, node int) *int { return &pl.unmetQuota[m*len(pl.members)+node] }
 
-// setCell sets column m of row p to node and updates the unfilled quotas. The old and new values
-// may be hole.
+// setCell puts node at position m of partition p's owner list and updates pl.unmetQuota. Both the
+// old and the new value may be emptyCell.
 func (pl *planner) setCell(p, m, node int) {
 	cell := &pl.row(p)[m]
 	if *cell != emptyCell {
@@ -156,9 +169,10 @@ func (pl *planner) setCell(p, m, node int) {
 	}
 }
 
-// conflicts reports whether node a in column x and node b in column y cannot be in the same row. A
-// row may contain each node once, each datacenter once per round-robin pass over the datacenters,
-// and each zone once per pass over its datacenter's zones (see assignPasses).
+// conflicts reports whether an owner list would violate the placement constraints by having node a
+// at position x and node b at position y. The constraints are that a list contains each node at
+// most once, each datacenter at most once per round-robin pass over the datacenters, and each zone
+// at most once per pass over its datacenter's zones (see assignPasses).
 func (pl *planner) conflicts(x, a, y, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b && a != emptyCell
@@ -172,9 +186,10 @@ func (pl *planner) conflicts(x, a, y, b int) bool {
 	return roundX == roundY || zoneA == zoneB && pl.zonePassByDC[d][roundX] == pl.zonePassByDC[d][roundY]
 }
 
-// interchangeable reports whether nodes a and b are interchangeable for the constraints on column
-// m. Nodes are interchangeable if they are the same node, or if they share a datacenter or zone
-// whose current round-robin pass (see assignPasses) began before column m.
+// interchangeable reports whether the placement constraints treat nodes a and b alike at position m
+// of an owner list. That is true if a == b. It is also true if the nodes share a datacenter and m
+// is not the first position of a round-robin pass over the datacenters (see assignPasses). The same
+// rule applies to a shared zone and the pass over the zones.
 func (pl *planner) interchangeable(m, a, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b
@@ -190,7 +205,7 @@ func (pl *planner) interchangeable(m, a, b int) bool {
 	return zoneA == zoneB && r > 0 && pl.zonePassByDC[d][r-1] == pl.zonePassByDC[d][r]
 }
 
-// fits reports whether node can replace the owner of column m in row p without violating the
+// fits reports whether node can take position m of partition p's owner list without violating the
 // placement constraints (see conflicts).
 func (pl *planner) fits(p, m, node int) bool {
 	for x, other := range pl.row(p) {
@@ -201,8 +216,8 @@ func (pl *planner) fits(p, m, node int) bool {
 	return true
 }
 
-// copyValidInitialCells copies pl.initialCells into the grid, omitting cells that violate the zone
-// constraints because zones have changed.
+// copyValidInitialCells copies pl.initialCells into pl.cells. If zones have changed, some owners
+// may now violate the zone constraints. Their cells stay empty.
 func (pl *planner) copyValidInitialCells() {
 	for p := range pl.partitions {
 		for m := range pl.replicas {
@@ -213,9 +228,9 @@ func (pl *planner) copyValidInitialCells() {
 	}
 }
 
-// rowCost returns the data movement caused by giving partition p the owners in row. It is the
-// number of new owners, each of which must stream the partition, summed over all replication
-// factors. An empty cell counts as a new owner.
+// rowCost returns the data movement caused by giving partition p the owners in row. For each
+// replication factor, it counts the new owners, which must stream the partition. The cost is the
+// sum of these counts. An empty cell counts as a new owner.
 func (pl *planner) rowCost(p int, row []int) int {
 	if !pl.hasPrevious {
 		return 0
@@ -231,8 +246,8 @@ func (pl *planner) rowCost(p int, row []int) int {
 	return cost
 }
 
-// previousColumn returns the column of node in row p of the previous layout, or pl.replicas if the
-// node was not in that row.
+// previousColumn returns the position of node in partition p's previous owner list, or pl.replicas
+// if the node was not in that list.
 func (pl *planner) previousColumn(p, node int) int {
 	for m, other := range pl.previousCells[p*pl.replicas : (p+1)*pl.replicas] {
 		if other == node {

@@ -17,10 +17,10 @@ type Target struct {
 // ring, so use [Layout.Guardians] on the request path.
 func (l *Layout) Preference(p int) []NodeID { return l.buildPreference(p, len(l.members)) }
 
-// Guardians returns the eligible coordinators of partition p at replication factor n, which may
-// coordinate its writes and store its hints. They are the first 2n nodes of the preference list, or
-// all nodes in a smaller ring. n is clamped to [0, Replicas()]. The caller must not modify the
-// slice.
+// Guardians returns the eligible coordinators of partition p at replication factor n. These nodes
+// may coordinate the partition's writes and store its hints. They are the first 2n nodes of the
+// preference list, or all nodes in a smaller ring. n is clamped to [0, Replicas()]. The caller must
+// not modify the slice.
 func (l *Layout) Guardians(p, n int) []NodeID {
 	head := l.preferencePrefix(p)
 	g := min(2*min(max(n, 0), l.replicas), len(head))
@@ -40,8 +40,8 @@ func (l *Layout) Preflist(p, n int, up func(NodeID) bool) []Target {
 
 // AppendPreflist appends to dst the first n eligible coordinators of partition p for which up
 // returns true. The live owners come first, followed by one fallback for each owner that is down,
-// in preference order. If too few nodes are up, the last of those owners get no fallback and fewer
-// than n targets are appended. up is called at most once per node.
+// in preference order. If too few nodes are up, the fallbacks run out and fewer than n targets are
+// appended. up is called at most once per node.
 //
 // After the first call for a partition, AppendPreflist does not allocate if dst has capacity for n
 // more targets.

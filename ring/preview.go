@@ -5,7 +5,8 @@ import (
 )
 
 // Preview describes the effects of a proposed rebalance, both for operators to review and for the
-// code that executes it. Partition numbers refer to the joint epoch that would begin.
+// code that executes it. If the rebalance splits partitions, all partition numbers are those after
+// the split.
 type Preview struct {
 	// Partitions is the number of partitions after the rebalance.
 	Partitions int
@@ -40,12 +41,13 @@ type NodeChange struct {
 	Before, After int
 	// ShareBefore and ShareAfter are the corresponding fractions of all partition replicas.
 	ShareBefore, ShareAfter float64
-	// Wanted is the number of partitions that corresponds to the node's weight, or 0 if the node is
-	// leaving.
+	// Wanted is the node's ideal number of partitions, in proportion to its weight. It is 0 if the
+	// node is leaving.
 	Wanted float64
 	// Pull is the number of partitions that the node must stream, and New is how many of them it
-	// does not yet own. The node also streams moving partitions that it already owns, to ensure
-	// that its replicas are complete.
+	// does not yet own. The two can differ because every owner in the new layout streams a
+	// partition whose owner set changes. Even a node that already owns the partition does so, to
+	// ensure that its replica is complete.
 	Pull, New int
 }
 
@@ -53,17 +55,17 @@ type NodeChange struct {
 type PartitionMove struct {
 	// Partition is the partition number.
 	Partition int
-	// Sources and Pullers are the ordered owners before and after the rebalance. Each puller
-	// streams from the number of sources given by [Epoch.Pull]. The caller must not modify the
+	// Sources and Pullers are the ordered owners before and after the rebalance. [Epoch.Pull]
+	// determines how many sources each puller must stream from. The caller must not modify the
 	// slices.
 	Sources, Pullers []NodeID
 }
 
-// ZoneSpread describes the worst zone diversity in a layout, over all owner lists and all of their
-// prefixes up to length N.
+// ZoneSpread describes the worst zone diversity in a layout. It considers the first 1, 2, ..., N
+// owners of every partition.
 type ZoneSpread struct {
-	// Partition and Prefix identify the worst owner list and prefix length. If all lists are
-	// optimal, they are the first partition and N.
+	// Partition and Prefix identify the worst case: the first Prefix owners of Partition. If every
+	// partition is spread optimally, Partition is 0 and Prefix is N.
 	Partition, Prefix int
 	// Zones is the number of distinct zones in that prefix, and Want is the best possible number.
 	Zones, Want int
@@ -122,8 +124,8 @@ func (e *Epoch) nodeChanges(group int) []NodeChange {
 	return nodes
 }
 
-// idealShares returns the number of partitions that corresponds to each member's weight. If replica
-// counts are set per datacenter, weights are compared only within a datacenter.
+// idealShares returns each member's ideal number of partitions, in proportion to its weight. If
+// replica counts are set per datacenter, weights are compared only within a datacenter.
 func (s placement) idealShares() []float64 {
 	l := s.layout
 	quota, quotaIndex := []int{min(s.n, l.replicas)}, func(int) int { return 0 }
@@ -182,8 +184,9 @@ func (e *Epoch) partitionMoves(group int) (moves []PartitionMove) {
 	return moves
 }
 
-// zoneSpread finds the owner list prefix that falls furthest short of the number of zones that it
-// could span within its datacenters.
+// zoneSpread finds the worst zone diversity in the placement. For each prefix of each owner list,
+// it compares the number of zones used with the number possible in the same datacenters. It returns
+// the prefix with the largest shortfall.
 func (s placement) zoneSpread() ZoneSpread {
 	l := s.layout
 	worst := ZoneSpread{Prefix: len(s.ownerIndexes(0))}

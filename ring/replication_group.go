@@ -12,13 +12,14 @@ import (
 type Resized struct {
 	// Bucket is the bucket's ID, which is never 0.
 	Bucket uint64
-	// Made is the bucket's original replication factor, which is also the number of the replication
-	// group that it belonged to before its first resize.
+	// Made is the replication factor with which the bucket was created. Shared replication groups
+	// are numbered by replication factor, so Made also identifies the bucket's group before its
+	// first resize.
 	Made int
 	// Since is the epoch in which the bucket got its own replication group.
 	Since uint64
-	// N and Next are the replication factors in the Base and Next layouts. They differ only in the
-	// joint epoch that changes the replication factor.
+	// N and Next are the replication factors in the Base and Next layouts. They differ only during
+	// a rebalance that changes the replication factor.
 	N, Next int
 	// Centers and NextCenters are the corresponding replica counts per datacenter, or nil if the
 	// replicas are spread evenly.
@@ -43,16 +44,16 @@ type Resize struct {
 type dedicatedGroup struct {
 	Resized
 	ownerHistory
-	base, next placement // next is set only in a joint epoch
+	base, next placement // in Epoch.Base and Epoch.Next; next is set only during a rebalance
 }
 
 const (
 	// maxDedicatedGroups limits the number of single-bucket replication groups, because the storage
 	// keys of replica watermarks encode the group number in one byte.
 	maxDedicatedGroups = 255 - MaxReplicas
-	// maxDedicatedCells limits the number of dedicated groups times the number of partitions, which
-	// is the size of their ownership history tables, so that an encoded epoch fits in a Paxos
-	// value.
+	// maxDedicatedCells limits the product of the number of dedicated groups and the number of
+	// partitions. That product determines the size of the groups' ownership history. The history is
+	// part of the encoded epoch, which must fit in a Paxos value.
 	maxDedicatedCells = MaxPartitions
 )
 
@@ -61,10 +62,11 @@ func dedicatedGroupLimit(partitions int) int {
 	return min(maxDedicatedGroups, maxDedicatedCells/partitions)
 }
 
-// Columns returns the highest column number. A column is a replication group: a set of buckets that
-// share the same owners and ownership history. Each column N from 1 to [MaxReplicas] holds the
-// buckets that have had replication factor N since their creation. A bucket whose replication was
-// changed gets its own higher-numbered column, which it keeps permanently.
+// Columns returns the number of replication groups, which are numbered from 1. "Column" is the
+// API's name for a replication group: a set of buckets that share the same owners and ownership
+// history. Each column N from 1 to [MaxReplicas] holds the buckets that have had replication factor
+// N since their creation. A bucket whose replication was changed gets its own higher-numbered
+// column, which it keeps permanently.
 func (e *Epoch) Columns() int { return MaxReplicas + len(e.dedicatedGroups) }
 
 // Column returns the replication group of a bucket. originalN is the bucket's original replication
@@ -119,7 +121,8 @@ func (e *Epoch) basePlacement(group int) placement {
 	return placement{layout: e.Base, n: group}
 }
 
-// nextPlacement is like basePlacement for Next. In a stable epoch, it equals basePlacement.
+// nextPlacement is like basePlacement for Next. If no rebalance is in progress, it equals
+// basePlacement.
 func (e *Epoch) nextPlacement(group int) placement {
 	switch c := e.dedicatedGroup(group); {
 	case !e.Joint():
@@ -131,7 +134,7 @@ func (e *Epoch) nextPlacement(group int) placement {
 }
 
 // lastBucketDepartureEpoch returns the latest epoch in which a bucket left the replication group,
-// or 0.
+// or 0 if none has left. A bucket leaves for a dedicated group when its replication first changes.
 func (e *Epoch) lastBucketDepartureEpoch(group int) (last uint64) {
 	for i := range e.dedicatedGroups {
 		if c := &e.dedicatedGroups[i]; c.Made == group {
@@ -150,10 +153,10 @@ func (e *Epoch) historyCell(p, group int) (*ownerHistory, int) {
 	return &e.ownerHistory, p*MaxReplicas + min(max(group, 1), MaxReplicas) - 1
 }
 
-// beginDedicatedGroups initializes the dedicated (single-bucket) replication groups of the joint
-// epoch e, whose own ownerHistory must already be set. It copies the groups of prev and adds one
-// for each bucket that is resized for the first time. All partitions of a resized bucket are marked
-// as moving, even if their owners are unchanged, because the quorum sizes change.
+// beginDedicatedGroups initializes the dedicated (single-bucket) replication groups of e, an epoch
+// that starts a rebalance. e.ownerHistory must already be set. The method copies the groups of prev
+// and adds one for each bucket that is resized for the first time. All partitions of a resized
+// bucket are marked as moving, even if their owners are unchanged, because the quorum sizes change.
 func (e *Epoch) beginDedicatedGroups(prev *Epoch, resizes []Resize) error {
 	parts, cells := e.Partitions()/prev.Partitions(), e.Partitions()
 	for _, c := range prev.dedicatedGroups {

@@ -8,8 +8,8 @@ type ownerRequirement struct {
 	need   int
 }
 
-// addRequirement adds a requirement to reqs. If one already exists for the same owners, the
-// stricter of the two applies.
+// addRequirement adds to reqs the requirement that need of the given owners satisfy a condition. If
+// reqs already has an entry for the same owners, that entry keeps the higher count.
 func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerRequirement {
 	need = clampQuorum(len(owners), need)
 	for i := range reqs {
@@ -45,9 +45,10 @@ func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement)
 	return reqs
 }
 
-// streamRequirements returns how many new owners must finish streaming before the commit. They must
-// form a write quorum for a coordinator in any datacenter. If reads use per-datacenter quorums,
-// they must also form those quorums, so that values already returned by a read remain visible.
+// streamRequirements returns how many new owners must finish streaming partition p before the
+// rebalance can be committed. They must form a write quorum for a coordinator in any datacenter. If
+// reads use per-datacenter quorums, they must also form those quorums, so that values already
+// returned by a read remain visible.
 func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	next := e.nextPlacement(q.N)
 	for _, req := range next.quorumRequirements(p, q.W) {

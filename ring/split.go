@@ -11,8 +11,8 @@ import (
 //
 // Split does not change the members, because renumbering partitions in the same plan would obscure
 // which data moves. To change members, first commit the split, and then pass the result to the
-// planner as the previous layout. Until then, nodes of equal weight may own different numbers of
-// partitions, by up to the split factor.
+// planner as the previous layout. A split multiplies any imbalance until that next plan: after a
+// four-way split, nodes of equal weight may differ by four partitions instead of one.
 //
 // Errors wrap [ErrInvalidPlanInput].
 func Split(l *Layout, partitions int, version uint64) (*Layout, error) {

@@ -22,8 +22,9 @@ const (
 // (x64, seed 0) over the 8-byte big-endian bucket ID followed by the key. The function is part of
 // the on-disk format and must not change.
 //
-// The hash is implemented here because it runs for every request. The library against which it is
-// tested reads words in native byte order and lets its input escape to the heap.
+// The hash runs for every request, so it is implemented here instead of imported. The murmur3
+// library that the tests use as a reference lets its input escape to the heap, and also reads words
+// in native byte order.
 func TokenOf(bucket uint64, partitionKey []byte) Token {
 	var h1, h2 uint64
 	// k1 and k2 are the halves of a 16-byte block. The bucket ID is the first half of the first
@@ -46,7 +47,8 @@ func TokenOf(bucket uint64, partitionKey []byte) Token {
 		}
 		k1, rest = binary.LittleEndian.Uint64(rest), rest[8:]
 	}
-	// The tail block is partial and may be empty. Missing words are zero, and zero mixes to zero.
+	// The tail block is partial and may be empty. Missing words are zero, and have no effect
+	// because mixK1 and mixK2 map zero to zero.
 	size := uint64(8 + len(partitionKey))
 	h1 ^= mixK1(k1) ^ size
 	h2 ^= mixK2(k2) ^ size

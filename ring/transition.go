@@ -6,8 +6,9 @@ import (
 	"math"
 )
 
-// Begin returns the joint epoch that starts a rebalance from this stable epoch to the layout next.
-// The resizes list the buckets whose replication changes.
+// Begin starts a rebalance to the layout next. It returns a joint epoch, in which both the old and
+// the new layout are active. e must be stable, meaning that no rebalance is in progress. resizes
+// lists the buckets whose replication changes.
 //
 // The new layout must have a higher version than the current one, and the same number of partitions
 // or a multiple of it. The version of an aborted layout may be reused. The parts of a split

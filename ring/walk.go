@@ -33,9 +33,10 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 }
 
 // preferenceWalker builds a preference list by walking the ring clockwise. It arranges the nodes
-// that it visits in round-robin passes. Every datacenter with an unused node appears once per pass,
-// and rotates through its own zones in the same way. A node is deferred until both its datacenter
-// and its zone are eligible.
+// that it visits in round-robin passes. In each pass, every datacenter with an unused node supplies
+// one node. Each datacenter rotates through its zones in the same way. If a visited node's
+// datacenter or zone has already supplied a node in the current pass, the node is deferred to a
+// later pass.
 type preferenceWalker struct {
 	layout     *Layout
 	visited    []bool           // indexed by member
@@ -43,8 +44,8 @@ type preferenceWalker struct {
 	dcCounts   []int            // nodes in list from each datacenter
 	zonePasses []roundRobinPass // current round-robin pass over the zones of each datacenter
 	dcPass     roundRobinPass   // current round-robin pass over the datacenters
-	deferred   []uint16
-	list       []uint16
+	deferred   []uint16         // visited members that are waiting for a later pass
+	list       []uint16         // the preference list so far, as member indexes
 	// quota, if not nil, is the number of nodes required from each datacenter. The walker then
 	// ignores the passes over datacenters, which does not affect the order within a datacenter.
 	quota []int
@@ -94,8 +95,8 @@ func (w *preferenceWalker) resetPasses() {
 	w.dcPass = nextPass(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
 }
 
-// visit adds member m to w.deferred unless it was already visited, and then moves each deferred
-// node whose datacenter and zone are eligible to the preference list.
+// visit adds member m to w.deferred, and then moves every eligible node (see isEligible) from
+// w.deferred to the preference list. It does nothing if m was already visited.
 func (w *preferenceWalker) visit(m uint16) {
 	if w.visited[m] {
 		return
@@ -108,8 +109,8 @@ func (w *preferenceWalker) visit(m uint16) {
 	}
 }
 
-// isEligible reports whether member m can be added to the preference list now, because its
-// datacenter and its zone have yet to contribute a node to their current round-robin passes.
+// isEligible reports whether member m can be added to the preference list now. That requires that
+// neither its datacenter nor its zone has supplied a node in the current round-robin pass.
 func (w *preferenceWalker) isEligible(m uint16) bool {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
@@ -142,14 +143,15 @@ func (w *preferenceWalker) add(m uint16) {
 	}
 }
 
-// roundRobinPass is one round-robin pass over datacenters or zones. Of those that still have unused
-// nodes, the ones with the fewest nodes in the list take part. startCount is how many nodes each of
-// them had in the list when the pass began. remaining is how many of them have yet to contribute a
-// node.
+// roundRobinPass is one round-robin pass over groups of nodes (datacenters or zones). Groups
+// without unused nodes are skipped. Among the rest, the groups with the fewest nodes in the
+// preference list take part and supply one node each. startCount is the number of nodes that each
+// participant had in the list when the pass began. remaining is the number of participants that
+// have yet to supply a node.
 type roundRobinPass struct{ startCount, remaining int }
 
-// nextPass returns the next round-robin pass over groups, which are datacenters or zones, given
-// the number of used nodes and the size of each.
+// nextPass returns the next round-robin pass over groups, which are datacenter or zone indexes.
+// Group g has sizes[g] nodes, of which used[g] are already in the preference list.
 func nextPass(groups, used, sizes []int) (r roundRobinPass) {
 	for _, g := range groups {
 		switch {

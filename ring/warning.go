@@ -57,7 +57,8 @@ type Warning struct {
 // shortfall of less than one partition never causes a warning.
 const weightTolerance = 0.1
 
-// warnings returns the warnings for one entry in the preview of a joint epoch.
+// warnings returns the warnings for one entry of a rebalance preview. e is the epoch that would
+// start the rebalance.
 func (e *Epoch) warnings(v PreviewN) (warnings []Warning) {
 	warn := func(kind WarningKind, node NodeID, format string, args ...any) {
 		warnings = append(warnings, Warning{Kind: kind, N: v.N, Node: node, Text: fmt.Sprintf(format, args...)})

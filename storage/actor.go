@@ -8,10 +8,11 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// An actor (the ID under which a replica appears in an item's version vector) must never create a
-// version on a record that lacks one of its earlier versions. Coordinators replicate a version
-// before it is durable, so a process normally generates a new actor for each record, and each
-// restart adds an entry to the item's version vector.
+// An actor is the writer ID under which a replica appears in an item's version vector. An actor may
+// create a version only if the local record reflects all of that actor's earlier versions. A crash
+// can break this rule, because a coordinator replicates a version before the version is durable
+// locally. Each process therefore normally generates a new actor for each record that it writes, so
+// every restart can add an entry to the item's version vector.
 //
 // While a node is down, such entries cannot be pruned. A record whose vector has become long
 // therefore gets a durable actor, which is reused after a restart. Reuse is safe even after a
@@ -26,37 +27,39 @@ const (
 	durableActorStopVectorLen = 24
 )
 
-// ActorAllocator chooses the actor (version vector ID) of each new version. It also decides whether
-// this process may use the directory's durable actors, which are the actors that outlive a restart.
+// ActorAllocator chooses the actor of each new version. An actor is the writer ID in a version's
+// dot and in version vectors. It also decides whether this process may use the directory's durable
+// actors, which are the actors that outlive a restart.
 type ActorAllocator struct {
 	engine *engine
-	// rollbackCount counts the disk rollbacks that were detected. Each one retires all durable
-	// actors.
+	// rollbackCount counts the disk rollbacks that were detected. Incrementing it changes
+	// durableProcessID, so that no existing durable actor is used again.
 	rollbackCount        monotonicValue
 	durableActorsAllowed atomic.Bool
 }
 
-// AllowDurableActors allows this process to use durable actors, which are reused across restarts.
-// Call it once another node has confirmed that the directory was not rolled back, or if there is no
-// other node.
+// AllowDurableActors allows this process to use durable actors, which are writer IDs that are
+// reused across restarts. Call it once another node has confirmed that the directory was not rolled
+// back, or if there is no other node.
 func (a *ActorAllocator) AllowDurableActors() { a.durableActorsAllowed.Store(true) }
 
-// RetireDurableActors permanently stops the use of all existing durable actors, which are otherwise
-// reused across restarts. Call it when the directory is found to have been rolled back: its records
-// may lack versions that their actors created.
+// RetireDurableActors permanently retires all existing durable actors (the writer IDs that are
+// reused across restarts). Call it after detecting a disk rollback. A record may then have lost
+// versions that its actor created, which makes that actor unsafe to reuse.
 func (a *ActorAllocator) RetireDurableActors() error {
 	return a.engine.raiseMonotonic(context.Background(), &a.rollbackCount, a.rollbackCount.durable.Load()+1)
 }
 
-// durableProcessID returns the value that a record stores in place of a process ID if its actor is
-// reused across restarts. The value changes only when a disk rollback is detected.
+// durableProcessID returns the pseudo process ID that marks a record's actor (writer ID) as
+// reusable across restarts. A record normally stores the ID of the process that generated its
+// actor. Unlike a real process ID, this value changes only when a disk rollback is detected.
 func (a *ActorAllocator) durableProcessID() uint64 {
 	id := a.engine.dir.identity.Load().NodeID
 	return max(binary.BigEndian.Uint64(id[8:])+a.rollbackCount.durable.Load(), 1)
 }
 
-// assignActor sets the actor (version vector ID) under which the item's next version is created. It
-// keeps the record's actor if this process may still use it, and otherwise generates a new one. The
+// assignActor sets the actor (writer ID) under which the item's next version is created. It keeps
+// the record's actor if this process may still use it, and otherwise generates a new one. The
 // caller must hold the item's latch.
 func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error {
 	if it.new.actorProcessID == a.engine.processID {
@@ -70,9 +73,10 @@ func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error 
 		if trusted && vectorLen >= durableActorStopVectorLen {
 			return nil
 		}
-		// The record is about to switch to an actor whose writes are replicated before the local
-		// fsync. The replicated state must not include a version by the durable actor that a crash
-		// could still lose.
+		// The record is about to switch from its durable actor to a per-process actor, whose writes
+		// are replicated before the local fsync. Such a write carries the whole state, including
+		// the durable actor's last version. That version must not leave the node while a crash
+		// could still lose it, so wait for its fsync.
 		if err := a.engine.pendingCommit(it.key).Wait(ctx); err != nil {
 			return err
 		}

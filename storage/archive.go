@@ -23,9 +23,9 @@ func (sl *SegmentLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.exitedProcesses.Store(&exited)
 }
 
-// archiveCutoff returns the timestamp up to which a new write from the given process ID arrives too
-// late to be included in the backup archive. It returns zero unless the process has exited, because
-// a live process archives its own writes.
+// archiveCutoff returns the cutoff for new writes sent by the given process. A write at or below
+// the cutoff is too late to be included in the backup archive. The cutoff is zero unless the
+// process has exited, because a live process archives its own writes.
 func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	if ended := sl.exitedProcesses.Load(); ended == nil || !slices.Contains(*ended, process) {
 		return 0
@@ -33,11 +33,12 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 	return causal.HLC(sl.archivedUpTo.Load())
 }
 
-// ForEachItemInLeaves calls visit, in key order, with the key (see AppendRangeKey) and encoded
-// state of each item in the Merkle leaves r, read from a snapshot. It returns an upper bound on the
-// timestamps of the visited versions, after all of them are durable. An unreadable item fails the
-// copy with *CorruptRecordError, because the copy would be incomplete. ForEachItemInLeaves
-// periodically passes the number of bytes read to throttle, which may block.
+// ForEachItemInLeaves reads the items in the Merkle leaves r from a snapshot, in key order. It
+// calls visit with each item's key (see AppendRangeKey) and encoded state. It returns once all
+// visited versions are durable, and until is an upper bound on their timestamps.
+//
+// An unreadable item ends the scan with *CorruptRecordError, because a backup without it would be
+// incomplete. The scan periodically passes the number of bytes read to throttle, which may block.
 func (sl *SegmentLog) ForEachItemInLeaves(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {

@@ -40,8 +40,8 @@ func (b *ballast) detectExisting(size uint64) {
 // missing reports whether the ballast is enabled but its file does not exist.
 func (b *ballast) missing() bool { return b.size > 0 && !b.exists.Load() }
 
-// release deletes the file and reports whether it did. It is safe for concurrent use. The file
-// system calls it during a write, so it must be fast.
+// release deletes the file and reports whether it did. It is safe for concurrent use. It is called
+// from within a file write that ran out of space, so it must be fast.
 func (b *ballast) release() bool {
 	if !b.exists.CompareAndSwap(true, false) {
 		return false

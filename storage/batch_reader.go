@@ -12,12 +12,12 @@ import (
 // lookups.
 const minItemsForIterator = 16
 
-// newBatchReader returns a function that reads n items, and a function to call when finished. The
-// caller must hold the items' latches.
+// newBatchReader returns a function that reads n items, and a function to call when finished.
+// key(i) returns the key of item i. The caller must hold the items' latches.
 //
-// Items streamed from another node arrive in key order, and most are new to this node. A point
-// lookup reads a last-level block for each absent key, because Pebble does not use Bloom filters
-// there. One iterator seek proves that a whole run of keys is absent.
+// Items streamed from another node arrive in key order, and most are new to this node. For each
+// absent key, a point lookup would read a block from the last level of the LSM tree, where Pebble
+// skips Bloom filters. One iterator seek proves that a whole run of keys is absent.
 func (e *engine) newBatchReader(n int, key func(int) *Key) (read readFunc, done func()) {
 	if n < minItemsForIterator {
 		return e.readForWrite, func() {}

@@ -14,13 +14,15 @@ const (
 	maxConflictSamples = 20
 	// maxSampledKeyBytes limits the partition key and the sort key of a Conflict.
 	maxSampledKeyBytes = 256
-	// minDivergence is how long replicas must have differed for a conflict to count. Within that
-	// time, a single writer that switches coordinators can overtake the replication of its previous
-	// write, which is indistinguishable from a conflict.
+	// minDivergence is how long replicas must have differed for a conflict to count. A shorter
+	// difference can arise with only one client: if the client switches coordinators, its second
+	// write can overtake the replication of its first. A replica cannot distinguish that from a
+	// conflict.
 	minDivergence = time.Second
 )
 
-// Conflict describes a version that last-write-wins discarded although the winner had not seen it.
+// Conflict describes a lost update: last-write-wins discarded a version in favor of a write that
+// had not seen that version.
 type Conflict struct {
 	// Key is the item's key. If Truncated is set, it holds only the first bytes of a long partition
 	// key or sort key.
@@ -89,7 +91,8 @@ func (l *ConflictLog) dropBucket(bucket uint64) {
 	delete(l.byBucket, bucket)
 }
 
-// recordConflict logs the conflict, if any, that merging m into old has resolved.
+// recordConflict is called after m was merged into the record old. If last-write-wins resolved a
+// conflict in that merge, it adds the conflict to the ConflictLog.
 //
 // Only the replica that created the stored version checks for a conflict. The count therefore does
 // not grow with the replication factor, and ordinary replication returns after a few comparisons.
@@ -108,10 +111,12 @@ func (s *Store) recordConflict(old *record, m *MergeRequest) {
 	}
 }
 
-// detectConflict compares the only version of old, which this replica created, with that of m.
+// detectConflict reports whether the stored version in old and the incoming version in m conflict.
+// Each state has exactly one version, and this replica created the stored one.
 //
-// A last-write-wins history covers at most a minute, so it is inconclusive after a longer network
-// partition. Hints then provide the evidence that a replica missed the discarded version.
+// The winner's causal history normally shows whether the winner had seen the loser. Under
+// last-write-wins, that history covers at most a minute, so it is inconclusive after a longer
+// network partition. Hints then provide the evidence that a replica missed the loser.
 func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now time.Time) (c Conflict, found bool) {
 	winner, loser := &m.State.Versions[0], &old.state.Versions[0]
 	localWins := loser.Dot.Compare(winner.Dot) > 0
@@ -127,15 +132,17 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 	hasOverdueHint := slices.ContainsFunc(old.hintTargets, func(t hintTarget) bool { return t.createdAt < overdue })
 	switch {
 	case localWins:
-		// Repair and reordered replication routinely deliver stale versions, but a hint shows that
-		// this replica missed the write. The loser's coordinator may be a fallback that will never
-		// receive the winner, so the conflict must be counted here.
+		// The incoming version lost. That alone proves nothing, because repair and reordered
+		// messages routinely deliver stale versions. Delivery as a hint, however, shows that this
+		// replica missed the write. The conflict must be counted here, because the loser's
+		// coordinator may be a fallback that never receives the winner.
 		found = m.FromHint && loser.Dot.HLC < overdue
 	case overwrite == causal.OverwriteUnseen:
 		found = hasOverdueHint || loser.Dot.HLC < overdue
 	default:
-		// A hint alone is normal while another owner is down. If this replica also missed the
-		// winner, replication failed in both directions.
+		// The causal history is inconclusive. An old hint shows that some owner missed the local
+		// version, but that is normal while an owner is down. Count a conflict only if the winner
+		// also arrived here late, which means that replication failed in both directions.
 		found = hasOverdueHint && (m.FromHint || winner.Dot.HLC < overdue)
 	}
 	return Conflict{Key: m.Key, Detected: now, Discarded: discarded, Winner: winner.Dot}, found

@@ -7,7 +7,8 @@ import (
 )
 
 // ErrCounterRebuilding means that another owner must coordinate a write to a counter. A rebuilding
-// replica may hold tallies that were deleted and purged, and a new version would resurrect them.
+// replica may hold tallies (per-writer subtotals) that the other replicas have deleted and purged,
+// and a new version would resurrect them.
 var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while its replica is being rebuilt")
 
 // writeCounter is the counterpart of createVersion for a write to a counter. It creates a version
@@ -18,7 +19,9 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 		return PutResult{}, ErrCounterRebuilding
 	}
 	state := s.mergeBase(it, &p)
-	if w := p.Write.Counter; w.Reset { // in a session, ReadState has the same dependencies as Base
+	// A reset starts from the state that the coordinator read. Ignoring p.Base is safe: if the
+	// client uses session guarantees, ReadState includes the same earlier writes.
+	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}
 	state = state.WithWatermarksFrom(watermarks.forReport())
@@ -27,7 +30,8 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	if err != nil {
 		return PutResult{}, err
 	}
-	// Folding discards no increment, so unlike purging it need not wait for the backup archive.
+	// Folding combines the subtotals of the writers that expired by foldCutoff into one sum. Unlike
+	// purging, it discards no data, so it need not wait for the backup archive.
 	foldCutoff := causal.PurgeBefore(state.PurgeLevel, clock.MaxOffset())
 	v, repeated, err := causal.WriteCounter(state, it.new.actor, h, p.Write, foldCutoff)
 	if err != nil {

@@ -16,8 +16,8 @@ import (
 var errQuarantined = errors.New(
 	"the item is quarantined until it has been repaired using the replicas on all other owners")
 
-// maxCorruptKeys bounds the number of corrupt records that await quarantine. A later read or scrub
-// finds any others again.
+// maxCorruptKeys bounds the number of corrupt records that await quarantine. Records beyond the
+// limit are ignored until a later read or scrub finds them again.
 const maxCorruptKeys = 1024
 
 // corruptKeySet collects the keys of records that readers and writers find corrupt. Those callers
@@ -132,9 +132,9 @@ func (t *itemTable) loadAllowQuarantined(k Key, read readFunc) (*itemUpdate, err
 	return it, nil
 }
 
-// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. seen
-// holds the items that are already loaded, whose staged changes the database does not show yet.
-// seen may be nil if all items are distinct.
+// loadForBatch is loadAllowQuarantined for a batch that may change an item more than once. The
+// database does not show the batch's changes yet, so seen keeps the items that the batch has
+// already loaded. seen may be nil if all items are distinct.
 func (t *itemTable) loadForBatch(seen map[string]*itemUpdate, k Key, read readFunc) (*itemUpdate, error) {
 	if err := k.Validate(); err != nil {
 		return nil, err
@@ -170,9 +170,9 @@ func (t *itemTable) readQuarantinedRecord(dbKey []byte) (record, error) {
 // RepairRequest is a request to restore a quarantined item from the other owners' replicas.
 type RepairRequest struct {
 	Key Key
-	// Policy is the bucket's conflict policy. With causal.Linear, the node may have lost its
-	// earlier Paxos promises, so it promises a ballot above all of them. Ballot numbers are
-	// timestamps, so it uses one that is ahead of every node's clock.
+	// Policy is the bucket's conflict policy. With causal.Linear, the node may have lost its Paxos
+	// promises for the item. Repair then promises a ballot that is higher than any lost promise.
+	// Ballots are timestamps, so a time ahead of every node's clock is high enough.
 	Policy causal.Policy
 	// State is the merge of all other owners' states, or a state that an operator has chosen.
 	State causal.State

@@ -59,8 +59,9 @@ func lockDirectory(fsys vfs.FS, path string) (*directory, error) {
 	return &directory{fs: fsys, path: path, lock: lock}, nil
 }
 
-// isLocked distinguishes a held lock from an unusable lock file. fcntl reports a held lock as a
-// bare errno, and vfs has no error type for a lock held by this process.
+// isLocked reports whether err means that the lock is already held, as opposed to a problem with
+// the lock file. If another process holds the lock, fcntl returns a bare errno. If this process
+// holds it, vfs returns an error that can be recognized only by its text.
 func isLocked(err error) bool {
 	var path *fs.PathError
 	if errors.As(err, &path) {
@@ -118,8 +119,8 @@ func (d *directory) readIdentity() (identityRecord, error) {
 	return decodeIdentity(d.identityPath(), b)
 }
 
-// readFile reads a small file. It truncates a larger file to limit+1 bytes, which no decoder
-// accepts.
+// readFile reads a small file. If the file exceeds limit bytes, it returns only the first limit+1
+// bytes, which the caller's decoder then rejects.
 func readFile(fsys vfs.FS, path string, limit int64) ([]byte, error) {
 	f, err := fsys.Open(path)
 	if err != nil {

@@ -13,7 +13,7 @@
 // components from a method of the same name. They share the store's lifetime.
 //
 //	Acceptor        Paxos registers of linearizable items (vote.go)
-//	ActorAllocator  actors of new versions (actor.go)
+//	ActorAllocator  actors (writer IDs) of new versions (actor.go)
 //	FaultInjector   deliberate damage for tests and drills (fault_injection.go)
 //	HintStore       hints that await handoff (hints.go)
 //	LogPosition     detection of disk rollbacks (position.go)
@@ -45,6 +45,9 @@
 //	'd' bucket token partition sort     items (key.go, record.go)
 //	'f' bits group partition            watermarks (watermarks.go)
 //	'h' target since bucket token ...   hints (hintkey.go)
+//	'i' bucket index term ...           secondary index entries (index_entries.go)
+//	'j' bucket index                    secondary index definitions (index_state.go)
+//	'l' bucket token partition sort     index of items locked by transactions (locks.go)
 //	'm' name                            metadata records of other packages (meta.go)
 //	'p' bucket token partition sort     Paxos promises (promise.go)
 //	'q' bucket number                   bytes of quarantined records (quarantine.go)

@@ -21,7 +21,7 @@ type DropStats struct {
 
 // DropRange removes the items of the given buckets in the Merkle leaves first through last, in
 // bounded batches, and updates the leaves. It skips items with hints, because this node may have
-// the only copy, and quarantined items, whose hint targets are unknown.
+// the only copy. It also skips quarantined items, because a corrupt record may have had hints.
 //
 // DropRange calls canDrop while holding each batch's latches, and returns ErrDropCanceled if the
 // result is false. A write admitted after canDrop turns false is therefore never removed. After

@@ -33,10 +33,11 @@ type engine struct {
 	throttle        writeThrottle
 	summaries       summaryState
 	clock           atomic.Pointer[causal.Clock]
-	hlcBound        monotonicValue // durable upper bound on the clock's timestamps
+	hlcBound        monotonicValue // see Store.SetHLCBound
 
-	// processID is this process's random ID. A record stores it next to its actor (version vector
-	// ID), so that a later process knows not to reuse that actor. See ActorAllocator.assignActor.
+	// processID is a random ID for this run of the process. Each record stores the ID of the
+	// process that generated the record's actor (its writer ID in version vectors). After a
+	// restart, the IDs differ, so the actor is not reused. See ActorAllocator.assignActor.
 	processID   uint64
 	randMu      sync.Mutex
 	stripes     *stripes
@@ -80,7 +81,8 @@ func openEngine(o Options) (*engine, error) {
 		return nil, errors.Join(err, dir.lock.Close())
 	}
 	if reportsDiskUsage {
-		e.tickSpace() // create the ballast now: the disk may fill as soon as the node serves
+		// Create the ballast file now, because the disk may fill up as soon as requests arrive.
+		e.tickSpace()
 		go e.watchSpace()
 	} else {
 		close(e.watchSpaceDone)
@@ -133,8 +135,10 @@ func (e *engine) openDatabase() error {
 	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
 	db, err := pebble.Open(path, po)
 	if err == nil {
-		// Recovery flushes the write-ahead log. If that failed, for example on a full disk, Pebble was
-		// not told, and its new blob files are missing although the log still has their values.
+		// pebble.Open replays the write-ahead log and flushes it. If that flush failed, for example
+		// on a full disk, failStopFS hid the error from Pebble. checkBlobs would then report the
+		// new blob files as lost, although the log still has their values. The store's own error
+		// therefore takes precedence.
 		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
 	}
 	if err == nil {

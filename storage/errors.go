@@ -28,7 +28,7 @@ var (
 )
 
 // FailedError is returned by every operation on a failed store. Cause is the first failure. The
-// message omits keys, because it can leave the node.
+// message may be sent to clients or peers, so it omits item keys.
 type FailedError struct{ Cause error }
 
 func (e *FailedError) Error() string {
@@ -119,8 +119,8 @@ func (e *ClusterMismatchError) Error() string {
 		e.HaveName, e.Have, e.WantName, e.Want)
 }
 
-// CorruptRecordError indicates that a record cannot be decoded. The message identifies an item by
-// token rather than by key, because it can leave the node.
+// CorruptRecordError indicates that a record cannot be decoded. The message may be sent to clients
+// or peers, so it identifies an item by token rather than by key.
 type CorruptRecordError struct {
 	Key  []byte // the database key
 	What string // the kind of record, such as "item" or "hint"
@@ -193,8 +193,8 @@ func (e *RequestIDTooOldError) Is(target error) bool { return target == ErrReque
 
 // LateWriteError indicates that a new write was rejected because its timestamp is at or below
 // Cutoff. The cutoff is usually the replica's closed timestamp (see WatermarkStore.CloseTimestamp).
-// The coordinator's clock is far behind, or the write was delayed. The coordinator must create the
-// version again with a timestamp above Cutoff.
+// The error occurs if the coordinator's clock is far behind or the write was delayed. The
+// coordinator must create the version again with a timestamp above Cutoff.
 type LateWriteError struct{ HLC, Cutoff causal.HLC }
 
 func (e *LateWriteError) Error() string {

@@ -14,7 +14,7 @@ import (
 const failureMarkerFile = "FAILED"
 
 // WriteFailureMarker durably creates the failure marker in dir. File operations cannot be canceled,
-// so after the timeout it returns an error and leaves the write running.
+// so after the timeout WriteFailureMarker returns an error and leaves the write running.
 func WriteFailureMarker(fsys vfs.FS, dir string, timeout time.Duration) error {
 	done := make(chan error, 1)
 	go func() {

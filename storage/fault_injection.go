@@ -45,7 +45,8 @@ func (f *FaultInjector) InjectCorruption(ctx context.Context, k Key) error {
 }
 
 // InjectCorruptionIf is like InjectCorruption, but acts only if the item's state has the digest
-// want, typically a state that other replicas are known to hold. It reports whether it did.
+// want. Callers typically pass the digest of a state that other replicas are known to hold. The
+// result reports whether the record was corrupted.
 func (f *FaultInjector) InjectCorruptionIf(ctx context.Context, k Key, want causal.Digest) (bool, error) {
 	return f.corruptIf(ctx, k, func(value []byte) bool {
 		r, err := decodeRecord(AppendKey(nil, k), value)

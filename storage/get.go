@@ -7,7 +7,7 @@ import (
 )
 
 // Get returns an item's state, or the zero State if the item does not exist. Get waits for any
-// pending commit on the item's stripe, so a power loss cannot undo the result. An undecodable
+// pending commit on the item's lock stripe, so a power loss cannot undo the result. An undecodable
 // record yields a *CorruptRecordError. The caller must not modify the values.
 func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 	if err := ctx.Err(); err != nil {
@@ -25,8 +25,8 @@ func (s *Store) Get(ctx context.Context, k Key) (causal.State, error) {
 
 // StartGet is like Get, but does not wait: the caller must not expose the state until c is durable.
 // StartGet returns *TooLargeError instead of loading a record larger than maxBytes; 0 means no
-// limit. In a linearizable bucket, unvoted reports that this node stored the state without
-// accepting it in Paxos, so it does not count as a vote.
+// limit. In a linearizable bucket, unvoted reports that this node stored the state, for example
+// through repair, without accepting it in Paxos. Such a state does not count as this node's vote.
 func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool, c Commit, err error) {
 	if err := k.Validate(); err != nil {
 		return state, false, c, err

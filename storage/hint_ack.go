@@ -10,7 +10,7 @@ import (
 type HintAck struct {
 	Hint       Hint
 	SentDigest causal.Digest
-	// DropIfHandedOff removes the item once no node is left to hand it off to. Set it if this node
+	// DropIfHandedOff removes the item once its last hint has been delivered. Set it if this node
 	// is not an owner.
 	DropIfHandedOff bool
 }
@@ -18,8 +18,8 @@ type HintAck struct {
 // Ack deletes delivered hints in one durable commit, and returns one result per ack. If an item has
 // changed since it was sent, its hint stays for redelivery and the result is false. A hint that no
 // longer exists counts as acknowledged. With DropIfHandedOff, an item that has no hints left is
-// removed, including its stored actor ID. When disk space is critical, an ack that would rewrite a
-// record fails with *DiskFullError.
+// removed, together with this replica's writer ID for it (record.actor). When disk space is
+// critical, an ack that would rewrite a record fails with *DiskFullError.
 func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, errs []error) {
 	acked, errs = make([]bool, len(acks)), make([]error, len(acks))
 	if len(acks) == 0 {

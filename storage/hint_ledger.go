@@ -7,8 +7,8 @@ import (
 	"sync"
 )
 
-// hintUsage tracks the number of hints and their size against the hint quota for each target. It
-// is not persisted; Open rebuilds it from the stored hints.
+// hintUsage tracks, for each target node, the number of hints and the bytes of hint quota that they
+// use. It is not persisted; Open rebuilds it from the stored hints.
 type hintUsage struct {
 	maxBytesPerTarget, maxTotalBytes int64
 
@@ -18,7 +18,7 @@ type hintUsage struct {
 }
 
 // hintUsageDelta is a change to the hint count and byte total of one target node. If enforceQuota
-// is set and the entry would exceed a quota, tryApply rejects it and all accompanying entries.
+// is set and the change would exceed a quota, tryApply rejects all the changes in the same call.
 type hintUsageDelta struct {
 	target       NodeID
 	items        int64

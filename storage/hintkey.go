@@ -23,14 +23,14 @@ type Hint struct {
 	Key       Key
 	// Epoch is the oldest ring epoch in which Target missed a write.
 	Epoch uint64
-	// QuotaBytes is the hint's charge against the hint quota.
+	// QuotaBytes is the number of bytes of the hint quota that this hint uses.
 	QuotaBytes int64
 
 	kind hintKind
 }
 
-// appendHintKey appends a hint's key: 'h', target, since, bucket and the rest of the item's key
-// (see AppendRangeKey). Integers are big-endian.
+// appendHintKey appends a hint's key: 'h', target, since (the hint's creation time), bucket and the
+// rest of the item's key (see AppendRangeKey). Integers are big-endian.
 func appendHintKey(dst []byte, target NodeID, since causal.HLC, k Key) []byte {
 	dst = append(append(dst, hintPrefix), target[:]...)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(since))
@@ -52,7 +52,8 @@ func decodeHintKey(b []byte) (Hint, error) {
 	return h, err
 }
 
-// appendHintValue appends format, checksum, kind, epoch and the bytes charged.
+// appendHintValue appends a hint's database value: the format byte, the checksum, kind, epoch and
+// charge (Hint.QuotaBytes).
 func appendHintValue(dst, key []byte, kind hintKind, epoch uint64, charge int64) []byte {
 	start := len(dst)
 	dst = append(appendHeader(dst, hintFormat), byte(kind))

@@ -150,8 +150,8 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 }
 
 // ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or
-// below h. It calls found for each hint whose item has such a version or is corrupt. It first calls
-// want, and skips reading the item if want returns false.
+// below h. It calls found for each hint whose item has such a version or is corrupt. want is a
+// filter: if it returns false for a hint, that hint is skipped without reading the item.
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {

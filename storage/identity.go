@@ -16,8 +16,8 @@ const MaxDirFormat = indexAndLockDirFormat
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
 	initialDirFormat = 1
-	// linearizableDirFormat adds records stored without a Paxos vote (unvotedFormat), Paxos
-	// promises and versions with ballots, for linearizable buckets.
+	// linearizableDirFormat adds the data of linearizable buckets: Paxos promises, versions with
+	// ballots, and records in unvotedFormat.
 	linearizableDirFormat = 2
 	// ttlUpdateDirFormat adds versions whose expiration time was changed by causal.Touch.
 	ttlUpdateDirFormat = 3

@@ -11,15 +11,17 @@ import (
 	"github.com/starling-db/starling/internal/index"
 )
 
-// IndexStore holds the node's secondary indexes. It stores their definitions itself, so writes
-// maintain the entries from the moment that the store is open.
+// IndexStore holds the node's secondary indexes. It keeps its own copy of the index definitions, so
+// writes can maintain the indexes as soon as the store is open, without the cluster metadata.
 //
-// Invariant: once an index is built, its entries are exactly the terms of the bucket's records. The
-// only exception is a record that was corrupt, whose old entries remain until the next Scrub.
+// Invariant: a built index has exactly one entry for each term of each item in the bucket. A term
+// is the encoding of a value's indexed fields. The only exception is an item whose record was
+// corrupt: its old entries remain until the next Scrub.
 type IndexStore struct {
 	engine *engine
 	items  *itemTable
-	// byBucket is immutable. It is replaced only under all item latches, so any latch keeps it stable.
+	// byBucket maps a bucket ID to the bucket's indexes. The map is copied on write. Replacing it
+	// requires all item latches, so it cannot change while a caller holds any one of them.
 	byBucket    atomic.Pointer[map[uint64][]*localIndex]
 	numRepaired atomic.Uint64
 }
@@ -36,11 +38,13 @@ func (id IndexID) key(kind byte) []byte {
 // ErrIndexNotBuilt means that the store lacks an index or has not finished building it.
 var ErrIndexNotBuilt = errors.New("the node has not finished building the index")
 
+// localIndex is this node's part of a secondary index. It covers the items stored on this node.
 type localIndex struct {
 	id         IndexID
 	definition *index.Definition
-	prefix     []byte // of the entries' database keys
-	// resumeAt is the range key at which the build continues, or nil once it has finished.
+	prefix     []byte // common prefix of the database keys of the index's entries
+	// resumeAt is the key of the next item to index (see AppendRangeKey), or nil once the build has
+	// finished.
 	resumeAt atomic.Pointer[[]byte]
 }
 
@@ -50,7 +54,8 @@ func newLocalIndex(id IndexID, d *index.Definition) *localIndex {
 
 func (ix *localIndex) isBuilt() bool { return ix.resumeAt.Load() == nil }
 
-// progress estimates the completed fraction of the build from its position on the ring.
+// progress estimates the completed fraction of the build from the token of the next item. The build
+// visits items in token order, and tokens are evenly distributed.
 func (ix *localIndex) progress() float64 {
 	at := ix.resumeAt.Load()
 	if at == nil {
@@ -80,7 +85,8 @@ func (is *IndexStore) find(id IndexID) *localIndex {
 	return nil
 }
 
-// Progress returns the build progress of every index, from 0 to 1. Only a built index has 1.
+// Progress returns the build progress of every index, from 0 to 1. The value is 1 only if the build
+// has finished.
 func (is *IndexStore) Progress() map[IndexID]float64 {
 	out := map[IndexID]float64{}
 	for _, indexes := range is.all() {
@@ -101,8 +107,8 @@ func (is *IndexStore) NumBuilding() (n int) {
 	return n
 }
 
-// Add durably creates an index without entries, which all later writes maintain. Unless the bucket
-// is empty, the caller must then call BuildStep until the index is built.
+// Add durably creates an empty index. All later writes maintain it. Unless the bucket is empty, the
+// caller must then call BuildStep until the index is built.
 func (is *IndexStore) Add(ctx context.Context, id IndexID, d *index.Definition) error {
 	return is.replace(ctx, id, newLocalIndex(id, d))
 }
@@ -110,7 +116,8 @@ func (is *IndexStore) Add(ctx context.Context, id IndexID, d *index.Definition) 
 // Drop durably deletes an index and its entries.
 func (is *IndexStore) Drop(ctx context.Context, id IndexID) error { return is.replace(ctx, id, nil) }
 
-// replace deletes the index id and adds next, unless it is nil.
+// replace deletes the index with the given ID, including its entries. If next is not nil, it
+// becomes the new index with that ID.
 func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex) error {
 	all := LeafRange{Last: LeafCount - 1}.stripes()
 	return is.engine.commitSync(ctx, func() (*commit, error) {
@@ -123,7 +130,9 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 		if err != nil {
 			return nil, errors.Join(err, b.Close())
 		}
-		is.publish(id.Bucket, indexes) // first, so that Entries detects a concurrent drop
+		// Publish the change before deleting the entries. A concurrent call to Entries then notices
+		// the drop instead of returning an incomplete result.
+		is.publish(id.Bucket, indexes)
 		return is.engine.apply(b, true, all...)
 	}, all...)
 }

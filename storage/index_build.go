@@ -16,10 +16,12 @@ const (
 type itemChunk struct {
 	keys  []Key
 	bytes int
-	next  *[]byte // the range key of the following item, or nil
+	next  *[]byte // key of the item after the chunk (see AppendRangeKey), or nil at the end
 }
 
-// nextChunk lists items without their latches. Items that are created later index themselves.
+// nextChunk lists the items for one step of an index build or scrub, starting at the key from. It
+// takes no latches, so it can miss an item that is created concurrently. That is safe, because the
+// write that creates an item also adds its index entries.
 func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err error) {
 	prefix := bucketPrefix(itemPrefix, bucket)
 	lower, upper := slices.Concat(prefix, from), prefixEnd(prefix)
@@ -36,12 +38,12 @@ func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err er
 	return c, err
 }
 
-// update applies the batch that fill populates, under the latches of keys and without an fsync. It
-// returns ErrIndexNotBuilt if ix has been dropped.
+// update takes the latches of keys, calls fill to populate a batch, and applies the batch without
+// an fsync. It returns ErrIndexNotBuilt if ix has been dropped.
 func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	latches := sortedStripes(len(keys), func(i int) uint64 { return keys[i].Token })
 	if len(latches) == 0 {
-		latches = []int{0} // any latch excludes Drop
+		latches = []int{0} // Drop needs all latches, so holding any one blocks it
 	}
 	return is.engine.commitSync(ctx, func() (*commit, error) {
 		if is.find(ix.id) != ix {
@@ -58,19 +60,21 @@ func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fi
 	}, latches...)
 }
 
-// storedEntries returns the entries that an item's stored record calls for, and the record's size. It
-// bypasses the item cache, which a scan would flush. The caller must hold the item's latch.
+// storedEntries reads an item and returns the index entries that the item should have, and the size
+// of its state. It bypasses the item cache, so that a scan does not evict hot items. The caller
+// must hold the item's latch.
 func (is *IndexStore) storedEntries(ix *localIndex, k Key) (entries entryKeys, size int, err error) {
 	dbKey := AppendKey(nil, k)
 	r, err := is.items.readQuarantinedRecord(dbKey)
 	return ix.entriesOf(dbKey, r.state), r.state.Size(), err
 }
 
-// BuildStep indexes the next few items and saves the position in the same batch. It returns their
-// number and the progress, which is 1 once the index is built. Only one goroutine may build an index.
+// BuildStep indexes the next few items and saves the build's position in the same batch. It returns
+// the number of items indexed and the progress, which is 1 once the index is built. Only one
+// goroutine may build an index.
 //
 // Errors include *DiskFullError, ErrIndexNotBuilt if the index does not exist, and
-// *CorruptRecordError until that record has been quarantined.
+// *CorruptRecordError if the step meets a corrupt record that is not yet quarantined.
 func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, progress float64, err error) {
 	if err := is.engine.enter(); err != nil {
 		return 0, 0, err

@@ -18,7 +18,8 @@ const (
 	indexEntryFormat = 1
 	// maxIndexPageBytes is the size at which Entries ends a page.
 	maxIndexPageBytes = 128 << 10
-	// bucketPrefixSize is the length of an item's database key before its range key.
+	// bucketPrefixSize is the length of the kind byte and the bucket ID, which start an item's
+	// database key.
 	bucketPrefixSize = 1 + 8
 )
 
@@ -30,9 +31,10 @@ func (keys entryKeys) has(key []byte) bool {
 	return found
 }
 
-// entriesOf returns the entries of the item under dbKey: one for the term of each value, expired or
-// not. A lock's pending value counts, because it becomes current when its transaction commits, before
-// this record changes.
+// entriesOf returns the index entries for the item with the key dbKey and the state s. Each value,
+// even an expired one, has an entry for its term (its encoded indexed fields). If a transaction has
+// locked the item, the value that it plans to write has an entry too. That value becomes current
+// when the transaction commits, which happens before this record is updated.
 func (ix *localIndex) entriesOf(dbKey []byte, s causal.State) (keys entryKeys) {
 	add := func(value []byte) {
 		var buf [128]byte
@@ -50,18 +52,18 @@ func (ix *localIndex) entriesOf(dbKey []byte, s causal.State) (keys entryKeys) {
 	return slices.CompactFunc(keys, bytes.Equal)
 }
 
-// entryChanges holds the entries that one write of a record deletes and adds.
+// entryChanges holds the keys of the index entries to delete and to add when an item is written.
 type entryChanges struct{ deleted, added [][]byte }
 
-// changesFor compares the entries of an item's old and new record. It returns nil if the bucket has
-// no index. The caller must hold the item's latch.
+// changesFor returns the index entries to delete and to add when an item's new record replaces its
+// old one. It returns nil if the bucket has no index. The caller must hold the item's latch.
 func (is *IndexStore) changesFor(it *itemUpdate) (*entryChanges, error) {
 	indexes := is.all()[it.key.Bucket]
 	if len(indexes) == 0 {
 		return nil, nil
 	}
 	old := it.old
-	if old.isSummary || it.inferred { // the write did not need the old values
+	if old.isSummary || it.inferred { // the old values have not been loaded yet
 		var err error
 		if old, _, _, err = is.items.loadRecord(stripeIndex(it.key.Token), it.dbKey, is.engine.read); err != nil {
 			return nil, err
@@ -99,8 +101,9 @@ func (c *entryChanges) stage(b *batch) (err error) {
 	return err
 }
 
-// Entries returns up to limit entries of an index from a consistent snapshot, and reports whether it
-// reached the end of r. An entry is a term followed by a range key. Errors include ErrIndexNotBuilt.
+// Entries returns up to limit entries of an index from a consistent snapshot, and reports whether
+// it reached the end of r. An entry is a term (the encoded indexed fields) followed by the item's
+// key (see AppendRangeKey). Errors include ErrIndexNotBuilt.
 func (is *IndexStore) Entries(
 	ctx context.Context, id IndexID, r index.Range, limit int,
 ) (entries [][]byte, exhausted bool, err error) {

@@ -10,7 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/index"
 )
 
-// indexScrubMetaName names the position of an unfinished scrub. Positions sort in scrub order:
+// indexScrubMetaName names the metadata record that holds the position of an unfinished index
+// scrub. Phase 0 checks entries and phase 1 checks items. Positions sort in scrub order, and have
+// this layout (sizes in bytes):
 //
 //	entry prefix of the index(17) phase(1) [entry or range key]
 const indexScrubMetaName = "scrub/indexes"
@@ -45,13 +47,15 @@ func (is *IndexStore) Scrub(ctx context.Context, throttle func(bytes int) error)
 	return is.engine.setMeta(indexScrubMetaName, nil, false)
 }
 
-// HasUnfinishedScrub reports whether a scrub has left a position, even an unreadable one.
+// HasUnfinishedScrub reports whether an index scrub has saved a position to resume from. It also
+// returns true if the position cannot be read.
 func (is *IndexStore) HasUnfinishedScrub() bool {
 	position, err := is.engine.getMeta(indexScrubMetaName)
 	return position != nil || err != nil
 }
 
-// scrubIndex runs the steps at or after resumeAt. It saves the position before each, without an fsync.
+// scrubIndex scrubs one index, skipping the steps before the saved position resumeAt. Before each
+// step, it saves the new position without an fsync.
 func (is *IndexStore) scrubIndex(ctx context.Context, ix *localIndex, resumeAt []byte, throttle func(int) error) error {
 	for phase, step := range []indexScrubStep{is.deleteStaleEntries, is.addMissingEntries} {
 		prefix, from := slices.Concat(ix.prefix, []byte{byte(phase)}), new([]byte)
@@ -76,7 +80,7 @@ func (is *IndexStore) scrubIndex(ctx context.Context, ix *localIndex, resumeAt [
 // NumRepaired returns the number of wrong entries that Scrub has corrected since Open.
 func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 
-// repair is like update, but counts the batch's changes once they have been applied.
+// repair is like update, but also adds the number of applied changes to numRepaired.
 func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	var changes uint32
 	err := is.update(ctx, ix, keys, func(b *batch) error {
@@ -127,7 +131,8 @@ func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error
 func (is *IndexStore) deleteStaleEntries(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
 ) (next *[]byte, err error) {
-	// Entries are not in item order, so each costs about one block read.
+	// Checking an entry reads its item. Consecutive entries refer to scattered items, so charge the
+	// throttle at least one block read for each.
 	const seekBytes = 4 << 10
 	r := index.Range{Start: from}
 	entries, exhausted, err := is.Entries(ctx, ix.id, r, indexStepItems)
@@ -146,7 +151,8 @@ func (is *IndexStore) deleteStaleEntries(
 	return next, nil
 }
 
-// deleteIfStale deletes an entry unless its item has that term. It returns the size of the item.
+// deleteIfStale deletes an index entry if it no longer matches its item's values. It returns the
+// size of the item.
 func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry []byte) (size int, err error) {
 	_, rangeKey, _ := ix.definition.SplitEntry(entry)
 	k, keyErr := DecodeRangeKey(ix.id.Bucket, rangeKey)
@@ -167,7 +173,8 @@ func (is *IndexStore) deleteIfStale(ctx context.Context, ix *localIndex, entry [
 	return size, err
 }
 
-// ignoreCorruptRecord lets a scrub skip a record that awaits quarantine.
+// ignoreCorruptRecord returns nil for a *CorruptRecordError, and err otherwise. A scrub uses it to
+// skip corrupt records, which are quarantined separately.
 func ignoreCorruptRecord(err error) error {
 	if errors.As(err, new(*CorruptRecordError)) {
 		return nil

@@ -20,12 +20,14 @@ import (
 // and their summaries. Pebble ingests them atomically, and makes them durable before they become
 // visible.
 //
-// Earlier writes may still be unsynced at that point, so a crash can keep the SSTables and lose
-// older data. A Merkle leaf may then count a lost item, which is harmless because leaves are
-// recounted after a crash. A record that has hints or is quarantined could permanently lose its
-// hints or its quarantine index entry, so such records always go through the log. So do watermarks
-// and metadata, which must follow the writes that they depend on. So do the records of indexed buckets,
-// which rely on the index entries of earlier writes.
+// Writes that are earlier in the write-ahead log may still be unsynced during an ingestion. A crash
+// can therefore keep the SSTables and lose those earlier writes. A Merkle leaf may then count a
+// lost item, which is harmless because leaves are recounted after a crash.
+//
+// Data that depends on earlier writes always goes through the log instead. This applies to records
+// that have hints, are quarantined or belong to an indexed bucket, because a crash could
+// permanently separate them from their hints or index entries. It also applies to watermarks and
+// metadata.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10
@@ -74,8 +76,9 @@ type ingestWriter struct {
 	numFilesCreated atomic.Uint64
 }
 
-// writeTables writes one SSTable per key prefix in the batch. A single SSTable would overlap all
-// keys between the prefixes.
+// writeTables writes the batch as SSTables, one for each kind of record (the first byte of the
+// key). A single SSTable would span the key ranges of unrelated kinds, and so overlap many existing
+// SSTables.
 func (e *engine) writeTables(b *batch) (paths []string, err error) {
 	r := b.Reader()
 	op, key, value, more, err := r.Next()

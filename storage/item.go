@@ -26,7 +26,7 @@ type itemUpdate struct {
 	oldDigest causal.Digest
 	exists    bool
 	dirty     bool // changed by the current batch
-	inferred  bool // the stored record was not read; see predecessor.go
+	inferred  bool // old was reconstructed instead of read; see inferFromPredecessor
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
 	segmentLogLocked bool   // the caller holds segments.mu
@@ -48,8 +48,9 @@ func (t *itemTable) load(k Key, read readFunc) (*itemUpdate, error) {
 }
 
 // addHintTarget adds node to the new record's hint targets (the owners that lack its state) and
-// reports whether the record changed. An existing target keeps its creation time, and therefore its
-// handoff order, and takes the older epoch.
+// reports whether the record changed. If node is already a target, its hint keeps its creation time
+// and therefore its place in the handoff order. The hint's epoch becomes the older of its current
+// epoch and the given one.
 func (it *itemUpdate) addHintTarget(node NodeID, kind hintKind, since causal.HLC, epoch uint64) (bool, error) {
 	i, found := it.new.findTarget(node)
 	if !found {
@@ -223,8 +224,8 @@ func (it *itemUpdate) hintValue(key []byte, t hintTarget, s causal.State) []byte
 	return appendHintValue(nil, key, t.kind, t.epoch, hintCharge(t.kind, it.dbKey, s.Size()))
 }
 
-// sameState reports whether a and b share the same Versions slice. causal.Merge returns its input
-// when the merge adds nothing.
+// sameState reports whether a and b share the same Versions slice. This is a cheap test for a merge
+// that changed nothing, because causal.Merge then returns its input.
 func sameState(a, b causal.State) bool {
 	if len(a.Versions) != len(b.Versions) {
 		return false
@@ -238,7 +239,8 @@ func (t *itemTable) loadRecord(stripe int, key []byte, read readFunc) (record, c
 	return r, digest, found, t.engine.trackCorruption(err)
 }
 
-// readRecord returns a record and the commit to wait for before exposing it.
+// readRecord returns an item's record and a commit. The record may not be durable yet, so the
+// caller must wait for the commit before exposing the record.
 func (t *itemTable) readRecord(k Key, read readFunc) (record, Commit, error) {
 	r, _, _, err := t.loadRecord(stripeIndex(k.Token), AppendKey(nil, k), read)
 	return r, t.engine.pendingCommit(k), err

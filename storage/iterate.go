@@ -16,8 +16,8 @@ func (e *engine) forEachRecord(lower, upper []byte, visit visitor) error {
 	return e.forEachRecordIn(context.Background(), e.db, lower, upper, false, visit)
 }
 
-// forEachRecordIn is like forEachRecord, but reads from src, the database or a snapshot,
-// optionally in reverse.
+// forEachRecordIn is like forEachRecord, but reads from src, which is the database or a snapshot.
+// It can also scan in reverse.
 func (e *engine) forEachRecordIn(
 	ctx context.Context, src pebble.Reader, lower, upper []byte, reverse bool, visit visitor,
 ) error {

@@ -86,9 +86,10 @@ func DecodeKey(b []byte) (Key, error) {
 	return DecodeRangeKey(binary.BigEndian.Uint64(b[1:]), b[9:])
 }
 
-// AppendRangeKey appends the token, partition key and sort key of k to dst. This is the part of the
-// database key that follows the bucket. Store.Range uses this form for bounds and results, also on
-// the wire. It is unrelated to Pebble's range keys.
+// AppendRangeKey appends the token, partition key and sort key of k to dst. The result, called a
+// range key, is the part of the database key that follows the bucket. Store.Range uses range keys
+// for its bounds and results, and nodes send them over the network. They are unrelated to Pebble's
+// range keys.
 func AppendRangeKey(dst []byte, k Key) []byte {
 	dst = binary.BigEndian.AppendUint64(dst, k.Token)
 	dst = appendEscaped(dst, k.Partition)
@@ -136,8 +137,8 @@ func TokenRangeBounds(first, last uint64) (start, end []byte) {
 	return start, end
 }
 
-// QueryBounds returns the bounds of one partition key's items for Range. from and to are the first
-// and the last sort key, both inclusive; nil is unbounded.
+// QueryBounds returns the Store.Range bounds that select the items with one partition key. from and
+// to are the first and the last sort key, both inclusive; nil is unbounded.
 func QueryBounds(token uint64, partition []byte, from, to *[]byte) (start, end []byte) {
 	prefix := appendEscaped(binary.BigEndian.AppendUint64(nil, token), partition)
 	start = bytes.Clone(prefix)
@@ -154,9 +155,9 @@ func QueryBounds(token uint64, partition []byte, from, to *[]byte) (start, end [
 	return start, prefix
 }
 
-// Key components are escaped: a zero byte becomes 00 FF, and 00 01 terminates the string. A string
-// therefore sorts before its extensions, whatever follows it, and content never looks like a
-// terminator.
+// Key components are escaped: a zero byte becomes 00 FF, and 00 01 terminates the string. Content
+// therefore never looks like a terminator, and "a" sorts before "ab" no matter which key component
+// follows.
 const (
 	escape     = 0x00
 	escapedNul = 0xFF

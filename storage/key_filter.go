@@ -11,19 +11,21 @@ import (
 
 const (
 	// keyFilterCacheDivisor sets the size of the key filter to 1/keyFilterCacheDivisor of the block
-	// cache. With a cache of 32 MiB, that is 10 bits for each of 3.3 million keys.
+	// cache. With a cache of 32 MiB, the filter has 4 MiB, or 10 bits for each of 3.3 million keys.
 	keyFilterCacheDivisor = 8
-	// keyFilterScanPerItem is the number of stored keys that a batch adds to the filter for each of
-	// its own items.
+	// keyFilterScanPerItem sets how fast the filter is populated. A batch of n writes also scans
+	// n*keyFilterScanPerItem existing keys into the filter.
 	keyFilterScanPerItem = 16
 )
 
 // keyFilter is an in-memory Bloom filter of all item keys. It lets a bulk load write new items
-// without searching the memtables and SSTables for them, which is a fifth of the load's cost.
+// without searching the memtables and SSTables for them. That search would be a fifth of the load's
+// cost.
 //
 // The filter is never stored, so it needs no crash recovery. The first batch of writes creates it,
 // and each batch scans a few more stored keys into it until the scan is complete. The filter cannot
-// forget deleted keys. When it is overfull, lookups merely reach Pebble again.
+// forget deleted keys. An overfull filter has more false positives, which only cost extra Pebble
+// lookups.
 //
 // Invariant: the filter contains every stored item key below scannedTo. A writer adds its keys after
 // applying them and before releasing their latches. A writer that found no filter applied its keys

@@ -22,7 +22,8 @@ func (s *Store) RecordSize(k Key) int {
 	if size, ok := e.cache.recordSize(stripeIndex(k.Token), key); ok {
 		return size
 	}
-	// Without the latch, the filter can miss a concurrent write, but so can the lookup below.
+	// isAbsent normally requires the item's latch. Without the latch, it can miss a concurrent
+	// write. That is acceptable here, because the lookup below can miss such a write too.
 	if e.keyFilter.Load().isAbsent(key) {
 		return 0
 	}
@@ -40,9 +41,9 @@ func (s *Store) RecordSize(k Key) int {
 	return r.valueSize()
 }
 
-// viewWithinBudget is viewValueUpTo for a store with Options.RecordLoadBytes. It uses an iterator,
-// because Pebble's Get loads a value before it reports the size. A large value is in a blob file or
-// a memtable, so the seek does not load it.
+// viewWithinBudget implements viewValueUpTo when Options.RecordLoadBytes is set. It must know the
+// size of a value before loading it. It uses an iterator, because Pebble's Get loads a value before
+// it reports the size. A large value is in a blob file or a memtable, so the seek does not load it.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
 	it, err := e.db.NewIter(&pebble.IterOptions{})
 	if err != nil {
@@ -57,8 +58,8 @@ func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) e
 	return r.view(key, found, visit)
 }
 
-// view calls visit with the current value, unless the last seek found nothing. visit must not retain
-// the value or read another record. Errors refer to key.
+// view calls visit with the current value, unless the last seek found nothing. visit must not
+// retain the value or read another record. key is used only in error messages.
 func (r *pointReader) view(key []byte, found bool, visit func([]byte) error) error {
 	e := r.engine
 	if !found {
@@ -68,8 +69,9 @@ func (r *pointReader) view(key []byte, found bool, visit func([]byte) error) err
 		return nil
 	}
 	if size := int64(r.valueSize()); size > largeRecordBytes && e.opts.RecordLoadBytes > 0 {
-		// The holders wait only for the disk, so this wait ends even if the caller holds a latch. It
-		// cannot fail, because the context never ends.
+		// Waiting here cannot deadlock, even if the caller holds a latch, because goroutines that
+		// hold the semaphore wait only for the disk. Acquire cannot fail, because the context never
+		// ends.
 		size = min(size, e.opts.RecordLoadBytes)
 		_ = e.recordLoads.Acquire(context.Background(), size)
 		defer e.recordLoads.Release(size)

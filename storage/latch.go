@@ -45,7 +45,8 @@ func newStripes() *stripes {
 }
 
 // stripeIndex maps a token to a stripe by the low bits of its Merkle leaf number, so one latch
-// serializes all changes to a leaf. The high bits would be the same throughout a partition.
+// serializes all changes to a leaf. Using the high bits would map a whole partition to the same few
+// stripes.
 func stripeIndex(token uint64) int { return LeafOf(token) % stripeCount }
 
 // lock acquires the latches of the given stripes. To prevent deadlock, indexes must be strictly

@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// The lock index lists the items that a transaction has locked, so that recovery finds them without
-// a scan. Invariant: every locked item has an entry. An entry outlives its item if a bucket or range
-// is dropped or the record is corrupt; ForEachLockedItem deletes such entries.
+// The lock index lists the items that a transaction has locked, so that transaction recovery finds
+// them without a scan. Invariant: every locked item has an entry. An entry outlives its item if a
+// bucket or range is dropped or the record is corrupt; ForEachLockedItem deletes such entries.
 
 const lockIndexFormat = 1
 
@@ -33,8 +33,9 @@ func (e *engine) stageLockIndex(b *batch, it *itemUpdate) error {
 	return nil
 }
 
-// ForEachLockedItem calls visit for each item whose local replica has a transaction's lock. Paxos may
-// not have chosen that state. visit may block, because no latch or iterator is held.
+// ForEachLockedItem calls visit for each item whose local replica has a transaction's lock. The
+// state passed to visit is only this replica's, and a Paxos quorum may never have accepted it.
+// visit may block, because no latch or iterator is held.
 func (acc *Acceptor) ForEachLockedItem(ctx context.Context, visit func(Key, causal.State)) error {
 	for lower := []byte{lockIndexPrefix}; ; {
 		entry, key, state, err := acc.nextLockIndexEntry(ctx, lower)
@@ -79,7 +80,7 @@ func (acc *Acceptor) loadLockedItem(ctx context.Context, key Key, entry []byte) 
 	defer acc.engine.stripes.unlock(stripe)
 	it, err := acc.items.load(key, acc.engine.read)
 	switch {
-	case errors.As(err, new(*CorruptRecordError)): // repair restores the entry with the record
+	case errors.As(err, new(*CorruptRecordError)): // repairing the item re-adds the entry
 	case err != nil:
 		return none, err
 	case it.old.state.Lock() != nil:

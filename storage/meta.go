@@ -24,7 +24,8 @@ const (
 var (
 	// nodeIDKey holds the ID of the node that created the database.
 	nodeIDKey = []byte{systemPrefix, 'o', 'w', 'n', 'e', 'r'}
-	// hlcBoundKey holds the upper bound of the hybrid logical clock.
+	// hlcBoundKey holds a timestamp that the node's hybrid logical clock has not exceeded; see
+	// Store.SetHLCBound.
 	hlcBoundKey = []byte{systemPrefix, 'h', 'l', 'c'}
 	// closedTimestampKey holds the closed timestamp, at or below which new writes are rejected.
 	closedTimestampKey = []byte{systemPrefix, 'a', 't', 't', 'e', 's', 't'}
@@ -33,10 +34,11 @@ var (
 	positionOffsetKey = []byte{systemPrefix, 'l', 'o', 'g'}
 	// rollbackCountKey holds ActorAllocator.rollbackCount, the number of disk rollbacks detected.
 	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
-	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime, the upper bound on the modification
-	// time of Merkle leaves that were stored without one.
+	// untimedLeavesKey holds SegmentLog.maxUntimedLeafTime. Some Merkle leaves are stored without a
+	// modification time, and none of those leaves changed after this time.
 	untimedLeavesKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
-	// summaryMarkerKey identifies the last process that maintained the summaries (see summary.go).
+	// summaryMarkerKey identifies the last process that maintained the summaries, which are copies
+	// of large records without their values (see summary.go).
 	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}
 	// cleanShutdownKey exists only after a clean shutdown, and means that the Merkle leaves are
 	// correct.
@@ -89,14 +91,16 @@ func (e *engine) getMeta(name string) ([]byte, error) {
 // HLCBound returns the highest bound that SetHLCBound has persisted in this directory, or zero.
 func (s *Store) HLCBound() causal.HLC { return causal.HLC(s.engine.hlcBound.durable.Load()) }
 
-// SetHLCBound durably raises the upper bound of the hybrid logical clock. It ignores a lower bound.
+// SetHLCBound durably records h as an upper bound on the timestamps that the node's hybrid logical
+// clock issues. After a restart, the clock resumes from the bound, so it never goes backward. The
+// call has no effect if the stored bound is already higher.
 func (s *Store) SetHLCBound(h causal.HLC) error {
 	return s.engine.raiseMonotonic(context.Background(), &s.engine.hlcBound, uint64(h))
 }
 
 // checkNodeID verifies that the database and the identity file have the same node ID, to detect a
-// directory assembled from two nodes. On the first start, it stores the ID and then marks the
-// directory as ready.
+// directory assembled from two nodes. On the first start, it stores the ID and then sets
+// DatabaseCreated in the identity file.
 func (e *engine) checkNodeID() error {
 	id, ready := e.dir.identity.Load().NodeID, e.dir.identity.Load().DatabaseCreated
 	owner, err := e.readMeta(nodeIDKey)
@@ -129,9 +133,9 @@ func (e *engine) checkNodeID() error {
 
 func metaKey(name string) []byte { return append([]byte{metaPrefix}, name...) }
 
-// commitMeta applies a batch that fill populates with records other than items. With sync, it waits
-// for the fsync even if ctx is canceled, so that the caller's in-memory state cannot lag behind the
-// disk.
+// commitMeta calls fill to populate a batch, and applies the batch. The batch must not contain
+// items. With sync, it waits for the fsync even if ctx is canceled, so that the caller's in-memory
+// state cannot lag behind the disk.
 func (e *engine) commitMeta(ctx context.Context, sync bool, fill func(*batch) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -224,9 +228,9 @@ func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) erro
 
 var errEmptyValue = errors.New("the stored value is empty or its blob file is unreadable")
 
-// readError wraps a read error and, unless it is transient, fails the store. Other replicas hold
-// the data, and a node with an unreadable file would otherwise keep failing requests. The message
-// omits the key, because it can leave the node.
+// readError wraps a read error and, unless it is transient, fails the store. A node with an
+// unreadable file would otherwise keep failing requests that other replicas can serve. The message
+// may be sent to clients or peers, so it omits the key.
 func (e *engine) readError(key []byte, err error) error {
 	err = fmt.Errorf("failed to read a record%s: %w", keyLocation(key), err)
 	if isTransient(err) {

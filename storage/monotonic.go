@@ -9,7 +9,7 @@ import (
 // monotonicValue is a persistent counter that never decreases.
 type monotonicValue struct {
 	key     []byte
-	applied uint64        // guarded by the latch of metaStripe
+	applied uint64        // highest value written, synced or not; guarded by metaStripe's latch
 	durable atomic.Uint64 // highest synced value
 }
 

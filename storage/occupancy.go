@@ -54,8 +54,8 @@ func (f *leafOccupancy) anyOccupied(bucket uint64, first, last int, isOccupied f
 	return found
 }
 
-// eachOccupied calls visit with the intersection of [first, last] and each nonempty block, until
-// visit returns false.
+// eachOccupied calls visit for each nonempty block of leaves that overlaps [first, last], passing
+// the bounds of the overlap. It stops when visit returns false.
 func (f *leafOccupancy) eachOccupied(bucket uint64, first, last int, visit func(first, last int) bool) {
 	b, ok := f.buckets.Load(bucket)
 	if !ok {

@@ -13,6 +13,7 @@ type opTracker struct {
 	drained chan struct{}
 }
 
+// trackerClosed is the bit of opTracker.n that close sets.
 const trackerClosed = 1 << 62
 
 func newOpTracker() opTracker {
@@ -29,8 +30,8 @@ func (g opTracker) enter() error {
 
 func (g opTracker) exit() {
 	if g.n.Add(-1) == trackerClosed {
-		// Rejected calls to enter also reach this branch, possibly many times. One signal is
-		// enough.
+		// The tracker is closed and no operation is in flight. Each rejected call to enter also
+		// calls exit, so this branch can run many times. Notify drops the extra signals.
 		workers.Notify(g.drained)
 	}
 }

@@ -59,9 +59,10 @@ func (p *LogPosition) load() error {
 	return probe.Close()
 }
 
-// setEndSeqNum sets c.endSeqNum if the applied batch changes items or Paxos promises. Pebble takes
-// over the contents of a batch larger than half a memtable, including its sequence number. In that
-// case, setEndSeqNum applies an empty marker batch and uses that batch's number.
+// setEndSeqNum sets c.endSeqNum if the applied batch changes items or Paxos promises. If a batch is
+// larger than half a memtable, Pebble takes over its contents, and the batch no longer reports a
+// sequence number. In that case, setEndSeqNum applies an empty marker batch and uses that batch's
+// number.
 func (e *engine) setEndSeqNum(c *commit) error {
 	switch seqNum := uint64(c.batch.SeqNum()); {
 	case len(c.batch.recordChanges) == 0 && len(c.batch.promiseChanges) == 0:

@@ -14,15 +14,18 @@ import (
 // same versions of every item in the leaf. The replica then knows that the new version wins, and
 // which digest to subtract from its leaf. Otherwise it reads the item as usual.
 //
-// A leaf that wrongly matches could discard a version, so the Siblings policy never relies on this.
+// If the leaf hashes ever matched although the items differ, the replica could discard a version.
+// The Siblings policy must never do that, so it does not use predecessors.
 
 const predecessorSize = merkle.HashSize + len(causal.Digest{})
 
-// predecessor returns the predecessor of a put that is about to replace it.old, or nil. The caller
-// must hold the item's latch.
+// predecessor returns PutResult.Predecessor for a put that is about to replace it.old. The result
+// is the hash of the item's Merkle leaf followed by the digest of the old state, or nil if replicas
+// must read the item. The caller must hold the item's latch.
 //
-// It returns nil for a large record, because the replica must delete its summary. It also does after
-// this process has found corruption, because a leaf may then omit an item that is still cached.
+// The result is nil for a large record, because the replica must read it to know that there is a
+// summary to delete (see summary.go). It is also nil once this process has found corruption,
+// because a leaf may then omit an item that is still cached.
 func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists ||
 		s.trees.NeedsRecount() || s.engine.corruptKeys.everAdded.Load() ||
@@ -33,9 +36,10 @@ func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
 	return append(merkle.AppendHashes(make([]byte, 0, predecessorSize), leaf.Hash), it.oldDigest[:]...)
 }
 
-// inferFromPredecessor returns the item that m overwrites, without its old state, or nil if the item
-// must be read. The caller must hold the item's latch, and must not change the item twice in one
-// batch. The result is nil while the node has any hints, because the record may list hint targets.
+// inferFromPredecessor uses m.Predecessor to prepare an overwrite without reading the item. The
+// result has the old digest but not the old state. It is nil if the item must be read after all.
+// The caller must hold the item's latch, and must not change the item twice in one batch. The
+// result is nil while the node has any hints, because the record may list hint targets.
 func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
 	if len(m.Predecessor) != predecessorSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {

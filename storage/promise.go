@@ -13,8 +13,8 @@ import (
 )
 
 // In CASPaxos, accepting a version implies a promise for the next ballot, so most promises need no
-// storage. A higher promise is stored under a separate key, so that it creates no record for an
-// item that was never written. See docs/internals/caspaxos.md.
+// storage. Only a promise for a higher ballot is stored. It has its own key, so that a promise for
+// a nonexistent item does not create an item record. See docs/internals/caspaxos.md.
 
 const (
 	promiseFormat   = 1
@@ -47,8 +47,8 @@ func (pt *promiseTable) filterCounter(key []byte) *atomic.Int32 {
 	return &pt.filterCounts[maphash.Bytes(pt.engine.cache.seed, key)%uint64(len(pt.filterCounts))]
 }
 
-// promiseChange is a batch's change to one counter of the filter of stored Paxos promises
-// (promiseTable.filterCounts).
+// promiseChange adjusts one counter in promiseTable.filterCounts once a batch that adds or deletes
+// a stored promise has been applied.
 type promiseChange struct {
 	filterCounter *atomic.Int32
 	delta         int32
@@ -108,9 +108,10 @@ func (pt *promiseTable) promiseAboveAllClocks(it *itemUpdate) error {
 	return nil
 }
 
-// stage stages the item's promise, so that the promise survives a change or removal of the
-// record. It deletes a promise that is redundant because the new record implies it, or because the
-// node rejects all ballots up to its closed timestamp.
+// stage adds the item's Paxos promise to b. That includes the promise implied by the old record,
+// which must survive when the record changes or is removed. A redundant promise is deleted instead.
+// A promise is redundant if the new record implies it, or if it is at or below the closed timestamp
+// (see WatermarkStore.CloseTimestamp).
 func (pt *promiseTable) stage(b *batch, it *itemUpdate) error {
 	if !it.promise.loaded && stateBallot(it.old.state).IsZero() && stateBallot(it.new.state).IsZero() {
 		return nil // most buckets are not linearizable
@@ -121,8 +122,8 @@ func (pt *promiseTable) stage(b *batch, it *itemUpdate) error {
 	p := &it.promise
 	p.ballot = maxBallot(p.ballot, it.old.impliedPromise())
 	// The node rejects all ballots up to its closed timestamp, so a promise at or below it is
-	// redundant. Compare with the durable value: with the in-memory one, a crash could lose both
-	// the closed timestamp and the deleted promise.
+	// redundant. Use the durable closed timestamp. If the in-memory value justified the deletion, a
+	// crash could leave the node with neither that value nor the promise.
 	if p.ballot.Number <= pt.watermarks.durableClosedTimestamp.durable.Load() ||
 		p.ballot.Compare(it.new.impliedPromise()) <= 0 {
 		p.ballot = causal.Ballot{}

@@ -11,12 +11,13 @@ import (
 // A backup log segment contains the Paxos proposals of linearizable buckets whether or not they are
 // chosen, because a coordinator does not always learn the outcome. If the coordinator learns that a
 // proposal was chosen while the segment is still open, the segment emits a commit record right
-// after the proposal. A commit record has the same key and a state without versions, whose low
-// watermark field holds the HLC of the chosen version. Readers that do not know commit records skip
-// them, as they skip every state without versions.
+// after the proposal. A commit record has the same key and a state without versions. The state's
+// Floor field holds the HLC of the chosen version. Readers that predate commit records skip them,
+// as they skip every state without versions.
 
-// IsCommitRecord reports whether record, which directly follows proposal under the same key in a
-// log segment, confirms that proposal was chosen.
+// IsCommitRecord reports whether record is a marker that confirms that Paxos chose proposal. The
+// two states must be consecutive entries with the same key in a backup log segment, with proposal
+// first.
 func IsCommitRecord(record, proposal causal.State) bool {
 	return len(record.Versions) == 0 && len(proposal.Versions) == 1 && record.Floor == proposal.Versions[0].Dot.HLC
 }
@@ -40,8 +41,8 @@ func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 			return n.extraState != nil && stateBallot(*n.extraState) == b && bytes.Equal(n.key, key)
 		})
 		sl.numEntries.Add(int64(len(sh.entries) - before))
-	// Record the chosen ballot only while the segment tracks individual changes. A segment stops
-	// doing so when it exceeds its entry limit, which also bounds sh.chosenBallots.
+	// A segment that exceeds its entry limit sets needsScan and stops tracking individual changes.
+	// Stop recording chosen ballots at the same point, to bound sh.chosenBallots.
 	case !sl.openSegment.needsScan.Load():
 		if sh.chosenBallots == nil {
 			sh.chosenBallots = make(map[string]causal.Ballot)
@@ -55,8 +56,9 @@ func (l *Segment) shardFor(key []byte) *segmentShard {
 }
 
 // emitWithCommitRecord is like emitItem, but adds a commit record (see IsCommitRecord) after the
-// item's last chosen proposal. It includes that proposal even if an undecided one has overwritten
-// it, because a restore needs it if the undecided one is rejected later.
+// item's last chosen proposal. A newer proposal with an unknown outcome may have overwritten the
+// chosen one. The chosen proposal is still emitted, because a restore needs it if the newer
+// proposal turns out to be rejected.
 func (l *Segment) emitWithCommitRecord(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	chosen, ok := l.shardFor(entries[0].key).chosenBallots[string(entries[0].key)]
 	if !ok {

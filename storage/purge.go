@@ -10,9 +10,10 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// schedulePurge records that Merkle leaf k may have data to garbage-collect once the purge cutoff
-// reaches the timestamp at. It does nothing if at is zero. The schedule lets Purge skip all other
-// leaves. It is not persisted, so every leaf is scanned once after a restart.
+// schedulePurge records that Merkle leaf k may have data to garbage-collect once
+// WatermarkStore.purgeCutoff reaches the given timestamp. A timestamp of 1 means as soon as
+// possible, and 0 schedules nothing. The schedule lets Purge skip all other leaves. It is not
+// persisted, so every leaf is scanned once after a restart.
 func (t *leafIndex) schedulePurge(k leafID, at causal.HLC) {
 	if at == 0 {
 		return
@@ -69,9 +70,10 @@ type PurgeStats struct {
 	RemovedItems  int // items removed entirely
 }
 
-// Purge removes the tombstones, causal history and expired values that the GC thresholds allow, one
-// item at a time under its latch. It also removes redundant Paxos promises. Removals are not
-// synced; data that reappears after a crash is purged again. Calls must not overlap.
+// Purge removes tombstones, causal history and expired values that are older than their partition's
+// tombstone GC threshold. It latches and rewrites one item at a time. It also removes redundant
+// Paxos promises. Removals are not synced; data that reappears after a crash is purged again. Calls
+// must not overlap.
 //
 // Purge skips unknown and dropped buckets.
 // Purge periodically passes the number of bytes read to throttle, which may block.
@@ -106,6 +108,7 @@ func (p *Purger) Purge(
 	return stats, nil
 }
 
+// token returns the first token in the leaf.
 func (k leafID) token() uint64 { return uint64(k.leaf) << (64 - LeafBits) }
 
 // purgeLeaf purges the items of one Merkle leaf and schedules its next purge.
@@ -150,8 +153,8 @@ func (p *Purger) findPurgeableKeys(
 	return keys, next, err
 }
 
-// purgeItem reloads one item under its latch and purges it. An item with hints is deferred until
-// they are handed off.
+// purgeItem reloads one item under its latch and purges it. If the item has undelivered hints, the
+// purge is postponed.
 func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLookup, stats *PurgeStats) error {
 	key, err := DecodeKey(dbKey)
 	if err != nil {

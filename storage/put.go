@@ -28,8 +28,8 @@ type PutRequest struct {
 	// FallbackFor lists the owners for which the coordinator stores this copy as a fallback. Their
 	// hints are subject to the hint quota.
 	FallbackFor []NodeID
-	// HintTargets lists the owners that are known to miss the write and have no fallback. Put
-	// stores their hints in the same batch, as HintStore.Add would.
+	// HintTargets lists the owners that will not receive the write and have no fallback. Put stores
+	// their hints in the same batch, as HintStore.Add would.
 	HintTargets []NodeID
 	// Group is the bucket's replication group, which selects the watermarks attached to the result.
 	Group int
@@ -57,7 +57,8 @@ type PutResult struct {
 	// AlreadyApplied is set if the request ID was already applied. No version was then created,
 	// unless the item is a counter.
 	AlreadyApplied bool
-	// Predecessor, if not nil, lets a replica merge State without reading the item.
+	// Predecessor, if not nil, identifies the state that the write replaced. A replica that has the
+	// same state can merge State without reading the item. See predecessor.go.
 	Predecessor []byte
 
 	// syncBeforeReplicating is set if State must be durable before it leaves this node.
@@ -66,18 +67,18 @@ type PutResult struct {
 
 // Put creates a version and merges it into the item. It returns before the fsync, so that the
 // coordinator can replicate the write concurrently. The caller may acknowledge the write, or count
-// it toward a quorum, only after Commit.Wait returns nil. If the item's actor is reused across
-// restarts (see ActorAllocator), Put returns after the fsync, even without Sync.
+// it toward a quorum, only after Commit.Wait returns nil. If the item's actor (writer ID) is reused
+// across restarts (see ActorAllocator), Put returns after the fsync, even without Sync.
 //
 // Put creates no version for a request ID that the item has already seen. Put has no effect if it
 // fails with ErrRequestIDTooOld or *causal.OffsetError (the request ID's time is out of bounds),
-// *causal.BoundError (the clock has reached its durable bound), *ItemLimitError, *HintQuotaError or
-// *DiskFullError.
+// *causal.BoundError (the clock has reached the limit set by SetHLCBound), *ItemLimitError,
+// *HintQuotaError or *DiskFullError.
 func (s *Store) Put(ctx context.Context, p PutRequest) (PutResult, Commit, error) {
 	result, c, err := s.put(ctx, p)
 	if err == nil && result.syncBeforeReplicating {
-		// The write is already applied, so it must not appear to have been rejected by its
-		// deadline.
+		// Ignore the deadline. The write is already applied, and a context error would wrongly
+		// suggest that it had no effect.
 		err = c.Wait(context.WithoutCancel(ctx))
 	}
 	if err != nil {
@@ -126,7 +127,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	defer s.segments.mu.RUnlock()
 	it.segmentLogLocked = true
 	result, err := s.createVersion(clock, it, p)
-	// A failed call returns an empty state, so it is repeated too: item limits depend on the old size.
+	// If the item was loaded without its values and the new state needs them, load them and try
+	// again. This also retries a failed createVersion, whose state is empty. That is intended,
+	// because the size limit check depends on the size of the old values.
 	if it.needsOldValues(result.State) {
 		if err = s.items.loadOldValues(it); err == nil {
 			result, err = s.createVersion(clock, it, p)
@@ -139,7 +142,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	p.Sync = p.Sync || result.syncBeforeReplicating
 	before := it.old.state
 	changed := !result.AlreadyApplied || p.Policy == causal.Counter
-	if !changed && p.Base != nil && len(result.State.Versions) > 0 { // the earlier attempt may be only in Base
+	// A retry creates no version. However, the version from the earlier attempt may exist only in
+	// p.Base, in which case it must still be stored here.
+	if !changed && p.Base != nil && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
 	c, err := s.applyPut(it, p, changed, clock.Latest())
@@ -150,8 +155,9 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	return result, Commit{engine: s.engine, c: c}, nil
 }
 
-// completePut logs the request ID of a put that has been applied to an item in state before, and
-// attaches the replica's watermarks to the result. The caller must still hold the item's latch.
+// completePut runs after a put has been applied. It adds the request ID to the requestLog and
+// attaches the replica's watermarks to the result. before is the item's previous state. The caller
+// must still hold the item's latch.
 func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
 	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
@@ -181,8 +187,8 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 			return PutResult{}, ErrRequestIDEvicted
 		}
 	}
-	// Merges cannot change the item while the latch is held. The state loaded earlier therefore
-	// still has every write up to the low watermark that is read here.
+	// The low watermark is read after the state, but is still valid for it: the latch has kept any
+	// merge from adding a write to the item in between.
 	watermarks := s.watermarks.For(p.Group, p.Key.Token).forReport()
 	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
 		p.TimestampAbove)
@@ -210,9 +216,10 @@ func (s *Store) mergeBase(it *itemUpdate, p *PutRequest) causal.State {
 	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: *p.Base, Group: p.Group})
 }
 
-// requestTimestamp returns a timestamp that is greater than after, and within causal.RetryWindow of
-// the request ID's time. Beyond that window, superseded request IDs may have been forgotten, and a
-// retry could create a duplicate version.
+// requestTimestamp returns the timestamp for a new version. The timestamp is greater than the
+// argument after, and is within causal.RetryWindow of the time embedded in the request ID. An older
+// request is rejected: the item may have forgotten its ID, so a retry could create a duplicate
+// version.
 func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID) (causal.HLC, error) {
 	if id.IsZero() {
 		return clock.NowAfter(after)

@@ -13,7 +13,8 @@ const (
 	// MaxBatchPuts is the maximum number of puts in one call of PutBatch. It bounds the number of
 	// latches that the call holds, and thus the share of other writes that it delays.
 	MaxBatchPuts = 512
-	// maxBatchReadBytes bounds the stored states that one call of PutBatch loads.
+	// maxBatchReadBytes limits the total size of the existing items that one call of PutBatch
+	// reads. Once the limit is reached, the remaining puts are skipped.
 	maxBatchReadBytes = 4 << 20
 )
 
@@ -24,16 +25,18 @@ type BatchPutResult struct {
 	Written bool
 }
 
-// PutBatch is Put for many items, with one Pebble batch and one Commit. puts must be sorted by
-// key. They must have no TTL update and no hint targets, and the same Policy and Sync.
+// PutBatch is Put for many items, with one Pebble batch and one Commit. puts must be sorted by key.
+// All puts must have the same Policy and Sync, and none may have a TTL update or hint targets.
 //
-// PutBatch handles only the common case. It skips a put that is invalid or a retry, that exceeds a
-// limit or that repeats the preceding key, and one whose item is corrupt or has a durable actor (see
-// ActorAllocator). It may skip a put that does not replace every version of a large item. The caller
-// passes skipped puts to Put, which reports the reason for any failure.
+// PutBatch handles only the common case. It skips a put that is invalid, is a retry, exceeds a
+// limit, or has the same key as the preceding put. It also skips a put if the item is corrupt or
+// has a writer ID that is reused across restarts (see ActorAllocator). It may skip a put that does
+// not replace every version of a large item. The caller passes skipped puts to Put, which reports
+// the reason for any failure.
 //
 // The written items are applied atomically. An error means that nothing was written, unless it is a
-// *FailedError. After a *causal.BoundError, the caller may raise the clock's bound and try again.
+// *FailedError. After a *causal.BoundError, the caller may raise the clock's limit (see
+// SetHLCBound) and try again.
 func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResult, Commit, error) {
 	if !isValidBatch(puts) {
 		return nil, Commit{}, errors.New("storage: invalid batch of puts")
@@ -58,7 +61,8 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 	}
 	defer s.engine.stripes.unlock(stripes...)
 	items := s.loadPutBatch(ctx, puts)
-	// As in put, the open log segment must stay open from choosing the timestamps to applying them.
+	// Keep the open backup log segment from being finished between choosing the timestamps and
+	// applying the writes.
 	s.segments.mu.RLock()
 	defer s.segments.mu.RUnlock()
 	results, err := s.createVersions(clock, items, puts)
@@ -72,8 +76,8 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 	return results, Commit{engine: s.engine, c: c}, nil
 }
 
-// loadPutBatch loads the item of each put and assigns its actor. The entry of a skipped put is nil.
-// The caller must hold the latches.
+// loadPutBatch loads the item of each put and assigns its actor (writer ID). The entry of a skipped
+// put is nil. The caller must hold the latches.
 func (s *Store) loadPutBatch(ctx context.Context, puts []PutRequest) []*itemUpdate {
 	reader := pointReader{engine: s.engine}
 	defer reader.close()
@@ -121,8 +125,9 @@ func (k *Key) compare(o *Key) int {
 // createVersions computes the new state of each item, without staging it. The caller must hold
 // segments.mu for reading.
 //
-// Choosing a timestamp can finish the open log segment. The timestamps chosen until then belong to
-// the finished segment, which can no longer receive their writes, so createVersions starts over.
+// If a timestamp falls into a new second, the open backup log segment is finished. The batch's
+// earlier timestamps then belong to a segment that accepts no more writes, so createVersions starts
+// over with new timestamps.
 func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []PutRequest) ([]BatchPutResult, error) {
 	results := make([]BatchPutResult, len(puts))
 	for {

@@ -18,9 +18,10 @@ const (
 	quarantineKeySize  = 1 + 8 + 8
 )
 
-// quarantineLog tracks the saved bytes of corrupt records. An entry's key is 'q', the bucket and a
-// sequence number. The in-memory list is changed under the latch of leafMaintenanceStripe, while
-// the matching batch is built. It needs no rollback, because a failed batch fails the store.
+// quarantineLog tracks the copies of corrupt records that are kept for diagnosis. An entry's key is
+// 'q', the bucket and a sequence number. The in-memory list is changed under the latch of
+// leafMaintenanceStripe, while the matching batch is built. It needs no rollback, because a failed
+// batch fails the store.
 type quarantineLog struct {
 	maxBytes     int64
 	entries      []quarantineEntry // oldest first
@@ -98,7 +99,7 @@ func (q *Quarantine) load() error {
 	return err
 }
 
-// QuarantineStats describes the saved bytes of corrupt records.
+// QuarantineStats describes the copies of corrupt records that are kept for diagnosis.
 type QuarantineStats struct {
 	// QuarantineBytes is the size of the quarantine. QuarantineDropped counts the records discarded
 	// for lack of space since Open.

@@ -23,8 +23,8 @@ type Quarantine struct {
 // Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes
 // the item.
 //
-// Isolate returns false if the record is intact, missing or already quarantined. It also returns
-// false if the cache still has a good copy, from which it restores the record.
+// Isolate returns false if the record is intact, missing or already quarantined. If the item cache
+// still has a good copy, Isolate restores the record from that copy and also returns false.
 func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil
@@ -53,8 +53,9 @@ func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (
 	}
 	itemKey, keyErr := DecodeKey(key)
 	if _, err := decodeRecord(key, value); value == nil || err == nil && keyErr == nil {
-		// A write may have replaced the corrupt record without reading it. If a recount had also
-		// removed the record from its leaf, it was subtracted twice.
+		// The record is no longer corrupt, but its Merkle leaf may be wrong. A recount may have
+		// subtracted the corrupt record from the leaf. If a write then replaced the record without
+		// reading it, that write subtracted the record a second time.
 		return nil, false, q.trees.recomputeLeaf(ctx, leafIDForItem(key))
 	}
 	if err := q.engine.space.admit(len(key) + len(value)); err != nil {

@@ -108,8 +108,8 @@ func rangeItem(key, value []byte) (RangeItem, error) {
 	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.unvoted}, nil
 }
 
-// awaitItemCommits waits for the pending commits on the items' stripes. It does not wait for items
-// that are absent from the result, because they are beyond the limit or have been removed.
+// awaitItemCommits waits for the pending commits on the items' stripes. It covers only the returned
+// items, not items that were beyond the limit or have just been removed.
 func (s *Store) awaitItemCommits(ctx context.Context, items []RangeItem) error {
 	last := -1
 	for i := range items {

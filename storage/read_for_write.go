@@ -24,11 +24,11 @@ func (e *engine) readForWrite(key []byte) ([]byte, error) {
 // Get ignores the Bloom filters of the last level, which holds nearly all keys, so it reads a block
 // for every absent key. An iterator can be configured to use those filters.
 //
-// All reads share one iterator, which does not see later writes, so a writer must hold the latches
-// of all items from the first read on.
+// All reads share one iterator, which is opened by the first read and does not see later writes. A
+// writer must therefore acquire the latches of all its items before the first read.
 type pointReader struct {
 	engine *engine
-	// allowSummary lets read return the summary of a large record instead of the record.
+	// allowSummary lets the read method return a large record without its values (see summary.go).
 	allowSummary bool
 	it           *pebble.Iterator // opened by the first read
 }
@@ -40,7 +40,8 @@ func (r *pointReader) read(key []byte) ([]byte, error) {
 	return r.lookup(key)
 }
 
-// lookup is read without the key filter, which requires the item's latch.
+// lookup is like read, but skips the key filter. It can therefore be called without the item's
+// latch.
 func (r *pointReader) lookup(key []byte) (value []byte, err error) {
 	e := r.engine
 	allowSummary := r.allowSummary && e.summaries.inUse.Load()
@@ -79,8 +80,8 @@ func (r *pointReader) valueSize() int {
 	return value.Len()
 }
 
-// value returns a copy of the current value, or nil if the last seek found nothing. Errors refer to
-// key.
+// value returns a copy of the current value, or nil if the last seek found nothing. key is used
+// only in error messages.
 func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
 	err = r.view(key, found, func(b []byte) error {
 		value = cloneExact(b)
@@ -95,7 +96,8 @@ func (r *pointReader) close() {
 	}
 }
 
-// viewSummary is like viewValue, but may visit the summary of a large record instead.
+// viewSummary is like viewValue, but for a large record it may pass visit the summary, which is the
+// record without its values.
 func (e *engine) viewSummary(key []byte, visit func([]byte) error) error {
 	if !e.summaries.inUse.Load() {
 		return e.viewValue(key, visit)

@@ -27,7 +27,8 @@ const (
 	maxHintTargets = 64
 	// headerSize is the size of the format byte and checksum that start every value.
 	headerSize = 1 + crc32.Size
-	// hintTargetSize is the encoded size of a hint target, excluding its epoch.
+	// hintTargetSize is the encoded size of a hint target's node ID, kind and creation time. The
+	// variable-length epoch follows them.
 	hintTargetSize = 16 + 1 + 8
 )
 
@@ -45,7 +46,7 @@ type record struct {
 	// ActorAllocator.durableProcessID if the actor may be reused after a restart. See
 	// ActorAllocator.assignActor.
 	actorProcessID uint64
-	actor          causal.Actor
+	actor          causal.Actor // the writer ID of the versions that this replica creates
 	hintTargets    []hintTarget
 	state          causal.State
 	// quarantined is set if this record replaces a corrupt one, so state may lack acknowledged

@@ -25,10 +25,10 @@ func (t *watermarkTable) repartition(bits int) *watermarkTable {
 	return next
 }
 
-// mergePartitions returns the watermarks of a partition formed from 2^shift smaller ones. Its low
-// watermark is their minimum, which all parts have reached. Its GC threshold is their maximum,
-// because any part may have purged that far. If the threshold exceeds the low watermark, the
-// lagging parts must catch up, so the partition is marked as rebuilding.
+// mergePartitions returns the watermarks of a partition formed from 2^shift smaller ones. The low
+// watermark is the minimum over the parts, because all of them have reached it. The GC threshold is
+// the maximum, because any part may have purged that far. If the threshold exceeds the low
+// watermark, the lagging parts must catch up, so the partition is marked as rebuilding.
 func (t *watermarkTable) mergePartitions(group, merged, shift int) Watermarks {
 	out := Watermarks{Group: group, Partition: merged, LowWatermark: ^causal.HLC(0)}
 	for i := range 1 << shift {
@@ -43,7 +43,8 @@ func (t *watermarkTable) mergePartitions(group, merged, shift int) Watermarks {
 	return out
 }
 
-// stageRepartition stages the replacement of old's records with next's, if the tables differ.
+// stageRepartition adds changes to b that delete the stored watermarks of the table old and write
+// those of the table next. It does nothing if both are the same table.
 func stageRepartition(b *batch, old, next *watermarkTable) error {
 	if old == next {
 		return nil

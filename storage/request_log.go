@@ -6,16 +6,17 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxLoggedRequests bounds the request log. It holds a full retry window of 4,000 writes a second.
+// maxLoggedRequests is the maximum number of request IDs in the requestLog. At 4,000 writes per
+// second, that covers about 65 seconds, which is more than causal.RetryWindow.
 const maxLoggedRequests = 1 << 18
 
-// requestLog remembers, in memory, the request ids that this process applied to hot items. A hot
-// item evicts request ids from its causal history within milliseconds. Without the log, a first
-// attempt that was overtaken by newer writes would be indistinguishable from a retry, and would
-// have to be rejected.
+// requestLog remembers, in memory, the request ids that this process applied to hot items. Retries
+// are normally detected from the request IDs in an item's causal history, but a hot item evicts
+// those IDs within milliseconds. Without the log, the store could not distinguish a slightly
+// delayed first attempt from a retry, and would have to reject it.
 //
-// An item is identified by its record's actor (version vector ID), which is generated randomly for
-// each item. The zero value is ready, and safe for concurrent use.
+// An item is identified by its record's actor (writer ID), which is generated randomly for each
+// item. The zero value is ready, and safe for concurrent use.
 type requestLog struct {
 	mu    sync.Mutex
 	items map[causal.Actor]*loggedItem
@@ -35,8 +36,8 @@ type loggedRequest struct {
 	id   causal.RequestID
 }
 
-// add records the request ID of v, a new version of an item whose previous state was before. An
-// item enters the log when its causal history starts to evict request IDs.
+// add records the request ID of the new version v. before is the item's previous state. An item
+// enters the log when its causal history starts to evict request IDs.
 func (l *requestLog) add(before causal.State, v *causal.Version) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -71,8 +72,8 @@ func (l *requestLog) push(item *loggedItem, id causal.RequestID) {
 	}
 }
 
-// trim evicts request ids while the log holds more than maxLoggedRequests, or the first queued ID
-// is older than oldestRetryableMillis, a Unix time.
+// trim evicts request IDs from the front of the queue. It stops when the log holds at most
+// maxLoggedRequests and the first ID is no older than oldestRetryableMillis, a Unix time.
 func (l *requestLog) trim(oldestRetryableMillis int64) {
 	for len(l.queue) > maxLoggedRequests || len(l.queue) > 0 && l.queue[0].id.Millis() < oldestRetryableMillis {
 		r := l.queue[0]
@@ -85,16 +86,17 @@ func (l *requestLog) trim(oldestRetryableMillis int64) {
 	}
 }
 
-// lookup reports the outcome of w, whose request ID is not in state: causal.RequestApplied,
-// causal.RequestUnseen, or causal.RequestEvicted if the outcome is unknown. actor is the record's
-// actor.
+// lookup determines whether the write w was already applied. Call it if w's request ID was not
+// found in the item's state. The result is causal.RequestApplied, causal.RequestUnseen, or
+// causal.RequestEvicted if the outcome is unknown. actor is this replica's writer ID for the item.
 func (l *requestLog) lookup(state causal.State, actor causal.Actor, w *causal.Write) causal.RequestStatus {
 	ms := w.RequestID.Millis()
 	if w.RequestID.IsZero() || ms > max(state.EvictionHorizon(), w.Context.EvictionHorizon()) {
 		return causal.RequestUnseen
 	}
-	// A version is never older than its request id, so another actor whose last write predates the
-	// request ID cannot have applied the request.
+	// The log covers only this replica's writes, so check whether another writer could have applied
+	// the request. A version is never older than its request ID. If every other writer's last write
+	// predates the ID, none of them applied it.
 	others := state.Context().Join(w.Context).LatestExcept(actor).Millis()
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -19,8 +19,9 @@ import (
 // Continuous backup archives changes in one-second log segments. A boundary is the last hybrid
 // clock value before a whole second, and is the same on all nodes. A segment holds the changes
 // between two boundaries. Each node takes a database snapshot at a boundary before it stores any
-// later timestamp, local or received. All messages carry the clock, so the nodes' snapshots form a
-// consistent cut without coordination.
+// later timestamp, local or received. All messages carry the sender's clock, so the nodes'
+// snapshots are consistent without coordination: if they include a write, they also include the
+// writes that causally precede it.
 //
 // A write holds SegmentLog.mu for reading from the time it reads the clock until it is applied.
 // Taking a snapshot requires the lock exclusively, so the snapshot includes every write before its
@@ -32,8 +33,9 @@ const (
 	maxFinishedSegments = 30
 	// maxSegmentEntries bounds the entries of all segments. An entry takes about 130 bytes.
 	maxSegmentEntries = 1 << 20
-	// maxRetainedRecordBytes bounds the records that entries retain until they are read. It covers
-	// a second or two of writes, whose memory is mostly shared with the item cache.
+	// maxRetainedRecordBytes limits the total size of the encoded records that segments keep in
+	// memory for the archiver (segmentEntry.record). It is enough for a second or two of writes.
+	// Most of this memory is shared with the item cache.
 	maxRetainedRecordBytes = 32 << 20
 	// segmentShards is the number of shards per segment. Sharding reduces lock contention.
 	segmentShards = 16
@@ -49,8 +51,9 @@ type SegmentLog struct {
 	// A write beyond the next boundary must call rotate first. It is 0 if segments are disabled.
 	lastBoundary atomic.Uint64
 	// maxUntimedLeafTime is the modification time to assume for a Merkle leaf that has none. Leaves
-	// store their modification time only once log segments are enabled, so this is an upper bound
-	// on the time of enabling. It is 0 until then.
+	// store a modification time only while log segments are enabled, so a leaf without one was last
+	// written before they were enabled. The value is an upper bound on that moment, or 0 if
+	// segments are not enabled.
 	maxUntimedLeafTime atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
@@ -91,8 +94,8 @@ type segmentShard struct {
 	mu        sync.Mutex
 	entries   []segmentEntry
 	keyFilter [64]uint64 // one-hash Bloom filter of the entries' keys
-	// chosenBallots maps a key to the ballot of this process's last chosen proposal: see
-	// ResolveProposal.
+	// chosenBallots maps an item key to the ballot of this process's latest Paxos proposal that a
+	// majority accepted. See ResolveProposal.
 	chosenBallots map[string]causal.Ballot
 }
 
@@ -102,17 +105,18 @@ type segmentEntry struct {
 	token uint64 // the key's token
 	// processID is the ID of the local or remote process that made the change.
 	processID uint64
-	// extraState is a state that the snapshot may lack: the last state of a removed item that may
-	// have changed earlier in this segment, or a state passed to RecordState.
+	// extraState, if not nil, is a state that must be archived but may be missing from the
+	// snapshot. If an item was written and then removed within the segment, it is the item's last
+	// state. It can also be a state passed to RecordState.
 	extraState *causal.State
 	// record is the encoded record that this process wrote, or nil if it must be read from the
 	// snapshot.
 	record []byte
 }
 
-// Start enables log segments. The first segment includes every item with a timestamp above
-// from, regardless of when it was stored. Start does nothing if segments are already
-// enabled.
+// Start enables log segments. The first segment starts at the timestamp from, and includes every
+// item with a later timestamp, regardless of when the item was stored. Start does nothing if
+// segments are already enabled.
 func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	clock := sl.engine.clock.Load()
 	if clock == nil {
@@ -135,16 +139,17 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	if sl.openSegment == nil {
 		sl.openSegment = &Segment{From: from, log: sl}
 		sl.openSegment.needsScan.Store(true)
-		// An earlier process may have stored timestamps that are ahead of the clock, and every
-		// snapshot includes them, so the first boundary must come after them. Ignore the wall
-		// clock, which may be wrong.
+		// An earlier process may have stored timestamps that are ahead of the clock. A snapshot
+		// must contain nothing newer than its boundary, so the first boundary must come after those
+		// timestamps. Ignore the wall clock, which may be wrong.
 		sl.lastBoundary.Store(uint64(max(from, addMaxOffset(clock.Latest()).Boundary(), 1)))
 	}
 	return nil
 }
 
-// ExtendBackTo extends the open segment back to from, so that it includes every item with a later
-// timestamp. Use it to include the changes of earlier segments that will not be archived.
+// ExtendBackTo moves the start of the open segment back to the given timestamp, so that the segment
+// includes every item with a later timestamp. Use it to include the changes of earlier segments
+// that will not be archived.
 func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
@@ -155,8 +160,9 @@ func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 }
 
 // FinishOpenSegment ends the open segment at the next one-second boundary, even though that
-// boundary is in the future. Call it at shutdown, after the last write. It raises the HLC bound, so
-// that the next process starts after the boundary.
+// boundary is in the future. Call it at shutdown, after the last write. It also raises the clock's
+// persisted bound (see Store.SetHLCBound), so that the next process issues only timestamps after
+// the boundary.
 func (sl *SegmentLog) FinishOpenSegment() error {
 	if err := sl.engine.enter(); err != nil {
 		return err
@@ -250,8 +256,8 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	}
 	if sl.openSegment.NeedsScan() {
 		// The first segment after a restart must cover the node's whole downtime, even if h is the
-		// timestamp of an old write. Restores rely on this to detect data loss that a disk rollback
-		// would otherwise hide.
+		// timestamp of an old write. A restore from backup relies on this to detect data loss that
+		// a disk rollback would otherwise hide.
 		h = max(h, sl.engine.clock.Load().Latest())
 	}
 	end := h.Boundary()
@@ -352,8 +358,8 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 // scans for every item newer than From, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
-// HasNoChangesBy reports whether the segment is known to have no changes by processes that satisfy
-// match.
+// HasNoChangesBy reports whether it is certain that no matching process made a change in the
+// segment. match selects processes by ID.
 func (l *Segment) HasNoChangesBy(match func(process uint64) bool) bool {
 	if l.needsScan.Load() {
 		return false
@@ -464,9 +470,10 @@ func (l *Segment) forEachItem(
 	return nil
 }
 
-// emitItem emits one item's record, from its last entry or from the snapshot, followed by the
-// states that its entries hold because the snapshot may lack them (segmentEntry.extraState). It
-// uses a point lookup, because an iterator is six times slower for scattered keys.
+// emitItem emits the states of one item, given all of the item's entries in the segment. It first
+// emits the item's record, taken from the last entry if possible and from the snapshot otherwise.
+// It then emits each entry's extraState. It reads the snapshot with a point lookup, because an
+// iterator is six times slower for scattered keys.
 func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []byte) error) error {
 	key := entries[0].key
 	if last := entries[len(entries)-1]; last.record != nil {
@@ -549,8 +556,8 @@ func (l *Segment) emitByScan(
 }
 
 // maxStoreTime returns an upper bound on the time at which s was stored. A linearizable version
-// gets its timestamp before the owners accept it, possibly in a later Paxos round, so the bound
-// includes the ballot and the retry window.
+// gets its timestamp before the owners accept it, possibly in a later Paxos round. For such a
+// version, the bound is the later of its timestamp and its ballot's time, plus causal.RetryWindow.
 func maxStoreTime(s causal.State) causal.HLC {
 	b := stateBallot(s)
 	if b.IsZero() {
@@ -607,7 +614,8 @@ func (l *Segment) sortedEntries() []*segmentEntry {
 	return all
 }
 
-// nextTimestamp is requestTimestamp for a caller that holds sl.mu for reading. If the timestamp is
+// nextTimestamp returns a timestamp for a new version, as requestTimestamp does, and ensures that
+// it falls within the open segment. The caller must hold sl.mu for reading. If the timestamp is
 // past a segment boundary, nextTimestamp releases the lock, finishes the open segment and retries.
 func (sl *SegmentLog) nextTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID) (causal.HLC, error) {
 	for {

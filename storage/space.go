@@ -34,9 +34,10 @@ func automaticReserve(disk, memTable uint64) uint64 {
 	return min(max(reserve, flushHeadroomMemTables*memTable), disk/4)
 }
 
-// ballastSize returns the size of the ballast in bytes: enough to flush all memtables after another
-// program has filled the disk. Starting on a full disk needs less, namely a new write-ahead log and
-// the SSTables for the old one.
+// ballastSize returns the size of the ballast file (see ballastFile) in bytes. Deleting the file
+// frees enough space to flush all memtables after another program has filled the disk. Starting on
+// a full disk needs less, namely space for a new write-ahead log and for flushing the old log to
+// SSTables.
 func ballastSize(reserve, memTable uint64) uint64 {
 	return min(reserve, flushHeadroomMemTables*memTable)
 }

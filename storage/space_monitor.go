@@ -11,8 +11,9 @@ import (
 )
 
 // spacePollInterval is how often the store polls free disk space. Between polls, the store counts
-// written bytes, and polls early if the count approaches the threshold. Its own writers therefore
-// cannot overshoot, but other programs can go unnoticed for this long.
+// written bytes, and polls early if the count approaches the threshold. The store's own writes
+// therefore cannot overrun the disk reserve. Space used by other programs can go unnoticed for up
+// to one interval.
 const spacePollInterval = time.Second
 
 // spaceMonitor tracks the free space on the store's disk, and rejects writes when it runs low (see
@@ -130,8 +131,8 @@ func (w *spaceMonitor) releaseBallast() {
 	}
 }
 
-// ensureBallast creates the ballast if necessary. Call it only at spaceOK, which leaves space for
-// it.
+// ensureBallast creates the ballast file if necessary. Call it only when the level is spaceOK,
+// which guarantees that the file fits.
 func (w *spaceMonitor) ensureBallast() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -223,8 +224,9 @@ func (e *engine) tickSpace() {
 	if e.Err() != nil {
 		return
 	}
-	// Closing a snapshot makes Pebble check for blob files to rewrite, which an idle database would
-	// never do. Close can fail only if it is called twice.
+	// Pebble looks for blob files to rewrite only after certain events, so an idle database would
+	// never reclaim their space. Closing a snapshot is such an event. Close can fail only if it is
+	// called twice.
 	_ = e.db.NewSnapshot().Close()
 	if !e.space.tick() {
 		return

@@ -23,13 +23,14 @@ import (
 // The batch that writes such a record also writes or deletes its summary. A summary left beside a
 // smaller record is never read.
 //
-// Older releases can open the directory, but do not maintain summaries. Pebble writes a newly
-// numbered OPTIONS file whenever it opens a database, so the store records that number and its size
-// limit under summaryMarkerKey. If the next Open finds another number or uses another limit, it
-// deletes all summaries. Each is recreated when its item is next written.
+// Older releases can open the directory, but do not maintain summaries, so the store must detect
+// that one has run. Pebble writes a newly numbered OPTIONS file whenever it opens a database. The
+// store records that number, together with Options.minSummarizedBytes, under summaryMarkerKey. If
+// either value differs at the next Open, the store deletes all summaries. A summary is recreated
+// when its item is next written.
 
-// defaultMinSummarizedBytes is the record size from which a summary saves more than it costs. See
-// BenchmarkSummaries.
+// defaultMinSummarizedBytes is the smallest record that gets a summary. For smaller records,
+// writing the summary costs more than it saves in reads. See BenchmarkSummaries.
 const defaultMinSummarizedBytes = 4 << 10
 
 // summaryState tracks the summaries of a database.
@@ -46,7 +47,9 @@ type summaryChange struct{ key, value []byte }
 
 func summaryKey(itemKey []byte) []byte { return slices.Concat([]byte{summaryPrefix}, itemKey[1:]) }
 
-// summaryMarker encodes the highest number of an OPTIONS file in dbDir, and the size limit.
+// summaryMarker returns the value that Open uses to detect stale summaries. It encodes the number
+// of Pebble's newest OPTIONS file in dbDir, which changes whenever any release opens the database,
+// and Options.minSummarizedBytes.
 func (e *engine) summaryMarker(dbDir string) ([]byte, error) {
 	names, err := e.opts.FS.List(dbDir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -55,7 +58,7 @@ func (e *engine) summaryMarker(dbDir string) ([]byte, error) {
 	latest := uint64(0)
 	for _, name := range names {
 		if suffix, ok := strings.CutPrefix(name, "OPTIONS-"); ok {
-			n, _ := strconv.ParseUint(suffix, 10, 64) // 0 unless Pebble wrote the file
+			n, _ := strconv.ParseUint(suffix, 10, 64) // 0 if the suffix is not a number
 			latest = max(latest, n)
 		}
 	}
@@ -63,7 +66,8 @@ func (e *engine) summaryMarker(dbDir string) ([]byte, error) {
 	return binary.BigEndian.AppendUint64(marker, uint64(e.opts.minSummarizedBytes)), nil
 }
 
-// loadSummaries keeps or deletes the stored summaries during Open.
+// loadSummaries runs during Open. It deletes all stored summaries if they may be stale (see
+// summaryMarker).
 func (e *engine) loadSummaries() error {
 	start, end := []byte{summaryPrefix}, []byte{summaryPrefix + 1}
 	if found, err := e.hasKeys(start, end); err != nil || !found {
@@ -83,8 +87,9 @@ func (e *engine) loadSummaries() error {
 	})
 }
 
-// addSummaryChange keeps the invariant for an item whose new record has size bytes. size is 0 if
-// the item is removed.
+// addSummaryChange makes b write or delete the item's summary (its record without the values), so
+// that a large record never has a stale summary. size is the encoded size of the new record, or 0
+// if the item is removed.
 func (e *engine) addSummaryChange(b *batch, it *itemUpdate, size int) {
 	limit := e.opts.minSummarizedBytes
 	switch {
@@ -108,15 +113,16 @@ func valueBytes(s causal.State) (total int) {
 	return total
 }
 
-// canSummarize reports whether r may have a summary. Hint quotas depend on the size of the old
-// values, and a Paxos acceptor returns them.
+// canSummarize reports whether r may have a summary, which lets writes skip reading r's values. A
+// record with hints may not, because the hint quota depends on the size of the values. A
+// linearizable record may not, because a Paxos acceptor replies with the value.
 func (r *record) canSummarize() bool {
 	return !r.quarantined && len(r.hintTargets) == 0 &&
 		!slices.ContainsFunc(r.state.Versions, func(v causal.Version) bool { return v.Paxos != nil })
 }
 
-// stageSummaries adds the summary changes to the batch. They follow all items, so that the batch
-// can still be ingested.
+// stageSummaries adds the summary changes to the batch. They are added after all items, because
+// ingesting a batch as SSTables requires its keys to be grouped by kind (see writeTables).
 func (e *engine) stageSummaries(b *batch) (err error) {
 	if len(b.summaryChanges) > 0 && !e.summaries.inUse.Swap(true) {
 		err = b.setMeta(summaryMarkerKey, e.summaries.currentMarker)
@@ -131,9 +137,10 @@ func (e *engine) stageSummaries(b *batch) (err error) {
 	return err
 }
 
-// needsOldValues reports whether the item was loaded without its values, although storing next
-// requires them. That is the case if next keeps an old version, or if it is empty, because
-// continuous backup records the last state of a removed item.
+// needsOldValues reports whether the caller must call loadOldValues before it stores the state
+// next. That applies only to an item that was loaded without its values. The values are needed if
+// next keeps an old version. They are also needed if next is empty, because continuous backup
+// records the last state of a removed item.
 func (it *itemUpdate) needsOldValues(next causal.State) bool {
 	return (it.old.isSummary || it.inferred) && (len(next.Versions) == 0 ||
 		slices.ContainsFunc(next.Versions, func(v causal.Version) bool { return it.old.state.Has(v.Dot) }))

@@ -18,9 +18,10 @@ import (
 
 // Pebble treats the first unreadable record of a write-ahead log or MANIFEST as the end of the
 // file, because a crash can tear the last write. Corruption looks the same, so Pebble silently
-// drops everything after it. Pebble's own check is not enough: each log chunk records the offset
-// that was synced before it, but that offset omits blocks that were written in one piece, and no
-// later chunk records the sync of the last block.
+// drops everything after it. Pebble has a check for this: each log chunk records how much of the
+// file had been synced when the chunk was written. The check has two gaps. The recorded offset
+// omits blocks that were written in one piece, and the last block has no later chunk to record its
+// sync.
 //
 // The sync log, a small file next to Pebble's own, lets the store detect such losses. After each
 // sync, the store records the file's durable length and checksum. The sync log itself is rarely
@@ -31,8 +32,8 @@ import (
 const (
 	// syncLogFile is the name of the sync log in the database directory.
 	syncLogFile = "reached"
-	// syncLogFsyncIntervalBytes is the number of bytes by which the files may grow between fsyncs
-	// of the sync log.
+	// syncLogFsyncIntervalBytes is the number of bytes by which Pebble's write-ahead logs and
+	// MANIFEST may grow between fsyncs of the sync log.
 	syncLogFsyncIntervalBytes = 4 << 20
 	// syncLogMaxFiles is the number of most recently synced files that the sync log tracks. Pebble
 	// uses a few logs and one MANIFEST at a time. All entries fit in one sector, which is written

@@ -30,10 +30,11 @@ const (
 	maxDelayPerKiB = 10 * time.Millisecond
 	// maxWriteDelay limits the delay of one write or batch.
 	maxWriteDelay = 250 * time.Millisecond
-	// deadlineReserve is the time before a request's deadline that its delays never use, however
-	// many writes the request makes.
+	// deadlineReserve keeps throttling from making a request time out. A delay always ends at least
+	// this long before the request's deadline, even if the request makes many writes.
 	deadlineReserve = 500 * time.Millisecond
-	// rewriteStarvedAfter is how long blob file rewrites must have been idle to count as starved.
+	// If no blob file rewrite has run for rewriteStarvedAfter, the throttle assumes that other
+	// compactions are crowding rewrites out.
 	rewriteStarvedAfter = time.Second
 )
 
@@ -42,7 +43,7 @@ type compactionBacklog struct {
 	sublevels int // in L0
 	readAmp   int
 	// valueBytes is the size of all values in blob files. garbageBytes is the size of the obsolete
-	// ones that Pebble would reclaim if other compactions left it time.
+	// values that are waiting for a blob file rewrite while Pebble is busy with other compactions.
 	valueBytes, garbageBytes uint64
 }
 
@@ -51,9 +52,10 @@ func (b compactionBacklog) isBehind() bool {
 		b.garbageBytes > maxHealthyGarbageBytes && float64(b.garbageBytes) > maxHealthyGarbageRatio*float64(b.valueBytes)
 }
 
-// nextDelayPerKiB returns the write delay that follows current, which was chosen elapsed ago. The
-// delay grows exponentially while compactions are behind, and halves for each sample interval
-// otherwise. It thus settles near the rate that the machine sustains, whatever that is.
+// nextDelayPerKiB returns the new write delay. current is the present delay, and elapsed is the
+// time since it was set. The delay grows exponentially while compactions are behind, and halves for
+// each sample interval otherwise. The write rate thus settles near the highest rate that the
+// machine can sustain.
 func nextDelayPerKiB(current, elapsed time.Duration, backlog compactionBacklog) time.Duration {
 	if backlog.isBehind() {
 		return min(max(current*3/2, minDelayPerKiB), maxDelayPerKiB)
@@ -66,8 +68,8 @@ func nextDelayPerKiB(current, elapsed time.Duration, backlog compactionBacklog) 
 
 // writeThrottle delays new versions while compactions are behind, long before Pebble would stall
 // all writes. The delay is proportional to size, so it slows a bulk load much more than small
-// writes. Merges are not delayed, because a replica that fell behind would cause more work, not
-// less.
+// writes. Merges from other nodes are not delayed, because a lagging replica would cause extra
+// work, such as hints and repairs.
 type writeThrottle struct {
 	start       time.Time
 	lastSample  atomic.Int64 // time.Duration since start
@@ -75,8 +77,9 @@ type writeThrottle struct {
 	totalDelay  atomic.Int64 // time.Duration, summed over all writes
 
 	sampling sync.Mutex // guards the fields below; only acquired with TryLock
-	// flushedBytes is the size of all blob files flushed until the last sample. youngBytes is a moving
-	// sum that estimates how much of it is too young to be rewritten.
+	// flushedBytes is the total size of the blob files that flushes had written as of the last
+	// sample. youngBytes estimates how many of those bytes are in files that are too recent for
+	// Pebble to rewrite (see RewriteMinimumAge). It is an exponentially decaying sum.
 	flushedBytes, youngBytes uint64
 }
 
@@ -104,8 +107,9 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 // sampleBacklog returns the current backlog. elapsed is the time since the previous call. The caller
 // must hold throttle.sampling.
 //
-// Garbage counts only if delaying writes would help to reclaim it. That is not the case while
-// rewrites are running, as after a bucket was dropped, or if its files are too young to be rewritten.
+// Obsolete values in blob files count toward the backlog only if delaying writes would help to
+// reclaim them. A delay does not help if blob file rewrites are already running, for example after
+// a bucket was dropped. Nor does it help for files that are too recent to be rewritten.
 func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	m, t := e.db.Metrics(), &e.throttle
 	decay := math.Exp(-elapsed.Seconds() / e.opts.valueSeparation.RewriteMinimumAge.Seconds())

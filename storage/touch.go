@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// ErrNothingToTouch means that a TTL update (touch) found no live version, or that the versions it
-// specifies were replaced or had their TTL updated by a later request.
+// ErrNothingToTouch means that a TTL update (touch) has no version to update. Either the item has
+// no live version, or a later request has replaced the specified versions or updated their TTL.
 var ErrNothingToTouch = errors.New(
 	"storage: cannot update the TTL: the item does not exist, or the specified versions have since changed")
 
@@ -41,8 +41,10 @@ func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (Pu
 	return PutResult{State: next, Version: *v}, nil
 }
 
-// withHiddenSiblings adds the versions that precede any of dots in s. In a merge bucket, the client
-// has not seen them, but they would become visible if they outlived the version that it touches.
+// withHiddenSiblings returns dots plus the dot of every version in s that precedes one of them.
+// Under the causal.AddWins policy, a read hides these earlier siblings, so the client cannot list
+// them in a TTL update. They need the new TTL too, or they would become visible when the updated
+// version expires.
 func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
 	all, hidden := slices.Clone(dots), false
 	for _, v := range slices.Backward(s.Versions) {
@@ -59,7 +61,7 @@ func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
 // they try another node.
 const staleTouchAge = 50 * time.Millisecond
 
-// isStaleTouch reports whether a TTL update that runs at h must be rejected: its request ID is
+// isStaleTouch reports whether a TTL update that runs at time h must be rejected: its request ID is
 // older than staleTouchAge, and the item's TTL has been updated since the ID was generated. A retry
 // may already have completed the client's call, and this delayed attempt would override later
 // calls. A client that is still waiting starts over with a new request ID.

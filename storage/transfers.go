@@ -18,7 +18,7 @@ type TransferLog struct {
 
 // Transfer identifies a range that an owner streams during a rebalance: the items of one
 // replication group with tokens in [First, Last]. The range must consist of whole Merkle leaves.
-// OriginEpoch is the ring epoch since which the range has had its current set of owners (see
+// OriginEpoch is the ring epoch in which the range got its current set of owners (see
 // ring.Epoch.Origin). This node may also have owned the range before that epoch.
 type Transfer struct {
 	First, Last uint64

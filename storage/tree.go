@@ -33,8 +33,8 @@ func LeafOf(token uint64) int { return int(token >> (64 - LeafBits)) }
 type Leaf struct {
 	// Hash is the sum of ItemHash over the leaf's items.
 	Hash merkle.Hash
-	// Items is the number of items, including tombstones. It may be wrong, even negative, until a
-	// recount corrects a leaf that disagrees with its items.
+	// Items is the number of items, including tombstones. After a crash or corruption, it may be
+	// wrong, even negative, until MerkleTrees.Recount corrects it.
 	Items int64
 }
 
@@ -90,8 +90,9 @@ type leafIndex struct {
 
 type leafShard struct {
 	mu sync.RWMutex
-	// leaves is indexed by bucket and leaf number. Go maps have a fast path for 32-bit keys, and
-	// the garbage collector does not scan maps without pointers.
+	// leaves is indexed by bucket and leaf number. The leaf number is a uint32 because Go maps have
+	// a fast path for 32-bit keys. The inner maps contain no pointers, so the garbage collector
+	// does not scan them.
 	leaves map[uint64]map[uint32]Leaf
 	// purgeableAt is the earliest time at which each leaf may have data to purge.
 	purgeableAt map[leafID]causal.HLC
@@ -175,7 +176,8 @@ type leafChange struct {
 
 // addLeafDelta adds delta to the batch's change to Merkle leaf k.
 func (b *batch) addLeafDelta(k leafID, delta Leaf) {
-	// Search backward, because sorted items usually match the last leaf.
+	// Search backward. A batch's items are usually sorted, so a matching leaf tends to be the last
+	// one added.
 	for i := len(b.leafChanges) - 1; i >= 0 && k.leaf <= b.maxLeaf; i-- {
 		if b.leafChanges[i].leafID == k {
 			b.leafChanges[i].delta = b.leafChanges[i].delta.plus(delta)
@@ -364,7 +366,8 @@ type LeafRange struct {
 	All         bool // if set, the other fields are ignored
 }
 
-// bounds returns the key range [lower, upper) of r for a kind of record that is keyed like items.
+// bounds returns the database key range [lower, upper) that r covers. kind is the key prefix of a
+// record type whose keys continue with the bucket and the token, such as itemPrefix.
 func (r LeafRange) bounds(kind byte) (lower, upper []byte) {
 	lower = binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.First))
 	return lower, prefixEnd(binary.BigEndian.AppendUint16(bucketPrefix(kind, r.Bucket), uint16(r.Last)))

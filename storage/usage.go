@@ -71,8 +71,8 @@ func (s *Store) Buckets() ([]uint64, error) {
 		return nil, err
 	}
 	defer s.engine.ops.exit()
-	// Read the leaves first, so that a concurrently quarantined item appears either in this list or
-	// in the index of quarantined items.
+	// Read the leaves before checking for quarantined items. Quarantining moves an item from its
+	// leaf to the quarantine index, so the opposite order could miss the item in both places.
 	leaves := s.engine.merkleLeaves.occupancy.nonemptyBuckets()
 	if covered, err := s.trees.leavesCoverAllItems(); err != nil || covered {
 		return leaves, err

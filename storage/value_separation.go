@@ -38,8 +38,8 @@ type valueSeparation struct {
 	// isRewriting is set while a rewrite runs, and lastRewriteEnd is when the latest one ended.
 	isRewriting    atomic.Bool
 	lastRewriteEnd atomic.Pointer[time.Time]
-	// blobsVerified is set once Open has checked that no blob file is missing. Compactions wait for
-	// it, because they might read a missing file.
+	// blobsVerified is set once Open has checked that no blob file is missing. No compaction starts
+	// before then, because reading a missing file would make Pebble panic.
 	blobsVerified atomic.Bool
 }
 

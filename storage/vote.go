@@ -29,15 +29,16 @@ type VoteRequest struct {
 	// ballot, and the result aliases it. The caller must have advanced the clock past the value's
 	// timestamps and the ballot number.
 	register.Message[causal.State]
-	// SenderProcessID is the ID of the coordinating process, which continuous backup uses to
-	// attribute the change. Zero means this process.
+	// SenderProcessID identifies the coordinating process; zero means this process. Continuous
+	// backup uses it to track which process is responsible for archiving the change.
 	SenderProcessID uint64
 }
 
 // StartVote applies a Paxos message to the item's register and returns before the fsync. The caller
-// must not send the answer until the Commit is durable. The node rejects all ballots up to its
-// closed timestamp, and the answer reports that limit as a promise. StartVote has no effect if it
-// fails with *ExcludedFromQuorumError (the node may have lost its promises) or *DiskFullError.
+// must not send the answer until the Commit is durable. Ballots are timestamps. The node rejects
+// all ballots up to its closed timestamp (see WatermarkStore.CloseTimestamp), and the answer
+// reports that limit as a promise. StartVote has no effect if it fails with
+// *ExcludedFromQuorumError (the node may have lost its promises) or *DiskFullError.
 func (acc *Acceptor) StartVote(ctx context.Context, v VoteRequest) (register.Answer[causal.State], Commit, error) {
 	var none register.Answer[causal.State]
 	if err := errors.Join(v.Key.Validate(), v.validate()); err != nil {
@@ -98,7 +99,8 @@ func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.
 	if a.Register, err = acc.loadRegister(it); err != nil {
 		return a, nil, err
 	}
-	// Merges and purges take the item's latch, so these watermarks are valid for the register.
+	// The item's latch is held, so no merge or purge has changed the item since it was loaded. The
+	// current watermarks are therefore valid for the loaded state.
 	watermarks := acc.watermarks.For(v.Group, v.Key.Token).forReport()
 	a.LowWatermark, a.GCThreshold = watermarks.Floor, watermarks.PurgeLevel
 	cutoff := uint64(acc.watermarks.writeCutoff(v.Group, v.Key.Token, v.SenderProcessID))
@@ -136,11 +138,14 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 }
 
 // storeRegister writes the changes that a vote made to r. If there are none, it still returns a
-// commit that finishes once the earlier writes to the item's stripe are durable.
+// commit that finishes once the earlier writes to the item's stripe are durable. from is the ID of
+// the coordinating process.
 func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*commit, error) {
 	it.promise.ballot = r.Promised
 	admit := acc.engine.space.admit
-	if it.old.state.Lock() != nil { // reads must be able to resolve the lock
+	// Reading an item that a transaction has locked can require a write to resolve the lock. Let
+	// that write use the disk reserve, so that reads keep working on a full disk.
+	if it.old.state.Lock() != nil {
 		admit = acc.engine.space.admitUsingReserve
 	}
 	if r.Accepted != stateBallot(it.old.state) || r.StoredWithoutVote != it.old.unvoted {
@@ -174,7 +179,9 @@ func (acc *Acceptor) isUnvotedAfterMerge(it *itemUpdate, m *MergeRequest) (unvot
 		return false, err
 	}
 	next := register.Register[causal.State]{Accepted: stateBallot(it.new.state), Value: it.new.state}
-	if next.Accepted.Compare(r.Accepted) < 0 { // another replica has purged the local version
+	// If the ballot went down, the merge dropped the local version because another replica has
+	// already purged it. Keep only the promise.
+	if next.Accepted.Compare(r.Accepted) < 0 {
 		r = register.Register[causal.State]{Promised: r.Promised}
 	}
 	cutoff := uint64(acc.watermarks.writeCutoff(m.Group, m.Key.Token, m.SenderProcessID))

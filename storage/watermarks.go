@@ -17,20 +17,22 @@ import (
 // Watermarks describes which writes this replica of one partition has received, and which it may
 // have purged. The zero values guarantee nothing.
 type Watermarks struct {
-	// Group identifies the replication group, a set of buckets that share the same owners. It is
-	// their replication factor N, or a higher number that the ring assigns to a single bucket, and
-	// is at most 255. Partition is the ring partition.
+	// Group identifies the replication group, a set of buckets that share the same owners. The
+	// group number is the buckets' replication factor N, or a higher number (at most 255) for a
+	// group that is dedicated to one bucket. Partition is the ring partition.
 	Group, Partition int
 	// LowWatermark is the time up to which every write is stored here or was superseded. It is zero
 	// while Rebuilding.
 	LowWatermark causal.HLC
-	// GCThreshold is the tombstone GC threshold: if a write up to this time was deleted or
-	// overwritten, the tombstone or causal history that shows it may have been purged. While
-	// Rebuilding is set, or if the threshold exceeds LowWatermark, only other replicas have purged
-	// that far. The threshold then keeps this replica from accepting old versions from peers that
-	// are unaware of the purge.
+	// GCThreshold is the tombstone GC threshold. Tombstones and causal history up to this time may
+	// have been purged, so an older write may have been deleted or overwritten without a trace.
+	//
+	// If Rebuilding is set or the threshold exceeds LowWatermark, the purge happened on other
+	// replicas and not here. The threshold then keeps this replica from accepting old versions from
+	// peers that are unaware of the purge.
 	GCThreshold causal.HLC
-	// Rebuilding is set if the replica may lack any write. It is then excluded from quorums.
+	// Rebuilding is set if the replica may have lost writes of any age. It is then excluded from
+	// quorums.
 	Rebuilding bool
 }
 
@@ -98,10 +100,11 @@ func (ws *WatermarkStore) AllForPartitionBits(bits int) []Watermarks {
 	return ws.table.Load().repartition(bits).list()
 }
 
-// WithWatermarks attaches watermarks to s, a state that was read while they could change. The
-// caller samples them before and after the read. The result uses the low watermark from before,
-// because s has every write up to it. It uses the GC threshold from after, capped at that low
-// watermark, because nothing newer has been purged from s.
+// WithWatermarks attaches watermarks to the state s. Watermarks can advance while an item is being
+// read, so the caller samples them both before and after reading s. The result takes the low
+// watermark from the earlier sample, because s is certain to reflect every write up to that time.
+// It takes the GC threshold from the later sample, which covers any purge during the read. The
+// threshold is capped at the low watermark.
 func WithWatermarks(before, after Watermarks, s causal.State) causal.State {
 	if before.Rebuilding || after.Rebuilding {
 		return s.WithoutWatermarks()
@@ -148,9 +151,11 @@ func (ws *WatermarkStore) Set(ctx context.Context, bits int, changed []Watermark
 	return nil
 }
 
-// closeTimestampAfterRebuild raises the closed timestamp to the current time if changed ends the
-// rebuild of a partition. The node may have promised any Paxos ballot up to now and forgotten it.
-// Anti-entropy with the other owners has advanced the clock past all such ballots.
+// closeTimestampAfterRebuild raises the closed timestamp to the current time if an entry in changed
+// ends the rebuild of a partition. A node that lost data may also have lost Paxos promises. Ballots
+// are timestamps, so rejecting all ballots up to now honors those promises. The current time is
+// high enough, because anti-entropy with the other owners has advanced the clock past all such
+// ballots.
 func (ws *WatermarkStore) closeTimestampAfterRebuild(
 	ctx context.Context, old *watermarkTable, changed []Watermarks,
 ) error {
@@ -256,8 +261,10 @@ func (ws *WatermarkStore) CloseTimestamp(ctx context.Context, h causal.HLC) erro
 	return ws.engine.raiseMonotonic(ctx, &ws.durableClosedTimestamp, uint64(h))
 }
 
-// isLateWrite reports whether incoming has a version or TTL update from writeTime that local lacks,
-// although writeTime is at or below limit, the result of writeCutoff.
+// isLateWrite reports whether a write with the timestamp writeTime must be rejected as too old. A
+// write is too old if writeTime is at or below limit (see writeCutoff). However, it is accepted if
+// the local state already has it. The write is the version or TTL update in incoming that carries
+// writeTime.
 func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool {
 	if writeTime == 0 || writeTime > limit {
 		return false
@@ -271,8 +278,8 @@ func isLateWrite(limit, writeTime causal.HLC, incoming, local causal.State) bool
 	return false
 }
 
-// writeCutoff returns the timestamp at or below which a new write from the given process is
-// rejected.
+// writeCutoff returns the timestamp at or below which a new write is rejected. from is the ID of
+// the process that sent the write.
 func (ws *WatermarkStore) writeCutoff(group int, token, from uint64) causal.HLC {
 	return max(ws.ClosedTimestamp(), ws.engine.segments.archiveCutoff(from), ws.For(group, token).GCThreshold)
 }

@@ -9,9 +9,9 @@ import (
 	"github.com/google/uuid"
 )
 
-// wipeMarkerFile is the name to which a wipe renames the identity file before deleting any data. No
-// release opens a database without an identity file, so an interrupted wipe leaves nothing that
-// could be mistaken for a node's data.
+// wipeMarkerFile marks a wipe in progress. Wipe renames the identity file to this name before it
+// deletes any data. No release opens a database without an identity file, so an interrupted wipe
+// leaves nothing that could be mistaken for a node's data.
 const wipeMarkerFile = identityFile + ".left"
 
 // Wipe deletes the identity and the database in a closed data directory, so that a new node can use

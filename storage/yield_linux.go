@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/internal/threads"
 )
 
-// yielding wraps the operating system's file system so that files release the Go scheduler's
+// yielding wraps the operating system's file system so that goroutines release the Go scheduler's
 // processor (P) while they wait for the disk. See package threads.
 func yielding(fs vfs.FS) vfs.FS { return yieldingFS{fs} }
 
@@ -34,8 +34,8 @@ type yieldingFile struct {
 	raw syscall.RawConn
 }
 
-// newYieldingFile wraps the result of opening a file. It returns a file without a descriptor
-// unchanged.
+// newYieldingFile wraps the result of opening a file. A file that has no file descriptor is
+// returned unwrapped.
 func newYieldingFile(file vfs.File, err error) (vfs.File, error) {
 	if conn, ok := file.(syscall.Conn); ok && err == nil {
 		if raw, err := conn.SyscallConn(); err == nil {
